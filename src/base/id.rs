@@ -85,6 +85,15 @@ id_type! {
     NodeId
 }
 
+impl NodeId {
+    /// Its first bytes as a number, which is ordered as ids are.
+    #[inline]
+    #[must_use]
+    pub fn prefix(self) -> u64 {
+        (as_numbers(&self.0).0 >> 64) as u64
+    }
+}
+
 id_type! {
     /// The name of a replication history; also used for shard ids and run ids, which have its form.
     ReplId
@@ -103,23 +112,15 @@ fn as_numbers(bytes: &[u8; 20]) -> (u128, u32) {
     (high, u32::from_be_bytes(low.try_into().expect("the other four")))
 }
 
+/// Without a branch for each digit: nobody can guess whether the next one is a letter.
 fn parse(text: &[u8]) -> Result<[u8; 20], InvalidId> {
-    if text.len() != ID_TEXT_LEN {
+    let text: &[u8; ID_TEXT_LEN] = text.try_into().map_err(|_| InvalidId)?;
+    let is_digit = |c: u8| (c.wrapping_sub(b'0') < 10) | (c.wrapping_sub(b'a') < 6);
+    if !text.iter().fold(true, |all, &c| all & is_digit(c)) {
         return Err(InvalidId);
     }
-    let mut bytes = [0; 20];
-    for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
-    }
-    Ok(bytes)
-}
-
-fn digit(c: u8) -> Result<u8, InvalidId> {
-    match c {
-        b'0'..=b'9' => Ok(c - b'0'),
-        b'a'..=b'f' => Ok(c - b'a' + 10),
-        _ => Err(InvalidId),
-    }
+    let value = |c: u8| (c & 15) + 9 * (c >> 6);
+    Ok(std::array::from_fn(|at| value(text[2 * at]) << 4 | value(text[2 * at + 1])))
 }
 
 fn render(bytes: &[u8; 20]) -> [u8; ID_TEXT_LEN] {

@@ -172,6 +172,12 @@ impl SlotSet {
         *self = SlotSet::empty();
     }
 
+    /// Those that `other` does not have.
+    #[must_use]
+    pub fn without(&self, other: &SlotSet) -> SlotSet {
+        SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] & !other.0[at]))
+    }
+
     /// O(2048).
     #[must_use]
     pub fn len(&self) -> usize {
@@ -180,7 +186,7 @@ impl SlotSet {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        *self.0 == [0; SlotSet::BYTES]
+        *self == *EMPTY
     }
 
     /// The members in ascending order.
@@ -211,9 +217,9 @@ impl fmt::Debug for SlotSet {
 
 impl FromIterator<Slot> for SlotSet {
     fn from_iter<I: IntoIterator<Item = Slot>>(slots: I) -> SlotSet {
-        let mut set = SlotSet::empty();
-        slots.into_iter().for_each(|slot| set.insert(slot));
-        set
+        let mut bytes = [0; SlotSet::BYTES];
+        slots.into_iter().for_each(|slot| bytes[slot.index() >> 3] |= 1 << (slot.index() & 7));
+        SlotSet::from_bytes(&bytes)
     }
 }
 

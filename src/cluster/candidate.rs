@@ -128,7 +128,8 @@ impl Machine {
         let forbidden = self.settings.replica_no_failover && !is_manual(self);
         let wanted = self.is_gone(primary) || is_manual(self);
         // Without slots it may have been given keys of one that is on its way.
-        let has_data = primary.slot_count > 0 || !self.table.importing.is_empty();
+        let is_granted = self.table.arriving.values().any(|arrival| arrival.granted.is_some());
+        let has_data = primary.slot_count > 0 || is_granted || !self.table.importing.is_empty();
         (wanted && !forbidden && has_data).then_some(primary.id)
     }
 

@@ -15,6 +15,15 @@ const RANDOM_PING_DRAWS: usize = 5;
 /// Every this many crons replicas look for primaries that have none: they wait for seconds anyway.
 const MIGRATE_EVERY: u64 = 5;
 
+/// From so many nodes on pings are sent ahead of their time; of how many one is picked for that.
+const AHEAD_NODES_MIN: usize = 64;
+const AHEAD_DRAWS: usize = 64;
+
+/// Whether there is a link to a node, and no ping on its way.
+fn can_be_pinged(node: &Node) -> bool {
+    !node.is_me() && !node.is_handshake() && node.outbound.is_some() && node.ping_sent.is_none()
+}
+
 impl Machine {
     pub(super) fn cron(&mut self) {
         self.cron_count += 1;
@@ -26,9 +35,11 @@ impl Machine {
         if self.cron_count.is_multiple_of(RANDOM_PING_EVERY) {
             self.ping_at_random();
         }
+        self.ping_ahead();
         for id in self.pick(Machine::has_to_be_scanned) {
             self.scan(id);
         }
+        self.suspects = self.suspects && self.table.iter().any(|node| node.has(NodeFlags::PFAIL));
         self.seek_successor();
         self.expire_manual_failover();
         self.run_candidate();
@@ -109,20 +120,33 @@ impl Machine {
 
     /// Of a few nodes drawn at random, pings the one whose last answer is the oldest.
     fn ping_at_random(&mut self) {
-        let ids = self.table.ids();
         let mut oldest: Option<(Millis, NodeId)> = None;
         for _ in 0..RANDOM_PING_DRAWS {
-            let id = ids[self.rng.index(ids.len())];
-            let Some(node) = self.table.get(id) else { continue };
-            let busy = node.outbound.is_none() || node.ping_sent.is_some();
-            if node.is_me() || node.is_handshake() || busy {
+            let node = self.table.at(self.rng.index(self.table.node_count()));
+            if !can_be_pinged(node) {
                 continue;
             }
-            let drawn = (node.pong_received, id);
+            let drawn = (node.pong_received, node.id);
             oldest = Some(oldest.map_or(drawn, |oldest| oldest.min(drawn)));
         }
         if let Some((_, id)) = oldest {
             self.ping(id);
+        }
+    }
+
+    /// Pings one node that is halfway to being due. Gossip spreads its answer, which saves all
+    /// others their ping. Without that, what all have heard grows old everywhere in the same
+    /// moment, and then everybody pings everybody.
+    fn ping_ahead(&mut self) {
+        let (count, early) = (self.table.node_count(), Millis(self.ping_interval().0 / 2));
+        if count < AHEAD_NODES_MIN {
+            return;
+        }
+        let mut drawn = (0..AHEAD_DRAWS).map(|_| self.table.at(self.rng.index(count)));
+        let found =
+            drawn.find(|node| can_be_pinged(node) && self.now.since(node.pong_received) > early);
+        if let Some(node) = found {
+            self.ping(node.id);
         }
     }
 
@@ -167,6 +191,7 @@ impl Machine {
         let overdue = waiting_for.is_some_and(|waiting| waiting.min(silent_for) > timeout);
         if overdue && !node.has(NodeFlags::FAILING) {
             node.flags |= NodeFlags::PFAIL;
+            self.suspects = true;
             info!(node = %id, "node suspected");
             self.pending.state = true;
             // Those who are to replace it count who suspects it: they need not wait for our pings.

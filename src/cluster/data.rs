@@ -11,7 +11,7 @@ use super::flags::{MessageFlags, NodeFlags};
 use super::frame::{Body, Frame};
 use super::machine::Machine;
 use super::node::Node;
-use crate::base::{NodeId, SlotSet};
+use crate::base::{Millis, NodeId, SlotSet};
 use crate::shard::{Arbiters, Consent, Facts, Letter, Notes, Peer};
 
 /// What a member of the shard has said.
@@ -37,6 +37,8 @@ pub(super) struct DataTies {
     pub is_loaded: bool,
     /// Slots that went to others before the dataset was loaded: their keys go when it is.
     pub lost_before: SlotSet,
+    /// On a replica: slots that its primary has lost, and when.
+    pub lost_lately: Vec<(Millis, SlotSet)>,
 }
 
 impl DataTies {
@@ -49,6 +51,7 @@ impl DataTies {
             noted: Some(notes.clone()),
             is_loaded: false,
             lost_before: SlotSet::empty(),
+            lost_lately: Vec::new(),
         }
     }
 }

@@ -91,7 +91,7 @@ impl Machine {
             (primary.voted_at, primary.voted_for) = (Some(now), Some(candidate));
         }
         info!(node = %candidate, epoch = epoch.0, "vote given");
-        self.save();
+        self.pending.save = true;
         self.send_to(candidate, Body::AuthAck);
     }
 }

@@ -86,11 +86,10 @@ pub enum Input {
 /// What is to be done, in order.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Replaces `nodes.conf`; with `sync`, durably.
+    /// Replaces `nodes.conf` by [`super::Machine::saved_text`]; with `sync`, durably.
     Persist {
         /// Counts them.
         number: u64,
-        text: String,
         sync: bool,
     },
     ViewChanged(Arc<ClusterView>),

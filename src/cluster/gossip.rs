@@ -17,24 +17,27 @@ impl Machine {
         let me = self.my_id();
         let judges = self.table.get(sender).is_some_and(Node::is_voter);
         let is_failing = |entry: &GossipEntry| entry.flags.intersects(NodeFlags::FAILING);
-        let majority = if gossip.iter().any(is_failing) { self.table.majority() } else { 0 };
+        let counts = self.suspects && judges && gossip.iter().any(is_failing);
+        let majority = counts.then(|| self.table.majority());
         for entry in gossip.iter().filter(|entry| entry.node != me) {
-            if self.table.get(entry.node).is_none() {
-                self.learn_of(entry);
-            } else if !is_failing(entry) {
+            if !is_failing(entry) {
                 self.hear_of_health(sender, judges, entry);
+            } else if self.table.get(entry.node).is_none() {
+                self.learn_of(entry);
             } else if judges && sender != entry.node {
                 self.report_failure(entry.node, sender);
-                self.try_fail(entry.node, majority);
+                if let Some(majority) = majority {
+                    self.try_fail(entry.node, majority);
+                }
             }
         }
     }
 
-    /// A node that we know is fine for another. In a large cluster most of what a node does is
+    /// A node is fine for another. In a large cluster most of what a node does is
     /// this, a tenth of the table with every heartbeat: it is looked up once.
     fn hear_of_health(&mut self, sender: NodeId, judges: bool, entry: &GossipEntry) {
         let (now, life) = (self.now, self.settings.twice_timeout());
-        let Some(node) = self.table.get_mut(entry.node) else { return };
+        let Some(node) = self.table.get_mut(entry.node) else { return self.learn_of(entry) };
         if !node.failure_reports.is_empty() {
             if judges {
                 node.failure_reports.remove(&sender);

@@ -180,7 +180,7 @@ impl Machine {
     /// Keeps a frame back until what it says is on the disk.
     pub(super) fn hold(&mut self, frame: Action) {
         self.ledger.held.push(frame);
-        self.save_durably();
+        self.pending.sync = true;
     }
 
     /// The data of this node have a primary's role now.
@@ -193,9 +193,13 @@ impl Machine {
 
     /// Makes what was withheld public if nothing speaks against it any more.
     fn make_claims(&mut self) {
+        self.give_back_late_slots();
         let is_due = |withheld: &mut Withheld| withheld.save.is_none() && !withheld.is_replica;
         let Some(withheld) = self.ledger.withheld.take_if(is_due) else { return };
-        self.pending.view |= withheld.is_takeover;
+        if withheld.is_takeover {
+            self.pending.view = true;
+            self.inherit_losses();
+        }
         self.claim_taken_back();
         if withheld.is_news {
             self.send_pongs(|_| true);
@@ -224,7 +228,7 @@ impl Machine {
         ledger.latest += 1;
         let (number, held) = (ledger.latest, std::mem::take(&mut ledger.held));
         ledger.under_way = Some(Save { sync, epoch: self.current_epoch, held });
-        out.push(Action::Persist { number, text: self.saved_text(), sync });
+        out.push(Action::Persist { number, sync });
     }
 
     /// The save under way is over. If it has failed, what relied on it is not said.
@@ -236,6 +240,7 @@ impl Machine {
             debug!(held = save.held.len(), "what relies on a save that failed is not said");
             (self.ledger.owes, self.ledger.tried_at) = (true, self.now);
             self.data.noted = None;
+            self.withdraw_grants(&save.held);
             return;
         }
         if save.sync {

@@ -93,6 +93,8 @@ pub struct Machine {
     /// Forgotten nodes and until when they stay so.
     pub(super) blacklist: BTreeMap<NodeId, Millis>,
     pub(super) health: Health,
+    /// Some node may be suspected: heartbeats have to look for it.
+    pub(super) suspects: bool,
     pub(super) candidacy: Candidacy,
     pub(super) manual: ManualFailover,
     pub(super) succession: Succession,
@@ -127,6 +129,7 @@ impl Machine {
             current_epoch: Epoch(0),
             last_vote_epoch: Epoch(0),
             notes: Notes::default(),
+            grants: BTreeMap::new(),
         });
         let ledger = Ledger::open(&saved);
         let mut machine = Machine {
@@ -139,6 +142,7 @@ impl Machine {
             last_vote_epoch: saved.last_vote_epoch,
             blacklist: BTreeMap::new(),
             health: Health::new(),
+            suspects: true,
             candidacy: Candidacy::default(),
             manual: ManualFailover::default(),
             data_age: Millis::ZERO,
@@ -166,6 +170,7 @@ impl Machine {
             let shard = ReplId::random(&mut machine.rng);
             machine.table.me_mut().shard = Some(shard);
         }
+        machine.recall_grants(saved.grants);
         machine.announce();
         machine.follow_saved_primary();
         machine
@@ -322,7 +327,7 @@ impl Machine {
         let (current, last_vote) = (self.current_epoch, self.last_vote_epoch);
         let mut text = nodes_conf::render(&self.table, current, last_vote, tls);
         nodes_conf::add_notes(&mut text, &self.data.said.notes);
-        nodes_conf::add_arrivals(&mut text, &self.table.arriving);
+        nodes_conf::add_moves(&mut text, &self.table.arriving, &self.grants());
         text
     }
 
@@ -342,7 +347,7 @@ impl Machine {
     pub(super) fn raise_epoch(&mut self, epoch: Epoch) {
         assert!(epoch >= self.current_epoch, "the current epoch never goes back");
         self.current_epoch = epoch;
-        self.save();
+        self.pending.save = true;
     }
 
     /// Removes a node and its links.

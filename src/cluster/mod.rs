@@ -38,6 +38,7 @@ mod receive;
 pub mod redirect;
 mod replica_migration;
 mod roles;
+mod roster;
 mod send;
 pub mod settings;
 mod slots;

@@ -42,13 +42,28 @@ impl Address {
     }
 }
 
-/// What is known about a node.
+/// What is known about a node. What gossip and the cron read of every node comes first, in three
+/// lines of memory.
 #[derive(Clone, Debug)]
+#[repr(C)]
 pub struct Node {
     pub id: NodeId,
     pub flags: NodeFlags,
     /// Set on a replica whose primary is known.
     pub primary: Option<NodeId>,
+    pub pong_received: Millis,
+    pub slot_count: usize,
+    /// The link opened by this node.
+    pub outbound: Option<LinkId>,
+    /// The oldest PING that was not answered yet.
+    pub ping_sent: Option<Millis>,
+    /// When this node, told by an operator, greeted it last, as long as it has not opened a link of
+    /// its own: it may not have taken us in.
+    pub met_at: Option<Millis>,
+    /// When the ping was sent that it has answered last: so much later it still took us for alive.
+    pub vouched_at: Millis,
+    /// Primaries that hold it for failing, and when they last said so.
+    pub failure_reports: BTreeMap<NodeId, Millis>,
     pub address: Address,
     /// Empty when not announced.
     pub hostname: String,
@@ -60,16 +75,10 @@ pub struct Node {
     pub config_epoch: ConfigEpoch,
     /// The slots it owns; kept by [`super::node_table::NodeTable`] in step with the owners.
     pub slots: SlotSet,
-    pub slot_count: usize,
     /// When the entry was made; a handshake is given up some time after.
     pub created: Millis,
-    /// The oldest PING that was not answered yet.
-    pub ping_sent: Option<Millis>,
-    pub pong_received: Millis,
     /// When the pings were sent that it has not answered on the link that this node opened.
     pub unanswered: Vec<Millis>,
-    /// When the ping was sent that it has answered last: so much later it still took us for alive.
-    pub vouched_at: Millis,
     /// When the last valid frame came, of whatever type.
     pub data_received: Millis,
     /// When this node last answered its ping without holding it for failed: it may take writes for
@@ -87,15 +96,8 @@ pub struct Node {
     pub replication_offset: u64,
     /// Since when it serves slots without a working replica.
     pub orphaned_since: Option<Millis>,
-    /// Primaries that hold it for failing, and when they last said so.
-    pub failure_reports: BTreeMap<NodeId, Millis>,
-    /// The link opened by this node.
-    pub outbound: Option<LinkId>,
     /// The link opened by the peer.
     pub inbound: Option<LinkId>,
-    /// When this node, told by an operator, greeted it last, as long as it has not opened a link of
-    /// its own: it may not have taken us in.
-    pub met_at: Option<Millis>,
     /// A connection attempt of ours is under way.
     pub connecting: bool,
 }

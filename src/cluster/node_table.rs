@@ -13,14 +13,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::flags::NodeFlags;
 use super::migration::arrival::Arrivals;
 use super::node::Node;
+use super::roster::Roster;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Rng, Slot, SlotSet};
 
 /// See the module's head.
 #[derive(Clone, Debug)]
 pub struct NodeTable {
     me: NodeId,
-    nodes: BTreeMap<NodeId, Node>,
+    nodes: Roster,
     owner: Box<[Option<NodeId>]>,
+    /// Whether a slot has another owner than the one before it.
+    begins_share: Box<[bool]>,
     /// Slots whose owner has stopped claiming them: free for anyone who claims them.
     pub not_claimed: SlotSet,
     /// Slots that are being moved away from this node, or from the primary that it replicates, and
@@ -39,11 +42,13 @@ impl NodeTable {
     /// A table that knows `me` alone, a primary without slots.
     #[must_use]
     pub fn new(me: NodeId, now: Millis) -> NodeTable {
-        let node = Node::new(me, NodeFlags::MYSELF | NodeFlags::PRIMARY, now);
+        let mut nodes = Roster::default();
+        nodes.insert(Node::new(me, NodeFlags::MYSELF | NodeFlags::PRIMARY, now));
         NodeTable {
             me,
-            nodes: BTreeMap::from([(me, node)]),
+            nodes,
             owner: vec![None; Slot::COUNT].into_boxed_slice(),
+            begins_share: vec![false; Slot::COUNT].into_boxed_slice(),
             not_claimed: SlotSet::empty(),
             migrating: BTreeMap::new(),
             importing: BTreeMap::new(),
@@ -54,11 +59,11 @@ impl NodeTable {
 
     #[must_use]
     pub fn me(&self) -> &Node {
-        &self.nodes[&self.me]
+        &self.nodes[self.me]
     }
 
     pub fn me_mut(&mut self) -> &mut Node {
-        self.nodes.get_mut(&self.me).expect("I1: this node is in its table")
+        self.nodes.get_mut(self.me).expect("I1: this node is in its table")
     }
 
     #[must_use]
@@ -68,26 +73,32 @@ impl NodeTable {
 
     #[must_use]
     pub fn get(&self, id: NodeId) -> Option<&Node> {
-        self.nodes.get(&id)
+        self.nodes.get(id)
     }
 
     pub fn get_mut(&mut self, id: NodeId) -> Option<&mut Node> {
-        self.nodes.get_mut(&id)
+        self.nodes.get_mut(id)
     }
 
     /// All nodes in the order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.values()
+        self.nodes.iter()
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Node> {
-        self.nodes.values_mut()
+        self.nodes.iter_mut()
     }
 
     /// The ids, for loops that change nodes.
     #[must_use]
     pub fn ids(&self) -> Vec<NodeId> {
-        self.nodes.keys().copied().collect()
+        self.nodes.iter().map(|node| node.id).collect()
+    }
+
+    /// The node with so many before it in the order of ids.
+    #[must_use]
+    pub fn at(&self, rank: usize) -> &Node {
+        self.nodes.at(rank)
     }
 
     #[must_use]
@@ -98,18 +109,17 @@ impl NodeTable {
     /// Adds a node that owns nothing.
     pub fn insert(&mut self, node: Node) {
         assert!(node.slots.is_empty() && !node.is_me(), "I1, I2");
-        let before = self.nodes.insert(node.id, node);
-        assert!(before.is_none(), "a node is added once");
+        self.nodes.insert(node);
     }
 
     /// Removes a node other than me; its slots become unowned, its replicas lose their primary, its
     /// failure reports and the open slots that name it go.
     pub fn remove(&mut self, id: NodeId) -> Option<Node> {
         assert_ne!(id, self.me, "I1");
-        let slots: Vec<Slot> = self.nodes.get(&id)?.slots.iter().collect();
+        let slots: Vec<Slot> = self.nodes.get(id)?.slots.iter().collect();
         slots.into_iter().for_each(|slot| self.unassign(slot));
-        let removed = self.nodes.remove(&id);
-        for node in self.nodes.values_mut() {
+        let removed = self.nodes.remove(id);
+        for node in self.nodes.iter_mut() {
             node.failure_reports.remove(&id);
             if node.primary == Some(id) {
                 node.primary = None;
@@ -125,15 +135,14 @@ impl NodeTable {
     /// # Panics
     /// If the new id is taken.
     pub fn rename(&mut self, from: NodeId, to: NodeId) {
-        let Some(mut node) = self.nodes.remove(&from) else { return };
+        let Some(mut node) = self.nodes.remove(from) else { return };
         assert!(node.slots.is_empty(), "I2");
         node.id = to;
         if self.me == from {
             self.me = to;
         }
-        let before = self.nodes.insert(to, node);
-        assert!(before.is_none(), "an id is taken once");
-        for node in self.nodes.values_mut().filter(|node| node.primary == Some(from)) {
+        self.nodes.insert(node);
+        for node in self.nodes.iter_mut().filter(|node| node.primary == Some(from)) {
             node.primary = Some(to);
         }
     }
@@ -145,13 +154,33 @@ impl NodeTable {
 
     #[must_use]
     pub fn owner(&self, slot: Slot) -> Option<&Node> {
-        self.owner_id(slot).map(|id| &self.nodes[&id])
+        self.owner_id(slot).map(|id| &self.nodes[id])
     }
 
-    /// Neighbouring slots with one owner: how many, and who. O(slots), however many nodes there
-    /// are.
+    /// Neighbouring slots with one owner: how many, and who.
     pub fn shares(&self) -> impl Iterator<Item = (usize, Option<NodeId>)> {
-        self.owner.chunk_by(|one, next| one == next).map(|share| (share.len(), share[0]))
+        const BLOCK: usize = 64;
+        let blocks = (0..).step_by(BLOCK).zip(self.begins_share.as_chunks::<BLOCK>().0);
+        let ends = blocks
+            .filter(|(_, block)| **block != [false; BLOCK])
+            .flat_map(|(first, _)| first..first + BLOCK)
+            .filter(|at| self.begins_share[*at]);
+        ends.chain([Slot::COUNT]).scan(0, |begin, end| {
+            let begin = std::mem::replace(begin, end);
+            Some((end - begin, self.owner[begin]))
+        })
+    }
+
+    /// Writes into the slot map; who was there.
+    fn set_owner(&mut self, slot: Slot, owner: Option<NodeId>) -> Option<NodeId> {
+        let at = slot.index();
+        if at > 0 {
+            self.begins_share[at] = self.owner[at - 1] != owner;
+        }
+        if let Some(next) = self.owner.get(at + 1) {
+            self.begins_share[at + 1] = *next != owner;
+        }
+        std::mem::replace(&mut self.owner[at], owner)
     }
 
     /// Makes `id`, a known node, the slot's owner, and the claim a fresh one.
@@ -159,18 +188,18 @@ impl NodeTable {
     /// With its first slot a primary becomes one that is to have replicas, if others have some.
     pub fn assign(&mut self, slot: Slot, id: NodeId) {
         self.unassign(slot);
-        let is_first = self.nodes.get(&id).is_some_and(|node| node.slot_count == 0);
+        let is_first = self.nodes.get(id).is_some_and(|node| node.slot_count == 0);
         let wants_replicas = is_first && self.is_replicated(|primary| primary != id);
-        let node = self.nodes.get_mut(&id).expect("only known nodes own slots");
+        let node = self.nodes.get_mut(id).expect("only known nodes own slots");
         node.flags.set(NodeFlags::MIGRATE_TO, wants_replicas || node.has(NodeFlags::MIGRATE_TO));
         node.slots.insert(slot);
         node.slot_count += 1;
-        self.owner[slot.index()] = Some(id);
+        self.set_owner(slot, Some(id));
     }
 
     /// Whether any primary that `wanted` picks has a replica.
     fn is_replicated(&self, wanted: impl Fn(NodeId) -> bool) -> bool {
-        self.nodes.values().filter_map(|node| node.primary).any(wanted)
+        self.nodes.iter().filter_map(|node| node.primary).any(wanted)
     }
 
     /// Notes which primaries are to have replicas, as far as that can be told from a table that was
@@ -178,8 +207,8 @@ impl NodeTable {
     pub fn note_who_wants_replicas(&mut self) {
         let is_replicated = self.is_replicated(|_| true);
         let primaries: BTreeSet<NodeId> =
-            self.nodes.values().filter_map(|node| node.primary).collect();
-        for node in self.nodes.values_mut() {
+            self.nodes.iter().filter_map(|node| node.primary).collect();
+        for node in self.nodes.iter_mut() {
             if primaries.contains(&node.id) || (is_replicated && node.is_voter()) {
                 node.flags |= NodeFlags::MIGRATE_TO;
             }
@@ -189,11 +218,11 @@ impl NodeTable {
     /// Leaves the slot without an owner. What is migrating can only be migrated by its owner: that
     /// ends.
     pub fn unassign(&mut self, slot: Slot) {
-        if let Some(id) = self.owner[slot.index()].take() {
-            let node = self.nodes.get_mut(&id).expect("I2: owners are known");
+        if let Some(id) = self.owner_id(slot).and_then(|_| self.set_owner(slot, None)) {
+            let node = self.nodes.get_mut(id).expect("I2: owners are known");
             node.slots.remove(slot);
             node.slot_count -= 1;
-            if id == self.served_by() {
+            if !self.migrating.is_empty() && id == self.served_by() {
                 self.migrating.remove(&slot);
             }
         }
@@ -209,25 +238,25 @@ impl NodeTable {
     /// Leaves everything that `id` owns without an owner.
     pub fn unassign_all(&mut self, id: NodeId) {
         let slots: Vec<Slot> =
-            self.nodes.get(&id).map(|node| node.slots.iter().collect()).unwrap_or_default();
+            self.nodes.get(id).map(|node| node.slots.iter().collect()).unwrap_or_default();
         slots.into_iter().for_each(|slot| self.unassign(slot));
     }
 
     pub fn replicas_of(&self, primary: NodeId) -> impl Iterator<Item = &Node> {
-        self.nodes.values().filter(move |node| node.primary == Some(primary))
+        self.nodes.iter().filter(move |node| node.primary == Some(primary))
     }
 
     /// The node whose slots and epoch `node` stands for: its primary if it is a replica of a known
     /// one.
     #[must_use]
     pub fn primary_of<'a>(&'a self, node: &'a Node) -> &'a Node {
-        node.primary.and_then(|id| self.nodes.get(&id)).unwrap_or(node)
+        node.primary.and_then(|id| self.nodes.get(id)).unwrap_or(node)
     }
 
     /// Primaries that serve slots: those that vote.
     #[must_use]
     pub fn size(&self) -> usize {
-        self.nodes.values().filter(|node| node.is_voter()).count()
+        self.nodes.iter().filter(|node| node.is_voter()).count()
     }
 
     /// How many of them decide.
@@ -239,7 +268,7 @@ impl NodeTable {
     /// The highest version of any claim, and the cluster's clock.
     #[must_use]
     pub fn max_epoch(&self, current: Epoch) -> u64 {
-        let claims = self.nodes.values().map(|node| node.config_epoch);
+        let claims = self.nodes.iter().map(|node| node.config_epoch);
         claims.max().unwrap_or(ConfigEpoch(0)).0.max(current.0)
     }
 
@@ -251,19 +280,21 @@ impl NodeTable {
     /// Asserts the invariants. O(nodes + slots).
     pub fn check(&self) {
         let myselves: Vec<NodeId> =
-            self.nodes.values().filter(|node| node.is_me()).map(|node| node.id).collect();
+            self.nodes.iter().filter(|node| node.is_me()).map(|node| node.id).collect();
         assert_eq!(myselves, [self.me], "I1");
-        for node in self.nodes.values() {
+        for node in self.nodes.iter() {
             assert_eq!(node.slots.len(), node.slot_count, "I3: {}", node.id);
             assert!(!(node.is_primary() && node.is_replica()), "I4: {}", node.id);
         }
-        let owned: usize = self.nodes.values().map(|node| node.slot_count).sum();
+        let owned: usize = self.nodes.iter().map(|node| node.slot_count).sum();
         assert_eq!(owned, self.owner.iter().flatten().count(), "I2: counts");
+        let shares = self.owner.chunk_by(|one, next| one == next);
+        assert!(self.shares().eq(shares.map(|share| (share.len(), share[0]))), "I2: shares");
         let mut latest = self.me();
         for slot in Slot::all() {
             let Some(id) = self.owner_id(slot) else { continue };
             if latest.id != id {
-                latest = &self.nodes[&id]; // neighbours mostly have one owner
+                latest = &self.nodes[id]; // neighbours mostly have one owner
             }
             assert!(latest.slots.contains(slot), "I2: slot {slot}");
         }

@@ -100,6 +100,9 @@ impl Machine {
         node.well_at = header.cluster_ok.then_some(now);
         if header.config_epoch > node.config_epoch && header.primary.is_none() {
             node.config_epoch = header.config_epoch;
+            // An epoch goes with its claims: nobody is to hear the new one with the old ones.
+            let dropped = node.slots.without(&header.slots);
+            dropped.iter().for_each(|slot| self.table.not_claimed.insert(slot));
             self.save_soon();
         }
         if header.current_epoch > self.current_epoch {

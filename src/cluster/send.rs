@@ -176,18 +176,18 @@ impl Machine {
 
     /// A few nodes drawn at random and all that this node suspects.
     fn gossip_for(&mut self, peer: Option<NodeId>) -> Vec<GossipEntry> {
-        let nodes: Vec<&Node> = self.table.iter().collect();
-        let others = nodes.len().saturating_sub(2); // without me and the receiver
-        let wanted = GOSSIP_MIN.max(nodes.len() / GOSSIP_SHARE).min(others);
+        let count = self.table.node_count();
+        let others = count.saturating_sub(2); // without me and the receiver
+        let wanted = GOSSIP_MIN.max(count / GOSSIP_SHARE).min(others);
         let mut left = wanted;
         let mut chosen: Vec<&Node> = Vec::with_capacity(wanted);
-        let mut is_drawn = vec![false; nodes.len()];
+        let mut is_drawn = vec![false; count];
         for _ in 0..wanted * GOSSIP_DRAWS {
             if left == 0 {
                 break;
             }
-            let at = self.rng.index(nodes.len());
-            let node = nodes[at];
+            let at = self.rng.index(count);
+            let node = self.table.at(at);
             let is_out = node.is_me() || Some(node.id) == peer || node.has(NodeFlags::PFAIL);
             if is_out || std::mem::replace(&mut is_drawn[at], true) {
                 continue;
@@ -202,8 +202,10 @@ impl Machine {
         // The receiver hears if it is held for failed: it must not rely on this node.
         let receiver = peer.and_then(|peer| self.table.get(peer));
         chosen.extend(receiver.filter(|node| node.has(NodeFlags::FAIL)));
-        chosen
-            .extend(nodes.iter().filter(|node| node.has(NodeFlags::PFAIL) && !node.has(nameless)));
+        if self.suspects {
+            let is_suspected = |node: &&Node| node.has(NodeFlags::PFAIL) && !node.has(nameless);
+            chosen.extend(self.table.iter().filter(is_suspected));
+        }
         chosen.into_iter().map(|node| gossip_entry(node, self.settings.tls_bus)).collect()
     }
 

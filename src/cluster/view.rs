@@ -168,8 +168,9 @@ impl Machine {
     /// The picture as of now. O(slots + nodes).
     pub(super) fn view(&self) -> ClusterView {
         let nodes: Vec<&Node> = self.table.iter().filter(|node| !node.is_handshake()).collect();
+        let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
         let index_of = |id: NodeId| {
-            let at = nodes.binary_search_by_key(&id, |node| node.id).ok()?;
+            let at = ids.binary_search(&id).ok()?;
             u16::try_from(at).ok().map(NodeIndex)
         };
         let mut owners = Vec::with_capacity(Slot::COUNT);
@@ -177,6 +178,7 @@ impl Machine {
             let index = owner.and_then(index_of).unwrap_or(NodeIndex::NONE);
             owners.resize(owners.len() + count, index);
         }
+        self.unsettled_slots().for_each(|slot| owners[slot.index()] = NodeIndex::NONE);
         let open = |slots: &BTreeMap<Slot, NodeId>| {
             slots.iter().filter_map(|(slot, id)| Some((*slot, index_of(*id)?))).collect()
         };

@@ -187,6 +187,44 @@ fn a_target_that_is_killed_drops_what_had_arrived() {
     assert_eq!(target.client().run("DBSIZE"), Value::Int(300));
 }
 
+/// The kill comes after more and more answered writes: before, in and after the hand-over.
+#[test]
+fn nothing_answered_is_lost_when_source_or_target_is_killed_on_the_way() {
+    let mut cluster = TestCluster::start(2);
+    let settings = "--appendonly yes --appendfsync always --cluster-enabled yes \
+        --cluster-slot-migration-write-pause-timeout 1000 --cluster-node-timeout 3000";
+    for node in &mut cluster.nodes {
+        node.stop();
+        node.set_directives(&settings.split(' ').collect::<Vec<_>>());
+        node.restart();
+    }
+    cluster.wait_until_up();
+    let rounds = std::env::var("REDPOLL_ROUNDS").map_or(6, |n| n.parse().expect("a number"));
+    let (mut source, mut answered) = (0, 1);
+    tell(&cluster.nodes[0], "SET {b}count 1");
+    for round in 0..rounds {
+        let nodes = &mut cluster.nodes;
+        let mut client = nodes[source].client();
+        migrate(&nodes[source], "3300 3300", &nodes[1 - source]);
+        for _ in 0..round * 60 / rounds {
+            answered += 1;
+            assert_eq!(ask(nodes, &mut client, &["INCR", "{b}count"]), Value::Int(answered));
+        }
+        let victim = &mut nodes[(source + round) % 2];
+        victim.kill();
+        victim.restart();
+        cluster.wait_until_up();
+        eventually("one node serves all that was answered, and the other has nothing", || {
+            let ask = |node: usize, command| cluster.nodes[node].client().run(command);
+            let is_over = |node| ["", "success", "failed"].contains(&&*job(node, "state"));
+            source = usize::from(ask(0, "GET {b}count").is_error());
+            cluster.nodes.iter().all(is_over)
+                && ask(source, "GET {b}count") == Value::Bulk(answered.to_string().into())
+                && ask(1 - source, "CLUSTER COUNTKEYSINSLOT 3300") == Value::Int(0)
+        });
+    }
+}
+
 #[test]
 fn a_migration_waits_and_goes_on_as_an_operator_wants() {
     let cluster = TestCluster::start(2);

@@ -108,10 +108,8 @@ fn a_reshard_goes_on_with_who_takes_a_lost_nodes_place() {
         assert_eq!(slots_of(target), 5461 + 200);
         let alive = cluster.nodes.iter().enumerate().filter(|(index, _)| *index != dies);
         let alive = alive.map(|(_, node)| node).chain([&replica]);
-        let keys: i64 = alive.map(|node| node.client().run("DBSIZE").int()).sum();
-        // Who succeeded the source may still have copies of the last keys that had left it, in
-        // slots that it does not serve.
-        assert!(keys >= 4 * 500 && (source_dies || keys == 4 * 500), "{keys}");
+        let keys = || alive.clone().map(|node| node.client().run("DBSIZE").int()).sum::<i64>();
+        eventually("every key is there once", || keys() == 4 * 500);
     }
 }
 
@@ -139,6 +137,28 @@ fn a_rebalance_follows_weights_and_goes_on_with_its_plan() {
     assert!(kept.contains("\"moved\":true"), "{kept}");
     assert_eq!(slots_of(&cluster.nodes[0]), 5400);
     assert!(!std::path::Path::new(&plan).exists(), "it is carried out");
+}
+
+#[test]
+fn a_rebalance_spreads_bytes_and_load() {
+    for by in ["bytes", "load"] {
+        let cluster = TestCluster::start(3);
+        let first = &cluster.nodes[0];
+        let tags = (0..).map(|n| format!("t{n}")).filter(|tag| slot(tag) < 5000).take(60);
+        let mut all: Vec<Application> =
+            tags.map(|tag| Application::new(tag, first.port())).collect();
+        all.iter_mut().for_each(Application::round);
+        let mut tool = command(&["rebalance", &address(first), "--by", by, "--yes"]);
+        let mut tool = tool.spawn().expect("the program");
+        while tool.try_wait().expect("our own child").is_none() {
+            all.iter_mut().for_each(Application::round);
+        }
+        assert!(tool.wait().expect("our own child").success(), "{by}");
+        eventually("each node has a part of what one had", || {
+            let keys = cluster.nodes.iter().map(|node| node.client().run("DBSIZE").int());
+            keys.clone().all(|keys| keys > 0) && keys.sum::<i64>() == 4 * 60
+        });
+    }
 }
 
 #[test]

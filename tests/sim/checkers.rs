@@ -84,6 +84,8 @@ impl Votes {
 #[derive(Debug, Default)]
 pub struct Owners {
     claims: BTreeMap<u64, BTreeMap<NodeId, SlotSet>>,
+    /// What each has claimed last, which most frames repeat.
+    latest: BTreeMap<NodeId, (u64, SlotSet)>,
 }
 
 impl Owners {
@@ -94,7 +96,8 @@ impl Owners {
         }
         let epoch = header.config_epoch.0;
         let claims = self.claims.entry(epoch).or_default();
-        if claims.get(&header.sender) == Some(&header.slots) {
+        let claim = (epoch, header.slots.clone());
+        if self.latest.insert(header.sender, claim.clone()) == Some(claim) {
             return Ok(());
         }
         for (other, slots) in claims.iter().filter(|(other, _)| **other != header.sender) {
@@ -222,6 +225,30 @@ pub fn serve_apart(serving: &[(usize, SlotSet)]) -> Result<(), Violation> {
     Ok(())
 }
 
+/// A primary's writes around the fault that has ended its time, by their offsets.
+#[derive(Clone, Copy, Debug)]
+pub struct Loss {
+    /// What its best replica had at the fault.
+    pub replicated: u64,
+    /// What it had answered by then, and in the end.
+    pub answered: (u64, u64),
+    /// What its successor has.
+    pub inherited: u64,
+}
+
+impl Loss {
+    /// Where nothing is promised, no more is lost than the lag at the fault, and so many writes as
+    /// the primary could answer before it had to know.
+    pub fn is_bounded(&self, unaware: u64) -> Result<(), Violation> {
+        let lag = self.answered.0.saturating_sub(self.replicated);
+        let lost = self.answered.1.saturating_sub(self.inherited);
+        match self.inherited >= self.replicated && lost <= lag + unaware {
+            true => Ok(()),
+            false => Err(format!("{lost} writes lost with a lag of {lag}: {self:?}")),
+        }
+    }
+}
+
 /// All checkers.
 #[derive(Debug, Default)]
 pub struct Checkers {
@@ -307,6 +334,14 @@ mod tests {
         assert!(answers.give(shard, term(2), vec![3, 5], 6).is_ok(), "written before");
         assert!(answers.give(shard, term(2), vec![3, 6], 7).is_err());
         assert!(answers.give(shard, term(3), vec![7], 7).is_ok());
+    }
+
+    #[test]
+    fn a_loss_beyond_the_lag_is_found() {
+        let loss = Loss { replicated: 7, answered: (10, 12), inherited: 7 };
+        assert!(loss.is_bounded(2).is_ok());
+        assert!(loss.is_bounded(1).is_err(), "it went on for too long");
+        assert!(Loss { inherited: 6, ..loss }.is_bounded(9).is_err(), "another had more");
     }
 
     #[test]

@@ -4,7 +4,8 @@
 //! A run has two phases. Under faults, the safety checkers look at every frame that leaves a node.
 //! Then the faults end, and the cluster has to agree again within a bounded time.
 //! `REDPOLL_SIM_SEEDS=n` says how many seeds are run, `REDPOLL_SIM_SEED=x` the first, or the only
-//! one, which replays it; a failure prints its seed.
+//! one, which replays it; a failure prints its seed, and with `REDPOLL_SIM_LOG=1` what nodes
+//! logged.
 
 mod checkers;
 mod disk;
@@ -17,6 +18,8 @@ mod stories;
 mod succession;
 mod world;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use faults::Faults;
 use redpoll::base::Millis;
 use world::{Shape, Tally, World};
@@ -25,21 +28,34 @@ use world::{Shape, Tally, World};
 /// build.
 const DEFAULT_SEEDS: u64 = 10;
 
-/// Runs `test` for the wanted seeds; a panic names the seed.
+/// As in a node: most of what a large cluster does is to make and drop small blocks.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// A test ends when so many of its seeds have failed.
+const FAILURES_MAX: usize = 10;
+
+/// Runs `test` for the wanted seeds, and names those that fail.
 fn for_each_seed<T>(test: impl Fn(u64) -> T) -> Vec<T> {
-    struct NameSeed(u64);
-    impl Drop for NameSeed {
-        fn drop(&mut self) {
-            if std::thread::panicking() {
-                eprintln!("failed: replay with REDPOLL_SIM_SEED={}", self.0);
+    if std::env::var_os("REDPOLL_SIM_LOG").is_some() {
+        let log = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
+        drop(log.without_time().with_target(false).with_test_writer().try_init());
+    }
+    let (mut results, mut failed) = (Vec::new(), Vec::new());
+    for seed in wanted_seeds() {
+        match catch_unwind(AssertUnwindSafe(|| test(seed))) {
+            Ok(result) => results.push(result),
+            Err(_) => {
+                eprintln!("failed: replay with REDPOLL_SIM_SEED={seed}");
+                failed.push(seed);
             }
         }
+        if failed.len() == FAILURES_MAX {
+            break;
+        }
     }
-    let run = |seed| {
-        let _named_if_it_fails = NameSeed(seed);
-        test(seed)
-    };
-    wanted_seeds().into_iter().map(run).collect()
+    assert!(failed.is_empty(), "seeds that failed: {failed:?}");
+    results
 }
 
 fn wanted_seeds() -> Vec<u64> {

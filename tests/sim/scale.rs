@@ -16,6 +16,8 @@ const START: Millis = Millis(1_800_000_000_000);
 /// A frame takes so long, and a save.
 const DELAY: Millis = Millis(1);
 const SAVE_DELAY: Millis = Millis(10);
+/// When an attempt to connect to a host that is down fails.
+const UNREACHABLE_AFTER: Millis = Millis(3000);
 /// Nodes start one after the other.
 const START_EVERY: Millis = Millis(5);
 /// Every node hears of every other within half the node timeout.
@@ -96,14 +98,17 @@ impl Crowd {
 
     fn file(&self, of: usize) -> String {
         let (primaries, mut text) = (self.primaries(), String::new());
-        for (node, name) in self.names.iter().enumerate() {
+        let mut nodes: Vec<(&String, usize)> = self.names.iter().zip(0..).collect();
+        nodes.sort_unstable();
+        for (name, node) in nodes {
             let myself = if node == of { "myself," } else { "" };
             let (role, primary) = match node.checked_sub(primaries) {
                 None => ("master", "-"),
                 Some(rank) => ("slave", self.names[rank % primaries].as_str()),
             };
             let (ip, epoch) = (Crowd::ip(node), node % primaries + 1);
-            write!(text, "{name} {ip}:6379@16379 {myself}{role} {primary} 0 1 {epoch} connected")
+            let address = format!("{ip}:6379@16379,,shard-id={}", self.names[node % primaries]);
+            write!(text, "{name} {address} {myself}{role} {primary} 0 1 {epoch} connected")
                 .expect("a string takes all");
             if node < primaries {
                 let first = Slot::COUNT * node / primaries;
@@ -143,7 +148,8 @@ impl Crowd {
             }
             Event::Connect { from, to, target, ip, bus_port } => {
                 let Some(to) = to.filter(|to| self.machines[*to].is_some()) else {
-                    self.step(from, Input::ConnectFailed { node: target });
+                    let input = Input::ConnectFailed { node: target };
+                    self.schedule(UNREACHABLE_AFTER, Event::Reply { node: from, input });
                     return;
                 };
                 let (here, there) = (self.ends.len(), self.ends.len() + 1);

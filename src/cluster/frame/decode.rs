@@ -193,12 +193,15 @@ fn decode_heartbeat(
     if usize::from(gossip) * GOSSIP_LEN > reader.rest() {
         return Err(FrameError::Truncated { offset: reader.offset() });
     }
-    let gossip = (0..gossip).map(|_| decode_gossip(reader)).collect::<Result<Vec<_>, _>>()?;
+    let mut entries = Vec::with_capacity(gossip.into());
+    for _ in 0..gossip {
+        entries.push(decode_gossip(reader)?);
+    }
     let mut known = Vec::new();
     for _ in 0..extensions {
         known.extend(Extension::decode(reader)?);
     }
-    Ok(Body::Heartbeat(Heartbeat { kind, gossip, extensions: known }))
+    Ok(Body::Heartbeat(Heartbeat { kind, gossip: entries, extensions: known }))
 }
 
 fn decode_gossip(reader: &mut Reader<'_>) -> Result<GossipEntry, FrameError> {
@@ -313,7 +316,7 @@ impl<'a> Reader<'a> {
         if !is_ip_text(&field[..end]) {
             return Err(bad);
         }
-        Ok(field[..end].iter().map(|&byte| char::from(byte)).collect())
+        std::str::from_utf8(&field[..end]).map(str::to_owned).map_err(|_| bad)
     }
 }
 
@@ -321,5 +324,7 @@ impl<'a> Reader<'a> {
 /// may be one.
 pub(crate) fn is_ip_text(text: &[u8]) -> bool {
     text.len() < IP_LEN
-        && text.iter().all(|byte| byte.is_ascii_alphanumeric() || b".:%_-".contains(byte))
+        && text.iter().all(|byte| {
+            byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b':' | b'%' | b'_' | b'-')
+        })
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Body, Frame, GossipEntry, HEADER_LEN, Header, Heartbeat, IP_LEN};
+use super::{Body, Frame, GOSSIP_LEN, GossipEntry, HEADER_LEN, Header, Heartbeat, IP_LEN};
 
 impl Frame {
     /// The frame as it goes over the wire. O(length).
@@ -11,11 +11,11 @@ impl Frame {
     /// If the frame breaks a limit its maker has to keep: a message of 4 GiB, 64 Ki gossip entries.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(HEADER_LEN + 512);
         let (gossip, extensions) = match &self.body {
             Body::Heartbeat(heartbeat) => (heartbeat.gossip.len(), heartbeat.extensions.len()),
             _ => (0, 0),
         };
+        let mut out = Vec::with_capacity(HEADER_LEN + gossip * GOSSIP_LEN + 128);
         put_header(&mut out, &self.header, self.body.wire_type(), gossip, extensions);
         put_body(&mut out, &self.body);
         let len = u32::try_from(out.len()).expect("a frame is far below 4 GiB");

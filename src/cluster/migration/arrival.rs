@@ -11,7 +11,8 @@ use crate::cluster::nodes_conf::ranges;
 /// Slots whose keys are here, or partly, and which are still another node's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    pub source: NodeId,
+    /// Their source. That notes what it has granted in the same form, with the target here.
+    pub peer: NodeId,
     pub slots: SlotSet,
     /// The source has given the slots away, with the claim of this epoch. Known to replicas before
     /// anybody hears of it.
@@ -40,7 +41,7 @@ impl fmt::Display for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (job, arrival)) in self.0.iter().enumerate() {
             let separator = if at == 0 { "" } else { ";" };
-            write!(f, "{separator}{job}:{}:", arrival.source)?;
+            write!(f, "{separator}{job}:{}:", arrival.peer)?;
             match arrival.granted {
                 Some(epoch) => write!(f, "{epoch}")?,
                 None => f.write_str("-")?,
@@ -63,7 +64,7 @@ impl FromStr for Text {
 
 fn parse(text: &str) -> Option<(JobId, Arrival)> {
     let mut parts = text.split(':');
-    let (job, source) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let (job, peer) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
     let granted = match parts.next()? {
         "-" => None,
         epoch => Some(ConfigEpoch(epoch.parse().ok()?)),
@@ -75,5 +76,5 @@ fn parse(text: &str) -> Option<(JobId, Arrival)> {
         let numbers = slot(first)?.number()..=slot(last)?.number();
         numbers.filter_map(Slot::new).for_each(|slot| slots.insert(slot));
     }
-    Some((job, Arrival { source, slots, granted }))
+    Some((job, Arrival { peer, slots, granted }))
 }

@@ -1,22 +1,12 @@
-//! The source's part: which slots go, when they are held, given away, or taken back.
-//!
-//! From the grant on the slots may be the target's, whether this node hears of it or not. They are
-//! released when somebody claims them, when the target says that it has refused, or when a claim
-//! would have come by now: whoever took the slots in time has told everybody that it can reach, and
-//! this node hears from a majority, or takes no writes anyway.
+//! The source's part: which slots go, and when they are held. Then comes [`super::grant`].
 
 use tracing::warn;
 
-use super::{Block, Errand, Job, JobError, Order, Progress, Route, Side, Stage, Told};
-use crate::base::{ConfigEpoch, Epoch, JobId, Millis, NodeId, SlotSet};
+use super::{Block, Errand, Job, JobError, Order, Route, Side, Stage, Told};
+use crate::base::{JobId, NodeId, SlotSet};
 use crate::cluster::admin::AdminError;
-use crate::cluster::flags::NodeFlags;
 use crate::cluster::machine::Machine;
 use crate::resp::Value;
-
-/// By how much the epoch in which slots are taken back is beyond the highest known: a target that
-/// took them, and told nobody, has used the next one after the highest that it knew.
-const EPOCHS_BEYOND: u64 = 64;
 
 impl Machine {
     /// CLUSTER MIGRATESLOTS: all blocks are looked at before the first is begun.
@@ -87,23 +77,7 @@ impl Machine {
             port: address.client_port(self.settings.tls_bus),
             host: address.ip,
         };
-        self.add_job(Job {
-            id,
-            side: Side::Export,
-            source,
-            target,
-            ranges: block.ranges.clone(),
-            slots: block.slots.clone(),
-            stage: Stage::Connecting,
-            since: now,
-            created: now,
-            heard: now,
-            message: String::new(),
-            is_halted: false,
-            progress: Progress::default(),
-            write_pause: Millis::ZERO,
-            given_in: ConfigEpoch(0),
-        });
+        self.add_job(Job::new(id, Side::Export, (source, target), block.ranges.clone(), now));
         self.order(Order::Export(id, Errand::Begin(Box::new(route))));
     }
 
@@ -116,7 +90,7 @@ impl Machine {
         let Some(job) = self.jobs.get_mut(id) else { return };
         let stage = job.stage;
         let is_sign_of_life = !matches!(told, Told::Progress(_) | Told::Lost(_));
-        if is_sign_of_life && stage != Stage::Granted {
+        if is_sign_of_life && !stage.is_granted() {
             job.heard = now;
         }
         match told {
@@ -132,8 +106,9 @@ impl Machine {
             Told::WantsPause | Told::WantsSlots => {
                 self.end_job(id, Stage::Failed, "Unexpected state machine transition");
             }
+            Told::Refused(_) if stage == Stage::TakingBack => {}
             Told::Refused(reason) => self.end_job(id, Stage::Failed, &reason),
-            Told::Lost(_) if matches!(stage, Stage::Granted | Stage::TakingBack) => {
+            Told::Lost(_) if stage.is_granted() => {
                 warn!(job = %id, "the target is gone: others will say who has the slots");
             }
             Told::Lost(reason) => self.end_job(id, Stage::Failed, &reason),
@@ -148,42 +123,6 @@ impl Machine {
         }
         self.enter_stage(id, Stage::Paused);
         self.order(Order::Export(id, Errand::Drain));
-    }
-
-    fn grant_slots(&mut self, id: JobId) {
-        if self.manual.replica.is_some() {
-            self.end_job(id, Stage::Failed, "A failover occurred during slot export");
-            return;
-        }
-        let (epoch, now) = (self.table.me().config_epoch, self.now);
-        if let Some(job) = self.jobs.get_mut(id) {
-            (job.given_in, job.heard) = (epoch, now);
-        }
-        self.enter_stage(id, Stage::Granted);
-        self.order(Order::Export(id, Errand::Grant(epoch)));
-    }
-
-    /// What was given away and nobody has claimed yet.
-    fn given(&self) -> impl Iterator<Item = &Job> {
-        self.jobs.running().filter(|job| job.is_given())
-    }
-
-    /// Leaves out of what this node claims what it gave away in an earlier epoch: to claim that in
-    /// the present one would beat who has taken it, and cost what was written there.
-    pub(in crate::cluster) fn without_given(&self, mut slots: SlotSet) -> SlotSet {
-        let epoch = self.table.me().config_epoch;
-        for job in self.given().filter(|job| job.given_in < epoch) {
-            job.slots.iter().for_each(|slot| slots.remove(slot));
-        }
-        slots
-    }
-
-    /// The slots that this node has given to whom claims them in an epoch: they are gone, whatever
-    /// its own epoch is by now.
-    pub(in crate::cluster) fn given_to(&self, subject: NodeId, epoch: ConfigEpoch) -> SlotSet {
-        let is_taker = |target| subject == target || self.shares_shard(subject, target);
-        let given = self.given().filter(|job| job.given_in <= epoch && is_taker(job.target));
-        given.flat_map(|job| job.slots.iter()).collect()
     }
 
     /// One of this node's replicas is to take over by agreement; whether it may.
@@ -221,21 +160,12 @@ impl Machine {
 
     pub(super) fn tend_export(&mut self, id: JobId) {
         let (now, settings) = (self.now, &self.settings);
-        let is_in_touch = !self.is_in_doubt() && now < self.lease();
         let (patience, pause_max) = (settings.job_patience, settings.job_pause_max);
-        let claimed_by = pause_max.max(settings.twice_timeout());
         let Some(job) = self.jobs.get_mut(id) else { return };
-        let target = self.table.get(job.target);
-        // One that is only not heard here may have claimed the slots, and serve them.
-        let has_not_claimed = target.is_none_or(|target| {
-            target.has(NodeFlags::FAIL) || target.data_received > job.heard + claimed_by
-        });
         let (waited, silent) = (now.since(job.since), now.since(job.heard));
         match job.stage {
-            // Who was stopped or cut off meanwhile has missed what was said.
-            Stage::Granted if !is_in_touch => job.heard = now,
-            Stage::Granted if silent > claimed_by && has_not_claimed => self.take_back(id),
-            Stage::Granted | Stage::TakingBack => {}
+            Stage::Granted | Stage::Unsettled => self.tend_grant(id),
+            Stage::TakingBack => {}
             Stage::Paused if waited > pause_max => {
                 self.end_job(id, Stage::Failed, "Unpaused before failover completed");
             }
@@ -247,32 +177,15 @@ impl Machine {
         }
     }
 
-    /// Nobody has claimed the slots: they stay, also if the target believes to have them.
-    fn take_back(&mut self, id: JobId) {
-        warn!(job = %id, "the target has not claimed the slots in time: they stay here");
-        let highest = self.table.max_epoch(self.current_epoch);
-        self.withhold_claims(true);
-        self.take_epoch(Epoch(highest + EPOCHS_BEYOND));
-        self.enter_stage(id, Stage::TakingBack);
-    }
-
-    /// What this node owns is on the disk: it claims again what it has taken back. Before, whoever
-    /// claims what it was given has it.
-    pub(in crate::cluster) fn claim_taken_back(&mut self) {
-        let is_due = |job: &&Job| job.stage == Stage::TakingBack;
-        let due: Vec<JobId> = self.jobs.running().filter(is_due).map(|job| job.id).collect();
-        for id in due {
-            let message = "The target was granted the slots and did not take them";
-            self.end_job(id, Stage::Failed, message);
-        }
-    }
-
     /// Ends exports, all or those that are named.
     pub(super) fn cancel_jobs(&mut self, names: &[String]) -> Result<Value, AdminError> {
         for id in self.exports_named(names)? {
-            // What is granted is settled in a moment, and not here.
-            if self.jobs.get_mut(id).is_some_and(|job| !job.is_given()) {
-                self.end_job(id, Stage::Cancelled, "");
+            match self.jobs.get_mut(id).map(|job| job.stage) {
+                // The operator gives up what the target may have been written.
+                Some(Stage::Unsettled) => self.take_back(id),
+                // That is settled in a moment, and not here.
+                Some(Stage::Granted | Stage::TakingBack) | None => {}
+                Some(_) => self.end_job(id, Stage::Cancelled, ""),
             }
         }
         Ok(Value::ok())

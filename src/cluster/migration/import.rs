@@ -2,7 +2,7 @@
 
 use tracing::{info, warn};
 
-use super::{Arrival, Heard, Job, JobError, Order, Progress, Record, Side, Stage, Word};
+use super::{Arrival, Heard, Job, JobError, Order, Record, Side, Stage, Word};
 use crate::base::{ConfigEpoch, Epoch, JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;
@@ -34,31 +34,14 @@ impl Machine {
             return Err(JobError::OtherOwner.into());
         }
         let arriving = super::arrival::slots_of(&self.table.arriving);
-        let is_named = self.jobs.running().any(|job| job.id == id);
+        let is_named = self.jobs.is_running(id);
         if is_named || slots.iter().any(|slot| arriving.contains(slot)) {
             return Err(JobError::AlreadyImporting.into());
         }
-        let now = self.now;
-        self.add_job(Job {
-            id,
-            side: Side::Import { client },
-            source,
-            target: me,
-            ranges,
-            slots: slots.clone(),
-            stage: Stage::WaitingForAck,
-            since: now,
-            created: now,
-            heard: now,
-            message: String::new(),
-            is_halted: false,
-            progress: Progress::default(),
-            write_pause: Millis::ZERO,
-            given_in: ConfigEpoch(0),
-        });
+        self.add_job(Job::new(id, Side::Import { client }, (source, me), ranges, self.now));
         let record = Record::Establish { job: id, source, slots: slots.clone() };
         self.tell_replicas(&record, "");
-        self.table.arriving.insert(id, Arrival { source, slots, granted: None });
+        self.table.arriving.insert(id, Arrival { peer: source, slots, granted: None });
         self.save_durably();
         Ok(Value::ok())
     }
@@ -73,7 +56,7 @@ impl Machine {
         }
         match (word, stage) {
             (Heard::Ack, Stage::WaitingForAck) => self.enter_stage(id, Stage::ReceivingSnapshot),
-            (_, Stage::Granted) => {} // it is settled
+            _ if stage.is_granted() => {} // it is settled
             (Heard::Epoch(epoch), _) => self.heard_epoch(id, epoch),
             (Heard::Ack, _) => {}
             (Heard::SnapshotEof, Stage::WaitingForAck | Stage::ReceivingSnapshot) => {
@@ -112,7 +95,6 @@ impl Machine {
         self.withhold_claims(true);
         let me = self.my_id();
         slots.iter().for_each(|slot| self.table.assign(slot, me));
-        self.table.arriving.remove(&id);
         // The source may have got its epoch a moment ago, and told nobody else.
         self.raise_epoch(self.current_epoch.max(Epoch(given_in.0)));
         if self.bump_epoch().is_none() && self.table.me().config_epoch <= given_in {
@@ -121,6 +103,23 @@ impl Machine {
         self.pending.state = true;
         info!(job = %id, slots = slots.len(), "slots taken");
         self.enter_stage(id, Stage::Granted);
+    }
+
+    /// A claim that the disk has taken too long for is not made: the source may be about to take
+    /// the slots back. Their keys stay until the disk knows that, too.
+    pub(in crate::cluster) fn give_back_late_slots(&mut self) {
+        let is_late = |job: &&Job| {
+            let waited = self.now.since(job.since);
+            job.is_import() && job.stage == Stage::Granted && waited > self.settings.half_timeout()
+        };
+        for job in self.jobs.running().filter(is_late).cloned().collect::<Vec<Job>>() {
+            if self.table.get(job.source).is_some() {
+                warn!(job = %job.id, "the disk was too slow: granted slots are not claimed");
+                self.withhold_claims(true);
+                job.slots.iter().for_each(|slot| self.table.assign(slot, job.source));
+                self.enter_stage(job.id, Stage::TakingBack);
+            }
+        }
     }
 
     /// What this node owns is on the disk, and everybody hears of it: what it has taken is served.
@@ -149,7 +148,7 @@ impl Machine {
     pub(super) fn tend_import(&mut self, id: JobId) {
         let (now, patience) = (self.now, self.settings.job_patience);
         let Some(job) = self.jobs.get_mut(id) else { return };
-        if job.stage != Stage::Granted && now.since(job.heard) > patience {
+        if !job.stage.is_granted() && now.since(job.heard) > patience {
             self.end_job(id, Stage::Failed, "Timed out after too long with no interaction");
         }
     }
@@ -201,13 +200,13 @@ impl Machine {
             Record::Establish { job, source, slots } => {
                 let is_news = !self.table.arriving.contains_key(&job);
                 if is_news && source != primary {
-                    self.table.arriving.insert(job, Arrival { source, slots, granted: None });
+                    self.table.arriving.insert(job, Arrival { peer: source, slots, granted: None });
                     self.save();
                 }
             }
             Record::Granted { job } => {
                 let Some(arrival) = self.table.arriving.get_mut(&job) else { return };
-                let source = arrival.source;
+                let source = arrival.peer;
                 let epoch = self.table.get(source).map(|node| node.config_epoch);
                 if let Some(arrival) = self.table.arriving.get_mut(&job) {
                     arrival.granted = epoch;
@@ -227,7 +226,7 @@ impl Machine {
     /// it, and their source has not taken them back.
     pub(in crate::cluster) fn granted_arrivals(&mut self) -> Vec<Slot> {
         let is_granted = |arrival: &Arrival| {
-            let source = self.table.get(arrival.source);
+            let source = self.table.get(arrival.peer);
             arrival.granted.is_some() && source.map(|node| node.config_epoch) <= arrival.granted
         };
         let granted: Vec<JobId> = self
@@ -251,15 +250,16 @@ impl Machine {
         if !may_drop {
             return;
         }
-        let is_coming = |id: &JobId| self.jobs.running().any(|job| job.id == *id);
         let orphans: Vec<JobId> =
-            self.table.arriving.keys().copied().filter(|id| !is_coming(id)).collect();
+            self.table.arriving.keys().copied().filter(|id| !self.jobs.is_running(*id)).collect();
         for id in orphans {
             let Some(arrival) = self.table.arriving.remove(&id) else { continue };
-            info!(job = %id, "what had arrived by a migration that came to nothing is dropped");
             let me = self.my_id();
             let others = arrival.slots.iter().filter(|slot| self.table.owner_id(*slot) != Some(me));
             let others: Vec<Slot> = others.collect();
+            if !others.is_empty() {
+                info!(job = %id, "what had arrived by a migration that came to nothing is dropped");
+            }
             others.into_iter().for_each(|slot| self.pending.lost.insert(slot));
             self.save();
         }

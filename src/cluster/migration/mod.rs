@@ -7,10 +7,9 @@
 //!
 //! # Who owns the slots, at any moment
 //! - The source gives them away by one word, the grant, and serves nothing of them from then on
-//!   until it knows what came of it: [`export`] has the rules.
-//! - The target takes them only if the grant comes soon after it has asked: [`import`]. A source
-//!   that hears nothing for longer than a claim can take to get around takes them back, in an epoch
-//!   that beats what the target may have claimed and told nobody.
+//!   until it knows what came of it: [`grant`] has the rules.
+//! - The target claims them only if the grant comes soon after it has asked, and is on its disk
+//!   soon after that: [`import`].
 //! - Replicas of the target have the keys, too, and know of the job by [`Arrival`]s. One that takes
 //!   over drops what was never granted, and claims what was.
 //!
@@ -20,6 +19,7 @@ mod admin;
 pub mod arrival;
 mod error;
 mod export;
+mod grant;
 mod import;
 mod order;
 mod report;
@@ -54,7 +54,9 @@ pub enum Stage {
     /// The slots are the target's if it takes them. There: it has, and tells nobody before that is
     /// on the disk.
     Granted,
-    /// Nobody has claimed them in time: this node does, as soon as that is on the disk.
+    /// The target has failed, and may have taken them: nobody serves them until that is known.
+    Unsettled,
+    /// They were not claimed in time: they are the source's, as soon as that is on the disk.
     TakingBack,
     // At the target.
     WaitingForAck,
@@ -78,7 +80,7 @@ impl Stage {
             Stage::Replicating => "replicating",
             Stage::WaitingToPause => "waiting-to-pause",
             Stage::Paused => "failover-paused",
-            Stage::Granted | Stage::TakingBack => "failover-granted",
+            Stage::Granted | Stage::Unsettled | Stage::TakingBack => "failover-granted",
             Stage::WaitingForAck => "waiting-for-ack",
             Stage::ReceivingSnapshot => "receiving-snapshot",
             Stage::WaitingForPaused => "waiting-for-paused",
@@ -87,6 +89,11 @@ impl Stage {
             Stage::Failed => "failed",
             Stage::Cancelled => "cancelled",
         }
+    }
+
+    /// Whether the source has given the slots away, and what comes of that is open.
+    fn is_granted(self) -> bool {
+        matches!(self, Stage::Granted | Stage::Unsettled | Stage::TakingBack)
     }
 
     #[must_use]
@@ -145,13 +152,40 @@ pub struct Job {
 }
 
 impl Job {
+    /// One that has just begun.
+    fn new(
+        id: JobId,
+        side: Side,
+        (source, target): (NodeId, NodeId),
+        ranges: Vec<(Slot, Slot)>,
+        now: Millis,
+    ) -> Job {
+        Job {
+            id,
+            side,
+            source,
+            target,
+            slots: all_of(&ranges),
+            ranges,
+            stage: if side == Side::Export { Stage::Connecting } else { Stage::WaitingForAck },
+            since: now,
+            created: now,
+            heard: now,
+            message: String::new(),
+            is_halted: false,
+            progress: Progress::default(),
+            write_pause: Millis::ZERO,
+            given_in: ConfigEpoch(0),
+        }
+    }
+
     fn is_import(&self) -> bool {
         matches!(self.side, Side::Import { .. })
     }
 
     /// Whether its slots may be the target's, as far as their source knows.
     fn is_given(&self) -> bool {
-        !self.is_import() && matches!(self.stage, Stage::Granted | Stage::TakingBack)
+        !self.is_import() && self.stage.is_granted()
     }
 }
 
@@ -175,6 +209,10 @@ impl Jobs {
 
     fn running(&self) -> impl Iterator<Item = &Job> {
         self.list.iter().filter(|job| !job.stage.is_over())
+    }
+
+    pub(super) fn is_running(&self, id: JobId) -> bool {
+        self.running().any(|job| job.id == id)
     }
 
     fn get_mut(&mut self, id: JobId) -> Option<&mut Job> {
@@ -238,7 +276,7 @@ impl Machine {
     fn enter_stage(&mut self, id: JobId, stage: Stage) {
         let now = self.now;
         let Some(job) = self.jobs.get_mut(id) else { return };
-        if matches!(job.stage, Stage::Paused | Stage::Granted | Stage::TakingBack) {
+        if job.stage == Stage::Paused || job.stage.is_granted() {
             job.write_pause = job.write_pause + now.since(job.since);
         }
         tracing::debug!(job = %id, from = job.stage.name(), to = stage.name(), "slot migration");
@@ -250,6 +288,9 @@ impl Machine {
         let Some(job) = self.jobs.get_mut(id) else { return };
         message.clone_into(&mut job.message);
         let side = job.side;
+        if job.is_given() {
+            self.save_soon();
+        }
         tracing::info!(job = %id, state = stage.name(), reason = message, "slot migration ended");
         self.enter_stage(id, stage);
         self.pending.view = true;
@@ -290,6 +331,9 @@ impl Machine {
     /// Has the data plane hold what is to be held from now on: what is taken before it is seen to
     /// be here, and what was given away until it is seen to be elsewhere.
     pub(super) fn settle_holds(&mut self, out: &mut Vec<Action>) {
+        if self.jobs.running().next().is_none() && self.jobs.held.is_empty() {
+            return;
+        }
         let held = self.jobs.wants_held();
         if held == self.jobs.held {
             return;

@@ -32,6 +32,11 @@ pub struct Held {
 }
 
 impl Held {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.writes.is_empty() && self.all.is_empty()
+    }
+
     /// What is held by either.
     pub(super) fn and(&self, other: &Held) -> Held {
         let both = |one: &SlotSet, other: &SlotSet| one.iter().chain(other.iter()).collect();

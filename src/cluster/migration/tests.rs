@@ -2,6 +2,7 @@ use super::arrival::{Arrival, Arrivals, Text};
 use super::*;
 use crate::base::{ConfigEpoch, Rng};
 use crate::cluster::admin::{AdminContext, AdminError};
+use crate::cluster::flags::NodeFlags;
 use crate::cluster::state::State;
 use crate::cluster::{Action, Admin, Input, LocalKeys, Settings, nodes_conf};
 use crate::resp::Value;
@@ -122,7 +123,13 @@ fn a_target_takes_slots_when_they_are_granted_and_drops_what_came_to_nothing() {
     run(&mut target, heard(Heard::Granted)).0.expect("in order");
     assert!(target.table().me().config_epoch > ConfigEpoch(8), "its claim beats the source's");
     assert_eq!(target.table().owner_id(slot), Some(target.my_id()));
+    let mut slow = target.clone();
+    save(&mut target, NOW);
+    assert_eq!(stage(&target), Some(Stage::Success));
     assert!(!target.saved_text().contains("redpoll-arriving"));
+    save(&mut slow, NOW + Millis(20_000));
+    assert_eq!(stage(&slow), Some(Stage::Failed), "its source may have given up waiting");
+    assert_ne!(slow.table().owner_id(slot), Some(slow.my_id()));
 
     let (_, actions) = run(&mut other, heard(Heard::Broken("gone".to_owned())));
     let is_drop =
@@ -155,23 +162,47 @@ fn a_source_holds_gives_away_and_takes_back() {
     assert_eq!(tell(5, Told::Lost(String::new())), (None, Stage::Granted), "they may be taken");
     let epoch = source.table().me().config_epoch;
     let mut actions = Vec::new();
-    let stage = |source: &Machine| source.jobs().iter().next().map(|job| job.stage);
+    let saved = nodes_conf::parse(&source.saved_text(), NOW, false).expect("its own file");
+    let restarted = Machine::new(Settings::default(), saved, Rng::from_seed(1), NOW);
+    assert_eq!(stage(&restarted), Some(Stage::Granted), "a restart does not forget it");
     source.step(Millis(NOW.0 + 40_000), Input::Tick, &mut actions);
     assert_eq!(stage(&source), Some(Stage::Granted), "others may have heard the target's claim");
+    failed_target_is_given_up_by_an_operator_alone(source.clone());
     let target = source.table.get_mut(B.parse().expect("an id")).expect("known");
-    target.data_received = Millis(NOW.0 + 59_000);
+    target.vouched_at = Millis(NOW.0 + 59_000);
     source.step(Millis(NOW.0 + 60_000), Input::Tick, &mut actions);
     assert_eq!(stage(&source), Some(Stage::TakingBack), "it has spoken, and not claimed them");
-    let saves = (0..10).map(|number| Input::Saved { number, is_done: true });
-    saves.for_each(|saved| source.step(Millis(NOW.0 + 60_001), saved, &mut actions));
+    save(&mut source, NOW + Millis(60_001));
     assert_eq!(stage(&source), Some(Stage::Failed));
     assert!(source.table().me().config_epoch > ConfigEpoch(epoch.0 + 1));
+}
+
+fn failed_target_is_given_up_by_an_operator_alone(mut source: Machine) {
+    let is_served = |source: &Machine| source.view().is_mine(Slot::new(3).expect("a slot"));
+    source.table.get_mut(B.parse().expect("an id")).expect("known").flags |= NodeFlags::FAIL;
+    source.step(NOW + Millis(600_000), Input::Tick, &mut Vec::new());
+    assert_eq!((stage(&source), is_served(&source)), (Some(Stage::Unsettled), false));
+    assert!(source.jobs.held.is_empty(), "clients get an error, and do not wait");
+    source.cancel_jobs(&[]).expect("there is one");
+    save(&mut source, NOW + Millis(600_001));
+    assert_eq!((stage(&source), is_served(&source)), (Some(Stage::Failed), true));
+}
+
+fn stage(machine: &Machine) -> Option<Stage> {
+    machine.jobs().iter().next().map(|job| job.stage)
+}
+
+/// The disk does all that it was asked for, and what follows from that.
+fn save(machine: &mut Machine, now: Millis) {
+    for number in 0..10 {
+        machine.step(now, Input::Saved { number, is_done: true }, &mut Vec::new());
+    }
 }
 
 #[test]
 fn arrivals_are_read_as_they_were_written() {
     let slots = [0, 1, 2, 700, 16383].into_iter().filter_map(Slot::new).collect();
-    let arrival = |granted| Arrival { source: A.parse().expect("an id"), slots, granted };
+    let arrival = |granted| Arrival { peer: A.parse().expect("an id"), slots, granted };
     let one = arrival(Some(ConfigEpoch(12)));
     let other = Arrival { granted: None, ..one.clone() };
     let id = |digit: &str| digit.repeat(40).parse().expect("an id");

@@ -16,7 +16,7 @@ use std::fmt::Write as _;
 
 use crc_fast::{CrcAlgorithm, checksum};
 
-use super::{ARRIVALS, NOTES};
+use super::{ARRIVALS, GRANTS, NOTES};
 
 /// The first variable of such a line.
 pub(super) const SINCE: &str = "redpoll-since";
@@ -107,7 +107,7 @@ fn push_change(changes: &mut String, before: &str, now: &str) -> Option<()> {
         (Some(before), Some(now)) => {
             // These can be replaced, not taken back.
             let is_said = |name: &&str| now.contains(name) || !before.contains(name);
-            let is_sayable = [NOTES, ARRIVALS].iter().all(is_said);
+            let is_sayable = [NOTES, ARRIVALS, GRANTS].iter().all(is_said);
             return is_sayable.then(|| changes.extend([" ", now]));
         }
         (None, None) => {}

@@ -37,6 +37,8 @@ pub struct Saved {
     pub last_vote_epoch: Epoch,
     /// Of the shard's member that this node is.
     pub notes: Notes,
+    /// Slots that it has given away, and that nobody has claimed yet.
+    pub grants: Arrivals,
 }
 
 /// The file's text. `tls_bus`: the bus runs over TLS, so that the TLS port stands first.
@@ -62,16 +64,19 @@ pub fn add_notes(text: &mut String, notes: &Notes) {
 /// The variable that has the notes of the shard's member.
 const NOTES: &str = "redpoll-shard";
 
-/// Adds the slots that are arriving, as one more variable.
-pub fn add_arrivals(text: &mut String, arrivals: &Arrivals) {
-    if !arrivals.is_empty() {
-        text.truncate(text.trim_end().len());
-        let _ = writeln!(text, " {ARRIVALS} {}", arrival::Text(arrivals.clone()));
+/// Adds the slots that are arriving and those that were granted, as one more variable each.
+pub fn add_moves(text: &mut String, arrivals: &Arrivals, grants: &Arrivals) {
+    for (name, moves) in [(ARRIVALS, arrivals), (GRANTS, grants)] {
+        if !moves.is_empty() {
+            text.truncate(text.trim_end().len());
+            let _ = writeln!(text, " {name} {}", arrival::Text(moves.clone()));
+        }
     }
 }
 
-/// The variable that has them.
+/// The variables that have them.
 const ARRIVALS: &str = "redpoll-arriving";
+const GRANTS: &str = "redpoll-granted";
 
 /// How a node's line is written.
 #[derive(Clone, Copy, Debug)]
@@ -111,7 +116,12 @@ pub fn push_line(out: &mut String, table: &NodeTable, node: &Node, style: Style)
         table.primary_of(node).config_epoch,
         if connected { "connected" } else { "disconnected" },
     );
-    let runs = if node.slot_count > 0 { ranges(&node.slots) } else { Vec::new() };
+    let runs = match node.slot_count {
+        0 => Vec::new(),
+        // After a restart what it has given up would count as claimed in its latest epoch.
+        _ if style.keys => ranges(&node.slots.without(&table.not_claimed)),
+        _ => ranges(&node.slots),
+    };
     for (first, last) in runs {
         let _ =
             if first == last { write!(out, " {first}") } else { write!(out, " {first}-{last}") };

@@ -1,7 +1,7 @@
 //! Reading `nodes.conf`.
 
 use super::amend::{self, Amendment};
-use super::{ARRIVALS, NOTES, Saved};
+use super::{ARRIVALS, GRANTS, NOTES, Saved};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::frame::{EPOCH_MAX, is_ip_text};
@@ -99,8 +99,8 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
     let mut table = build(lines, now, count)?;
     table.arriving = vars.arriving;
     let current_epoch = Epoch(table.max_epoch(vars.current_epoch));
-    let Vars { last_vote_epoch, notes, .. } = vars;
-    Ok(Some(Saved { table, current_epoch, last_vote_epoch, notes }))
+    let Vars { last_vote_epoch, notes, grants, .. } = vars;
+    Ok(Some(Saved { table, current_epoch, last_vote_epoch, notes, grants }))
 }
 
 /// Gives nodes the epochs and slots that an amendment says.
@@ -156,6 +156,7 @@ struct Vars {
     last_vote_epoch: Epoch,
     notes: Notes,
     arriving: Arrivals,
+    grants: Arrivals,
 }
 
 impl Vars {
@@ -171,15 +172,17 @@ impl Vars {
                 "currentEpoch" => raise(&mut self.current_epoch, value)?,
                 "lastVoteEpoch" => raise(&mut self.last_vote_epoch, value)?,
                 NOTES => self.notes = value.parse().map_err(|_| ConfProblem::Vars)?,
-                ARRIVALS => {
-                    self.arriving =
-                        value.parse::<arrival::Text>().map_err(|_| ConfProblem::Vars)?.0;
-                }
+                ARRIVALS => self.arriving = moves(value)?,
+                GRANTS => self.grants = moves(value)?,
                 _ => {} // written by a later version
             }
         }
         Ok(())
     }
+}
+
+fn moves(text: &str) -> Result<Arrivals, ConfProblem> {
+    text.parse().map(|arrival::Text(moves)| moves).map_err(|_| ConfProblem::Vars)
 }
 
 fn parse_line(

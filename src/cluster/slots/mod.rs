@@ -6,13 +6,18 @@
 
 pub mod moves;
 
+use std::collections::BTreeSet;
+
 use tracing::{info, warn};
 
 use super::frame::{Body, Header};
 use super::machine::Machine;
 use super::migration::arrival::slots_of;
 use super::node::Node;
-use crate::base::{ConfigEpoch, Epoch, NodeId, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
+
+/// How long a primary may take to remove the keys of slots that it has lost.
+const REMOVAL_MAX: Millis = Millis::from_secs(10);
 
 impl Machine {
     /// Compares a sender's claims with the slot map: takes over what it has won, tells it what it
@@ -44,8 +49,7 @@ impl Machine {
         if winner.is_me() && self.ledger.is_withholding() {
             return;
         }
-        let mut slots = winner.slots.clone();
-        self.table.not_claimed.iter().for_each(|slot| slots.remove(slot));
+        let mut slots = winner.slots.without(&self.table.not_claimed);
         if winner.is_me() {
             slots = self.without_given(slots);
         }
@@ -63,13 +67,18 @@ impl Machine {
         if node.slots == *claims && self.table.not_claimed.is_empty() {
             return; // nearly every heartbeat
         }
+        // Two links lead here from each node: this frame was overtaken by a later one.
+        let is_stale = epoch < node.config_epoch;
         let is_heir = self.shares_shard(subject, my_primary);
         let given = self.given_to(subject, epoch);
         let mut lost = SlotSet::empty();
-        let mut changed = false;
+        let (mut changed, mut losers) = (false, BTreeSet::new());
         for slot in worth_a_look(claims, &node.slots, &self.table.not_claimed) {
             let owner = self.table.owner(slot);
             let owner_id = owner.map(|owner| owner.id);
+            if is_stale && owner.is_some() {
+                continue;
+            }
             if owner_id == Some(subject) {
                 match claims.contains(slot) {
                     true => self.table.not_claimed.remove(slot),
@@ -94,11 +103,11 @@ impl Machine {
             let target = self.table.migrating.get(&slot).copied().filter(|_| is_heir);
             self.table.assign(slot, subject);
             self.table.migrating.extend(target.map(|target| (slot, target)));
-            if let Some(owner) = owner_id.filter(|owner| self.shares_shard(subject, *owner)) {
-                self.redirect_moves(owner, subject);
-            }
+            losers.extend(owner_id);
             changed = true;
         }
+        losers.retain(|loser| self.shares_shard(subject, *loser));
+        losers.into_iter().for_each(|loser| self.redirect_moves(loser, subject));
         if changed {
             info!(node = %subject, epoch = epoch.0, lost = lost.len(), "slots changed owner");
             self.save_soon();
@@ -131,6 +140,23 @@ impl Machine {
             return;
         }
         if me.is_primary() {
+            lost.iter().for_each(|slot| self.pending.lost.insert(slot));
+        } else if !lost.is_empty() {
+            self.forget_old_losses();
+            self.data.lost_lately.push((self.now, lost.clone()));
+        }
+    }
+
+    /// A primary that was heard for a while after it had lost slots has told of their keys' end.
+    fn forget_old_losses(&mut self) {
+        let (now, age_max) = (self.now, REMOVAL_MAX + self.data_age);
+        self.data.lost_lately.retain(|(at, _)| now.since(*at) <= age_max);
+    }
+
+    /// This node has taken over: it removes the keys that its primary may not have come to.
+    pub(super) fn inherit_losses(&mut self) {
+        self.forget_old_losses();
+        for (_, lost) in std::mem::take(&mut self.data.lost_lately) {
             lost.iter().for_each(|slot| self.pending.lost.insert(slot));
         }
     }

@@ -35,7 +35,7 @@ fn a_vote_is_on_disk_before_it_leaves() {
     stage.hear(header, Body::AuthRequest);
     assert_eq!(votes(&mut stage), 1);
     assert!(stage.saved_durably_first());
-    let Some(Action::Persist { text, .. }) = stage.actions.first() else { panic!("saved") };
+    let text = stage.machine.saved_text();
     assert!(text.ends_with("vars currentEpoch 6 lastVoteEpoch 6\n"), "{text}");
     assert_eq!(stage.machine.last_vote_epoch(), Epoch(6));
 }

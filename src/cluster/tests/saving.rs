@@ -142,15 +142,11 @@ fn the_steps_of_an_operator_are_written_together() {
         let import = Admin::SetSlot(slot, SetSlot::Importing("b".repeat(40)));
         stage.admin(&import).expect("it is b's");
     }
-    let saved = |stage: &Stage| -> Vec<usize> {
-        let texts = stage.actions.iter().filter_map(|action| match action {
-            Action::Persist { text, .. } => Some(text.matches("-<-").count()),
-            _ => None,
-        });
-        texts.collect()
+    let saves = |stage: &Stage| {
+        stage.actions.iter().filter(|action| matches!(action, Action::Persist { .. })).count()
     };
-    assert_eq!(saved(&stage), [1], "the first at once");
+    assert_eq!(saves(&stage), 1, "the first at once");
     stage.now = stage.now + Millis(100);
     stage.step(Input::Tick);
-    assert_eq!(saved(&stage), [1, 10]);
+    assert_eq!((saves(&stage), stage.machine.saved_text().matches("-<-").count()), (2, 10));
 }

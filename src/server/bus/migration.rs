@@ -78,7 +78,7 @@ async fn close_soon(server: Arc<Server>, client: u64) {
 /// What workers hold from their next group on. Those that waited look again: their slots may be
 /// served, or elsewhere.
 fn hold(server: &Server, held: Held) {
-    let is_any = held != Held::default();
+    let is_any = !held.is_empty();
     let before = server.held.swap(Arc::new(held));
     server.conditions.set(Condition::SLOTS_HELD, is_any);
     let is_let_go = |now: &SlotSet, before: &SlotSet| before.iter().any(|slot| !now.contains(slot));

@@ -181,8 +181,8 @@ impl Bus {
         let Some(Record::Here(mut file)) = self.record.take() else { return Ok(()) };
         let is_save = |action: &Action| matches!(action, Action::Persist { .. });
         let first = self.actions.iter().position(is_save).map(|at| self.actions.remove(at));
-        if let Some(Action::Persist { number, text, sync }) = first {
-            let is_done = file.save(&text, sync);
+        if let Some(Action::Persist { number, sync }) = first {
+            let is_done = file.save(&self.machine.saved_text(), sync);
             file.is_usable()?;
             let saved = Input::Saved { number, is_done };
             self.machine.step(unix_millis(), saved, &mut self.actions);

@@ -41,9 +41,9 @@ impl Bus {
     fn perform_actions(&mut self) {
         for action in std::mem::take(&mut self.actions) {
             match action {
-                Action::Persist { number, text, sync } => {
+                Action::Persist { number, sync } => {
                     if let Some(Record::Away(registrar)) = &self.record {
-                        registrar.order(Save { number, text, sync });
+                        registrar.order(Save { number, text: self.machine.saved_text(), sync });
                     }
                 }
                 Action::ViewChanged(view) => self.publish_view(view),

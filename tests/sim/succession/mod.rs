@@ -1,5 +1,6 @@
 //! Primaries that come back without their data, and what is succeeded to besides.
 
+mod lag;
 mod moves;
 mod together;
 

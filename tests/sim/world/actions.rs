@@ -18,7 +18,8 @@ impl World {
                 return;
             }
             match action {
-                Action::Persist { number, text, sync } => {
+                Action::Persist { number, sync } => {
+                    let text = self.machine(node).saved_text();
                     self.begin_save(node, Save { number, text, sync });
                 }
                 Action::ViewChanged(view) => self.nodes[node].view = Some(view),
@@ -36,6 +37,7 @@ impl World {
                 }
                 Action::StopFollowing => {
                     self.tally.takeovers += 1;
+                    self.nodes[node].inherited = Some(self.nodes[node].offset);
                     self.nodes[node].following = None;
                     self.lead(node);
                     let life = self.nodes[node].life;
@@ -72,7 +74,8 @@ impl World {
         }
         let serves = |other: usize| {
             let view = self.nodes[other].view.as_ref();
-            view.is_some_and(|view| !view.awaits_successor())
+            let is_awake = self.pause_left(other) == Millis::ZERO;
+            is_awake && view.is_some_and(|view| !view.awaits_successor())
         };
         let reached = self.nodes[node].following.and_then(|primary| {
             self.running().into_iter().find(|other| {
@@ -82,7 +85,12 @@ impl World {
             })
         });
         match (self.nodes[node].following, reached) {
-            (None, _) => self.nodes[node].offset += 1,
+            (None, _) => {
+                self.nodes[node].offset += 1;
+                if self.takes_writes(node) {
+                    self.nodes[node].answered = self.nodes[node].offset;
+                }
+            }
             (Some(_), Some(primary)) => {
                 self.nodes[node].offset = self.nodes[primary].offset;
                 self.nodes[node].primary_seen = self.now;

@@ -29,7 +29,8 @@ impl World {
             let jump = up_to(faults.clock_jump_max).0.cast_signed();
             if self.rng.chance(tenth(faults.crash)) {
                 self.crash_for(node, downtime);
-                if faults.address_changes {
+                // If all move at once nobody knows where to look: node 0 stays.
+                if faults.address_changes && node != 0 {
                     self.change_address(node);
                 }
             } else if self.rng.chance(tenth(faults.pause)) {
@@ -56,14 +57,14 @@ impl World {
     /// A node that is down gets an address that nobody had, or exchanges its own with another that
     /// is down.
     fn change_address(&mut self, node: usize) {
-        let other = (0..self.nodes.len())
+        let other = (1..self.nodes.len())
             .find(|other| *other != node && self.nodes[*other].machine.is_none());
         match other {
             Some(other) => {
                 let ip = self.nodes[other].ip.clone();
                 self.nodes[other].ip = std::mem::replace(&mut self.nodes[node].ip, ip);
             }
-            None => self.nodes[node].ip = format!("10.0.{}.{}", self.steps % 250, node + 1),
+            None => self.nodes[node].ip = format!("10.0.{}.{}", self.tally.crashes, node + 1),
         }
         self.note(format!("node {node} is at {} now", self.nodes[node].ip));
     }

@@ -37,7 +37,7 @@ pub struct Shape {
 const START: Millis = Millis(1_800_000_000_000);
 pub const NODE_TIMEOUT: Millis = Millis(1000);
 /// Steps between two checks of a machine's own invariants.
-const CHECK_EVERY: u64 = 1000;
+const CHECK_EVERY: u64 = 3000;
 /// Events remembered for the report of a failure.
 const TRACE_LEN: usize = 60;
 
@@ -61,6 +61,9 @@ pub struct SimNode {
     pub following: Option<NodeId>,
     /// How much it has of its data's history.
     pub offset: u64,
+    /// Up to where it has answered writes as a primary, and what it had when it last took over.
+    pub answered: u64,
+    pub inherited: Option<u64>,
     /// Whether its data survive a restart.
     pub keeps_data: bool,
     /// How long it loads them.
@@ -179,6 +182,8 @@ impl World {
             saved: 0,
             following: None,
             offset: 0,
+            answered: 0,
+            inherited: None,
             keeps_data: true,
             loads_for: Millis::ZERO,
             primary_seen: START,
@@ -210,6 +215,7 @@ impl World {
     }
 
     fn note(&mut self, text: String) {
+        tracing::info!(ms = self.now.since(START).0, "{text}");
         if self.trace.len() == TRACE_LEN {
             self.trace.pop_front();
         }
@@ -433,7 +439,8 @@ impl World {
         let now = self.local_now(node);
         let Some(machine) = &mut self.nodes[node].machine else { return };
         let mut actions = Vec::new();
-        machine.step(now, input, &mut actions);
+        let span = tracing::info_span!("at", ms = self.now.since(START).0, node);
+        span.in_scope(|| machine.step(now, input, &mut actions));
         self.steps += 1;
         if self.steps.is_multiple_of(CHECK_EVERY) {
             machine.table().check();

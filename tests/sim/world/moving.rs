@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use redpoll::base::{JobId, Millis, Slot, SlotSet};
 use redpoll::cluster::migration::{Block, Command, Errand, Heard, Order, Route, Stage, Told, Word};
-use redpoll::cluster::state::State;
 use redpoll::cluster::{Admin, Input};
 
 use super::{Event, World};
@@ -80,12 +79,9 @@ impl World {
     /// Whether a node would take a write now.
     fn serves(&self, node: usize, slot: Slot) -> bool {
         let sim = &self.nodes[node];
-        let is_mine = sim.view.as_ref().is_some_and(|view| {
-            view.is_simply_mine(slot) && view.state == State::Ok && view.my_primary.is_none()
-        });
+        let is_mine = sim.view.as_ref().is_some_and(|view| view.is_simply_mine(slot));
         let is_held = sim.held.all.contains(slot) || sim.held.writes.contains(slot);
-        let has_lease = self.local_now(node) < self.machine(node).lease();
-        is_mine && !is_held && has_lease && self.pause_left(node) == Millis::ZERO
+        is_mine && !is_held && self.takes_writes(node)
     }
 
     /// An operator moves some of the slots that are written to, with their neighbours; often

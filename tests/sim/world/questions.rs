@@ -56,23 +56,33 @@ impl World {
             && epochs.len() == primaries.len()
     }
 
+    /// Whether a node would answer a write to a slot of its own now.
+    pub fn takes_writes(&self, node: usize) -> bool {
+        let sim = &self.nodes[node];
+        let (Some(machine), Some(view)) = (&sim.machine, &sim.view) else { return false };
+        let has_lease = self.local_now(node) < machine.lease();
+        let is_awake = sim.paused_until < self.now;
+        view.state == State::Ok && view.my_primary.is_none() && has_lease && is_awake
+    }
+
     /// Fails if two primaries take writes to one slot: where that is looked at. Where slots are
     /// moved it may be, until all have heard of it, and leases go by clocks that do not jump.
     pub(super) fn look_who_serves(&self) {
         if !self.serve_apart || self.nodes.iter().any(|node| node.clock_ahead != 0) {
             return;
         }
-        let serving: Vec<(usize, SlotSet)> = self
-            .running()
-            .into_iter()
-            .filter_map(|node| {
-                let (machine, view) = (self.machine(node), self.nodes[node].view.as_ref()?);
-                let may_write = view.state == State::Ok && self.local_now(node) < machine.lease();
-                let is_awake = self.nodes[node].paused_until < self.now;
-                let slots = machine.table().me().slots.iter().filter(|slot| view.is_mine(*slot));
-                (may_write && is_awake).then(|| (node, slots.collect()))
-            })
-            .collect();
+        let serving = self.running().into_iter().filter(|node| self.takes_writes(*node));
+        let owned: Vec<(usize, SlotSet)> =
+            serving.map(|node| (node, self.machine(node).table().me().slots.clone())).collect();
+        if serve_apart(&owned).is_ok() {
+            return;
+        }
+        // Who takes over owns slots before it serves them.
+        let served = |(node, slots): (usize, SlotSet)| {
+            let view = self.nodes[node].view.as_ref().expect("it takes writes");
+            (node, slots.iter().filter(|slot| view.is_mine(*slot)).collect())
+        };
+        let serving: Vec<(usize, SlotSet)> = owned.into_iter().map(served).collect();
         if let Err(violation) = serve_apart(&serving) {
             self.fail(&violation);
         }
