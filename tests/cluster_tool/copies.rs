@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redis, Redpoll};
-use support::{Stop, TestCluster, TestServer, Value, eventually};
+use support::{Kind, Stop, TestCluster, TestServer, Value, eventually};
 
 use crate::application::Application;
 use crate::{done, has_redis, run};
@@ -37,8 +37,21 @@ fn a_backup_is_restored_into_a_cluster_of_another_shape() {
 
 #[test]
 fn a_server_in_use_is_imported_with_all_that_changes() {
-    let kind = if has_redis() { Redis } else { Redpoll };
+    import_live(if has_redis() { Redis } else { Redpoll }, &[]);
+}
+
+#[test]
+fn a_server_is_imported_by_who_follows_it_as_a_replica() {
+    for kind in [Redpoll].into_iter().chain(has_redis().then_some(Redis)) {
+        let source = import_live(kind, &["--as-replica"]);
+        assert!(source.client().run("INFO stats").text().contains("sync_full:1"));
+    }
+}
+
+/// Returns the source.
+fn import_live(kind: Kind, options: &[&str]) -> TestServer {
     let source = TestServer::start_kind(kind, &[]);
+    source.client().run("CONFIG SET repl-diskless-sync-delay 0");
     for number in 0..2000 {
         source.client().run(&format!("SET key:{number} {number} PX 100000000"));
     }
@@ -57,7 +70,7 @@ fn a_server_in_use_is_imported_with_all_that_changes() {
             application
         });
         let mut import = crate::command(&["import", &node, "--from", &from, "--live"]);
-        let mut import = import.spawn().expect("the program");
+        let mut import = import.args(options).spawn().expect("the program");
         let mut application = Application::new("busy", cluster.nodes[0].port());
         eventually("changes arrive", || application.count() > 50);
         source.client().run("DEL gone");
@@ -74,6 +87,7 @@ fn a_server_in_use_is_imported_with_all_that_changes() {
     let refused = run(&["import", &node, "--from", &from]);
     assert_eq!(refused.code, 2, "the cluster has keys: {}", refused.err);
     assert_eq!(source.client().run("DBSIZE"), Value::Int(2004), "the source was only read");
+    source
 }
 
 #[test]

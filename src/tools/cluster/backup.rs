@@ -1,24 +1,19 @@
 //! `backup` and `restore`: a snapshot of each primary, and back into any cluster.
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 
-use super::address::Address;
-use super::deliver::{Courier, Parcel};
+use super::deliver::Courier;
 use super::error::ToolError;
-use super::link::Link;
 use super::member::Member;
+use super::snapshot::{self, Unpacking};
 use super::{Session, ranges, show};
-use crate::base::error::with_causes;
-use crate::base::{KeyHasher, Rng};
-use crate::engine::unix_millis;
-use crate::persist::rdb::file::{Loading, Record, Sink, load};
-use crate::persist::rdb::{Fault, Object, dump};
-use crate::types::Limits;
+use crate::persist::rdb::Fault;
+use crate::persist::rdb::file::{Record, Sink};
 
 #[derive(clap::Args)]
 pub(super) struct BackupOptions {
@@ -116,12 +111,15 @@ fn save(
     let mut link = session.link(&primary.address)?;
     // Not every version knows that nothing is to follow the snapshot.
     link.call(&["REPLCONF", "rdb-only", "1"])?;
-    let written = File::create(&path).map_err(|cause| failed("write", &path, cause))?;
-    let bytes = fetch(&mut link, BufWriter::new(written), &path, bar)?;
+    let broken = |cause| failed("write", &path, cause);
+    let mut written = File::create(&path).map_err(broken)?;
+    link.send(b"SYNC\r\n")?;
+    let bytes = snapshot::fetch(&mut link, bar, |part| written.write_all(part).map_err(broken))?;
+    written.sync_all().map_err(broken)?;
     drop(link);
     // It is read as a node would read it: a backup that cannot be is none.
     let mut tally = Tally::default();
-    read_file(&path, &mut tally)?;
+    snapshot::read(open(&path)?, path.display(), &mut tally)?;
     Ok(Snapshot {
         file,
         node: primary.address.to_string(),
@@ -130,59 +128,6 @@ fn save(
         keys: tally.0,
         bytes,
     })
-}
-
-/// Asks for a full copy, as a replica does, and writes it down. It begins with its length, or with
-/// a mark that ends it.
-fn fetch(
-    link: &mut Link,
-    mut to: BufWriter<File>,
-    path: &Path,
-    bar: &ProgressBar,
-) -> Result<u64, ToolError> {
-    const MARK_BYTES: usize = 40;
-    link.send(b"SYNC\r\n")?;
-    let mut head = link.stream()?;
-    // Empty lines say that the node is still at work.
-    let line = loop {
-        let begin = head.iter().position(|byte| !b"\r\n".contains(byte)).unwrap_or(head.len());
-        let _ = head.split_to(begin);
-        if let Some(end) = head.windows(2).position(|pair| pair == b"\r\n") {
-            let line = head.split_to(end + 2);
-            break String::from_utf8_lossy(&line[..end]).into_owned();
-        }
-        head.extend_from_slice(&link.stream()?);
-    };
-    let mark = line.strip_prefix("$EOF:").map(|mark| mark.as_bytes().to_vec());
-    let length = line.strip_prefix('$').and_then(|length| length.parse::<u64>().ok());
-    if mark.is_none() && length.is_none() {
-        return Err(link.refusal(&["SYNC"], line.trim_start_matches('-').as_bytes()));
-    }
-    bar.inc_length(length.unwrap_or(0));
-    let (mut count, mut rest) = (0, head);
-    let broken = |cause| failed("write", path, cause);
-    loop {
-        // The mark may have come in two parts.
-        let whole = match (&mark, length) {
-            (Some(mark), _) => rest.windows(MARK_BYTES).position(|end| end == mark),
-            (_, Some(length)) => {
-                (count + rest.len() as u64 >= length).then(|| (length - count) as usize)
-            }
-            _ => None,
-        };
-        let kept = if mark.is_some() { MARK_BYTES.min(rest.len()) } else { 0 };
-        let part = rest.split_to(whole.unwrap_or(rest.len() - kept));
-        to.write_all(&part).map_err(broken)?;
-        count += part.len() as u64;
-        bar.inc(part.len() as u64);
-        if whole.is_some() {
-            break;
-        }
-        rest.extend_from_slice(&link.stream()?);
-    }
-    let file = to.into_inner().map_err(|error| broken(error.into_error()))?;
-    file.sync_all().map_err(broken)?;
-    Ok(count)
 }
 
 /// Counts keys.
@@ -200,16 +145,6 @@ impl Sink for Tally {
     }
 }
 
-fn read_file(path: &Path, sink: &mut impl Sink) -> Result<(), ToolError> {
-    /// As many as any node may have.
-    const DATABASES: usize = 256;
-    let file = File::open(path).map_err(|cause| failed("read", path, cause))?;
-    let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_entropy()));
-    let loading = Loading { limits: &limits, databases: DATABASES, checksum: true };
-    let read = load(file, loading, sink);
-    read.map(drop).map_err(|error| failed("read", path, io::Error::other(with_causes(&error))))
-}
-
 /// Puts the keys of snapshots into the cluster, whichever nodes have which slots now.
 ///
 /// # Errors
@@ -218,26 +153,16 @@ pub(super) fn restore(session: &Session, options: &RestoreOptions) -> Result<(),
     let (entry, folder) = session.entry_and(&options.words)?;
     let files = files(Path::new(&folder))?;
     let picture = session.survey(entry.as_ref())?;
-    let primaries: Vec<Address> = picture.primaries().map(|one| one.address.clone()).collect();
-    let mut unpacking = Unpacking {
-        session,
-        courier: Courier::new(session, &picture, options.replace)?,
-        primaries,
-        bar: session.show.progress("restoring", 0),
-        elsewhere: 0,
-        failure: None,
-    };
+    let mut courier = Courier::new(session, &picture, options.replace)?;
+    let bar = session.show.progress("restoring", 0);
+    let mut unpacking = Unpacking::new(session, &picture, &mut courier, &bar, 0);
     for file in &files {
-        let read = read_file(file, &mut unpacking);
-        // What a node said is more to the point than that reading ended.
-        if let Some(failure) = unpacking.failure.take() {
-            return Err(failure);
-        }
-        read?;
+        unpacking.unpack(open(file)?, file.display())?;
     }
-    unpacking.courier.flush()?;
-    unpacking.bar.finish_and_clear();
-    let (done, elsewhere) = (unpacking.courier.done, unpacking.elsewhere);
+    let elsewhere = unpacking.elsewhere;
+    courier.flush()?;
+    bar.finish_and_clear();
+    let done = courier.done;
     session.show.say(format!("{} keys restored", done.keys));
     session.show.result(&serde_json::json!({
         "restored": done.keys, "kept": done.kept, "other_databases": elsewhere
@@ -269,55 +194,8 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, ToolError> {
     Ok(contents.snapshots.iter().map(|snapshot| path.join(&snapshot.file)).collect())
 }
 
-/// Takes keys out of a snapshot and sends them.
-struct Unpacking<'a> {
-    session: &'a Session,
-    courier: Courier,
-    primaries: Vec<Address>,
-    bar: ProgressBar,
-    /// Keys of other databases than 0.
-    elsewhere: u64,
-    failure: Option<ToolError>,
-}
-
-impl Unpacking<'_> {
-    /// Keeps why it failed, and ends reading.
-    fn note(&mut self, done: Result<(), ToolError>) -> Result<(), Fault> {
-        done.map_err(|error| {
-            self.failure = Some(error);
-            Fault::Truncated
-        })
-    }
-}
-
-impl Sink for Unpacking<'_> {
-    fn key(&mut self, record: Record) -> Result<(), Fault> {
-        if record.expiry.is_some_and(|at| at.is_over(unix_millis())) {
-            return Ok(());
-        }
-        if record.db != 0 {
-            self.elsewhere += 1;
-            return Ok(());
-        }
-        let entry = record.value.into_entry(&record.key, None, 0);
-        let payload = Some(dump::write(Object::of(entry.view()), true));
-        self.bar.inc(1);
-        let sent = self.courier.send(Parcel { key: record.key, payload, expiry: record.expiry });
-        self.note(sent)
-    }
-
-    fn function(&mut self, source: Vec<u8>) -> Result<(), Fault> {
-        let load: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &source];
-        let told = self
-            .primaries
-            .iter()
-            .try_for_each(|address| self.session.link(address)?.ask(&load).map(drop));
-        self.note(told)
-    }
-
-    fn counts(&mut self, _: u8, keys: u64, _: u64) {
-        self.bar.inc_length(keys);
-    }
+fn open(path: &Path) -> Result<File, ToolError> {
+    File::open(path).map_err(|cause| failed("read", path, cause))
 }
 
 fn failed(what: &str, path: &Path, cause: io::Error) -> ToolError {

@@ -195,6 +195,27 @@ impl Link {
         Ok(self.received.split())
     }
 
+    /// Gives back the end of what [`Link::stream`] has just returned.
+    pub(super) fn unread(&mut self, rest: BytesMut) {
+        self.received = rest;
+    }
+
+    /// The next line of a stream. Empty ones say that the node is still at work, and are skipped.
+    ///
+    /// # Errors
+    /// As [`Link::read`].
+    pub(super) fn line(&mut self) -> Result<String, ToolError> {
+        loop {
+            while let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
+                let line = self.received.split_to(end + 1);
+                if !line.trim_ascii().is_empty() {
+                    return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned());
+                }
+            }
+            self.receive()?;
+        }
+    }
+
     fn receive(&mut self) -> Result<(), ToolError> {
         let mut chunk = [0; 16 * 1024];
         let count = loop {

@@ -32,6 +32,7 @@ mod reshard;
 mod show;
 mod sizes;
 mod slots;
+mod snapshot;
 mod survey;
 
 use std::process::ExitCode;

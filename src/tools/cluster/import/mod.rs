@@ -2,6 +2,7 @@
 //! use. All keys are copied; those that change meanwhile are copied again, until the cluster has
 //! what the source has. The source is only read.
 
+mod replica;
 mod verify;
 mod watcher;
 
@@ -18,6 +19,7 @@ use super::deliver::{Courier, Parcel};
 use super::error::ToolError;
 use super::link::{Link, Login, Words, words};
 use super::picture::Picture;
+use super::snapshot::Unpacking;
 use super::{REPLY_LIMIT, Session, functions, mover, show, survey};
 use crate::base::Millis;
 use crate::engine::unix_millis;
@@ -47,12 +49,21 @@ pub(super) struct Options {
     /// Stay in step with the source until Ctrl-C: time to point applications to the cluster.
     #[arg(long)]
     live: bool,
+    /// Take a snapshot and follow the source as its replica, instead of scanning it.
+    #[arg(long)]
+    as_replica: bool,
     /// Overwrite keys that the cluster has already.
     #[arg(long, alias = "cluster-replace")]
     replace: bool,
     /// Keys are never taken away from the source.
     #[arg(long, alias = "cluster-copy", hide = true)]
     copy: bool,
+}
+
+impl Options {
+    fn login(&self) -> Login {
+        Login { user: self.from_user.clone(), password: self.from_pass.clone() }
+    }
 }
 
 /// A server that is copied.
@@ -81,7 +92,7 @@ struct Imported {
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let entry = session.entry(options.node.as_ref());
     let picture = session.survey(Some(&entry))?;
-    let login = Login { user: options.from_user.clone(), password: options.from_pass.clone() };
+    let login = options.login();
     let addresses = sources(options, &login)?;
     if addresses.iter().any(|address| picture.everybody().any(|own| own.address == *address)) {
         return Err(ToolError::Usage("the source is part of the cluster itself".to_owned()));
@@ -93,8 +104,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let mut sources: Vec<Source> = Vec::new();
     let mut listeners = Vec::new();
     for address in &addresses {
-        let listener = watcher::open(address, &login)?;
-        let (heard, tells) = (Arc::new(Heard::default()), listener.is_some());
+        let listener = if options.as_replica { None } else { watcher::open(address, &login)? };
+        let (heard, tells) = (Arc::new(Heard::default()), options.as_replica || listener.is_some());
         listeners.extend(listener.map(|link| (link, Arc::clone(&heard))));
         let mut link = Link::open(address, &login, REPLY_LIMIT)?;
         if let Some(database) = options.database {
@@ -172,6 +183,15 @@ fn copy(
     copy_functions(session, picture, sources)?;
     let bar = session.show.progress("copying", 0);
     for source in sources.iter_mut() {
+        if options.as_replica {
+            let address = &source.link.address;
+            let mut bytes = replica::start(address, &options.login(), Arc::clone(&source.heard))?;
+            let database = options.database.unwrap_or(0);
+            Unpacking::new(session, picture, &mut courier, &bar, database)
+                .unpack(&mut bytes, format!("the snapshot of {address}"))
+                .map_err(|error| source.heard.take().err().unwrap_or(error))?;
+            continue;
+        }
         bar.inc_length(source.link.number("DBSIZE")?);
         scan(source, |link, keys| {
             bar.inc(keys.len() as u64);

@@ -14,7 +14,7 @@ use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, Login};
 
 /// A look at whether it is to end, and a question to the server, so often.
-const TICK: Duration = Duration::from_millis(50);
+pub(super) const TICK: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What was heard. Shared by the thread that hears and the one that copies.
@@ -74,17 +74,39 @@ impl Heard {
         self.ended.store(true, Ordering::SeqCst);
     }
 
+    /// Has `catch_up` read what the server has told by now, again and again until the end.
+    pub(super) fn keep_up(&self, mut catch_up: impl FnMut() -> Result<(), ToolError>) {
+        while !self.ended.load(Ordering::SeqCst) {
+            if let Err(error) = catch_up() {
+                self.failure.lock().get_or_insert(error);
+                return;
+            }
+            self.answers.fetch_add(1, Ordering::SeqCst);
+            std::thread::sleep(TICK / 10);
+        }
+    }
+
+    /// Whether the server was only silent for a moment, and is still listened to.
+    pub(super) fn outlasts(&self, error: &ToolError) -> bool {
+        is_silence(error) && !self.ended.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn note<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.changed.lock().extend(keys.map(<[u8]>::to_vec));
+    }
+
+    pub(super) fn note_flush(&self) {
+        self.flushed.store(true, Ordering::SeqCst);
+    }
+
     fn hear(&self, push: &[Value]) {
         let [kind, keys] = push else { return };
         if kind.text() != Some(b"invalidate") {
             return;
         }
         match keys.items() {
-            Some(keys) => {
-                let keys = keys.iter().filter_map(|key| Some(key.text()?.to_vec()));
-                self.changed.lock().extend(keys);
-            }
-            None => self.flushed.store(true, Ordering::SeqCst),
+            Some(keys) => self.note(keys.iter().filter_map(Value::text)),
+            None => self.note_flush(),
         }
     }
 }
@@ -110,12 +132,7 @@ fn is_silence(error: &ToolError) -> bool {
 
 /// Hears until it is told to end; runs in a thread of its own.
 pub(super) fn listen(mut link: Link, heard: &Heard) {
-    while !heard.ended.load(Ordering::SeqCst) {
-        if let Err(error) = listen_once(&mut link, heard) {
-            heard.failure.lock().get_or_insert(error);
-            return;
-        }
-    }
+    heard.keep_up(|| listen_once(&mut link, heard));
 }
 
 fn listen_once(link: &mut Link, heard: &Heard) -> Result<(), ToolError> {
@@ -123,12 +140,8 @@ fn listen_once(link: &mut Link, heard: &Heard) -> Result<(), ToolError> {
     loop {
         match link.read() {
             Ok(Value::Push(push)) => heard.hear(&push),
-            Ok(_) => {
-                heard.answers.fetch_add(1, Ordering::SeqCst);
-                std::thread::sleep(TICK / 10);
-                return Ok(());
-            }
-            Err(error) if is_silence(&error) && !heard.ended.load(Ordering::SeqCst) => {}
+            Ok(_) => return Ok(()),
+            Err(error) if heard.outlasts(&error) => {}
             Err(error) => return Err(error),
         }
     }
