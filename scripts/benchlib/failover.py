@@ -4,6 +4,7 @@ Each round makes a new cluster of each kind, one after the other. Nothing is pin
 """
 
 import binascii
+import functools
 import itertools
 import signal
 import socket
@@ -23,7 +24,8 @@ PAUSE_TIMEOUT_MS = 2000
 TAG = "{b}"
 TAG_SLOT = 3300
 WRITERS = 4
-SLOTS_MOVED = 300
+# So many slots are moved empty, and so many with their share of so many keys.
+SLOTS_MOVED, FULL_SLOTS_MOVED, KEYS = 300, 1000, 1_500_000
 # Of so many shards so many lose their primary at once.
 MANY_SHARDS, MANY_KILLED = 10, 4
 MANY_TIMEOUT_MS = 2000
@@ -64,9 +66,7 @@ class Cluster:
 
     def key(self, index):
         """One that belongs to a shard."""
-        low, high = self.slots(index)
-        keys = (str(number) for number in itertools.count())
-        return next(key for key in keys if low <= binascii.crc_hqx(key.encode(), 0) % 16384 <= high)
+        return key_between(*self.slots(index))
 
     def is_up(self):
         infos = [bulk(node, "CLUSTER", "INFO") for node in self.nodes]
@@ -82,6 +82,17 @@ class Cluster:
             node.process.kill()
         for node in self.nodes:
             node.stop()
+
+
+@functools.cache
+def key_between(low, high):
+    """A key in one of these slots."""
+    keys = (str(number) for number in itertools.count())
+    return next(key for key in keys if low <= slot_of(key) <= high)
+
+
+def slot_of(key):
+    return binascii.crc_hqx(key.encode(), 0) % 16384
 
 
 def until(what, is_done, patience=60):
@@ -194,14 +205,29 @@ def values(node, key):
         return found
 
 
-def move_s(cluster):
-    """Seconds that redis-cli needs to move empty slots."""
-    source, target = (bulk(node, "CLUSTER", "MYID") for node in cluster.nodes[:2])
-    words = f"--cluster reshard 127.0.0.1:{cluster.nodes[0].port} --cluster-yes"
-    words += f" --cluster-from {source} --cluster-to {target} --cluster-slots {SLOTS_MOVED}"
+def reshard(source, target, slots):
+    """Seconds that redis-cli needs to move a node's first slots."""
+    names = [bulk(node, "CLUSTER", "MYID") for node in (source, target)]
+    words = f"--cluster reshard 127.0.0.1:{source.port} --cluster-yes"
+    words += f" --cluster-from {names[0]} --cluster-to {names[1]} --cluster-slots {slots}"
     begun = time.monotonic()
     subprocess.run(["redis-cli", *words.split()], stdout=subprocess.DEVNULL, check=True)
     return time.monotonic() - begun
+
+
+def move_s(cluster):
+    return reshard(*cluster.nodes[:2], SLOTS_MOVED)
+
+
+@functools.cache
+def moved_keys():
+    keys = (f"key:{number:012}" for number in range(KEYS))
+    return [request(["SET", key, "v" * 64]) for key in keys if slot_of(key) < FULL_SLOTS_MOVED]
+
+
+def move_keys_s(cluster):
+    cluster.nodes[0].load(moved_keys())
+    return reshard(*cluster.nodes[:2], FULL_SLOTS_MOVED)
 
 
 KILL = "kill to first write, timeout {} ms: ms"
@@ -211,6 +237,7 @@ CASES = {
     KILL_MANY.format(MANY_TIMEOUT_MS): (MANY_SHARDS, MANY_TIMEOUT_MS, all_served_ms),
     "writes lost after a pause of three timeouts": (SHARDS, PAUSE_TIMEOUT_MS, lost_writes),
     f"moving {SLOTS_MOVED} empty slots: s": (SHARDS, 15000, move_s),
+    f"moving {FULL_SLOTS_MOVED:,} slots with {KEYS / 16384:.0f} keys each: s": (SHARDS, 15000, move_keys_s),
 }
 
 

@@ -6,7 +6,7 @@ import statistics
 import subprocess
 import sys
 
-from .server import LOAD_CORE, pinned, request
+from .server import LOAD_CORE, Server, pinned, request
 
 KEYS = 1_000_000
 CLIENTS = 50
@@ -65,6 +65,8 @@ redis.call('EXPIRE', KEYS[1], 3600)
 return {passes and 1 or 0, tostring(tokens)}
 """
 NO_CALLS = "return tonumber(ARGV[1]) + #KEYS[1]"
+# About a millisecond.
+COMPUTES = "local sum = 0 for n = 1, 60000 do sum = sum + n % 7 end return sum"
 
 
 def evalsha(script, *words):
@@ -99,10 +101,9 @@ def fill_strings(server):
 
 def fill_scripts(server):
     """The keys of strings, and the scripts."""
-    bytes_per_key = fill_strings(server)
+    server.load([request(["SET", f"key:{n:012}", VALUE]) for n in shuffled()])
     for script in (GET_AND_SET, TOKEN_BUCKET, NO_CALLS):
         server.call("SCRIPT", "LOAD", script)
-    return bytes_per_key
 
 
 def fill_collections(server):
@@ -164,6 +165,27 @@ def measure(servers, workloads, cells, rounds, scale):
                     file=sys.stderr,
                 )
     return results
+
+
+def scaling(template, rounds):
+    """What a second worker does for scripts that compute; the lines that say so."""
+    workloads = {"computes": Workload(evalsha(COMPUTES, "key:__rand_int__"), scale=0.02)}
+    servers = []
+    try:
+        for count in ("1", "2"):
+            servers.append(Server(count, f"{template} --worker-threads {count}", is_pinned=False))
+            servers[-1].call("SCRIPT", "LOAD", COMPUTES)
+        cell = measure(servers, workloads, [("computes", 1)], rounds, 1)["computes", 1]
+    finally:
+        for server in servers:
+            server.stop()
+    one, two = (median(cell[count], 1) for count in ("1", "2"))
+    return [
+        f"Scripts that compute for {median(cell['1'], 0) / 1e6:.1f} ms each, on random slots, the server not pinned: "
+        f"{one:,.0f} a second with one worker,",
+        f"{two:,.0f} with two, ratio **{two / one:.2f}**.",
+        "",
+    ]
 
 
 def table(results, ours, other):

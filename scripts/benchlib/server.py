@@ -1,5 +1,6 @@
 """Servers under test: started pinned to a core, filled, measured, stopped."""
 
+import contextlib
 import pathlib
 import shlex
 import shutil
@@ -51,7 +52,11 @@ class Server:
 
     def cpu_ns(self):
         tasks = pathlib.Path(f"/proc/{self.process.pid}/task").iterdir()
-        return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks)
+        total = 0
+        for task in tasks:
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
+                total += int((task / "schedstat").read_text().split()[0])
+        return total
 
     def rss(self):
         """Resident bytes, once they stopped changing."""
