@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use super::resources::Hoard;
 use super::sweep::Sweep;
+use super::walk::give_way;
 use crate::base::{Rng, Slot};
 use crate::cluster::ClusterView;
 use crate::commands::Followers;
@@ -82,8 +83,10 @@ fn do_chores(server: &Server, patience: Duration) {
     chores.garbage.into_iter().for_each(|garbage| server.garbage.free(garbage));
     // Those that others have freed for want of memory are among them.
     server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
-    let tables = empty(server, &chores.lost_slots);
-    drop(tables);
+    for table in empty(server, &chores.lost_slots) {
+        drop(table);
+        give_way();
+    }
 }
 
 /// Takes the keys of slots that went to another node, and did not come back meanwhile.
@@ -91,6 +94,7 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
     let mut tables = Vec::new();
     let mut lost = lost.iter();
     while let Some(published) = server.cluster.as_ref().filter(|_| lost.len() > 0) {
+        give_way();
         // Every command that began while the slots were ours has ended once this is granted.
         let _alone = server.keyspace.gate().exclusive();
         let view = published.load();

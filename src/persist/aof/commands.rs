@@ -56,7 +56,9 @@ impl CommandEncoder {
     }
 
     fn end(&mut self, pause: &mut dyn FnMut(&mut Vec<u8>)) {
-        self.out.extend_from_slice(format!("*{}\r\n", self.count).as_bytes());
+        self.out.push(b'*');
+        self.out.extend_from_slice(itoa::Buffer::new().format(self.count).as_bytes());
+        self.out.extend_from_slice(b"\r\n");
         self.out.append(&mut self.words);
         self.count = 0;
         if self.out.len() >= PIECE_BYTES {

@@ -81,6 +81,14 @@ pub(super) struct Connection {
     alarm: Option<(Millis, Pin<Box<Sleep>>)>,
 }
 
+/// Has the task go on when the sockets of all others have been looked at. One that wakes itself
+/// would have dozens of turns before that.
+fn step_back(cx: &mut Context<'_>) -> Poll<()> {
+    let is_over = pin!(tokio::task::yield_now()).poll(cx).is_ready();
+    debug_assert!(!is_over, "it yields once");
+    Poll::Pending
+}
+
 impl Connection {
     pub(super) fn new(stream: Stream, session: Session, desk: Rc<Desk>) -> Connection {
         Connection {
@@ -122,10 +130,16 @@ impl Connection {
 
     /// Ready when the connection is over.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut has_run = false;
         loop {
             self.released = false;
             self.read_mail(cx);
             if self.runnable && !self.is_held_up() {
+                // Who is not answered, as the source of slots, would be read for as long as it
+                // sends.
+                if std::mem::replace(&mut has_run, true) {
+                    return step_back(cx);
+                }
                 self.run();
                 if self.puts_off(cx) {
                     return Poll::Pending;
@@ -149,7 +163,7 @@ impl Connection {
     }
 
     /// What has become of the connection now that it has run; `None` if it is to read on.
-    fn outcome(&mut self, cx: &Context<'_>) -> Option<Poll<()>> {
+    fn outcome(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
         match self.progress {
             Progress::Closing | Progress::Leaving if self.backlog.is_none() => {
                 Some(Poll::Ready(()))
@@ -158,8 +172,7 @@ impl Connection {
             _ if self.held_up => Some(Poll::Pending),
             Progress::Yielded => {
                 self.runnable = true;
-                cx.waker().wake_by_ref();
-                Some(Poll::Pending)
+                Some(step_back(cx))
             }
             Progress::Waiting => {
                 let has_enough = self.session.parser().buffered() > READ_AHEAD_MAX;

@@ -26,6 +26,7 @@ use crate::base::{ConfigEpoch, JobId};
 use crate::cluster::migration::{Errand, Progress, Route, Stage, Told};
 use crate::replication::LogReader;
 use crate::server::bus::Event;
+use crate::server::walk::give_way;
 
 /// Read from the log at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -204,6 +205,7 @@ impl Link {
                     Piece::Keys(bytes, keys) => {
                         self.await_turn(&mut pace, bytes.len()).await;
                         write.write_all(&bytes).await?;
+                        give_way();
                         progress.keys_done += keys;
                         let sent = progress.bytes_done + bytes.len() as u64;
                         progress.bytes_done = sent.min(before.bytes_done + portion.bytes);
