@@ -15,6 +15,9 @@ use parking_lot::Mutex;
 
 use crate::types::compact::prefetch;
 
+/// Bytes of a slab, and its alignment. With a quarter of that, what is left at its end and what the
+/// allocator notes down about it take another hundredth of all memory.
+const SLAB: usize = 64 << 10;
 const WORD: usize = size_of::<u64>();
 
 /// How slabs of one class are cut.
@@ -26,24 +29,20 @@ pub(super) struct Class {
     count: usize,
     /// Where the first block begins.
     front: usize,
-    /// Bytes of a slab, and its alignment.
-    slab: usize,
 }
 
 impl Class {
     pub(super) const fn new(size: usize) -> Class {
-        // At least sixty blocks or so, so that what is left at the end is little.
-        let slab = if size <= 256 { 16 << 10 } else { 64 << 10 };
-        let mut count = (slab - WORD) / size;
-        while front(count) + count * size > slab {
+        let mut count = (SLAB - WORD) / size;
+        while front(count) + count * size > SLAB {
             count -= 1;
         }
-        Class { size, count, front: front(count), slab }
+        Class { size, count, front: front(count) }
     }
+}
 
-    fn layout(&self) -> Layout {
-        Layout::from_size_align(self.slab, self.slab).expect("a slab's size is a power of two")
-    }
+fn layout() -> Layout {
+    Layout::from_size_align(SLAB, SLAB).expect("a slab's size is a power of two")
 }
 
 const fn front(count: usize) -> usize {
@@ -61,8 +60,8 @@ impl Slab {
     /// A slab whose blocks are all free.
     fn new(class: &Class) -> Slab {
         // SAFETY: the layout is not empty.
-        let start = unsafe { alloc(class.layout()) };
-        let start = NonNull::new(start).unwrap_or_else(|| handle_alloc_error(class.layout()));
+        let start = unsafe { alloc(layout()) };
+        let start = NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout()));
         let slab = Slab(start.cast());
         slab.set(0, class.count as u64);
         for at in 0..class.count.div_ceil(64) {
@@ -72,14 +71,14 @@ impl Slab {
         slab
     }
 
-    fn free(self, class: &Class) {
+    fn free(self) {
         // SAFETY: `new` has made it with this layout; it is no longer in its class.
-        unsafe { dealloc(self.0.as_ptr().cast(), class.layout()) };
+        unsafe { dealloc(self.0.as_ptr().cast(), layout()) };
     }
 
     /// The slab that a block is from.
-    fn of(block: NonNull<u8>, class: &Class) -> Slab {
-        let start = block.as_ptr().map_addr(|address| address & !(class.slab - 1));
+    fn of(block: NonNull<u8>) -> Slab {
+        let start = block.as_ptr().map_addr(|address| address & !(SLAB - 1));
         Slab(NonNull::new(start).expect("no slab begins at zero").cast())
     }
 
@@ -166,17 +165,17 @@ impl Slabs {
     /// # Safety
     /// They are blocks that `take` has handed out, and nobody uses them any more.
     pub(super) unsafe fn give(&self, class: &Class, blocks: &[NonNull<u8>]) -> u64 {
-        blocks.iter().for_each(|&block| prefetch(Slab::of(block, class).0.as_ptr()));
+        blocks.iter().for_each(|&block| prefetch(Slab::of(block).0.as_ptr()));
         let mut open = self.0.lock();
         let mut freed = 0;
         for &block in blocks {
-            let slab = Slab::of(block, class);
+            let slab = Slab::of(block);
             slab.give(class, block);
             match slab.free_count() {
                 1 => drop(open.insert(slab)),
                 count if count == class.count => {
                     open.remove(&slab);
-                    slab.free(class);
+                    slab.free();
                     freed += class.count * class.size;
                 }
                 _ => {}
