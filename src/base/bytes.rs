@@ -17,6 +17,7 @@ pub fn same_bytes(one: &[u8], other: &[u8]) -> bool {
         4..8 => same_ends::<4>(one, other),
         8..16 => same_ends::<8>(one, other),
         16..=32 => same_ends::<16>(one, other),
+        33..=64 => same_ends::<32>(one, other),
         _ => one == other,
     }
 }

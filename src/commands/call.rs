@@ -196,12 +196,13 @@ pub struct Inner<'a> {
     pub request: RawRequest<'a>,
     db: u8,
     /// In the order of the request.
-    pub keys: SmallVec<[Key<'a>; 8]>,
+    pub keys: SmallVec<[Key<'a>; 2]>,
 }
 
 impl<'a> Inner<'a> {
     /// Finds the request's keys in database `db`; `None` if it takes locks that are not held. What
     /// makes no sense as keys is the handler's to refuse.
+    #[inline]
     pub fn bind(
         cx: &mut Ctx<'_>,
         db: u8,
@@ -212,8 +213,10 @@ impl<'a> Inner<'a> {
             return None;
         }
         let mut keys = SmallVec::new();
-        for index in keys::in_order(command, request) {
-            keys.push(cx.db.key_if_locked(db, request.arg(index))?);
+        let add = |index| cx.db.key_if_locked(db, request.arg(index)).map(|key| keys.push(key));
+        match keys::in_a_row(command, request) {
+            Some(mut indexes) => indexes.try_for_each(add)?,
+            None => keys::in_order(command, request).try_for_each(add)?,
         }
         Some(Inner { command, request, db, keys })
     }

@@ -7,7 +7,7 @@ use crate::acl::Users;
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
-use crate::keyspace::{Claim, Claims, Held};
+use crate::keyspace::{Claim, Claims, Held, Work};
 use crate::replication::{Journal, Reach};
 use crate::resp::{Encoder, Mark, OwnedRequest, Value};
 use crate::spec::CmdError;
@@ -108,7 +108,7 @@ pub enum Anew {
     /// It gets the keyspace to itself: it takes locks that are not held.
     Alone,
     /// It goes to a thread for long scripts.
-    Apart { runs_functions: bool },
+    Apart { work: Work },
     /// What somebody claims is free again.
     After(Claim),
 }

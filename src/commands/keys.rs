@@ -75,6 +75,39 @@ pub fn in_order(
     found.into_iter().map(|(index, _)| index as usize)
 }
 
+/// The same without a search, where keys follow each other at even steps, as nearly all do. The
+/// request has as many arguments as its command wants.
+#[inline(always)]
+pub fn in_a_row(
+    command: &Registered,
+    request: RawRequest<'_>,
+) -> Option<impl Iterator<Item = usize> + use<>> {
+    let (mut next, end, step) = match command.key_range {
+        Some((first, last, step)) => {
+            let (first, far) = (usize::from(first), usize::from(last.unsigned_abs()));
+            let last = if last >= 0 { first + far } else { request.len() - far };
+            (first, request.len().min(last + 1), usize::from(step))
+        }
+        None => counted(command, request).map(|(first, end)| (first, end, 1))?,
+    };
+    Some(std::iter::from_fn(move || {
+        let index = next;
+        next += step;
+        (index < end).then_some(index)
+    }))
+}
+
+/// Where keys begin and end that follow their number, if there are no others and it makes sense.
+fn counted(command: &Registered, request: RawRequest<'_>) -> Option<(usize, usize)> {
+    let ([only], None) = (command.spec.keys, command.find_keys) else { return None };
+    let (Begin::Index(at), Find::Count { index, first, step: 1 }) = (only.begin, only.find) else {
+        return None;
+    };
+    let count = usize::try_from(parse_i64(request.get(usize::from(at + index))?)?).ok()?;
+    let first = usize::from(at + first);
+    (first + count <= request.len()).then_some((first, first + count))
+}
+
 /// Finds the arguments that one key spec describes.
 ///
 /// # Errors

@@ -26,8 +26,8 @@ pub fn run_long_scripts(lane: usize, server: &Arc<Server>) {
 }
 
 fn run(worker: &mut Worker, call: LongCall) {
-    let LongCall { client, request, ticket, runs_functions } = call;
-    worker.stay = Stay::Long { runs_functions };
+    let LongCall { client, request, ticket, work } = call;
+    worker.stay = Stay::Long { work };
     let (server, shared) = (Arc::clone(&worker.server), Arc::clone(&client.shared));
     let mut session = Session::new(client);
     let mut bytes = Vec::new();

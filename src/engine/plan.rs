@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::eviction::{Bailiff, Room, Turn};
 use super::requests::Requests;
 use super::stage::Lent;
-use crate::base::{Millis, Slot};
+use crate::base::{Millis, Slot, same_bytes};
 use crate::commands::admission::{self, Latest};
 use crate::commands::{Registered, Table, scripting};
 use crate::config::Settings;
@@ -129,9 +129,15 @@ impl<'a> Group<'a> {
         command: &Registered,
         request: RawRequest<'_>,
     ) -> bool {
+        // The one before it would be alone if it were not quick.
+        let is_same = |step: &Step<'_>| {
+            step.command.is_some_and(|before| before.index == command.index)
+                && step.request.get(1).zip(request.get(1)).is_some_and(|(a, b)| same_bytes(a, b))
+        };
         command.spec.plan == Plan::Script
             && self.steps.len() < SCRIPTS_MAX
-            && scripting::is_quick(scene.server, request)
+            && (self.steps.last().is_some_and(is_same)
+                || scripting::is_quick(scene.server, request))
     }
 
     /// Takes one request: what it needs to run, or why it will not.

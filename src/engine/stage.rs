@@ -10,7 +10,7 @@ use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::commands::{Ctx, Effects, Followers, Table, Within};
 use crate::config::Settings;
-use crate::keyspace::{Claim, Counters, Expiry, Extent, Held, Key, Pass, Place, Wish};
+use crate::keyspace::{Claim, Counters, Expiry, Extent, Held, Key, Pass, Place, Wish, Work};
 use crate::resp::Encoder;
 use crate::state::conditions::Condition;
 use crate::state::transaction::Execution;
@@ -40,7 +40,7 @@ pub(super) enum Stay {
     #[default]
     Short,
     /// As long as its script takes.
-    Long { runs_functions: bool },
+    Long { work: Work },
 }
 
 /// The connection that commands run for.
@@ -66,8 +66,8 @@ pub(super) struct Locks<'k, 'a> {
 #[inline]
 fn pass_gate<'a>(lent: &Lent<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<Pass<'a>, Claim> {
     let gate = lent.server.keyspace.gate();
-    if let Stay::Long { runs_functions } = lent.stay {
-        return claim(lent, db, locks, runs_functions);
+    if let Stay::Long { work } = lent.stay {
+        return claim(lent, db, locks, work);
     }
     if locks.exclusive {
         return gate.exclusive_unless_claimed();
@@ -88,7 +88,7 @@ fn claim<'a>(
     lent: &Lent<'a>,
     db: u8,
     locks: &Locks<'_, '_>,
-    runs_functions: bool,
+    work: Work,
 ) -> Result<Pass<'a>, Claim> {
     let mut places: Vec<Place> =
         locks.keys.iter().map(|key| Place { db, slot: key.slot }).collect();
@@ -99,7 +99,7 @@ fn claim<'a>(
     let now = || lent.clock.time().0;
     let patience = lent.settings.busy_reply_threshold;
     let is_too_long = |since| patience > Millis::ZERO && now() >= since + patience;
-    let wish = Wish { extent, runs_functions, now: &now, is_too_long: &is_too_long };
+    let wish = Wish { extent, work, now: &now, is_too_long: &is_too_long };
     lent.server.keyspace.gate().enter_for_long((lent.lane, looking), &wish)
 }
 
@@ -128,19 +128,13 @@ pub(super) fn enter<'a, 'b, R>(
     let unix_micros = clock.unix_micros(began);
     let now = Millis(unix_micros / 1000);
     let conditions = conditions | server.conditions.due(now);
-    let hold = if exclusive { Held::whole } else { Held::lock };
-    let mut db = hold(&server.keyspace, client.db, keys, now);
-    let shows_all = is_trusted || client.flags.contains(ClientFlags::IMPORTS);
-    db.expiry = expiry(db.expiry, shows_all, conditions);
-    let followers = followers(server, settings, is_trusted, conditions);
-    followers.instruct(&mut db, settings);
     let mut cx = Ctx {
         lane,
         now,
         unix_micros,
         began,
         read_clock: clock::now,
-        db,
+        db: Held::new(&server.keyspace, client.db, now),
         out,
         client,
         server,
@@ -151,7 +145,7 @@ pub(super) fn enter<'a, 'b, R>(
         stats: server.stats.worker(lane),
         rng,
         effects,
-        followers,
+        followers: Followers::empty(),
         execution,
         may_block: !is_trusted,
         may_leave: !is_trusted && stay == Stay::Short && server.long_scripts.are_served(),
@@ -159,6 +153,12 @@ pub(super) fn enter<'a, 'b, R>(
         woken_by: None,
         tickets,
     };
+    let take = if exclusive { Held::take_all } else { Held::take_keys };
+    take(&mut cx.db, keys);
+    let shows_all = is_trusted || cx.client.flags.contains(ClientFlags::IMPORTS);
+    cx.db.expiry = expiry(cx.db.expiry, shows_all, conditions);
+    cx.followers = followers(server, settings, is_trusted, conditions);
+    cx.followers.instruct(&mut cx.db, settings);
     let result = work(&mut cx, keys);
     close(&mut cx);
     Ok(result)

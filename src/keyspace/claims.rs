@@ -48,20 +48,29 @@ impl Extent {
     }
 }
 
+/// What takes so long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Work {
+    Scripts,
+    /// These have one interpreter, which is taken then.
+    Functions,
+    /// Keys go to another node. That has a timeout of its own, so others wait for its end.
+    Transfer,
+}
+
 /// A claim, as those see it who meet it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     id: u64,
     /// When it began.
     pub since: Millis,
-    /// Whether functions run: these have one interpreter, which is taken then.
-    pub runs_functions: bool,
+    pub work: Work,
 }
 
 /// What somebody wants to work on for long.
 pub struct Wish<'w> {
     pub extent: Extent,
-    pub runs_functions: bool,
+    pub work: Work,
     pub now: &'w dyn Fn() -> Millis,
     /// Whether it is not worth waiting for a claim that began then.
     pub is_too_long: &'w dyn Fn(Millis) -> bool,
@@ -128,7 +137,7 @@ impl Claims {
     #[must_use]
     pub fn on_functions(&self) -> Option<Claim> {
         // Who has everything may call them, too.
-        self.find(|claim, extent| claim.runs_functions || *extent == Extent::All)
+        self.find(|claim, extent| claim.work == Work::Functions || *extent == Extent::All)
     }
 
     fn find(&self, wanted: impl Fn(&Claim, &Extent) -> bool) -> Option<Claim> {
@@ -166,7 +175,7 @@ impl Claims {
         loop {
             let taken = inner.entries.iter().find(|entry| entry.extent.meets(&wish.extent));
             if let Some(claim) = taken.map(|entry| entry.claim) {
-                if (wish.is_too_long)(claim.since) {
+                if claim.work != Work::Transfer && (wish.is_too_long)(claim.since) {
                     return Err(claim);
                 }
                 self.changed.wait_for(&mut inner, LOOK_EVERY);
@@ -183,7 +192,7 @@ impl Claims {
         }
         inner.latest += 1;
         let since = (wish.now)();
-        let claim = Claim { id: inner.latest, since, runs_functions: wish.runs_functions };
+        let claim = Claim { id: inner.latest, since, work: wish.work };
         let extent = wish.extent.clone();
         inner.entries.push(Entry { claim, extent, waiting: Vec::new() });
         self.count.store(inner.entries.len(), Ordering::Relaxed);

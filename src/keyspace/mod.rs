@@ -31,7 +31,7 @@ pub use access::{
     CollectionMut, Counters, Expiry, Garbage, Held, Incident, IncidentKind, Key, Lifetime,
     WrongType,
 };
-pub use claims::{Claim, Claims, Extent, Wish};
+pub use claims::{Claim, Claims, Extent, Wish, Work};
 pub use entry::{Entry, EntryMut, EntryRef};
 pub use evict::{Criteria, Eviction, Evictor, Order};
 pub use gate::{Gate, Pass};

@@ -255,6 +255,13 @@ impl<'a> RawRequest<'a> {
         self.spans.iter().map(move |&span| self.bytes(span))
     }
 
+    /// Some of its arguments, perhaps none, counted from 0.
+    #[inline]
+    #[must_use]
+    pub fn part(self, indexes: std::ops::Range<usize>) -> RawRequest<'a> {
+        RawRequest { spans: &self.spans[indexes], ..self }
+    }
+
     /// Bytes of all arguments together.
     #[must_use]
     pub fn bytes_total(self) -> usize {

@@ -30,7 +30,7 @@ pub(super) fn whole_request(
 
 /// Reads `sigil`, a number of one to six digits and a line break; the number and where the line
 /// ends.
-#[inline]
+#[inline(always)]
 fn small_number(input: &[u8], at: usize, sigil: u8) -> Option<(usize, usize)> {
     let line: &[u8; 4] = input.get(at..)?.first_chunk()?;
     let first = line[1].wrapping_sub(b'0');

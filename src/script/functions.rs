@@ -11,7 +11,7 @@ use super::libraries::redis;
 use super::lua::{Chunk, Frame, Kind, Lua, Outcome, Raise, SETTINGS};
 use super::{Habits, Host, Random, sandbox};
 use crate::base::words;
-use crate::resp::Encoder;
+use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
 
 /// A function that can be called.
@@ -35,8 +35,8 @@ pub struct Library {
 
 /// What a function is called with.
 pub struct Arguments<'a> {
-    pub keys: &'a [&'a [u8]],
-    pub args: &'a [&'a [u8]],
+    pub keys: RawRequest<'a>,
+    pub args: RawRequest<'a>,
 }
 
 /// Why a name is refused.

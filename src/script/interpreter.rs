@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::convert::write_result;
-use super::lua::{Chunk, Frame, Kind, Lua};
+use super::lua::{Chunk, Frame, Kind, Lua, WordTable};
 use super::{Host, Random, sandbox};
-use crate::resp::Encoder;
+use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
 
 /// Compiled scripts that an interpreter keeps; with more it forgets all.
@@ -20,8 +20,8 @@ pub struct Script<'a> {
     pub sha: Sha,
     /// Its text behind the first line, if that says what it may do.
     pub body: &'a [u8],
-    pub keys: &'a [&'a [u8]],
-    pub args: &'a [&'a [u8]],
+    pub keys: RawRequest<'a>,
+    pub args: RawRequest<'a>,
 }
 
 /// How a script failed.
@@ -38,60 +38,11 @@ pub struct Interpreter {
     lua: Lua,
     /// Notes where errors happen.
     handler: Chunk,
-    /// The table behind the globals.
-    globals: Chunk,
-    /// What each script gets there: KEYS and ARGV.
-    given: [Given; 2],
+    keys: WordTable,
+    args: WordTable,
     compiled: BTreeMap<Sha, Chunk>,
-}
-
-/// A table with a script's keys or arguments. The next script gets the same one: to make it, and to
-/// collect it, takes longer than many a script.
-#[derive(Clone, Copy)]
-struct Given {
-    name: Chunk,
-    table: Chunk,
-}
-
-impl Given {
-    /// Longer ones are made anew.
-    const LEN_MAX: usize = 16;
-
-    fn new(lua: &mut Lua, name: &[u8]) -> Given {
-        lua.frame().push_bytes(name);
-        let name = lua.keep();
-        lua.frame().push_table(0, 0);
-        Given { name, table: lua.keep() }
-    }
-
-    /// Gives a script the words, in the table behind the globals.
-    fn push(self, frame: &mut Frame<'_>, globals: usize, words: &[&[u8]]) {
-        frame.push_chunk(self.name);
-        if words.len() > Given::LEN_MAX {
-            push_words(frame, words);
-        } else {
-            frame.push_chunk(self.table);
-            set_words(frame, words);
-        }
-        frame.set(globals).expect("a name can be a key");
-    }
-
-    /// Empties the table behind a script; false if that has left something of its own there.
-    fn clear(self, frame: &mut Frame<'_>, count: usize) -> bool {
-        if count > Given::LEN_MAX {
-            return true;
-        }
-        frame.push_chunk(self.table);
-        let table = frame.top();
-        for index in 1..=count {
-            frame.push_nil();
-            frame.set_element(table, index);
-        }
-        frame.push_nil();
-        let is_empty = !frame.next(table) && !frame.has_metatable(table);
-        frame.truncate(table - 1);
-        is_empty
-    }
+    /// The one of them that was asked for last.
+    latest: Option<(Sha, Chunk)>,
 }
 
 /// A script's name in errors.
@@ -107,8 +58,9 @@ impl Interpreter {
         sandbox::set_up(&mut lua.frame(), true);
         let globals = lua.keep();
         let handler = lua.keep();
-        let given = [b"KEYS", b"ARGV"].map(|name| Given::new(&mut lua, name));
-        Interpreter { lua, handler, globals, given, compiled: BTreeMap::new() }
+        let [keys, args] =
+            ["KEYS", "ARGV"].map(|name| WordTable::new(&mut lua.frame(), globals, name));
+        Interpreter { lua, handler, keys, args, compiled: BTreeMap::new(), latest: None }
     }
 
     /// Bytes that the interpreter has.
@@ -129,7 +81,15 @@ impl Interpreter {
         self.chunk(sha, body).map(drop)
     }
 
+    #[inline]
     fn chunk(&mut self, sha: Sha, body: &[u8]) -> CmdResult<Chunk> {
+        match self.latest {
+            Some((latest, chunk)) if latest == sha => Ok(chunk),
+            _ => self.find_or_compile(sha, body).inspect(|chunk| self.latest = Some((sha, *chunk))),
+        }
+    }
+
+    fn find_or_compile(&mut self, sha: Sha, body: &[u8]) -> CmdResult<Chunk> {
         if let Some(chunk) = self.compiled.get(&sha) {
             return Ok(*chunk);
         }
@@ -164,42 +124,28 @@ impl Interpreter {
     ) -> Result<(), ScriptError> {
         let chunk = self.chunk(script.sha, script.body);
         let chunk = chunk.map_err(|error| ScriptError::new(error.wire().into_owned()))?;
-        let (handler, globals, given) = (self.handler, self.globals, self.given);
-        let words = [script.keys, script.args];
-        let (result, are_clean) = self.lua.with_host(host, |frame| {
-            frame.push_chunk(handler);
-            frame.push_chunk(globals);
-            given.iter().zip(words).for_each(|(given, words)| given.push(frame, 2, words));
+        let result = self.lua.with_host(host, |frame| {
+            frame.push_chunk(self.handler);
+            self.keys.fill(frame, script.keys);
+            self.args.fill(frame, script.args);
             frame.push_chunk(chunk);
             let result = match frame.call(0, Some(1), 1) {
                 Ok(()) => write_value(frame, out, on_error),
                 Err(_) => Err(read_error(frame, &name_of(&script.sha))),
             };
-            frame.truncate(0);
-            let are_clean = [0, 1].map(|at| given[at].clear(frame, words[at].len()));
-            (result, are_clean)
+            self.keys.clear(frame, script.keys.len());
+            self.args.clear(frame, script.args.len());
+            result
         });
-        for (given, is_clean) in self.given.iter_mut().zip(are_clean) {
-            if !is_clean {
-                self.lua.forget(given.table);
-                self.lua.frame().push_table(0, 0);
-                given.table = self.lua.keep();
-            }
-        }
         self.lua.tidy_up();
         result
     }
 }
 
-pub(super) fn push_words(frame: &mut Frame<'_>, words: &[&[u8]]) {
+pub(super) fn push_words(frame: &mut Frame<'_>, words: RawRequest<'_>) {
     frame.push_table(words.len(), 0);
-    set_words(frame, words);
-}
-
-/// Puts words into the table on top.
-fn set_words(frame: &mut Frame<'_>, words: &[&[u8]]) {
     let table = frame.top();
-    for (index, word) in words.iter().enumerate() {
+    for (index, word) in words.args().enumerate() {
         frame.push_bytes(word);
         frame.set_element(table, index + 1);
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use super::Client;
+use crate::keyspace::Work;
 use crate::resp::OwnedRequest;
 
 /// A request that is to run where nobody waits for its end but its client.
@@ -17,8 +18,7 @@ pub struct LongCall {
     pub request: OwnedRequest,
     /// Of the answer that the connection waits for.
     pub ticket: u64,
-    /// Whether functions are called.
-    pub runs_functions: bool,
+    pub work: Work,
 }
 
 /// See the module's head.

@@ -184,3 +184,23 @@ fn nobody_is_sent_after_a_key_before_replicas_know_that_it_has_left() {
     tell(target, "CONFIG SET min-replicas-to-ack 0");
     tell(target, &take);
 }
+
+#[test]
+fn only_who_needs_its_keys_waits_for_a_migrate() {
+    let source = TestServer::start(&["--worker-threads", "1", "--busy-reply-threshold", "1"]);
+    let target = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = target.local_addr().expect("an address").port();
+    tell(&source, "SET leaving value");
+    let (mut mover, mut reader) = (source.client(), source.client());
+    mover.send(format!("MIGRATE 127.0.0.1 {port} leaving 0 600000\r\n").as_bytes()).expect("sent");
+    let (mut courier, _) = target.accept().expect("it comes");
+    reader.send(b"EXISTS leaving\r\n").expect("sent");
+    (0..50).for_each(|_| tell(&source, "SET staying value"));
+    std::io::Write::write_all(&mut courier, b"+OK\r\n+OK\r\n").expect("SELECT and RESTORE");
+    assert!(mover.read().expect("an answer").is_ok());
+    assert_eq!(
+        reader.read().expect("an answer"),
+        Value::Int(0),
+        "it has waited, and heard no BUSY"
+    );
+}

@@ -185,35 +185,30 @@ pub fn add_keys<'a, A>(
     if !command.has_keys {
         return;
     }
-    let mut add = |index: usize| {
-        let bytes = request.arg(index);
-        // Pipelines often work on one collection.
-        let key = match keys.last() {
-            Some(latest) if same_bytes(latest.bytes, bytes) => {
-                Key::new(bytes, latest.hash, latest.slot)
-            }
-            _ => Key::new(bytes, keyspace.hash(bytes), Slot::of(bytes)),
-        };
-        keys.push(key);
-    };
-    if let Some((first, last, step)) = command.key_range {
-        let end = if last >= 0 {
-            usize::from(first) + last as usize
-        } else {
-            request.len() - usize::from(last.unsigned_abs())
-        };
-        let end = end.min(request.len() - 1);
-        let mut index = usize::from(first);
-        while index <= end {
-            add(index);
-            index += usize::from(step);
+    if let Some(indexes) = keys::in_a_row(command, request) {
+        for index in indexes {
+            add_key(request.arg(index), keyspace, keys);
         }
     } else if command.flags.contains(Flags::SHARD_CHANNELS) {
         let mut found = keys::Found::new();
         let find = |spec| keys::find_by_spec(spec, request, &mut found);
         drop(command.spec.keys.iter().try_for_each(find));
-        found.iter().for_each(|&(index, _)| add(index as usize));
+        found.iter().for_each(|&(index, _)| add_key(request.arg(index as usize), keyspace, keys));
     } else {
-        keys::in_order(command, request).for_each(add);
+        keys::in_order(command, request)
+            .for_each(|index| add_key(request.arg(index), keyspace, keys));
     }
+}
+
+#[inline(always)]
+fn add_key<'a, A>(bytes: &'a [u8], keyspace: &Keyspace, keys: &mut SmallVec<A>)
+where
+    A: smallvec::Array<Item = Key<'a>>,
+{
+    // Pipelines often work on one collection.
+    let (hash, slot) = match keys.last() {
+        Some(latest) if same_bytes(latest.bytes, bytes) => (latest.hash, latest.slot),
+        _ => (keyspace.hash(bytes), Slot::of(bytes)),
+    };
+    keys.push(Key::new(bytes, hash, slot));
 }

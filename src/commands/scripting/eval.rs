@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sha1::{Digest, Sha1};
 
 use super::run::{Program, Words, run};
+use crate::base::same_bytes;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::RawRequest;
 use crate::script::header;
@@ -158,16 +159,19 @@ pub fn is_quick(server: &Server, request: RawRequest<'_>) -> bool {
 }
 
 fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
-    let text = args.bytes()?;
-    if text.len() != SHA_DIGITS {
-        return Err(UNKNOWN);
-    }
+    let Ok(text) = <&[u8; SHA_DIGITS]>::try_from(args.bytes()?) else { return Err(UNKNOWN) };
     let words = Words::read(args, CmdError::NotInteger)?;
     let (server, lane) = (cx.server, cx.lane);
-    let known = parse_sha(text).and_then(|sha| server.scripts.find(&sha, cx.now));
-    let known = known.ok_or(UNKNOWN)?;
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
-    let result = run_script(cx, args, &mut lease.interpreter, &known, &words, only_reads);
+    let latest = lease.latest.as_ref();
+    if !latest.is_some_and(|(name, known)| same_bytes(name, text) && known.may_run_again(cx.now)) {
+        let known = parse_sha(text).and_then(|sha| server.scripts.find(&sha, cx.now));
+        lease.latest = known.map(|known| (*text, known));
+    }
+    let result = match &lease.latest {
+        Some((_, known)) => run_script(cx, args, &mut lease.interpreter, known, &words, only_reads),
+        None => Err(UNKNOWN),
+    };
     server.scripts.take_back(lane, lease);
     result
 }
@@ -197,8 +201,7 @@ fn run_script(
 ) -> CmdResult<Reply> {
     let program =
         Program { form: Form::Script, flags: known.flags, habits: &known.habits, only_reads };
-    let script =
-        Script { sha: known.sha, body: known.body(), keys: &words.keys, args: &words.args };
+    let script = Script { sha: known.sha, body: known.body(), keys: words.keys, args: words.args };
     run(cx, args, &program, words, |host, out, on_error| {
         interpreter.run(&script, host, out, on_error)
     })

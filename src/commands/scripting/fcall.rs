@@ -56,7 +56,7 @@ fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Re
     let function = libraries.find(name).ok_or(CmdError::text("ERR Function not found"))?;
     let (flags, habits) = (function.flags, Arc::clone(&function.habits));
     let words = Words::read(args, CmdError::text("ERR Bad number of keys provided"))?;
-    let arguments = Arguments { keys: &words.keys, args: &words.args };
+    let arguments = Arguments { keys: words.keys, args: words.args };
     let program = Program { form: Form::Function, flags, habits: &habits, only_reads };
     let result = run(cx, args, &program, &words, |host, out, on_error| {
         libraries.call(name, &arguments, host, out, on_error)

@@ -32,7 +32,9 @@ pub struct Run<'r, 'a> {
     /// Where its keys have to be, in a cluster.
     slot: Option<Slot>,
     audience: Audience,
-    began: Instant,
+    /// A quick script is mostly timed from its first command on, or not at all.
+    began: Option<Instant>,
+    is_timed: bool,
     /// When the latest command ended, or the script was last asked whether it goes on.
     lap: Instant,
     /// The log has a line about how long it takes.
@@ -84,15 +86,18 @@ fn is_revocable(command: &Registered) -> bool {
 }
 
 impl<'r, 'a> Run<'r, 'a> {
+    #[inline]
     pub fn new(
         cx: &'r mut Ctx<'a>,
         args: &Args<'r>,
         running: &'r Running,
         (flags, habits): (ScriptFlags, &'r Habits),
-        keys: &[&[u8]],
+        keys: RawRequest<'_>,
     ) -> Run<'r, 'a> {
-        let slot = keys.first().filter(|_| cx.view.is_some()).map(|key| Slot::of(key));
-        let began = (cx.read_clock)();
+        let slot = keys.get(0).filter(|_| cx.view.is_some()).map(Slot::of);
+        let is_timed = !habits.is_quick() || cx.unix_micros.is_multiple_of(TIMED_ONE_IN);
+        let began = is_timed.then(cx.read_clock);
+        let lap = began.unwrap_or(cx.began);
         Run {
             may_leave: cx.may_leave,
             cx,
@@ -107,33 +112,44 @@ impl<'r, 'a> Run<'r, 'a> {
             slot,
             audience: Audience { file: true, replicas: true },
             began,
-            lap: began,
+            is_timed,
+            lap,
             is_reported: false,
         }
     }
 
     /// The script has ended: puts back what it has changed if it is to run again, which is
     /// returned.
-    pub fn finish(mut self) -> Option<Anew> {
+    pub fn finish(&mut self) -> Option<Anew> {
         if self.anew.is_some() {
             self.cx.forget_kept_back();
-            self.images.restore(self.cx);
+            std::mem::take(&mut self.images).restore(self.cx);
             self.cx.db.incidents.clear(); // nothing came to be
             return self.anew;
         }
         self.cx.tell_kept_back();
         // What it has computed since is less than [`Host::goes_on`] is asked about, and of a quick
         // one it is enough to look now and then.
-        if !self.habits.is_quick() || self.cx.unix_micros.is_multiple_of(TIMED_ONE_IN) {
-            self.lap = (self.cx.read_clock)();
-            self.habits.note_time(self.lap.saturating_duration_since(self.began));
+        if self.is_timed {
+            self.read_clock();
+            self.habits.note_time(self.took());
         }
-        if self.lap.saturating_duration_since(self.began) >= SHORT {
+        if self.took() >= SHORT {
             self.habits.note_long();
         } else if !self.habits.is_short() {
             self.habits.note_short();
         }
         self.anew
+    }
+
+    fn read_clock(&mut self) {
+        self.lap = (self.cx.read_clock)();
+        self.began.get_or_insert(self.lap);
+    }
+
+    /// How long it had run at the latest reading.
+    fn took(&self) -> Duration {
+        self.began.map_or(Duration::ZERO, |began| self.lap.saturating_duration_since(began))
     }
 
     /// Ends the script, to have it run again.
@@ -146,7 +162,7 @@ impl<'r, 'a> Run<'r, 'a> {
     fn make_off(&mut self, took: Duration) -> bool {
         let leaves = self.may_leave && took >= SHORT && self.anew.is_none();
         if leaves {
-            self.anew = Some(Anew::Apart { runs_functions: self.running.is_function() });
+            self.anew = Some(Anew::Apart { work: self.running.form().into() });
         }
         leaves
     }
@@ -253,8 +269,8 @@ impl<'r, 'a> Run<'r, 'a> {
             return Err(self.start_anew(Anew::Alone));
         }
         if !self.habits.is_short() {
-            let runs_functions = self.running.is_function();
-            return Err(self.start_anew(Anew::Apart { runs_functions }));
+            let work = self.running.form().into();
+            return Err(self.start_anew(Anew::Apart { work }));
         }
         self.may_leave = false;
         self.cx.tell_kept_back();
@@ -294,6 +310,9 @@ impl<'r, 'a> Run<'r, 'a> {
         if self.audience == NOBODY && self.cx.server.exports.load(Ordering::Acquire) == 0 {
             self.cx.followers.remove(Followers::LOGGED);
         }
+        if self.began.is_none() {
+            self.read_clock();
+        }
         let result = inner.call(self.cx, &mut self.lap);
         self.cx.followers.set(Followers::LOGGED, is_logged);
         result.map(drop)
@@ -328,7 +347,7 @@ impl Host for Run<'_, '_> {
         std::mem::swap(self.cx.out, reply);
         let result = self.run(&inner);
         std::mem::swap(self.cx.out, reply);
-        if self.make_off(self.lap.saturating_duration_since(self.began)) {
+        if self.make_off(self.took()) {
             return Err(IN_VAIN);
         }
         result.inspect_err(|error| self.cx.count_error(error))
@@ -353,8 +372,8 @@ impl Host for Run<'_, '_> {
     fn goes_on(&mut self) -> bool {
         self.running.describe(self.request.args());
         let threshold = self.cx.settings.busy_reply_threshold;
-        self.lap = (self.cx.read_clock)();
-        let took = self.lap.saturating_duration_since(self.began);
+        self.read_clock();
+        let took = self.took();
         if !self.is_reported
             && threshold > Millis::ZERO
             && took.as_millis() >= u128::from(threshold.0)

@@ -8,6 +8,8 @@
 //! What was changed and what puts it back both go to replicas and the append-only file, as one
 //! unit: so keys that were found expired on the way are removed there, too.
 
+use smallvec::SmallVec;
+
 use crate::commands::{Ctx, Followers};
 use crate::keyspace::{Entry, Key};
 use crate::persist::rdb::{Object, dump};
@@ -20,14 +22,14 @@ const BYTES_MAX: usize = 16 * 1024;
 /// One key before its first change.
 struct Image {
     db: u8,
-    name: Box<[u8]>,
+    name: SmallVec<[u8; 40]>,
     entry: Option<Entry>,
 }
 
 /// Those of one script.
 #[derive(Default)]
 pub struct Images {
-    taken: Vec<Image>,
+    taken: SmallVec<[Image; 1]>,
 }
 
 impl Images {
@@ -48,7 +50,7 @@ impl Images {
             Some(_) => cx.db.copy_entry(key, key),
             None => None,
         };
-        self.taken.push(Image { db, name: key.bytes.into(), entry });
+        self.taken.push(Image { db, name: SmallVec::from_slice(key.bytes), entry });
         true
     }
 

@@ -1,14 +1,12 @@
 //! Running a script or a function for a client: what it may do, where its replies go, and what
 //! becomes of its errors.
 
-use smallvec::SmallVec;
-
 use super::host::Run;
 use crate::commands::admission::gates;
 use crate::commands::{Anew, Args, Ctx, KeptBack, Reply, Within};
 use crate::keyspace::Claims;
 use crate::replication::Journal;
-use crate::resp::Encoder;
+use crate::resp::{Encoder, RawRequest};
 use crate::script::header::ScriptFlags;
 use crate::script::{Habits, Host, ScriptError};
 use crate::spec::{CmdError, CmdResult, Flags};
@@ -26,13 +24,14 @@ pub(super) struct Program<'p> {
 
 /// What a program is called with.
 pub(super) struct Words<'a> {
-    pub keys: SmallVec<[&'a [u8]; 4]>,
-    pub args: SmallVec<[&'a [u8]; 8]>,
+    pub keys: RawRequest<'a>,
+    pub args: RawRequest<'a>,
 }
 
 impl<'a> Words<'a> {
     /// Reads the number of keys, the keys and the other arguments. `bad_number` is said of a number
     /// that is none.
+    #[inline]
     pub(super) fn read(args: &mut Args<'a>, bad_number: CmdError) -> CmdResult<Words<'a>> {
         let keys = args.int().map_err(|_| bad_number)?;
         if keys > args.left() as i64 {
@@ -40,8 +39,8 @@ impl<'a> Words<'a> {
         }
         let keys = usize::try_from(keys)
             .map_err(|_| CmdError::text("ERR Number of keys can't be negative"))?;
-        let mut words = args.request().args().skip(3);
-        Ok(Words { keys: words.by_ref().take(keys).collect(), args: words.collect() })
+        let request = args.request();
+        Ok(Words { keys: request.part(3..3 + keys), args: request.part(3 + keys..request.len()) })
     }
 }
 
@@ -70,7 +69,7 @@ fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<
 /// What a program has to have before it begins, as far as that is known.
 fn preparation(cx: &Ctx<'_>, program: &Program<'_>) -> Option<Anew> {
     if cx.may_leave && program.habits.is_long() {
-        return Some(Anew::Apart { runs_functions: program.form == Form::Function });
+        return Some(Anew::Apart { work: program.form.into() });
     }
     (!cx.db.is_whole() && program.habits.roams()).then_some(Anew::Alone)
 }
@@ -113,7 +112,7 @@ pub(super) fn run(
     let mut out = std::mem::take(cx.out);
     let mark = out.mark();
     let (result, anew) = cx.enclose(Within::Script, |cx| {
-        let mut host = Run::new(cx, args, running, (flags, program.habits), &words.keys);
+        let mut host = Run::new(cx, args, running, (flags, program.habits), words.keys);
         let result = work(&mut host, &mut out, on_error);
         (result, host.finish())
     });

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use crate::commands::{Anew, Args, Command, Ctx, Gap, Gates, Inner, Registered, Reply, Within};
+use crate::keyspace::Work;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::transaction::{Execution, Queued};
 
@@ -37,7 +38,7 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     if cx.may_leave && takes_long(cx, execution) {
         // It will have everything, and so the interpreter of functions.
-        cx.effects.anew = Some(Anew::Apart { runs_functions: false });
+        cx.effects.anew = Some(Anew::Apart { work: Work::Scripts });
         return Ok(Reply::Written);
     }
     cx.may_leave = false;

@@ -8,7 +8,7 @@ use crate::commands::admission;
 use crate::engine::session::Session;
 use crate::engine::wait::Wait;
 use crate::engine::worker::Worker;
-use crate::keyspace::Claim;
+use crate::keyspace::{Claim, Work};
 use crate::spec::{CmdError, Flags};
 use crate::state::{ClientFlags, LongCall, Mail, Server};
 
@@ -28,10 +28,11 @@ pub(super) fn wait(session: &mut Session, worker: &mut Worker, claim: &Claim) ->
     let now = worker.clock.time().0;
     let until = claim.since + threshold;
     let command = admission::look_up(worker.table, session.requests.first(), None).ok()?;
-    let is_told = threshold > Millis::ZERO && !session.client.is_trusted();
+    let is_told =
+        claim.work != Work::Transfer && threshold > Millis::ZERO && !session.client.is_trusted();
     let waits_on = command.flags.contains(Flags::ALLOW_BUSY);
     if is_told && now >= until && !waits_on {
-        return Some(if claim.runs_functions { BUSY_FUNCTION } else { BUSY_SCRIPT });
+        return Some(if claim.work == Work::Functions { BUSY_FUNCTION } else { BUSY_SCRIPT });
     }
     let until = is_told.then(|| until.max(now + Millis(1)));
     wait_for_end(session, &worker.server, claim, until);
@@ -50,7 +51,7 @@ fn wait_for_end(session: &mut Session, server: &Server, claim: &Claim, until: Op
 
 /// Gives the next request to a thread for long scripts. The connection waits for the answer.
 #[cold]
-pub(super) fn leave(session: &mut Session, server: &Server, runs_functions: bool) {
+pub(super) fn leave(session: &mut Session, server: &Server, work: Work) {
     let request = session.requests.first().into();
     session.requests.advance(1);
     session.muted = session.client.is_muted();
@@ -58,5 +59,5 @@ pub(super) fn leave(session: &mut Session, server: &Server, runs_functions: bool
     session.tickets += 1;
     let ticket = session.tickets;
     session.wait_for(Wait::Answer(ticket));
-    server.long_scripts.post(LongCall { client, request, ticket, runs_functions });
+    server.long_scripts.post(LongCall { client, request, ticket, work });
 }

@@ -34,8 +34,8 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
         match run_once(session, worker, &terms) {
             Ok(taken) => return taken,
             Err(Anew::Alone) => terms.alone = true,
-            Err(Anew::Apart { runs_functions }) => {
-                detours::leave(session, &worker.server, runs_functions);
+            Err(Anew::Apart { work }) => {
+                detours::leave(session, &worker.server, work);
                 return 1;
             }
             // Perhaps only a later request wants what is claimed.

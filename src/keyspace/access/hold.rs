@@ -81,7 +81,10 @@ pub struct Held<'k> {
 }
 
 impl<'k> Held<'k> {
-    fn new(keyspace: &'k Keyspace, db: u8, now: Millis) -> Held<'k> {
+    /// Access to no slot yet. It is large: made where it stays, and filled there.
+    #[inline(always)]
+    #[must_use]
+    pub fn new(keyspace: &'k Keyspace, db: u8, now: Millis) -> Held<'k> {
         Held {
             keyspace,
             db,
@@ -108,19 +111,27 @@ impl<'k> Held<'k> {
     /// touch.
     pub fn lock(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> Held<'k> {
         let mut held = Held::new(keyspace, db, now);
+        held.take_keys(keys);
+        held
+    }
+
+    /// As [`Held::lock`], for one that is new.
+    pub fn take_keys(&mut self, keys: &mut [Key<'_>]) {
+        assert!(self.holds.is_empty(), "locks are taken all at once");
         if let [first, others @ ..] = keys
             && others.iter().all(|key| key.slot == first.slot)
         {
-            held.take_lock(Place { db, slot: first.slot });
+            self.take_lock(Place { db: self.db, slot: first.slot });
             keys.iter_mut().for_each(|key| key.lock = 0);
         } else {
-            held.take_locks(keys);
+            self.take_locks(keys);
         }
-        held.look_up_queues();
-        if keys.len() > 1 {
-            held.prefetch_entries(keys);
+        self.look_up_queues();
+        match keys {
+            // It comes while the command is admitted.
+            [key] => self.store(key).table().prefetch_bucket(key.hash),
+            _ => self.prefetch_entries(keys),
         }
-        held
     }
 
     /// Takes the locks of several slots, in ascending order.
@@ -131,10 +142,12 @@ impl<'k> Held<'k> {
         }
         // Slot and index in one number sort in half the time of a pair.
         let number = |(index, key): (u64, &Key<'_>)| u64::from(key.slot.number()) << 32 | index;
-        let mut order: SmallVec<[u64; HOLDS_INLINE]> = (0..).zip(keys.iter()).map(number).collect();
+        let mut order: SmallVec<[u64; ELEMENTS_INLINE]> = SmallVec::new();
+        order.extend((0..).zip(keys.iter()).map(number));
+        self.holds.reserve(keys.len().min(Slot::COUNT));
         order.sort_unstable();
         let mut latest = None;
-        for number in order {
+        for number in &order {
             let key = &mut keys[(number & u64::from(u32::MAX)) as usize];
             if latest != Some(key.slot) {
                 latest = Some(key.slot);
@@ -151,8 +164,15 @@ impl<'k> Held<'k> {
         for key in runs() {
             self.store(key).table().prefetch_bucket(key.hash);
         }
+        // One key in ten is in a tail: its miss, taken alone, would cost as much as the other nine.
+        let mut below: SmallVec<[&Key<'_>; HOLDS_INLINE]> = SmallVec::new();
         for key in runs() {
-            self.store(key).table().prefetch_entry(key.hash);
+            if self.store(key).table().prefetch_entry(key.hash) {
+                below.push(key);
+            }
+        }
+        for key in &below {
+            self.store(key).table().prefetch_below(key.hash);
         }
     }
 
@@ -190,12 +210,17 @@ impl<'k> Held<'k> {
     /// Access to every slot, for a thread that holds the exclusive gate.
     pub fn whole(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> Held<'k> {
         let mut held = Held::new(keyspace, db, now);
-        held.index = Some(BTreeMap::new());
-        held.look_up_queues();
-        for key in keys {
-            held.bind(db, key);
-        }
+        held.take_all(keys);
         held
+    }
+
+    /// As [`Held::whole`], for one that is new.
+    pub fn take_all(&mut self, keys: &mut [Key<'_>]) {
+        self.index = Some(BTreeMap::new());
+        self.look_up_queues();
+        for key in keys {
+            self.bind(self.db, key);
+        }
     }
 
     /// Makes `db` the database that [`Held::key`] means; only where any slot may be named.
@@ -253,6 +278,7 @@ impl<'k> Held<'k> {
     }
 
     /// As [`Held::key_in`]; `None` if the key's slot is not locked and may not be now.
+    #[inline]
     pub fn key_if_locked<'a>(&mut self, db: u8, bytes: &'a [u8]) -> Option<Key<'a>> {
         let slot = Slot::of(bytes);
         if !self.is_whole() {
@@ -290,6 +316,7 @@ impl<'k> Held<'k> {
         found.ok().map(|lock| lock as u32)
     }
 
+    #[inline(always)]
     fn take_lock(&mut self, place: Place) -> u32 {
         let store = self.keyspace.slot(place).lock();
         let lock = self.holds.len() as u32;

@@ -159,11 +159,11 @@ impl<T: Collection> Drop for CollectionMut<'_, T> {
 
 impl Held<'_> {
     /// Finds a key that is not expired.
-    #[inline]
+    #[inline(always)]
     fn live(&mut self, key: &Key<'_>) -> Option<Spot> {
         let store = self.store(key);
-        let spot = store.locate(key.hash, key.bytes)?;
-        if let Some(at) = store.at(key.hash, spot).expiry()
+        let (spot, entry) = store.table().search(key.hash, key.bytes)?;
+        if let Some(at) = entry.expiry()
             && self.is_past(at)
         {
             self.expire(key, spot);
@@ -210,7 +210,7 @@ impl Held<'_> {
     }
 
     /// The entry, its use recorded.
-    #[inline]
+    #[inline(always)]
     fn used(&mut self, key: &Key<'_>, spot: Spot) -> EntryMut<'_> {
         let (clock, random) = (self.clock, key.hash ^ self.draw());
         let mut entry = self.store_mut(key).touch(key.hash, spot);

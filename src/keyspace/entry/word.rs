@@ -90,12 +90,13 @@ impl Word {
         old
     }
 
-    /// Asks the CPU for the first two lines of the block, which hold the whole of a typical entry.
+    /// Asks the CPU for the first 96 bytes of the block, which hold the whole of a typical entry.
     #[inline]
     pub(in super::super) fn prefetch(&self) {
         if let Some(block) = self.block() {
             prefetch(block.0.as_ptr());
             prefetch(block.0.as_ptr().wrapping_add(64));
+            prefetch(block.0.as_ptr().wrapping_add(95));
         }
     }
 }

@@ -100,6 +100,35 @@ impl Spot {
     }
 }
 
+/// A bit for each word with this tag. All are compared: no CPU guesses at which one a loop would
+/// end, and a wrong guess stops it from fetching for the keys that come next.
+#[inline(always)]
+fn matches<const N: usize>(words: &[Word; N], tag: u16) -> u32 {
+    (0..N).fold(0, |bits, at| bits | u32::from(words[at].tag() == tag) << at)
+}
+
+#[inline(always)]
+fn search<'w, const N: usize>(
+    words: &'w [Word; N],
+    tag: u16,
+    key: &[u8],
+) -> Option<(usize, EntryRef<'w>)> {
+    let mut bits = matches(words, tag);
+    loop {
+        let at = bits.trailing_zeros() as usize;
+        let entry = words.get(at)?.entry()?;
+        if same_bytes(entry.key(), key) {
+            return Some((at, entry));
+        }
+        bits &= bits - 1;
+    }
+}
+
+#[inline(always)]
+fn prefetch_match<const N: usize>(words: &[Word; N], tag: u16) -> bool {
+    words.get(matches(words, tag).trailing_zeros() as usize).map(Word::prefetch).is_some()
+}
+
 fn used(words: &[Word]) -> usize {
     words.iter().filter(|word| !word.is_empty()).count()
 }
@@ -143,18 +172,15 @@ impl Bucket {
         self.words.iter().chain(self.tails().flat_map(|tail| &tail.words))
     }
 
-    /// Where a key is in this bucket's chain.
-    #[inline]
-    pub(super) fn locate(&self, tag: u16, key: &[u8]) -> Option<Spot> {
-        let is_it = |word: &Word| {
-            word.tag() == tag && word.entry().is_some_and(|entry| same_bytes(entry.key(), key))
-        };
-        if let Some(word) = self.words.iter().position(is_it) {
-            return Some(Spot { depth: 0, word });
+    /// Where a key is in this bucket's chain, and its entry.
+    #[inline(always)]
+    pub(super) fn locate(&self, tag: u16, key: &[u8]) -> Option<(Spot, EntryRef<'_>)> {
+        if let Some((word, entry)) = search(&self.words, tag, key) {
+            return Some((Spot { depth: 0, word }, entry));
         }
         self.tails().zip(1..).find_map(|(tail, depth)| {
-            let word = tail.words.iter().position(is_it)?;
-            Some(Spot { depth, word })
+            let (word, entry) = search(&tail.words, tag, key)?;
+            Some((Spot { depth, word }, entry))
         })
     }
 
@@ -170,25 +196,21 @@ impl Bucket {
 
     #[inline]
     pub(super) fn find(&self, tag: u16, key: &[u8]) -> Option<EntryRef<'_>> {
-        let is_it = |word: &&Word| {
-            word.tag() == tag && word.entry().is_some_and(|entry| same_bytes(entry.key(), key))
-        };
-        let below = || self.tails().flat_map(|tail| &tail.words).find(is_it);
-        self.words.iter().find(is_it).or_else(below)?.entry()
+        self.locate(tag, key).map(|(_, entry)| entry)
     }
 
-    /// Fetches the entries in this line whose tag matches, or the first tail if none does.
+    /// Fetches the first entry in this line whose tag matches, or else the first tail; whether it
+    /// was the tail.
     #[inline]
-    pub(super) fn prefetch_entry(&self, tag: u16) {
-        let mut is_here = false;
-        for word in &self.words {
-            if word.tag() == tag {
-                word.prefetch();
-                is_here = true;
-            }
-        }
-        if !is_here && let Some(tail) = self.link.get() {
-            prefetch(tail);
+    pub(super) fn prefetch_entry(&self, tag: u16) -> bool {
+        !prefetch_match(&self.words, tag) && self.link.get().map(|tail| prefetch(tail)).is_some()
+    }
+
+    /// Fetches the first entry in the first tail whose tag matches.
+    #[inline]
+    pub(super) fn prefetch_below(&self, tag: u16) {
+        if let Some(tail) = self.link.get() {
+            prefetch_match(&tail.words, tag);
         }
     }
 

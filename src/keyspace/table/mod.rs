@@ -187,6 +187,12 @@ impl Table {
     /// Where a key stands until the table is changed, for [`Table::at`] and [`Table::at_mut`].
     #[inline]
     pub(super) fn locate(&self, hash: u64, key: &[u8]) -> Option<Spot> {
+        self.search(hash, key).map(|(spot, _)| spot)
+    }
+
+    /// The same, with its entry.
+    #[inline(always)]
+    pub(super) fn search(&self, hash: u64, key: &[u8]) -> Option<(Spot, EntryRef<'_>)> {
         let (bucket, tag) = self.head(hash)?;
         bucket.locate(tag, key)
     }
@@ -203,7 +209,7 @@ impl Table {
         bucket.entry(place)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn at_mut(&mut self, hash: u64, place: Spot) -> EntryMut<'_> {
         let (bucket, _) = self.head_mut(hash).expect("the place was found there");
         bucket.entry_mut(place)
@@ -212,7 +218,7 @@ impl Table {
     #[inline]
     pub fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<EntryMut<'_>> {
         let (bucket, tag) = self.head_mut(hash)?;
-        let place = bucket.locate(tag, key)?;
+        let (place, _) = bucket.locate(tag, key)?;
         Some(bucket.entry_mut(place))
     }
 
@@ -224,11 +230,18 @@ impl Table {
         }
     }
 
-    /// Starts to fetch the entry that [`Table::find`] will look at; reads the bucket.
+    /// Starts to fetch the entry that [`Table::find`] will look at; reads the bucket. True if
+    /// that takes one more step: [`Table::prefetch_below`].
     #[inline]
-    pub fn prefetch_entry(&self, hash: u64) {
+    pub fn prefetch_entry(&self, hash: u64) -> bool {
+        self.head(hash).is_some_and(|(bucket, tag)| bucket.prefetch_entry(tag))
+    }
+
+    /// Starts to fetch an entry for which its bucket's line had no room.
+    #[inline]
+    pub fn prefetch_below(&self, hash: u64) {
         if let Some((bucket, tag)) = self.head(hash) {
-            bucket.prefetch_entry(tag);
+            bucket.prefetch_below(tag);
         }
     }
 

@@ -16,6 +16,7 @@ use mlua_sys::{lua_CFunction, lua_State};
 
 use super::frame::{Frame, Kind};
 use super::native::Raise;
+use super::numbers;
 use super::shared::Shared;
 
 /// Its address is the key under which a metatable has the contents.
@@ -41,6 +42,8 @@ pub enum Guard {
     Load,
     LoadString,
     Pcall,
+    ToNumber,
+    ToString,
 }
 
 impl Guard {
@@ -56,6 +59,8 @@ impl Guard {
             Guard::Load => load,
             Guard::LoadString => load_string,
             Guard::Pcall => pcall,
+            Guard::ToNumber => numbers::to_number,
+            Guard::ToString => numbers::to_string,
         }
     }
 }
@@ -201,7 +206,7 @@ unsafe fn push_contents(state: *mut lua_State, index: c_int) -> bool {
 
 /// Calls the function that the running one replaces, in its place. `upvalue` has its address.
 #[inline]
-unsafe fn original(state: *mut lua_State, upvalue: c_int) -> c_int {
+pub(super) unsafe fn original(state: *mut lua_State, upvalue: c_int) -> c_int {
     // SAFETY: the address is that of a function, which `guard` or `wraps` took from the
     // interpreter.
     unsafe {

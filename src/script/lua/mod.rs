@@ -13,8 +13,10 @@
 mod frame;
 mod guard;
 mod native;
+mod numbers;
 mod shared;
 mod state;
+mod words;
 mod world;
 
 pub use frame::{Frame, Kind, SETTINGS, Settings};
@@ -22,3 +24,4 @@ pub use guard::Guard;
 pub use native::{Outcome, Raise};
 pub use shared::Buffers;
 pub use state::{Chunk, Lua};
+pub use words::WordTable;

@@ -31,7 +31,7 @@ pub(super) struct Shared {
     pub proto: Cell<Proto>,
     pub random: Arc<Random>,
     /// Memory for the next call of a command.
-    pub buffers: Cell<Buffers>,
+    pub buffers: Cell<Option<Box<Buffers>>>,
     /// Where the thread's stack was when the script began.
     pub stack_base: Cell<usize>,
 }

@@ -107,12 +107,12 @@ impl Frame<'_> {
 
     /// Memory for a command and its reply, to be given back.
     #[must_use]
-    pub fn take_buffers(&mut self) -> Buffers {
-        self.shared.buffers.take()
+    pub fn take_buffers(&mut self) -> Box<Buffers> {
+        self.shared.buffers.take().unwrap_or_default()
     }
 
-    pub fn put_buffers(&mut self, buffers: Buffers) {
-        self.shared.buffers.set(buffers);
+    pub fn put_buffers(&mut self, buffers: Box<Buffers>) {
+        self.shared.buffers.set(Some(buffers));
     }
 
     #[must_use]

@@ -1,6 +1,8 @@
 //! Lua scripts and functions on both servers: what they return, what they are refused, and what
 //! they make of the replies of any command.
 
+mod drawn;
+
 use std::collections::HashSet;
 use std::time::Instant;
 

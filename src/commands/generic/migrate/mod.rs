@@ -1,14 +1,14 @@
 //! MIGRATE: keys go to another node, and are gone here exactly when they are there.
 //!
 //! The keys' slots stay locked from the dump to the deletion, so that nobody can change a key on
-//! its way. The thread stands still meanwhile, as all of Redis does; other threads serve other
-//! slots.
+//! its way. The thread stands still meanwhile, so it is one of those for long scripts: only who
+//! needs these slots waits.
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::keys::Found;
-use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Key;
+use crate::commands::{Anew, Args, Command, Ctx, Reply, Within};
+use crate::keyspace::{Key, Work};
 use crate::persist::rdb::Object;
 use crate::persist::rdb::dump;
 use crate::resp::RawRequest;
@@ -161,6 +161,10 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
     } else {
         keys.push(only.key()?);
+    }
+    if cx.may_leave && cx.within == Within::Nothing {
+        cx.effects.anew = Some(Anew::Apart { work: Work::Transfer });
+        return Ok(Reply::Written);
     }
     let (keys, requests) = pack(cx, keys, options.replace);
     if keys.is_empty() {

@@ -3,65 +3,26 @@
 //! Each thread that runs commands has an interpreter of its own, made when it first needs one. It
 //! is taken out while a script runs, so nobody waits for it.
 
+mod known;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
+pub use self::known::KnownScript;
 use crate::base::Millis;
-use crate::script::header::ScriptFlags;
-use crate::script::{Habits, Interpreter, Random, Sha};
+use crate::keyspace::Work;
+use crate::script::{Interpreter, Random, Sha};
 
 /// Scripts that are kept although nobody asked for that: those that were run by their text.
 const UNASKED_MAX: usize = 500;
 
-/// A script that somebody has sent.
-#[derive(Debug)]
-pub struct KnownScript {
-    pub sha: Sha,
-    pub text: Box<[u8]>,
-    /// Where it begins behind its first line, if that says what it may do.
-    pub start: usize,
-    pub flags: ScriptFlags,
-    pub habits: Habits,
-    /// Kept until SCRIPT FLUSH.
-    is_loaded: AtomicBool,
-    /// When it last ran, in Unix milliseconds.
-    used: AtomicU64,
-}
-
-impl KnownScript {
-    #[must_use]
-    pub fn new(sha: Sha, text: &[u8], flags: ScriptFlags, start: usize) -> KnownScript {
-        KnownScript {
-            sha,
-            text: text.into(),
-            start,
-            flags,
-            habits: Habits::default(),
-            is_loaded: AtomicBool::new(false),
-            used: AtomicU64::new(0),
-        }
-    }
-
-    #[must_use]
-    pub fn body(&self) -> &[u8] {
-        &self.text[self.start..]
-    }
-
-    /// Notes that it runs. Seconds are enough, and spare others the line of memory.
-    fn note_use(&self, now: Millis) {
-        if now.0 > self.used.load(Ordering::Relaxed) + 1000 {
-            self.used.store(now.0, Ordering::Relaxed);
-        }
-    }
-}
-
 /// What a thread runs scripts with.
 #[repr(align(128))]
 struct Lane {
-    interpreter: Mutex<Option<Box<Interpreter>>>,
+    interpreter: Mutex<Option<Box<Lease>>>,
     running: Running,
     /// Bytes that its interpreter has.
     memory: AtomicUsize,
@@ -91,6 +52,15 @@ pub enum Form {
     Function,
 }
 
+impl From<Form> for Work {
+    fn from(form: Form) -> Work {
+        match form {
+            Form::Script => Work::Scripts,
+            Form::Function => Work::Functions,
+        }
+    }
+}
+
 impl Running {
     /// Notes that a command that writes was called: now it must come to its end.
     pub fn note_write(&self) {
@@ -105,16 +75,12 @@ impl Running {
         }
     }
 
-    fn form(&self) -> Form {
+    #[must_use]
+    pub fn form(&self) -> Form {
         match self.state.load(Ordering::Relaxed) & FUNCTION {
             0 => Form::Script,
             _ => Form::Function,
         }
-    }
-
-    #[must_use]
-    pub fn is_function(&self) -> bool {
-        self.form() == Form::Function
     }
 
     #[must_use]
@@ -155,7 +121,10 @@ impl std::fmt::Debug for Scripts {
 
 /// An interpreter that was lent to a script, and what others see of that.
 pub struct Lease {
-    pub interpreter: Box<Interpreter>,
+    pub interpreter: Interpreter,
+    /// The script that was last asked for by its digest, with that as it was written. Most ask for
+    /// the same again, which then touches nothing that other threads write.
+    pub latest: Option<([u8; 40], Arc<KnownScript>)>,
     flushes: u64,
 }
 
@@ -223,6 +192,7 @@ impl Scripts {
         if let Some(sha) = oldest.map(|script| script.sha)
             && let Some(script) = known.remove(&sha)
         {
+            script.is_forgotten.store(true, Ordering::Relaxed);
             self.text_bytes.fetch_sub(script.text.len(), Ordering::Relaxed);
         }
     }
@@ -260,23 +230,25 @@ impl Scripts {
 
     /// Takes a thread's interpreter; a new one if it has none. Its scripts may have so many bytes.
     #[must_use]
-    pub fn lend(&self, lane: usize, memory_max: u64) -> Lease {
+    pub fn lend(&self, lane: usize, memory_max: u64) -> Box<Lease> {
         let flushes = self.flushes.load(Ordering::Relaxed);
         let kept = self.lanes[lane].interpreter.lock().take();
         let memory_max = usize::try_from(memory_max).unwrap_or(usize::MAX);
-        let new = || Box::new(Interpreter::new(memory_max, Arc::clone(&self.random)));
-        let mut interpreter = kept.unwrap_or_else(new);
-        interpreter.set_memory_max(memory_max);
-        Lease { interpreter, flushes }
+        let mut lease = kept.unwrap_or_else(|| {
+            let interpreter = Interpreter::new(memory_max, Arc::clone(&self.random));
+            Box::new(Lease { interpreter, latest: None, flushes })
+        });
+        lease.interpreter.set_memory_max(memory_max);
+        lease
     }
 
     /// Takes an interpreter back, unless all has been flushed meanwhile.
-    pub fn take_back(&self, lane: usize, lease: Lease) {
+    pub fn take_back(&self, lane: usize, lease: Box<Lease>) {
         let lane = &self.lanes[lane];
         let mut interpreter = lane.interpreter.lock();
         if lease.flushes == self.flushes.load(Ordering::Relaxed) {
             lane.memory.store(lease.interpreter.memory(), Ordering::Relaxed);
-            *interpreter = Some(lease.interpreter);
+            *interpreter = Some(lease);
         }
     }
 
@@ -375,52 +347,4 @@ fn worse(outcome: Result<(), Unkillable>, reason: Unkillable) -> Result<(), Unki
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn script(number: u16) -> KnownScript {
-        let mut sha = [0; 20];
-        sha[..2].copy_from_slice(&number.to_be_bytes());
-        KnownScript::new(sha, b"return 1", ScriptFlags::UNDECLARED, 0)
-    }
-
-    #[test]
-    fn scripts_that_nobody_asked_to_keep_are_forgotten_in_the_order_of_their_use() {
-        let scripts = Scripts::new(1);
-        scripts.keep(script(9_000), true, Millis(1_000));
-        for number in 0..=500 {
-            scripts.keep(script(number), false, Millis(10_000 + 2_000 * u64::from(number)));
-        }
-        assert_eq!(scripts.count(), 501);
-        assert!(scripts.find(&script(0).sha, Millis(1)).is_none());
-        assert!(scripts.find(&script(9_000).sha, Millis(1)).is_some());
-        drop(scripts.find(&script(1).sha, Millis(10_000_000)));
-        scripts.keep(script(501), false, Millis(10_000_000));
-        assert!(scripts.find(&script(1).sha, Millis(1)).is_some());
-        assert!(scripts.find(&script(2).sha, Millis(1)).is_none());
-        assert_eq!(scripts.text_bytes(), 501 * 8);
-        assert_eq!(scripts.flush().len(), 501);
-        assert_eq!((scripts.count(), scripts.text_bytes()), (0, 0));
-    }
-
-    #[test]
-    fn only_scripts_that_run_long_and_have_not_written_are_ended() {
-        let scripts = Scripts::new(2);
-        let kill = |now| scripts.kill(Millis(now), Millis(100), Form::Script);
-        assert_eq!(kill(1_000), Err(Unkillable::NotBusy));
-        scripts.begin(0, Millis(1_000), Form::Function, false);
-        assert_eq!(kill(1_100), Err(Unkillable::Other));
-        scripts.end(0);
-        let running = scripts.begin(1, Millis(1_000), Form::Script, false);
-        assert_eq!(kill(1_099), Err(Unkillable::NotBusy));
-        running.note_write();
-        assert_eq!(kill(1_100), Err(Unkillable::Wrote));
-        assert!(!running.is_killed());
-        let other = scripts.begin(0, Millis(1_000), Form::Script, false);
-        assert_eq!(kill(1_100), Ok(()));
-        assert!(other.is_killed() && !running.is_killed());
-        scripts.end(0);
-        scripts.end(1);
-        assert_eq!(kill(9_000), Err(Unkillable::NotBusy));
-    }
-}
+mod tests;
