@@ -122,13 +122,13 @@ fn what_is_free_is_known() {
     let mut hand = Hand::new(&heap);
     let blocks: Vec<_> = (0..1000).map(|_| hand.take(96)).collect();
     let full = heap.idle.load(Ordering::Relaxed);
-    assert!(full < 170 * 96, "one slab at most is not used up: {full}");
+    assert!(full < 681 * 96, "one slab at most is not used up: {full}");
     // SAFETY: the hand has made them for this size.
     blocks[..900].iter().for_each(|&block| unsafe { hand.give(block, 96) });
     hand.put_all_back();
     let slabs = open(&heap);
-    assert!(slabs <= 2, "empty slabs are given back: {slabs}");
-    assert_eq!(heap.idle.load(Ordering::Relaxed), (slabs * 170 - 100) as u64 * 96);
+    assert!(slabs == 1, "empty slabs are given back: {slabs}");
+    assert_eq!(heap.idle.load(Ordering::Relaxed), (slabs * 681 - 100) as u64 * 96);
     // SAFETY: as above.
     blocks[900..].iter().for_each(|&block| unsafe { hand.give(block, 96) });
 }
