@@ -266,8 +266,12 @@ impl Machine {
         attempt.voters.insert(voter);
         let votes = attempt.voters.len();
         let is_late = self.now.since(attempt.asked) > life;
-        if votes > self.table.size() / 2 && !is_late && self.primary_to_replace().is_some() {
+        if votes > self.table.size() / 2
+            && !is_late
+            && let Some(primary) = self.primary_to_replace()
+        {
             info!(epoch = epoch.0, votes, "elected");
+            self.await_confirmation(primary);
             self.win(epoch.into());
         }
     }

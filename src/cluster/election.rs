@@ -24,6 +24,10 @@ pub enum Refusal {
     NotAReplica,
     /// Its primary has not failed, and nobody asked for a manual failover.
     PrimaryIsFine,
+    /// Another may still take writes to those slots by our word.
+    Pledged,
+    /// We may have been succeeded ourselves, or have succeeded another and few know.
+    Unsure,
     /// We have voted for another replica of that primary a moment ago.
     VotedForSibling,
     /// A slot it claims has been given to another node since.
@@ -56,8 +60,8 @@ impl Machine {
         if self.last_vote_epoch >= self.current_epoch {
             return Err(Refusal::AlreadyVoted);
         }
-        let candidate = self.table.get(candidate).filter(|node| node.is_replica());
-        let primary = candidate.and_then(|node| self.table.get(node.primary?));
+        let replica = self.table.get(candidate).filter(|node| node.is_replica());
+        let primary = replica.and_then(|node| self.table.get(node.primary?));
         let primary = primary.ok_or(Refusal::NotAReplica)?;
         let forced = header.message_flags.contains(MessageFlags::FORCE_ACK);
         let steps_down = primary.is_me() && self.awaits_successor();
@@ -65,12 +69,16 @@ impl Machine {
             return Err(Refusal::PrimaryIsFine);
         }
         // One that says itself that it has failed relies on nobody.
-        let relies_on_us = self.vouches_for(primary) && !self.has_confessed(primary);
-        if relies_on_us && !forced && !steps_down {
-            return Err(Refusal::PrimaryIsFine);
+        if !forced && !steps_down && !self.has_confessed(primary) {
+            if self.is_pledged_elsewhere(primary, candidate) {
+                return Err(Refusal::Pledged);
+            }
+            if self.is_in_doubt() || self.is_unconfirmed() {
+                return Err(Refusal::Unsure);
+            }
         }
         let patience = self.settings.twice_timeout();
-        let is_again = primary.voted_for == candidate.map(|node| node.id);
+        let is_again = primary.voted_for == Some(candidate);
         if !is_again && primary.voted_at.is_some_and(|at| self.now.since(at) < patience) {
             return Err(Refusal::VotedForSibling);
         }
@@ -90,6 +98,7 @@ impl Machine {
         if let Some(primary) = self.table.get_mut(primary) {
             (primary.voted_at, primary.voted_for) = (Some(now), Some(candidate));
         }
+        self.pledge(primary, candidate);
         info!(node = %candidate, epoch = epoch.0, "vote given");
         self.pending.save = true;
         self.send_to(candidate, Body::AuthAck);

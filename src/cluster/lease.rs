@@ -6,8 +6,12 @@
 //! is known to those who run commands, who compare it with the clock whatever this machine is
 //! doing.
 //!
-//! Whoever has answered votes for nobody else for as long as that counts. Who holds a primary for
-//! failed says so in its answers, which then count for nothing.
+//! Whoever has answered, or has voted, backs nobody else for as long as that counts, see
+//! [`super::pledge`].
+//!
+//! A primary and its successor each count themselves, so that each can have a majority: of three
+//! shards, with one other voter each. A winner therefore needs the answers of more than half of the
+//! others once, to pings with its new claims. Until it is confirmed like that it backs nobody.
 //!
 //! When a lease has run out, answers alone do not tell that nobody has taken over. But an election
 //! raises the epoch of a majority: if a majority answers, and none of them knows a newer epoch,
@@ -15,10 +19,8 @@
 
 use tracing::{info, warn};
 
-use super::flags::NodeFlags;
-use super::frame::GossipEntry;
-use super::machine::Machine;
-use super::node::Node;
+use super::machine::{CRON_PERIOD, Machine};
+use super::node::{Node, UNANSWERED_MAX};
 use crate::base::{Epoch, Millis, NodeId};
 
 /// In a large cluster it is enough to be in touch with so many: nodes that are cut off together are
@@ -33,7 +35,15 @@ struct Doubt {
     since: Millis,
     /// The newest epoch that was known then.
     epoch: Epoch,
-    has_asked: bool,
+    asked_at: Option<Millis>,
+}
+
+/// An election that this node has won, and of whose outcome too few may know.
+#[derive(Clone, Copy, Debug)]
+struct Victory {
+    over: NodeId,
+    /// When it was first told.
+    claimed_at: Option<Millis>,
 }
 
 /// See the module's head.
@@ -41,12 +51,13 @@ struct Doubt {
 pub(super) struct Lease {
     until: Millis,
     doubt: Option<Doubt>,
+    unconfirmed: Option<Victory>,
 }
 
 impl Lease {
     /// Of a node that nobody can succeed.
     pub fn endless() -> Lease {
-        Lease { until: Millis::MAX, doubt: None }
+        Lease { until: Millis::MAX, doubt: None, unconfirmed: None }
     }
 
     pub fn rewind(&mut self, now: Millis, timeout: Millis) {
@@ -55,6 +66,10 @@ impl Lease {
         }
         if let Some(doubt) = &mut self.doubt {
             doubt.since = doubt.since.min(now);
+            doubt.asked_at = doubt.asked_at.map(|at| at.min(now));
+        }
+        if let Some(victory) = &mut self.unconfirmed {
+            victory.claimed_at = victory.claimed_at.map(|at| at.min(now));
         }
     }
 }
@@ -70,7 +85,7 @@ impl Machine {
     pub(super) fn look_at_lease(&mut self, now: Millis) {
         if now >= self.lease.until && self.lease.doubt.is_none() {
             let epoch = self.current_epoch;
-            self.lease.doubt = Some(Doubt { since: now, epoch, has_asked: false });
+            self.lease.doubt = Some(Doubt { since: now, epoch, asked_at: None });
         }
     }
 
@@ -84,9 +99,58 @@ impl Machine {
         self.lease.doubt.is_some_and(|doubt| is_long(doubt.since))
     }
 
+    /// Whether this node was elected, and too few are known to have heard of it.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.lease.unconfirmed.is_some()
+    }
+
+    /// This node was elected to succeed a primary.
+    pub(super) fn await_confirmation(&mut self, over: NodeId) {
+        self.lease.unconfirmed = Some(Victory { over, claimed_at: None });
+    }
+
+    /// This node has just told everybody that it has taken over. Its votes may be old by now, if it
+    /// has any.
+    pub(super) fn begin_lease(&mut self) {
+        if let Some(victory) = &mut self.lease.unconfirmed {
+            victory.claimed_at = Some(self.now);
+        }
+        self.tend_lease();
+        self.look_at_lease(self.now);
+        if self.is_in_doubt() {
+            self.tend_lease();
+        }
+    }
+
+    /// This node is a replica now: whoever hears of that may back another at once.
+    pub(super) fn end_lease(&mut self) {
+        self.lease = Lease::endless();
+        for node in self.table.iter_mut() {
+            node.vouched_at = Millis::ZERO;
+            node.unanswered.fill(Millis::ZERO);
+        }
+    }
+
+    /// How many other voters have to answer.
+    fn vouchers_needed(&mut self) -> usize {
+        let size = self.table.size();
+        let Some(victory) = self.lease.unconfirmed else { return size / 2 };
+        let most = size.div_ceil(2).min(size.saturating_sub(1));
+        let is_known = |since| most == 0 || self.vouched_at(most.min(VOUCHERS_MAX)) >= since;
+        let has_yielded = self.table.get(victory.over).is_none_or(Node::is_replica);
+        if has_yielded || victory.claimed_at.is_some_and(is_known) {
+            self.lease.unconfirmed = None;
+            return size / 2;
+        }
+        most
+    }
+
     /// Renews the lease by what was answered, and asks for more in time.
     pub(super) fn tend_lease(&mut self) {
-        let others = self.table.size() / 2;
+        if self.ledger.is_taking_over() {
+            return; // nobody is served yet, and nobody knows what there is to vouch for
+        }
+        let others = self.vouchers_needed();
         if !self.table.me().is_voter() || others == 0 {
             self.lease = Lease::endless();
             return;
@@ -103,7 +167,7 @@ impl Machine {
         let wanted = others.min(VOUCHERS_MAX);
         let vouched = self.vouched_at(wanted);
         self.lease.until = vouched + self.lease_span();
-        if self.now.since(vouched) > self.settings.half_timeout() {
+        if self.is_unconfirmed() || self.now.since(vouched) > self.settings.half_timeout() {
             self.ask_for_more(wanted);
         }
     }
@@ -113,26 +177,6 @@ impl Machine {
     pub(super) fn lease_span(&self) -> Millis {
         let timeout = self.settings.node_timeout.0;
         Millis(timeout - timeout / 8)
-    }
-
-    /// A ping of `sender` has been answered.
-    pub(super) fn note_answer(&mut self, sender: Option<NodeId>) {
-        let now = self.now;
-        if let Some(node) = sender.and_then(|id| self.table.get_mut(id))
-            && !node.has(NodeFlags::FAIL)
-        {
-            node.answered_at = Some(now);
-        }
-    }
-
-    /// Whether a node that answers says that it holds this one for failed: it may vote for another.
-    pub(super) fn is_held_failed(&self, entry: &GossipEntry) -> bool {
-        entry.node == self.my_id() && entry.flags.contains(NodeFlags::FAIL)
-    }
-
-    /// Whether a primary may still take writes because this node has answered it.
-    pub(super) fn vouches_for(&self, primary: &Node) -> bool {
-        primary.answered_at.is_some_and(|at| self.now.since(at) < self.lease_span())
     }
 
     fn other_voters(&self) -> impl Iterator<Item = &Node> {
@@ -158,17 +202,23 @@ impl Machine {
             || self.now.since(doubt.since) >= self.rejoin_delay()
     }
 
-    /// Asks everybody who may know better, once: whoever is connected later is greeted anyway.
+    /// Asks everybody who may know better, and again those whose answer did not count. Whoever is
+    /// connected later is greeted anyway.
     fn ask_around(&mut self) {
-        let Some(doubt) = self.lease.doubt.as_mut().filter(|doubt| !doubt.has_asked) else {
-            return;
-        };
-        doubt.has_asked = true;
-        let doubt = *doubt;
-        warn!("no majority was heard for a while: writes wait");
+        let now = self.now;
+        let is_due =
+            |doubt: &&mut Doubt| doubt.asked_at.is_none_or(|at| now.since(at) >= CRON_PERIOD);
+        let Some(doubt) = self.lease.doubt.as_mut().filter(is_due) else { return };
+        if doubt.asked_at.replace(now).is_none() {
+            warn!("no majority was heard for a while: writes wait");
+        }
+        let since = doubt.since;
         let me = self.my_id();
         let knows = |node: &&Node| (node.is_voter() && !node.is_me()) || node.primary == Some(me);
-        let is_asked = |node: &Node| node.unanswered.iter().any(|at| *at >= doubt.since);
+        let is_asked = |node: &Node| {
+            let is_enough = node.unanswered.len() == UNANSWERED_MAX;
+            is_enough || node.vouched_at >= since || node.unanswered.iter().any(|at| *at >= since)
+        };
         let nodes = self.table.iter().filter(knows).filter(|node| !is_asked(node));
         for id in nodes.map(|node| node.id).collect::<Vec<NodeId>>() {
             if let Some(link) = self.table.get(id).and_then(|node| node.outbound) {

@@ -204,6 +204,9 @@ impl Machine {
         if withheld.is_news {
             self.send_pongs(|_| true);
         }
+        if withheld.is_takeover {
+            self.begin_lease();
+        }
         self.serve_taken();
     }
 

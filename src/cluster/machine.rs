@@ -195,7 +195,7 @@ impl Machine {
             Input::Received { link, frame } => {
                 self.receive(link, &frame);
                 self.run_candidate();
-                if self.is_in_doubt() {
+                if self.is_in_doubt() || self.is_unconfirmed() {
                     self.tend_lease();
                 }
             }
@@ -272,7 +272,6 @@ impl Machine {
             ];
             let optional = [
                 &mut node.ping_sent,
-                &mut node.answered_at,
                 &mut node.well_at,
                 &mut node.voted_at,
                 &mut node.orphaned_since,
@@ -280,6 +279,7 @@ impl Machine {
             ];
             let times = times.into_iter().chain(optional.into_iter().flatten());
             let times = times.chain(&mut node.unanswered);
+            let times = times.chain(node.pledge.as_mut().map(|pledge| &mut pledge.at));
             for time in times.chain(node.failure_reports.values_mut()) {
                 *time = (*time).min(now);
             }

@@ -34,6 +34,7 @@ pub mod migration;
 pub mod node;
 pub mod node_table;
 pub mod nodes_conf;
+mod pledge;
 mod receive;
 pub mod redirect;
 mod replica_migration;

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use super::bus_link::LinkId;
 use super::flags::NodeFlags;
+use super::pledge::Pledge;
 use crate::base::{ConfigEpoch, Millis, NodeId, ReplId, SlotSet};
+
+/// Pings noted for a node that does not answer: the oldest are the ones that count.
+pub(super) const UNANSWERED_MAX: usize = 8;
 
 /// Where a node is reached. Ports are 0 when unknown; the ip is empty when unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,12 +82,14 @@ pub struct Node {
     /// When the entry was made; a handshake is given up some time after.
     pub created: Millis,
     /// When the pings were sent that it has not answered on the link that this node opened.
+    /// Zero for those of a replica, which vouch for nothing.
     pub unanswered: Vec<Millis>,
     /// When the last valid frame came, of whatever type.
     pub data_received: Millis,
-    /// When this node last answered its ping without holding it for failed: it may take writes for
-    /// so long after that.
-    pub answered_at: Option<Millis>,
+    /// Who may take writes to its slots by this node's word.
+    pub pledge: Option<Pledge>,
+    /// Its latest frame has claimed slots for itself, rightly or not.
+    pub claims_slots: bool,
     /// When it last said that it serves, unless it has said since that it does not.
     pub well_at: Option<Millis>,
     /// When [`NodeFlags::FAIL`] was set.
@@ -122,7 +128,8 @@ impl Node {
             unanswered: Vec::new(),
             vouched_at: Millis::ZERO,
             data_received: Millis::ZERO,
-            answered_at: None,
+            pledge: None,
+            claims_slots: false,
             well_at: None,
             failed_at: Millis::ZERO,
             confessed_at: None,

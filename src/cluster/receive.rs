@@ -97,6 +97,7 @@ impl Machine {
             return;
         }
         node.replication_offset = header.offset;
+        node.claims_slots = header.primary.is_none() && !header.slots.is_empty();
         node.well_at = header.cluster_ok.then_some(now);
         if header.config_epoch > node.config_epoch && header.primary.is_none() {
             node.config_epoch = header.config_epoch;
@@ -171,8 +172,7 @@ impl Machine {
         }
     }
 
-    /// A PONG came back on the link that the PING left on. `vouches`: the sender does not hold this
-    /// node for failed.
+    /// A PONG came back on the link that the PING left on. `vouches`: this node may rely on it.
     fn answered(&mut self, sender: NodeId, vouches: bool) {
         let now = self.now;
         let Some(node) = self.table.get_mut(sender) else { return };
@@ -181,7 +181,7 @@ impl Machine {
         if !node.unanswered.is_empty() {
             let asked = node.unanswered.remove(0);
             if vouches {
-                node.vouched_at = asked;
+                node.vouched_at = node.vouched_at.max(asked);
             }
         }
         if node.has(NodeFlags::PFAIL) {

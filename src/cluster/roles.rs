@@ -23,6 +23,7 @@ impl Machine {
         if !node.is_replica() {
             info!(node = %sender, primary = %primary, "node is a replica now");
             self.table.unassign_all(sender);
+            self.release_pledges(sender);
             let node = self.table.get_mut(sender).expect("looked up above");
             node.flags -= NodeFlags::PRIMARY | NodeFlags::MIGRATE_TO;
             node.flags |= NodeFlags::REPLICA;
@@ -123,6 +124,7 @@ impl Machine {
         self.manual = ManualFailover::default();
         self.settle_succession();
         self.ledger.give_up_claims();
+        self.end_lease();
         self.save_soon();
         self.pending.state = true;
         self.follow(primary);

@@ -8,7 +8,7 @@ use super::frame::{
     Body, Extension, Frame, GossipEntry, Header, Heartbeat, HeartbeatKind, Kind, Message,
 };
 use super::machine::Machine;
-use super::node::Node;
+use super::node::{Node, UNANSWERED_MAX};
 use crate::base::{Millis, NodeId};
 
 /// A heartbeat gossips about a tenth of the nodes, and at least about this many.
@@ -16,9 +16,6 @@ const GOSSIP_MIN: usize = 3;
 const GOSSIP_SHARE: usize = 10;
 /// Draws per wanted entry before fewer have to do.
 const GOSSIP_DRAWS: usize = 3;
-
-/// Pings noted for a node that does not answer: the oldest are the ones that count.
-const UNANSWERED_MAX: usize = 8;
 
 /// Votes count for the epoch that their frame names.
 fn is_about_votes(body: &Body) -> bool {
@@ -155,6 +152,7 @@ impl Machine {
         if self.is_silent() {
             return;
         }
+        let mut header = self.header();
         if kind != HeartbeatKind::Pong
             && direction == Direction::Outbound
             && let Some(node) = peer.and_then(|peer| self.table.get_mut(peer))
@@ -163,12 +161,15 @@ impl Machine {
                 node.ping_sent = Some(self.now);
             }
             if node.unanswered.len() < UNANSWERED_MAX {
-                node.unanswered.push(self.now);
+                node.unanswered.push(if header.primary.is_none() {
+                    self.now
+                } else {
+                    Millis::ZERO
+                });
             }
         }
         let gossip = self.gossip_for(peer);
         let extensions = self.extensions_for(peer);
-        let mut header = self.header();
         header.message_flags |= MessageFlags::EXT_DATA; // also says that we read extensions
         let body = Body::Heartbeat(Heartbeat { kind, gossip, extensions });
         self.send_frame(link, &Frame { header, body });
@@ -199,14 +200,16 @@ impl Machine {
             }
         }
         let nameless = NodeFlags::HANDSHAKE | NodeFlags::NOADDR;
-        // The receiver hears if it is held for failed: it must not rely on this node.
-        let receiver = peer.and_then(|peer| self.table.get(peer));
-        chosen.extend(receiver.filter(|node| node.has(NodeFlags::FAIL)));
         if self.suspects {
             let is_suspected = |node: &&Node| node.has(NodeFlags::PFAIL) && !node.has(nameless);
             chosen.extend(self.table.iter().filter(is_suspected));
         }
-        chosen.into_iter().map(|node| gossip_entry(node, self.settings.tls_bus)).collect()
+        let entry = |node| gossip_entry(node, self.settings.tls_bus);
+        // The receiver hears if it must not rely on this node.
+        let receiver = peer.and_then(|peer| self.table.get(peer));
+        let warning = receiver.filter(|node| !self.vouches_for(node)).map(entry);
+        let warning = warning.map(|it| GossipEntry { flags: it.flags | NodeFlags::FAIL, ..it });
+        chosen.into_iter().map(entry).chain(warning).collect()
     }
 
     /// The hostname for everyone; the rest for those that have shown to read more than that,

@@ -107,7 +107,10 @@ impl Machine {
             changed = true;
         }
         losers.retain(|loser| self.shares_shard(subject, *loser));
-        losers.into_iter().for_each(|loser| self.redirect_moves(loser, subject));
+        for loser in losers {
+            self.redirect_moves(loser, subject);
+            self.pass_pledge_on(loser, subject);
+        }
         if changed {
             info!(node = %subject, epoch = epoch.0, lost = lost.len(), "slots changed owner");
             self.save_soon();

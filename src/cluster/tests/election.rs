@@ -178,6 +178,21 @@ fn the_best_replica_asks_at_once_and_wins_with_a_majority_of_different_voters() 
     assert_eq!((news.header.config_epoch, news.header.primary), (ConfigEpoch(6), None));
 }
 
+/// Its primary may be back, and serve with the voter that has not heard of the outcome.
+#[test]
+fn a_winner_needs_more_than_half_of_the_others_once() {
+    for (first, goes_on) in [("c", false), ("cd", true)] {
+        let mut stage = informed_candidate();
+        "cd".chars().for_each(|voter| stage.pong_from(voter));
+        stage.now = stage.now + Millis(1);
+        "cd".chars().for_each(|voter| vote(&mut stage, voter));
+        assert!(stage.now < stage.machine.lease(), "votes count as answers");
+        stage.pass(Millis(100), first);
+        stage.pass(TIMEOUT, "c");
+        assert_eq!(stage.now < stage.machine.lease(), goes_on, "{first}");
+    }
+}
+
 #[test]
 fn nobody_is_asked_before_all_can_be() {
     let mut stage =

@@ -87,6 +87,7 @@ fn an_answer_clears_suspicion_at_once_and_failure_when_nobody_took_over() {
     assert!(!stage.has('b', NodeFlags::FAIL), "nobody will take over with this node's vote");
 
     let mut stage = Stage::new();
+    stage.pass(Millis(200), "cd");
     stage.hear(header, Body::Fail(id('b')));
     assert!(stage.votes_for_replica(9));
     stage.pong_from('b');
@@ -154,9 +155,9 @@ fn who_has_answered_a_primary_votes_for_no_other_for_a_while() {
         stage.has('b', NodeFlags::FAIL)
     };
     assert!(!fails(&mut stage), "it answers here");
-    stage.now = stage.now + Millis(TIMEOUT.0 / 2);
+    stage.pass(Millis(TIMEOUT.0 / 2), "cd");
     assert!(fails(&mut stage) && !stage.votes_for_replica(9));
-    stage.now = stage.now + Millis(TIMEOUT.0 / 2);
+    stage.pass(Millis(TIMEOUT.0 / 2), "cd");
     assert!(stage.votes_for_replica(10));
 
     stage.ping_from('b', vec![]);

@@ -8,6 +8,7 @@ mod hostile;
 mod lease;
 mod membership;
 mod ownership;
+mod pledge;
 mod saving;
 mod succession;
 

@@ -12,7 +12,7 @@ impl World {
     pub(super) fn perform(&mut self, node: usize, actions: Vec<Action>) {
         for action in actions {
             if self.rng.chance(self.faults.crash_between_actions) {
-                self.note(format!("node {node} ends before {action:.40?}"));
+                self.note(format!("node {node} ends before {:.40}", format!("{action:?}")));
                 let downtime = self.rng.below(self.faults.downtime_max.0 + 1);
                 self.crash_for(node, Millis(downtime));
                 return;

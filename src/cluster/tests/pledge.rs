@@ -1,0 +1,72 @@
+//! Of those who want the same slots, one at a time may rely on this node.
+
+use super::*;
+
+/// b has failed, and this node has just voted for its replica e.
+fn voted() -> Stage {
+    let mut stage = Stage::new();
+    stage.pass(Millis(2500), "cde");
+    stage.hear(stage.header_of('c'), Body::Fail(id('b')));
+    assert!(stage.votes_for_replica(6));
+    stage
+}
+
+/// Whether the answer to a ping with that header counts.
+fn vouches(stage: &mut Stage, peer: char, header: Header) -> bool {
+    stage.actions.clear();
+    stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
+    let Body::Heartbeat(answer) = stage.sent_to(peer).remove(0).body else { panic!("a pong") };
+    let warns = |entry: &GossipEntry| entry.flags.contains(NodeFlags::FAIL);
+    !answer.gossip.iter().any(|entry| entry.node == id(peer) && warns(entry))
+}
+
+/// What e says when it has taken over.
+fn as_heir(stage: &Stage) -> Header {
+    let (config_epoch, current_epoch) = (ConfigEpoch(6), Epoch(6));
+    let (flags, slots) = (NodeFlags::PRIMARY, slots(100..200));
+    Header { config_epoch, current_epoch, flags, slots, primary: None, ..stage.header_of('e') }
+}
+
+#[test]
+fn a_primary_that_is_back_waits_until_votes_against_it_count_no_more() {
+    let mut stage = voted();
+    stage.pass(Millis(2000), "cde");
+    assert!(stage.votes_for_replica(7));
+    stage.pass(Millis(100), "cde");
+    stage.connect(id('b'));
+    stage.pong_from('b');
+    assert!(!stage.has('b', NodeFlags::FAIL));
+    let header = stage.header_of('b');
+    assert!(!vouches(&mut stage, 'b', header.clone()));
+    stage.pass(TIMEOUT, "bcde");
+    assert!(vouches(&mut stage, 'b', header));
+}
+
+#[test]
+fn who_claims_late_waits_for_the_primary_that_was_answered_meanwhile() {
+    let shard = format!("6379@16379,,shard-id={}", "f".repeat(40));
+    let nodes = NODES.replace("2:6379@16379", &format!("2:{shard}"));
+    let nodes = nodes.replace("5:6379@16379", &format!("5:{shard}"));
+    let mut stage = Stage::with(&nodes, Settings::default());
+    let old = stage.header_of('b');
+    assert!(vouches(&mut stage, 'b', old.clone()));
+    let heir = as_heir(&stage);
+    stage.hear(heir.clone(), heartbeat(HeartbeatKind::Pong, vec![]));
+    assert!(!vouches(&mut stage, 'e', heir.clone()));
+    assert!(!vouches(&mut stage, 'b', old.clone()), "its slots are gone");
+
+    let follows = Header { primary: Some(id('e')), flags: NodeFlags::REPLICA, ..old };
+    stage.hear(follows, heartbeat(HeartbeatKind::Pong, vec![]));
+    assert!(vouches(&mut stage, 'e', heir), "a replica takes no writes");
+}
+
+#[test]
+fn who_may_have_been_succeeded_does_not_vote() {
+    let mut stage = Stage::new();
+    stage.pass(Millis(2500), "e");
+    stage.hear(stage.header_of('e'), Body::Fail(id('b')));
+    assert!(!stage.votes_for_replica(6));
+    "cd".chars().for_each(|peer| stage.connect(id(peer)));
+    stage.pass(Millis(1200), "cde");
+    assert!(stage.votes_for_replica(7));
+}
