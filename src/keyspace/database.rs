@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::agenda::Agenda;
 use super::occupancy::Occupancy;
 use super::slot_store::SlotStore;
 use crate::base::Slot;
@@ -32,6 +33,7 @@ pub(super) struct Database {
     /// Slots with keys, and with keys that expire.
     occupied: Occupancy,
     expiring: Occupancy,
+    pub agenda: Agenda,
 }
 
 impl Default for Database {
@@ -41,6 +43,7 @@ impl Default for Database {
             shards: Default::default(),
             occupied: Occupancy::default(),
             expiring: Occupancy::default(),
+            agenda: Agenda::default(),
         }
     }
 }

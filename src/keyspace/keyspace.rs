@@ -21,7 +21,7 @@ use super::queues::Queues;
 use super::slot_store::SlotStore;
 use super::snapshot::Snapshots;
 use super::table::Table;
-use crate::base::{KeyHasher, Rng, Slot, SlotSet};
+use crate::base::{KeyHasher, Millis, Rng, Slot, SlotSet};
 
 /// A slot of a database. Locks are taken in the order of places.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -153,7 +153,7 @@ impl Keyspace {
         let bytes = if metered { store.bytes() } else { 0 };
         let result = work(&mut store);
         let after = (store.len(), store.expires());
-        self.occupy(place, before, after);
+        self.note_changes(place, before, &store);
         let grown = if metered { store.bytes() as i64 - bytes as i64 } else { 0 };
         drop(store);
         self.meter.add(grown);
@@ -162,12 +162,17 @@ impl Keyspace {
         result
     }
 
-    /// Notes which of a slot's counts (keys, keys that expire) became or ceased to be zero. The
-    /// caller has the slot locked.
+    /// Notes which of a slot's counts (keys, keys that expire) became or ceased to be zero, and
+    /// when it needs the sweep. The caller is about to let go of it.
     #[inline]
-    pub(super) fn occupy(&self, place: Place, before: (usize, usize), after: (usize, usize)) {
-        if (before.0 == 0, before.1 == 0) != (after.0 == 0, after.1 == 0) {
-            self.database(place.db).occupy(place.slot, after.0 > 0, after.1 > 0);
+    pub(super) fn note_changes(&self, place: Place, before: (usize, usize), store: &SlotStore) {
+        let has = (!store.is_empty(), store.expires() > 0);
+        if (before.0 > 0, before.1 > 0) != has {
+            self.database(place.db).occupy(place.slot, has.0, has.1);
+        }
+        let due = store.sweep_due();
+        if due < Millis::MAX {
+            self.database(place.db).agenda.note(place.slot, due);
         }
     }
 
@@ -305,6 +310,10 @@ impl Keyspace {
 
     /// Exchanges two databases; see [`super::Held::swap`].
     pub(super) fn swap(&self, one: u8, other: u8) {
+        // A sweep that is in the midst of a block goes on in the other database.
+        for database in [one, other].into_iter().filter_map(|db| self.cell(db).get()) {
+            database.agenda.fill();
+        }
         let (one, other) = (&self.order[usize::from(one)], &self.order[usize::from(other)]);
         let index = one.swap(other.load(Ordering::Relaxed), Ordering::Relaxed);
         other.store(index, Ordering::Relaxed);

@@ -5,6 +5,7 @@
 //! argument, and what has to be told to others (expired keys, garbage) is collected for the caller.
 
 pub mod access;
+mod agenda;
 pub mod claims;
 mod database;
 mod elements;

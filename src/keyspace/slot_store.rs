@@ -114,6 +114,12 @@ impl SlotStore {
         self.known_expiry.min(self.tally.added_expiry)
     }
 
+    /// The sweep finds nothing to do here before this time is over.
+    #[inline]
+    pub(super) fn sweep_due(&self) -> Millis {
+        if self.table.has_steps_left() { Millis::ZERO } else { self.next_expiry() }
+    }
+
     /// For walks: scans, snapshots, samples.
     #[inline]
     #[must_use]
@@ -300,6 +306,7 @@ impl SlotStore {
         due: &mut Vec<Box<[u8]>>,
     ) -> bool {
         if walk.is_new() {
+            self.known_expiry = self.next_expiry(); // the walk may never end
             self.tally.added_expiry = Millis::MAX;
         }
         let SlotStore { table, tally, .. } = self;

@@ -1,10 +1,12 @@
 //! Deleting what has expired though nobody asks for it.
 //!
-//! A sweeper goes round the slots of all databases. A slot says when its first key may expire, so
-//! slots without expired keys cost one look; the others are walked bucket by bucket. The work per
-//! call is bounded by the caller, who decides how much CPU that may take. Only primaries sweep.
+//! A sweeper goes round the slots of all databases, and leaves out those with nothing to do
+//! ([`super::agenda`]). A slot says when its first key may expire, so slots without expired keys
+//! cost one look; the others are walked bucket by bucket. The work per call is bounded by the
+//! caller, who decides how much CPU that may take. Only primaries sweep.
 
 use super::access::Garbage;
+use super::agenda::BLOCK;
 use super::entry::Entry;
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::{SlotStore, SlotWalk};
@@ -35,7 +37,11 @@ pub enum Removed<'a> {
 #[derive(Debug)]
 pub struct Sweeper {
     db: u8,
+    /// Which database that number meant when the sweep last stopped.
+    index: usize,
     slot: Slot,
+    /// Whether the slots of this block are being visited.
+    is_in_block: bool,
     walk: SlotWalk,
     /// Whether all buckets of the slot were visited.
     walk_ended: bool,
@@ -57,7 +63,9 @@ impl Default for Sweeper {
     fn default() -> Sweeper {
         Sweeper {
             db: 0,
+            index: 0,
             slot: Slot::new(0).expect("slot 0"),
+            is_in_block: false,
             walk: SlotWalk::default(),
             walk_ended: false,
             due: Vec::new(),
@@ -77,17 +85,27 @@ impl Sweeper {
         garbage: &mut Vec<Garbage>,
         mut removed: impl FnMut(Place, Removed<'_>),
     ) -> Swept {
+        if keyspace.index_of(self.db) != self.index {
+            // SWAPDB: what it has seen of its slot says nothing of the one that is there now.
+            (self.walk, self.walk_ended) = (SlotWalk::default(), false);
+            self.due.clear();
+        }
         let mut swept = Swept::default();
         while swept.visited < visits {
             let place = Place { db: self.db, slot: self.slot };
-            let is_there = keyspace.is_allocated(self.db) && !keyspace.is_hidden(self.slot);
-            let ended = if is_there && !keyspace.is_claimed(place) {
+            let agenda = keyspace.is_allocated(self.db).then(|| &keyspace.database(self.db).agenda);
+            let agenda = agenda.filter(|agenda| self.is_in_block || agenda.take(self.slot, now));
+            self.is_in_block = agenda.is_some();
+            let is_free = !keyspace.is_hidden(self.slot) && !keyspace.is_claimed(place);
+            let ended = if self.is_in_block && is_free {
                 keyspace.with_slot(place, |store| {
                     let left = visits - swept.visited;
                     let mut tell = |what: Removed<'_>| removed(place, what);
                     self.visit(store, keyspace, now, left, garbage, &mut swept, &mut tell)
                 })
             } else {
+                // Who cannot be visited now is in the next round.
+                agenda.inspect(|agenda| agenda.note(self.slot, Millis::ZERO));
                 true
             };
             swept.visited += 1;
@@ -96,6 +114,7 @@ impl Sweeper {
                 break;
             }
         }
+        self.index = keyspace.index_of(self.db);
         swept
     }
 
@@ -150,16 +169,19 @@ impl Sweeper {
         false
     }
 
-    /// Goes to the next slot; true if that is the first of all.
+    /// Goes to the next slot of a block that is being visited, or to the next block; true if that is the first of all.
     fn advance(&mut self, keyspace: &Keyspace) -> bool {
         (self.walk, self.walk_ended) = (SlotWalk::default(), false);
+        let next = self.slot.index() + 1;
+        let next = if self.is_in_block { next } else { next.next_multiple_of(BLOCK) };
+        self.is_in_block &= !next.is_multiple_of(BLOCK);
         if keyspace.is_allocated(self.db)
-            && let Some(next) = Slot::new(self.slot.number() + 1)
+            && let Some(next) = Slot::new(next as u16)
         {
             self.slot = next;
             return false;
         }
-        self.slot = Slot::new(0).expect("slot 0");
+        (self.slot, self.is_in_block) = (Slot::new(0).expect("slot 0"), false);
         self.db = if usize::from(self.db) + 1 < keyspace.databases() { self.db + 1 } else { 0 };
         self.db == 0
     }

@@ -127,10 +127,9 @@ impl<'k> Held<'k> {
             self.take_locks(keys);
         }
         self.look_up_queues();
-        match keys {
-            // It comes while the command is admitted.
-            [key] => self.store(key).table().prefetch_bucket(key.hash),
-            _ => self.prefetch_entries(keys),
+        // A prefetch waits for its page's translation: only several together save time.
+        if keys.len() > 1 {
+            self.prefetch_entries(keys);
         }
     }
 
@@ -423,7 +422,7 @@ impl<'k> Held<'k> {
             }
             let before = (hold.keys as usize, hold.expires as usize);
             let after = (hold.store.len(), hold.store.expires());
-            self.keyspace.occupy(hold.place, before, after);
+            self.keyspace.note_changes(hold.place, before, &hold.store);
             keys += after.0 as i64 - before.0 as i64;
             expires += after.1 as i64 - before.1 as i64;
             if self.metered {

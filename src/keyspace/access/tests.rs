@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use proptest::prelude::*;
 
 use super::*;
-use crate::base::{KeyHasher, Rng, Slot};
+use crate::base::{KeyHasher, Rng, Slot, SlotSet};
 use crate::keyspace::sweep::Removed;
 use crate::keyspace::{Keyspace, NewStr, Sweeper};
 use crate::types::Limits;
@@ -453,6 +453,31 @@ fn fields_that_expire_later_are_swept_later() {
         while !sweeper.run(&keyspace, now, 100, &mut garbage, |_, _| ()).round_ended {}
         assert_eq!(keyspace.counts(0).0, left, "after {after} ms");
     }
+}
+
+#[test]
+fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
+    let keyspace = keyspace();
+    let put = |db, name: &[u8], lifetime| {
+        let mut keys = keys(&keyspace, &[name]);
+        let mut held = Held::lock(&keyspace, db, &mut keys, NOW);
+        held.set_string(&keys[0], NewStr::Bytes(b"v"), lifetime);
+    };
+    (0..2).for_each(|db| put(db, b"stays", Lifetime::Forever));
+    put(0, b"goes", Lifetime::Until(NOW + Millis(5)));
+    let (mut sweeper, mut garbage) = (Sweeper::default(), Vec::new());
+    let mut run = |after, visits| {
+        sweeper.run(&keyspace, NOW + Millis(after), visits, &mut garbage, |_, _| ())
+    };
+    assert!(run(5, 1000).round_ended, "blocks of slots are passed over");
+
+    keyspace.hide(&[Slot::of(b"goes")].into_iter().collect());
+    assert_eq!(run(6, 1000).removed, 0);
+    keyspace.hide(&SlotSet::empty());
+    // Databases change places when the sweep has come to the key's block, and not to its slot.
+    assert_eq!(run(6, Slot::of(b"goes").index() / 64 + 1).removed, 0);
+    keyspace.swap(0, 1);
+    assert_eq!(run(6, 100_000).removed, 1);
 }
 
 #[test]

@@ -103,6 +103,11 @@ fn fitting(keys: usize) -> usize {
     if keys == 0 { 0 } else { grown((keys + keys / 8) / LOAD_MAX) }
 }
 
+/// Whether a table is to shrink.
+fn is_sparse(keys: usize, buckets: usize) -> bool {
+    keys < buckets * LOAD_MAX / 3
+}
+
 fn buckets(count: usize) -> Box<[Bucket]> {
     let mut buckets = Vec::with_capacity(count);
     buckets.resize_with(count, || Bucket::EMPTY);
@@ -384,19 +389,26 @@ impl Table {
         let keys = self.keys as usize;
         match &mut self.repr {
             Repr::Small(array) => {
-                let sparse = keys < array.len() * LOAD_MAX / 3 && array.len() > 1;
+                let sparse = is_sparse(keys, array.len()) && array.len() > 1;
                 if sparse || (keys == 0 && !array.is_empty()) {
                     self.resize(fitting(keys), hasher);
                 }
             }
             Repr::Big(big) => {
-                if keys < big.target() * LOAD_MAX / 3 {
+                if is_sparse(keys, big.target()) {
                     // From this size on it is one array again, which shrinks at once.
                     big.begin(fitting(keys).max(COARSE_MAX + 1));
                 }
                 self.step(STEP_BUCKETS, hasher);
             }
         }
+    }
+
+    /// Whether a resize of a big table is under way, or is to begin.
+    #[inline]
+    #[must_use]
+    pub fn has_steps_left(&self) -> bool {
+        matches!(&self.repr, Repr::Big(big) if big.is_moving() || is_sparse(self.len(), big.target()))
     }
 
     /// Moves an ongoing resize of a big table on by some buckets; whether more is to do.
