@@ -26,6 +26,8 @@ const STEPS_MAX: usize = 64;
 const SCRIPTS_MAX: usize = 16;
 /// Keys after which a group takes no further request.
 const KEYS_MAX: usize = 128;
+/// Arguments after which it takes none either: each may be an element to add.
+const ARGUMENTS_MAX: usize = 5 * STEPS_MAX;
 /// Below this threshold (microseconds) of the slow log a group's mean would hide what it looks for.
 const EXACT_BELOW_MICROS: i64 = 1_000;
 
@@ -93,11 +95,14 @@ impl<'a> Group<'a> {
     pub(super) fn plan(&mut self, scene: Scene<'a>, client: &Client, requests: &'a Requests) {
         let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_let_in();
         let steps_max = if one_by_one || wants_exact_times(scene.settings) { 1 } else { STEPS_MAX };
-        let mut latest = None;
+        let (mut latest, has_company) = (None, requests.left().len() > 1);
+        let mut arguments = 0;
         for request in requests.left() {
-            if self.steps.len() == steps_max || self.keys.len() >= KEYS_MAX {
+            let is_large = self.keys.len() >= KEYS_MAX || arguments >= ARGUMENTS_MAX;
+            if self.steps.len() == steps_max || is_large {
                 break;
             }
+            arguments += request.len();
             let found = admission::look_up(scene.table, request, latest);
             if found.is_err() && admission::is_http(request) {
                 self.hostile = true;
@@ -106,7 +111,8 @@ impl<'a> Group<'a> {
             let queued = found.as_ref().is_ok_and(|command| is_queued(command, client));
             let alone = !queued
                 && found.as_ref().is_ok_and(|command| {
-                    is_alone(command, request) && !self.takes_script(scene, command, request)
+                    is_alone(command, request)
+                        && !(has_company && self.takes_script(scene, command, request))
                 });
             if alone && !self.steps.is_empty() {
                 break;

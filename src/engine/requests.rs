@@ -26,7 +26,7 @@ impl Requests {
 
     /// Those that were parsed and have not run.
     #[inline]
-    pub fn left(&self) -> impl Iterator<Item = RawRequest<'_>> {
+    pub fn left(&self) -> impl ExactSizeIterator<Item = RawRequest<'_>> {
         let input = self.parser.input();
         (self.next..self.batch.len()).map(move |index| self.batch.request(input, index))
     }

@@ -253,6 +253,13 @@ impl Local {
         }
     }
 
+    /// Has it bring slots, as their source does, and gives it one turn for these bytes.
+    pub fn import(&mut self, bytes: &[u8]) -> Progress {
+        self.session.client.set(ClientFlags::IMPORTS, true);
+        self.session.parser().feed(bytes);
+        self.session.run(&mut self.worker)
+    }
+
     fn replies(&mut self) -> Vec<Value> {
         if self.session.holds_output() {
             return Vec::new();

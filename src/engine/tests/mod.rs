@@ -46,6 +46,14 @@ fn a_pipeline_is_answered_in_order_whatever_is_grouped() {
 }
 
 #[test]
+fn the_source_of_slots_lets_others_in_after_a_few_hundred_elements() {
+    let mut source = Local::default();
+    let request = format!("RPUSH list{}\r\n", " element".repeat(100));
+    assert_eq!(source.import(request.repeat(30).as_bytes()), super::Progress::Yielded);
+    source.another(1).check("LLEN list => :400");
+}
+
+#[test]
 fn what_was_sent_before_a_protocol_error_still_runs_and_nothing_after_it_does() {
     let mut local = Local::default();
     let replies = local.feed(b"SET a 1\r\n*1\r\n!boo\r\nSET a 2\r\n");

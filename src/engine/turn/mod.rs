@@ -68,7 +68,9 @@ impl Session {
             if self.requests.is_done() && !self.parse(worker) {
                 return self.settle();
             }
-            if turn >= TURN_MAX {
+            // The source of slots always has more, and nobody waits for it.
+            let imports = self.client.flags.contains(ClientFlags::IMPORTS);
+            if turn >= TURN_MAX || (imports && turn > 0) {
                 return Progress::Yielded;
             }
             turn += group::run(self, worker);
