@@ -1,6 +1,7 @@
 //! Readings of the process: the allocator's figures and what `/proc` says. The allocator's shim.
 
 use std::ffi::CStr;
+use std::sync::LazyLock;
 use std::{fs, io};
 
 use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print, thread};
@@ -21,9 +22,16 @@ const TICKS_PER_LOOK: u32 = 50;
 /// A thread that has allocated and freed less than this since the last look is quiet.
 const QUIET_BYTES: u64 = 1 << 20;
 
+/// The machine's memory; zero if the system does not tell.
+static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
+    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    total.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0) * 1024
+});
+
 /// A reading; what cannot be read stays zero. About 100 microseconds.
 pub(super) fn read(startup: u64) -> Resources {
-    let mut resources = Resources { startup, ..Resources::default() };
+    let mut resources = Resources { startup, system: *SYSTEM_BYTES, ..Resources::default() };
     let allocator = || -> Result<(usize, usize, usize), tikv_jemalloc_ctl::Error> {
         epoch::advance()?;
         Ok((stats::allocated::read()?, stats::active::read()?, stats::resident::read()?))
@@ -48,11 +56,6 @@ pub(super) fn read(startup: u64) -> Resources {
             |index: usize| fields.get(index).map_or(0.0, |&t| t as f64 / TICKS_PER_SECOND);
         resources.cpu_user_seconds = seconds(11);
         resources.cpu_system_seconds = seconds(12);
-    }
-    if let Ok(meminfo) = fs::read_to_string("/proc/meminfo") {
-        let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-        resources.system =
-            total.and_then(|line| numbers(line).first().copied()).unwrap_or(0) * 1024;
     }
     resources
 }

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::thread::JoinHandle;
 
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::task::LocalSet;
 
 use super::accept::Acceptor;
 use super::connection::{Connection, Desk};
@@ -55,12 +54,22 @@ pub(super) fn spawn(
     replicator: Replicator,
 ) -> std::io::Result<(WorkerHandle, JoinHandle<()>)> {
     let (sender, receiver) = unbounded_channel();
-    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let (report, started) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
+        // It cannot leave the thread that makes it, and saves every request the queue of a
+        // `LocalSet`.
+        let built = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+        let runtime = match built {
+            Ok(runtime) => runtime,
+            Err(error) => return drop(report.send(error)),
+        };
+        drop(report);
         let worker = Worker::new(index, server, Rng::from_entropy());
-        let local = LocalSet::new();
-        local.block_on(&runtime, run(Rc::new(Desk::new(worker, replicator)), receiver));
+        runtime.block_on(run(Rc::new(Desk::new(worker, replicator)), receiver));
     })?;
+    if let Ok(error) = started.recv() {
+        return Err(error);
+    }
     Ok((WorkerHandle(sender), thread))
 }
 

@@ -21,9 +21,10 @@ const PACE: c_int = 100_000;
 /// collected, has that done again after a script.
 const GARBAGE_MIN: usize = 1 << 20;
 /// To what percentage of what is in use an interpreter may grow before it collects garbage. A small
-/// one has mostly its libraries, which are not to be gone through after every few scripts.
+/// one has mostly its libraries, which are not to be gone through after every few scripts; with
+/// much more garbage than that, its strings no longer fit the processor's caches.
 const GROWTH: c_int = 200;
-const GROWTH_IF_SMALL: c_int = 400;
+const GROWTH_IF_SMALL: c_int = 280;
 
 /// A value that an interpreter keeps: a compiled script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
