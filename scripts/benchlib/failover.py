@@ -39,7 +39,7 @@ class Cluster:
         template += OPTIONS.format(timeout=timeout_ms)
         try:
             while len(self.nodes) < 2 * shards:
-                node = Server(name, template, is_pinned=False)
+                node = Server(name, template, core=None)
                 self.nodes.append(node)
             self.join()
         except BaseException:

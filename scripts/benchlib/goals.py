@@ -44,7 +44,7 @@ BYTES = {8: 0.80, 32: 0.90, 64: 0.90, 100: 0.85, 200: 0.85, 500: 0.95}
 TWO_WORKERS = 1.1
 RATE = 50_000
 CONNECTIONS = (50, 1000)
-SECONDS = 2
+SECONDS = 1
 
 
 def measure(templates, rounds, scale):
@@ -104,8 +104,9 @@ def cpu_table(results, others):
         "|---" * (len(others) + 4) + "|",
     ]
     for (name, pipeline), cell in results.items():
-        ours, *theirs = (load.median(cell[it], 0) for it in ["redpoll", *others])
-        ratios = " | ".join(f"{ours / one:.2f} ({one:,.0f})" for one in theirs)
+        ours = load.median(cell["redpoll"], 0)
+        share = lambda it: f"{load.ratio(cell['redpoll'], cell[it]):.2f} ({load.median(cell[it], 0):,.0f})"
+        ratios = " | ".join(map(share, others))
         goal = CPU[name, pipeline]
         lines.append(f"| {name} | {pipeline} | {ours:,.0f} | {ratios} | {goal:.2f} |")
     return lines + [""]
@@ -125,7 +126,7 @@ def floor_table(results):
         epoll, uring, ours = (load.median(cell[it], 0) for it in ("epoll", "io-uring", "redpoll"))
         lines.append(
             f"| {pipeline} | {epoll:,.0f} | {uring:,.0f} | {ours:,.0f} "
-            f"| {ours / uring:.2f} | {FLOOR[pipeline]} |"
+            f"| {load.ratio(cell['redpoll'], cell['io-uring']):.2f} | {FLOOR[pipeline]} |"
         )
     return lines + [""]
 
@@ -175,10 +176,11 @@ def workers(template, rounds, scale):
     lines = [
         "### Two workers",
         "",
-        "Nanoseconds of CPU, no server pinned. Who is followed has a replica and an append-only file.",
+        "Nanoseconds of CPU, no server pinned: two workers share a core with the load. Who is followed has a replica and an",
+        "append-only file. A turn is a thread's being given a core, after a sleep or after somebody else had it.",
         "",
-        "| command | pipeline | one worker | two | of one | goal |",
-        "|---|---|---|---|---|---|",
+        "| command | pipeline | one worker | two | of one | goal | turns per 1,000 requests: one | two |",
+        "|---|---|---|---|---|---|---|---|",
     ]
     sets = [request(["SET", f"key:{n:012}", VALUE]) for n in load.shuffled()]
     for followed in (False, True):
@@ -189,10 +191,10 @@ def workers(template, rounds, scale):
             for count in ("1", "2"):
                 more = "--appendonly yes" if followed else ""
                 own = f"{template} --worker-threads {count} {more}"
-                servers.append(Server(count, own, is_pinned=False))
+                servers.append(Server(count, own, core=None))
                 if followed:
                     follow = f"{template} --replicaof 127.0.0.1 {servers[-1].port}"
-                    replicas.append(Server("replica", follow, is_pinned=False))
+                    replicas.append(Server("replica", follow, core=None))
             for server in servers:
                 server.load(sets)
             results = load.measure(servers, kinds, cells, rounds, scale * 0.3)
@@ -201,7 +203,9 @@ def workers(template, rounds, scale):
                 server.stop()
         for (name, pipeline), cell in results.items():
             one, two = (load.median(cell[count], 0) for count in ("1", "2"))
-            figures = f"{one:,.0f} | {two:,.0f} | {two / one:.2f} | {TWO_WORKERS}"
+            share = load.ratio(cell["2"], cell["1"])
+            turns = " | ".join(f"{1000 * load.median(cell[count], 3):.0f}" for count in ("1", "2"))
+            figures = f"{one:,.0f} | {two:,.0f} | {share:.2f} | {TWO_WORKERS} | {turns}"
             lines.append(f"| {name} | {pipeline} | {figures} |")
     return lines + [""]
 

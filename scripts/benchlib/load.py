@@ -125,13 +125,14 @@ def small_hash(number):
 
 
 def run(server, workload, pipeline, requests):
-    """One load run; returns (CPU ns per request, requests per second, p99 in ms)."""
+    """One load run; returns (CPU ns per request, requests per second, p99 in ms, turns on a
+    core per request)."""
     if workload.fresh:
         server.call("UNLINK", workload.fresh)
         server.wait_until_idle()
     command = ["redis-benchmark", "-p", server.port, "-c", CLIENTS, "-P", pipeline]
     command += ["-n", requests, "-r", KEYS, "--csv"] + workload.words
-    before = server.cpu_ns()
+    before, turns = server.cpu_ns(), server.turns()
     output = subprocess.run(
         pinned(LOAD_CORE, [str(word) for word in command]),
         capture_output=True,
@@ -144,11 +145,11 @@ def run(server, workload, pipeline, requests):
     rows = [row for row in rows if len(row) > 6 and row[0] != "test"]
     if output.returncode != 0 or not rows:
         sys.exit(f"redis-benchmark failed on {server.name}:\n{output.stdout}{output.stderr}")
-    return spent / requests, float(rows[-1][1]), float(rows[-1][6])
+    return spent / requests, float(rows[-1][1]), float(rows[-1][6]), (server.turns() - turns) / requests
 
 
 def measure(servers, workloads, cells, rounds, scale):
-    """{(workload, pipeline): {server name: [(ns, rps, p99), …]}}"""
+    """{(workload, pipeline): {server name: [what `run` returns, …]}}"""
     results = {}
     for turn in range(rounds):
         for name, pipeline in cells:
@@ -173,7 +174,7 @@ def scaling(template, rounds):
     servers = []
     try:
         for count in ("1", "2"):
-            servers.append(Server(count, f"{template} --worker-threads {count}", is_pinned=False))
+            servers.append(Server(count, f"{template} --worker-threads {count}", core=None))
             servers[-1].call("SCRIPT", "LOAD", COMPUTES)
         cell = measure(servers, workloads, [("computes", 1)], rounds, 1)["computes", 1]
     finally:
@@ -183,13 +184,13 @@ def scaling(template, rounds):
     return [
         f"Scripts that compute for {median(cell['1'], 0) / 1e6:.1f} ms each, on random slots, the server not pinned: "
         f"{one:,.0f} a second with one worker,",
-        f"{two:,.0f} with two, ratio **{two / one:.2f}**.",
+        f"{two:,.0f} with two, ratio **{ratio(cell['2'], cell['1'], 1):.2f}**.",
         "",
     ]
 
 
 def table(results, ours, other):
-    """Markdown lines: ratios ours/theirs of the medians, with the medians they come from."""
+    """Markdown lines: ratios ours/theirs, with the medians of both."""
     lines = [
         f"### redpoll against {other}",
         "",
@@ -200,11 +201,16 @@ def table(results, ours, other):
     for (name, pipeline), cell in results.items():
         mine, theirs = ([median(cell[s], column) for column in range(3)] for s in (ours, other))
         lines.append(
-            f"| {name} | {pipeline} | **{mine[0] / theirs[0]:.2f}** "
-            f"| {mine[0]:,.0f} | {theirs[0]:,.0f} | {mine[1] / theirs[1]:.2f} "
+            f"| {name} | {pipeline} | **{ratio(cell[ours], cell[other]):.2f}** "
+            f"| {mine[0]:,.0f} | {theirs[0]:,.0f} | {ratio(cell[ours], cell[other], 1):.2f} "
             f"| {mine[1]:,.0f} | {theirs[1]:,.0f} | {mine[2]:.2f} | {theirs[2]:.2f} |"
         )
     return lines + [""]
+
+
+def ratio(ours, theirs, column=0):
+    """The median of the rounds' ratios: a machine's speed changes from one round to the next."""
+    return statistics.median(one[column] / other[column] for one, other in zip(ours, theirs))
 
 
 def median(samples, column):

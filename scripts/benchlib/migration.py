@@ -1,7 +1,8 @@
 """Half of a node's slots move to another node: how long that takes, what it costs in memory, and
 what clients notice. Servers that can hand over whole slots do; redis-cli moves those of the others.
 
-The slots go to and fro, so each server is filled once. Nothing is pinned.
+The slots go to and fro, so each server is filled once. Each node has a core, as it would have
+a machine.
 """
 
 import contextlib
@@ -14,7 +15,7 @@ import sys
 import time
 
 from .failover import bulk, key_between, reshard, until
-from .server import Server, request
+from .server import LOAD_CORE, SERVER_CORE, Server, request
 
 KEYS, VALUE_BYTES = 2_000_000, 1000
 MEMBERS = 10_000_000
@@ -29,8 +30,8 @@ class Pair:
 
     def __init__(self, name, template, stack):
         self.nodes = []
-        for slots in (("0", "16382"), ("16383", "16383")):
-            node = Server(name, f"{template} --cluster-enabled yes", is_pinned=False)
+        for core, slots in ((SERVER_CORE, ("0", "16382")), (LOAD_CORE, ("16383", "16383"))):
+            node = Server(name, f"{template} --cluster-enabled yes", core=core)
             stack.callback(node.stop)
             self.nodes.append(node)
             node.call("CLUSTER", "SET-CONFIG-EPOCH", str(len(self.nodes)))
@@ -38,6 +39,9 @@ class Pair:
         self.nodes[0].call("CLUSTER", "MEET", "127.0.0.1", str(self.nodes[1].port))
         is_up = lambda node: "cluster_state:ok" in bulk(node, "CLUSTER", "INFO")
         until("all slots are served", lambda: all(map(is_up, self.nodes)))
+        # What it notices is the machine's doing: it has no part in anything.
+        self.bystander = Server(name, template, core=None)
+        stack.callback(self.bystander.stop)
         self.is_atomic = self.nodes[0].call("CLUSTER", "GETSLOTMIGRATIONS") == b"*0"
         # A key that each node keeps.
         self.staying = [key_between(HALF, 16382), key_between(16383, 16383)]
@@ -99,11 +103,13 @@ def probe(nodes, at, key, is_over, results):
 
 
 def watch(pair, happens):
-    """Times of writes to a moving slot, and to slots that stay at the source and at the target."""
+    """Times of writes to a moving slot, to slots that stay at the source and at the target, and to
+    the bystander."""
     is_over, probes = multiprocessing.RawValue("b", 0), []
-    for at, key in [(0, key_between(2, 2)), *enumerate(pair.staying)]:
+    nodes = [*pair.nodes, pair.bystander]
+    for at, key in [(0, key_between(2, 2)), *enumerate(pair.staying), (2, "key")]:
         ours, theirs = multiprocessing.Pipe()
-        words = (pair.nodes, at, key, is_over, theirs)
+        words = (nodes, at, key, is_over, theirs)
         multiprocessing.get_context("fork").Process(target=probe, args=words, daemon=True).start()
         theirs.close()
         probes.append(ours)
@@ -125,14 +131,15 @@ def one_round(pair):
     source = pair.nodes[0]
     pathlib.Path(f"/proc/{source.process.pid}/clear_refs").write_text("5")  # forgets its peak
     before = megabytes(source, "VmRSS")
-    took, (moving, *staying) = watch(pair, pair.move)
+    took, during = watch(pair, pair.move)
     figures = {"time, s": took, "source's additional memory, MB": megabytes(source, "VmHWM") - before}
     source.wait_until_idle()
-    _, (_, quiet, _) = watch(pair, lambda: time.sleep(min(took, 3)))
-    names = ["a moving slot", "a slot of the source", "a slot of the target", "a slot while none moves"]
-    for name, times in zip(names, [moving, *staying, quiet]):
+    _, (_, quiet, *_) = watch(pair, lambda: time.sleep(min(took, 3)))
+    names = ["a moving slot", "a slot of the source", "a slot of the target", "an idle server beside them"]
+    names.append("a slot while none moves")
+    for name, times in zip(names, [*during, quiet]):
         figures[f"SET to {name}: worst, ms"] = times[-1]
-        figures[f"SET to {name}: p99, ms"] = times[len(times) * 99 // 100]
+        figures[f"SET to {name}: p99.9, ms"] = times[len(times) * 999 // 1000]
     return figures
 
 

@@ -11,7 +11,7 @@ HEAD = """# Benchmarks
 Every section says how it was made. Sections that name a suite are written by `scripts/bench`; do
 not edit those. Lower is better for CPU time, bytes and milliseconds, higher for requests/s. CPU per
 request is the time that the server's threads spent on a core. Requests/s are bounded by the single
-load generator core.
+load generator core. A ratio of CPU time is the median of the rounds' ratios.
 """
 
 

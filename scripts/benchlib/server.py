@@ -15,16 +15,16 @@ SERVER_CORE, LOAD_CORE = "0", "1"
 
 
 class Server:
-    """One server process under load, pinned unless told otherwise, on its own port and directory. An
+    """One server process under load, pinned unless its core is None, on its own port and directory. An
     urgent one goes before whatever else the machine does, if we may ask for that."""
 
-    def __init__(self, name, template, urgent=False, is_pinned=True):
+    def __init__(self, name, template, urgent=False, core=SERVER_CORE):
         self.name = name
         self.folder = tempfile.mkdtemp(prefix="redpoll-bench-")
         self.port = free_port()
         command = shlex.split(template.format(port=self.port, dir=self.folder))
         command = urgently(command) if urgent else command
-        command = pinned(SERVER_CORE, command) if is_pinned else command
+        command = pinned(core, command) if core else command
         self.log = open(f"{self.folder}/log", "wb")
         self.process = subprocess.Popen(command, stdout=self.log, stderr=subprocess.STDOUT)
         self.wait_until_ready()
@@ -51,11 +51,18 @@ class Server:
             return link.makefile("rb").readline().rstrip()
 
     def cpu_ns(self):
+        return self.scheduled(0)
+
+    def turns(self):
+        """How often its threads were given a core: after a sleep, or after others had it."""
+        return self.scheduled(2)
+
+    def scheduled(self, column):
         tasks = pathlib.Path(f"/proc/{self.process.pid}/task").iterdir()
         total = 0
         for task in tasks:
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
-                total += int((task / "schedstat").read_text().split()[0])
+                total += int((task / "schedstat").read_text().split()[column])
         return total
 
     def rss(self):

@@ -45,7 +45,7 @@ def sync_ms():
 def synced_writes(name, template, pipeline, threads, requests):
     """Requests per second, and CPU ns that the server needs for one."""
     template += " --appendonly yes --appendfsync always"
-    server = Server(name, template, urgent=True, is_pinned=False)
+    server = Server(name, template, urgent=True, core=None)
     command = ["redis-benchmark", "-p", server.port, "-n", requests, "-c", CLIENTS, "-r", KEYS]
     command += ["-P", pipeline, "--threads", threads, "--csv", "SET", "key:__rand_int__", VALUE]
     try:

@@ -34,6 +34,8 @@ fn main() -> io::Result<()> {
     };
     let mut poll = Poll::new()?;
     let mut connections = connect(&poll, port as u16, count as usize)?;
+    // Not timed: the server has yet to accept them.
+    ask(&mut poll, &mut connections, rate, 2 * count)?;
     let mut times = ask(&mut poll, &mut connections, rate, rate * seconds)?;
     times.sort_unstable();
     let at = |share: f64| times[((times.len() - 1) as f64 * share) as usize].as_secs_f64() * 1e6;
