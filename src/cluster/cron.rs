@@ -15,8 +15,9 @@ const RANDOM_PING_DRAWS: usize = 5;
 /// Every this many crons replicas look for primaries that have none: they wait for seconds anyway.
 const MIGRATE_EVERY: u64 = 5;
 
-/// From so many nodes on pings are sent ahead of their time; of how many one is picked for that.
-const AHEAD_NODES_MIN: usize = 64;
+/// From so many nodes on a cluster is a large one.
+const LARGE_NODES_MIN: usize = 64;
+/// Of how many nodes one is picked to be pinged ahead of its time.
 const AHEAD_DRAWS: usize = 64;
 
 /// Whether there is a link to a node, and no ping on its way.
@@ -50,6 +51,10 @@ impl Machine {
         if !self.health.is_ok() {
             self.pending.state = true;
         }
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.table.node_count() >= LARGE_NODES_MIN
     }
 
     /// The other nodes that need something. In a large cluster they are few, and to look at the
@@ -139,7 +144,7 @@ impl Machine {
     /// moment, and then everybody pings everybody.
     fn ping_ahead(&mut self) {
         let (count, early) = (self.table.node_count(), Millis(self.ping_interval().0 / 2));
-        if count < AHEAD_NODES_MIN {
+        if !self.is_large() {
             return;
         }
         let mut drawn = (0..AHEAD_DRAWS).map(|_| self.table.at(self.rng.index(count)));

@@ -194,7 +194,10 @@ impl Machine {
             Input::Closed { link } => self.forget_link(link),
             Input::Received { link, frame } => {
                 self.receive(link, &frame);
-                self.run_candidate();
+                // A candidate goes through the whole table: in a long one not for every heartbeat.
+                if self.pending.state || !self.is_large() {
+                    self.run_candidate();
+                }
                 if self.is_in_doubt() || self.is_unconfirmed() {
                     self.tend_lease();
                 }

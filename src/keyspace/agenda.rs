@@ -10,8 +10,8 @@ pub(super) const BLOCK: usize = 64;
 /// For each block of slots a time before which none of them has anything to do.
 ///
 /// Whoever lets go of a slot notes its time first. The sweep takes a block's time away and then
-/// locks each of its slots, which notes theirs again: so a time that was not noted, since an earlier
-/// one was there, is not lost.
+/// locks each of its slots, which notes theirs again: so a time that was not noted, since an
+/// earlier one was there, is not lost.
 pub(super) struct Agenda([AtomicU64; Slot::COUNT / BLOCK]);
 
 impl Default for Agenda {

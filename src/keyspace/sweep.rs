@@ -169,7 +169,8 @@ impl Sweeper {
         false
     }
 
-    /// Goes to the next slot of a block that is being visited, or to the next block; true if that is the first of all.
+    /// Goes to the next slot of a block that is being visited, or to the next block; true if that
+    /// is the first of all.
     fn advance(&mut self, keyspace: &Keyspace) -> bool {
         (self.walk, self.walk_ended) = (SlotWalk::default(), false);
         let next = self.slot.index() + 1;

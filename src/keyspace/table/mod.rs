@@ -408,7 +408,8 @@ impl Table {
     #[inline]
     #[must_use]
     pub fn has_steps_left(&self) -> bool {
-        matches!(&self.repr, Repr::Big(big) if big.is_moving() || is_sparse(self.len(), big.target()))
+        let Repr::Big(big) = &self.repr else { return false };
+        big.is_moving() || is_sparse(self.len(), big.target())
     }
 
     /// Moves an ongoing resize of a big table on by some buckets; whether more is to do.
