@@ -2,6 +2,7 @@
 
 import contextlib
 import pathlib
+import random
 import shlex
 import shutil
 import signal
@@ -129,12 +130,12 @@ def urgently(command):
 
 
 def free_port():
-    """One that leaves room for a cluster's bus port, 10000 above it."""
+    """One whose cluster bus port is free, too. Both are below those that connections are given."""
     while True:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
-        if port + 10_000 < 65_536:
+        port = random.randrange(21_000, 22_700)
+        with contextlib.suppress(OSError), socket.socket() as probe, socket.socket() as bus:
+            probe.bind(("", port))
+            bus.bind(("", port + 10_000))
             return port
 
 
