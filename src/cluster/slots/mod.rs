@@ -106,11 +106,7 @@ impl Machine {
             losers.extend(owner_id);
             changed = true;
         }
-        losers.retain(|loser| self.shares_shard(subject, *loser));
-        for loser in losers {
-            self.redirect_moves(loser, subject);
-            self.pass_pledge_on(loser, subject);
-        }
+        self.note_successions(subject, losers);
         if changed {
             info!(node = %subject, epoch = epoch.0, lost = lost.len(), "slots changed owner");
             self.save_soon();
@@ -119,6 +115,15 @@ impl Machine {
         self.settle_losses(subject, my_primary, claims, &lost);
         if changed {
             self.close_settled_slots();
+        }
+    }
+
+    /// `winner` has taken slots from these: it succeeds those of its own shard.
+    fn note_successions(&mut self, winner: NodeId, mut losers: BTreeSet<NodeId>) {
+        losers.retain(|loser| self.shares_shard(winner, *loser));
+        for loser in losers {
+            self.redirect_moves(loser, winner);
+            self.pass_pledge_on(loser, winner);
         }
     }
 
