@@ -132,17 +132,21 @@ impl Machine {
     }
 
     /// How many other voters have to answer.
-    fn vouchers_needed(&mut self) -> usize {
+    fn vouchers_needed(&self) -> usize {
         let size = self.table.size();
-        let Some(victory) = self.lease.unconfirmed else { return size / 2 };
-        let most = size.div_ceil(2).min(size.saturating_sub(1));
-        let is_known = |since| most == 0 || self.vouched_at(most.min(VOUCHERS_MAX)) >= since;
-        let has_yielded = self.table.get(victory.over).is_none_or(Node::is_replica);
-        if has_yielded || victory.claimed_at.is_some_and(is_known) {
+        if self.is_unconfirmed() { size.div_ceil(2).min(size.saturating_sub(1)) } else { size / 2 }
+    }
+
+    /// Notes when enough know that this node has won.
+    pub(super) fn look_for_confirmation(&mut self) {
+        let Some(Victory { over, claimed_at: Some(since) }) = self.lease.unconfirmed else {
+            return;
+        };
+        let wanted = self.vouchers_needed().min(VOUCHERS_MAX);
+        let has_yielded = self.table.get(over).is_none_or(Node::is_replica);
+        if has_yielded || wanted == 0 || self.vouched_at(wanted) >= since {
             self.lease.unconfirmed = None;
-            return size / 2;
         }
-        most
     }
 
     /// Renews the lease by what was answered, and asks for more in time.
@@ -150,6 +154,7 @@ impl Machine {
         if self.ledger.is_taking_over() {
             return; // nobody is served yet, and nobody knows what there is to vouch for
         }
+        self.look_for_confirmation();
         let others = self.vouchers_needed();
         if !self.table.me().is_voter() || others == 0 {
             self.lease = Lease::endless();

@@ -198,7 +198,8 @@ impl Machine {
                 if self.pending.state || !self.is_large() {
                     self.run_candidate();
                 }
-                if self.is_in_doubt() || self.is_unconfirmed() {
+                self.look_for_confirmation();
+                if self.is_in_doubt() {
                     self.tend_lease();
                 }
             }

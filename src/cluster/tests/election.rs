@@ -187,6 +187,9 @@ fn a_winner_needs_more_than_half_of_the_others_once() {
         stage.now = stage.now + Millis(1);
         "cd".chars().for_each(|voter| vote(&mut stage, voter));
         assert!(stage.now < stage.machine.lease(), "votes count as answers");
+        stage.actions.clear();
+        (0..10).for_each(|_| stage.pong_from('c'));
+        assert!(stage.sent_to('c').is_empty(), "an answer is no reason to ask again");
         stage.pass(Millis(100), first);
         stage.pass(TIMEOUT, "c");
         assert_eq!(stage.now < stage.machine.lease(), goes_on, "{first}");
