@@ -61,7 +61,12 @@ impl Machine {
         }
         warn!(node = %id, suspects, "node failed");
         self.mark_failed(id);
-        self.broadcast(Body::Fail(id));
+        // Replicas of all failed primaries find all failures in the same moment. If each told
+        // everybody of each, 250 among 2,000 nodes would take a hundred million frames.
+        let is_concerned = self.table.me().primary.is_none_or(|primary| primary == id);
+        if is_concerned || !self.is_large() {
+            self.broadcast(Body::Fail(id));
+        }
     }
 
     /// Somebody found that a node failed.
