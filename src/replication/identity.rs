@@ -48,6 +48,15 @@ impl Identity {
         self.id = id;
     }
 
+    /// The same, but a name under which nothing was written does not push out the one before it:
+    /// that is the one that replicas know.
+    pub fn shift_or_rename(&mut self, id: ReplId, offset: u64) {
+        match self.second {
+            Some(second) if second.until == offset + 1 => self.id = id,
+            _ => self.shift(id, offset),
+        }
+    }
+
     /// Whether whoever has followed the history `asked` up to the byte before `next` has what this
     /// node had there.
     #[must_use]

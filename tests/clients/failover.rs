@@ -1,11 +1,11 @@
 //! Cluster clients while a primary crashes and its replica takes over.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Command};
 
 use support::{Kind, TestCluster, TestServer, eventually, forbid_elections, suspect_after};
 
-use crate::{script, tools};
+use crate::{script, start_script, tools};
 
 /// Three primaries and a replica of each.
 fn with_replicas() -> (TestCluster, TestCluster) {
@@ -42,8 +42,7 @@ pub struct Story {
 
 impl Story {
     pub fn start(command: &mut Command) -> Story {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+        let mut child = start_script(command);
         let output = BufReader::new(child.stdout.take().expect("piped"));
         Story { child, output }
     }

@@ -11,7 +11,7 @@ mod sentinels;
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use redis::{AsyncCommands, Commands};
@@ -132,15 +132,23 @@ fn run_on_one_node(command: &mut Command) {
     assert_eq!(said.trim(), "passed");
 }
 
+/// Starts a script with pipes to it; what it complains of becomes the test's output.
+///
+/// Node makes the pipes that it inherits non-blocking, and leaves them so when it is killed. Were
+/// that the pipe of the whole run, a later suite would die of printing much.
+fn start_script(command: &mut Command) -> Child {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap_or_else(|error| panic!("starting {command:?}: {error}"));
+    let complaints = BufReader::new(child.stderr.take().expect("piped")).lines();
+    std::thread::spawn(|| complaints.map_while(Result::ok).for_each(|line| eprintln!("{line}")));
+    child
+}
+
 /// Starts a cluster, runs a script on it, and restarts the nodes that it asks to have restarted.
 fn run_story(command: &mut Command) {
     let mut cluster = TestCluster::start(3);
     command.args(cluster.ports().iter().map(ToString::to_string));
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap_or_else(|error| panic!("starting {command:?}: {error}"));
+    let mut child = start_script(command);
     let mut input = child.stdin.take().expect("piped");
     let output = BufReader::new(child.stdout.take().expect("piped"));
     let mut said = Vec::new();

@@ -1,6 +1,6 @@
 //! A cluster in which one shard promises to keep what it answers.
 
-use support::{TestServer, Value, eventually};
+use support::{PATIENCE, TestServer, Value, eventually, until};
 
 pub const NODE_TIMEOUT: u64 = 1000;
 
@@ -83,16 +83,32 @@ impl Cluster {
         self.shard.iter().position(leads).filter(|_| agree)
     }
 
-    /// All three are members, have everything, and one of them leads.
+    /// All three are members and have everything; one of them leads, and the others follow it.
     pub fn is_kept(&self) -> bool {
         let leads = self.primary();
         let members = leads.map(|at| info(&self.shard[at], "shard_members"));
+        // One that is whole and has yet to link may be about to give up its data for a copy.
+        let is_linked = |node: &&TestServer| info(node, "master_link_status") == "up";
         members.is_some_and(|members| members.split(',').count() == 3)
+            && self.shard.iter().filter(is_linked).count() == 2
             && self.shard.iter().all(|node| info(node, "shard_whole") == "1")
     }
 
     pub fn wait_until_kept(&self) {
-        eventually("the shard keeps its word", || self.is_kept());
+        let is_kept = until(PATIENCE, || self.is_kept());
+        assert!(is_kept, "the shard does not keep its word:\n{}", self.state());
+    }
+
+    /// What each node of the shard says of it.
+    fn state(&self) -> String {
+        let fields = ["role", "master_port", "master_link_status", "master_repl_offset"];
+        let fields =
+            [fields, ["shard_promise", "shard_term", "shard_whole", "shard_lacks"]].concat();
+        let line = |node: &TestServer| {
+            let said = fields.iter().map(|field| format!(" {field}:{}", info(node, field)));
+            format!("{}{}\n", node.port(), said.collect::<String>())
+        };
+        self.shard.iter().map(line).collect()
     }
 
     /// Fails if one of these keys is missing.

@@ -119,6 +119,25 @@ fn a_shard_that_is_shut_down_goes_on_with_what_its_files_have() {
 }
 
 #[test]
+fn replicas_that_are_taking_a_copy_go_on_with_what_they_had() {
+    let mut cluster = Cluster::start(&["--enable-debug-command", "yes"]);
+    cluster.wait_until_kept();
+    set(&cluster, "b");
+    let primary = cluster.primary().expect("it has just answered");
+    let mut client = cluster.shard[primary].client();
+    let slowly = "CONFIG SET rdb-key-save-delay 1000000000 repl-diskless-sync-delay 2";
+    for command in [slowly, "DEBUG CHANGE-REPL-ID", "CLIENT KILL TYPE replica"] {
+        assert!(!client.run(command).is_error(), "{command}");
+    }
+    let copies = |node: &&TestServer| info(node, "master_sync_in_progress") == "1";
+    eventually("both are being sent one", || cluster.shard.iter().filter(copies).count() == 2);
+    cluster.shard[primary].kill();
+    cluster.shard[primary].restart();
+    cluster.wait_until_kept();
+    assert_eq!(ask(&cluster, &["GET", "b"]).text(), "1");
+}
+
+#[test]
 fn a_shard_that_has_lost_its_data_waits_for_an_operator() {
     let mut cluster = Cluster::start(&[]);
     cluster.wait_until_kept();

@@ -74,7 +74,7 @@ impl Role {
                 }
             }
             Input::BeginTerm { name, end } => {
-                self.identity.shift(name, end);
+                self.identity.shift_or_rename(name, end);
                 self.disconnect_all(out);
             }
             Input::HandOver => {

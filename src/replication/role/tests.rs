@@ -66,6 +66,18 @@ fn a_promoted_replica_goes_on_under_a_new_name() {
 }
 
 #[test]
+fn replicas_may_go_on_with_a_winner_that_gets_its_shards_words_later() {
+    let mut role = primary();
+    step(&mut role, follow(100));
+    step(&mut role, Input::Lead { name: name(2), end: 150 });
+    step(&mut role, Input::BeginTerm { name: name(3), end: 150 });
+    assert_eq!(role.identity.id, name(3));
+    assert!(role.identity.shares(name(1), 151) && !role.identity.shares(name(1), 152));
+    step(&mut role, Input::BeginTerm { name: name(4), end: 160 });
+    assert!(role.identity.shares(name(3), 161) && !role.identity.shares(name(3), 162));
+}
+
+#[test]
 fn a_role_that_nobody_takes_stays_with_its_history() {
     let mut role = primary();
     assert_eq!(step(&mut role, Input::HandOver), [Action::HoldWrites]);

@@ -67,6 +67,10 @@ impl Member {
 
     /// The data here are about to be replaced by those of the primary.
     pub fn starts_over(&mut self) {
+        // It may have begun to stand while they were on their way, with words for the old ones.
+        if matches!(self.part, Part::Stands(_)) {
+            self.part = Part::Idle;
+        }
         (self.record, self.is_whole, self.tip) = (None, false, None);
         self.led = None;
     }

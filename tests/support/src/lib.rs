@@ -35,4 +35,4 @@ pub use process::{program_exists, redis_cli, run_to_end};
 pub use sentinel::TestSentinel;
 pub use server::{Kind, TestServer, is_usual_reference, reference, start_oracle};
 pub use value::Value;
-pub use wait::{Stop, eventually, eventually_within, until};
+pub use wait::{PATIENCE, Stop, eventually, eventually_within, until};

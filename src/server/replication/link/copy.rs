@@ -21,7 +21,7 @@ use crate::server::replication::role::{change, change_within};
 use crate::state::Mail;
 
 impl PrimaryLink {
-    /// Takes a full copy.
+    /// Takes a full copy. Until it is here, the old data count in the shard as they did before.
     pub(super) async fn receive(
         &mut self,
         wire: &mut Wire,
@@ -29,10 +29,10 @@ impl PrimaryLink {
         offset: u64,
     ) -> Result<(), Cut> {
         self.set_link(LinkStatus::Sync);
-        self.server.with_member(|member, _| member.starts_over());
         let framing = wire.framing().await?;
         let server = Arc::clone(&self.server);
-        tracing::info!(?framing, offset, "receiving a full copy");
+        let total = Body::new(framing).total();
+        tracing::info!(bytes = total, offset, "receiving a full copy");
         let told = |body: &Body| {
             if let Some(upstream) = &mut server.replication.lock().upstream {
                 let (total, received) = (body.total(), body.received());
@@ -40,8 +40,7 @@ impl PrimaryLink {
             }
         };
         if let Some(meanwhile) = beside::is_wanted(&server, id) {
-            let total = Body::new(framing).total().unwrap_or(0);
-            let copy = Beside::start(&server, meanwhile, total)?;
+            let copy = Beside::start(&server, meanwhile, total.unwrap_or(0))?;
             let (loaded, shown) = copy.receive(wire, framing, told).await?;
             if loaded.copied.keys == 0 {
                 self.refuse_empty_primary()?;
@@ -91,6 +90,7 @@ impl PrimaryLink {
         let _replacing = server.replacing.lock();
         let total = file.metadata()?.len();
         let shown = Shown::new(&server, Meanwhile::Nothing, total);
+        server.with_member(|member, _| member.starts_over());
         change(&server, |_| Input::Dropped);
         load::flush(&server);
         let filled = load::fill_from(&server, file);
@@ -109,6 +109,7 @@ impl PrimaryLink {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
         let pass = server.keyspace.gate().exclusive();
+        server.with_member(|member, _| member.starts_over());
         load::replace(&server, &pass, loaded.keyspace);
         self.take_history(&pass, id, offset, loaded.copied.db);
         drop(pass);

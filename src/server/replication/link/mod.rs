@@ -26,6 +26,8 @@ use crate::state::{Lane, Server};
 /// Between two attempts, and while the primary is to hand over its role.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_FAILOVER: Duration = Duration::from_millis(100);
+/// Attempts that fail alike do not fill the log.
+const TELL_AGAIN: Millis = Millis(10_000);
 /// How often this node tells how far it is.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 
@@ -58,6 +60,7 @@ impl PrimaryLink {
 
     /// Keeps the link open for as long as this node is a replica; ends when it is none.
     pub(super) async fn keep(&mut self) {
+        let mut told = (String::new(), Millis::ZERO);
         loop {
             let Some((host, port)) = self.with_role(|role| {
                 role.upstream.as_ref().map(|upstream| (upstream.host.clone(), upstream.port))
@@ -66,7 +69,11 @@ impl PrimaryLink {
             };
             let Err(cut) = self.attempt(&host, port).await;
             let was_up = self.with_role(|role| role.is_linked());
-            tracing::warn!(host, port, reason = %with_causes(&cut), "link to the primary is down");
+            let (reason, now) = (with_causes(&cut), unix_millis());
+            if was_up || reason != told.0 || now.since(told.1) >= TELL_AGAIN {
+                tracing::warn!(host, port, reason = %reason, "link to the primary is down");
+                told = (reason, now);
+            }
             self.set_link(LinkStatus::Connect);
             if cut.is_lasting() {
                 let pause = self.setbacks.pause(unix_millis());

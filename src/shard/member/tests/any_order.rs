@@ -23,7 +23,10 @@ fn happen(world: &mut World) {
             // Most find out soon who leads.
             let leads = (0..count).rfind(|other| world.leads(*other) && world.rng.chance(0.8));
             let primary = leads.unwrap_or(other);
-            if node != primary && !world.leads(node) {
+            let may = node != primary && !world.leads(node);
+            if may && world.rng.chance(0.2) {
+                world.shake_hands(node, primary); // a copy that never ends
+            } else if may {
                 world.link(node, primary);
             }
         }
@@ -104,14 +107,14 @@ fn no_order_of_events_loses_an_answered_write() {
 #[test]
 fn without_any_part_of_the_rule_some_order_loses_one() {
     let parts = [
-        (Without::WordBindsToTerm, 115),
-        (Without::WordKept, 10),
-        (Without::RankByTerm, 19),
-        (Without::TermInData, 127),
-        (Without::OwnTermFirst, 636),
-        (Without::LostDoesNotCount, 22),
-        (Without::Goal, 272),
-        (Without::BothLists, 158),
+        (Without::WordBindsToTerm, 385),
+        (Without::WordKept, 2),
+        (Without::RankByTerm, 79),
+        (Without::TermInData, 19),
+        (Without::OwnTermFirst, 3877),
+        (Without::LostDoesNotCount, 2),
+        (Without::Goal, 74),
+        (Without::BothLists, 68),
     ];
     for (part, first) in parts {
         let found = (first..first + 1000).find(|seed| search(*seed, 600, part).1.is_some());

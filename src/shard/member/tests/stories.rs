@@ -49,6 +49,16 @@ fn who_reaches_nobody_does_not_lead_and_the_others_go_on() {
 }
 
 #[test]
+fn words_do_not_outlast_the_data_that_they_were_given_for() {
+    let mut world = shard();
+    ask(&mut world, A, B);
+    world.talk(A, &[B]);
+    assert_eq!(world.nodes[A].member.consent(), Consent::Given);
+    world.nodes[A].member.starts_over();
+    assert_eq!(world.nodes[A].member.consent(), Consent::Missing);
+}
+
+#[test]
 fn a_primary_that_was_away_answers_nothing_while_another_is_elected() {
     let mut world = shard();
     ask(&mut world, A, B);

@@ -199,24 +199,31 @@ impl World {
         self.nodes[node].log.push(Entry::Ping(self.written));
     }
 
-    /// Links `node` to `primary`; whether both want that.
-    pub fn link(&mut self, node: usize, primary: usize) -> bool {
+    /// `node` introduces itself to `primary`, and gets no data yet; the term that is led there, if
+    /// both want a link.
+    pub fn shake_hands(&mut self, node: usize, primary: usize) -> Option<Option<Term>> {
         let (now, end) = (self.now, self.end(primary));
         let word = self.nodes[node].member.notes.word;
         let greeting = self.nodes[primary].member.greet(now, (id(node), word), end);
         let led = match greeting {
-            Greeting::Later => return false,
+            Greeting::Later => return None,
             Greeting::Free => None,
             Greeting::Leads(term) => Some(term),
         };
         let goal = if self.without == Without::Goal { 0 } else { end };
-        if self.nodes[node].member.follow(led.map(|term| (term, goal))).is_err() {
-            return false;
-        }
+        self.nodes[node].member.follow(led.map(|term| (term, goal))).ok()?;
         self.save(node);
+        (self.nodes[node].follows, self.nodes[node].is_primary) = (None, false);
+        self.note(format!("{node} greets {primary} in {led:?}"));
+        Some(led)
+    }
+
+    /// Links `node` to `primary`; whether both want that.
+    pub fn link(&mut self, node: usize, primary: usize) -> bool {
+        let Some(led) = self.shake_hands(node, primary) else { return false };
         let data = self.nodes[primary].log.clone();
         let there = &mut self.nodes[node];
-        (there.follows, there.is_primary) = (Some((primary, led)), false);
+        there.follows = Some((primary, led));
         let is_part = data.starts_with(&there.log);
         if is_part {
             there.member.resumed();
