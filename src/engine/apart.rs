@@ -30,7 +30,7 @@ fn run(worker: &mut Worker, call: LongCall) {
     worker.stay = Stay::Long { work };
     let (server, shared) = (Arc::clone(&worker.server), Arc::clone(&client.shared));
     let mut session = Session::new(client);
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(request.heap_bytes());
     encode(&mut bytes, request.as_raw().args());
     session.feed(&bytes);
     session.requests.parse(&Limits::OF_DATASET, 1).expect("it was parsed before");

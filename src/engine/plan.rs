@@ -69,11 +69,17 @@ pub(super) struct Group<'a> {
 /// A count of so many digits is of elements that nobody else should wait for: a group's keys are
 /// locked as long as it runs.
 const LONG_COUNT_DIGITS: usize = 4;
+/// A payload of so many bytes is unpacked in microseconds.
+const SMALL_BYTES_MAX: usize = 512;
 
 /// Whether a request is to run by itself.
 fn is_alone(command: &Registered, request: RawRequest<'_>) -> bool {
     let takes_many = |at| request.get(at).is_some_and(|count| count.len() >= LONG_COUNT_DIGITS);
-    command.spec.plan != Plan::Batch || command.count.is_some_and(takes_many)
+    match command.spec.plan {
+        Plan::Batch => command.count.is_some_and(takes_many),
+        Plan::BySize => request.bytes_total() > SMALL_BYTES_MAX,
+        Plan::Alone | Plan::Script | Plan::Exclusive | Plan::Transaction => true,
+    }
 }
 
 /// What planning looks at.

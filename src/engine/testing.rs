@@ -30,8 +30,8 @@ pub struct Local {
     pub server: Arc<Server>,
     /// What the connection asked of the control plane.
     pub asks: Arc<Asks>,
-    worker: Worker,
-    session: Session,
+    pub(super) worker: Worker,
+    pub(super) session: Session,
     /// Unix time.
     time: Duration,
 }

@@ -285,6 +285,9 @@ impl std::fmt::Debug for RawRequest<'_> {
     }
 }
 
+/// Room that is made for each argument of a request at once: growing takes longer than filling.
+const USUAL_ARG: usize = 24;
+
 /// A request that outlives the buffer it was read from: queued in MULTI, blocked, or made by a
 /// script.
 #[derive(Clone, Default)]
@@ -297,7 +300,10 @@ pub struct OwnedRequest {
 impl OwnedRequest {
     /// A request of these arguments, the command's name first.
     pub fn from_args<A: AsRef<[u8]>>(args: impl IntoIterator<Item = A>) -> OwnedRequest {
-        let mut request = OwnedRequest::default();
+        let (args, mut request) = (args.into_iter(), OwnedRequest::default());
+        let count = args.size_hint().0;
+        request.spans.reserve_exact(count);
+        request.data.reserve(count * USUAL_ARG);
         for arg in args {
             request.push(arg.as_ref());
         }
@@ -346,6 +352,8 @@ impl From<RawRequest<'_>> for OwnedRequest {
     fn from(raw: RawRequest<'_>) -> OwnedRequest {
         let mut request = OwnedRequest::default();
         request.spans.reserve_exact(raw.len());
+        let lengths = raw.args().map(<[u8]>::len);
+        request.data.reserve_exact(lengths.filter(|length| *length < BIG_ARG).sum());
         for index in 0..raw.len() {
             match raw.big(index) {
                 Some(big) => request.push_big(Arc::clone(big)),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::net::Socket;
+use crate::base::Millis;
 use crate::engine::unix_time;
 use crate::resp::client::encode_command;
 use crate::state::courier::{self, Address, Failure, Receipt};
@@ -27,6 +28,8 @@ const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 struct Connection {
     socket: BufReader<Socket>,
     db: Option<i64>,
+    /// How long the socket waits.
+    timeout: Option<Millis>,
     used: Duration,
 }
 
@@ -109,7 +112,7 @@ fn connect(to: &Address<'_>) -> Result<Connection, Failure> {
             _ => Failure::Write,
         }
     })?;
-    Ok(Connection { socket: BufReader::new(socket), db: None, used: unix_time() })
+    Ok(Connection { socket: BufReader::new(socket), db: None, timeout: None, used: unix_time() })
 }
 
 /// Sends all requests, then reads all answers.
@@ -118,8 +121,10 @@ fn converse(
     to: &Address<'_>,
     requests: &[Vec<u8>],
 ) -> Result<Receipt, Broken> {
-    let limited = connection.socket.get_ref().limit_waits(Some(to.timeout.to_duration()));
-    limited.map_err(|error| broken(Receipt::default(), Failure::Write, &error))?;
+    if connection.timeout.replace(to.timeout) != Some(to.timeout) {
+        let limited = connection.socket.get_ref().limit_waits(Some(to.timeout.to_duration()));
+        limited.map_err(|error| broken(Receipt::default(), Failure::Write, &error))?;
+    }
     let mut preface = Vec::new();
     if let Some((user, password)) = to.auth {
         let words: Vec<&[u8]> =
@@ -130,7 +135,8 @@ fn converse(
     if select {
         preface.extend(encode_command(&[b"SELECT", to.db.to_string().as_bytes()]));
     }
-    let mut out = BufWriter::with_capacity(CHUNK_BYTES, connection.socket.get_mut());
+    let bytes = preface.len() + requests.iter().map(Vec::len).sum::<usize>();
+    let mut out = BufWriter::with_capacity(bytes.min(CHUNK_BYTES), connection.socket.get_mut());
     let mut parts = std::iter::once(&preface).chain(requests);
     let written = parts.try_for_each(|part| out.write_all(part)).and_then(|()| out.flush());
     // What could not be written must not be tried again when the buffer goes.

@@ -163,6 +163,8 @@ pub enum Plan {
     Batch,
     /// Runs by itself, holding the locks of its keys (if it has any).
     Alone,
+    /// Takes as long as its arguments are: by itself, unless they are few bytes.
+    BySize,
     /// Runs a script that has been sent before: by itself, unless that has always been quick.
     Script,
     /// Needs the whole keyspace to itself.

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use super::Client;
 use crate::keyspace::Work;
@@ -21,13 +22,20 @@ pub struct LongCall {
     pub work: Work,
 }
 
+/// Calls that wait for a thread, and threads that wait for a call.
+#[derive(Debug, Default)]
+struct Queue {
+    calls: VecDeque<LongCall>,
+    /// The last gets the next call: what that needs is still in its core's caches.
+    idle: Vec<Thread>,
+}
+
 /// See the module's head.
 #[derive(Debug, Default)]
 pub struct LongScripts {
     /// Whether there are such threads.
     are_served: AtomicBool,
-    calls: Mutex<VecDeque<LongCall>>,
-    news: Condvar,
+    queue: Mutex<Queue>,
 }
 
 impl LongScripts {
@@ -39,34 +47,43 @@ impl LongScripts {
 
     /// Says whether there are threads for them.
     pub fn serve(&self, on: bool) {
-        let _calls = self.calls.lock(); // nobody is between looking and waiting
+        let mut queue = self.queue.lock(); // nobody is between looking and waiting
         self.are_served.store(on, Ordering::Relaxed);
-        self.news.notify_all();
+        queue.idle.drain(..).for_each(|thread| thread.unpark());
     }
 
     pub fn post(&self, call: LongCall) {
-        self.calls.lock().push_back(call);
-        self.news.notify_one();
+        let mut queue = self.queue.lock();
+        queue.calls.push_back(call);
+        let idle = queue.idle.pop();
+        drop(queue);
+        if let Some(thread) = idle {
+            thread.unpark();
+        }
     }
 
     /// Waits for the next call; `None` when they are no longer served.
     #[must_use]
     pub fn take(&self) -> Option<LongCall> {
-        let mut calls = self.calls.lock();
+        let me = thread::current();
         loop {
+            let mut queue = self.queue.lock();
+            // A thread may wake without a reason.
+            queue.idle.retain(|idle| idle.id() != me.id());
             if !self.are_served() {
                 return None;
             }
-            if let Some(call) = calls.pop_front() {
+            if let Some(call) = queue.calls.pop_front() {
                 return Some(call);
             }
-            self.news.wait(&mut calls);
+            queue.idle.push(me.clone());
+            drop(queue);
+            thread::park();
         }
     }
 
     /// Lets a thread wait for a moment in which it can do nothing.
     pub fn rest(&self, moment: Duration) {
-        let mut calls = self.calls.lock();
-        self.news.wait_for(&mut calls, moment);
+        thread::park_timeout(moment);
     }
 }

@@ -1,6 +1,6 @@
 //! Assigning slots by hand: ADDSLOTS, DELSLOTS, FLUSHSLOTS, SETSLOT.
 
-use tracing::info;
+use tracing::{debug, info};
 
 use super::{AdminContext, AdminError, SetSlot};
 use crate::base::{NodeId, Slot, SlotSet};
@@ -59,6 +59,10 @@ impl Machine {
 
     fn slots_changed(&mut self, what: &'static str) -> Value {
         info!(slots = self.table.me().slot_count, what, "slots assigned by an operator");
+        self.save_slots()
+    }
+
+    fn save_slots(&mut self) -> Value {
         self.save();
         self.pending.state = true;
         Value::ok()
@@ -77,7 +81,8 @@ impl Machine {
             Change::Close => self.close_slot(slot),
             Change::Give(to) => self.give_slot(slot, to, cx),
         }
-        Ok(self.slots_changed("setslot"))
+        debug!(slot = slot.number(), ?action, "a step of a slot's move");
+        Ok(self.save_slots())
     }
 
     /// SETSLOT NODE: the last step of moving a slot, said to both ends and then to everybody.

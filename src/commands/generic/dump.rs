@@ -9,7 +9,7 @@ use crate::persist::rdb::Object;
 use crate::persist::rdb::dump::{self, DumpError};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags,
-    KeySpec,
+    KeySpec, Plan,
 };
 use crate::state::conditions::Condition;
 
@@ -129,6 +129,7 @@ pub const RESTORE: Command = Command::new(
             ("5.0.0", "Added the `ABSTTL` modifier."),
             ("5.0.0", "Added the `IDLETIME` and `FREQ` options."),
         ],
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     restore,
@@ -164,6 +165,7 @@ pub const RESTORE_ASKING: Command = Command::new(
             ("5.0.0", "Added the `ABSTTL` modifier."),
             ("5.0.0", "Added the `IDLETIME` and `FREQ` options."),
         ],
+        plan: Plan::BySize,
         ..CommandSpec::BASE
     },
     restore_again,

@@ -10,11 +10,12 @@ mod tables;
 mod waits;
 
 use super::testing::{Local, show};
-use crate::base::Millis;
+use crate::base::{Millis, Rng};
 use crate::config::Settings;
 use crate::replication::Logging;
 use crate::replication::role::{Input, LinkStatus};
-use crate::resp::Value;
+use crate::resp::client::encode_command;
+use crate::resp::{Limits, Value};
 use crate::state::conditions::Condition;
 use crate::state::control::ConfigRequest;
 use crate::state::{Mail, Request};
@@ -25,6 +26,36 @@ fn simple(text: &'static str) -> Value {
 
 fn error(text: &str) -> Value {
     Value::Error(text.to_owned().into())
+}
+
+#[test]
+fn small_payloads_are_restored_together_and_refused_one_by_one() {
+    let mut local = Local::default();
+    let mut payload = |value: Vec<u8>| {
+        assert_eq!(local.run(&[&b"SET"[..], b"from", &value]), Value::ok());
+        local.run(&["DUMP", "from"]).text().expect("a payload").to_vec()
+    };
+    let mut rng = Rng::from_seed(1);
+    let (small, large) =
+        (payload(b"v".to_vec()), payload((0..600).map(|_| rng.below(256) as u8).collect()));
+    let restore = |key: &str, payload: &[u8]| {
+        encode_command(&[&b"RESTORE"[..], key.as_bytes(), b"0", payload])
+    };
+    let all = [
+        ("a", &small[..]),
+        ("a", &small),
+        ("b", b"junk"),
+        ("c", &small),
+        ("d", &large),
+        ("e", &small),
+    ];
+    let bytes = all.map(|(key, payload)| restore(key, payload)).concat();
+    local.session.feed(&bytes);
+    local.session.requests.parse(&Limits::OF_DATASET, all.len()).expect("well formed");
+    let groups = [(); 3].map(|()| super::group::run(&mut local.session, &mut local.worker));
+    assert_eq!(groups, [4, 1, 1]);
+    let refused: Vec<bool> = local.feed(b"").iter().map(|reply| reply.error().is_some()).collect();
+    assert_eq!(refused, [false, true, true, false, false, false]);
 }
 
 #[test]

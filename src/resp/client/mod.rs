@@ -23,6 +23,8 @@ pub const ELEMENTS_MAX: usize = 1 << 24;
 pub const STRING_MAX: usize = 512 * 1024 * 1024;
 /// Bytes of a status, an error or a number.
 const LINE_MAX: usize = 64 * 1024;
+/// Room for the length of a string, and the line ends around it.
+const FRAMING: usize = 16;
 /// Elements reserved for before they have arrived.
 const RESERVED_MAX: usize = 64;
 
@@ -232,6 +234,7 @@ fn scalar(input: &mut BytesMut, len: usize) -> Result<Value, ReplyError> {
 #[must_use]
 pub fn encode_command<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     let mut encoder = Encoder::default();
+    encoder.buf.reserve(args.iter().map(|arg| arg.as_ref().len() + FRAMING).sum());
     encoder.array(args.len());
     for arg in args {
         encoder.bulk(arg.as_ref());

@@ -154,7 +154,7 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let timeout = parse_i64(timeout).ok_or(CmdError::NotInteger)?;
     let db = parse_i64(db).ok_or(CmdError::NotInteger)?;
     let timeout = u64::try_from(timeout).ok().filter(|timeout| *timeout > 0).map(Millis);
-    let mut keys = Vec::new();
+    let mut keys = Vec::with_capacity(args.left().max(1));
     if options.keys {
         while args.left() > 0 {
             keys.push(args.key()?);
@@ -175,11 +175,16 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         Some(courier) => courier.deliver(to, &requests),
         None => Receipt { done: Vec::new(), failure: Some(Failure::Connect) },
     };
+    let mut removal: Vec<&[u8]> = Vec::with_capacity(keys.len() + 1);
+    removal.push(b"DEL");
     for (key, _) in keys.iter().zip(&receipt.done).filter(|(_, done)| **done && !options.copy) {
         if cx.db.remove(key) {
             cx.changed(key, Event::DEL);
-            cx.propagate(&[b"DEL", key.bytes]);
+            removal.push(key.bytes);
         }
+    }
+    if removal.len() > 1 {
+        cx.propagate(&removal);
     }
     match receipt.failure {
         None => Ok(Reply::Ok),
@@ -191,14 +196,15 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn pack<'a>(cx: &mut Ctx<'_>, keys: Vec<Key<'a>>, replace: bool) -> (Vec<Key<'a>>, Vec<Vec<u8>>) {
     // A node that imports the slot serves nobody else before the slot is its own.
     let command: &[u8] = if cx.view.is_some() { b"RESTORE-ASKING" } else { b"RESTORE" };
-    let (mut present, mut requests) = (Vec::new(), Vec::new());
+    let (mut present, mut requests) =
+        (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
     for key in keys {
         let (now, compress) = (cx.now, cx.settings.rdbcompression);
         let Some(entry) = cx.db.read(&key) else { continue };
         let ttl = entry.expiry().map_or(0, |at| at.since(now).0.max(1));
         let object = Object::of(entry);
-        let (ttl, payload) = (ttl.to_string(), dump::write(object, compress));
-        let words = [command, key.bytes, ttl.as_bytes(), &payload, b"REPLACE"];
+        let (mut digits, payload) = (itoa::Buffer::new(), dump::write(object, compress));
+        let words = [command, key.bytes, digits.format(ttl).as_bytes(), &payload, b"REPLACE"];
         requests.push(encode_command(&words[..if replace { 5 } else { 4 }]));
         present.push(key);
     }

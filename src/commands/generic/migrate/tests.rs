@@ -4,6 +4,7 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::engine::testing::Local;
+use crate::replication::Logging;
 use crate::resp::Value;
 use crate::state::courier::Courier;
 
@@ -55,6 +56,14 @@ fn only_what_arrived_is_deleted() {
     assert!(carried[1].starts_with(r"*5\r\n$7\r\nRESTORE\r\n$1\r\na\r\n$1\r\n0\r\n"));
     assert!(carried[2].ends_with(r"$7\r\nREPLACE\r\n"));
     assert_eq!(carried.len(), 3);
+}
+
+#[test]
+fn replicas_are_told_of_all_that_left_at_once() {
+    let (mut local, _) = with(Pigeon { done: vec![true, true], ..Pigeon::default() });
+    local.server.log.set_logging(Logging::On);
+    assert_eq!(run(&mut local, "MIGRATE h 1 _ 0 0 KEYS a none b"), Value::ok());
+    assert_eq!(local.log(), ["SELECT 0", "DEL a b"]);
 }
 
 #[test]

@@ -32,10 +32,14 @@ pub enum DumpError {
     Value(#[source] RdbError),
 }
 
+/// Most payloads fit, and need not grow byte by byte.
+const USUAL_BYTES: usize = 128;
+
 /// The payload of a value.
 #[must_use]
 pub fn write(object: Object<'_>, compress: bool) -> Vec<u8> {
     let mut writer = Writer::new(compress);
+    writer.out.reserve(USUAL_BYTES);
     write_object(&mut writer, None, object, &mut |_| {});
     let version = ValueType::version(writer.out[0]);
     writer.out.extend(version.to_le_bytes());

@@ -4,6 +4,21 @@ use super::super::{Consent, Input, Peer};
 use super::world::{Without, World, id};
 use crate::base::{Millis, rng::seeds};
 
+/// `node` tries to follow who leads, or else `other`.
+fn link(world: &mut World, node: usize, other: usize) {
+    // Most find out soon who leads.
+    let leads = (0..world.nodes.len()).rfind(|it| world.leads(*it) && world.rng.chance(0.8));
+    let primary = leads.unwrap_or(other);
+    if node == primary || world.leads(node) {
+        return;
+    }
+    if world.rng.chance(0.2) {
+        world.shake_hands(node, primary); // a copy that never ends
+    } else {
+        world.link(node, primary);
+    }
+}
+
 /// One thing that happens to a shard.
 fn happen(world: &mut World) {
     let count = world.nodes.len();
@@ -19,17 +34,7 @@ fn happen(world: &mut World) {
             let some = 1 + world.rng.index(4);
             world.pull(node, some);
         }
-        9..11 => {
-            // Most find out soon who leads.
-            let leads = (0..count).rfind(|other| world.leads(*other) && world.rng.chance(0.8));
-            let primary = leads.unwrap_or(other);
-            let may = node != primary && !world.leads(node);
-            if may && world.rng.chance(0.2) {
-                world.shake_hands(node, primary); // a copy that never ends
-            } else if may {
-                world.link(node, primary);
-            }
-        }
+        9..11 => link(world, node, other),
         11..16 if !world.letters.is_empty() => {
             let at = world.rng.index(world.letters.len());
             match world.rng.below(8) {
