@@ -25,7 +25,7 @@ impl List {
         self.members.intersection(who).count() + self.needed >= self.members.len()
     }
 
-    /// Up to where enough members besides `leader` have everything.
+    /// Up to where enough members besides `leader` have everything: one more if that is none.
     fn acknowledged(&self, leader: NodeId, has: impl Fn(&NodeId) -> u64) -> u64 {
         if self.members.is_empty() {
             return u64::MAX;
@@ -33,7 +33,7 @@ impl List {
         let others = self.members.iter().filter(|member| **member != leader);
         let mut offsets: Vec<u64> = others.map(has).collect();
         offsets.sort_unstable_by(|one, other| other.cmp(one));
-        match self.needed {
+        match self.needed + usize::from(!self.members.contains(&leader)) {
             0 => u64::MAX,
             needed => offsets.get(needed - 1).copied().unwrap_or(0),
         }
@@ -77,11 +77,6 @@ impl Lists {
 
     fn all(&self) -> impl Iterator<Item = &List> {
         std::iter::once(&self.now).chain(&self.next)
-    }
-
-    #[must_use]
-    pub fn has(&self, node: NodeId) -> bool {
-        self.all().any(|list| list.members.contains(&node))
     }
 
     #[must_use]

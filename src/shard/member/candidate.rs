@@ -45,9 +45,10 @@ pub(super) struct Refusal {
 }
 
 impl Candidacy {
-    pub fn has_enough(&self, me: NodeId) -> bool {
-        let by_words =
-            |lists: &Lists| lists.are_off() || lists.has(me) && lists.have_words(&self.words);
+    /// It need not be a member itself: one that has just been taken off the list may have most,
+    /// and then nobody else gets its word.
+    pub fn has_enough(&self) -> bool {
+        let by_words = |lists: &Lists| lists.are_off() || lists.have_words(&self.words);
         self.lists.as_ref().is_some_and(|lists| self.is_free || by_words(lists))
     }
 }
@@ -57,7 +58,7 @@ impl Member {
     #[must_use]
     pub fn is_elected(&self) -> bool {
         let Part::Stands(candidacy) = &self.part else { return false };
-        self.has_noted(candidacy.term) && candidacy.has_enough(self.me)
+        self.has_noted(candidacy.term) && candidacy.has_enough()
     }
 
     pub(super) fn called_to_stand(

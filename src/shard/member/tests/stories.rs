@@ -1,7 +1,7 @@
 //! Short orders of events in which a write is lost if a part of the rule is missing. P (node 0)
 //! leads, A and B (1 and 2) have everything; one replica has to have a write unless said otherwise.
 
-use super::super::{Consent, Greeting, Input};
+use super::super::{Consent, Facts, Greeting, Input, Peer};
 use super::world::{Without, World, id};
 use crate::shard::Notes;
 
@@ -46,6 +46,42 @@ fn who_reaches_nobody_does_not_lead_and_the_others_go_on() {
     let late = world.write(P);
     [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
     assert!(!world.answered.contains_key(&late) && world.lost().is_none());
+}
+
+/// P has taken A off the list; A copies all the same, and has more than B.
+fn shard_without_a() -> World {
+    let mut world = shard();
+    let peers = vec![Peer { id: id(A), has_failed: true }, Peer { id: id(B), has_failed: false }];
+    for _ in 0..2 {
+        [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
+        let facts = Facts { peers: peers.clone(), ..world.nodes[P].member.facts.clone() };
+        world.step(P, Input::Tick(facts));
+    }
+    world.pull(A, ALL);
+    let report = world.nodes[A].member.report().expect("a promise");
+    assert_eq!(report.members, [id(P), id(B)]);
+    world
+}
+
+#[test]
+fn who_has_most_leads_though_it_was_just_taken_off_the_list() {
+    let mut world = shard_without_a();
+    world.restart(P, 0);
+    assert!(!world.elect(A, &[P]), "its own word does not count");
+    assert!(world.elect(A, &[P, B]));
+}
+
+#[test]
+fn a_leader_that_is_no_member_does_not_count_among_those_who_have_a_write() {
+    let mut world = shard_without_a();
+    assert!(world.elect(A, &[B]));
+    let write = world.write(A);
+    assert!(world.link(B, A));
+    world.pull(B, ALL);
+    assert!(!world.answered.contains_key(&write), "P could lead by its own word");
+    assert!(world.link(P, A));
+    world.pull(P, ALL);
+    assert!(world.answered.contains_key(&write));
 }
 
 #[test]
