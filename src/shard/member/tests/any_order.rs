@@ -112,7 +112,7 @@ fn no_order_of_events_loses_an_answered_write() {
 #[test]
 fn without_any_part_of_the_rule_some_order_loses_one() {
     let parts = [
-        (Without::WordBindsToTerm, 385),
+        (Without::WordBindsToTerm, 372),
         (Without::WordKept, 2),
         (Without::RankByTerm, 79),
         (Without::TermInData, 19),

@@ -346,6 +346,10 @@ impl World {
         self.note(format!("{node} restarts with {kept} entries"));
         let rng = self.rng.fork();
         let facts = self.facts(node);
+        // Its links end with the process: nobody copies what the next one writes unasked.
+        for other in &mut self.nodes {
+            other.follows.take_if(|(primary, _)| *primary == node);
+        }
         let there = &mut self.nodes[node];
         there.log.truncate(kept);
         (there.follows, there.seeks) = (None, false);
