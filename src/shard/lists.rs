@@ -25,7 +25,8 @@ impl List {
         self.members.intersection(who).count() + self.needed >= self.members.len()
     }
 
-    /// Up to where enough members besides `leader` have everything: one more if that is none.
+    /// Up to where enough members besides `leader` have everything. It takes one more of them if
+    /// the leader is no member.
     fn acknowledged(&self, leader: NodeId, has: impl Fn(&NodeId) -> u64) -> u64 {
         if self.members.is_empty() {
             return u64::MAX;
