@@ -70,6 +70,10 @@ impl Machine {
         let peers = shard().filter(|node| node.has(NodeFlags::LETTERS));
         let strangers = shard()
             .filter(|node| node.is_replica() && !node.has(NodeFlags::LETTERS | NodeFlags::FAIL));
+        // Also those that have not heard of a new primary yet.
+        let has_data_here =
+            |node: &&Node| in_shard(node) || node.shard.is_some() && node.shard == me.shard;
+        let replicas = self.table.iter().filter(|node| node.is_replica() && !node.is_me());
         Facts {
             owns: me.is_voter(),
             is_replica: me.is_replica(),
@@ -80,6 +84,7 @@ impl Machine {
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })
                 .collect(),
             strangers: strangers.map(|node| node.id).collect(),
+            electable: replicas.filter(able).filter(has_data_here).map(|node| node.id).collect(),
             arbiters: Arbiters::Ask,
         }
     }

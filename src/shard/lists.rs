@@ -76,6 +76,18 @@ impl Lists {
         self.now.members.is_empty() && self.next.is_none()
     }
 
+    /// Nothing is promised yet: some node may not know that it needs words to lead.
+    #[must_use]
+    pub fn beginning(&self) -> Option<&List> {
+        self.next.as_ref().filter(|_| self.now.members.is_empty())
+    }
+
+    /// Who counts, or is about to where nobody does.
+    #[must_use]
+    pub fn first(&self) -> &List {
+        self.beginning().unwrap_or(&self.now)
+    }
+
     fn all(&self) -> impl Iterator<Item = &List> {
         std::iter::once(&self.now).chain(&self.next)
     }

@@ -154,6 +154,23 @@ fn a_shard_that_has_lost_its_data_waits_for_an_operator() {
 }
 
 #[test]
+fn a_promise_does_not_begin_while_a_replica_is_away() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.wait_until_kept();
+    let primary = cluster.primary().expect("it keeps its word");
+    let away = (primary + 1) % 3;
+    let id = cluster.shard[away].client().run("CLUSTER MYID").text();
+    cluster.shard[away].kill();
+    let node = &cluster.shard[primary];
+    assert!(node.client().run("CLUSTER FAILOVER GIVE-UP-DATA").is_ok());
+    eventually("it says for whom it waits", || info(node, "shard_awaits") == id);
+    eventually("a write is answered", || node.client().run("SET b 1").is_ok());
+    assert_eq!(info(node, "shard_promise"), "starting");
+    assert!(node.client().run(&format!("CLUSTER FORGET {id}")).is_ok());
+    eventually("it begins", || info(node, "shard_promise") == "kept");
+}
+
+#[test]
 fn a_failover_by_hand_has_the_words_of_the_shard() {
     let cluster = Cluster::start(&[]);
     cluster.wait_until_kept();

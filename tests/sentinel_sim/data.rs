@@ -125,6 +125,7 @@ impl Data {
             wanted: WANTED,
             peers: self.sentinels.members(now, self.me),
             strangers: Vec::new(),
+            electable: Vec::new(),
             arbiters: self.sentinels.arbiters(now, &self.notes),
         }
     }

@@ -118,7 +118,7 @@ impl Owners {
 }
 
 /// Whoever leads a shard has every write that was answered in an earlier term, and no earlier one
-/// answers what is written afterwards.
+/// answers what is written afterwards. That holds from when its primary has said so.
 #[derive(Debug, Default)]
 pub struct Answers {
     given: BTreeMap<ReplId, BTreeMap<u64, Term>>,
@@ -127,6 +127,11 @@ pub struct Answers {
 }
 
 impl Answers {
+    /// A shard's primary says that it keeps its word.
+    pub fn promise(&mut self, shard: ReplId) {
+        self.given.entry(shard).or_default();
+    }
+
     /// Writes to a shard were answered. They have ascending numbers; `latest` is the highest.
     pub fn give(
         &mut self,
@@ -136,13 +141,13 @@ impl Answers {
         latest: u64,
     ) -> Result<(), Violation> {
         let Some(last) = writes.iter().max().copied() else { return Ok(()) };
+        let Some(given) = self.given.get_mut(&shard) else { return Ok(()) };
         let begun = self.begun.entry(shard).or_default();
         begun.entry(term).or_insert(latest);
         let mut later = begun.iter().filter(|(other, _)| **other > term);
         if let Some((other, _)) = later.find(|(_, at)| **at < last) {
             return Err(format!("write {last} was answered in {term}, after one in {other}"));
         }
-        let given = self.given.entry(shard).or_default();
         given.extend(writes.into_iter().map(|write| (write, term)));
         Ok(())
     }
@@ -302,6 +307,7 @@ mod tests {
         let mut answers = Answers::default();
         let term = |number| Term { number, leader: NodeId::random(&mut Rng::from_seed(number)) };
         let shard = ReplId::random(&mut Rng::from_seed(1));
+        answers.promise(shard);
         assert!(answers.give(shard, term(2), vec![1, 2], 5).is_ok());
         assert!(answers.see(shard, term(3), |_| true).is_ok());
         assert!(answers.see(shard, term(1), |_| false).is_ok(), "it led before");
@@ -329,6 +335,7 @@ mod tests {
         let mut answers = Answers::default();
         let term = |number| Term { number, leader: NodeId::random(&mut Rng::from_seed(number)) };
         let shard = ReplId::random(&mut Rng::from_seed(1));
+        answers.promise(shard);
         assert!(answers.give(shard, term(2), vec![1], 1).is_ok());
         assert!(answers.give(shard, term(3), vec![4], 5).is_ok());
         assert!(answers.give(shard, term(2), vec![3, 5], 6).is_ok(), "written before");

@@ -2,6 +2,7 @@
 
 use redpoll::base::Millis;
 use redpoll::cluster::Admin;
+use redpoll::cluster::admin::Failover;
 
 use crate::faults::Faults;
 use crate::world::{Shape, Tally, World};
@@ -56,7 +57,13 @@ fn survive(seed: u64) -> Tally {
     world.faults = Faults { address_changes: false, ..Faults::swarm(world.rng.next_u64()) };
     world.run(Millis::from_secs(20));
     world.heal();
-    world.run(Millis::from_secs(30));
+    recover(&mut world, Millis::from_secs(30));
+    world.tally
+}
+
+/// Waits until every shard keeps its word again, the first `patience` without an operator.
+fn recover(world: &mut World, patience: Millis) {
+    world.run(patience);
     // Where too many have lost something at once, the shard waits for an operator.
     for node in world.stuck_owners() {
         world.give_up(node, &Admin::GiveUpData);
@@ -64,7 +71,6 @@ fn survive(seed: u64) -> Tally {
     world.run_until("all is well", Millis::from_secs(90), |world| {
         world.has_converged() && world.keeps_its_word()
     });
-    world.tally
 }
 
 #[test]
@@ -74,4 +80,33 @@ fn no_fault_loses_an_answered_write() {
     if met.len() as u64 >= DEFAULT_SEEDS {
         assert!(sum(|met| met.terms) > 50 && sum(|met| met.answers) > 5000, "{met:?}");
     }
+}
+
+/// A promise begins anew. One replica is cut off at some moment of that, and back just when the
+/// cluster would elect it; then anything may happen.
+fn begin_without_a_replica(seed: u64) {
+    let mut world = promising(seed, 1);
+    let (primary, replica) = (0, [3, 6][world.rng.index(2)]);
+    world.give_up(primary, &Admin::GiveUpData);
+    let (before, away) = (Millis(world.rng.below(150)), Millis(world.rng.below(4000)));
+    world.run(before);
+    world.network.partition(world.nodes.len(), &[replica].into(), false);
+    world.run(away);
+    world.network.mend();
+    if world.rng.chance(0.7) {
+        world.crash_for(primary, Millis::from_secs(4));
+    }
+    if world.rng.chance(0.6) {
+        world.admin(replica, &Admin::Failover(Failover::Force)).expect("it is a replica");
+    }
+    world.faults = Faults { address_changes: false, ..Faults::swarm(world.rng.next_u64()) };
+    let troubled = Millis(world.rng.below(8000));
+    world.run(troubled);
+    world.heal();
+    recover(&mut world, Millis::from_secs(20));
+}
+
+#[test]
+fn a_replica_that_missed_the_beginning_of_a_promise_does_not_break_it() {
+    for_each_seed(begin_without_a_replica);
 }

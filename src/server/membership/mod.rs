@@ -178,6 +178,7 @@ impl Membership {
             wanted: server.settings.load().min_replicas_to_ack as usize,
             peers: self.sentinels.members(now, self.file.me),
             strangers: Vec::new(),
+            electable: Vec::new(),
             arbiters: self.sentinels.arbiters(now, &self.file.notes),
         }
     }

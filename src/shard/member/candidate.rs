@@ -88,7 +88,9 @@ impl Member {
         if now < self.quiet_until {
             return;
         }
-        let lists = self.record.as_ref().map(|record| record.lists.clone());
+        // Who is bound although its data say that a promise has ended lacks the start of the next.
+        let is_past = |lists: &Lists| lists.are_off() && self.notes.is_bound;
+        let lists = self.record.as_ref().map(|it| it.lists.clone()).filter(|it| !is_past(it));
         self.begin(now, lists, false, out);
         if let Part::Stands(candidacy) = &mut self.part {
             candidacy.is_called = is_called;
@@ -122,11 +124,16 @@ impl Member {
     /// The shard promises nothing yet, but enough replicas are in step: it can from now on.
     pub(super) fn found(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
         let list = self.wanted_list(&List::default());
-        if !list.members.is_empty() {
-            self.goes_on = true;
-            self.begin(now, Some(Lists { now: list, next: None }), true, out);
-            self.pursue(now, end, out);
+        if list.members.is_empty() {
+            return;
         }
+        let lists = match self.facts.electable.is_empty() {
+            true => Lists { now: list, next: None },
+            false => Lists { now: List::default(), next: Some(list) },
+        };
+        self.goes_on = true;
+        self.begin(now, Some(lists), true, out);
+        self.pursue(now, end, out);
     }
 
     /// Leads with what is here, whatever others have. What counts then begins anew.

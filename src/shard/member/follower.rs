@@ -78,7 +78,9 @@ impl Member {
     /// A record has come with the primary's stream.
     pub fn take(&mut self, record: Record) {
         self.seen = self.seen.max(record.term.number);
-        if record.lists.are_off() {
+        // Who catches up gets the end of an earlier promise, too.
+        let is_past = matches!(self.part, Part::Follows { term, .. } if record.term < term);
+        if record.lists.are_off() && !is_past {
             self.notes.is_bound = false;
         }
         self.record = Some(record);

@@ -16,7 +16,7 @@ const LINKS_MAX: usize = 1000;
 #[derive(Clone, Debug)]
 pub(super) struct Leadership {
     pub term: Term,
-    /// Where the log went on after the record that began the term.
+    /// Where the log went on after the record that began the term, or the promise in it.
     begins: Option<u64>,
     /// The same of the latest record.
     listed: Option<u64>,
@@ -161,25 +161,53 @@ impl Member {
         if leadership.overtaken.is_some_and(|since| now.since(since) >= OVERTAKEN_FOR) {
             return self.stand(now, end, true, out);
         }
+        let Some(Record { term, lists: before }) = &self.record else { return };
         let is_settled = leadership.listed.is_some_and(|listed| self.kept() >= Some(listed));
-        let Some(record) = self.record.as_ref().filter(|_| is_settled) else { return };
-        let now = record.lists.now.clone();
-        let lists = match &record.lists.next {
-            Some(next) => Lists { now: next.clone(), next: None },
-            None => {
-                let next = self.wanted_list(&now);
-                if next == now {
-                    return;
-                }
-                Lists { now, next: Some(next) }
-            }
-        };
-        let record = Record { term: record.term, lists };
+        let (term, begins) = (*term, before.beginning().is_some());
+        let Some(lists) = self.next_lists(before, is_settled) else { return };
         if let Part::Leads(leadership) = &mut self.part {
             leadership.listed = None;
+            // A successor that lacks this record may give the beginning up.
+            leadership.begins.take_if(|_| begins);
         }
+        let record = Record { term, lists };
         self.record = Some(record.clone());
         out.push(Action::Write(record));
+    }
+
+    /// What follows `lists`, if anything does now. `is_settled`: they are acknowledged.
+    fn next_lists(&self, lists: &Lists, is_settled: bool) -> Option<Lists> {
+        let alone = |list: &List| Lists { now: list.clone(), next: None };
+        if let Some(first) = lists.beginning() {
+            if is_settled && self.awaited().is_empty() {
+                return Some(alone(first));
+            }
+            // Nothing is promised yet, so a list that does not fit is dropped, and another begun.
+            let wanted = self.wanted_list(first);
+            let fits = wanted.needed == first.needed && wanted.members.is_superset(&first.members);
+            return (!fits).then(Lists::default);
+        }
+        if !is_settled {
+            return None;
+        }
+        if let Some(next) = &lists.next {
+            return Some(alone(next));
+        }
+        let next = self.wanted_list(&lists.now);
+        (next != lists.now).then(|| Lists { now: lists.now.clone(), next: Some(next) })
+    }
+
+    /// Whom the beginning of a promise waits for: who has no record of this term may be elected
+    /// without anybody's word.
+    pub(super) fn awaited(&self) -> Vec<NodeId> {
+        let (Part::Leads(leadership), Some(record)) = (&self.part, &self.record) else {
+            return Vec::new();
+        };
+        let Some(begins) = record.lists.beginning().and(leadership.begins) else {
+            return Vec::new();
+        };
+        let knows = |id: &NodeId| self.links.get(id).is_some_and(|it| it.acknowledged >= begins);
+        self.facts.electable.iter().copied().filter(|id| !knows(id)).collect()
     }
 
     /// Who should count: whoever is here and has everything. Who has failed counts no more, unless

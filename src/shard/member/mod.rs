@@ -62,6 +62,9 @@ pub struct Facts {
     pub peers: Vec<Peer>,
     /// Nodes that cannot be members and that the cluster may elect all the same.
     pub strangers: Vec<NodeId>,
+    /// Replicas that are elected by votes alone for as long as they have not heard of a promise,
+    /// failed ones too. Sentinels know better, and elect none such.
+    pub electable: Vec<NodeId>,
     pub arbiters: Arbiters,
 }
 
@@ -158,7 +161,7 @@ pub struct Member {
     quiet_until: Millis,
     /// It has led since it has the slots, and nobody is known to have more.
     goes_on: bool,
-    /// It has followed somebody since it started.
+    /// It has followed somebody since it started, had the slots or left a shard.
     has_linked: bool,
     /// An operator, or a sentinel, has said whom to follow, and it has not yet.
     is_sent: bool,
@@ -236,6 +239,7 @@ impl Member {
             _ => self.found(now, end, out),
         }
         self.goes_on &= owns;
+        self.has_linked &= !owns;
     }
 
     fn hear(
@@ -299,7 +303,8 @@ impl Member {
         self.leave(out);
         self.starts_over();
         self.links.clear();
-        (self.me, self.notes.is_bound, self.goes_on) = (me, false, false);
+        (self.me, self.notes.is_bound) = (me, false);
+        (self.goes_on, self.has_linked) = (false, false);
     }
 
     /// Ends whatever this node was part of.

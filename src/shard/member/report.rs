@@ -17,6 +17,8 @@ pub struct Report {
     pub needed: usize,
     /// What a node that cannot lead waits for, in words.
     pub lacks: Option<String>,
+    /// On a primary: the replicas that have to follow before the promise begins.
+    pub awaited: Vec<NodeId>,
 }
 
 impl Member {
@@ -26,7 +28,8 @@ impl Member {
         if !self.notes.is_bound && self.facts.wanted == 0 {
             return None;
         }
-        let list = self.record.as_ref().map(|record| record.lists.now.clone()).unwrap_or_default();
+        let lists = self.record.as_ref().map(|record| &record.lists);
+        let list = lists.map(|lists| lists.first().clone()).unwrap_or_default();
         let lacks = self.lacks();
         let promise = match (&self.part, lacks.is_some()) {
             (_, true) => "waiting",
@@ -34,6 +37,7 @@ impl Member {
             // Whether or not others can be members.
             _ if !self.facts.strangers.is_empty() => "acknowledged",
             _ if !self.notes.is_bound => "starting",
+            _ if lists.is_some_and(|lists| lists.now.members.is_empty()) => "starting",
             (Part::Leads(_), _) if self.kept().is_none() => "starting",
             (Part::Leads(_), _) if self.facts.arbiters == Arbiters::Learn => "starting",
             _ => "kept",
@@ -45,6 +49,7 @@ impl Member {
             members: list.members.into_iter().collect(),
             needed: list.needed,
             lacks,
+            awaited: self.awaited(),
         })
     }
 
@@ -64,7 +69,8 @@ impl Member {
 
     /// Whom a node waits for that has the slots and may not lead.
     fn lacks(&self) -> Option<String> {
-        let leads = matches!(self.part, Part::Leads(_)) || self.is_elected();
+        let needs_none = matches!(&self.part, Part::Stands(candidacy) if candidacy.is_free);
+        let leads = matches!(self.part, Part::Leads(_)) || self.is_elected() || needs_none;
         if !self.facts.owns || !self.notes.is_bound || leads {
             return None;
         }

@@ -344,6 +344,7 @@ impl World {
             return;
         };
         let term = record.term;
+        let is_kept = data.member.report().is_some_and(|report| report.promise == "kept");
         let answered: Vec<u64> = data
             .waiting
             .iter()
@@ -352,9 +353,11 @@ impl World {
             .collect();
         data.waiting.retain(|write, _| !answered.contains(write));
         self.tally.answers += answered.len() as u64;
-        if let Some(shard) = shard
-            && let Err(violation) = self.checkers.answers.give(shard, term, answered, self.writes)
-        {
+        let Some(shard) = shard else { return };
+        if is_kept {
+            self.checkers.answers.promise(shard);
+        }
+        if let Err(violation) = self.checkers.answers.give(shard, term, answered, self.writes) {
             self.fail(&format!("node {node}: {violation}"));
         }
     }

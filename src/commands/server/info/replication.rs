@@ -125,6 +125,10 @@ pub(super) const FIGURES: &[Figure] = &[
     text("shard_lacks", "For whom a node waits that may not lead.", |it| {
         it.standing().shard.as_ref().and_then(|shard| shard.lacks.clone()).into()
     }),
+    text("shard_awaits", "Replicas that have to follow before the promise begins.", |it| {
+        let awaited = it.standing().shard.as_ref().map(|shard| &shard.awaited);
+        awaited.filter(|awaited| !awaited.is_empty()).map(|awaited| names(awaited)).into()
+    }),
     text("shard_term", "The term that this node leads, follows or has given its word for.", |it| {
         it.standing()
             .shard
@@ -137,9 +141,6 @@ pub(super) const FIGURES: &[Figure] = &[
         it.standing().shard.as_ref().map(|shard| shard.is_whole).into()
     }),
     text("shard_members", "Nodes whose data count.", |it| {
-        let names = |members: &[NodeId]| {
-            members.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-        };
         it.standing().shard.as_ref().map(|shard| names(&shard.members)).into()
     }),
     gauge(
@@ -148,6 +149,10 @@ pub(super) const FIGURES: &[Figure] = &[
         |it| it.standing().shard.as_ref().map(|shard| shard.needed).into(),
     ),
 ];
+
+fn names(nodes: &[NodeId]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
 
 fn replicas(lines: &mut Lines, reading: &Reading<'_>) {
     let listed = reading.standing().replicas.iter().filter(|replica| !replica.rdb_only);

@@ -2,6 +2,7 @@
 //! without their data, and the cluster may elect anybody at any time.
 
 mod any_order;
+mod beginning;
 mod stories;
 mod texts;
 mod world;
