@@ -10,9 +10,13 @@ use crate::{DEFAULT_SEEDS, for_each_seed};
 
 const SECOND: Millis = Millis(1000);
 
-/// A cluster whose clients wait for `replicas` of two.
-fn promising(seed: u64, replicas: usize) -> World {
-    let mut world = World::keeping_data(seed, Shape { primaries: 3, replicas_each: 2 }, replicas);
+/// A cluster whose clients wait for one replica of two.
+fn promising(seed: u64) -> World {
+    waiting_for(seed, 1, 2)
+}
+
+fn waiting_for(seed: u64, replicas: usize, replicas_each: usize) -> World {
+    let mut world = World::keeping_data(seed, Shape { primaries: 3, replicas_each }, replicas);
     world.create_cluster();
     world.run_until("every shard keeps its word", Millis::from_secs(30), World::keeps_its_word);
     world
@@ -20,7 +24,7 @@ fn promising(seed: u64, replicas: usize) -> World {
 
 #[test]
 fn the_best_replica_takes_over_with_every_answered_write() {
-    let mut world = promising(1, 1);
+    let mut world = promising(1);
     let answers = world.tally.answers;
     world.run(SECOND);
     assert!(world.tally.answers > answers + 50, "clients are answered");
@@ -35,7 +39,7 @@ fn the_best_replica_takes_over_with_every_answered_write() {
 
 #[test]
 fn a_primary_that_is_soon_back_hands_over_to_who_has_more() {
-    let mut world = promising(2, 1);
+    let mut world = promising(2);
     world.crash_for(0, Millis(50));
     world.run_until("another leads", Millis::from_secs(5), |world| {
         world.tally.takeovers == 1 && world.keeps_its_word() && world.running().len() == 9
@@ -44,7 +48,7 @@ fn a_primary_that_is_soon_back_hands_over_to_who_has_more() {
 
 #[test]
 fn a_shard_that_is_shut_down_goes_on_where_it_was() {
-    let mut world = promising(3, 1);
+    let mut world = promising(3);
     [0, 3, 6].into_iter().for_each(|node| world.shut_down_for(node, Millis::from_secs(1)));
     world.run_until("it keeps its word", Millis::from_secs(30), |world| {
         world.has_converged() && world.keeps_its_word()
@@ -53,7 +57,7 @@ fn a_shard_that_is_shut_down_goes_on_where_it_was() {
 
 /// Faults of every kind, then peace: what was answered is there, and is served again.
 fn survive(seed: u64) -> Tally {
-    let mut world = promising(seed, 1);
+    let mut world = promising(seed);
     world.faults = Faults { address_changes: false, ..Faults::swarm(world.rng.next_u64()) };
     world.run(Millis::from_secs(20));
     world.heal();
@@ -85,8 +89,9 @@ fn no_fault_loses_an_answered_write() {
 /// A promise begins anew. One replica is cut off at some moment of that, and back just when the
 /// cluster would elect it; then anything may happen.
 fn begin_without_a_replica(seed: u64) {
-    let mut world = promising(seed, 1);
-    let (primary, replica) = (0, [3, 6][world.rng.index(2)]);
+    let (needed, replicas) = [(1, 2), (1, 2), (2, 2), (1, 3), (2, 4)][(seed % 5) as usize];
+    let mut world = waiting_for(seed, needed, replicas);
+    let (primary, replica) = (0, 3 * (1 + world.rng.index(replicas)));
     world.give_up(primary, &Admin::GiveUpData);
     let (before, away) = (Millis(world.rng.below(150)), Millis(world.rng.below(4000)));
     world.run(before);
