@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use console::{Style, style};
+use console::{Alignment, Style, style};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use serde::Serialize;
 
@@ -137,9 +137,9 @@ pub(super) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     };
     let is_number = |column: usize| !rows.is_empty() && rows.iter().all(|row| number(&row[column]));
     let line = |cells: &[String]| {
-        let cells = cells.iter().enumerate().map(|(column, cell)| match is_number(column) {
-            true => format!("{cell:>width$}", width = widths[column]),
-            false => format!("{cell:<width$}", width = widths[column]),
+        let cells = cells.iter().enumerate().map(|(column, cell)| {
+            let align = if is_number(column) { Alignment::Right } else { Alignment::Left };
+            console::pad_str(cell, widths[column], align, None)
         });
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     };
@@ -163,5 +163,11 @@ mod tests {
         let rows = [["a:1", "7"], ["long:22", "1234"]].map(|row| row.map(String::from).to_vec());
         let table = console::strip_ansi_codes(&table(&["node", "keys"], &rows)).into_owned();
         assert_eq!(table, "node     keys\na:1         7\nlong:22  1234");
+    }
+
+    #[test]
+    fn a_cell_may_be_wider_than_a_format_width() {
+        let table = table(&["slots", "keys"], &[vec!["x".repeat(70_000), "1".to_owned()]]);
+        assert!(table.lines().all(|line| console::measure_text_width(line) == 70_006));
     }
 }
