@@ -66,12 +66,17 @@ pub type Handler = fn(&mut Ctx<'_>, &mut Args<'_>) -> Result<Reply, CmdError>;
 /// Finds the keys of a command whose key specs cannot tell them; pushes argument indexes.
 pub type KeyFinder = fn(RawRequest<'_>, &mut keys::Found) -> Result<(), CmdError>;
 
+/// Names the commands whose permission a request needs in place of its own command's: any one of
+/// them is enough. `None` for a request that is checked as usual.
+pub type RightsFinder = fn(RawRequest<'_>) -> Option<&'static [&'static str]>;
+
 /// A declaration and the code behind it.
 #[derive(Debug)]
 pub struct Command {
     pub spec: CommandSpec,
     pub run: Handler,
     pub find_keys: Option<KeyFinder>,
+    pub find_rights: Option<RightsFinder>,
 }
 
 impl Command {
@@ -89,13 +94,20 @@ impl Command {
             !matches!(spec.plan, Plan::Batch) || bits & Flags::BLOCKING.bits() == 0,
             "a blocking command cannot share a batch"
         );
-        Command { spec, run, find_keys: None }
+        Command { spec, run, find_keys: None, find_rights: None }
     }
 
     /// With its own key finder, for grammars that key specs cannot express.
     #[must_use]
     pub const fn with_keys(mut self, find_keys: KeyFinder) -> Command {
         self.find_keys = Some(find_keys);
+        self
+    }
+
+    /// With forms that need the permission of another command.
+    #[must_use]
+    pub const fn with_rights(mut self, find_rights: RightsFinder) -> Command {
+        self.find_rights = Some(find_rights);
         self
     }
 }

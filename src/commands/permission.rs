@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use smallvec::SmallVec;
 
 use super::connection::describe;
-use super::{Args, Ctx, Inner, Registered, Within, keys};
+use super::{Args, Ctx, Inner, Registered, Table, Within, keys};
 use crate::acl::{Access, Asked, Denied, User};
 use crate::resp::RawRequest;
 use crate::spec::{Channels, CmdError, CmdResult, Flags, KeyFlags};
@@ -52,7 +52,10 @@ impl<'a> Demand<'a> {
     /// # Errors
     /// What the user may not do of it.
     pub fn check(&self, user: &User) -> Result<(), Denied> {
-        user.check(&self.asked())
+        match self.command.find_rights.and_then(|find| find(self.request)) {
+            Some(names) => allows_one_of(names, user).then_some(()).ok_or(Denied::Command),
+            None => user.check(&self.asked()),
+        }
     }
 
     /// What was denied: the command's name, the key or the channel.
@@ -105,6 +108,21 @@ pub fn check(
         }
         _ => Ok(()),
     }
+}
+
+/// Whether the connection's user may run one of these commands, which have no keys.
+pub fn may_run_one_of(names: &[&str], client: &Client) -> bool {
+    client.user.as_ref().is_none_or(|user| allows_one_of(names, user))
+}
+
+fn allows_one_of(names: &[&str], user: &User) -> bool {
+    let mut named = Table::get().all().iter().filter(|it| names.contains(&it.spec.name));
+    named.any(|it| {
+        let command = Some(it.index);
+        let asked =
+            Asked { command, first_arg: None, keys: &[], channels: &[], are_patterns: false };
+        user.check(&asked).is_ok()
+    })
 }
 
 fn refusal(command: &'static Registered, denied: Denied) -> CmdError {

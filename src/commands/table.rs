@@ -49,6 +49,7 @@ pub struct Registered {
     pub called: Vec<u8>,
     pub run: Handler,
     pub find_keys: Option<KeyFinder>,
+    pub find_rights: Option<super::RightsFinder>,
     /// Its number: indexes per-command counters.
     pub index: usize,
     pub flags: Flags,
@@ -244,6 +245,7 @@ impl Registered {
             called: spec.name.as_bytes().to_vec(),
             run: command.run,
             find_keys: command.find_keys,
+            find_rights: command.find_rights,
             index,
             flags,
             categories: spec.all_categories(),

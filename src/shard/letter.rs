@@ -20,6 +20,18 @@ pub enum Letter {
     TakeOver,
 }
 
+impl Letter {
+    /// The highest term that the message names.
+    pub(super) fn highest_term(&self) -> Option<Term> {
+        match *self {
+            Letter::Stand { term, rank, .. } => Some(term).max(rank.term),
+            Letter::Word { term } => Some(term),
+            Letter::No { term, word, rank, .. } => Some(term).max(word).max(rank.term),
+            Letter::TakeOver => None,
+        }
+    }
+}
+
 impl fmt::Display for Letter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -43,7 +43,7 @@ impl Sentinels {
             let oldest = *oldest.0;
             self.seen.remove(&oldest);
         }
-        let visits = before.map_or(0, |seen| seen.visits) + u32::from(is_bound);
+        let visits = before.map_or(0, |seen| seen.visits).saturating_add(u32::from(is_bound));
         self.seen.insert(visit.sentinel, Seen { at: now, visit, visits });
         let knows = |seen: &Seen| seen.visits >= VISITS_TO_KNOW;
         if self.are_all(now) && self.recent(now).all(knows) {

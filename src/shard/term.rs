@@ -6,9 +6,6 @@ use std::str::FromStr;
 use super::Unreadable;
 use crate::base::NodeId;
 
-/// Terms count failovers: a higher number is damage or a lie.
-const NUMBER_MAX: u64 = 1 << 48;
-
 /// One node's time at the head of a shard. Ordered by number, then by node, so that no two nodes
 /// have the same. Written `7-<node>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,9 +24,9 @@ impl FromStr for Term {
     type Err = Unreadable;
     fn from_str(text: &str) -> Result<Term, Unreadable> {
         let (number, leader) = text.split_once('-').ok_or(Unreadable)?;
-        let number = number.parse().ok().filter(|number| *number <= NUMBER_MAX);
+        let number = number.parse().map_err(|_| Unreadable)?;
         let leader = leader.parse().map_err(|_| Unreadable)?;
-        Ok(Term { number: number.ok_or(Unreadable)?, leader })
+        Ok(Term { number, leader })
     }
 }
 

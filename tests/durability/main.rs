@@ -7,6 +7,7 @@
 mod all_kinds;
 mod cluster;
 mod faults;
+mod replication_user;
 mod shards;
 mod strangers;
 

@@ -3,8 +3,9 @@
 use crate::base::NodeId;
 use crate::base::number::parse_i64;
 use crate::base::words::split;
-use crate::commands::{Args, Command, Ctx, Reply};
+use crate::commands::{Args, Command, Ctx, Reply, permission};
 use crate::replication::sync::Filter;
+use crate::resp::RawRequest;
 use crate::shard::Greeting;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::{ClientFlags, Request};
@@ -27,7 +28,17 @@ pub const REPLCONF: Command = Command::new(
         ..CommandSpec::BASE
     },
     replconf,
-);
+)
+.with_rights(|request| is_sentinel_request(request).then_some(ROLE_COMMANDS));
+
+/// The commands that change a node's role. A sentinel's user may run one of them, and a replica's
+/// user may not.
+const ROLE_COMMANDS: &[&str] = &["slaveof", "replicaof"];
+
+/// Whether a REPLCONF is a sentinel request. That is only taken as the first option.
+fn is_sentinel_request(request: RawRequest<'_>) -> bool {
+    request.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"shard-errand"))
+}
 
 /// Bytes of an announced address.
 const IP_MAX: usize = 255;
@@ -35,6 +46,10 @@ const IP_MAX: usize = 255;
 fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if !args.left().is_multiple_of(2) {
         return Err(CmdError::Syntax);
+    }
+    if args.left() == 2 && is_sentinel_request(args.request()) {
+        args.bytes()?;
+        return take_errand(cx, args.bytes()?);
     }
     while args.left() > 0 {
         let (name, value) = (args.bytes()?, args.bytes()?);
@@ -60,7 +75,6 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 announced.is_redpoll |= value.eq_ignore_ascii_case(b"redpoll");
             }
             b"shard-member" => return greet(cx, value),
-            b"shard-errand" if args.left() == 0 => return take_errand(cx, value),
             // How far a replica is: its feeder reads that. Here nobody is one.
             b"ack" => return Ok(Reply::Written),
             b"getack" => {
@@ -95,8 +109,13 @@ fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     let id: NodeId = id.parse().map_err(|_| CmdError::Syntax)?;
     let word = if word == "-" { None } else { Some(word.parse().map_err(|_| CmdError::Syntax)?) };
     let now = cx.now;
+    // Sentinels learn of a new replica only after it has connected, so they cannot confirm its vote.
+    let is_trusted = cx.view.is_none() && permission::may_run_one_of(ROLE_COMMANDS, cx.client);
     let greeting = cx.server.with_member(|member, end| {
-        let greeting = member.greet(now, (id, word), end);
+        let greeting = match is_trusted {
+            true => member.greet(now, (id, word), end),
+            false => member.greet_untrusted(now, (id, word), end),
+        };
         (greeting, end, member.notes().word)
     });
     let (term, answer) = match greeting {

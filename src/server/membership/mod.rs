@@ -20,6 +20,9 @@ use crate::shard::{Action, Consent, Errand, Facts, Input, Letter, Member, Notes,
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
+/// How many shard messages wait for a sentinel at most.
+const OUTBOX_MAX: usize = 512;
+
 /// See the head of this file.
 pub(super) struct Membership {
     server: Arc<Server>,
@@ -137,6 +140,9 @@ impl Membership {
                 }
                 inputs.push_back(Some(Input::Noted(notes)));
             }
+        }
+        if self.outbox.len() >= OUTBOX_MAX {
+            self.outbox.clear(); // no sentinel collects them, and members repeat their requests
         }
         self.outbox.extend(letters);
         self.replicator_hears(leads, unlinks);

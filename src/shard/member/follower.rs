@@ -7,7 +7,7 @@ use crate::shard::{Record, Term};
 /// A node that wants to be followed leads a lower term than this one has followed or given its word
 /// to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this node has given its word for a higher term")]
+#[error("this node has voted in a higher term, or the primary's term is implausible")]
 pub struct Overtaken;
 
 impl Member {
@@ -42,7 +42,7 @@ impl Member {
             (self.part, self.has_linked, self.is_sent) = (Part::Idle, true, false);
             return Ok(());
         };
-        if Some(term) < self.notes.word {
+        if Some(term) < self.notes.word || !self.is_plausible(term) {
             return Err(Overtaken);
         }
         self.notes.word = Some(term);
@@ -77,6 +77,9 @@ impl Member {
 
     /// A record has come with the primary's stream.
     pub fn take(&mut self, record: Record) {
+        if !self.is_plausible(record.term) {
+            return;
+        }
         self.seen = self.seen.max(record.term.number);
         // Who catches up gets the end of an earlier promise, too.
         let is_past = matches!(self.part, Part::Follows { term, .. } if record.term < term);

@@ -9,8 +9,6 @@ use crate::shard::{List, Lists, Record, Term};
 /// A replica has given its word elsewhere: so long the leader waits to be replaced before it asks
 /// for a term of its own.
 const OVERTAKEN_FOR: Millis = Millis(500);
-/// More replicas than any primary has.
-const LINKS_MAX: usize = 1000;
 
 /// What a leader knows of its term.
 #[derive(Clone, Debug)]
@@ -24,6 +22,10 @@ pub(super) struct Leadership {
     pub overtaken: Option<Millis>,
     /// Nothing was promised before.
     pub is_first: bool,
+    /// Replicas in whose name a client has reported a vote in a higher term. The next tick asks them.
+    pub to_ask: BTreeSet<NodeId>,
+    /// The leader has asked a replica for its vote since the election.
+    pub has_asked: bool,
 }
 
 /// A member that copies this node.
@@ -37,20 +39,13 @@ pub(super) struct Link {
 }
 
 impl Link {
+    pub(super) fn new(term: Option<Term>, goal: u64) -> Link {
+        Link { term, goal, acknowledged: 0 }
+    }
+
     fn is_in_step(&self) -> bool {
         self.acknowledged >= self.goal
     }
-}
-
-/// What a replica is told that wants to copy this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Greeting {
-    /// This node leads that term.
-    Leads(Term),
-    /// Nothing is promised here.
-    Free,
-    /// Whether it leads is not known yet.
-    Later,
 }
 
 impl Member {
@@ -65,8 +60,15 @@ impl Member {
         let record = Record { term: candidacy.term, lists: candidacy.lists.clone()? };
         let term = record.term;
         let is_first = candidacy.is_free;
-        let (begins, listed, overtaken) = (None, None, None);
-        self.part = Part::Leads(Leadership { term, begins, listed, overtaken, is_first });
+        self.part = Part::Leads(Leadership {
+            term,
+            begins: None,
+            listed: None,
+            overtaken: None,
+            is_first,
+            to_ask: BTreeSet::new(),
+            has_asked: false,
+        });
         (self.is_whole, self.goes_on, self.tip) = (true, true, None);
         self.led = Some(term);
         self.is_called = false;
@@ -93,36 +95,6 @@ impl Member {
         if self.notes.is_bound && !matches!(self.part, Part::Leads(_)) {
             self.tip.get_or_insert(end);
         }
-    }
-
-    /// A member wants to copy this node, whose log goes up to `end`.
-    pub fn greet(
-        &mut self,
-        now: Millis,
-        (from, word): (NodeId, Option<Term>),
-        end: u64,
-    ) -> Greeting {
-        self.seen = self.seen.max(word.map_or(0, |word| word.number));
-        let term = match &mut self.part {
-            Part::Leads(leadership) if word > Some(leadership.term) => {
-                leadership.overtaken.get_or_insert(now);
-                return Greeting::Later;
-            }
-            Part::Leads(leadership) => Some(leadership.term),
-            _ if self.notes.is_bound => return Greeting::Later,
-            _ => {
-                // The promise has been ended here, which is so whoever stood meanwhile. A node that
-                // has only forgotten it does not know of the record, and is not to be believed.
-                if self.record.as_ref().is_some_and(|record| record.lists.are_off()) {
-                    self.notes.word = self.notes.word.max(word);
-                }
-                None
-            }
-        };
-        if self.links.len() < LINKS_MAX || self.links.contains_key(&from) {
-            self.links.insert(from, Link { term, goal: end, acknowledged: 0 });
-        }
-        term.map_or(Greeting::Free, Greeting::Leads)
     }
 
     /// A member has everything up to `offset`, on a link for which it was told `term`.
@@ -157,6 +129,7 @@ impl Member {
 
     /// Stands again if others have turned away; changes who counts, one change at a time.
     pub(super) fn govern(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
+        self.ask_for_reported_votes(out);
         let Part::Leads(leadership) = &self.part else { return };
         if leadership.overtaken.is_some_and(|since| now.since(since) >= OVERTAKEN_FOR) {
             return self.stand(now, end, true, out);

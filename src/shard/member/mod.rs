@@ -7,6 +7,7 @@
 
 mod candidate;
 mod follower;
+mod greeting;
 mod leader;
 mod report;
 mod retired;
@@ -17,11 +18,12 @@ use std::collections::BTreeMap;
 
 use self::candidate::{Candidacy, Refusal};
 pub use self::follower::Overtaken;
-pub use self::leader::Greeting;
+pub use self::greeting::Greeting;
 use self::leader::{Leadership, Link};
 pub use self::report::Report;
 use self::retired::Retired;
 use super::{Letter, Notes, Rank, Record, Sealed, Term};
+use crate::base::epoch::ceiling;
 use crate::base::{Millis, NodeId, Rng};
 
 /// Who has given its word, or has handed over, leaves others so much time, and a random moment.
@@ -157,6 +159,10 @@ pub struct Member {
     led: Option<Term>,
     /// The highest number of a term that was heard of.
     seen: u64,
+    /// The number of the term in the saved state when this process started.
+    term_at_start: u64,
+    /// The time of the latest step.
+    now: Millis,
     /// Until then it does not stand by itself.
     quiet_until: Millis,
     /// It has led since it has the slots, and nobody is known to have more.
@@ -178,11 +184,14 @@ impl Member {
     pub fn open(me: NodeId, mut notes: Notes, rng: Rng) -> Member {
         let noted = notes.clone();
         let sealed = notes.sealed.take();
+        let term_at_start = notes.word.map_or(0, |word| word.number);
         Member {
             me,
             rng,
             facts: Facts::default(),
-            seen: notes.word.map_or(0, |word| word.number),
+            seen: term_at_start,
+            term_at_start,
+            now: Millis::ZERO,
             notes,
             noted,
             sealed,
@@ -209,6 +218,7 @@ impl Member {
 
     /// Takes one input. `end`: how far the log goes.
     pub fn step(&mut self, now: Millis, end: u64, input: Input, out: &mut Vec<Action>) {
+        self.now = now;
         self.recover(end);
         match input {
             Input::Tick(facts) => {
@@ -249,6 +259,9 @@ impl Member {
         (from, letter): (NodeId, Letter),
         out: &mut Vec<Action>,
     ) {
+        if letter.highest_term().is_some_and(|term| !self.is_plausible(term)) {
+            return;
+        }
         match letter {
             Letter::Stand { term, rank, is_called } if term.leader == from => {
                 self.seen = self.seen.max(term.number);
@@ -270,6 +283,7 @@ impl Member {
             Letter::Word { term } => self.has_word(now, end, (from, term), out),
             Letter::No { term, word, rank, is_whole } => {
                 self.seen = self.seen.max(word.map_or(0, |word| word.number));
+                self.confirm_vote(now, term, word);
                 self.refused(now, (from, term), word, Refusal { rank, is_whole });
             }
             Letter::TakeOver if self.record.is_some() && !self.facts.owns => {
@@ -351,6 +365,11 @@ impl Member {
     /// The next term that nobody has used.
     fn next_term(&self) -> Term {
         let word = self.notes.word.map_or(0, |word| word.number);
-        Term { number: self.seen.max(word) + 1, leader: self.me }
+        Term { number: self.seen.max(word).saturating_add(1), leader: self.me }
+    }
+
+    /// Whether this member accepts a term from another member or from its primary.
+    fn is_plausible(&self, term: Term) -> bool {
+        term.number <= self.next_term().number.max(ceiling(self.term_at_start, self.now))
     }
 }

@@ -303,7 +303,7 @@ impl World {
         let introduction = self.data(node).member.introduces_itself(true)?;
         let data = self.data(primary);
         let end = data.log.len() as u64;
-        let term = match data.member.greet(now, introduction, end) {
+        let term = match data.member.greet_untrusted(now, introduction, end) {
             Greeting::Leads(term) => Some(term),
             Greeting::Free => None,
             Greeting::Later => return None,

@@ -40,9 +40,11 @@ impl Feeder<'_> {
             tracing::debug!(client = self.client.id, "a replica's command was ignored");
             return;
         }
+        // An offset beyond the log would acknowledge writes that have not happened yet.
+        let end = self.server.log.end();
         let number = |index| {
             let number = request.get(index).and_then(parse_i64);
-            number.and_then(|number| u64::try_from(number).ok())
+            number.and_then(|number| u64::try_from(number).ok()).filter(|offset| *offset <= end)
         };
         let on_disk = if is(3, b"FACK") { number(4) } else { None };
         if let Some(applied) = number(2) {

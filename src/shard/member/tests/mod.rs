@@ -3,6 +3,7 @@
 
 mod any_order;
 mod beginning;
+mod reported_terms;
 mod stories;
 mod texts;
 mod world;

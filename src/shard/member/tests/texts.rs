@@ -70,7 +70,7 @@ fn what_sentinels_carry_can_be_read_again() {
 fn what_nobody_writes_is_not_read() {
     let node = id(0).to_string();
     let terms =
-        ["", "7", "7-", "-7", "x-", &format!("999999999999999-{node}"), &format!("1-{node}0")];
+        ["", "7", "7-", "-7", "x-", &format!("18446744073709551616-{node}"), &format!("1-{node}0")];
     for term in terms {
         assert!(term.parse::<Term>().is_err(), "{term}");
         assert!(format!("word {term}").parse::<Letter>().is_err());

@@ -1,0 +1,132 @@
+//! A replica's introduction to its primary (`REPLCONF shard-member`).
+//!
+//! The replica names itself and the highest term in which it has voted. A higher term than the
+//! leader's forces an election, and any client that may replicate can send any name and term. So
+//! the leader does not act on such a report from an untrusted client. It asks the named replica
+//! with a shard message, which only the cluster bus or a sentinel delivers, and only to a known node.
+
+use super::leader::Link;
+use super::{Action, Member, Part};
+use crate::base::{Millis, NodeId};
+use crate::shard::{Letter, Rank, Term};
+
+/// More replicas than any primary has.
+const LINKS_MAX: usize = 1000;
+/// How many names that are not known as members the leader asks in one tick.
+const UNKNOWN_MAX: usize = 16;
+/// Terms count elections. A reported term is ignored if it exceeds the Unix time in milliseconds by
+/// more than this.
+const REPORTED_TERM_SLACK: u64 = 1 << 20;
+
+/// The primary's reply to a replica's introduction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Greeting {
+    /// This node leads that term.
+    Leads(Term),
+    /// The durability guarantee is off here.
+    Free,
+    /// It is not known yet whether this node leads.
+    Later,
+}
+
+impl Member {
+    /// Takes an introduction from a client that may change this node's role anyway. The log goes up
+    /// to `end`.
+    pub fn greet(
+        &mut self,
+        now: Millis,
+        (from, vote): (NodeId, Option<Term>),
+        end: u64,
+    ) -> Greeting {
+        let credible = self.credible(now, vote);
+        if let Part::Leads(leadership) = &mut self.part
+            && let Some(vote) = credible.filter(|vote| *vote > leadership.term)
+        {
+            self.seen = self.seen.max(vote.number);
+            leadership.overtaken.get_or_insert(now);
+            return Greeting::Later;
+        }
+        self.greet_untrusted(now, (from, vote), end)
+    }
+
+    /// Takes an introduction from any client that may replicate. The log goes up to `end`.
+    pub fn greet_untrusted(
+        &mut self,
+        now: Millis,
+        (from, vote): (NodeId, Option<Term>),
+        end: u64,
+    ) -> Greeting {
+        let (credible, is_known) = (self.credible(now, vote), self.knows(from));
+        let term = match &mut self.part {
+            Part::Leads(leadership) if vote > Some(leadership.term) => {
+                if is_known || leadership.to_ask.len() < UNKNOWN_MAX {
+                    leadership.to_ask.insert(from);
+                }
+                return Greeting::Later;
+            }
+            Part::Leads(leadership) => Some(leadership.term),
+            _ => {
+                // Without a leader the report forces nothing: the next term is merely higher.
+                self.seen = self.seen.max(credible.map_or(0, |vote| vote.number));
+                if self.notes.is_bound {
+                    return Greeting::Later;
+                }
+                // The guarantee was ended here, which holds whichever replica campaigned meanwhile.
+                // A node that has only lost its saved state lacks that entry, and is not trusted.
+                if self.record.as_ref().is_some_and(|record| record.lists.are_off()) {
+                    self.notes.word = self.notes.word.max(credible);
+                }
+                None
+            }
+        };
+        self.link(from, Link::new(term, end));
+        term.map_or(Greeting::Free, Greeting::Leads)
+    }
+
+    /// The reported vote, if elections can have reached its term.
+    fn credible(&self, now: Millis, vote: Option<Term>) -> Option<Term> {
+        let highest = self.seen.max(now.0.saturating_add(REPORTED_TERM_SLACK));
+        vote.filter(|vote| vote.number <= highest)
+    }
+
+    /// Whether the cluster, the sentinels or the member list name this node as part of the shard.
+    fn knows(&self, id: NodeId) -> bool {
+        self.facts.peers.iter().any(|peer| peer.id == id)
+            || self.facts.electable.contains(&id)
+            || self.record.as_ref().is_some_and(|record| record.lists.members().contains(&id))
+    }
+
+    /// Adds a link. When the table is full, links of unknown names go, so that they cannot keep a
+    /// member out.
+    fn link(&mut self, from: NodeId, link: Link) {
+        if self.links.len() >= LINKS_MAX {
+            let mut links = std::mem::take(&mut self.links);
+            links.retain(|id, _| self.knows(*id));
+            self.links = links;
+        }
+        self.links.insert(from, link);
+    }
+
+    /// Asks replicas for the votes that clients have reported. The request names an empty log, so
+    /// it wins no new vote: a replica that has voted in a higher term rejects it and names that term.
+    pub(super) fn ask_for_reported_votes(&mut self, out: &mut Vec<Action>) {
+        let Part::Leads(leadership) = &mut self.part else { return };
+        let rank = Rank { term: None, offset: 0 };
+        let letter = Letter::Stand { term: leadership.term, rank, is_called: false };
+        for to in std::mem::take(&mut leadership.to_ask) {
+            leadership.has_asked = true;
+            out.push(Action::Tell { to, letter: letter.clone() });
+        }
+    }
+
+    /// A replica has rejected a request for `term`; `vote` is the highest term it has voted in.
+    pub(super) fn confirm_vote(&mut self, now: Millis, term: Term, vote: Option<Term>) {
+        if let Part::Leads(leadership) = &mut self.part
+            && leadership.has_asked
+            && leadership.term == term
+            && vote > Some(term)
+        {
+            leadership.overtaken.get_or_insert(now);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Terms that clients and peers report: which of them a member acts on.
+
+use super::super::{Greeting, Part};
+use super::world::{Without, World, id, record};
+use crate::base::epoch::ceiling;
+use crate::shard::{Letter, Notes, Rank, Term};
+
+const PRIMARY: usize = 0;
+const REPLICA: usize = 1;
+const UNKNOWN: usize = 77;
+
+fn shard() -> World {
+    World::new(1, 3, 1, Without::Nothing)
+}
+
+fn vote(world: &World, node: usize) -> Option<Term> {
+    world.nodes[node].member.notes().word
+}
+
+/// Lets the primary act on what it was told, and delivers its messages and the replies.
+fn settle(world: &mut World) {
+    for _ in 0..3 {
+        world.wait();
+        // A message to an unknown node has no route.
+        if let Part::Leads(leadership) = &mut world.nodes[PRIMARY].member.part {
+            leadership.to_ask.remove(&id(UNKNOWN));
+        }
+        world.tick(PRIMARY);
+        world.talk(PRIMARY, &[1, 2]);
+    }
+}
+
+#[test]
+fn a_false_report_of_a_vote_starts_no_election() {
+    for sender in [REPLICA, UNKNOWN] {
+        for number in [2, 1 << 48, u64::MAX] {
+            let mut world = shard();
+            let (before, now, end) = (vote(&world, PRIMARY), world.now, world.end(PRIMARY));
+            let report = (id(sender), Some(Term { number, leader: id(sender) }));
+            let leader = &mut world.nodes[PRIMARY].member;
+            assert_eq!(leader.greet_untrusted(now, report, end), Greeting::Later);
+            if number > 2 {
+                assert_eq!(leader.greet(now, report, end), Greeting::Later);
+            }
+            settle(&mut world);
+            assert_eq!(vote(&world, PRIMARY), before, "{sender} {number}");
+            let write = world.write(PRIMARY);
+            world.pull(REPLICA, usize::MAX);
+            assert!(world.answered.contains_key(&write));
+        }
+    }
+}
+
+/// Also a term beyond 2^48, which earlier versions wrote and could not read.
+#[test]
+fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
+    for number in [7, (1 << 48) + 1] {
+        let mut world = shard();
+        let voted = Some(Term { number, leader: id(REPLICA) });
+        let saved = Notes { word: voted, is_bound: true, sealed: None }.to_string();
+        world.nodes[REPLICA].disk = saved.parse().expect("the saved state loads");
+        world.restart(REPLICA, 0);
+        let (now, end) = (world.now, world.end(PRIMARY));
+        world.nodes[PRIMARY].member.greet_untrusted(now, (id(REPLICA), voted), end);
+        settle(&mut world);
+        assert!(vote(&world, PRIMARY) > voted && world.leads(PRIMARY), "{number}");
+        assert!(world.link(REPLICA, PRIMARY));
+    }
+}
+
+#[test]
+fn no_message_raises_a_term_above_the_ceiling() {
+    let mut world = shard();
+    let term = Term { number: ceiling(0, world.now) + 1, leader: id(2) };
+    let rank = Rank { term: Some(term), offset: u64::MAX };
+    let (own, before) = (vote(&world, REPLICA), world.nodes[REPLICA].member.next_term());
+    world.arrive(2, REPLICA, Letter::Stand { term, rank, is_called: true });
+    let rejected = Letter::No { term: before, word: Some(term), rank, is_whole: true };
+    world.arrive(2, REPLICA, rejected);
+    let member = &mut world.nodes[REPLICA].member;
+    member.take(record(term.number, &[0, 1, 2], None));
+    assert!(member.follow(Some((term, 0))).is_err());
+    assert_eq!((member.notes().word, member.next_term()), (own, before));
+}
+
+#[test]
+fn unknown_names_cannot_keep_a_member_from_linking() {
+    let mut world = shard();
+    let (now, end) = (world.now, world.end(PRIMARY));
+    let leader = &mut world.nodes[PRIMARY].member;
+    leader.links.clear(); // as after an election
+    for unknown in 100..3000 {
+        leader.greet_untrusted(now, (id(unknown), None), end);
+    }
+    assert!(leader.links.len() <= 1000);
+    assert!(world.link(REPLICA, PRIMARY));
+    let write = world.write(PRIMARY);
+    world.pull(REPLICA, usize::MAX);
+    assert!(world.answered.contains_key(&write));
+}
