@@ -15,10 +15,10 @@ use tracing::info;
 
 use super::failover::is_manual;
 use super::flags::{MessageFlags, NodeFlags};
-use super::frame::{Body, Header};
+use super::frame::{Body, Header, HeartbeatKind};
 use super::machine::Machine;
 use super::node::Node;
-use crate::base::{ConfigEpoch, Epoch, Millis, NodeId};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot};
 
 /// How long a replica gives each sibling that has more data, at most: the node timeout if that is
 /// shorter.
@@ -69,6 +69,11 @@ impl Candidacy {
         self.since = self.since.map(|at| at.min(now));
         self.patient_until = self.patient_until.map(|at| at.min(now + VOTES_LIFE_MIN));
         self.attempts.values_mut().for_each(|attempt| attempt.asked = attempt.asked.min(now));
+    }
+
+    /// Stops waiting for the votes of the latest attempt at `now`.
+    pub fn retry_at(&mut self, now: Millis) {
+        self.patient_until = self.patient_until.map(|at| at.min(now));
     }
 
     fn begin(&mut self, now: Millis, jitter: u64) {
@@ -138,8 +143,8 @@ impl Machine {
         let timeout = self.settings.node_timeout.0;
         // The time it took to notice that the primary is gone does not count.
         let age = self.data_age.0.saturating_sub(timeout);
-        let limit = self.settings.repl_ping_replica_period.0 + timeout.saturating_mul(factor);
-        factor != 0 && age > limit && !self.has_more_than_its_primary()
+        let limit = self.settings.repl_ping_replica_period + Millis(timeout.saturating_mul(factor));
+        factor != 0 && age > limit.0 && !self.has_more_than_its_primary()
     }
 
     /// Its primary has come back without data, and it has loaded some: no age is too old then.
@@ -224,10 +229,46 @@ impl Machine {
         if !manual {
             self.send_to_all(Node::is_voter, Body::Fail(primary), MessageFlags::empty());
         }
+        self.request_updates(primary);
         // With the words of its shard a replica may always take over.
         let is_forced = manual || !self.is_led_by_vote();
         let flags = if is_forced { MessageFlags::FORCE_ACK } else { MessageFlags::empty() };
         self.send_to_all(|_| true, Body::AuthRequest, flags);
+    }
+
+    /// Makes the voters send an UPDATE if this replica's view of its primary is stale.
+    ///
+    /// The bus has no request for that, and Redis refuses a vote silently. But any node sends an
+    /// UPDATE when a replica's heartbeat names other slots than it expects, and one of them has an
+    /// owner with a higher config epoch. No node assigns slots from a replica's heartbeat.
+    fn request_updates(&mut self, primary: NodeId) {
+        let Some(node) = self.table.get(primary) else { return };
+        let mut probes = Vec::new();
+        // Slots that the primary has stopped claiming may belong to a node with an older epoch.
+        let given_up = node.slots.without(&node.slots.without(&self.table.not_claimed));
+        if !given_up.is_empty() {
+            probes.push(Header { slots: given_up, config_epoch: ConfigEpoch(0), ..self.header() });
+        }
+        if self.candidacy.failures > 0 {
+            let mut header = self.header();
+            // Redis reports the owner of the lowest stale slot, so the extra slot must not be it.
+            let first = header.slots.iter().next();
+            let is_older = |slot: Slot| {
+                self.table.owner(slot).is_none_or(|owner| owner.config_epoch <= node.config_epoch)
+            };
+            let fits = |slot: &Slot| {
+                !header.slots.contains(*slot) && (Some(*slot) > first || is_older(*slot))
+            };
+            if let Some(extra) = Slot::all().rev().find(fits) {
+                header.slots.insert(extra);
+                probes.push(header);
+            }
+        }
+        for header in probes {
+            for link in self.links_to(Node::is_voter) {
+                self.send_heartbeat_with(link, HeartbeatKind::Pong, header.clone());
+            }
+        }
     }
 
     /// The latest attempt is taken for lost.

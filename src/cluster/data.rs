@@ -120,6 +120,18 @@ impl Machine {
         }
     }
 
+    /// Passes a shard message to the member. Only a node of this shard may ask for a vote or start
+    /// a failover. Replies may come from a member that has left the shard meanwhile.
+    pub(super) fn receive_letter(&mut self, from: NodeId, letter: Letter) {
+        let primary = self.table.served_by();
+        let is_in_shard = from == primary
+            || self.table.get(from).is_some_and(|node| node.primary == Some(primary))
+            || self.shares_shard(from, self.my_id());
+        if is_in_shard || matches!(letter, Letter::Word { .. } | Letter::No { .. }) {
+            self.outbox.push(Action::Letter { from, letter });
+        }
+    }
+
     fn send_letter(&mut self, to: NodeId, letter: Letter) {
         let Some(node) = self.table.get(to).filter(|node| node.has(NodeFlags::LETTERS)) else {
             return;

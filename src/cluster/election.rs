@@ -40,12 +40,12 @@ impl Machine {
         self.meet_rival(header);
         match self.judge(candidate, header) {
             Ok(primary) => self.grant(candidate, primary),
-            Err(refusal) => debug!(
-                node = %candidate,
-                epoch = header.current_epoch.0,
-                ?refusal,
-                "vote refused"
-            ),
+            Err(refusal) => {
+                debug!(node = %candidate, epoch = header.current_epoch.0, ?refusal, "vote refused");
+                if refusal == Refusal::ClaimsOutdated {
+                    self.correct_stale_claim(candidate, header);
+                }
+            }
         }
     }
 

@@ -110,8 +110,9 @@ impl Machine {
         sender: Option<NodeId>,
         header: &Header,
     ) -> bool {
-        if header.sender == self.my_id() {
-            self.remove_node(temporary); // a MEET with ourselves
+        // A MEET with ourselves, or a peer that answers with the temporary id of a handshake.
+        if self.table.get(header.sender).is_some_and(|node| node.is_me() || node.is_handshake()) {
+            self.remove_node(temporary);
             return true;
         }
         if let Some(known) = sender {

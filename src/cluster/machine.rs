@@ -89,6 +89,7 @@ pub struct Machine {
     pub(super) table: NodeTable,
     pub(super) links: Links,
     pub(super) current_epoch: Epoch,
+    pub(super) epoch_at_start: Epoch,
     pub(super) last_vote_epoch: Epoch,
     /// Forgotten nodes and until when they stay so.
     pub(super) blacklist: BTreeMap<NodeId, Millis>,
@@ -139,6 +140,7 @@ impl Machine {
             table: saved.table,
             links: Links::new(),
             current_epoch: saved.current_epoch,
+            epoch_at_start: saved.current_epoch,
             last_vote_epoch: saved.last_vote_epoch,
             blacklist: BTreeMap::new(),
             health: Health::new(),
@@ -222,10 +224,7 @@ impl Machine {
             }
             Input::Member(said) => self.told_by_member(*said),
             Input::CalledToLead => self.called_to_lead(),
-            Input::Replication { offset, data_age } => {
-                self.table.me_mut().replication_offset = offset;
-                self.data_age = data_age;
-            }
+            Input::Replication { offset, data_age } => self.note_replication(offset, data_age),
             Input::WritesPaused { offset } => self.writes_paused(offset),
             Input::Saved { number, is_done } => self.saved(number, is_done),
             Input::Leads => self.leads(),

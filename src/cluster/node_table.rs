@@ -76,6 +76,12 @@ impl NodeTable {
         self.nodes.get(id)
     }
 
+    /// The node, unless it is in handshake: its id is temporary then, and it may own nothing.
+    #[must_use]
+    pub fn joined(&self, id: NodeId) -> Option<&Node> {
+        self.get(id).filter(|node| !node.is_handshake())
+    }
+
     pub fn get_mut(&mut self, id: NodeId) -> Option<&mut Node> {
         self.nodes.get_mut(id)
     }

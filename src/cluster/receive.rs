@@ -6,11 +6,10 @@ use tracing::{debug, info, warn};
 use super::bus_link::{Direction, LinkId};
 use super::exchange::Action;
 use super::flags::{MessageFlags, NodeFlags};
-use super::frame::{
-    Body, EPOCH_PLAUSIBLE, EPOCH_STEP_MAX, Extension, Frame, Header, Heartbeat, HeartbeatKind,
-    kind_of,
-};
+use super::frame::{Body, Extension, Frame, Header, Heartbeat, HeartbeatKind, kind_of};
+use super::handshake::NODES_MAX;
 use super::machine::Machine;
+use crate::base::epoch::ceiling;
 use crate::base::{Epoch, Millis, NodeId};
 
 impl Machine {
@@ -30,7 +29,7 @@ impl Machine {
         };
         let epoch = frame.highest_epoch();
         if !self.is_within_reach(epoch) {
-            warn!(node = %frame.header.sender, epoch, "an epoch out of reach is not believed");
+            warn!(node = %frame.header.sender, epoch, "ignoring message with implausible epoch");
             return;
         }
         let sender = self.sender_of(link, &frame.header);
@@ -55,9 +54,7 @@ impl Machine {
                 self.told_of_claims(node, config_epoch, &slots);
             }
             (Some(sender), Body::MfStart) => self.manual_failover_requested(sender, link),
-            (Some(from), Body::Letter(letter)) => {
-                self.outbox.push(Action::Letter { from, letter });
-            }
+            (Some(from), Body::Letter(letter)) => self.receive_letter(from, letter),
             (Some(_), Body::Module | Body::Unknown(_)) => {}
         }
     }
@@ -75,7 +72,7 @@ impl Machine {
             Some(_) if link.direction == Direction::Outbound => return None,
             _ => {}
         }
-        let sender = self.table.get(header.sender).filter(|node| !node.is_me())?;
+        let sender = self.table.joined(header.sender).filter(|node| !node.is_me())?;
         let (sender, before) = (sender.id, sender.inbound);
         if link.direction == Direction::Inbound {
             if let Some(before) = before.filter(|before| *before != link_id) {
@@ -229,13 +226,15 @@ impl Machine {
         }
         let ttl = Millis(ttl_s.saturating_mul(1000)).min(FORGOTTEN_TTL_MAX);
         debug!(node = %id, "told to forget a node");
-        self.blacklist.insert(id, self.now + ttl);
+        if self.blacklist.len() < NODES_MAX {
+            self.blacklist.insert(id, self.now + ttl);
+        }
         self.remove_node(id);
     }
 
-    /// Whether a cluster can have come to an epoch since this node last heard of it.
+    /// Whether this node accepts an epoch from a peer.
     pub(super) fn is_within_reach(&self, epoch: u64) -> bool {
-        epoch <= self.current_epoch.0.max(EPOCH_PLAUSIBLE) + EPOCH_STEP_MAX
+        epoch <= self.current_epoch.0.max(ceiling(self.epoch_at_start.0, self.now))
     }
 
     /// An update: a third node's claims, by one that noticed that we do not know them.
@@ -245,7 +244,7 @@ impl Machine {
         config_epoch: crate::base::ConfigEpoch,
         slots: &crate::base::SlotSet,
     ) {
-        let Some(node) = self.table.get(subject) else { return };
+        let Some(node) = self.table.joined(subject) else { return };
         if node.is_me() || config_epoch <= node.config_epoch {
             return;
         }
@@ -258,6 +257,9 @@ impl Machine {
         let epoch = Epoch(config_epoch.0).max(self.current_epoch);
         self.raise_epoch(epoch);
         self.apply_claims(subject, config_epoch, slots);
+        if self.table.me().primary == Some(subject) {
+            self.candidacy.retry_at(self.now); // the voters refused the old epoch
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use super::flags::NodeFlags;
 use super::frame::Header;
 use super::machine::Machine;
 use super::node::Node;
-use crate::base::NodeId;
+use crate::base::{Millis, NodeId};
 
 impl Machine {
     /// Takes over the role that a sender says it has.
@@ -136,6 +136,16 @@ impl Machine {
         let Some(node) = self.table.get(primary) else { return };
         let (ip, port) = (node.address.ip.clone(), node.address.client_port(self.settings.tls_bus));
         self.outbox.push(Action::FollowPrimary { node: primary, ip, port });
+    }
+
+    /// Takes this node's replication offset. Other nodes leave a replica with offset 0 out of
+    /// CLUSTER SLOTS, so a replica that has dropped its data tells them at once.
+    pub(super) fn note_replication(&mut self, offset: u64, data_age: Millis) {
+        let before = std::mem::replace(&mut self.table.me_mut().replication_offset, offset);
+        self.data_age = data_age;
+        if offset == 0 && before > 0 && self.table.me().is_replica() {
+            self.send_pongs(|_| true);
+        }
     }
 
     /// After a restart: a replica goes on following.

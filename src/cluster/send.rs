@@ -5,8 +5,10 @@ use super::exchange::Action;
 use super::failover::is_paused;
 use super::flags::{MessageFlags, NodeFlags};
 use super::frame::{
-    Body, Extension, Frame, GossipEntry, Header, Heartbeat, HeartbeatKind, Kind, Message,
+    Body, Extension, Frame, GossipEntry, HEADER_LEN, Header, Heartbeat, HeartbeatKind, Kind,
+    Message,
 };
+use super::handshake::NODES_MAX;
 use super::machine::Machine;
 use super::node::{Node, UNANSWERED_MAX};
 use crate::base::{Millis, NodeId};
@@ -16,6 +18,8 @@ const GOSSIP_MIN: usize = 3;
 const GOSSIP_SHARE: usize = 10;
 /// Draws per wanted entry before fewer have to do.
 const GOSSIP_DRAWS: usize = 3;
+/// The length of a frame has 32 bits, and includes the header and the message's two lengths.
+const MESSAGE_LEN_MAX: usize = u32::MAX as usize - HEADER_LEN - 8;
 
 /// Votes count for the epoch that their frame names.
 fn is_about_votes(body: &Body) -> bool {
@@ -81,7 +85,7 @@ impl Machine {
     }
 
     /// The links on which this node can reach the nodes that `wanted` picks; never a handshake.
-    fn links_to(&self, wanted: impl Fn(&Node) -> bool) -> Vec<LinkId> {
+    pub(super) fn links_to(&self, wanted: impl Fn(&Node) -> bool) -> Vec<LinkId> {
         let nodes = self.table.iter().filter(|node| !node.is_me() && !node.is_handshake());
         nodes.filter(|node| wanted(node)).filter_map(|node| node.outbound).collect()
     }
@@ -121,6 +125,10 @@ impl Machine {
     }
 
     pub(super) fn publish(&mut self, message: Message, shard: bool) {
+        if message.channel.len() + message.payload.len() > MESSAGE_LEN_MAX {
+            tracing::warn!("a published message is too long for the cluster bus: not forwarded");
+            return;
+        }
         let none = MessageFlags::empty();
         if shard {
             let mine = self.table.primary_of(self.table.me()).id;
@@ -145,6 +153,15 @@ impl Machine {
     }
 
     pub(super) fn send_heartbeat(&mut self, link: LinkId, kind: HeartbeatKind) {
+        self.send_heartbeat_with(link, kind, self.header());
+    }
+
+    pub(super) fn send_heartbeat_with(
+        &mut self,
+        link: LinkId,
+        kind: HeartbeatKind,
+        mut header: Header,
+    ) {
         let Some((direction, peer)) = self.links.get(&link).map(|link| (link.direction, link.node))
         else {
             return;
@@ -152,7 +169,6 @@ impl Machine {
         if self.is_silent() {
             return;
         }
-        let mut header = self.header();
         if kind != HeartbeatKind::Pong
             && direction == Direction::Outbound
             && let Some(node) = peer.and_then(|peer| self.table.get_mut(peer))
@@ -227,7 +243,7 @@ impl Machine {
             if !me.nodename.is_empty() {
                 extensions.push(Extension::Nodename(me.nodename.clone()));
             }
-            for (node, until) in &self.blacklist {
+            for (node, until) in self.blacklist.iter().take(NODES_MAX) {
                 let ttl_s = until.since(self.now).as_secs();
                 if ttl_s > 0 {
                     extensions.push(Extension::Forgotten { node: *node, ttl_s });

@@ -184,7 +184,11 @@ impl Ctx<'_> {
     /// other settings, so it is held to the default at least.
     #[must_use]
     pub fn string_len_max(&self) -> u64 {
-        self.settings.proto_max_bulk_len.max(if self.client.is_trusted() { 512 << 20 } else { 0 })
+        self.settings.proto_max_bulk_len.max(if self.client.carries_dataset() {
+            512 << 20
+        } else {
+            0
+        })
     }
 
     /// Posts a request to the control plane; the connection waits and gets its answer as the reply.

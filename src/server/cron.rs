@@ -93,6 +93,7 @@ fn is_to_close(client: ClientFlags, silent_for: Millis, timeout: Millis) -> bool
         .union(ClientFlags::SUBSCRIBED)
         .union(ClientFlags::MONITOR)
         .union(ClientFlags::REPLICA)
+        .union(ClientFlags::IMPORTS)
         .union(ClientFlags::PRIMARY);
     silent_for > timeout && !client.intersects(exempt)
 }

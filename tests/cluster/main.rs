@@ -2,9 +2,13 @@
 //! redis-server nodes.
 
 mod addresses;
+mod imports;
 mod listening;
+mod loading;
 mod migration;
 mod moves;
+mod saved_state;
+mod stale_replica;
 mod still_disk;
 mod usage;
 

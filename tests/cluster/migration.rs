@@ -8,12 +8,12 @@ use support::{Client, TestCluster, TestServer, Value, eventually, suspect_after,
 use crate::SOON;
 
 #[track_caller]
-fn tell(node: &TestServer, command: &str) {
+pub fn tell(node: &TestServer, command: &str) {
     let reply = node.client().run(command);
     assert!(reply.is_ok(), "{command}: {reply}");
 }
 
-fn id(node: &TestServer) -> String {
+pub fn id(node: &TestServer) -> String {
     node.client().run("CLUSTER MYID").text()
 }
 
@@ -30,12 +30,12 @@ fn job(node: &TestServer, field: &str) -> String {
 }
 
 #[track_caller]
-fn migrate(source: &TestServer, slots: &str, target: &TestServer) {
+pub fn migrate(source: &TestServer, slots: &str, target: &TestServer) {
     tell(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slots} NODE {}", id(target)));
 }
 
 #[track_caller]
-fn await_state(node: &TestServer, state: &str) {
+pub fn await_state(node: &TestServer, state: &str) {
     let mut last = String::new();
     let is_there = support::until(std::time::Duration::from_secs(120), || {
         last = format!("{} {}", job(node, "state"), job(node, "message"));

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use super::{Admin, AdminError, Failover, SetSlot};
 use crate::base::Slot;
+use crate::base::epoch::EPOCH_PLAUSIBLE;
 use crate::base::number::parse_i64;
-use crate::cluster::frame::EPOCH_PLAUSIBLE;
 use crate::cluster::nodes_conf::BUS_PORT_OFFSET;
 
 /// Each takes the arguments after the subcommand's name and fails with the operator's mistake.

@@ -50,14 +50,6 @@ pub const EXTENSIONS_LEN_MAX: usize = 4 * 1024 * 1024;
 /// What a frame of a type we do not know may weigh before it is skipped.
 pub const UNKNOWN_LEN_MAX: usize = 1024 * 1024;
 
-/// The highest epoch there is. Nobody gets there: see [`EPOCH_PLAUSIBLE`].
-pub const EPOCH_MAX: u64 = 1 << 62;
-/// Epochs count failovers, so a higher one is damage or a lie...
-pub const EPOCH_PLAUSIBLE: u64 = 1 << 48;
-/// ...unless it is at most so far ahead of what is known: a cluster that was made to believe the
-/// highest plausible one goes on from there, and always has a next epoch.
-pub const EPOCH_STEP_MAX: u64 = 1 << 20;
-
 /// The type of letters: far from any that others have given a meaning, and sent only to who has
 /// said that it reads them. They are not counted.
 pub const LETTER: u16 = 0x7270;

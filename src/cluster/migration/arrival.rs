@@ -71,7 +71,7 @@ fn parse(text: &str) -> Option<(JobId, Arrival)> {
     };
     let slot = |text: &str| text.parse().ok().and_then(Slot::new);
     let mut slots = SlotSet::empty();
-    for range in parts.next()?.split(',') {
+    for range in parts.next().into_iter().flat_map(|ranges| ranges.split(',')) {
         let (first, last) = range.split_once('-')?;
         let numbers = slot(first)?.number()..=slot(last)?.number();
         numbers.filter_map(Slot::new).for_each(|slot| slots.insert(slot));

@@ -132,7 +132,7 @@ impl Machine {
         warn!(job = %id, "the target has not claimed the slots in time: they stay here");
         let highest = self.table.max_epoch(self.current_epoch);
         self.withhold_claims(true);
-        self.take_epoch(Epoch(highest + EPOCHS_BEYOND));
+        self.take_epoch(Epoch(highest.saturating_add(EPOCHS_BEYOND)));
         self.enter_stage(id, Stage::TakingBack);
     }
 

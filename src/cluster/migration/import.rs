@@ -61,6 +61,9 @@ impl Machine {
             (Heard::Ack, _) => {}
             (Heard::SnapshotEof, Stage::WaitingForAck | Stage::ReceivingSnapshot) => {
                 self.enter_stage(id, Stage::WaitingForPaused);
+                if self.jobs.is_task(id) {
+                    self.order(Order::Say { client, word: Word::RequestFunctions });
+                }
                 self.order(Order::Say { client, word: Word::RequestPause });
             }
             (Heard::Paused, Stage::WaitingForPaused) => {
@@ -199,7 +202,9 @@ impl Machine {
         match record {
             Record::Establish { job, source, slots } => {
                 let is_news = !self.table.arriving.contains_key(&job);
-                if is_news && source != primary {
+                // Imports do not overlap, so there cannot be more of them than slots.
+                let is_possible = !slots.is_empty() && self.table.arriving.len() < Slot::COUNT;
+                if is_news && is_possible && source != primary {
                     self.table.arriving.insert(job, Arrival { peer: source, slots, granted: None });
                     self.save();
                 }

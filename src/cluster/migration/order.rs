@@ -94,6 +94,8 @@ pub enum Told {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
     Ack,
+    /// The source is to send its function libraries. Sources that do not know this message skip it.
+    RequestFunctions,
     RequestPause,
     RequestFailover,
 }
@@ -103,6 +105,7 @@ impl Word {
     pub fn text(self) -> &'static str {
         match self {
             Word::Ack => "ACK",
+            Word::RequestFunctions => "REQUEST-FUNCTIONS",
             Word::RequestPause => "REQUEST-PAUSE",
             Word::RequestFailover => "REQUEST-FAILOVER",
         }

@@ -171,6 +171,13 @@ impl Machine {
     }
 }
 
+impl Jobs {
+    /// Whether CLUSTER MIGRATION IMPORT has started this job.
+    pub(super) fn is_task(&self, id: JobId) -> bool {
+        self.tasks.iter().any(|task| task.id == id)
+    }
+}
+
 impl Task {
     pub(super) fn rewind(&mut self, now: Millis) {
         self.asks_at = self.asks_at.min(now + RETRY);

@@ -84,8 +84,9 @@ impl Amendable {
     }
 
     fn line(&self, text: &str) -> Option<String> {
-        let room = self.line_len - 1;
-        (text.len() <= room).then(|| format!("{text:room$}\n"))
+        // Not padded by a format width: that panics above 65,535.
+        let padding = self.line_len.checked_sub(text.len() + 1)?;
+        Some(format!("{text}{}\n", " ".repeat(padding)))
     }
 
     fn changes(&self, text: &str) -> Option<String> {

@@ -16,6 +16,8 @@
 mod amend;
 mod parse;
 #[cfg(test)]
+mod round_trip;
+#[cfg(test)]
 mod tests;
 
 use std::fmt::Write as _;

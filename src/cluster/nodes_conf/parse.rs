@@ -4,7 +4,7 @@ use super::amend::{self, Amendment};
 use super::{ARRIVALS, GRANTS, NOTES, Saved};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot};
 use crate::cluster::flags::NodeFlags;
-use crate::cluster::frame::{EPOCH_MAX, is_ip_text};
+use crate::cluster::frame::is_ip_text;
 use crate::cluster::migration::arrival::{self, Arrivals};
 use crate::cluster::node::{Address, Node};
 use crate::cluster::node_table::NodeTable;
@@ -199,10 +199,12 @@ fn parse_line(
     if flags.contains(NodeFlags::PRIMARY | NodeFlags::REPLICA) {
         return Err(ConfProblem::Flags);
     }
-    let mut node = Node::new(id, flags, now);
+    // A node in handshake has a temporary id and is never saved. A node with a line has its real id.
+    let mut node = Node::new(id, flags - NodeFlags::HANDSHAKE, now);
     parse_address(&mut node, address, tls_bus)?;
     if *primary != "-" {
-        node.primary = Some(primary.parse().map_err(|_| ConfProblem::Id)?);
+        let primary: NodeId = primary.parse().map_err(|_| ConfProblem::Id)?;
+        node.primary = (!node.is_primary() && primary != id).then_some(primary);
     }
     let ping: u64 = ping.parse().map_err(|_| ConfProblem::Number)?;
     let pong: u64 = pong.parse().map_err(|_| ConfProblem::Number)?;
@@ -263,7 +265,7 @@ fn parse_address(node: &mut Node, text: &str, tls_bus: bool) -> Result<(), ConfP
 }
 
 fn epoch(text: &str) -> Option<u64> {
-    text.parse().ok().filter(|epoch| *epoch <= EPOCH_MAX)
+    text.parse().ok()
 }
 
 fn number(text: &str) -> Result<u16, ConfProblem> {

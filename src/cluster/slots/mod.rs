@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use tracing::{info, warn};
 
+use super::flags::NodeFlags;
 use super::frame::{Body, Header};
 use super::machine::Machine;
 use super::migration::arrival::slots_of;
@@ -26,26 +27,37 @@ impl Machine {
         let Some(node) = self.table.get(sender) else { return };
         if node.is_primary() {
             self.apply_claims(sender, header.config_epoch, &header.slots);
-        } else if self.table.primary_of(node).slots == header.slots {
-            return;
+        } else {
+            let primary = self.table.primary_of(node);
+            // A primary that is up tells its replicas its config epoch itself.
+            let missed_epoch =
+                primary.has(NodeFlags::FAILING) && primary.config_epoch > header.config_epoch;
+            if primary.slots == header.slots && !missed_epoch {
+                return;
+            }
         }
         self.correct_stale_claim(sender, header);
     }
 
-    /// Tells a sender about the first owner that beats one of its claims.
-    fn correct_stale_claim(&mut self, sender: NodeId, header: &Header) {
+    /// Sends an UPDATE about an owner that beats one of the sender's claims.
+    ///
+    /// A replica learns of its own primary's newer epoch last: with that epoch it could be elected
+    /// while it still claims slots that have moved to other shards.
+    pub(super) fn correct_stale_claim(&mut self, sender: NodeId, header: &Header) {
         let Some(node) = self.table.get(sender) else { return };
         if node.slots == header.slots {
             return;
         }
-        let winner = header.slots.iter().find_map(|slot| {
+        let winners = header.slots.iter().filter_map(|slot| {
             let owner = self.table.owner(slot)?;
             let beaten = owner.id != sender
                 && owner.config_epoch > header.config_epoch
                 && !self.table.not_claimed.contains(slot);
             beaten.then_some(owner)
         });
-        let Some(winner) = winner else { return };
+        let Some(winner) = winners.min_by_key(|owner| Some(owner.id) == header.primary) else {
+            return;
+        };
         if winner.is_me() && self.ledger.is_withholding() {
             return;
         }

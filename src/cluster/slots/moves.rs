@@ -91,7 +91,7 @@ impl Known for NodeTable {
     }
 
     fn find(&self, name: &str) -> Option<(NodeId, bool)> {
-        let node = self.get(name.parse().ok()?)?;
+        let node = self.joined(name.parse().ok()?)?;
         Some((node.id, node.is_replica()))
     }
 }

@@ -307,3 +307,13 @@ fn data_of_any_age_are_better_than_none() {
     stage.hear(header, Body::Fail(id('b')));
     assert!(stands(&mut stage));
 }
+
+#[test]
+fn the_longest_node_timeout_does_not_overflow_the_age_limit() {
+    let mut stage = informed_candidate();
+    let longest =
+        Settings { node_timeout: Millis(i64::MAX as u64), ..stage.machine.settings.clone() };
+    stage.step(Input::Settings(Box::new(longest)));
+    stage.pass(Millis(100), "");
+    assert_eq!(requests(&mut stage).len(), 1);
+}

@@ -5,7 +5,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::Rng;
-use crate::cluster::frame::{EPOCH_MAX, EPOCH_PLAUSIBLE, EPOCH_STEP_MAX, Message};
+use crate::base::epoch::{EPOCH_PLAUSIBLE, ceiling};
+use crate::cluster::admin::SetSlot;
+use crate::cluster::frame::Message;
 
 /// Frames and other events of one run.
 const EVENTS: usize = 60;
@@ -45,10 +47,10 @@ impl Theatre {
     fn epoch(&mut self) -> u64 {
         let known = self.stage.machine.current_epoch().0;
         match self.rng.below(14) {
-            0 => self.rng.below(EPOCH_MAX),
+            0 => self.rng.next_u64(),
             1 => EPOCH_PLAUSIBLE,
-            2 => known.max(EPOCH_PLAUSIBLE) + EPOCH_STEP_MAX,
-            3 => EPOCH_MAX,
+            2 => ceiling(0, self.stage.now),
+            3 => u64::MAX,
             4..8 => known,
             _ => self.rng.below(known.min(20) + 3),
         }
@@ -201,6 +203,21 @@ impl Theatre {
         }
     }
 
+    /// An operator names any node, also one in handshake.
+    fn operate(&mut self) {
+        let (node, slot) = (self.anyone().to_string(), Slot::new(150).expect("a slot"));
+        let command = match self.rng.below(5) {
+            0 => Admin::SetSlot(slot, SetSlot::Node(node)),
+            1 => Admin::SetSlot(slot, SetSlot::Importing(node)),
+            2 => Admin::Replicate(node),
+            3 => Admin::BumpEpoch,
+            _ => Admin::Meet { ip: "10.0.0.77".to_owned(), port: 6379, bus_port: 16379 },
+        };
+        let cx = AdminContext { keys: &failover::NoKeys, tls: false };
+        let Stage { machine, now, actions, .. } = &mut self.stage;
+        drop(machine.admin(*now, &command, cx, actions));
+    }
+
     fn take(&mut self, input: Input) {
         self.stage.machine.step(self.stage.now, input, &mut self.stage.actions);
     }
@@ -213,11 +230,44 @@ proptest! {
         for _ in 0..EVENTS {
             let event = theatre.event();
             theatre.take(event);
+            if theatre.rng.chance(0.1) {
+                theatre.operate();
+            }
             theatre.perform();
+            let mut nodes = theatre.stage.machine.table().iter();
+            prop_assert!(nodes.all(|node| !node.is_handshake() || node.slot_count == 0));
         }
         let machine = &theatre.stage.machine;
         machine.table().check();
         let saved = nodes_conf::parse(&machine.saved_text(), theatre.stage.now, false);
         saved.expect("what a machine saves can be read").expect("a node").table.check();
+    }
+}
+
+#[test]
+fn a_peer_cannot_grow_the_list_of_forgotten_nodes_beyond_a_frame() {
+    let (mut stage, mut rng) = (Stage::new(), Rng::from_seed(1));
+    for _ in 0..crate::cluster::handshake::NODES_MAX {
+        stage.machine.blacklist.insert(NodeId::random(&mut rng), Millis::MAX);
+    }
+    let extensions = vec![Extension::Forgotten { node: id('d'), ttl_s: 60 }];
+    let ping = Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions };
+    stage.hear(stage.header_of('c'), Body::Heartbeat(ping));
+    assert!(stage.node(id('d')).is_none() && !stage.machine.blacklist.contains_key(&id('d')));
+}
+
+#[test]
+fn only_a_node_of_the_shard_may_ask_for_a_shard_vote() {
+    use crate::shard::{Letter, Rank, Term};
+    let text = NODES.replace("slave {b}", "slave {a}");
+    for (sender, is_passed_on) in [('e', true), ('c', false)] {
+        let term = Term { number: 9, leader: id(sender) };
+        let rank = Rank { term: Some(term), offset: 0 };
+        for letter in [Letter::Stand { term, rank, is_called: true }, Letter::TakeOver] {
+            let mut stage = Stage::with(&text, Settings::default());
+            stage.hear(stage.header_of(sender), Body::Letter(letter));
+            let is_letter = |action: &Action| matches!(action, Action::Letter { .. });
+            assert_eq!(stage.actions.iter().any(is_letter), is_passed_on, "{sender}");
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Claims, their versions, and what losing means.
 
 use super::*;
-use crate::cluster::frame::{EPOCH_MAX, EPOCH_PLAUSIBLE, EPOCH_STEP_MAX};
+use crate::base::epoch::ceiling;
 
 /// `peer` claims these slots in that epoch.
 fn claim(stage: &mut Stage, peer: char, epoch: u64, claimed: SlotSet) {
@@ -197,7 +197,8 @@ fn epochs_are_raised_by_anyone_and_kept() {
 fn there_is_always_a_next_epoch() {
     let mut stage = Stage::new();
     for _ in 0..3 {
-        let highest = stage.machine.current_epoch().0.max(EPOCH_PLAUSIBLE) + EPOCH_STEP_MAX;
+        stage.now = stage.now + Millis(10);
+        let highest = ceiling(0, stage.now);
         let says = |epoch: u64, stage: &mut Stage| {
             let header = Header { current_epoch: Epoch(epoch), ..stage.header_of('e') };
             stage.hear(header, heartbeat(HeartbeatKind::Pong, vec![]));
@@ -206,7 +207,9 @@ fn there_is_always_a_next_epoch() {
         let before = stage.machine.current_epoch().0;
         assert_eq!(says(highest + 1, &mut stage), before, "out of reach");
         assert_eq!(says(highest, &mut stage), highest);
-        assert_eq!(says(highest + 1, &mut stage), highest + 1, "it is one step now");
+        assert_eq!(says(highest + 1, &mut stage), highest, "messages do not raise the ceiling");
+        stage.now = stage.now + Millis(1);
+        assert_eq!(says(highest + 1, &mut stage), highest + 1, "time does");
         // Of two with one epoch the smaller takes the next one.
         let mine = stage.machine.table().me().config_epoch;
         let header = Header { config_epoch: mine, ..stage.header_of('c') };
@@ -228,7 +231,7 @@ fn there_is_always_a_next_epoch() {
 #[test]
 fn claims_out_of_reach_are_not_believed() {
     let mut stage = Stage::new();
-    let wild = ConfigEpoch(EPOCH_MAX);
+    let wild = ConfigEpoch(1 << 62);
     claim(&mut stage, 'b', wild.0, slots(0..100));
     let body = Body::Update { config_epoch: wild, node: id('c'), slots: slots(0..100) };
     stage.hear(stage.header_of('b'), body);
@@ -257,4 +260,35 @@ fn keys_of_a_slot_that_was_lost_while_they_were_loaded_go() {
     let is_drop =
         |action: &Action| matches!(action, Action::DropSlotKeys(lost) if *lost == slots(60..61));
     assert!(stage.actions.iter().any(is_drop));
+}
+
+#[test]
+fn a_node_goes_on_from_any_epoch_in_its_file() {
+    for epoch in [1 << 48, 1 << 62, i64::MAX as u64, u64::MAX] {
+        let text = NODES.replace("currentEpoch 5", &format!("currentEpoch {epoch}"));
+        let mut stage = Stage::with(&text, Settings::default());
+        assert!(stage.admin(&Admin::BumpEpoch).is_ok());
+        claim(&mut stage, 'c', epoch.saturating_add(2), slots(100..300));
+        assert_eq!(stage.owner(150), Some(id('c')), "{epoch}");
+        let saved = nodes_conf::parse(&stage.machine.saved_text(), stage.now, false);
+        assert_eq!(
+            saved.expect("it loads").expect("a node").current_epoch.0,
+            epoch.saturating_add(2)
+        );
+    }
+}
+
+#[test]
+fn a_stale_candidate_learns_of_moved_slots_before_its_primary_s_epoch() {
+    let mut stage = Stage::new();
+    let stale = Header { message_flags: MessageFlags::FORCE_ACK, ..stage.header_of('e') };
+    claim(&mut stage, 'c', 6, slots(199..300));
+    claim(&mut stage, 'b', 7, slots(100..199));
+    for (claimed, owner, epoch) in [(100..200, 'c', 6), (100..199, 'b', 7)] {
+        stage.actions.clear();
+        let request = Header { current_epoch: Epoch(8), slots: slots(claimed), ..stale.clone() };
+        stage.hear(request, Body::AuthRequest);
+        assert_eq!(updates(&mut stage, 'e'), [(id(owner), ConfigEpoch(epoch))]);
+        assert!(stage.sent_to('e').iter().all(|frame| frame.body != Body::AuthAck));
+    }
 }

@@ -232,17 +232,20 @@ fn establish(cx: &mut Ctx<'_>, words: &[&[u8]]) -> CmdResult<Reply> {
     let slots = all_of(&ranges);
     empty_foreign(cx, slots.iter());
     cx.client.set(ClientFlags::IMPORTS, true);
+    // A source's buffers hold whole values: they do not count for `maxmemory-clients`.
+    cx.server.clients.disown(&cx.client.shared);
     let client = cx.client.shared.id;
     cx.ask(request(Wanted::Establish { client, job, source, slots, ranges }))
 }
 
 /// Empties slots that have nothing to do with this node: what was left there must not come back
-/// with what arrives.
+/// with what arrives. The request may still be refused, so a replica keeps all its keys, and any
+/// node keeps those of slots without an owner.
 fn empty_foreign(cx: &mut Ctx<'_>, slots: impl Iterator<Item = Slot>) {
-    let Some(view) = cx.view else { return };
+    let Some(view) = cx.view.filter(|view| !view.node(view.me).is_replica) else { return };
     let followers = Followers::of(cx.server, cx.settings);
     let is_foreign = |slot: &Slot| {
-        !view.is_mine(*slot)
+        view.owner(*slot).is_some_and(|owner| owner != view.me)
             && view.importing_from(*slot).is_none()
             && !view.arriving.contains(*slot)
     };

@@ -33,7 +33,7 @@ pub const CLUSTER_INFO: Command = Command::new(
         complexity: "O(1)",
         group: Group::Cluster,
         arity: Arity::Exact(2),
-        flags: Flags::STALE,
+        flags: Flags::LOADING.union(Flags::STALE),
         tips: &["nondeterministic_output"],
         ..CommandSpec::BASE
     },
@@ -71,7 +71,7 @@ pub const CLUSTER_MYID: Command = Command::new(
         complexity: "O(1)",
         group: Group::Cluster,
         arity: Arity::Exact(2),
-        flags: Flags::STALE,
+        flags: Flags::LOADING.union(Flags::STALE),
         ..CommandSpec::BASE
     },
     cluster_myid,
@@ -89,7 +89,7 @@ pub const CLUSTER_MYSHARDID: Command = Command::new(
         complexity: "O(1)",
         group: Group::Cluster,
         arity: Arity::Exact(2),
-        flags: Flags::STALE,
+        flags: Flags::LOADING.union(Flags::STALE),
         ..CommandSpec::BASE
     },
     cluster_myshardid,
@@ -107,7 +107,7 @@ pub const CLUSTER_NODES: Command = Command::new(
         complexity: "O(N) where N is the total number of Cluster nodes",
         group: Group::Cluster,
         arity: Arity::Exact(2),
-        flags: Flags::STALE,
+        flags: Flags::LOADING.union(Flags::STALE),
         tips: &["nondeterministic_output"],
         ..CommandSpec::BASE
     },
@@ -146,7 +146,7 @@ pub const CLUSTER_SHARDS: Command = Command::new(
         complexity: "O(N) where N is the total number of cluster nodes",
         group: Group::Cluster,
         arity: Arity::Exact(2),
-        flags: Flags::STALE,
+        flags: Flags::LOADING.union(Flags::STALE),
         tips: &["nondeterministic_output"],
         ..CommandSpec::BASE
     },
@@ -186,7 +186,7 @@ pub const CLUSTER_SLOTS: Command = Command::new(
         complexity: "O(N) where N is the total number of Cluster nodes",
         group: Group::Cluster,
         arity: Arity::Exact(2),
-        flags: Flags::STALE,
+        flags: Flags::LOADING.union(Flags::STALE),
         tips: &["nondeterministic_output"],
         history: &[
             ("4.0.0", "Added node IDs."),

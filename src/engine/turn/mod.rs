@@ -101,7 +101,7 @@ impl Session {
     #[inline]
     fn parse(&mut self, worker: &mut Worker) -> bool {
         let settings = worker.settings();
-        let limits = if self.client.is_trusted() {
+        let limits = if self.client.carries_dataset() {
             Limits::OF_DATASET
         } else {
             Limits {

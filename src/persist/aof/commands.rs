@@ -1,7 +1,10 @@
 //! The dataset as commands: a base without an RDB.
 //!
 //! Collections come in commands of at most [`ITEMS_MAX`] elements each; an expiry comes last. A
-//! stream of which no commands would give all is written as a payload.
+//! pending stream entry that was deleted is added as a placeholder, claimed, and deleted again. Only
+//! a stream whose ids contradict each other is written as one RESTORE.
+
+use std::collections::BTreeSet;
 
 use crate::base::Millis;
 use crate::base::number::format_double;
@@ -102,19 +105,25 @@ impl CommandEncoder {
     }
 
     fn stream(&mut self, key: &[u8], stream: &Stream, pause: &mut dyn FnMut(&mut Vec<u8>)) {
-        if awaits_what_is_gone(stream) {
+        let deleted = deleted_pending(stream);
+        if !is_expressible(stream, &deleted) {
             let payload = dump::write(Object::Stream(stream), false);
             self.words(&[b"RESTORE", key, b"0", &payload]).end(pause);
             return;
         }
+        let mut placeholders = deleted.iter().copied().peekable();
         for entry in stream.range(StreamId::MIN, StreamId::MAX) {
+            while let Some(id) = placeholders.next_if(|id| *id < entry.id) {
+                self.placeholder(key, id, pause);
+            }
             self.words(&[b"XADD", key]).id(entry.id);
             for (field, value) in entry.fields {
                 self.value(field).value(value);
             }
             self.end(pause);
         }
-        if stream.is_empty() {
+        placeholders.for_each(|id| self.placeholder(key, id, pause));
+        if stream.is_empty() && deleted.is_empty() {
             // A stream comes to be by an entry only.
             let words: [&[u8]; 7] = [b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"];
             self.words(&words).end(pause);
@@ -126,6 +135,17 @@ impl CommandEncoder {
         for (name, group) in stream.groups() {
             self.group(key, name, group, pause);
         }
+        // XDEL raises the highest deleted id, and XTRIM does not.
+        self.chunked([b"XDEL", key], deleted.range(..=ids.max_deleted), pause, |out, id| {
+            out.id(*id);
+        });
+        if deleted.last().is_some_and(|id| *id > ids.max_deleted) {
+            self.words(&[b"XTRIM", key, b"MAXLEN"]).number(stream.len() as i64).end(pause);
+        }
+    }
+
+    fn placeholder(&mut self, key: &[u8], id: StreamId, pause: &mut dyn FnMut(&mut Vec<u8>)) {
+        self.words(&[b"XADD", key]).id(id).words(&[b"x", b"y"]).end(pause);
     }
 
     fn group(
@@ -150,13 +170,23 @@ impl CommandEncoder {
     }
 }
 
-/// Whether an entry that was deleted is still pending: XCLAIM does not bring that back.
-fn awaits_what_is_gone(stream: &Stream) -> bool {
-    let mut groups = stream.groups();
-    groups.any(|(_, group)| {
-        let mut pending = group.pending_in(StreamId::MIN..=StreamId::MAX);
-        pending.any(|pending| stream.get(pending.id).is_none())
-    })
+/// The ids that are pending in a group although their entries were deleted or trimmed. XCLAIM
+/// refuses such an id.
+fn deleted_pending(stream: &Stream) -> BTreeSet<StreamId> {
+    let all = StreamId::MIN..=StreamId::MAX;
+    let pending = stream.groups().flat_map(|(_, group)| group.pending_in(all.clone()));
+    pending.map(|pending| pending.id).filter(|id| stream.get(*id).is_none()).collect()
+}
+
+/// Whether XADD, XSETID, XDEL and XTRIM can rebuild the stream. XSETID and RESTORE can leave ids and
+/// counters that these commands refuse.
+fn is_expressible(stream: &Stream, deleted: &BTreeSet<StreamId>) -> bool {
+    let ids = stream.ids();
+    let is_removable = |id: StreamId| id <= ids.max_deleted || stream.is_empty() || id < ids.first;
+    let entries = (stream.len() + deleted.len()) as u64;
+    ids.max_deleted <= ids.last
+        && (entries..=i64::MAX as u64).contains(&ids.entries_added)
+        && deleted.iter().all(|id| *id > StreamId::MIN && *id <= ids.last && is_removable(*id))
 }
 
 impl Encode for CommandEncoder {

@@ -41,6 +41,7 @@ use crate::cluster::{Action, ClusterView, Input, Machine};
 use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::shard;
+use crate::state::conditions::Condition;
 use crate::state::{Published, Server};
 
 /// Bus events that may wait for the control loop; a reader beyond that waits itself.
@@ -313,8 +314,13 @@ impl Bus {
         let Some(server) = &self.server else { return };
         let role = server.replication.lock();
         let data_age = role.upstream.as_ref().map_or(Millis::ZERO, |link| link.data_age(now));
+        // While a replica loads a full sync, and after a load has failed, the log still ends at the
+        // offset of data that it does not serve.
+        let is_loading = server.conditions.load().contains(Condition::LOADING);
+        let has_data = !is_loading && (role.has_history || role.backlog_after.is_some());
+        let offset_counts = role.upstream.is_none() || has_data;
         drop(role);
-        let offset = server.log.end();
+        let offset = if offset_counts { server.log.end() } else { 0 };
         self.step(Input::Replication { offset, data_age });
     }
 

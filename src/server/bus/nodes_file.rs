@@ -76,8 +76,9 @@ impl NodesFile {
     /// # Errors
     /// If the file cannot be read or is corrupt.
     pub(super) fn read(&self, now: Millis) -> Result<Option<Saved>, NodesFileError> {
-        let text = match fs::read_to_string(&self.path) {
-            Ok(text) => text,
+        let text = match fs::read(&self.path) {
+            // Redis writes node names in whatever encoding the operator used.
+            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(cause) => return Err(failed("read", &self.path, cause)),
         };

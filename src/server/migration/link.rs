@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Ways;
 use super::end::End;
+use super::functions::Functions;
 use super::pace::Pace;
 use super::portion::{Piece, divide, walk};
 use super::tail::Tail;
@@ -57,6 +58,7 @@ pub(super) struct Link {
     /// When it was last told, and how many bytes were done then.
     reported: Cell<Option<(Instant, u64)>>,
     tail: RefCell<Tail>,
+    functions: Functions,
 }
 
 impl Link {
@@ -74,6 +76,7 @@ impl Link {
             progress: Cell::default(),
             reported: Cell::new(None),
             tail: RefCell::default(),
+            functions: Functions::default(),
         }
     }
 
@@ -166,6 +169,7 @@ impl Link {
             };
             match word.to_ascii_uppercase().as_str() {
                 "ACK" => self.tell(Told::Alive).await,
+                "REQUEST-FUNCTIONS" => self.functions.request(),
                 "REQUEST-PAUSE" => {
                     self.tell(Told::WantsPause).await;
                     self.is_awaited.set(true);
@@ -291,6 +295,7 @@ impl Link {
         let log = &self.ways.server.log;
         let mut offered = None;
         while !self.drains.get() {
+            self.functions.send_changes(&self.ways.server, write).await?;
             let end = log.end();
             self.send_log(write, place, end).await?;
             let behind = log.end() - place.offset();
@@ -308,6 +313,7 @@ impl Link {
         }
         let end = self.end_of_writes().await;
         self.send_log(write, place, end).await?;
+        self.functions.send_changes(&self.ways.server, write).await?;
         say(write, "PAUSED").await?;
         let epoch = loop {
             match self.given_in.get() {

@@ -5,8 +5,10 @@
 //! - [`words`]: what is said on it besides keys.
 //! - [`portion`]: the keys of some slots at a time, as a walk has them.
 //! - [`tail`]: what is written to the slots meanwhile, picked out of the log.
+//! - [`functions`]: the function libraries, if the target asks for them.
 
 mod end;
+mod functions;
 mod link;
 mod pace;
 mod portion;

@@ -129,6 +129,14 @@ impl Client {
         self.flags.contains(ClientFlags::PRIMARY)
     }
 
+    /// Whether the connection carries values that another node has accepted, so that the size
+    /// limits for clients do not apply: a trusted connection, or the source of a slot migration.
+    #[inline]
+    #[must_use]
+    pub fn carries_dataset(&self) -> bool {
+        self.flags.intersects(ClientFlags::PRIMARY.union(ClientFlags::IMPORTS))
+    }
+
     /// Whether it may send what needs a login. The default user may have lost its password since
     /// it came.
     #[must_use]

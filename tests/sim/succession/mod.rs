@@ -1,6 +1,7 @@
 //! Primaries that come back without their data, and what is succeeded to besides.
 
 mod lag;
+mod missed_epoch;
 mod moves;
 mod together;
 

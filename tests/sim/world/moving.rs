@@ -131,7 +131,7 @@ impl World {
             Order::Hold(held) => self.nodes[node].held = held,
             Order::Say { client, word } => {
                 let told = match word {
-                    Word::Ack => Told::Alive,
+                    Word::Ack | Word::RequestFunctions => Told::Alive,
                     Word::RequestPause => Told::WantsPause,
                     Word::RequestFailover => Told::WantsSlots,
                 };

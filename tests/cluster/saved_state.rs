@@ -1,0 +1,42 @@
+//! Nodes restart from the largest states that commands can give them.
+
+use support::Kind::Redpoll;
+use support::{TestCluster, TestServer, eventually};
+
+use crate::migration::{id, tell};
+
+/// The config epoch, slots and slot marks on a node's own line of CLUSTER NODES.
+fn own_claims(node: &TestServer) -> String {
+    let nodes = node.client().run("CLUSTER NODES").text();
+    let line = nodes.lines().find(|line| line.contains("myself")).expect("its own line");
+    line.splitn(7, ' ').last().expect("eight fields").to_owned()
+}
+
+#[test]
+fn scattered_slots_thousands_of_marks_and_the_highest_epoch_survive_restarts() {
+    let mut cluster = TestCluster::apart(&[Redpoll; 2]);
+    let [node, peer] = &mut cluster.nodes[..] else { unreachable!("two nodes") };
+    tell(peer, &format!("CLUSTER SET-CONFIG-EPOCH {}", 1u64 << 48));
+    tell(node, &format!("CLUSTER MEET 127.0.0.1 {}", peer.port()));
+    let other = id(peer);
+    eventually("the node has seen the epoch", || {
+        node.client().run("CLUSTER INFO").text().contains(&format!("epoch:{}", 1u64 << 48))
+    });
+    let even: Vec<String> = (0..16384).step_by(2).map(|slot: u16| slot.to_string()).collect();
+    tell(node, &format!("CLUSTER ADDSLOTS {}", even.join(" ")));
+    let mut client = node.client();
+    for slot in 0..1500 {
+        let mark = ["MIGRATING", "IMPORTING"][slot % 2];
+        assert!(client.run(&format!("CLUSTER SETSLOT {slot} {mark} {other}")).is_ok());
+    }
+    assert!(client.run("CLUSTER BUMPEPOCH").text().starts_with("BUMPED"));
+    let expected = own_claims(node);
+    assert!(expected.len() > 65_535);
+    for end in [TestServer::stop, TestServer::kill] {
+        tell(node, "CLUSTER SAVECONFIG");
+        end(node);
+        node.restart();
+        assert!(own_claims(node) == expected, "the node has lost state");
+    }
+    tell(peer, "CLUSTER SAVECONFIG");
+}
