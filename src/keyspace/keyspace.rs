@@ -90,6 +90,11 @@ impl Keyspace {
         self.databases.len()
     }
 
+    /// The number of every database. Their count, which may be 256, does not fit a `u8`.
+    pub fn database_numbers(&self) -> impl Iterator<Item = u8> + use<> {
+        (0..=u8::MAX).take(self.databases())
+    }
+
     #[must_use]
     pub fn gate(&self) -> &Gate {
         &self.gate

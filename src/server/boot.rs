@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use tokio::runtime::Builder;
 
 use super::acl::{self, UsersError};
-use super::aof::AppendOnly;
+use super::aof::{AppendOnly, Incomplete};
 use super::bus::{Bus, BusError};
 use super::config_file::{self, ConfigError, ConfigFile, Loaded};
 use super::connection::tending::Tender;
@@ -73,6 +73,8 @@ enum StartError {
     Watch(#[from] FileError),
     #[error("the control plane ended")]
     Control(#[from] ControlError),
+    #[error(transparent)]
+    Aof(#[from] Incomplete),
 }
 
 /// Runs one node until it is told to end. `arguments` are a configuration file and directives, as
@@ -149,7 +151,7 @@ fn serve(loaded: Loaded) -> Result<(), StartError> {
         bus,
         membership,
         watch,
-        pause: None,
+        pauses: Default::default(),
         replicator: replication.replicator().clone(),
         saver: Saver::new(),
         ending: None,
@@ -160,10 +162,10 @@ fn serve(loaded: Loaded) -> Result<(), StartError> {
     workers.iter().for_each(|worker| worker.order(Order::Stop));
     threads.into_iter().for_each(|thread| drop(thread.join()));
     janitor.stop();
-    aof.stop();
+    let flushed = aof.stop();
     clean_up(&server.settings.load());
     tracing::info!("bye");
-    result
+    result.and(flushed.map_err(StartError::from))
 }
 
 /// What the server remembers as a member of its group. In a cluster `nodes.conf` has that.

@@ -1,11 +1,13 @@
-//! The control loop's part in ending the process: waits for replicas that are behind, saves for the
-//! last time, ends; or stays up if that is called off, or if saving fails.
+//! The control loop's part in a shutdown: it waits for lagging replicas, has the AOF completed,
+//! saves the final snapshot and ends the process. The process stays up if the shutdown is aborted,
+//! or if the data cannot be persisted and the shutdown is not forced.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::signal::unix::SignalKind;
 
+use super::aof;
 use super::control::{ControlLoop, answer_to};
 use super::snapshot::{SaveError, Saved, Then};
 use crate::base::Millis;
@@ -14,6 +16,7 @@ use crate::config::kind::ShutdownOn;
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::spec::{CmdError, CmdResult};
+use crate::state::aof::Flush;
 use crate::state::conditions::Condition;
 use crate::state::control::{Shutdown, Waiting};
 use crate::state::{Mail, Server};
@@ -21,13 +24,20 @@ use crate::state::{Mail, Server};
 /// What those who asked for a shutdown are told when there is none.
 const CALLED_OFF: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
 
+/// What a shutdown waits for, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Replicas { deadline: Millis },
+    Aof,
+    Snapshot,
+}
+
 /// A shutdown under way.
 #[derive(Debug)]
 pub(super) struct Ending {
     options: Shutdown,
-    /// Until when replicas are waited for; `None` when the last save has begun.
-    deadline: Option<Millis>,
-    /// What they are to have. Not known before everybody who was writing has left.
+    stage: Stage,
+    /// What replicas are to have. Not known before everybody who was writing has left.
     goal: Arc<AtomicU64>,
     /// Who hears if the process stays up.
     waiting: Vec<Waiting>,
@@ -68,60 +78,82 @@ impl ControlLoop {
     }
 
     /// Ends the process: at once, or after replicas have caught up and a last save; false if at
-    /// once. Whoever asks again waits with the others, whatever the options are.
+    /// once. A second request joins the first one, and can add nothing to it but FORCE.
     fn end(&mut self, options: Shutdown, from: Option<Waiting>) -> bool {
         if let Some(ending) = &mut self.ending {
             ending.waiting.extend(from);
+            ending.options.force |= options.force;
             return true;
         }
         let waiting = from.into_iter().collect();
         let server = &self.server;
         let goal = Arc::new(AtomicU64::new(server.log.end()));
-        let mut ending = Ending { options, deadline: None, goal, waiting, by_signal: false };
         let timeout = Millis::from_secs(u64::from(server.settings.load().shutdown_timeout));
+        let deadline = unix_millis() + timeout;
+        let stage = Stage::Replicas { deadline };
+        let ending = self.ending.insert(Ending { options, stage, goal, waiting, by_signal: false });
         // Nothing is written from now on: it would be lost, or no replica would ever have all.
         server.conditions.set(Condition::SHUTTING_DOWN, true);
         if !options.now && timeout > Millis::ZERO && lagging(server, &ending.goal) > 0 {
             tracing::info!("waiting for replicas before shutting down");
-            let deadline = unix_millis() + timeout;
-            ending.deadline = Some(deadline);
             server.shutdown_at.store(deadline.0, Ordering::Relaxed);
             set_goal(server, &ending.goal);
-            self.ending = Some(ending);
             return true;
         }
-        self.ending = Some(ending);
-        self.finish()
+        self.flush_aof()
     }
 
-    /// Looks whether replicas are waited for no longer; false if the process is to end now.
+    /// Moves to the next stage when the current one is over; false if the process is to end now.
     pub(super) fn look_at_end(&mut self, now: Millis) -> bool {
-        let waits = |ending: &Ending| Some((ending.deadline?, Arc::clone(&ending.goal)));
-        let Some((deadline, goal)) = self.ending.as_ref().and_then(waits) else { return true };
-        let is_over = now >= deadline || lagging(&self.server, &goal) == 0;
-        !is_over || self.finish()
+        let Some(ending) = &self.ending else { return true };
+        match (ending.stage, self.server.aof.flush()) {
+            (Stage::Replicas { deadline }, _) => {
+                let is_over = now >= deadline || lagging(&self.server, &ending.goal) == 0;
+                !is_over || self.flush_aof()
+            }
+            (Stage::Aof, flush) if flush == Flush::Done || ending.options.force => self.finish(),
+            (Stage::Aof, Flush::Failed) => {
+                tracing::warn!("not shutting down: the append-only file could not be written");
+                self.stay_up();
+                true
+            }
+            (Stage::Aof | Stage::Snapshot, _) => true,
+        }
     }
 
-    /// Saves for the last time; false if there is nothing to save.
-    fn finish(&mut self) -> bool {
+    /// Stops waiting for replicas and has the AOF completed; false if the process is to end now.
+    fn flush_aof(&mut self) -> bool {
         let Some(ending) = &mut self.ending else { return true };
         let server = &self.server;
-        ending.deadline = None;
+        ending.stage = Stage::Aof;
         server.shutdown_at.store(0, Ordering::Relaxed);
         let replicas = server.replication.lock().replicas.len();
         if replicas > 0 {
             let in_sync = replicas.saturating_sub(lagging(server, &ending.goal));
             tracing::info!(in_sync, replicas, "replicas that have everything");
         }
-        let options = ending.options;
-        let is_loading = server.conditions.load().contains(Condition::LOADING);
+        if ending.options.force || is_loading(server) || !aof::needs_flush(server) {
+            return self.finish();
+        }
+        tracing::info!("waiting for the append-only file before shutting down");
+        // The first base may be scheduled behind a snapshot.
+        self.saver.cancel_background_save();
+        server.aof.set_flush(Flush::Requested);
+        true
+    }
+
+    /// Saves for the last time; false if there is nothing to save.
+    fn finish(&mut self) -> bool {
+        let Some(ending) = &mut self.ending else { return true };
+        ending.stage = Stage::Snapshot;
+        let (options, server) = (ending.options, Arc::clone(&self.server));
+        server.aof.set_flush(if options.force { Flush::Waived } else { Flush::Idle });
         let has_points = !server.settings.load().save.is_empty();
-        if is_loading || !options.save.unwrap_or(has_points) {
+        if is_loading(&server) || !options.save.unwrap_or(has_points) {
             return false;
         }
         tracing::info!("saving before exiting");
-        let server = Arc::clone(server);
-        self.pause_all();
+        self.pauses.hold_for_shutdown(&server, true);
         let history = server.replication.lock().identity.id;
         server.with_member(|member, end| member.retire(history, end));
         self.saver.shut_down(&server, options.force);
@@ -140,7 +172,7 @@ impl ControlLoop {
 
     /// SHUTDOWN ABORT.
     fn abort_end(&mut self) -> CmdResult<Value> {
-        if self.ending.as_ref().is_none_or(|ending| ending.deadline.is_none()) {
+        if self.ending.as_ref().is_none_or(|ending| ending.stage == Stage::Snapshot) {
             return Err(CmdError::text("ERR No shutdown in progress."));
         }
         tracing::info!("shutdown called off");
@@ -150,15 +182,18 @@ impl ControlLoop {
 
     /// A save has ended; false when the process is to end with it.
     pub(super) fn saved(&mut self, outcome: Result<Saved, SaveError>) -> bool {
+        let is_saved = outcome.is_ok();
         match self.saver.settle(&self.server, outcome) {
             Then::GoOn => true,
             Then::End => {
-                self.server.with_member(|member, _| member.has_saved());
+                if is_saved {
+                    self.server.with_member(|member, _| member.has_saved());
+                    self.server.aof.has_final_snapshot.store(true, Ordering::Release);
+                }
                 false
             }
             Then::StayUp => {
                 tracing::warn!("not shutting down: the dataset could not be saved");
-                self.set_pause(None);
                 self.stay_up();
                 true
             }
@@ -169,13 +204,19 @@ impl ControlLoop {
     fn stay_up(&mut self) {
         let server = &self.server;
         server.shutdown_at.store(0, Ordering::Relaxed);
+        server.aof.set_flush(Flush::Idle);
         server.with_member(|member, _| member.stays());
+        self.pauses.hold_for_shutdown(server, false);
         server.conditions.set(Condition::SHUTTING_DOWN, false);
         server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
         if let Some(ending) = self.ending.take() {
             ending.waiting.into_iter().for_each(|one| one.answer(Err(CALLED_OFF)));
         }
     }
+}
+
+fn is_loading(server: &Server) -> bool {
+    server.conditions.load().contains(Condition::LOADING)
 }
 
 /// Finds out what replicas are to have, and asks them whether they do. On a thread of its own: the

@@ -21,6 +21,19 @@ pub enum Phase {
     On,
 }
 
+/// The state of the flush that a shutdown requests: the whole dataset in synced files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Flush {
+    /// No shutdown waits for the AOF.
+    #[default]
+    Idle,
+    Requested,
+    Done,
+    Failed,
+    /// The shutdown is forced: the process exits whatever the AOF lacks.
+    Waived,
+}
+
 /// See the module's head.
 #[derive(Debug)]
 pub struct Aof {
@@ -47,6 +60,9 @@ pub struct Aof {
     pub off_since: AtomicU64,
     /// There is a snapshot of a later moment, while nothing is written to the files.
     pub has_newer_snapshot: AtomicBool,
+    /// The process exits after a snapshot of its final dataset.
+    pub has_final_snapshot: AtomicBool,
+    flush: Mutex<Flush>,
     pub is_syncing: AtomicBool,
     pub delayed_syncs: AtomicU64,
     /// Why it cannot be written, as the system says it.
@@ -72,6 +88,8 @@ impl Default for Aof {
             failures: AtomicU64::new(0),
             off_since: AtomicU64::new(0),
             has_newer_snapshot: AtomicBool::new(false),
+            has_final_snapshot: AtomicBool::new(false),
+            flush: Mutex::default(),
             is_syncing: AtomicBool::new(false),
             delayed_syncs: AtomicU64::new(0),
             failure: Mutex::new(None),
@@ -107,6 +125,23 @@ impl Aof {
         match self.phase() {
             Phase::Off => 0,
             _ => left(end.offset, &self.written) + left(end.aside, &self.written_aside),
+        }
+    }
+
+    #[must_use]
+    pub fn flush(&self) -> Flush {
+        *self.flush.lock()
+    }
+
+    pub fn set_flush(&self, state: Flush) {
+        *self.flush.lock() = state;
+    }
+
+    /// Reports the outcome of the requested flush, if one is requested.
+    pub fn end_flush(&self, outcome: Flush) {
+        let mut state = self.flush.lock();
+        if *state == Flush::Requested {
+            *state = outcome;
         }
     }
 

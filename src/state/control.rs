@@ -70,7 +70,7 @@ pub enum ReplicationRequest {
 pub enum SnapshotRequest {
     /// SAVE: answered when the dataset is on the disk.
     Save,
-    /// FLUSHALL with save points: answered when the empty dataset is on the disk.
+    /// FLUSHALL: cancels a running BGSAVE and, with save points, saves the empty dataset.
     SaveFlushed,
     /// BGSAVE.
     SaveInBackground(Start),

@@ -50,6 +50,8 @@ pub struct Persistence {
     pub saves: Mutex<Saves>,
     pub progress: Progress,
     pub loaded: Loaded,
+    /// How often FLUSHALL has run.
+    pub flushes: AtomicU64,
     /// Changes counted since the start that the last save has.
     saved_changes: AtomicU64,
 }

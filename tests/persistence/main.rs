@@ -14,3 +14,4 @@ mod rdb_crash;
 mod rdb_files;
 mod rdb_interchange;
 mod rdb_moment;
+mod shutdown;

@@ -1,5 +1,7 @@
 //! Commands about all keys at once.
 
+use std::sync::atomic::Ordering;
+
 use crate::commands::generic::database;
 use crate::commands::{Args, Command, Ctx, Reply, Within};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
@@ -92,13 +94,15 @@ fn flushall(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     for db in 0..cx.db.keyspace().databases() {
         flush(cx, db as u8);
     }
+    cx.server.persistence.flushes.fetch_add(1, Ordering::Relaxed);
     save_emptiness(cx)
 }
 
-/// With save points the file on the disk is to be empty, too, before the reply.
+/// Before the reply, a running BGSAVE is cancelled and, with save points, the empty dataset saved.
 fn save_emptiness(cx: &mut Ctx<'_>) -> CmdResult<Reply> {
     let is_loading = cx.server.conditions.load().contains(Condition::LOADING);
-    if cx.settings.save.is_empty() || is_loading {
+    let is_saving = cx.server.persistence.saves.lock().began.is_some();
+    if (cx.settings.save.is_empty() && !is_saving) || is_loading {
         return Ok(Reply::Ok);
     }
     if cx.client.flags.contains(ClientFlags::PRIMARY) || cx.within == Within::Script {

@@ -148,7 +148,7 @@ impl Evictor {
     /// Puts the best of some keys of every database into the pool; false if there are none at all.
     fn sample(&mut self, search: &mut Search<'_>) -> bool {
         let mut any = false;
-        for db in 0..search.keyspace.databases() as u8 {
+        for db in search.keyspace.database_numbers() {
             let mut seen = 0;
             // A slot has at least one key: so many suffice, unless others delete meanwhile.
             for _ in 0..search.criteria.samples {

@@ -171,7 +171,7 @@ impl Queues {
                 if self.adopt(keyspace) {
                     continue;
                 }
-                if (0..keyspace.databases() as u8).all(|db| !keyspace.has_keys(db)) {
+                if keyspace.database_numbers().all(|db| !keyspace.has_keys(db)) {
                     return Eviction::NothingLeft;
                 }
                 self.start_again();

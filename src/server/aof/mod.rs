@@ -5,6 +5,7 @@
 
 mod base;
 mod first;
+mod flush;
 mod folder;
 mod growth;
 mod incremental;
@@ -32,12 +33,13 @@ use crate::server::snapshot;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
+pub(super) use flush::{Incomplete, needs_flush};
 pub(super) use writer::watch;
 
 /// The thread, until it is stopped.
 pub(super) struct AppendOnly {
     quit: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
+    thread: JoinHandle<Result<(), Incomplete>>,
 }
 
 impl AppendOnly {
@@ -55,20 +57,23 @@ impl AppendOnly {
             if load {
                 match begin(&server, &mut writer, &until) {
                     Ok(()) => server.conditions.set(Condition::LOADING, false),
-                    Err(LoadError::Stopped) => return,
+                    Err(LoadError::Stopped) => return Ok(()),
                     Err(error) => give_up(&error),
                 }
             }
-            writer.run(&until);
+            writer.run(&until)
         };
         let thread = std::thread::Builder::new().name("aof".to_owned()).spawn(work)?;
         Ok(AppendOnly { quit, thread })
     }
 
     /// Ends the thread when everything is written and safe.
-    pub(super) fn stop(self) {
+    ///
+    /// # Errors
+    /// If a restart would not find the whole dataset.
+    pub(super) fn stop(self) -> Result<(), Incomplete> {
         self.quit.store(true, Ordering::Release);
-        drop(self.thread.join());
+        self.thread.join().unwrap_or(Err(Incomplete))
     }
 }
 

@@ -35,7 +35,7 @@ impl Writer {
     }
 
     /// Whether the files are those of this dataset, or are not written at all.
-    fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         match &self.open {
             Some(open) => open.temporary.is_none() && open.incremental.follows(&self.server.log),
             None => !self.server.settings.load().appendonly,
@@ -76,7 +76,7 @@ impl Writer {
 /// Empties all databases, as nobody else is inside.
 fn empty(server: &Server) {
     let now = unix_millis();
-    for db in 0..server.keyspace.databases() as u8 {
+    for db in server.keyspace.database_numbers() {
         for name in server.watches.names(db) {
             server.watches.touch(db, &name);
         }

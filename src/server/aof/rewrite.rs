@@ -25,7 +25,7 @@ use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::persist::aof::{Manifest, Part};
 use crate::server::walk::{self, Dataset, Form, Wanted};
-use crate::state::aof::Phase;
+use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
 
 /// A rewrite under way.
@@ -73,8 +73,13 @@ impl Writer {
     }
 
     /// Whether the dataset is being replaced: half of it is none.
-    fn is_loading(&self) -> bool {
+    pub(super) fn is_loading(&self) -> bool {
         self.server.conditions.load().contains(Condition::LOADING)
+    }
+
+    /// Whether a shutdown waits for the first base, which then preempts other snapshots.
+    fn is_urgent(&self) -> bool {
+        self.server.aof.flush() == Flush::Requested && self.server.settings.load().appendonly
     }
 
     /// Whether the files have grown enough.
@@ -96,6 +101,9 @@ impl Writer {
         let (server, form) = (&self.server, base::form(settings));
         // This thread has more to do than to wait for the end of a long script.
         let alone = server.keyspace.gate().exclusive_unless_claimed().ok()?;
+        if self.open.is_none() && self.is_urgent() {
+            server.keyspace.preempt_walk(&alone);
+        }
         let dataset = walk::begin(server, &alone, &Wanted::all(form))?;
         server.log_if_wanted();
         Some(Moment { dataset, form, point: LogPoint::end_of(&server.log) })
@@ -172,10 +180,12 @@ impl Writer {
         if self.is_resting() || self.is_loading() {
             return;
         }
-        if server.keyspace.is_walked() {
+        if server.keyspace.is_walked() && !self.is_urgent() {
             server.aof.rewrite_is_put_off();
             return;
         }
+        // A rewrite that began while the AOF was off has no incremental file to go with it.
+        self.abandon_rewrite();
         server.aof.rewrite_begins(unix_millis());
         if let Err(error) = self.try_to_begin() {
             let error = with_causes(&error);
@@ -318,6 +328,7 @@ impl Writer {
         self.rest();
         self.close();
         self.server.aof.rewrite_ends(unix_millis(), false);
+        self.server.aof.end_flush(Flush::Failed);
     }
 
     /// Ends a rewrite that is under way without its base.

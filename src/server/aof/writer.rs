@@ -14,6 +14,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 
 use super::base::Written;
+use super::flush::Incomplete;
 use super::folder::{self, Folder, FolderError};
 use super::incremental::{Incremental, LogPoint, WriteForm};
 use super::output::Output;
@@ -128,7 +129,7 @@ impl Writer {
         drop(alone);
         let incremental = incremental.expect("nobody has begun the log anew");
         let written = incremental.written();
-        let other_bytes = total - size.len();
+        let other_bytes = total.saturating_sub(size.len());
         self.open = Some(Open { manifest, incremental, other_bytes, temporary: None });
         server.aof.base_size.store(base_bytes, Ordering::Relaxed);
         self.publish();
@@ -138,7 +139,10 @@ impl Writer {
     }
 
     /// Runs until `quit` is set, and then until everything is safe.
-    pub(super) fn run(mut self, quit: &AtomicBool) {
+    ///
+    /// # Errors
+    /// If a restart would not find the whole dataset.
+    pub(super) fn run(mut self, quit: &AtomicBool) -> Result<(), Incomplete> {
         while !quit.load(Ordering::Acquire) {
             let is_idle = !self.round(quit);
             let settings = self.server.settings.load();
@@ -158,9 +162,7 @@ impl Writer {
                 None => std::thread::sleep(TICK),
             }
         }
-        self.abandon_rewrite();
-        self.close();
-        self.note_newer_snapshot();
+        self.finish()
     }
 
     /// Does what is to be done now; whether there was something to write.
@@ -169,10 +171,11 @@ impl Writer {
         self.follow_settings();
         self.rewrite_if_wanted();
         self.reload_if_wanted(quit);
+        self.flush_if_requested();
         self.turn()
     }
 
-    fn handle_events(&mut self) {
+    pub(super) fn handle_events(&mut self) {
         loop {
             match self.events.try_recv() {
                 Ok(Event::Synced(file, reach, Ok(()))) => self.is_synced(&file, reach),
@@ -184,7 +187,7 @@ impl Writer {
     }
 
     /// Turns writing on or off as `appendonly` says; begins anew if the log did.
-    fn follow_settings(&mut self) {
+    pub(super) fn follow_settings(&mut self) {
         let wanted = self.server.settings.load().appendonly;
         let server = Arc::clone(&self.server);
         let is_stale = |open: &Open| !open.incremental.follows(&server.log);
@@ -215,17 +218,21 @@ impl Writer {
 
     /// Files to which nothing is written are not to be taken for the dataset when the node is
     /// started with `appendonly yes` again.
-    fn note_newer_snapshot(&self) {
-        let settings = self.server.settings.load();
+    pub(super) fn note_newer_snapshot(&self) {
         let is_newer = self.server.aof.has_newer_snapshot.swap(false, Ordering::AcqRel);
-        if !is_newer || settings.appendonly || self.open.is_some() {
-            return;
+        if is_newer && !self.server.settings.load().appendonly && self.open.is_none() {
+            self.mark_outdated();
         }
-        let folder = Folder::of(&settings).map_err(FolderError::io("find", Path::new(".")));
-        if let Err(error) = folder.and_then(|folder| folder.outdate()) {
-            let error = with_causes(&error);
-            tracing::warn!(error, "old append-only files are not marked as such");
-        }
+    }
+
+    /// Makes the next start load the snapshot instead of the AOF; false if that fails.
+    pub(super) fn mark_outdated(&self) -> bool {
+        let folder = Folder::of(&self.server.settings.load());
+        let folder = folder.map_err(FolderError::io("find", Path::new(".")));
+        let Err(error) = folder.and_then(|folder| folder.outdate()) else { return true };
+        let error = with_causes(&error);
+        tracing::warn!(error, "old append-only files are not marked as such");
+        false
     }
 
     /// Writes what has come and sees that it is synced; whether there was something.
@@ -310,21 +317,28 @@ impl Writer {
         self.server.aof.set_failure(None);
     }
 
-    /// Writes and syncs what is left, then stops writing.
-    pub(super) fn close(&mut self) {
+    /// Writes and syncs the log up to `end`.
+    pub(super) fn write_and_sync(&mut self, end: Reach) -> io::Result<()> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.incremental.write(&self.server.log, end, WriteForm::default())?;
+        open.incremental.output.finish()?;
+        self.is_safe(end);
+        Ok(())
+    }
+
+    /// Writes and syncs what is left, then stops writing; false if that could not be written.
+    pub(super) fn close(&mut self) -> bool {
         let server = Arc::clone(&self.server);
         let alone = server.keyspace.gate().exclusive();
         server.log_if_wanted();
         let end = server.log.reach();
         drop(alone);
-        if let Some(open) = &mut self.open {
-            let written = open.incremental.write(&server.log, end, WriteForm::default());
-            match written.and_then(|()| open.incremental.output.finish()) {
-                Ok(()) => self.is_safe(end),
-                Err(error) => tracing::error!(%error, "the end of the log was not written"),
-            }
+        let written = self.write_and_sync(end);
+        if let Err(error) = &written {
+            tracing::error!(%error, "the end of the log was not written");
         }
         self.drop_open();
+        written.is_ok()
     }
 
     /// Forgets the files; one that has no base is removed.

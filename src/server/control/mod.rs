@@ -2,6 +2,7 @@
 //! ends the process. It has a thread of its own and touches no keys, so a busy data plane cannot
 //! hold it up.
 
+mod pauses;
 mod settings;
 pub(super) mod turns;
 
@@ -13,6 +14,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
+use self::pauses::Pauses;
 use self::turns::{Turns, Work};
 use super::bus::{Bus, BusError};
 use super::config_file::ConfigFile;
@@ -28,13 +30,12 @@ use super::shutdown::Ending;
 use super::snapshot::{LoadError, Saver};
 use super::supervisor::Supervisor;
 use super::{acl, resources};
-use crate::base::Millis;
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
-use crate::state::control::{Pause, Waiting};
-use crate::state::{Ask, Mail, Request, Server};
+use crate::state::control::Waiting;
+use crate::state::{Ask, Request, Server};
 
 /// How often time-driven work is looked at.
 const TICK: Duration = Duration::from_millis(100);
@@ -69,8 +70,7 @@ pub(super) struct ControlLoop {
     pub membership: Option<Membership>,
     /// `None` on a server.
     pub watch: Option<Watch>,
-    /// End of CLIENT PAUSE.
-    pub pause: Option<Pause>,
+    pub pauses: Pauses,
     pub replicator: Replicator,
     pub saver: Saver,
     /// A shutdown under way.
@@ -162,9 +162,7 @@ impl ControlLoop {
         if !self.look_at_end(now) {
             return Ok(false);
         }
-        if self.pause.is_some_and(|pause| pause.until <= now) {
-            self.set_pause(None);
-        }
+        self.pauses.tick(&self.server, now);
         Ok(true)
     }
 
@@ -206,7 +204,10 @@ impl ControlLoop {
             }
             Request::LoadAof => self.server.aof.ask_for_reload(waiting),
             Request::Pause(pause) => {
-                self.set_pause(pause);
+                match pause {
+                    Some(pause) => self.pauses.extend(&self.server, pause, unix_millis()),
+                    None => self.pauses.unpause(&self.server),
+                }
                 answer_to(waiting, Ok(Value::ok()));
             }
             Request::Shutdown(mut options) => {
@@ -217,27 +218,6 @@ impl ControlLoop {
             }
         }
         Ok(true)
-    }
-}
-
-/// CLIENT PAUSE.
-impl ControlLoop {
-    /// Holds all commands back until the process ends.
-    pub(super) fn pause_all(&mut self) {
-        self.set_pause(Some(Pause { until: Millis::MAX, writes_only: false }));
-    }
-
-    pub(super) fn set_pause(&mut self, pause: Option<Pause>) {
-        self.pause = pause;
-        let (all, writes) = match pause {
-            None => (false, false),
-            Some(pause) => (!pause.writes_only, pause.writes_only),
-        };
-        self.server.conditions.set(Condition::PAUSE_ALL, all);
-        self.server.conditions.set(Condition::PAUSE_WRITES, writes);
-        if pause.is_none() {
-            self.server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
-        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -145,11 +145,12 @@ impl Copies {
         let mark = diskless.then(|| random_mark(&mut rng));
         let events: Vec<Sender<Event>> = waiting.into_iter().map(|one| one.events).collect();
         let replicas = events.len();
+        let flushes = self.server.persistence.flushes.load(Ordering::Relaxed);
         let Some((dataset, point)) = self.begin(&events, mark, form, &mut rng) else { return };
         tracing::info!(replicas, offset = point.offset, diskless, "full copy begun");
         let result = match mark {
             Some(mark) => self.stream(dataset, point, form, (&events, mark)),
-            None => self.write_file(dataset, point).map(|file| {
+            None => self.write_file(dataset, point, flushes).map(|file| {
                 let file = Arc::new(file);
                 let give = |one: &Sender<Event>| one.blocking_send(Event::File(Arc::clone(&file)));
                 // Whoever is gone needs none.
@@ -219,8 +220,14 @@ impl Copies {
         file.finish()?.finish(mark)
     }
 
-    /// Writes a dataset to the snapshot's file.
-    fn write_file(&self, mut dataset: Dataset, point: HistoryPoint) -> io::Result<File> {
+    /// Writes a dataset to a file, which becomes the snapshot unless FLUSHALL has run more often
+    /// than `flushes` by then.
+    fn write_file(
+        &self,
+        mut dataset: Dataset,
+        point: HistoryPoint,
+        flushes: u64,
+    ) -> io::Result<File> {
         let settings = self.server.settings();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));
         let successor = Successor::of(name)?;
@@ -229,6 +236,9 @@ impl Copies {
         let mut file = snapshot::start(paced, settings.rdbchecksum, &header)?;
         hand_over(&mut dataset, &mut file)?;
         let file = snapshot::finish(file, dataset.needs())?;
+        if self.server.persistence.flushes.load(Ordering::Relaxed) != flushes {
+            return Ok(file);
+        }
         successor.place(name)?;
         if settings.rdb_del_sync_files && settings.save.is_empty() && !settings.appendonly {
             tracing::info!("the full copy's file is removed: nothing is persisted here");

@@ -64,6 +64,8 @@ pub(in crate::server) struct Saver {
     running: Option<Running>,
     /// To be begun when what runs has ended.
     next: Option<Purpose>,
+    /// Clients whose FLUSHALL is answered when the running save has ended.
+    flushers: Vec<Waiting>,
     ended: UnboundedSender<Result<Saved, SaveError>>,
     endings: UnboundedReceiver<Result<Saved, SaveError>>,
 }
@@ -71,7 +73,7 @@ pub(in crate::server) struct Saver {
 impl Saver {
     pub(in crate::server) fn new() -> Saver {
         let (ended, endings) = unbounded_channel();
-        Saver { running: None, next: None, ended, endings }
+        Saver { running: None, next: None, flushers: Vec::new(), ended, endings }
     }
 
     /// The end of the save under way, if there is one; cancel-safe.
@@ -127,13 +129,30 @@ impl Saver {
         self.supersede(server, Purpose::Shutdown { force });
     }
 
+    /// Cancels a running BGSAVE or the save of a save point; its temporary file is removed.
+    pub(in crate::server) fn cancel_background_save(&self) {
+        if let Some(Running { purpose: Purpose::Background, stop }) = &self.running {
+            stop.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Saves what FLUSHALL has left, since what is on the disk is gone here; what runs is given up.
     /// `from` is answered when it is done, or at once where other snapshots have to end before.
+    /// Without save points nothing is saved, and `from` is answered when the running save has
+    /// ended, so that no file with the old keys appears after the reply.
     pub(in crate::server) fn flushed(&mut self, server: &Arc<Server>, from: Option<Waiting>) {
         let is_last = |purpose: &Purpose| matches!(purpose, Purpose::Shutdown { .. });
         let is_ending = self.next.as_ref().is_some_and(is_last)
             || self.running.as_ref().is_some_and(|running| is_last(&running.purpose));
         if is_ending {
+            return;
+        }
+        if server.settings.load().save.is_empty() {
+            self.cancel_background_save();
+            match self.running {
+                Some(_) => self.flushers.extend(from),
+                None => answer(from, Ok(Value::ok())),
+            }
             return;
         }
         let waits = self.running.is_none() && server.keyspace.is_walked();
@@ -160,7 +179,8 @@ impl Saver {
 
     /// Looks whether a save point was reached.
     pub(in crate::server) fn tick(&mut self, server: &Arc<Server>, now: Millis) {
-        if self.is_busy(server) || server.conditions.load().contains(Condition::LOADING) {
+        let postpones = Condition::LOADING.union(Condition::SHUTTING_DOWN);
+        if self.is_busy(server) || server.conditions.load().intersects(postpones) {
             return;
         }
         if self.next.is_some() {
@@ -211,8 +231,8 @@ impl Saver {
         ending: Result<Saved, SaveError>,
     ) -> Then {
         let Some(Running { purpose, .. }) = self.running.take() else { return Then::GoOn };
-        let is_stopped = matches!(ending, Err(SaveError::Stopped));
         note(server, &purpose, &ending);
+        self.flushers.drain(..).for_each(|flusher| flusher.answer(Ok(Value::ok())));
         let then = match purpose {
             Purpose::Background => Then::GoOn,
             Purpose::Client(from) => {
@@ -228,7 +248,8 @@ impl Saver {
             Purpose::Shutdown { force } if ending.is_ok() || force => Then::End,
             Purpose::Shutdown { .. } => Then::StayUp,
         };
-        let is_next = is_stopped || !matches!(self.next, None | Some(Purpose::Background));
+        // A scheduled BGSAVE begins with a tick.
+        let is_next = !matches!(self.next, None | Some(Purpose::Background));
         if is_next && then == Then::GoOn {
             self.begin_next(server);
         }
