@@ -14,7 +14,7 @@ impl Millis {
 
     #[must_use]
     pub const fn from_secs(seconds: u64) -> Millis {
-        Millis(seconds * 1000)
+        Millis(seconds.saturating_mul(1000))
     }
 
     /// Whole seconds, rounded down.

@@ -1,6 +1,7 @@
 //! What no well-behaved client sends: the server answers as redis-server does, stays up, keeps
 //! serving others and does not grow.
 
+mod extremes;
 mod primary;
 
 use std::io::Write;

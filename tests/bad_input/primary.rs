@@ -141,6 +141,27 @@ fn copies_and_streams_that_are_none_end_no_replica() {
 }
 
 #[test]
+fn info_reports_a_full_sync_of_any_announced_size() {
+    std::thread::scope(|scope| {
+        for (size, mode) in [(1 << 63, "disabled"), (u64::MAX, "swapdb")] {
+            scope.spawn(move || {
+                let lie = format!("+FULLRESYNC {ID} 7\r\n${size}\r\nREDIS0010");
+                let (replica, _) = told(lie.as_bytes(), &["--repl-diskless-load", mode]);
+                let mut client = replica.client();
+                // The estimate of the remaining time multiplies the size by the seconds so far.
+                eventually("the transfer stalls", || {
+                    let info = client.run("INFO").text();
+                    let idle = info.lines().find_map(|line| {
+                        line.strip_prefix("master_sync_last_io_seconds_ago:")?.parse::<u64>().ok()
+                    });
+                    info.contains("master_sync_read_bytes:9\r") && idle >= Some(3)
+                });
+            });
+        }
+    });
+}
+
+#[test]
 fn commands_that_are_for_clients_do_not_end_the_link() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
     let commands = [

@@ -130,7 +130,7 @@ fn memory_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
 pub(super) fn keys_and_bytes(cx: &Ctx<'_>) -> (u64, u64) {
     let keyspace = &cx.server.keyspace;
     let (mut keys, mut bytes) = (0, 0);
-    for db in (0..keyspace.databases() as u8).filter(|&db| keyspace.is_allocated(db)) {
+    for db in keyspace.database_numbers().filter(|&db| keyspace.is_allocated(db)) {
         keys += keyspace.counts(db).0 as u64;
         let slots = crate::base::Slot::all().map(|slot| Place { db, slot });
         bytes += slots.map(|place| keyspace.with_slot(place, |slot| slot.bytes())).sum::<u64>();

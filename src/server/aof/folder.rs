@@ -263,8 +263,10 @@ impl Folder {
         let mut shorter = manifest.clone();
         shorter.history.clear();
         self.write_manifest(&shorter)?;
-        let paths: Vec<PathBuf> =
-            manifest.history.iter().map(|part| self.file(&part.name)).collect();
+        // A manifest may list a file as history that is part of the dataset, too.
+        let is_unused = |old: &&Part| manifest.parts().all(|part| part.name != old.name);
+        let unused = manifest.history.iter().filter(is_unused);
+        let paths: Vec<PathBuf> = unused.map(|part| self.file(&part.name)).collect();
         *manifest = shorter;
         let spawned = std::thread::Builder::new()
             .name("aof-remover".to_owned())

@@ -50,7 +50,7 @@ pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<Meanwhile
 
 /// Whether there is no key.
 pub(super) fn is_empty(server: &Server) -> bool {
-    (0..server.keyspace.databases() as u8).all(|db| server.keyspace.counts(db).0 == 0)
+    server.keyspace.database_numbers().all(|db| server.keyspace.counts(db).0 == 0)
 }
 
 /// A copy that is complete.

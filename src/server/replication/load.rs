@@ -130,7 +130,7 @@ fn rewind(file: &mut File) -> Result<u64, RdbError> {
 fn announce(server: &Server) {
     server.own_expiries.clear();
     server.tracking.forget_all(&server.clients);
-    for db in 0..server.keyspace.databases() as u8 {
+    for db in server.keyspace.database_numbers() {
         for name in server.watches.names(db) {
             server.watches.touch(db, &name);
         }
@@ -143,7 +143,7 @@ pub(super) fn flush(server: &Server) {
     let _alone = server.keyspace.gate().exclusive();
     let keyspace = &server.keyspace;
     announce(server);
-    for db in 0..keyspace.databases() as u8 {
+    for db in keyspace.database_numbers() {
         let mut held = Held::whole(keyspace, db, &mut [], Millis::ZERO);
         held.flush(db);
         let garbage = std::mem::take(&mut held.garbage);

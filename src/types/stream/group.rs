@@ -99,7 +99,7 @@ impl Group {
             return;
         }
         self.entries_read = match self.entries_read {
-            Some(read) if !ids.has_gap_from(id, len) => Some(read + 1),
+            Some(read) if !ids.has_gap_from(id, len) => Some(read.saturating_add(1)),
             read if ids.entries_added == 0 => read,
             _ => ids.entries_up_to(id, len),
         };

@@ -30,7 +30,8 @@ const GROUP_BYTES: usize = 200;
 /// A stream, one word wide.
 ///
 /// # Invariants (asserted by [`Stream::check`])
-/// - Every node has a live entry; entries ascend over all nodes, none is past `last_id`.
+/// - Every node has a live entry; live entries ascend over all nodes, none is past `last_id`.
+///   A deleted entry may be past later ones, because XSETID can lower the last id.
 /// - `len` counts the live entries and `first_id` is the first one's, 0-0 if there is none.
 /// - `group_bytes` is what all groups take.
 #[derive(Clone, Default)]
@@ -125,7 +126,7 @@ impl Stream {
         }
         inner.len += 1;
         inner.ids.last = id;
-        inner.ids.entries_added += 1;
+        inner.ids.entries_added = inner.ids.entries_added.saturating_add(1);
         true
     }
 
@@ -141,8 +142,8 @@ impl Stream {
         let Some((&node_id, pack)) = inner.nodes.range(..=id).next_back() else {
             return false;
         };
-        let place = Node::of(node_id, pack).places().find(|place| place.id == id);
-        let Some(at) = place.filter(|place| !place.deleted).map(|place| place.at) else {
+        let place = Node::of(node_id, pack).places().find(|place| place.id == id && !place.deleted);
+        let Some(at) = place.map(|place| place.at) else {
             return false;
         };
         inner.delete(node_id, &[at]);
@@ -402,7 +403,7 @@ impl<'a> Iterator for Range<'a> {
                 self.here = Some((node, node.start()));
                 continue;
             };
-            let place = node.place(at).filter(|place| place.id <= self.end);
+            let place = node.place(at).filter(|place| place.id <= self.end || place.deleted);
             self.here = place.as_ref().map(|place| (node, place.next));
             let wanted = place.filter(|place| place.id >= self.start && !place.deleted);
             if let Some(Place { id, fields, .. }) = wanted {

@@ -178,8 +178,9 @@ impl<'a> Node<'a> {
         Some(Summary { id: self.id, live: self.live, same })
     }
 
+    /// The id of the last live entry.
     pub fn last_id(&self) -> StreamId {
-        self.places().last().map_or(self.id, |place| place.id)
+        self.places().filter(|place| !place.deleted).last().map_or(self.id, |place| place.id)
     }
 }
 
@@ -265,7 +266,7 @@ pub(super) fn delete(pack: &mut Pack, node_id: StreamId, places: &[usize]) {
     listpack::replace(pack, second, ValueRef::Int(deleted as i64));
 }
 
-/// Checks a dump's node completely; returns its number of live entries and its last id.
+/// Checks a dump's node completely; returns its number of live entries and the last one's id.
 pub(super) fn parse(id: StreamId, bytes: &[u8]) -> Result<(usize, StreamId), Malformed> {
     let list = Listpack::parse(bytes)?;
     let node = Node::read(id, list).ok_or(Malformed)?;
@@ -276,7 +277,8 @@ pub(super) fn parse(id: StreamId, bytes: &[u8]) -> Result<(usize, StreamId), Mal
             return Err(Malformed);
         }
         at = place.next;
-        last = Some(place.id);
+        // A deleted entry may be past later ones: XSETID can lower the last id.
+        last = Some(place.id).filter(|_| !place.deleted).or(last);
         live += usize::from(!place.deleted);
         deleted += usize::from(place.deleted);
     }

@@ -219,5 +219,5 @@ fn percent(part: u64, of: u64) -> f64 {
 
 fn seconds_left(Progress { began, total, loaded }: Progress, now: Millis) -> u64 {
     let elapsed = now.since(began).as_secs();
-    (elapsed * total.saturating_sub(loaded) / loaded.max(1)).max(1)
+    (elapsed.saturating_mul(total.saturating_sub(loaded)) / loaded.max(1)).max(1)
 }

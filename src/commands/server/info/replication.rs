@@ -113,7 +113,7 @@ pub(super) const FIGURES: &[Figure] = &[
         it.standing().kept_after.map_or(0, |after| after + 1).into()
     }),
     gauge("repl_backlog_histlen", "Bytes of the history that are kept.", |it| {
-        it.standing().kept_after.map_or(0, |after| it.standing().end - after).into()
+        it.standing().kept_after.map_or(0, |after| it.standing().end.saturating_sub(after)).into()
     }),
     text(
         "shard_promise",
@@ -242,8 +242,10 @@ impl Copying {
         };
         let total = total.unwrap_or(0);
         let percent = if total == 0 { 0.0 } else { received as f64 / total as f64 * 100.0 };
-        let left = total as i64 - received as i64;
+        // The primary may announce any size.
+        let total = i64::try_from(total).unwrap_or(i64::MAX);
+        let left = total.saturating_sub_unsigned(received);
         let idle_secs = idle_secs(heard);
-        Some(Copying { total: total as i64, received, left, percent, idle_secs })
+        Some(Copying { total, received, left, percent, idle_secs })
     }
 }

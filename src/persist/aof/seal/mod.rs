@@ -180,7 +180,7 @@ pub fn ending<F: Read + Seek>(file: &mut F, size: u64) -> Result<Option<Ending>,
         return Ok(None);
     }
     let Some(error) = error else { return Ok(Some(Ending { sealed, is_torn })) };
-    if size - sealed > LOOK_BYTES {
+    if size.saturating_sub(sealed) > LOOK_BYTES {
         // Zeros without an end are no space of ours.
         return if ends_with_space { Err(error) } else { Ok(None) };
     }
