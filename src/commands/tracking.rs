@@ -84,16 +84,16 @@ impl Ctx<'_> {
         }
     }
 
-    /// Others are told at once, the own connection after its reply.
+    /// Sends an invalidation behind the replies that precede the change: that of the running
+    /// command, and those of the blocked clients that this batch has served.
     fn tell_tracker(&mut self, client: &Arc<ClientShared>, notice: &Notice) {
-        match notice.address(&self.server.clients, client) {
-            Some((target, message))
-                if target.id == self.client.shared.id && self.woken_by.is_none() =>
-            {
-                self.effects.pushes.push(message);
-            }
-            Some((target, message)) => target.post(Mail::Push(message)),
-            None => {}
+        let Some((target, message)) = notice.address(&self.server.clients, client) else { return };
+        if target.id == self.client.shared.id {
+            self.effects.pushes.push(message);
+        } else if let Some(served) = self.effects.served.last_mut() {
+            served.pushes.push((target, message));
+        } else {
+            target.post(Mail::Push(message));
         }
     }
 }

@@ -35,8 +35,8 @@ fn run(worker: &mut Worker, call: LongCall) {
     session.feed(&bytes);
     session.requests.parse(&Limits::OF_DATASET, 1).expect("it was parsed before");
     while group::run(&mut session, worker) == 0 {
-        if !server.long_scripts.are_served() {
-            return; // the process ends
+        if !server.long_scripts.are_served() || shared.is_killed() {
+            return; // the process or the connection ends
         }
         session.wait = None;
         server.long_scripts.rest(LOOK_EVERY);

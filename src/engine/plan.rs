@@ -5,15 +5,15 @@
 
 use smallvec::SmallVec;
 
-use super::eviction::{Bailiff, Room, Turn};
+use super::eviction::{Bailiff, Room, Turn, write_eviction_notices};
 use super::requests::Requests;
-use super::stage::Lent;
+use super::stage::{Lent, Stay};
 use crate::base::{Millis, Slot, same_bytes};
 use crate::commands::admission::{self, Latest};
 use crate::commands::{Registered, Table, scripting};
 use crate::config::Settings;
 use crate::keyspace::{Held, Key};
-use crate::resp::RawRequest;
+use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult, Flags, Plan};
 use crate::state::conditions::Condition;
 use crate::state::transaction::Execution;
@@ -278,6 +278,7 @@ impl Group<'_> {
     pub(super) fn make_room(
         &mut self,
         client: &Client,
+        out: &mut Encoder,
         bailiff: &mut Bailiff,
         lent: &mut Lent<'_>,
     ) {
@@ -287,6 +288,9 @@ impl Group<'_> {
         let Lent { lane, server, settings, clock, .. } = *lent;
         let turn = Turn { server, settings, lane, clock, rng: lent.rng };
         let room = bailiff.make_room(turn, || self.bytes_wanted());
+        if settings.maxmemory > 0 && lent.stay == Stay::Short {
+            write_eviction_notices(client, out);
+        }
         if room != Room::Enough {
             self.shorten();
         }

@@ -15,7 +15,7 @@ use crate::base::Slot;
 use crate::commands::admission::routing;
 use crate::commands::{Ctx, Effects, Inner, Ready, keys};
 use crate::keyspace::{Claim, Key};
-use crate::resp::{Encoder, Proto};
+use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
 use crate::state::waiters::{Call, Place, Served, Waiter};
 use crate::state::watches::Name;
@@ -196,6 +196,7 @@ fn run_again(
     let mut guest = Client::guest(Arc::clone(&waiter.client), call.db, call.proto);
     std::mem::swap(cx.client, &mut guest);
     let before = cx.woken_by.replace(name.clone());
+    let outer_pushes = std::mem::take(&mut cx.effects.pushes);
     let (is_ok, out) = cx.write_apart(call.proto, |cx| {
         let result = inner.call_again(cx);
         if let Err(error) = &result {
@@ -206,23 +207,27 @@ fn run_again(
     cx.end_unit();
     cx.woken_by = before;
     std::mem::swap(cx.client, &mut guest);
+    let pushes = std::mem::replace(&mut cx.effects.pushes, outer_pushes);
     if cx.effects.wanted.take().is_some() {
+        pushes.into_iter().for_each(|push| waiter.client.post(Mail::Push(push)));
         return Attempt::Nothing;
     }
     tracing::trace!(client = waiter.client.id, ok = is_ok, "waiting client served");
-    answer(cx, waiter, out);
+    answer(cx, waiter, out, pushes);
     Attempt::Over
 }
 
 fn answer_error(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, proto: Proto, error: &CmdError) {
     let mut out = Encoder::new(proto);
     out.error(error.wire());
-    answer(cx, waiter, out);
+    answer(cx, waiter, out, Vec::new());
 }
 
-/// Has the outcome sent to a waiter whose call was taken out, once the log has it.
-fn answer(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, out: Encoder) {
+/// Has the outcome sent to a waiter whose call was taken out, once the log has it. `pushes` are
+/// the invalidations that its command caused for it; they follow the reply.
+fn answer(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, out: Encoder, pushes: Vec<Arc<Value>>) {
     cx.server.waiters.leave(waiter);
     let reply = out.into_bytes().into();
-    cx.effects.served.push(Served { waiter: Arc::clone(waiter), reply });
+    let pushes = pushes.into_iter().map(|push| (Arc::clone(&waiter.client), push)).collect();
+    cx.effects.served.push(Served { waiter: Arc::clone(waiter), reply, pushes });
 }

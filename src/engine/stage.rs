@@ -14,7 +14,7 @@ use crate::keyspace::{Claim, Counters, Expiry, Extent, Held, Key, Pass, Place, W
 use crate::resp::Encoder;
 use crate::state::conditions::Condition;
 use crate::state::transaction::Execution;
-use crate::state::{Client, ClientFlags, Lane, Server, WorkerStats};
+use crate::state::{Client, ClientFlags, Lane, Mail, Server, WorkerStats};
 
 /// The cluster as a worker last saw it.
 pub(super) type View = Cache<Arc<ArcSwap<ClusterView>>, Arc<ClusterView>>;
@@ -201,13 +201,17 @@ fn close(cx: &mut Ctx<'_>) {
         cx.settle_incidents();
         cx.end_unit();
     }
-    let Ctx { db, effects, server, stats, .. } = cx;
+    let Ctx { db, effects, server, stats, client, .. } = cx;
     // Before the locks are let go, so that the order of the log is that of the changes.
     if !effects.journal.is_empty() {
         effects.logged_to = Some(server.log.append(&effects.journal));
     }
     for served in effects.served.drain(..) {
         served.send(effects.logged_to);
+    }
+    // Invalidations that follow no reply, such as those of a script that is restarted.
+    if !effects.pushes.is_empty() {
+        effects.pushes.drain(..).for_each(|push| client.shared.post(Mail::Push(push)));
     }
     let garbage = std::mem::take(&mut db.garbage);
     let counters = db.unlock();

@@ -132,15 +132,13 @@ pub(super) fn serve(
         }
         AclRequest::DelUser(names) => {
             let (users, removed) = server.acl.users().without(&names);
-            server.put_changed_users(users, &names);
-            Ok(Value::Int(removed as i64))
+            return replace_users(server, users, waiting, Value::Int(removed as i64));
         }
         AclRequest::Load => match load(server, &settings) {
             Ok(users) => {
-                server.put_users(users);
+                replace_users(server, users, waiting, Value::ok());
                 tracing::info!("users loaded");
-                look_at_password(server, &settings);
-                Ok(Value::ok())
+                return look_at_password(server, &settings);
             }
             Err(error) => {
                 tracing::warn!(%error, "users not loaded");
@@ -158,6 +156,17 @@ pub(super) fn serve(
         }
     };
     answer_to(waiting, answer);
+}
+
+/// Puts `users` in force, and sends `reply` when the connections of removed users are closed. The
+/// requesting connection closes by itself after its reply.
+fn replace_users(server: &Server, users: Users, waiting: Option<Waiting>, reply: Value) {
+    server.put_users(users);
+    let (users, own) = (server.acl.users(), waiting.as_ref().map(|waiting| waiting.client.id));
+    let victims = server
+        .clients
+        .those(|client| Some(client.id) != own && users.get(&client.details.lock().user).is_none());
+    server.kill(&victims, waiting, reply);
 }
 
 fn save(text: &[u8], settings: &Settings) -> Result<Value, CmdError> {

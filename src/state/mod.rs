@@ -14,6 +14,7 @@ pub mod courier;
 pub mod durability;
 pub mod functions;
 pub mod histogram;
+pub mod kill;
 pub mod lanes;
 pub mod latency;
 pub mod lazyfree;

@@ -175,6 +175,18 @@ impl PubSub {
         }
     }
 
+    /// Ends the subscriptions of killed connections before their own threads do. Visits all
+    /// channels and patterns.
+    pub fn drop_killed(&self) {
+        let keeps = |subscribers: &mut Subscribers| {
+            subscribers.0.retain(|client| !client.is_killed());
+            !subscribers.0.is_empty()
+        };
+        self.channels.retain(|_, subscribers| keeps(subscribers));
+        self.shard_channels.retain(|_, subscribers| keeps(subscribers));
+        self.patterns.write().retain(|_, subscribers| keeps(subscribers));
+    }
+
     /// The table of channels; patterns are all looked at for every message.
     fn table(&self, medium: Medium) -> Option<&DashMap<Bytes, Subscribers>> {
         match medium {

@@ -1,17 +1,21 @@
 //! Who is connected.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::ClientShared;
+use super::kill::DeferredReply;
+use super::{ClientFlags, ClientShared};
 
 /// Every connection by id. A side table that any thread may read; ids are never used twice.
 #[derive(Debug)]
 pub struct Registry {
     by_id: DashMap<u64, Arc<ClientShared>>,
+    /// Killed connections that are not closed yet, with the reply that waits for each.
+    closing: Mutex<BTreeMap<u64, (Arc<ClientShared>, Arc<DeferredReply>)>>,
     next_id: AtomicU64,
     count: AtomicUsize,
     per_worker: Box<[AtomicUsize]>,
@@ -28,6 +32,7 @@ impl Registry {
     pub fn new(workers: usize) -> Registry {
         Registry {
             by_id: DashMap::new(),
+            closing: Mutex::default(),
             next_id: AtomicU64::default(),
             count: AtomicUsize::default(),
             per_worker: (0..workers).map(|_| AtomicUsize::default()).collect(),
@@ -46,6 +51,15 @@ impl Registry {
     #[must_use]
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
+    }
+
+    /// [`Registry::count`] without the connections that were killed.
+    #[must_use]
+    pub fn count_alive(&self) -> usize {
+        let closing = self.closing.lock();
+        let was_admitted = |client: &ClientShared| !client.flags().contains(ClientFlags::PRIMARY);
+        let killed = closing.values().filter(|(client, _)| was_admitted(client)).count();
+        self.count().saturating_sub(killed)
     }
 
     /// Counts one connection more, unless there are `max` already.
@@ -71,18 +85,32 @@ impl Registry {
         self.by_id.insert(client.id, client);
     }
 
+    /// Hides a killed connection, and keeps `reply` until the connection is closed.
+    pub(super) fn unlist(&self, client: &ClientShared, reply: &Arc<DeferredReply>) {
+        let mut closing = self.closing.lock();
+        if let Some((id, client)) = self.by_id.remove(&client.id) {
+            closing.insert(id, (client, Arc::clone(reply)));
+        }
+    }
+
     /// Forgets an admitted and assigned connection.
     pub fn remove(&self, client: &ClientShared) {
-        self.by_id.remove(&client.id);
-        self.disown(client);
         self.per_worker[client.worker].fetch_sub(1, Ordering::Relaxed);
-        self.dismiss();
+        self.forget(client, || self.dismiss());
     }
 
     /// Forgets a connection of this node's own making, which was neither admitted nor assigned.
     pub fn withdraw(&self, client: &ClientShared) {
-        self.by_id.remove(&client.id);
+        self.forget(client, || {});
+    }
+
+    fn forget(&self, client: &ClientShared, uncount: impl FnOnce()) {
         self.disown(client);
+        let was_killed = self.by_id.remove(&client.id).is_none();
+        let closing = was_killed.then(|| self.closing.lock());
+        uncount();
+        // Last, because it may send the reply to the client that killed this one.
+        drop(closing.and_then(|mut closing| closing.remove(&client.id)));
     }
 
     /// Counts what a connection takes by now; how much more that is. Its own thread calls this.

@@ -1,5 +1,6 @@
 //! How many connections there may be, for how long, and what each costs.
 
+mod control;
 mod messages;
 mod waiting;
 

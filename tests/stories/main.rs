@@ -5,6 +5,7 @@
 //! begins with its first line and speaks RESP2 unless it says HELLO 3.
 
 mod caching;
+mod invalidation_order;
 mod users;
 
 use std::collections::BTreeMap;

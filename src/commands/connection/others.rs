@@ -5,9 +5,10 @@ use std::sync::Arc;
 use super::describe::describe;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
-use crate::commands::{Args, Command, Ctx, Reply};
+use crate::commands::{Args, Command, Ctx, Reply, Within};
+use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
-use crate::state::control::Pause;
+use crate::state::control::{Pause, Waiting};
 use crate::state::{ClientFlags, ClientShared, Mail, Request, Server};
 
 pub const CLIENT_LIST: Command = Command::new(
@@ -180,10 +181,11 @@ pub const CLIENT_KILL: Command = Command::new(
 fn client_kill(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.left() == 1 {
         let filter = Filter { peer: Some(args.bytes()?), ..Filter::default() };
-        return match kill(cx, &filter) {
-            0 => Err(CmdError::text("ERR No such client")),
-            _ => Ok(Reply::Ok),
-        };
+        let found = find(cx, &filter);
+        if found.is_empty() {
+            return Err(CmdError::text("ERR No such client"));
+        }
+        return Ok(kill(cx, found, Value::ok()));
     }
     let mut filter = Filter { skip_me: true, ..Filter::default() };
     while let Some(token) = args.token() {
@@ -214,7 +216,9 @@ fn client_kill(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             _ => return Err(CmdError::Syntax),
         }
     }
-    Ok(Reply::Int(kill(cx, &filter)))
+    let found = find(cx, &filter);
+    let count = Value::Int(found.len() as i64);
+    Ok(kill(cx, found, count))
 }
 
 /// The least age, in seconds, of connections that are to go.
@@ -251,22 +255,39 @@ impl Filter<'_> {
     }
 }
 
-/// Kills what the filter matches; this connection only after its reply.
-fn kill(cx: &mut Ctx<'_>, filter: &Filter<'_>) -> i64 {
+/// The connections that the filter matches.
+fn find(cx: &Ctx<'_>, filter: &Filter<'_>) -> Vec<Arc<ClientShared>> {
     let (me, clients) = (cx.client.shared.id, &cx.server.clients);
     let matches = |client: &ClientShared| filter.matches(client, me, cx.now);
-    let found = match filter.id {
+    match filter.id {
         Some(id) => clients.get(id).into_iter().filter(|client| matches(client)).collect(),
         None => clients.those(matches),
-    };
-    for client in &found {
-        if client.id == me {
-            cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
-        } else {
-            client.post(Mail::Kill);
-        }
     }
-    found.len() as i64
+}
+
+/// Kills `victims` and sends `reply` when they are closed. This connection, if it is among them,
+/// closes after the reply.
+fn kill(cx: &mut Ctx<'_>, mut victims: Vec<Arc<ClientShared>>, reply: Value) -> Reply {
+    if let Some(own) = victims.iter().position(|victim| victim.id == cx.client.shared.id) {
+        victims.swap_remove(own);
+        cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
+    }
+    // The replication stream and the AOF cannot wait for a reply.
+    if victims.is_empty() || cx.client.is_trusted() {
+        cx.out.value(&reply);
+        cx.server.kill(&victims, None, reply);
+        return Reply::Written;
+    }
+    *cx.tickets += 1;
+    let waiting = Waiting { client: Arc::clone(&cx.client.shared), ticket: *cx.tickets };
+    cx.effects.awaiting = Some(waiting.ticket);
+    cx.server.kill(&victims, Some(waiting), reply);
+    // The rest of a transaction runs before the victims are closed.
+    let subscribes = |victim: &Arc<ClientShared>| victim.flags().contains(ClientFlags::SUBSCRIBED);
+    if cx.within == Within::Transaction && victims.iter().any(subscribes) {
+        cx.server.pubsub.drop_killed();
+    }
+    Reply::Later
 }
 
 pub const CLIENT_PAUSE: Command = Command::new(

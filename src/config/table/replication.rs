@@ -89,7 +89,8 @@ macro_rules! replication {
             /// ever.
             repl_backlog_ttl: u64 = 3_600, Int(0..=i64::MAX), AtRuntime;
 
-            /// Collect small writes to replicas into larger packets, for up to 40 ms.
+            /// Collect small writes to replicas into larger packets, for up to 40 ms. A change
+            /// applies to replicas that connect after it.
             repl_disable_tcp_nodelay: bool = false, YesNo, AtRuntime;
 
             /// Send a full copy straight to the replica, not through a file.

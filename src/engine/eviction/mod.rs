@@ -13,9 +13,10 @@ use crate::commands::follow;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::keyspace::{Criteria, Eviction, Evictor, Garbage, Order};
+use crate::resp::Encoder;
 use crate::spec::Event;
-use crate::state::Server;
 use crate::state::conditions::Condition;
+use crate::state::{Client, ClientFlags, Server};
 
 /// The allocator is asked again after this time when the limit is near: often enough that what the
 /// meter does not see stays small.
@@ -183,6 +184,16 @@ impl Bailiff {
         server.stats.evicted_keys.fetch_add(count as u64, std::sync::atomic::Ordering::Relaxed);
         dispose(server, settings, garbage);
         ended
+    }
+}
+
+/// Writes the invalidations for evicted keys ahead of the replies that the eviction made room for,
+/// as Redis does. In broadcasting mode they follow the replies, in Redis too.
+#[inline]
+pub(super) fn write_eviction_notices(client: &Client, out: &mut Encoder) {
+    let mode = client.flags.intersection(ClientFlags::TRACKING.union(ClientFlags::BROADCAST));
+    if mode == ClientFlags::TRACKING {
+        client.shared.take_pushes().iter().for_each(|push| out.value(push));
     }
 }
 

@@ -98,7 +98,7 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
             return Ok(0);
         }
         terms.apply(&mut group);
-        group.make_room(client, bailiff, &mut lent);
+        group.make_room(client, out, bailiff, &mut lent);
 
         let Group { steps, keys, exclusive, has_elements, .. } = &mut group;
         let caller = Caller { client, out, tickets, execution: execution.as_ref(), effects };

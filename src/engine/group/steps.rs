@@ -44,19 +44,20 @@ pub(super) fn run(
     keys: &[Key<'_>],
     clock: &Clock,
 ) -> Ran {
-    let is_logged = cx.followers.contains(Followers::LOGGED);
     let mut ran = Ran {
         taken: 0,
         paused: None,
         blocked: None,
         // What a source brings is made safe at its end, all at once.
-        need: need_of_writes(is_logged, cx.server, cx.settings)
+        need: need_of_writes(cx.followers.contains(Followers::LOGGED), cx.server, cx.settings)
             .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS)),
         replies: Replies::default(),
         now: cx.now,
         began: cx.began,
         view: cx.view.map(std::sync::Arc::as_ptr),
     };
+    // Checked under the locks: no command of a killed client follows the kill.
+    let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
     for step in steps {
         let (changes, written) = (cx.effects.changes, cx.out.len());
         if ran.need.is_some() {
@@ -83,6 +84,7 @@ pub(super) fn run(
             ran.replies.sends_after_keys();
             cx.effects.logged_to = Some(Reach::in_log(cx.server.log.end()));
         }
+        write_pushes(cx, &mut ran);
         if let Some(wanted) = cx.effects.wanted.take() {
             let command = step.command.expect("only a command can ask to wait");
             cx.client.set(ClientFlags::TIMED, wanted.deadline.is_some());
@@ -126,13 +128,22 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
     } else if cx.client.flags.intersects(AFTERMATH) {
         settle_flags(cx, mark, step);
     }
-    if !cx.effects.pushes.is_empty() {
-        // What the command brought about for its own connection comes after its reply.
-        for push in std::mem::take(&mut cx.effects.pushes) {
-            cx.out.value(&push);
-        }
-    }
     true
+}
+
+/// Writes the invalidations that a command caused for its own connection, after its reply. They
+/// are sent even if NOACK replaces that reply.
+#[inline]
+fn write_pushes(cx: &mut Ctx<'_>, ran: &mut Ran) {
+    if cx.effects.pushes.is_empty() {
+        return;
+    }
+    if ran.need.is_some() {
+        ran.replies.begin(cx.out);
+    }
+    for push in std::mem::take(&mut cx.effects.pushes) {
+        cx.out.value(&push);
+    }
 }
 
 /// The command, if nothing speaks against running it now.

@@ -29,7 +29,8 @@ impl Session {
                 self.out.raw_shared(reply);
                 self.drop_unwanted_reply(mark);
                 self.client.logged_to = self.client.logged_to.and(logged_to);
-                self.owed = logged_to.map(|reach| Owed { reach, replies: Replies::one(mark) });
+                let replies = Replies::one(mark).up_to(&self.out);
+                self.owed = logged_to.map(|reach| Owed { reach, replies });
             }
             Mail::Durable { ticket } if self.awaits_safety(ticket) => self.nudge(Nudge::Safe),
             Mail::Unblock { ticket, with_error }

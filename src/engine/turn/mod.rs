@@ -48,7 +48,8 @@ impl Session {
                 self.keep_back(worker, owed);
             }
             let leaves = self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY);
-            if self.killed || (leaves && !self.holds_output()) {
+            let awaits_reply = || self.holds_output() || matches!(self.wait, Some(Wait::Answer(_)));
+            if self.killed || (leaves && !awaits_reply()) {
                 return Progress::Closing;
             }
             if self.client.sync.is_some() {

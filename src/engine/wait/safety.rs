@@ -158,9 +158,9 @@ impl Replies {
         Replies { starts: smallvec![Start { at, otherwise: Some(NOT_ACKNOWLEDGED) }], end: None }
     }
 
-    /// The last one ends where the output does.
+    /// The last one ends where the output does, unless its end is known already.
     pub fn up_to(mut self, out: &Encoder) -> Replies {
-        self.end = Some(out.mark());
+        self.end.get_or_insert(out.mark());
         self
     }
 

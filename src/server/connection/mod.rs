@@ -125,6 +125,9 @@ impl Connection {
         client.close_mailbox();
         // Before the other end can notice: it may come again at once, and there is room for it.
         server.clients.remove(&client);
+        if self.progress == Progress::Closing {
+            self.stream.close();
+        }
         None
     }
 
@@ -235,6 +238,9 @@ impl Connection {
         self.progress = self.session.run(&mut self.desk.worker.borrow_mut());
         self.session.give_buffers_back(&mut spares);
         drop(spares);
+        if self.progress == Progress::Closing {
+            self.stream.cork();
+        }
         self.is_held_up();
     }
 
@@ -292,7 +298,7 @@ impl Connection {
     fn puts_off(&mut self, cx: &Context<'_>) -> bool {
         let news = !self.session.out().is_empty() && self.backlog.is_none();
         let waits = self.released || self.session.holds_output();
-        self.put_off = news && !waits && !self.put_off;
+        self.put_off = news && !waits && self.progress != Progress::Closing && !self.put_off;
         if self.put_off {
             cx.waker().wake_by_ref();
         }

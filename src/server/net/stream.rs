@@ -1,10 +1,12 @@
 //! A connection that a thread's runtime looks after.
 
 use std::io::{self, IoSlice};
+use std::net::Shutdown;
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -65,6 +67,34 @@ impl Stream {
             worker: 0,
             unix_socket: matches!(self, Stream::Unix(_)),
             loopback: peer.is_local(),
+        }
+    }
+
+    /// Turns Nagle's algorithm off or on. A Unix socket has none.
+    ///
+    /// # Errors
+    /// If the connection is gone.
+    pub(in crate::server) fn set_nodelay(&self, nodelay: bool) -> io::Result<()> {
+        match self {
+            Stream::Tcp(stream) => stream.set_nodelay(nodelay),
+            Stream::Unix(_) => Ok(()),
+        }
+    }
+
+    /// Holds the last, partial segment of the output back until [`Stream::close`], so that the peer
+    /// receives the last reply and the end of the stream together.
+    pub(in crate::server) fn cork(&self) {
+        if let Stream::Tcp(stream) = self {
+            // Without the cork the reply is only sent earlier.
+            drop(SockRef::from(stream).set_tcp_cork(true));
+        }
+    }
+
+    /// Sends the corked output and closes. Closing alone would discard that output if the peer's
+    /// input is unread.
+    pub(in crate::server) fn close(self) {
+        if let Stream::Tcp(stream) = &self {
+            drop(SockRef::from(stream).shutdown(Shutdown::Write));
         }
     }
 

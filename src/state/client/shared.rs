@@ -45,6 +45,7 @@ pub struct ClientShared {
     /// What the registry has counted for it, unless it is no longer counted.
     pub(in crate::state) weight: AtomicU64,
     pub(in crate::state) disowned: AtomicBool,
+    killed: AtomicBool,
     pub details: Mutex<ClientDetails>,
     mailbox: Mailbox,
 }
@@ -125,6 +126,7 @@ impl ClientShared {
             redirect_told: AtomicBool::new(false),
             weight: AtomicU64::new(0),
             disowned: AtomicBool::new(false),
+            killed: AtomicBool::new(false),
             details: Mutex::new(details),
             mailbox: Mailbox::default(),
         }
@@ -157,6 +159,17 @@ impl ClientShared {
     #[must_use]
     pub fn flags(&self) -> ClientFlags {
         ClientFlags::from_bits_truncate(self.flags.load(Ordering::Relaxed))
+    }
+
+    pub(in crate::state) fn mark_killed(&self) {
+        self.killed.store(true, Ordering::Release);
+    }
+
+    /// Whether another client has killed the connection; it starts no command from then on.
+    #[inline]
+    #[must_use]
+    pub fn is_killed(&self) -> bool {
+        self.killed.load(Ordering::Acquire)
     }
 
     /// Leaves a message and wakes the connection's task; a closed connection drops it.

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use super::watches::Name;
 use super::{ClientShared, Mail};
 use crate::replication::Reach;
-use crate::resp::{OwnedRequest, Proto};
+use crate::resp::{OwnedRequest, Proto, Value};
 use crate::spec::CmdError;
 use crate::types::Kind;
 
@@ -79,13 +79,16 @@ impl Place {
 pub struct Served {
     pub waiter: Arc<Waiter>,
     pub reply: Bytes,
+    /// Invalidations that must not overtake the reply, each with its recipient.
+    pub pushes: Vec<(Arc<ClientShared>, Arc<Value>)>,
 }
 
 impl Served {
     /// Sends the reply. `logged_to`: how far the log goes that has what the command brought about.
     pub fn send(self, logged_to: Option<Reach>) {
-        let Served { waiter, reply } = self;
+        let Served { waiter, reply, pushes } = self;
         waiter.client.post(Mail::Served { ticket: waiter.ticket, reply, logged_to });
+        pushes.into_iter().for_each(|(client, push)| client.post(Mail::Push(push)));
     }
 }
 

@@ -7,7 +7,14 @@ use super::reading::Reading;
 use crate::state::ClientFlags;
 
 pub(super) const FIGURES: &[Figure] = &[
-    gauge("connected_clients", "Connections of clients.", |it| it.server.clients.count().into()),
+    gauge(
+        "connected_clients",
+        "Connections of clients and of the primary, not of replicas.",
+        |it| {
+            let Clients { primaries, replicas, .. } = it.clients();
+            (it.server.clients.count_alive() + primaries).saturating_sub(*replicas).into()
+        },
+    ),
     gauge("cluster_connections", "Links to other nodes of the cluster: two to each.", |it| {
         it.view.map_or(0, |view| 2 * view.nodes.len().saturating_sub(1)).into()
     }),
@@ -36,6 +43,8 @@ pub(super) struct Clients {
     output_max: u64,
     blocked: u64,
     timed: u64,
+    primaries: usize,
+    replicas: usize,
 }
 
 impl Clients {
@@ -45,6 +54,8 @@ impl Clients {
             sum.input_max = client.query_capacity.load(Ordering::Relaxed).max(sum.input_max);
             sum.output_max = client.output_bytes.load(Ordering::Relaxed).max(sum.output_max);
             let flags = client.flags();
+            sum.primaries += usize::from(flags.contains(ClientFlags::PRIMARY));
+            sum.replicas += usize::from(flags.contains(ClientFlags::REPLICA));
             let waits_for_keys = flags.contains(ClientFlags::UNBLOCKABLE);
             let is_postponed = flags.contains(ClientFlags::BLOCKED.union(ClientFlags::POSTPONED));
             sum.blocked += u64::from(waits_for_keys || is_postponed);

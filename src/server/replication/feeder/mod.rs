@@ -115,6 +115,9 @@ pub(in crate::server) async fn feed(
         place: RefCell::default(),
         dataset: server.memory.load().allocated,
     };
+    if let Err(error) = stream.set_nodelay(!server.settings.load().repl_disable_tcp_nodelay) {
+        tracing::warn!(client = client.id, %error, "could not apply repl-disable-tcp-nodelay");
+    }
     let (mut read, mut write) = split(stream);
     let end = tokio::select! {
         biased;
@@ -214,5 +217,42 @@ impl Feeder<'_> {
     async fn write(&self, write: &mut WriteHalf<Stream>, bytes: &[u8]) -> Result<(), End> {
         let is_alive = |patience| unix_millis().since(self.heard.get()) <= patience;
         Ok(send(self.server, write, bytes, is_alive).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::config::Settings;
+    use crate::engine::testing::Local;
+    use crate::server::net::Socket;
+    use crate::server::replication::ReplicationThread;
+    use crate::state::Client;
+    use crate::state::client::Origin;
+
+    #[test]
+    fn replica_connection_follows_repl_disable_tcp_nodelay() {
+        for disables in [false, true] {
+            let settings = Settings { repl_disable_tcp_nodelay: disables, ..Settings::default() };
+            let server = Local::with_settings(settings).server;
+            let thread = ReplicationThread::start(Arc::clone(&server)).expect("a thread");
+            let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+            let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("open");
+            socket.set_nonblocking(true).and(socket.set_nodelay(disables)).expect("options");
+            let observed = socket.try_clone().expect("a descriptor");
+            let shared = Arc::new(ClientShared::new(9, Origin::here(), Millis(1)));
+            shared.post(Mail::Kill);
+            let mut session = Session::new(Client::new(shared, true));
+            session.client.sync = Some(Ask::Legacy);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.expect("a runtime").block_on(async {
+                let stream = Socket::Tcp(socket).attach().expect("attached");
+                feed(stream, session, &server, thread.replicator()).await;
+            });
+            thread.stop();
+            assert_eq!(observed.nodelay().expect("an option"), !disables);
+        }
     }
 }
