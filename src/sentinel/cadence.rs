@@ -4,7 +4,6 @@ use super::context::{Context, HELLO_CHANNEL};
 use super::exchange::{Action, ConnectionId};
 use super::failover::State;
 use super::group::Group;
-use super::info::Role;
 use super::instance::{Instance, InstanceId, Kind, Move};
 use super::links::{Channel, Question};
 use crate::base::Millis;
@@ -12,7 +11,7 @@ use crate::base::Millis;
 /// How often an instance is asked for INFO that a failover waits for.
 const HURRY: Millis = Millis(100);
 /// The same for one with which something is going on.
-const CLOSER_LOOK: Millis = Millis::from_secs(1);
+pub(super) const CLOSER_LOOK: Millis = Millis::from_secs(1);
 
 impl Group {
     /// Keeps the connections to an instance, and asks and tells it what is due.
@@ -26,7 +25,7 @@ impl Group {
         }
         if port > 0 && cx.links.get(link).may_connect(now, &cx.timing) {
             let host = &member.address.host;
-            for connection in cx.links.connect(link, now) {
+            for connection in cx.links.connect(link, host, now) {
                 cx.out.push(Action::Connect { connection, host: host.clone(), port });
             }
         }
@@ -60,7 +59,9 @@ impl Group {
             return false;
         }
         let Some(at) = member.report.at else { return true };
-        self.is_outdated(member) || cx.now.since(at) > self.info_period(cx, member)
+        !member.is_identified(cx)
+            || self.is_outdated(member)
+            || cx.now.since(at) > self.info_period(cx, member)
     }
 
     /// Whether what a replica said is from before its primary went down, or before a failover that
@@ -74,19 +75,22 @@ impl Group {
 
     fn info_period(&self, cx: &Context, member: &Instance) -> Millis {
         if member.kind == Kind::Primary {
-            return cx.timing.info_period;
+            // A repair relies on a recent report from the primary.
+            let is_repairing = self.of_kind(Kind::Replica).any(|it| self.needs_repair(cx, it));
+            return match is_repairing || self.awaits_names {
+                true => CLOSER_LOOK.min(cx.timing.info_period),
+                false => cx.timing.info_period,
+            };
         }
         let is_moving = matches!(member.moving, Move::Told(_) | Move::Begun);
         let is_promoted = self.failover.as_ref().is_some_and(|failover| {
             failover.state == State::WaitPromotion && failover.chosen == Some(member.id)
         });
-        if is_moving || is_promoted || member.is_replaced {
+        if is_moving || is_promoted || (member.is_replaced && !member.is_refusal_logged) {
             return HURRY;
         }
         let report = &member.report;
-        let follows = report.primary.as_ref();
-        let is_astray = report.role == Role::Primary
-            || follows.is_some_and(|primary| !cx.names.is_same(primary, self.address()));
+        let is_astray = self.needs_repair(cx, member);
         let is_busy = self.primary().is_down() || self.agreed_down.is_some();
         match is_busy || self.failover.is_some() || is_astray || !report.is_in_step {
             true => CLOSER_LOOK.min(cx.timing.info_period),

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::address::{Address, Names};
+use super::address::{Address, Names, is_ip, is_valid_host};
 use super::event::{Event, Level};
 use super::exchange::{Action, ConnectionId};
 use super::instance::{Instance, InstanceId, Kind};
 use super::links::{Channel, LinkId, Links, Owner, Question};
 use super::options::Globals;
+use super::saves::Saves;
 use super::scripts::Scripts;
 use super::timing::Timing;
 use crate::base::{Epoch, Millis, NodeId, Rng};
@@ -17,8 +18,8 @@ use crate::base::{Epoch, Millis, NodeId, Rng};
 /// The channel on which sentinels find each other.
 pub(super) const HELLO_CHANNEL: &str = "__sentinel__:hello";
 
-/// No epoch beyond is believed: whoever says so is mistaken, and there have to be later ones.
-pub(super) const EPOCH_MAX: Epoch = Epoch(1 << 62);
+/// The highest valid epoch, in messages and in the file. Replies carry epochs as signed integers.
+pub(super) const EPOCH_MAX: Epoch = Epoch(3 << 61);
 
 /// Names looked up at the same time.
 const LOOKUPS_MAX: usize = 64;
@@ -58,7 +59,11 @@ pub(super) struct Context {
     pub crashes: Vec<SimulatedCrash>,
     /// Since when this sentinel judges nothing, having slept.
     pub tilt_since: Option<Millis>,
+    /// How long this process recently stalled. Replies may have waited unread for that long.
+    pub stall: Millis,
+    /// The state is saved before the actions of this step are performed.
     pub must_save: bool,
+    pub saves: Saves,
     /// The latest save failed: nothing may rely on it.
     pub is_unsaved: bool,
     pub out: Vec<Action>,
@@ -81,7 +86,9 @@ impl Context {
             scripts: Scripts::default(),
             crashes: Vec::new(),
             tilt_since: None,
+            stall: Millis::ZERO,
             must_save: true,
+            saves: Saves::default(),
             is_unsaved: false,
             out: Vec::new(),
             last_instance: 0,
@@ -103,17 +110,15 @@ impl Context {
     /// Whether a host that others have named can be told from others. A name has to be looked up
     /// first, and is then heard of again.
     pub fn can_use(&mut self, host: &str) -> bool {
-        if self.names.knows(host) {
-            return true;
+        if self.names.needs_lookup(host, self.now) {
+            self.look_up(host);
         }
-        self.look_up(host);
-        false
+        self.names.knows(host)
     }
 
     /// Has a name looked up, if names are allowed; whether the answer will come.
     pub fn look_up(&mut self, name: &str) -> bool {
-        let is_name = !name.is_empty() && name.len() <= 255;
-        if !self.globals.resolve_hostnames || !is_name {
+        if !self.globals.resolve_hostnames || !is_valid_host(name) || is_ip(name) {
             return false;
         }
         if self.lookups.contains(name) {
@@ -127,11 +132,9 @@ impl Context {
         true
     }
 
-    pub fn looked_up(&mut self, name: &str, ip: Option<&str>) {
+    pub fn looked_up(&mut self, name: &str, ips: Vec<String>) {
         self.lookups.remove(name);
-        if let Some(ip) = ip {
-            self.names.learn(name, ip);
-        }
+        self.names.resolved(name, ips, self.now);
     }
 
     pub fn close(&mut self, connections: Vec<ConnectionId>) {
@@ -142,6 +145,17 @@ impl Context {
     /// Closes a link's connections; new ones are opened at once.
     pub fn reconnect(&mut self, link: LinkId) {
         let open = self.links.disconnect(link);
+        self.close(open);
+    }
+
+    /// Closes a link's connections as if they had failed: new ones are opened after a pause.
+    pub fn hang_up(&mut self, link: LinkId) {
+        let link = self.links.get(link);
+        let open = link.commands.iter().chain(&link.messages).map(|open| open.id);
+        let open: Vec<ConnectionId> = open.collect();
+        for connection in &open {
+            self.links.lost(*connection, Some(self.now));
+        }
         self.close(open);
     }
 
@@ -186,23 +200,29 @@ impl Context {
                     let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                     self.ask(link, Question::Other, &words);
                 }
+                if self.links.get(link).is_to_sentinel() {
+                    self.ask(link, Question::Identity, &[b"SENTINEL", b"myid"]);
+                }
                 self.ask(link, Question::Ping, &[&name_of("PING")]);
             }
         }
     }
 
-    /// A new instance with a link of its own.
+    /// A new server of a group, with a link of its own.
     pub fn new_instance(&mut self, kind: Kind, group: &str, address: Address) -> Instance {
-        let owner = match kind {
-            Kind::Sentinel => Owner::Sentinel,
-            Kind::Primary | Kind::Replica => Owner::Node { group: group.to_owned() },
-        };
-        let link = self.links.add(owner, self.now);
+        let link = self.links.add(Owner::Node { group: group.to_owned() }, self.now);
         self.new_instance_on(kind, address, link)
     }
 
-    /// A new instance on a link that is there.
-    pub fn new_instance_on(&mut self, kind: Kind, address: Address, link: LinkId) -> Instance {
+    /// Another sentinel as a member of one group. All groups share one link to it.
+    pub fn new_sentinel(&mut self, id: &str, address: Address) -> Instance {
+        let link = self.links.share(id, self.now);
+        let mut sentinel = self.new_instance_on(Kind::Sentinel, address, link);
+        sentinel.run_id = Some(id.to_owned());
+        sentinel
+    }
+
+    fn new_instance_on(&mut self, kind: Kind, address: Address, link: LinkId) -> Instance {
         self.last_instance += 1;
         Instance::new(InstanceId(self.last_instance), kind, address, link, self.now)
     }

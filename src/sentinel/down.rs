@@ -32,7 +32,8 @@ impl Group {
     /// Whether an instance is of no use now.
     pub fn seems_down(&self, cx: &Context, member: &Instance) -> bool {
         let down_after = self.options.down_after;
-        if cx.links.get(member.link).silence(cx.now) > down_after {
+        let allowance = if member.is_down() { Millis::ZERO } else { cx.stall };
+        if cx.links.get(member.link).silence(cx.now) > down_after + allowance {
             return true;
         }
         // A primary that says for long that it is a replica is of no use to anybody.

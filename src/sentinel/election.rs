@@ -1,12 +1,22 @@
 //! Which sentinel replaces a primary: the one that most of them voted for, once in each epoch.
+//!
+//! All groups share one current epoch, but votes are per group, as terms are in Raft. A sentinel
+//! therefore grants a vote even if elections in other groups have moved the current epoch on.
+//! `redis-sentinel` refuses such a request; the candidate then tries again in a new epoch.
+//!
+//! A candidate repeats its request every ask period until its failover ends. The others treat
+//! these requests as its heartbeat, and start no election of their own while they arrive.
 
 use std::collections::BTreeMap;
 
+use super::address::Address;
 use super::context::{Context, EPOCH_MAX};
 use super::event::Level;
 use super::group::Group;
-use super::instance::{InstanceId, Kind};
+use super::instance::{Instance, InstanceId, Kind};
 use super::links::Question;
+use super::machine::Machine;
+use crate::base::id::ID_TEXT_LEN;
 use crate::base::{Epoch, Millis};
 use crate::resp::Value;
 
@@ -15,32 +25,88 @@ const DESYNC_MAX: u64 = 1000;
 
 /// Opinions are forgotten after so many periods in which they are asked for.
 const OPINION_PERIODS: u64 = 5;
+/// Ask periods without a request or a reply after which another sentinel counts as silent.
+const SILENT_PERIODS: u64 = 3;
+/// Lost elections that are retried at once. After these, the pause doubles each time.
+const QUICK_RETRIES: u32 = 20;
+
+/// A peer can raise the epoch to this value with one message, and beyond it only by `EPOCH_STEP`
+/// for each message. Using up the epochs that remain would take 2^41 messages.
+const EPOCH_JUMP_MAX: Epoch = Epoch(1 << 62);
+const EPOCH_STEP: u64 = 1 << 20;
+
+fn silence_limit(cx: &Context) -> Millis {
+    Millis(cx.timing.ask_period.0.saturating_mul(SILENT_PERIODS)) + cx.stall
+}
+
+/// A sentinel's answer to IS-MASTER-DOWN-BY-ADDR.
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    pub is_down: bool,
+    /// The latest vote, if one was requested.
+    pub leader: Option<String>,
+    pub leader_epoch: Epoch,
+}
+
+impl Machine {
+    /// Reports on the primary at an address, and handles a candidate's request for a vote.
+    ///
+    /// The request does not name a group. If several groups have their primary at that address,
+    /// the vote is given in all of them or in none.
+    pub(super) fn verdict(&mut self, primary: &Address, request: Option<(&str, Epoch)>) -> Verdict {
+        let cx = &mut self.cx;
+        let groups = self.groups.values_mut();
+        let mut groups: Vec<&mut Group> =
+            groups.filter(|group| cx.names.was_same(&group.primary().address, primary)).collect();
+        let is_current = |group: &&mut Group| cx.names.is_same(&group.primary().address, primary);
+        if groups.iter().any(is_current) {
+            groups.retain(is_current);
+        }
+        let is_down = cx.tilt_since.is_none() && groups.iter().any(|it| it.primary().is_down());
+        let Some((candidate, epoch)) = request else {
+            return Verdict { is_down, ..Verdict::default() };
+        };
+        let may_vote = groups.iter().all(|group| group.may_vote_in(epoch));
+        for group in &mut groups {
+            if group.adopt(cx, epoch) && may_vote {
+                group.vote(cx, candidate, epoch);
+            }
+            if epoch == group.leader_epoch && epoch > group.config_epoch {
+                group.rival_seen = Some(cx.now);
+            }
+        }
+        let latest = groups.iter().max_by_key(|group| group.leader_epoch);
+        let (leader, leader_epoch) =
+            latest.map(|group| (group.leader.clone(), group.leader_epoch)).unwrap_or_default();
+        Verdict { is_down, leader, leader_epoch }
+    }
+}
 
 impl Group {
-    /// Gives this sentinel's vote for an epoch, unless it has voted in it or knows a later one.
+    fn may_vote_in(&self, epoch: Epoch) -> bool {
+        epoch > self.leader_epoch.max(self.config_epoch)
+    }
+
+    /// Gives this sentinel's vote in an epoch that is later than that of its previous vote.
     pub fn vote(&mut self, cx: &mut Context, candidate: &str, epoch: Epoch) {
-        if epoch > EPOCH_MAX {
-            return;
-        }
-        self.adopt(cx, epoch);
-        if self.leader_epoch >= epoch || cx.epoch > epoch {
-            return;
-        }
         (self.leader, self.leader_epoch) = (Some(candidate.to_owned()), epoch);
-        cx.must_save = true;
+        cx.save_epoch(epoch);
         self.tell_text(cx, Level::Warning, "+vote-for-leader", format!("{candidate} {epoch}"));
         if candidate != cx.my_id.to_string() {
+            self.step_down(cx);
             self.put_off(cx);
         }
     }
 
-    /// Takes over a later epoch that somebody knows.
-    pub fn adopt(&mut self, cx: &mut Context, epoch: Epoch) {
+    /// Raises the current epoch towards `epoch`. Returns whether it has reached that epoch.
+    pub fn adopt(&mut self, cx: &mut Context, epoch: Epoch) -> bool {
         if epoch > cx.epoch && epoch <= EPOCH_MAX {
-            cx.epoch = epoch;
-            cx.must_save = true;
-            self.tell_text(cx, Level::Warning, "+new-epoch", epoch.to_string());
+            cx.epoch = epoch.min(Epoch(cx.epoch.max(EPOCH_JUMP_MAX).0 + EPOCH_STEP));
+            cx.save_epoch(cx.epoch);
+            let text = cx.epoch.to_string();
+            self.tell_text(cx, Level::Warning, "+new-epoch", text);
         }
+        epoch <= cx.epoch
     }
 
     /// Somebody tries to replace the primary now: this sentinel's next attempt waits.
@@ -77,15 +143,88 @@ impl Group {
         votes.find(|(_, votes)| *votes >= self.votes_needed()).map(|(leader, _)| leader)
     }
 
-    /// Whether enough have voted in an epoch, but for so many candidates that none can win.
-    pub fn is_split(&self, cx: &Context, epoch: Epoch) -> bool {
-        let votes = self.votes_in(epoch);
-        let undecided = self.of_kind(Kind::Sentinel).filter(|other| {
-            other.opinion.leader_epoch < epoch && cx.links.get(other.link).is_open()
-        });
-        let most = votes.values().max().copied().unwrap_or(0);
+    /// Whether another sentinel has not voted in an epoch, and is expected to.
+    fn is_undecided(cx: &Context, other: &Instance, epoch: Epoch) -> bool {
+        let opinion = &other.opinion;
+        let is_there = cx.links.get(other.link).is_open() && !other.is_down();
+        is_there && opinion.leader_epoch < epoch && opinion.answered_election < epoch
+    }
+
+    fn undecided(&self, cx: &Context, epoch: Epoch) -> usize {
+        self.of_kind(Kind::Sentinel).filter(|other| Group::is_undecided(cx, other, epoch)).count()
+    }
+
+    /// Whether enough sentinels have answered this candidate to show that it cannot win.
+    pub fn has_lost(&self, cx: &Context, epoch: Epoch) -> bool {
+        let own = self.votes_in(epoch).get(&*cx.my_id.to_string()).copied().unwrap_or(0);
+        let others = self.of_kind(Kind::Sentinel);
+        let answers = others.filter(|other| other.opinion.answered_election >= epoch).count();
         let needed = self.votes_needed();
-        votes.values().sum::<usize>() >= needed && most + undecided.count() < needed
+        1 + answers >= needed && own + self.undecided(cx, epoch) < needed
+    }
+
+    /// The latest epoch in which any sentinel is known to have voted for this group.
+    fn latest_election(&self) -> Epoch {
+        let others = self.of_kind(Kind::Sentinel).map(|other| other.opinion.leader_epoch);
+        others.fold(self.leader_epoch, Epoch::max)
+    }
+
+    /// Whether another sentinel has won the latest election, or still can.
+    fn can_rival_win(&self, cx: &Context) -> bool {
+        let epoch = self.latest_election();
+        let mut votes = self.votes_in(epoch);
+        votes.remove(&*cx.my_id.to_string());
+        let undecided = self.undecided(cx, epoch) + usize::from(self.leader_epoch < epoch);
+        votes.values().any(|votes| votes + undecided >= self.votes_needed())
+    }
+
+    /// Whether enough have voted in the latest election, but for so many candidates that none wins.
+    fn is_split(&self, cx: &Context) -> bool {
+        let votes: usize = self.votes_in(self.latest_election()).values().sum();
+        let has_leader = self.leader_of(self.latest_election()).is_some();
+        votes >= self.votes_needed() && !has_leader && !self.can_rival_win(cx)
+    }
+
+    /// Schedules the next attempt after this sentinel has not been elected.
+    pub fn retry_election(&mut self, cx: &mut Context) {
+        self.lost_elections = self.lost_elections.saturating_add(1);
+        self.rival_seen = self.can_rival_win(cx).then_some(cx.now);
+        if self.rival_seen.is_some() {
+            return self.put_off(cx);
+        }
+        let backoff = match self.lost_elections.checked_sub(QUICK_RETRIES) {
+            Some(doublings) => Millis::from_secs(1 << doublings.min(5)),
+            None => Millis::ZERO,
+        };
+        self.try_after(cx, backoff);
+    }
+
+    /// Whether this sentinel may start an election now. It stops waiting for another candidate
+    /// that has lost or has gone silent.
+    pub fn may_campaign(&mut self, cx: &mut Context) -> bool {
+        if let Some(seen) = self.rival_seen {
+            // Without a replica to promote, the sentinels would only take turns at giving up.
+            let is_gone = cx.now.since(seen) > silence_limit(cx)
+                && (self.agreed_down.is_none() || self.select_replica(cx).is_some());
+            if is_gone || self.is_split(cx) {
+                let soon = cx.now + Millis(cx.rng.below(DESYNC_MAX));
+                (self.rival_seen, self.not_before) = (None, self.not_before.min(Some(soon)));
+            }
+        }
+        // A minority does not retry. When its partition ends, it first has to look at the primary.
+        if self.lost_elections > 0 && self.agreed_down.is_some() && !self.has_voters(cx) {
+            self.not_before = self.not_before.max(Some(cx.now + silence_limit(cx)));
+        }
+        self.not_before.is_none_or(|at| cx.now >= at)
+    }
+
+    /// Whether enough sentinels for an election reply, and watch the same primary.
+    fn has_voters(&self, cx: &Context) -> bool {
+        let is_voter = |other: &&Instance| {
+            let replies = other.opinion.at.is_some_and(|at| cx.now.since(at) <= silence_limit(cx));
+            replies && !self.disagrees(cx, other)
+        };
+        1 + self.of_kind(Kind::Sentinel).filter(is_voter).count() >= self.votes_needed()
     }
 
     /// More than half of all sentinels that are known, this one and those that are down included.
@@ -99,45 +238,61 @@ impl Group {
     pub fn ask_others(&mut self, cx: &mut Context, at_once: bool) {
         let (now, period) = (cx.now, cx.timing.ask_period);
         let lifetime = Millis(period.0.saturating_mul(OPINION_PERIODS));
-        let (epoch, candidate) = match &self.failover {
-            Some(failover) => (failover.epoch, cx.my_id.to_string()),
-            None => (cx.epoch, "*".to_owned()),
-        };
-        let primary = self.primary().address.clone();
-        let question = Question::Opinion { group: self.name.clone() };
+        let election = self.failover.as_ref().map(|failover| failover.epoch);
+        let is_wanted = self.primary().is_down() || self.is_campaigning();
         for id in self.ids(Kind::Sentinel) {
-            let is_wanted = self.primary().is_down();
             let other = self.get_mut(id);
-            let age = other.opinion.at.map(|at| now.since(at));
+            let (link, opinion) = (other.link, &mut other.opinion);
+            let age = opinion.at.map(|at| now.since(at));
             if age.is_some_and(|age| age > lifetime) {
-                other.opinion.is_down = false;
-                other.opinion.leader = None;
+                opinion.is_down = false;
+                opinion.leader = None;
             }
-            let link = cx.links.get(other.link);
-            let is_asked = link.is_asked(&question) || age.is_some_and(|age| age < period);
-            if is_wanted && (at_once || !is_asked) {
-                let (port, epoch) = (primary.port.to_string(), epoch.to_string());
-                let host = cx.shown(&primary);
-                let arguments = [host.as_str(), &port, &epoch, &candidate].map(str::as_bytes);
-                let mut command: Vec<&[u8]> = vec![b"SENTINEL", b"is-master-down-by-addr"];
-                command.extend(arguments);
-                cx.say(other.link, question.clone(), &command);
+            if !is_wanted {
+                continue;
+            }
+            let connection = cx.links.get(link).connection();
+            let is_asked = opinion.pending_on == connection || age.is_some_and(|age| age < period);
+            if (at_once || !is_asked) && self.ask_opinion(cx, id, election) {
+                self.get_mut(id).opinion.pending_on = connection;
             }
         }
     }
 
-    /// What another sentinel thinks of the primary.
-    pub fn heard_opinion(&mut self, cx: &mut Context, id: InstanceId, reply: &Value) {
-        let Some([Value::Int(is_down), leader, Value::Int(epoch)]) = reply.items() else { return };
-        let Some(leader) = leader.text().and_then(|text| std::str::from_utf8(text).ok()) else {
-            return;
+    fn ask_opinion(&self, cx: &mut Context, id: InstanceId, election: Option<Epoch>) -> bool {
+        let (epoch, candidate) = match election {
+            Some(epoch) => (epoch, cx.my_id.to_string()),
+            // No vote is ever given in epoch 0: this request only reads the latest vote.
+            None if self.rival_seen.is_some() => (Epoch(0), cx.my_id.to_string()),
+            None => (cx.epoch, "*".to_owned()),
         };
+        let primary = &self.primary().address;
+        let (host, port, epoch) = (cx.shown(primary), primary.port.to_string(), epoch.to_string());
+        let command = ["SENTINEL", "is-master-down-by-addr", &host, &port, &epoch, &candidate];
+        let group = self.name.clone();
+        let question = Question::Opinion { group, primary: self.primary, election };
+        cx.say(self.get(id).link, question, &command.map(str::as_bytes))
+    }
+
+    /// Handles another sentinel's reply about the primary, and to the vote request in `election`.
+    pub fn heard_opinion(
+        &mut self,
+        cx: &mut Context,
+        id: InstanceId,
+        election: Option<Epoch>,
+        reply: &Value,
+    ) {
+        let Some([Value::Int(is_down), leader, Value::Int(epoch)]) = reply.items() else { return };
+        let leader = leader.text().filter(|text| text.len() <= ID_TEXT_LEN);
+        let Some(leader) = leader.and_then(|text| std::str::from_utf8(text).ok()) else { return };
+        let epoch = Epoch(u64::try_from(*epoch).unwrap_or(0));
+        let is_plausible = self.adopt(cx, epoch);
         let opinion = &mut self.get_mut(id).opinion;
         opinion.at = Some(cx.now);
         opinion.is_down = *is_down == 1;
-        if leader != "*" {
-            opinion.leader = Some(leader.to_owned());
-            opinion.leader_epoch = Epoch(u64::try_from(*epoch).unwrap_or(0));
+        opinion.answered_election = election.unwrap_or(opinion.answered_election);
+        if leader != "*" && is_plausible {
+            (opinion.leader, opinion.leader_epoch) = (Some(leader.to_owned()), epoch);
         }
         self.go_on(cx);
     }

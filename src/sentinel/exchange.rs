@@ -49,10 +49,10 @@ pub enum Input {
         connection: ConnectionId,
         reply: Value,
     },
-    /// What a name means; `None` if that cannot be found out.
+    /// The addresses of a name; none if the lookup failed.
     Resolved {
         name: String,
-        ip: Option<String>,
+        ips: Vec<String>,
     },
     Asked {
         by: Asker,

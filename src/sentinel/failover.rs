@@ -1,10 +1,9 @@
 //! Replacing a primary, from the first attempt to the last replica that follows the new one.
 
-use super::address::Address;
-use super::context::{Context, SimulatedCrash};
+use super::context::{Context, EPOCH_MAX, SimulatedCrash};
 use super::event::Level;
 use super::group::Group;
-use super::instance::{InstanceId, Kind, Move};
+use super::instance::{Instance, InstanceId, Kind, Move};
 use super::links::Question;
 use super::words::Candidate;
 use crate::base::{Epoch, Millis};
@@ -42,8 +41,19 @@ impl State {
     }
 }
 
+/// The reason for an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    PrimaryDown,
+    Operator,
+    /// Sentinels name different primaries under one config epoch. The winner promotes no replica:
+    /// it announces its primary under the epoch of the election.
+    Tie,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Failover {
+    cause: Cause,
     pub state: State,
     /// Since when it is in this state.
     since: Millis,
@@ -68,22 +78,44 @@ impl Failover {
 }
 
 impl Group {
-    /// Tries to replace a primary that enough sentinels hold for down.
+    /// Starts an election if enough sentinels report the primary down, or to break a tie.
     pub fn start_if_needed(&mut self, cx: &mut Context) {
-        let waits = self.not_before.is_some_and(|at| cx.now < at);
-        if self.agreed_down.is_some() && self.failover.is_none() && !waits && !cx.is_unsaved {
-            self.start_failover(cx, false);
+        if self.failover.is_some() || cx.is_unsaved {
+            return;
+        }
+        let cause = match self.agreed_down {
+            Some(_) => Cause::PrimaryDown,
+            None if self.should_break_tie(cx) => Cause::Tie,
+            None => {
+                self.lost_elections = 0;
+                return;
+            }
+        };
+        if self.may_campaign(cx) {
+            self.start(cx, cause);
         }
     }
 
-    /// Begins a failover in an epoch of its own, and votes for itself.
-    pub fn start_failover(&mut self, cx: &mut Context, is_forced: bool) {
-        let epoch = cx.epoch.next();
+    /// Starts a failover on an operator's command, without waiting for votes.
+    pub fn force_failover(&mut self, cx: &mut Context) {
+        self.start(cx, Cause::Operator);
+    }
+
+    /// Begins an attempt in an epoch of its own, and votes for itself.
+    fn start(&mut self, cx: &mut Context, cause: Cause) {
+        if cx.epoch >= EPOCH_MAX {
+            return;
+        }
+        let (epoch, is_forced) = (cx.epoch.next(), cause == Cause::Operator);
         self.adopt(cx, epoch);
-        self.tell(cx, Level::Warning, "+try-failover", self.primary);
+        let name = if cause == Cause::Tie { "+try-tie-break" } else { "+try-failover" };
+        self.tell(cx, Level::Warning, name, self.primary);
+        self.rival_seen = None;
+        self.forced_epoch = is_forced.then_some(epoch).or(self.forced_epoch);
         self.put_off(cx);
         let (state, since, begun) = (State::WaitStart, cx.now, cx.now);
         self.failover = Some(Failover {
+            cause,
             state,
             since,
             begun,
@@ -137,22 +169,51 @@ impl Group {
         self.failover = None;
     }
 
+    /// Whether this sentinel is collecting votes.
+    pub fn is_campaigning(&self) -> bool {
+        self.failover.as_ref().is_some_and(|it| it.state == State::WaitStart && !it.is_forced)
+    }
+
+    /// Gives way to the candidate of a later epoch, unless a replica has been chosen already.
+    pub fn step_down(&mut self, cx: &mut Context) {
+        if self.failover.as_ref().is_some_and(|it| it.chosen.is_none() && !it.is_forced) {
+            self.abort(cx, "-failover-abort-not-elected");
+        }
+    }
+
+    /// Handles the restart of a server. The chosen replica may have lost its data, so no other
+    /// server is sent to it on the strength of the earlier choice.
+    pub fn note_restart_in_failover(&mut self, cx: &mut Context, id: InstanceId) {
+        let Some(failover) = self.failover.as_ref().filter(|it| it.chosen == Some(id)) else {
+            return;
+        };
+        if failover.promoted().is_some() {
+            self.tell(cx, Level::Warning, "+failover-end", self.primary);
+            self.switch(cx, id, false);
+        } else {
+            self.abort(cx, "-failover-abort-slave-timeout");
+            self.try_after(cx, Millis::ZERO);
+        }
+    }
+
     fn wait_for_votes(&mut self, cx: &mut Context) {
         let me = cx.my_id.to_string();
-        let failover = self.failover();
-        let is_elected = self.leader_of(failover.epoch) == Some(&me);
-        if !is_elected && !failover.is_forced {
+        let Failover { cause, epoch, .. } = *self.failover();
+        if self.leader_of(epoch) != Some(&me) && cause != Cause::Operator {
             let limit = cx.timing.election_timeout.min(self.options.failover_timeout);
-            let is_split = self.is_split(cx, failover.epoch);
-            if is_split || self.has_waited(cx, limit) {
+            if self.has_lost(cx, epoch) || self.has_waited(cx, limit) {
                 self.abort(cx, "-failover-abort-not-elected");
-            }
-            if is_split {
-                self.try_after(cx, Millis::ZERO); // whoever is first then has all votes
+                self.retry_election(cx);
             }
             return;
         }
+        self.lost_elections = 0;
         self.tell(cx, Level::Warning, "+elected-leader", self.primary);
+        if cause == Cause::Tie {
+            (self.config_epoch, self.failover, self.not_before) = (epoch, None, None);
+            cx.save_config();
+            return self.greet_all(cx);
+        }
         cx.crash_if_wanted(SimulatedCrash::AfterElection);
         self.enter(cx, State::SelectReplica);
         self.tell(cx, Level::Warning, "+failover-state-select-slave", self.primary);
@@ -219,16 +280,16 @@ impl Group {
     /// The chosen replica says that it is a primary: from now on it is the group's.
     pub fn promoted(&mut self, cx: &mut Context, id: InstanceId) {
         self.config_epoch = self.failover().epoch;
-        cx.must_save = true;
+        cx.save_config();
         self.enter(cx, State::MoveReplicas);
         self.tell(cx, Level::Warning, "+promoted-slave", id);
         cx.crash_if_wanted(SimulatedCrash::AfterPromotion);
         self.tell(cx, Level::Warning, "+failover-state-reconf-slaves", self.primary);
-        let (from, to) = (self.primary().address.clone(), self.get(id).address.clone());
+        let from = self.primary().address.clone();
         self.call_client_script(cx, true, &from);
         self.greet_all(cx);
         // If it lives it still takes writes, which are lost.
-        if self.tell_to_follow(cx, self.primary, Some(&to)) {
+        if self.tell_to_follow(cx, self.primary, Some(id)) {
             self.tell(cx, Level::Notice, "+convert-to-slave", self.primary);
         }
     }
@@ -245,12 +306,14 @@ impl Group {
                 self.tell(cx, Level::Notice, "-slave-reconf-sent-timeout", *id);
                 self.get_mut(*id).moving = Move::Done;
             }
+            if self.veto(cx, self.get(*id), self.get(promoted)).is_some() {
+                self.get_mut(*id).moving = Move::Done;
+            }
         }
         self.end_if_all_follow(cx, &others);
         if self.failover().state != State::MoveReplicas {
             return;
         }
-        let to = self.get(promoted).address.clone();
         let is_under_way =
             |id: &&InstanceId| matches!(self.get(**id).moving, Move::Told(_) | Move::Begun);
         let mut under_way = others.iter().filter(is_under_way).count();
@@ -258,7 +321,7 @@ impl Group {
             if under_way >= self.options.parallel_syncs as usize {
                 return;
             }
-            if self.get(id).moving == Move::None && self.tell_to_follow(cx, id, Some(&to)) {
+            if self.get(id).moving == Move::None && self.tell_to_follow(cx, id, Some(promoted)) {
                 under_way += 1;
                 self.get_mut(id).moving = Move::Told(cx.now);
                 self.tell(cx, Level::Notice, "+slave-reconf-sent", id);
@@ -283,30 +346,38 @@ impl Group {
         }
         self.tell(cx, Level::Warning, "+failover-end", self.primary);
         self.enter(cx, State::UpdateConfig);
-        let to = self.get(promoted).address.clone();
         for id in others.iter().filter(|_| is_late) {
-            if self.get(*id).moving == Move::None && self.tell_to_follow(cx, *id, Some(&to)) {
+            if self.get(*id).moving == Move::None && self.tell_to_follow(cx, *id, Some(promoted)) {
                 self.tell(cx, Level::Notice, "+slave-reconf-sent-be", *id);
             }
         }
     }
 
     fn end_failover(&mut self, cx: &mut Context) {
-        let to = self.get(self.chosen()).address.clone();
-        self.switch(cx, &to, true);
+        self.switch(cx, self.chosen(), true);
     }
 
     /// Has a server follow another, or none, keep to that after a restart, and send its clients
     /// away to ask where they should be. False if it cannot be told now.
+    ///
+    /// Every REPLICAOF is sent here, and only if both servers have identified themselves on their
+    /// current connections as two different processes.
     pub fn tell_to_follow(
         &mut self,
         cx: &mut Context,
         id: InstanceId,
-        primary: Option<&Address>,
+        primary: Option<InstanceId>,
     ) -> bool {
-        let link = self.get(id).link;
+        let (server, primary) = (self.get(id), primary.map(|id| self.get(id)));
+        let is_safe = |primary: &Instance| {
+            primary.is_identified(cx) && self.veto(cx, server, primary).is_none()
+        };
+        if !server.is_identified(cx) || !primary.is_none_or(is_safe) {
+            return false;
+        }
+        let link = server.link;
         let (host, port) = match primary {
-            Some(address) => (cx.shown(address), address.port.to_string()),
+            Some(Instance { address, .. }) => (cx.shown(address), address.port.to_string()),
             None => ("NO".to_owned(), "ONE".to_owned()),
         };
         let name_of = |command: &str| self.options.name_of(command);

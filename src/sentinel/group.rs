@@ -34,6 +34,14 @@ pub(super) struct Group {
     pub failover: Option<Failover>,
     /// When this sentinel may try to replace the primary again.
     pub not_before: Option<Millis>,
+    /// The latest sign that another sentinel is a candidate or leads a failover.
+    pub rival_seen: Option<Millis>,
+    /// Elections that this sentinel has lost in a row.
+    pub lost_elections: u32,
+    /// The latest failover that an operator ordered on this sentinel.
+    pub forced_epoch: Option<Epoch>,
+    /// The primary's latest INFO lists a replica whose name has not been resolved yet.
+    pub awaits_names: bool,
     /// Its servers keep answered writes: nobody is promoted unless they agree.
     pub needs_words: bool,
 }
@@ -53,6 +61,10 @@ impl Group {
             agreed_down: None,
             failover: None,
             not_before: None,
+            rival_seen: None,
+            lost_elections: 0,
+            forced_epoch: None,
+            awaits_names: false,
             needs_words: false,
         }
     }
@@ -95,10 +107,15 @@ impl Group {
         others.find(|other| other.run_id.as_deref() == Some(id)).map(|found| found.id)
     }
 
-    /// The replica at an address.
+    /// The replica at an address. One with the same host name is preferred to one whose name only
+    /// resolves alike, and a connected one to one whose address may have been reused.
     pub fn replica_at(&self, cx: &Context, address: &Address) -> Option<InstanceId> {
-        let mut replicas = self.of_kind(Kind::Replica);
-        replicas.find(|replica| cx.names.is_same(&replica.address, address)).map(|found| found.id)
+        let replicas = self.of_kind(Kind::Replica);
+        let there = replicas.filter(|replica| cx.names.is_same(&replica.address, address));
+        let rank = |replica: &&Instance| {
+            (!replica.address.is_spelled_like(address), !cx.links.get(replica.link).is_open())
+        };
+        there.min_by_key(rank).map(|found| found.id)
     }
 
     /// Where clients find the primary: the new one as soon as it is one.
@@ -174,6 +191,11 @@ impl Group {
         cx.scripts.schedule(words.map(str::to_owned).to_vec(), cx.now);
     }
 
+    /// Whether the primary is down or being replaced.
+    pub fn is_busy(&self) -> bool {
+        self.failover.is_some() || self.primary().is_down()
+    }
+
     /// Everything that is due by the clock.
     pub fn tick(&mut self, cx: &mut Context) {
         let ids: Vec<InstanceId> = self.members.keys().copied().collect();
@@ -214,13 +236,24 @@ impl Group {
             (old, new) => old.is_some() != new.is_some(),
         };
         let has_moved = is_elsewhere(&self.get(id).report.primary);
-        let report = &mut self.get_mut(id).report;
+        if let Some(primary) = &primary {
+            cx.can_use(&primary.host);
+        }
+        // A replica that has just been promoted keeps its rank, in case another leader chooses.
+        let stream = self.primary().report.dataset.replid;
+        let promoted_at = info.dataset.promoted_at.filter(|_| info.dataset.replid2 == stream);
+        let replicates = info.is_in_step == Some(true) && info.dataset.replid == stream;
+        let member = self.get_mut(id);
+        member.is_claimed &= !replicates;
+        let report = &mut member.report;
         report.keep(text);
+        report.connection = cx.links.get(member.link).connection();
+        report.dataset = info.dataset;
         report.at = Some(now);
         report.link_down_for = info.link_down_for;
         report.is_in_step = info.is_in_step.unwrap_or(false);
         report.priority = info.priority.unwrap_or(report.priority);
-        report.offset = info.offset.unwrap_or(report.offset);
+        report.offset = info.offset.or(promoted_at).unwrap_or(report.offset);
         report.promises = info.promises;
         report.is_announced = info.is_announced.unwrap_or(report.is_announced);
         if has_moved {
@@ -240,21 +273,9 @@ impl Group {
         }
     }
 
-    /// Another process at the same address has lost what the one before had in memory.
-    fn note_process(&mut self, cx: &mut Context, id: InstanceId, run_id: Option<&str>) {
-        let Some(run_id) = run_id else { return };
-        let member = self.get_mut(id);
-        let before = member.run_id.replace(run_id.to_owned());
-        if before.is_none_or(|before| before == run_id) {
-            return;
-        }
-        if member.kind == Kind::Primary {
-            member.rebooted = Some(cx.now);
-        }
-        self.tell(cx, Level::Notice, "+reboot", id);
-    }
-
     fn learn_replicas(&mut self, cx: &mut Context, replicas: &[Address]) {
+        self.awaits_names =
+            cx.globals.resolve_hostnames && replicas.iter().any(|it| !cx.names.knows(&it.host));
         for address in replicas {
             let is_full = self.of_kind(Kind::Replica).count() >= MEMBERS_MAX;
             if is_full || !cx.can_use(&address.host) || self.replica_at(cx, address).is_some() {
@@ -266,36 +287,47 @@ impl Group {
             let replica = cx.new_instance(Kind::Replica, &self.name, address.clone());
             let id = self.add(replica);
             self.tell(cx, Level::Notice, "+slave", id);
-            cx.must_save = true;
+            cx.save_soon();
         }
     }
 
+    /// The entry for a newly announced primary, which is added if it is unknown.
+    pub fn find_or_add(&mut self, cx: &mut Context, address: &Address) -> InstanceId {
+        self.replica_at(cx, address).unwrap_or_else(|| {
+            let replicas = self.ids(Kind::Replica);
+            if let Some(last) = replicas.get(MEMBERS_MAX - 1) {
+                self.failover = None;
+                self.remove(cx, *last);
+            }
+            let unknown = cx.new_instance(Kind::Replica, &self.name, address.clone());
+            self.add(unknown)
+        })
+    }
+
     /// Clients are sent to another primary from now on. What is known of the instances stays.
-    pub fn switch(&mut self, cx: &mut Context, to: &Address, is_leader: bool) {
-        let from = self.primary().address.clone();
-        let (old_ip, new_ip) = (cx.shown(&from), cx.shown(to));
+    pub fn switch(&mut self, cx: &mut Context, new: InstanceId, is_leader: bool) {
+        let (from, to) = (&self.primary().address, &self.get(new).address);
+        let (old_ip, new_ip) = (cx.shown(from), cx.shown(to));
         let text = format!("{} {old_ip} {} {new_ip} {}", self.name, from.port, to.port);
         self.tell_text(cx, Level::Warning, "+switch-master", text);
-        let new = self.replica_at(cx, to).unwrap_or_else(|| {
-            let unknown = cx.new_instance(Kind::Replica, &self.name, to.clone());
-            self.add(unknown)
-        });
         let now = cx.now;
         let old = std::mem::replace(&mut self.primary, new);
         self.get_mut(old).becomes(Kind::Replica, now);
-        self.get_mut(old).is_replaced = is_leader;
+        for member in self.members.values_mut() {
+            member.is_replaced = is_leader && member.id == old;
+        }
         self.get_mut(new).becomes(Kind::Primary, now);
         self.start_over();
         for id in self.ids(Kind::Replica) {
             self.tell(cx, Level::Notice, "+slave", id);
         }
-        cx.must_save = true;
+        cx.save_config();
     }
 
     /// Forgets what was going on. The primary may be replaced again at once.
     fn start_over(&mut self) {
         (self.failover, self.not_before, self.agreed_down) = (None, None, None);
-        self.leader = None;
+        (self.leader, self.rival_seen, self.lost_elections) = (None, None, 0);
         for member in self.members.values_mut() {
             member.moving = super::instance::Move::None;
             member.opinion.is_down = false;

@@ -1,13 +1,13 @@
 //! How sentinels find each other and agree on where a primary is: by messages on a channel of the
 //! servers that they watch.
 
-use std::cmp::Ordering;
-
 use super::address::Address;
 use super::context::{Context, EPOCH_MAX};
 use super::event::Level;
+use super::failover::Failover;
 use super::group::{Group, MEMBERS_MAX};
 use super::instance::{Instance, InstanceId, Kind};
+use super::links::{LinkId, Owner};
 use super::machine::Machine;
 use crate::base::{Epoch, NodeId};
 
@@ -29,18 +29,14 @@ impl Hello {
         else {
             return None;
         };
-        let address = |host: &str, port: &str| {
-            let port = port.parse().ok().filter(|port| *port > 0)?;
-            (!host.is_empty()).then(|| Address::new(host, port))
-        };
         let epoch_in =
             |text: &str| text.parse().ok().map(Epoch).filter(|epoch| *epoch <= EPOCH_MAX);
         Some(Hello {
-            sentinel: address(ip, port)?,
+            sentinel: Address::parse(ip, port)?,
             id: id.parse().ok()?,
             epoch: epoch_in(epoch)?,
             group: group.to_owned(),
-            primary: address(primary_host, primary_port)?,
+            primary: Address::parse(primary_host, primary_port)?,
             config_epoch: epoch_in(config_epoch)?,
         })
     }
@@ -50,33 +46,49 @@ impl Machine {
     /// Learns from a hello. What makes no sense, or is of a group nobody here knows, is passed
     /// over.
     pub(super) fn hear(&mut self, payload: &[u8]) {
+        if let Some(hello) = Hello::read(payload) {
+            self.learn(hello);
+        }
+    }
+
+    /// Handles a hello that was published on the server behind `link`.
+    pub(super) fn hear_on(&mut self, link: LinkId, payload: &[u8]) {
         let Some(hello) = Hello::read(payload) else { return };
+        if let Owner::Node { group } = &self.cx.links.get(link).owner
+            && *group != hello.group
+            && let Some(group) = self.groups.get_mut(group)
+            && let Some(server) = group.members.values().find(|member| member.link == link)
+        {
+            let server = server.id;
+            self.cx.can_use(&hello.primary.host);
+            group.note_claim(&self.cx, server, &hello.primary);
+        }
+        self.learn(hello);
+    }
+
+    fn learn(&mut self, hello: Hello) {
         if hello.id == self.cx.my_id || !self.groups.contains_key(&hello.group) {
             return;
         }
-        let can_use = self.cx.can_use(&hello.sentinel.host);
-        if !self.cx.can_use(&hello.primary.host) || !can_use {
+        let is_resolved = self.cx.can_use(&hello.primary.host);
+        if !self.cx.can_use(&hello.sentinel.host) {
             return;
         }
         let Some(from) = self.meet(&hello) else { return };
-        let (now, cx) = (self.cx.now, &mut self.cx);
-        let group = self.groups.get_mut(&hello.group).expect("looked up above");
-        group.get_mut(from).heard = now;
-        group.adopt(cx, hello.epoch);
-        // Where this one sends clients, be it in the middle of a failover.
-        let is_same = cx.names.is_same(group.address(), &hello.primary);
-        match hello.config_epoch.cmp(&group.config_epoch) {
-            Ordering::Less => {}
-            Ordering::Equal if is_same || group.failover.is_some() => {}
-            Ordering::Equal => group.settle_tie(cx, from, &hello.primary),
-            Ordering::Greater => {
-                group.config_epoch = hello.config_epoch;
-                cx.must_save = true;
-                if !is_same {
-                    group.follow_news(cx, from, &hello.primary);
-                }
-            }
+        let cx = &mut self.cx;
+        let Some(group) = self.groups.get_mut(&hello.group) else { return };
+        group.get_mut(from).heard = cx.now;
+        // The next failover has to outrank this configuration, whatever the sender's epoch is.
+        group.adopt(cx, hello.epoch.max(hello.config_epoch));
+        let is_known = |member: &Instance| member.address.is_spelled_like(&hello.primary);
+        if hello.config_epoch > cx.epoch || !(is_resolved || group.members.values().any(is_known)) {
+            group.get_mut(from).view = None;
+            return;
         }
+        if hello.config_epoch > group.config_epoch {
+            group.follow_news(cx, from, &hello.primary, hello.config_epoch);
+        }
+        group.note_view(cx, from, hello.primary, hello.config_epoch);
     }
 
     /// The sentinel that says hello, taken in if it is new or has moved.
@@ -99,24 +111,13 @@ impl Machine {
     }
 
     fn take_in(&mut self, id: &str, hello: &Hello) -> Option<InstanceId> {
-        let mut groups = self.groups.values();
-        let shared = groups.find_map(|group| Some(group.get(group.sentinel(id)?).link));
         let group = self.groups.get_mut(&hello.group)?;
         if group.of_kind(Kind::Sentinel).count() >= MEMBERS_MAX {
             return None;
         }
-        let (cx, address) = (&mut self.cx, hello.sentinel.clone());
-        let mut sentinel = match shared {
-            Some(link) => {
-                cx.links.get_mut(link).users += 1;
-                cx.new_instance_on(Kind::Sentinel, address, link)
-            }
-            None => cx.new_instance(Kind::Sentinel, &hello.group, address),
-        };
-        sentinel.run_id = Some(id.to_owned());
-        let new = group.add(sentinel);
-        group.tell(cx, Level::Notice, "+sentinel", new);
-        cx.must_save = true;
+        let new = group.add(self.cx.new_sentinel(id, hello.sentinel.clone()));
+        group.tell(&mut self.cx, Level::Notice, "+sentinel", new);
+        self.cx.save_soon();
         Some(new)
     }
 
@@ -126,12 +127,14 @@ impl Machine {
         for group in self.groups.values_mut() {
             let Some(found) = group.sentinel(id) else { continue };
             group.get_mut(found).address = hello.sentinel.clone();
-            self.cx.reconnect(group.get(found).link);
-            let more = format!("ip {host} port {port} for {id}");
-            let name = "+sentinel-address-switch";
-            group.tell_more(&mut self.cx, Level::Notice, name, group.primary, &more);
+            if group.name == hello.group {
+                self.cx.reconnect(group.get(found).link);
+                let more = format!("ip {host} port {port} for {id}");
+                let name = "+sentinel-address-switch";
+                group.tell_more(&mut self.cx, Level::Notice, name, group.primary, &more);
+            }
         }
-        self.cx.must_save = true;
+        self.cx.save_soon();
     }
 
     fn forget_sentinel(&mut self, id: &str) {
@@ -140,36 +143,33 @@ impl Machine {
                 group.remove(&mut self.cx, gone);
             }
         }
-        self.cx.must_save = true;
+        self.cx.save_soon();
     }
 }
 
 impl Group {
-    /// Another sentinel knows of a newer primary.
-    fn follow_news(&mut self, cx: &mut Context, from: InstanceId, to: &Address) {
-        self.tell(cx, Level::Warning, "+config-update-from", from);
-        if cx.names.is_same(&self.primary().address, to) {
-            self.failover = None; // it was about to put another in its place
-            return;
-        }
-        let old = self.primary().address.clone();
-        self.switch(cx, to, false);
-        self.call_client_script(cx, false, &old);
-    }
-
-    /// Two failovers of one epoch have each made a primary: an operator wanted one of them, for
-    /// which nobody voted. All have to choose the same, and to say so in an epoch that counts more.
-    fn settle_tie(&mut self, cx: &mut Context, from: InstanceId, other: &Address) {
-        let own = self.primary().address.clone();
-        let rank = |address: &Address| (cx.names.ip(&address.host).to_owned(), address.port);
-        if rank(other) < rank(&own) {
-            self.follow_news(cx, from, other);
-            return;
-        }
-        let epoch = cx.epoch.next();
-        self.adopt(cx, epoch);
+    /// Adopts a configuration with a higher config epoch.
+    fn follow_news(&mut self, cx: &mut Context, from: InstanceId, to: &Address, epoch: Epoch) {
         self.config_epoch = epoch;
-        self.greet_all(cx);
+        cx.save_config();
+        let named = self.of_kind(Kind::Replica).find(|it| it.address.is_spelled_like(to));
+        let found = named.map(|replica| replica.id).unwrap_or_else(|| {
+            match cx.names.is_same(&self.primary().address, to) {
+                true => self.primary,
+                false => self.find_or_add(cx, to),
+            }
+        });
+        if self.failover.as_ref().and_then(Failover::promoted) == Some(found) {
+            return; // another leader has promoted the same replica
+        }
+        if found == self.primary {
+            self.failover.take_if(|failover| failover.epoch <= epoch);
+            return;
+        }
+        self.tell(cx, Level::Warning, "+config-update-from", from);
+        let old = self.primary().address.clone();
+        self.switch(cx, found, false);
+        self.call_client_script(cx, false, &old);
     }
 }
 

@@ -1,7 +1,8 @@
 //! What an instance says about itself in INFO.
 
-use super::address::Address;
-use crate::base::Millis;
+use super::address::{Address, is_valid_host};
+use super::group::MEMBERS_MAX;
+use crate::base::{Millis, ReplId};
 
 /// The part that an instance plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +18,35 @@ impl Role {
             Role::Primary => "master",
             Role::Replica => "slave",
         }
+    }
+}
+
+/// The origin and size of a server's dataset.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Dataset {
+    pub replid: Option<ReplId>,
+    /// The replication ID before the latest promotion, and the offset at that promotion.
+    pub replid2: Option<ReplId>,
+    pub promoted_at: Option<u64>,
+    /// `None` if INFO has no keyspace section.
+    has_keys: Option<bool>,
+    pub is_loading: bool,
+}
+
+impl Dataset {
+    pub fn is_empty(&self) -> bool {
+        self.has_keys == Some(false) && !self.is_loading
+    }
+
+    /// Whether this dataset is `other` or a later state of it, such as after a promotion.
+    pub fn continues(&self, other: &Dataset) -> bool {
+        (self.replid.is_some() && self.replid == other.replid)
+            || (self.replid2.is_some() && [other.replid, other.replid2].contains(&self.replid2))
+    }
+
+    /// Whether both come from the same replication stream.
+    pub fn is_related(&self, other: &Dataset) -> bool {
+        self.continues(other) || other.continues(self)
     }
 }
 
@@ -36,6 +66,7 @@ pub(super) struct Info {
     pub is_announced: Option<bool>,
     /// It may promise that no failover loses an answered write.
     pub promises: bool,
+    pub dataset: Dataset,
 }
 
 impl Info {
@@ -52,10 +83,13 @@ impl Info {
             offset: None,
             is_announced: None,
             promises: false,
+            dataset: Dataset::default(),
         };
         for line in text.split(|byte| *byte == b'\n') {
             let Ok(line) = std::str::from_utf8(line) else { continue };
-            if let Some((name, value)) = line.trim_end().split_once(':') {
+            if line.trim_end() == "# Keyspace" {
+                info.dataset.has_keys.get_or_insert(false);
+            } else if let Some((name, value)) = line.trim_end().split_once(':') {
                 info.line(name, value);
             }
         }
@@ -69,22 +103,29 @@ impl Info {
                 let roles = [Role::Primary, Role::Replica];
                 self.role = roles.into_iter().find(|role| role.text() == value).or(self.role);
             }
-            "master_host" => self.primary_host = Some(value.to_owned()),
+            "master_host" if is_valid_host(value) => self.primary_host = Some(value.to_owned()),
             "master_port" => self.primary_port = value.parse().ok(),
             "master_link_status" => self.is_in_step = Some(value == "up"),
             "master_link_down_since_seconds" => {
-                self.link_down_for = Millis::from_secs(value.parse::<u32>().unwrap_or(0).into());
+                self.link_down_for = Millis(value.parse::<u64>().unwrap_or(0).saturating_mul(1000));
             }
             "slave_priority" => self.priority = value.parse().ok(),
             "slave_repl_offset" => self.offset = value.parse().ok(),
             "shard_promise" => self.promises = true,
             "replica_announced" => self.is_announced = Some(value != "0"),
-            _ => {
-                let number = name.strip_prefix("slave").filter(|number| !number.is_empty());
-                if number.is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit())) {
-                    self.replicas.extend(replica(value));
-                }
+            "master_replid" => self.dataset.replid = replid(value),
+            "master_replid2" => self.dataset.replid2 = replid(value),
+            "second_repl_offset" => {
+                self.dataset.promoted_at = value.parse().ok().and_then(|n: u64| n.checked_sub(1));
             }
+            "loading" => self.dataset.is_loading = value == "1",
+            _ if is_numbered(name, "db") && !value.starts_with("keys=0,") => {
+                self.dataset.has_keys = Some(true);
+            }
+            _ if is_numbered(name, "slave") && self.replicas.len() < MEMBERS_MAX => {
+                self.replicas.extend(replica(value));
+            }
+            _ => {}
         }
     }
 
@@ -92,6 +133,17 @@ impl Info {
     pub fn primary(&self) -> Option<Address> {
         Some(Address::new(self.primary_host.clone()?, self.primary_port?))
     }
+}
+
+/// Whether a field's name is `prefix` followed by a number.
+fn is_numbered(name: &str, prefix: &str) -> bool {
+    let number = name.strip_prefix(prefix).filter(|number| !number.is_empty());
+    number.is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// A replication ID; all zeros stand for none.
+fn replid(value: &str) -> Option<ReplId> {
+    value.parse().ok().filter(|_| value.bytes().any(|byte| byte != b'0'))
 }
 
 /// `ip=…,port=…,…`, or `ip,port,state` as old servers have it.
@@ -104,8 +156,7 @@ fn replica(value: &str) -> Option<Address> {
             (parts.next()?, parts.next()?)
         }
     };
-    let port = port.parse().ok().filter(|port| *port > 0)?;
-    (!host.is_empty()).then(|| Address::new(host, port))
+    Address::parse(host, port)
 }
 
 #[cfg(test)]

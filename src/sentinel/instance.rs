@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::address::Address;
-use super::info::Role;
+use super::agreement::View;
+use super::exchange::ConnectionId;
+use super::info::{Dataset, Role};
 use super::links::LinkId;
 use super::words::Member;
 use crate::base::{Epoch, Millis};
@@ -57,6 +59,9 @@ pub(super) enum Move {
 #[derive(Clone, Debug)]
 pub(super) struct Report {
     pub at: Option<Millis>,
+    /// The connection on which the report arrived.
+    pub connection: Option<ConnectionId>,
+    pub dataset: Dataset,
     pub text: Bytes,
     pub role: Role,
     /// Since when it says so.
@@ -76,6 +81,8 @@ impl Report {
     pub fn new(role: Role, now: Millis) -> Report {
         Report {
             at: None,
+            connection: None,
+            dataset: Dataset::default(),
             text: Bytes::new(),
             role,
             role_since: now,
@@ -104,6 +111,10 @@ pub(super) struct Opinion {
     /// Whom it voted for, and when.
     pub leader: Option<String>,
     pub leader_epoch: Epoch,
+    /// The latest epoch for which it has answered this sentinel's vote request.
+    pub answered_election: Epoch,
+    /// The connection on which a question is pending.
+    pub pending_on: Option<ConnectionId>,
 }
 
 #[derive(Clone, Debug)]
@@ -133,6 +144,12 @@ pub(super) struct Instance {
     pub visited: Option<Millis>,
     /// The latest hello of a sentinel.
     pub heard: Millis,
+    /// The configuration in that hello.
+    pub view: Option<View>,
+    /// Sentinels have announced this process as a server of another group.
+    pub is_claimed: bool,
+    /// A refusal to reconfigure this server has been logged.
+    pub is_refusal_logged: bool,
 }
 
 impl Instance {
@@ -161,6 +178,9 @@ impl Instance {
             member: None,
             visited: None,
             heard: now,
+            view: None,
+            is_claimed: false,
+            is_refusal_logged: false,
         }
     }
 
@@ -175,7 +195,11 @@ impl Instance {
         self.rebooted = None;
         self.down_since = None;
         self.script_killed = false;
-        self.report.role = kind.role().expect("a server's");
+        self.is_refusal_logged = false;
+        let role = kind.role().expect("a server's");
+        if std::mem::replace(&mut self.report.role, role) != role {
+            self.report.connection = None; // the role is assumed until the next INFO
+        }
         self.report.role_since = now;
         self.report.primary_since = now;
         self.report.link_down_for = Millis::ZERO;

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::exchange::ConnectionId;
+use super::instance::InstanceId;
 use super::timing::Timing;
-use crate::base::Millis;
+use crate::base::{Epoch, Millis};
 
 /// Questions without an answer on one connection, for each group that uses it.
 const QUESTIONS_MAX: usize = 100;
@@ -23,7 +24,13 @@ pub(super) enum Question {
     /// Whether the primary of that group is down, and who leads its failover.
     Opinion {
         group: String,
+        /// The primary in question: the reply may arrive after the group has got another.
+        primary: InstanceId,
+        /// The epoch of the vote that was requested, if any.
+        election: Option<Epoch>,
     },
+    /// The id of the sentinel at the other end.
+    Identity,
     /// What a server has to say as a member of its group.
     Errand,
     /// Whether another sentinel asks members whom they let lead.
@@ -36,10 +43,9 @@ pub(super) enum Question {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     /// A primary or a replica of that group.
-    Node {
-        group: String,
-    },
-    Sentinel,
+    Node { group: String },
+    /// The sentinel with that id, in all groups.
+    Sentinel { id: String },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +85,11 @@ pub(super) struct Link {
     pub messages: Option<Connection>,
     /// This end's address, which is where others find this sentinel.
     pub local_ip: String,
+    /// The host that was last dialled, and the address at which it answered.
+    pub host: String,
+    pub peer_ip: String,
+    /// The latest ping was refused for lack of a valid login.
+    pub is_refused: bool,
     /// Of another sentinel: it promotes nobody whom the group's members do not let lead.
     pub asks_members: Option<bool>,
     /// The latest attempt to connect.
@@ -99,9 +110,12 @@ impl Link {
             commands: None,
             messages: None,
             local_ip: String::new(),
+            host: String::new(),
+            peer_ip: String::new(),
+            is_refused: false,
             asks_members: None,
             tried: None,
-            unanswered: Some(now),
+            unanswered: None,
             pinged: None,
             answered: now,
             available: now,
@@ -112,7 +126,17 @@ impl Link {
         let is_open = |connection: &Option<Connection>| {
             connection.as_ref().is_some_and(|connection| connection.is_open)
         };
-        is_open(&self.commands) && (self.owner == Owner::Sentinel || is_open(&self.messages))
+        let is_subscribed = self.is_to_sentinel() || is_open(&self.messages);
+        is_open(&self.commands) && is_subscribed && !self.is_refused
+    }
+
+    pub fn is_to_sentinel(&self) -> bool {
+        matches!(self.owner, Owner::Sentinel { .. })
+    }
+
+    /// The open connection for commands. One connection leads to one process for its whole life.
+    pub fn connection(&self) -> Option<ConnectionId> {
+        self.commands.as_ref().filter(|open| open.is_open).map(|open| open.id)
     }
 
     /// Whether commands can be sent.
@@ -186,6 +210,8 @@ impl Link {
 pub(super) struct Links {
     links: BTreeMap<LinkId, Link>,
     by_connection: BTreeMap<ConnectionId, (LinkId, Channel)>,
+    /// The links to other sentinels, by their ids.
+    sentinels: BTreeMap<String, LinkId>,
     next: u64,
 }
 
@@ -194,6 +220,17 @@ impl Links {
         self.next += 1;
         let id = LinkId(self.next);
         self.links.insert(id, Link::new(owner, now));
+        id
+    }
+
+    /// Adds a user to the link to another sentinel, and creates the link for its first user.
+    pub fn share(&mut self, sentinel: &str, now: Millis) -> LinkId {
+        if let Some(id) = self.sentinels.get(sentinel).copied() {
+            self.get_mut(id).users += 1;
+            return id;
+        }
+        let id = self.add(Owner::Sentinel { id: sentinel.to_owned() }, now);
+        self.sentinels.insert(sentinel.to_owned(), id);
         id
     }
 
@@ -218,7 +255,9 @@ impl Links {
             return Vec::new();
         }
         let closed = self.disconnect(id);
-        self.links.remove(&id);
+        if let Some(Link { owner: Owner::Sentinel { id }, .. }) = self.links.remove(&id) {
+            self.sentinels.remove(&id);
+        }
         closed
     }
 
@@ -235,13 +274,14 @@ impl Links {
     }
 
     /// Names the connections that a link lacks and that are to be opened now.
-    pub fn connect(&mut self, id: LinkId, now: Millis) -> Vec<ConnectionId> {
+    pub fn connect(&mut self, id: LinkId, host: &str, now: Millis) -> Vec<ConnectionId> {
         let link = self.links.get_mut(&id).expect("an instance has its link for life");
         let mut missing = Vec::new();
         if link.commands.is_none() {
             missing.push(Channel::Commands);
+            host.clone_into(&mut link.host);
         }
-        if link.messages.is_none() && link.owner != Owner::Sentinel {
+        if link.messages.is_none() && !link.is_to_sentinel() {
             missing.push(Channel::Messages);
         }
         if !missing.is_empty() {

@@ -23,6 +23,8 @@
 //! # Invariants
 //! - One vote for each group and epoch, and no epoch goes back, over restarts as well.
 //! - A primary is replaced only by who has most votes of an epoch, or by an operator.
+//! - A group's primary changes only for a higher config epoch or an operator's command.
+//! - No server is reconfigured on the strength of its address alone.
 
 use std::collections::BTreeMap;
 
@@ -31,13 +33,21 @@ use super::down::is_well;
 use super::event::Level;
 use super::exchange::{Action, Asker, ConnectionId, Input, Request};
 use super::group::Group;
-use super::instance::Kind;
 use super::links::{Channel, LinkId, Owner, Question};
-use crate::base::Millis;
+use crate::base::{Epoch, Millis, NodeId};
 use crate::resp::Value;
 
 /// The clock is looked at 10 to 19 times a second, at random, so that sentinels do not act in step.
 const TICKS_PER_SECOND: (u64, u64) = (10, 10);
+
+/// One tick handles every busy group, and about this many of the others in turn. Each group is
+/// handled at least once in `STRIDE_MAX` ticks.
+const GROUPS_PER_TICK: usize = 200;
+const STRIDE_MAX: usize = 5;
+/// A longer gap between two ticks is a stall of this process.
+const STALL_MIN: Millis = Millis(300);
+/// When a tick overruns its period by this much, inputs get as much time before the next one.
+const OVERRUN_MIN: Millis = Millis(20);
 
 /// How often a save that failed is tried again.
 const SAVE_AGAIN: Millis = Millis::from_secs(1);
@@ -55,6 +65,11 @@ pub struct Machine {
     went_back: bool,
     last_tick: Millis,
     next_tick: Millis,
+    ticks: usize,
+    /// The previous step was a tick.
+    has_ticked: bool,
+    /// Until when the latest stall is allowed for.
+    stall_until: Millis,
     /// When a failed save is tried again.
     save_again: Millis,
     /// Requests that wait for what a name means.
@@ -62,7 +77,10 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(cx: Context, groups: BTreeMap<String, Group>, clock: Millis) -> Machine {
+    pub(super) fn new(mut cx: Context, groups: BTreeMap<String, Group>, clock: Millis) -> Machine {
+        // An edited file may lack the current epoch. The next election has to outrank all others.
+        let epochs = groups.values().map(|group| group.config_epoch.max(group.leader_epoch));
+        cx.epoch = epochs.fold(cx.epoch, Ord::max);
         let now = cx.now;
         Machine {
             cx,
@@ -71,6 +89,9 @@ impl Machine {
             went_back: false,
             last_tick: now,
             next_tick: now,
+            ticks: 0,
+            has_ticked: false,
+            stall_until: now,
             save_again: now,
             waiting: Vec::new(),
         }
@@ -81,20 +102,15 @@ impl Machine {
         self.went_back |= now < self.clock;
         self.cx.now = self.cx.now + now.since(self.clock);
         self.clock = now;
-        if self.cx.now >= self.next_tick {
-            self.tick();
-        }
+        self.tick_if_due();
         match input {
             Input::Tick => {}
             Input::Connected { connection, local_ip, peer_ip } => {
-                self.connected(connection, local_ip, &peer_ip);
+                self.connected(connection, local_ip, peer_ip);
             }
-            Input::Closed { connection } => {
-                let now = self.cx.now;
-                self.cx.links.lost(connection, Some(now));
-            }
+            Input::Closed { connection } => self.closed(connection),
             Input::Received { connection, reply } => self.received(connection, &reply),
-            Input::Resolved { name, ip } => self.resolved(&name, ip.as_deref()),
+            Input::Resolved { name, ips } => self.resolved(&name, ips),
             Input::Asked { by, request } => self.asked(by, request),
             Input::ScriptStarted { job, pid } => {
                 let told = self.cx.scripts.started(job, pid);
@@ -115,13 +131,36 @@ impl Machine {
         self.clock + self.next_tick.since(self.cx.now)
     }
 
+    /// The highest epoch that this sentinel has seen.
+    #[must_use]
+    pub fn current_epoch(&self) -> Epoch {
+        self.cx.epoch
+    }
+
+    fn tick_if_due(&mut self) {
+        let now = self.cx.now;
+        let overrun = now.since(self.next_tick);
+        let has_slept = self.went_back || now.since(self.last_tick) > self.cx.timing.tilt_trigger;
+        // Ticks that follow each other without a gap would starve the replies that they wait for.
+        if std::mem::take(&mut self.has_ticked) && overrun >= OVERRUN_MIN && !has_slept {
+            self.next_tick = now + overrun.min(STALL_MIN);
+        } else if now >= self.next_tick {
+            self.has_ticked = true;
+            self.tick();
+        }
+    }
+
     fn tick(&mut self) {
         let (least, spread) = TICKS_PER_SECOND;
         let pause = 1000 / (least + self.cx.rng.below(spread));
         self.next_tick = self.cx.now + Millis(pause);
         self.watch_clock();
-        for group in self.groups.values_mut() {
-            group.tick(&mut self.cx);
+        let stride = self.groups.len().div_ceil(GROUPS_PER_TICK).clamp(1, STRIDE_MAX);
+        self.ticks = (self.ticks + 1) % stride;
+        for (index, group) in self.groups.values_mut().enumerate() {
+            if index % stride == self.ticks || group.is_busy() {
+                group.tick(&mut self.cx);
+            }
         }
         let (now, timing) = (self.cx.now, self.cx.timing.clone());
         let told = self.cx.scripts.tick(now, &timing, &mut self.cx.out);
@@ -131,8 +170,13 @@ impl Machine {
     /// Notices that this process slept, or that the clock was set.
     fn watch_clock(&mut self) {
         let now = self.cx.now;
-        let slept = now.since(self.last_tick) > self.cx.timing.tilt_trigger;
-        self.last_tick = now;
+        let gap = now.since(std::mem::replace(&mut self.last_tick, now));
+        let slept = gap > self.cx.timing.tilt_trigger;
+        if gap > STALL_MIN && !slept {
+            (self.cx.stall, self.stall_until) = (gap.max(self.cx.stall), now + gap);
+        } else if now > self.stall_until {
+            self.cx.stall = Millis::ZERO;
+        }
         if std::mem::take(&mut self.went_back) || slept {
             self.cx.tilt_since = Some(now);
             self.cx.event(Level::Warning, "+tilt", "#tilt mode entered".to_owned());
@@ -146,7 +190,7 @@ impl Machine {
         told.into_iter().for_each(|(level, name, text)| self.cx.event(level, name, text));
     }
 
-    fn connected(&mut self, connection: ConnectionId, local_ip: String, peer_ip: &str) {
+    fn connected(&mut self, connection: ConnectionId, local_ip: String, peer_ip: String) {
         let cx = &mut self.cx;
         let Some((id, channel)) = cx.links.find(connection) else {
             cx.out.push(Action::Close { connection });
@@ -162,11 +206,11 @@ impl Machine {
             (place.is_open, place.heard) = (true, now);
         }
         link.local_ip = local_ip;
-        let owner = link.owner.clone();
-        let mut users = self.groups.values().flat_map(|group| group.members.values());
-        if let Some(user) = users.find(|member| member.link == id) {
-            cx.names.learn(&user.address.host, peer_ip);
+        if channel == Channel::Commands {
+            cx.names.connected(&link.host, &peer_ip, now);
+            link.peer_ip = peer_ip;
         }
+        let owner = link.owner.clone();
         match owner {
             Owner::Node { group } => {
                 let Some(group) = self.groups.get(&group) else { return };
@@ -175,13 +219,25 @@ impl Machine {
                     group.connected(cx, member, connection, channel);
                 }
             }
-            Owner::Sentinel => {
+            Owner::Sentinel { .. } => {
                 let login = self.login_to_sentinels();
                 let same = |command: &str| command.as_bytes().to_vec();
                 self.cx.introduce(id, connection, channel, login, same);
                 self.cx.ask(id, Question::Manners, &[b"INFO", b"sentinel"]);
             }
         }
+    }
+
+    /// A connection has ended. If it never opened, its host name may have moved or vanished.
+    fn closed(&mut self, connection: ConnectionId) {
+        let cx = &mut self.cx;
+        if let Some((id, Channel::Commands)) = cx.links.find(connection)
+            && !cx.links.get(id).is_open()
+        {
+            let host = cx.links.get(id).host.clone();
+            cx.look_up(&host);
+        }
+        cx.links.lost(connection, Some(cx.now));
     }
 
     /// The credentials set for that, or else this sentinel's own password.
@@ -205,7 +261,7 @@ impl Machine {
                     messages.heard = now;
                 }
                 if let Some(hello) = hello_of(reply) {
-                    self.hear(&hello);
+                    self.hear_on(id, &hello);
                 }
             }
             Channel::Commands => {
@@ -217,10 +273,33 @@ impl Machine {
         }
     }
 
+    fn ponged(&mut self, id: LinkId, reply: &Value) {
+        let cx = &mut self.cx;
+        let link = cx.links.get_mut(id);
+        link.ponged(cx.now, is_well(reply));
+        link.is_refused = reply.error().is_some_and(|text| text.starts_with(b"NOAUTH"));
+        cx.names.connected(&link.host, &link.peer_ip, cx.now);
+        if link.is_refused {
+            cx.hang_up(id); // only a new connection logs in again
+        }
+    }
+
+    /// Drops a connection that has reached another sentinel than the intended one, whose votes
+    /// would otherwise count twice.
+    fn identified(&mut self, link: LinkId, reply: &Value) {
+        let found = reply.text().and_then(|text| NodeId::from_text(text).ok());
+        if let (Some(found), Owner::Sentinel { id }) = (found, &self.cx.links.get(link).owner)
+            && !found.to_string().eq_ignore_ascii_case(id)
+        {
+            self.cx.hang_up(link);
+        }
+    }
+
     fn answered(&mut self, link: LinkId, question: &Question, reply: &Value) {
-        let now = self.cx.now;
-        if *question == Question::Ping {
-            self.cx.links.get_mut(link).ponged(now, is_well(reply));
+        match question {
+            Question::Ping => self.ponged(link, reply),
+            Question::Identity => self.identified(link, reply),
+            _ => {}
         }
         if *question == Question::Manners
             && let Value::Bulk(text) | Value::Verbatim { text, .. } = reply
@@ -229,14 +308,14 @@ impl Machine {
             self.cx.links.get_mut(link).asks_members = Some(asks);
         }
         let group = match (question, &self.cx.links.get(link).owner) {
-            (Question::Opinion { group }, _) | (_, Owner::Node { group }) => group,
-            (_, Owner::Sentinel) => return,
+            (Question::Opinion { group, .. }, _) | (_, Owner::Node { group }) => group,
+            (_, Owner::Sentinel { .. }) => return,
         };
         let Some(group) = self.groups.get_mut(group) else { return };
         let Some(member) = group.members.values().find(|member| member.link == link) else {
             return;
         };
-        let (id, kind) = (member.id, member.kind);
+        let id = member.id;
         match question {
             Question::Ping => group.ponged(&mut self.cx, id, reply),
             Question::Info => {
@@ -244,16 +323,19 @@ impl Machine {
                     group.informed(&mut self.cx, id, text);
                 }
             }
-            Question::Opinion { .. } if kind == Kind::Sentinel => {
-                group.heard_opinion(&mut self.cx, id, reply);
+            Question::Opinion { primary, election, .. } => {
+                group.get_mut(id).opinion.pending_on = None;
+                if *primary == group.primary {
+                    group.heard_opinion(&mut self.cx, id, *election, reply);
+                }
             }
             Question::Errand => group.heard_member(&mut self.cx, id, reply),
-            Question::Opinion { .. } | Question::Manners | Question::Other => {}
+            Question::Identity | Question::Manners | Question::Other => {}
         }
     }
 
-    fn resolved(&mut self, name: &str, ip: Option<&str>) {
-        self.cx.looked_up(name, ip);
+    fn resolved(&mut self, name: &str, ips: Vec<String>) {
+        self.cx.looked_up(name, ips);
         let waiting = std::mem::take(&mut self.waiting);
         let (ready, waiting) = waiting.into_iter().partition(|(wanted, ..)| wanted == name);
         self.waiting = waiting;
@@ -265,10 +347,14 @@ impl Machine {
 
     /// Saves what changed, before anybody hears of it.
     fn finish(&mut self, out: &mut Vec<Action>) {
-        let is_due = self.cx.is_unsaved && self.cx.now >= self.save_again;
+        let is_due = match self.cx.is_unsaved {
+            true => self.cx.now >= self.save_again,
+            false => self.cx.saves.is_due(self.cx.now),
+        };
         let actions = std::mem::take(&mut self.cx.out);
         if std::mem::take(&mut self.cx.must_save) || is_due {
             self.cx.is_unsaved = false;
+            self.begin_save();
             out.push(Action::Persist { lines: self.lines() });
             out.extend(actions);
         } else if self.cx.is_unsaved {

@@ -3,11 +3,13 @@
 //!
 //! [`machine`] has the whole and its rules; [`exchange`] what goes in and comes out. A group's life
 //! is in `cadence` (what is asked and told all the time), `down`, `election`, `selection`,
-//! `failover` and `repair`; `hello` is how sentinels meet and agree. `conf` reads and writes what
-//! has to survive, `admin` answers operators and clients.
+//! `failover` and `repair`; `hello` is how sentinels meet and agree. `identity` and `agreement`
+//! decide whether a server may be reconfigured. `conf` reads and writes what has to survive,
+//! `saves` decides when, and `admin` answers operators and clients.
 
 mod address;
 mod admin;
+mod agreement;
 mod cadence;
 pub mod conf;
 mod context;
@@ -18,12 +20,14 @@ pub mod exchange;
 mod failover;
 mod group;
 mod hello;
+mod identity;
 mod info;
 mod instance;
 mod links;
 pub mod machine;
 mod options;
 mod repair;
+mod saves;
 pub mod scripts;
 mod selection;
 mod timing;

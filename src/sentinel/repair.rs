@@ -1,19 +1,21 @@
 //! Replicas that are not what they should be: those that a failover waits for, and those that have
 //! gone astray and are brought back.
 
+use super::address::Address;
+use super::cadence::CLOSER_LOOK;
 use super::context::Context;
 use super::event::Level;
 use super::failover::State;
 use super::group::Group;
 use super::info::Role;
-use super::instance::{InstanceId, Kind, Move};
+use super::instance::{Instance, InstanceId, Kind, Move};
 use crate::base::Millis;
 
 /// A server that was a primary is left alone for so many periods of hellos: there may be news that
 /// make it one again.
 const NEWS_PERIODS: u64 = 4;
-/// A primary has to have been heard of within so many periods before others are made to follow it.
-const SANE_PERIODS: u64 = 2;
+/// The primary's INFO must be this recent before a server is made its replica.
+const REPORT_AGE_MAX: Millis = Millis(2 * CLOSER_LOOK.0);
 
 impl Group {
     /// A replica has just said what it does.
@@ -42,7 +44,7 @@ impl Group {
         // Whoever has replaced it knows that there is nothing newer.
         let is_settled = replica.is_replaced
             || (self.was_up_for(cx, id, news) && cx.now.since(replica.report.role_since) > news);
-        if is_settled && self.is_primary_sane(cx) && self.lead_home(cx, id) {
+        if is_settled && self.lead_home(cx, id) {
             self.get_mut(id).is_replaced = false;
             self.tell(cx, Level::Notice, "+convert-to-slave", id);
         }
@@ -51,30 +53,60 @@ impl Group {
     /// A replica that follows somebody else for long is told whom to follow.
     fn redirect(&mut self, cx: &mut Context, id: InstanceId) {
         let replica = self.get(id);
-        let Some(follows) = &replica.report.primary else { return };
-        let is_astray = !cx.names.is_same(follows, &self.primary().address);
         let patience = self.options.failover_timeout;
         let is_settled = self.was_up_for(cx, id, patience)
             && cx.now.since(replica.report.primary_since) > patience;
-        if !is_astray || self.failover.is_some() || !cx.names.knows(&follows.host) {
-            return;
-        }
-        if is_settled && self.is_primary_sane(cx) && self.lead_home(cx, id) {
+        if self.needs_repair(cx, replica) && is_settled && self.lead_home(cx, id) {
             self.tell(cx, Level::Notice, "+fix-slave-config", id);
         }
     }
 
-    fn lead_home(&mut self, cx: &mut Context, id: InstanceId) -> bool {
-        let primary = self.primary().address.clone();
-        self.tell_to_follow(cx, id, Some(&primary))
+    /// Whether a reachable replica reports that it does not replicate from the primary.
+    pub fn needs_repair(&self, cx: &Context, replica: &Instance) -> bool {
+        let report = &replica.report;
+        let is_elsewhere = |from: &Address| !cx.names.is_same(from, self.address());
+        let is_astray =
+            report.role == Role::Primary || report.primary.as_ref().is_some_and(is_elsewhere);
+        is_astray && replica.is_identified(cx)
     }
 
+    /// Makes a server a replica of the primary, if that is safe. A full sync discards the server's
+    /// data, so one sentinel's configuration, which may be stale or wrong, is not reason enough.
+    fn lead_home(&mut self, cx: &mut Context, id: InstanceId) -> bool {
+        if self.failover.is_some() || !self.is_primary_sane(cx) {
+            return false;
+        }
+        let server = self.get(id);
+        let is_ordered = self.forced_epoch == Some(self.config_epoch)
+            && !self.of_kind(Kind::Sentinel).any(|other| self.disagrees(cx, other));
+        let is_authorized = server.is_replaced || is_ordered || self.is_confirmed(cx);
+        let refusal = match self.veto(cx, server, self.primary()) {
+            None if self.would_wipe(server) => Some("it has data and the master is empty"),
+            None if !is_authorized => Some("no majority of sentinels confirms the master"),
+            veto => veto,
+        };
+        let was_logged =
+            std::mem::replace(&mut self.get_mut(id).is_refusal_logged, refusal.is_some());
+        let Some(reason) = refusal else { return self.tell_to_follow(cx, id, Some(self.primary)) };
+        if !was_logged {
+            self.tell_more(cx, Level::Warning, "-slave-reconf-refused", id, &format!("#{reason}"));
+        }
+        false
+    }
+
+    /// Whether the primary has just confirmed, on the current connection, that it serves as one.
     fn is_primary_sane(&self, cx: &Context) -> bool {
         let primary = self.primary();
-        let recent = Millis(cx.timing.info_period.0.saturating_mul(SANE_PERIODS));
-        let is_heard = primary.report.at.is_some_and(|at| cx.now.since(at) < recent);
-        let is_primary = primary.report.role == Role::Primary && primary.kind == Kind::Primary;
-        is_primary && is_heard && !primary.is_down() && self.agreed_down.is_none()
+        let report = &primary.report;
+        let is_heard = report.at.is_some_and(|at| cx.now.since(at) < REPORT_AGE_MAX);
+        is_heard && self.is_primary_up(cx)
+    }
+
+    /// The same by the latest report, however old it is.
+    pub fn is_primary_up(&self, cx: &Context) -> bool {
+        let primary = self.primary();
+        let serves = primary.report.role == Role::Primary && !primary.report.dataset.is_loading;
+        serves && primary.is_identified(cx) && !primary.is_down() && self.agreed_down.is_none()
     }
 
     fn was_up_for(&self, cx: &Context, id: InstanceId, span: Millis) -> bool {

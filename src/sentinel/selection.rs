@@ -29,9 +29,21 @@ impl Group {
         fit.sort_by_cached_key(|replica| {
             let run_id = replica.run_id.as_ref().map(|id| id.to_ascii_lowercase());
             let report = &replica.report;
-            (report.priority, Reverse(report.offset), run_id.is_none(), run_id)
+            let is_last_resort = self.lacks_the_data(cx, replica);
+            (is_last_resort, report.priority, Reverse(report.offset), run_id.is_none(), run_id)
         });
         fit.iter().map(|replica| replica.id).collect()
+    }
+
+    /// Whether a replica has never received the group's data: it restarted empty, or it has an
+    /// unrelated dataset and does not replicate from the primary.
+    fn lacks_the_data(&self, cx: &Context, replica: &Instance) -> bool {
+        let (report, primary) = (&replica.report, self.primary());
+        let replicates =
+            report.primary.as_ref().is_some_and(|from| cx.names.was_same(from, &primary.address));
+        let is_unrelated = primary.report.dataset.replid.is_some()
+            && !report.dataset.is_related(&primary.report.dataset);
+        (report.dataset.is_empty() && report.offset <= 1) || (is_unrelated && !replicates)
     }
 
     fn is_fit(&self, cx: &Context, replica: &Instance) -> bool {
@@ -48,6 +60,9 @@ impl Group {
         let report = &replica.report;
         !replica.is_down()
             && link.is_connected()
+            && replica.is_identified(cx)
+            && !self.is_foreign(replica)
+            && (self.primary().is_down() || !replica.is_alias_of(self.primary()))
             && now.since(link.available) <= recent
             && report.priority != 0
             && report.at.is_some_and(|at| now.since(at) <= info_life)
@@ -67,7 +82,7 @@ impl Group {
     pub fn waits_for_reports(&self, cx: &Context) -> bool {
         self.of_kind(Kind::Replica).any(|replica| {
             let is_there = cx.links.get(replica.link).is_open() && !replica.is_down();
-            is_there && self.is_outdated(replica)
+            is_there && (self.is_outdated(replica) || !replica.is_identified(cx))
         })
     }
 }

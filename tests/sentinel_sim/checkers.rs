@@ -2,21 +2,39 @@
 
 use std::collections::BTreeMap;
 
+use redpoll::base::Millis;
 use redpoll::shard::Term;
+
+/// For this long after a server has lost its data, sentinels may act on its previous INFO.
+const NOTICE_TIME: Millis = Millis::from_secs(5);
+
+/// The state of a group when a sentinel sends REPLICAOF to one of its servers.
+#[derive(Clone, Copy, Debug)]
+pub struct Demotion {
+    pub has_only_copy: bool,
+    /// For how long the new primary has been empty.
+    pub target_empty_for: Option<Millis>,
+    pub is_target_elected: bool,
+}
 
 /// Looks at what every sentinel says and writes down.
 #[derive(Debug, Default)]
 pub struct Checkers {
-    /// Who was elected, by epoch.
-    leaders: BTreeMap<u64, usize>,
-    /// Each sentinel's votes, over all its lives.
-    votes: BTreeMap<(usize, u64), String>,
-    /// Where the primary is, by the epoch that made it one.
-    primaries: BTreeMap<u64, String>,
+    /// Who was elected, by group and epoch.
+    leaders: BTreeMap<(String, u64), usize>,
+    /// Each sentinel's votes by group and epoch, over all its lives.
+    votes: BTreeMap<(usize, usize, u64), String>,
+    /// Where a group's primary is, by the epoch that made it one.
+    primaries: BTreeMap<(String, u64), String>,
+    /// The highest epoch so far, and the highest in which a sentinel may have forgotten a vote.
+    latest: u64,
+    forgotten: u64,
     /// Epochs in which an operator had a primary replaced without votes.
     forced: Vec<u64>,
-    /// The latest epoch in which each sentinel stood; `None` until it has voted for itself.
-    stood: BTreeMap<usize, Option<u64>>,
+    /// The group for which a sentinel is about to vote for itself.
+    starting: BTreeMap<usize, String>,
+    /// The latest epoch in which each sentinel was a candidate in each group.
+    stood: BTreeMap<(usize, String), u64>,
     /// Writes that were answered, and in which term.
     answers: BTreeMap<u64, Term>,
     /// How many servers have begun to lead.
@@ -28,9 +46,19 @@ impl Checkers {
         self.forced.push(epoch);
     }
 
+    /// A sentinel has lost its file, or has got an old one.
+    pub fn forgot(&mut self, sentinel: usize) {
+        self.votes.retain(|(voter, ..), _| *voter != sentinel);
+        self.forgotten = self.latest;
+    }
+
+    fn may_have_two_leaders(&self, epoch: u64) -> bool {
+        epoch <= self.forgotten || self.forced.contains(&epoch)
+    }
+
     /// A sentinel tells another whom it votes for.
-    pub fn voted(&mut self, sentinel: usize, epoch: u64, candidate: &str) {
-        let before = self.votes.insert((sentinel, epoch), candidate.to_owned());
+    pub fn voted(&mut self, sentinel: usize, group: usize, epoch: u64, candidate: &str) {
+        let before = self.votes.insert((sentinel, group, epoch), candidate.to_owned());
         assert!(
             before.is_none_or(|before| before == candidate),
             "sentinel {sentinel} voted twice in epoch {epoch}"
@@ -39,25 +67,35 @@ impl Checkers {
 
     /// An event of a sentinel.
     pub fn event(&mut self, sentinel: usize, name: &str, text: &str) {
+        let second = || text.split(' ').nth(1).expect("a group or an epoch").to_owned();
         match name {
-            "+try-failover" => drop(self.stood.insert(sentinel, None)),
+            "+try-failover" | "+try-tie-break" => drop(self.starting.insert(sentinel, second())),
             "+vote-for-leader" => {
-                let (_, epoch) = text.split_once(' ').expect("a name and an epoch");
-                let epoch = epoch.parse().expect("a number");
-                // Later votes are for others, and it may be elected for the earlier epoch yet.
-                self.stood.entry(sentinel).or_default().get_or_insert(epoch);
+                let epoch = second().parse().expect("a number");
+                self.latest = self.latest.max(epoch);
+                if let Some(group) = self.starting.remove(&sentinel) {
+                    self.stood.insert((sentinel, group), epoch);
+                }
             }
             "+elected-leader" => {
-                let epoch = self.stood[&sentinel].expect("whoever stands votes for itself");
-                let before = self.leaders.insert(epoch, sentinel);
-                let is_forced = self.forced.contains(&epoch);
+                let epoch = self.stood[&(sentinel, second())];
+                let before = self.leaders.insert((second(), epoch), sentinel);
                 assert!(
-                    is_forced || before.is_none_or(|before| before == sentinel),
+                    self.may_have_two_leaders(epoch) || before.is_none(),
                     "epoch {epoch} has two leaders"
                 );
             }
             _ => {}
         }
+    }
+
+    /// A sentinel makes a server a replica.
+    pub fn demoted(server: usize, demotion: Demotion) {
+        let is_empty = demotion.target_empty_for.is_some_and(|span| span > NOTICE_TIME);
+        assert!(
+            !(demotion.has_only_copy && is_empty) || demotion.is_target_elected,
+            "server {server} has the only copy and is made a replica of an empty server"
+        );
     }
 
     /// Clients were answered by whoever leads a term.
@@ -85,20 +123,23 @@ impl Checkers {
 
     /// What a sentinel writes down.
     pub fn saved(&mut self, lines: &[String]) {
-        let words = |line: &String| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let lines: Vec<Vec<String>> = lines.iter().map(words).collect();
-        let value = |name: &str, at: usize| {
-            lines.iter().find(|words| words[1] == name).map(|words| words[at].clone())
-        };
-        let (Some(primary), Some(epoch)) = (value("monitor", 3), value("config-epoch", 3)) else {
-            return;
-        };
-        let epoch: u64 = epoch.parse().expect("a number");
-        let before = self.primaries.insert(epoch, primary.clone());
-        assert!(
-            self.forced.contains(&epoch) || before.is_none_or(|before| before == primary),
-            "epoch {epoch} has made two primaries"
-        );
+        let mut primary = "";
+        for line in lines {
+            match line.split(' ').collect::<Vec<_>>()[..] {
+                [_, "monitor", _, host, ..] => primary = host,
+                [_, "config-epoch", group, epoch] => {
+                    let epoch: u64 = epoch.parse().expect("a number");
+                    let before =
+                        self.primaries.insert((group.to_owned(), epoch), primary.to_owned());
+                    assert!(
+                        self.may_have_two_leaders(epoch)
+                            || before.is_none_or(|before| before == primary),
+                        "epoch {epoch} has made two primaries"
+                    );
+                }
+                _ => {}
+            }
+        }
     }
 
     pub fn elections(&self) -> usize {
@@ -111,7 +152,7 @@ impl Checkers {
 fn a_second_vote_is_noticed() {
     let mut checkers = Checkers::default();
     for (sentinel, candidate) in [(1, "a"), (2, "b"), (1, "a"), (1, "b")] {
-        checkers.voted(sentinel, 3, candidate);
+        checkers.voted(sentinel, 0, 3, candidate);
     }
 }
 
@@ -119,9 +160,10 @@ fn a_second_vote_is_noticed() {
 #[should_panic(expected = "epoch 3 has two leaders")]
 fn a_second_leader_is_noticed() {
     let mut checkers = Checkers::default();
-    for sentinel in [1, 1, 2] {
+    for sentinel in [1, 2] {
+        checkers.event(sentinel, "+try-failover", "master m");
         checkers.event(sentinel, "+vote-for-leader", &format!("{sentinel} 3"));
-        checkers.event(sentinel, "+elected-leader", "");
+        checkers.event(sentinel, "+elected-leader", "master m");
     }
 }
 
@@ -133,6 +175,17 @@ fn a_second_primary_is_noticed() {
         let monitor = format!("sentinel monitor m {host} 6379 2");
         checkers.saved(&[monitor, "sentinel config-epoch m 3".to_owned()]);
     }
+}
+
+#[test]
+#[should_panic(expected = "server 2 has the only copy")]
+fn wiping_the_only_copy_is_noticed() {
+    let target_empty_for = Some(Millis::from_secs(9));
+    let wipe = Demotion { has_only_copy: true, target_empty_for, is_target_elected: false };
+    Checkers::demoted(1, Demotion { is_target_elected: true, ..wipe });
+    Checkers::demoted(1, Demotion { has_only_copy: false, ..wipe });
+    Checkers::demoted(1, Demotion { target_empty_for: None, ..wipe });
+    Checkers::demoted(2, wipe);
 }
 
 #[test]

@@ -20,6 +20,16 @@ pub struct Faults {
     pub torn: f64,
     /// An operator has a primary replaced.
     pub operator: f64,
+    /// Two machines restart with each other's addresses, or with new ones.
+    pub readdress: f64,
+    /// A server restarts without its data.
+    pub wipe: f64,
+    /// The first sentinel restarts with an old file, or with one that names any server.
+    pub stale_file: f64,
+    /// An operator removes a group from the first sentinel, and monitors any of its servers.
+    pub remonitor: f64,
+    /// The name of a machine does not resolve while the machine is down.
+    pub names_vanish: bool,
 }
 
 impl Faults {
@@ -40,6 +50,21 @@ impl Faults {
             torn: maybe(0.0005),
             operator: maybe(0.001),
             delay_max: Millis(1 + rng.below(200)),
+            ..Faults::default()
+        }
+    }
+
+    /// The same with the faults of deployments: changing addresses, lost data and wrong files.
+    pub fn swarm_with_deployment(rng: &mut Rng) -> Faults {
+        let (faults, names_vanish) = (Faults::swarm(rng), rng.chance(0.5));
+        let mut maybe = |value: f64| if rng.chance(0.6) { value } else { 0.0 };
+        Faults {
+            readdress: maybe(0.003),
+            wipe: maybe(0.003),
+            stale_file: maybe(0.003),
+            remonitor: maybe(0.002),
+            names_vanish,
+            ..faults
         }
     }
 }

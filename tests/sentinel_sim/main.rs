@@ -6,13 +6,17 @@
 
 mod checkers;
 mod data;
+mod elections;
 mod faults;
+mod hosts;
+mod misconfiguration;
 mod promise;
 mod server;
 mod stories;
 mod world;
 
 use faults::Faults;
+use hosts::Naming;
 use redpoll::base::Millis;
 use world::{Shape, World};
 
@@ -53,8 +57,8 @@ pub fn for_each_seed<T>(test: impl Fn(u64) -> T) -> Vec<T> {
 fn sentinels_agree_after_any_faults_and_never_make_two_primaries() {
     let elections = for_each_seed(|seed| {
         let sentinels = 3 + 2 * (seed % 2) as usize;
-        let shape =
-            Shape { servers: 2 + (seed % 3) as usize, sentinels, quorum: sentinels / 2 + 1 };
+        let servers = 2 + (seed % 3) as usize;
+        let shape = Shape { servers, sentinels, quorum: sentinels / 2 + 1, ..Shape::SMALL };
         let mut world = World::new(seed, &shape);
         world.run(Millis::from_secs(15));
         world.faults = Faults::swarm(&mut world.rng);
@@ -69,9 +73,34 @@ fn sentinels_agree_after_any_faults_and_never_make_two_primaries() {
 }
 
 #[test]
+fn faults_of_deployments_wipe_no_group() {
+    for_each_seed(|seed| {
+        let naming = [Naming::Addresses, Naming::Resolved, Naming::Announced][(seed % 3) as usize];
+        let (groups, servers) = (1 + (seed % 4 / 3) as usize, 2 + (seed / 4 % 2) as usize);
+        let mut world = World::settled(seed, &Shape { groups, servers, naming, ..Shape::SMALL });
+        world.faults = Faults::swarm_with_deployment(&mut world.rng);
+        world.run(Millis::from_secs(90));
+        world.heal();
+        world.run(Millis::from_secs(30));
+        // Only an operator can correct a sentinel that is wrong in config epoch 0.
+        let [first, second, ..] = world.sentinels()[..] else { unreachable!() };
+        for group in 0..groups {
+            if world.agreed_primary(group).is_none() {
+                let primary = world.primary_in(group, second).expect("it names one");
+                world.remonitor(first, primary);
+            }
+        }
+        world.run_until("all agree", Millis::from_secs(180), |world| {
+            world.write_keys();
+            world.has_converged()
+        });
+    });
+}
+
+#[test]
 fn a_seed_decides_everything() {
     let trace = |seed| {
-        let mut world = World::new(seed, &Shape { servers: 3, sentinels: 3, quorum: 2 });
+        let mut world = World::new(seed, &Shape::SMALL);
         world.faults = Faults::swarm(&mut world.rng);
         world.run(Millis::from_secs(60));
         format!("{:?}", world.log)

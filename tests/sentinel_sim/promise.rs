@@ -6,10 +6,8 @@ use crate::faults::Faults;
 use crate::for_each_seed;
 use crate::world::{Shape, World};
 
-const SHAPE: Shape = Shape { servers: 3, sentinels: 3, quorum: 2 };
-
 fn promising(seed: u64) -> World {
-    let mut world = World::promising(seed, &SHAPE);
+    let mut world = World::promising(seed, &Shape::SMALL);
     world.run_until("it keeps its word", Millis::from_secs(30), World::keeps_its_word);
     world
 }

@@ -4,8 +4,9 @@ use redpoll::base::{Millis, ReplId, Rng};
 use redpoll::resp::Value;
 
 use crate::data::Data;
+use crate::hosts::Hosts;
 
-/// A server's number stands for its address.
+/// The number of a machine.
 pub type Place = usize;
 
 /// What a server does and keeps.
@@ -13,8 +14,13 @@ pub type Place = usize;
 pub struct Server {
     run_id: ReplId,
     pub follows: Option<Place>,
+    /// The host that REPLICAOF named. `follows` is the machine that has this host now.
+    primary_host: Option<String>,
     /// What a restart finds: CONFIG REWRITE puts it there.
-    saved_follows: Option<Place>,
+    saved_host: Option<String>,
+    pub dataset: Dataset,
+    /// A sentinel has promoted this process.
+    pub is_elected: bool,
     pub offset: u64,
     pub is_in_step: bool,
     /// Since when a replica has not heard of its primary.
@@ -25,6 +31,28 @@ pub struct Server {
     pub data: Option<Data>,
 }
 
+/// A dataset as replication copies it.
+#[derive(Clone, Copy, Debug)]
+pub struct Dataset {
+    replid: ReplId,
+    /// The previous replication ID, and the offset at the promotion.
+    promoted_from: Option<(ReplId, u64)>,
+    /// `None` while it has keys.
+    pub empty_since: Option<Millis>,
+}
+
+impl Dataset {
+    fn new(empty_since: Option<Millis>, rng: &mut Rng) -> Dataset {
+        Dataset { replid: ReplId::random(rng), promoted_from: None, empty_since }
+    }
+
+    /// Replaces this dataset with that of a primary.
+    pub fn copy(&mut self, source: Dataset, now: Millis) {
+        let empty_since = source.empty_since.map(|_| self.empty_since.unwrap_or(now));
+        *self = Dataset { replid: source.replid, promoted_from: None, empty_since };
+    }
+}
+
 /// What a command does beyond its answer.
 #[derive(Debug, Default)]
 pub struct Effects {
@@ -33,11 +61,15 @@ pub struct Effects {
 }
 
 impl Server {
-    pub fn new(follows: Option<Place>, rng: &mut Rng) -> Server {
+    pub fn new(follows: Option<Place>, hosts: &Hosts, rng: &mut Rng) -> Server {
+        let primary_host = follows.map(|primary| hosts.host(primary));
         Server {
             run_id: ReplId::random(rng),
             follows,
-            saved_follows: follows,
+            saved_host: primary_host.clone(),
+            primary_host,
+            dataset: Dataset::new(None, rng),
+            is_elected: false,
             offset: 1,
             is_in_step: false,
             lost: None,
@@ -47,10 +79,26 @@ impl Server {
         }
     }
 
+    /// Loses the data while it is down, and its configuration too if it is reinstalled.
+    pub fn wipe(&mut self, now: Millis, is_reinstalled: bool) {
+        self.dataset.empty_since.get_or_insert(now);
+        self.offset = 0;
+        self.saved_host.take_if(|_| is_reinstalled);
+    }
+
+    /// Looks up the primary's host again.
+    pub fn resolve(&mut self, hosts: &Hosts) {
+        let place = |host: &String| hosts.place(host).expect("a host of this world");
+        self.follows = self.primary_host.as_ref().map(place);
+    }
+
     /// Comes back as another process with the data that it had.
-    pub fn restart(&mut self, now: Millis, rng: &mut Rng) {
+    pub fn restart(&mut self, now: Millis, hosts: &Hosts, rng: &mut Rng) {
         self.run_id = ReplId::random(rng);
-        self.follows = self.saved_follows;
+        self.primary_host.clone_from(&self.saved_host);
+        self.resolve(hosts);
+        self.dataset = Dataset::new(self.dataset.empty_since, rng);
+        self.is_elected = false;
         self.is_in_step = false;
         self.lost = Some(now);
         self.replicas.clear();
@@ -59,13 +107,19 @@ impl Server {
         }
     }
 
-    pub fn run(&mut self, now: Millis, command: &[Vec<u8>], effects: &mut Effects) -> Value {
+    pub fn run(
+        &mut self,
+        now: Millis,
+        command: &[Vec<u8>],
+        (hosts, rng): (&Hosts, &mut Rng),
+        effects: &mut Effects,
+    ) -> Value {
         let words: Vec<String> =
             command.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         match &words[..] {
             ["PING"] => Value::Simple("PONG".into()),
-            ["INFO"] => Value::bulk(self.info(now).as_bytes()),
+            ["INFO"] => Value::bulk(self.info(now, hosts).as_bytes()),
             ["PUBLISH", _, payload] => {
                 effects.published = Some(payload.as_bytes().to_vec());
                 Value::Int(1)
@@ -77,6 +131,11 @@ impl Server {
             }
             ["SLAVEOF", "NO", "ONE"] => {
                 let was_replica = self.follows.take().is_some();
+                (self.primary_host, self.is_elected) = (None, true);
+                if was_replica {
+                    let before = std::mem::replace(&mut self.dataset.replid, ReplId::random(rng));
+                    self.dataset.promoted_from = Some((before, self.offset));
+                }
                 if let Some(data) = &mut self.data {
                     data.lead(was_replica);
                 }
@@ -85,7 +144,8 @@ impl Server {
                 Value::ok()
             }
             ["SLAVEOF", host, _] => {
-                let primary = Some(place_of(host));
+                let primary = Some(hosts.place(host).expect("a host of this world"));
+                self.primary_host = Some((*host).to_owned());
                 if let Some(data) = self.data.as_mut().filter(|_| self.follows != primary) {
                     data.member.is_sent_to_follow();
                     data.link = None;
@@ -98,7 +158,7 @@ impl Server {
                 Value::ok()
             }
             ["CONFIG", "REWRITE"] => {
-                self.saved_follows = self.follows;
+                self.saved_host.clone_from(&self.primary_host);
                 Value::ok()
             }
             ["CLIENT", "KILL", "TYPE", "pubsub"] => {
@@ -110,13 +170,13 @@ impl Server {
         }
     }
 
-    fn info(&self, now: Millis) -> String {
+    fn info(&self, now: Millis, hosts: &Hosts) -> String {
         let mut lines = vec![format!("run_id:{}", self.run_id)];
-        match self.follows {
+        match &self.primary_host {
             None => lines.push("role:master".to_owned()),
             Some(primary) => {
                 lines.push("role:slave".to_owned());
-                lines.push(format!("master_host:{}", host_of(primary)));
+                lines.push(format!("master_host:{primary}"));
                 lines.push("master_port:6379".to_owned());
                 let status = if self.is_in_step { "up" } else { "down" };
                 lines.push(format!("master_link_status:{status}"));
@@ -132,18 +192,20 @@ impl Server {
             lines.push(format!("shard_promise:{promise}"));
         }
         for (number, replica) in self.replicas.iter().enumerate() {
-            let host = host_of(*replica);
+            let host = hosts.host(*replica);
             lines.push(format!("slave{number}:ip={host},port=6379,state=online,offset=1,lag=0"));
+        }
+        // A server that keeps acknowledged writes has its dataset in `data`.
+        if self.data.is_none() {
+            lines.push(format!("master_replid:{}", self.dataset.replid));
+            if let Some((replid, offset)) = self.dataset.promoted_from {
+                lines.push(format!("master_replid2:{replid}\r\nsecond_repl_offset:{}", offset + 1));
+            }
+            lines.push("# Keyspace".to_owned());
+            if self.dataset.empty_since.is_none() {
+                lines.push("db0:keys=1,expires=0,avg_ttl=0".to_owned());
+            }
         }
         lines.join("\r\n")
     }
-}
-
-pub fn host_of(place: Place) -> String {
-    format!("10.0.0.{}", place + 1)
-}
-
-pub fn place_of(host: &str) -> Place {
-    let number = host.rsplit('.').next().and_then(|number| number.parse::<usize>().ok());
-    number.unwrap_or_else(|| panic!("{host} is no host of this world")) - 1
 }

@@ -8,19 +8,7 @@ use crate::world::{Kind, Shape, World};
 const DOWN_AFTER: Millis = Millis(2000);
 
 fn settled(seed: u64) -> World {
-    let mut world = World::new(seed, &Shape { servers: 3, sentinels: 3, quorum: 2 });
-    world.run_until("all sentinels know each other", Millis::from_secs(20), |world| {
-        world.sentinels().into_iter().all(|place| {
-            let others = world.ask(place, &["sentinels", "m"]);
-            let replicas = world.ask(place, &["replicas", "m"]);
-            let count = |value: Option<redpoll::resp::Value>| {
-                value.and_then(|value| value.items().map(<[_]>::len))
-            };
-            (count(others), count(replicas)) == (Some(2), Some(2))
-        })
-    });
-    world.run(Millis::from_secs(3));
-    world
+    World::settled(seed, &Shape::SMALL)
 }
 
 #[test]

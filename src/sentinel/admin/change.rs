@@ -42,7 +42,10 @@ impl Machine {
         }
         let quorum = u32::try_from(quorum).map_err(|_| wrong("Invalid quorum"))?;
         let (address, name) = (Address::new(host, port), text(name));
-        let group = new_group(&mut self.cx, &self.groups, &name, address, quorum).map_err(wrong)?;
+        let mut group =
+            new_group(&mut self.cx, &self.groups, &name, address, quorum).map_err(wrong)?;
+        // A group of this name may have been removed after a vote in any epoch so far.
+        group.leader_epoch = self.cx.epoch;
         let more = format!("quorum {quorum}");
         group.tell_more(&mut self.cx, Level::Warning, "+monitor", group.primary, &more);
         self.groups.insert(name, group);
@@ -77,7 +80,7 @@ impl Machine {
             return Err("NOGOODSLAVE No suitable replica to promote".to_owned());
         }
         let group = self.groups.get_mut(&text(name)).expect("looked up above");
-        group.start_failover(&mut self.cx, true);
+        group.force_failover(&mut self.cx);
         group.go_on(&mut self.cx);
         Ok(Value::ok().into())
     }

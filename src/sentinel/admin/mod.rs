@@ -10,9 +10,11 @@ mod settings;
 mod tests;
 
 use super::address::Address;
+use super::election::Verdict;
 use super::exchange::{Action, Asker, Request};
 use super::group::Group;
 use super::machine::Machine;
+use super::options::is_plain;
 use crate::base::Epoch;
 use crate::base::number::parse_i64;
 use crate::resp::Value;
@@ -139,23 +141,18 @@ impl Machine {
     fn opinion(&mut self, ip: &[u8], port: &[u8], epoch: &[u8], candidate: &[u8]) -> Answer {
         let (port, epoch) = (integer(port)?, integer(epoch)?);
         let address = Address::new(text(ip), u16::try_from(port).unwrap_or(0));
-        let cx = &mut self.cx;
-        let mut groups = self.groups.values_mut();
-        let group = groups.find(|group| cx.names.is_same(&group.primary().address, &address));
         let answer = |is_down: bool, leader: &str, epoch: Epoch| {
             let epoch = i64::try_from(epoch.0).unwrap_or(i64::MAX);
             let leader = Value::bulk(leader.as_bytes());
             Value::Array(vec![Value::Int(is_down.into()), leader, Value::Int(epoch)])
         };
         let none = |is_down| answer(is_down, "*", Epoch(0));
-        let Some(group) = group else { return Ok(none(false).into()) };
-        let is_down = cx.tilt_since.is_none() && group.primary().is_down();
         // Ids have 40 characters; nobody makes this sentinel keep more.
-        if candidate == b"*" || candidate.len() > crate::base::id::ID_TEXT_LEN {
-            return Ok(none(is_down).into());
-        }
-        group.vote(cx, &text(candidate), Epoch(u64::try_from(epoch).unwrap_or(0)));
-        let value = answer(is_down, group.leader.as_deref().unwrap_or("*"), group.leader_epoch);
+        let is_id = candidate.len() <= crate::base::id::ID_TEXT_LEN && is_plain(candidate);
+        let (candidate, epoch) = (text(candidate), Epoch(u64::try_from(epoch).unwrap_or(0)));
+        let request = (is_id && candidate != "*").then_some((&*candidate, epoch));
+        let Verdict { is_down, leader, leader_epoch } = self.verdict(&address, request);
+        let value = answer(is_down, leader.as_deref().unwrap_or("*"), leader_epoch);
         Ok(Reply { value, unless_saved: Some(none(is_down)) })
     }
 }

@@ -170,7 +170,8 @@ impl Machine {
                 lines.push(line(&[option.name.as_bytes(), &value]));
             }
         }
-        lines.push(format!("sentinel current-epoch {}", self.cx.epoch));
+        let epoch = self.cx.saves.epoch_to_write(self.cx.epoch);
+        lines.push(format!("sentinel current-epoch {epoch}"));
         self.groups.values().for_each(|group| group.lines(&self.cx, &mut lines));
         lines
     }
@@ -295,9 +296,7 @@ fn read_for_group(
                 return Err(Mistake::DuplicateSentinel);
             }
             if group.of_kind(Kind::Sentinel).count() < MEMBERS_MAX {
-                let mut sentinel = cx.new_instance(Kind::Sentinel, &group.name, address);
-                sentinel.run_id = Some(run_id);
-                group.add(sentinel);
+                group.add(cx.new_sentinel(&run_id, address));
             }
         }
         (_, [value]) => {
@@ -336,7 +335,8 @@ impl Group {
             lines.push(line(&[b"rename-command", name, command.as_bytes(), called]));
         }
         lines.push(line(&[b"config-epoch", name, &number(self.config_epoch.0)]));
-        lines.push(line(&[b"leader-epoch", name, &number(self.leader_epoch.0)]));
+        let leader_epoch = cx.saves.epoch_to_write(self.leader_epoch);
+        lines.push(line(&[b"leader-epoch", name, &number(leader_epoch.0)]));
         if self.needs_words {
             lines.push(line(&[b"needs-words", name, b"yes"]));
         }

@@ -112,8 +112,8 @@ async fn write(
 /// Finds out what a name means.
 pub(super) fn look_up(name: String, dialer: Dialer, events: Sender<Input>) {
     tokio::task::spawn_local(async move {
-        let found = dialer.look_up(&name).await;
-        let ip = found.ok().and_then(|found| Some(found.first()?.ip().to_canonical().to_string()));
-        drop(events.send(Input::Resolved { name, ip }).await);
+        let found = dialer.look_up(&name).await.unwrap_or_default();
+        let ips = found.iter().map(|found| found.ip().to_canonical().to_string()).collect();
+        drop(events.send(Input::Resolved { name, ips }).await);
     });
 }

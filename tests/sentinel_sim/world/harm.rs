@@ -41,15 +41,14 @@ impl World {
             self.checkers.forced(next);
             self.ask(victim, &["failover", "m"]);
         }
+        self.break_deployment();
     }
 
-    fn epoch_of(&self, place: usize) -> u64 {
+    pub fn epoch_of(&self, place: usize) -> u64 {
         let Kind::Sentinel { machine: Some(machine), .. } = &self.nodes[place].kind else {
             return 0;
         };
-        let lines = machine.lines();
-        let epoch = lines.iter().find_map(|line| line.strip_prefix("sentinel current-epoch "));
-        epoch.and_then(|epoch| epoch.parse().ok()).expect("every sentinel says its epoch")
+        machine.current_epoch().0
     }
 
     pub fn partition(&mut self, group: &BTreeSet<usize>, one_way: bool) {
@@ -113,7 +112,7 @@ impl World {
         self.nodes[place].is_up = true;
         let now = self.now;
         match &mut self.nodes[place].kind {
-            Kind::Server(server) => server.restart(now, &mut self.rng),
+            Kind::Server(server) => server.restart(now, &self.hosts, &mut self.rng),
             Kind::Sentinel { .. } => self.start_sentinel(place),
         }
     }

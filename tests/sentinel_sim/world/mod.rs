@@ -4,20 +4,23 @@
 //! ends when one of them ends, if the other can be reached.
 
 mod data;
+mod deployment;
 mod harm;
+mod inspect;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use redpoll::base::{Millis, NodeId, Rng};
 use redpoll::resp::Value;
-use redpoll::sentinel::{Action, Asker, ConnectionId, Environment, Input, Machine, Request, conf};
+use redpoll::sentinel::{Action, Asker, ConnectionId, Environment, Input, Machine, conf};
 use redpoll::shard::Term;
 
 use crate::checkers::Checkers;
 use crate::data::Data;
 use crate::faults::Faults;
-use crate::server::{Place, Server, host_of, place_of};
+use crate::hosts::{Hosts, Naming};
+use crate::server::{Place, Server};
 
 /// How often servers copy data, and the world looks for something to break.
 const BEAT: Millis = Millis(100);
@@ -37,6 +40,8 @@ enum Event {
     /// An answer or a message has reached the sentinel that opened the connection.
     Reply(u64, Value),
     Closed(u64),
+    /// A sentinel, in that life of it, gets the result of a lookup or of a dial that found no host.
+    Local(usize, u64, Input),
     /// A replica has told how far it is, on a link to that life of a server.
     Acknowledged {
         to: Place,
@@ -53,6 +58,8 @@ struct Connection {
     from: usize,
     id: ConnectionId,
     to: Place,
+    /// The address that was dialled.
+    ip: String,
     to_life: u64,
     is_open: bool,
     is_silent: bool,
@@ -80,14 +87,23 @@ pub struct World {
     pub nodes: Vec<Node>,
     pub faults: Faults,
     pub checkers: Checkers,
+    pub hosts: Hosts,
+    pub shape: Shape,
+    /// Sentinels that refuse votes below their current epoch, as `redis-sentinel` does.
+    pub strict_voters: BTreeSet<usize>,
+    /// How many saves have succeeded, and some of the files that the first sentinel has written.
+    pub saves: usize,
+    old_files: Vec<Vec<String>>,
     events: BTreeMap<(Millis, u64), Event>,
     connections: BTreeMap<u64, Connection>,
+    /// The number of the connection that a sentinel knows by an id.
+    numbers: BTreeMap<(usize, ConnectionId), u64>,
     next: u64,
     cut: BTreeSet<(usize, usize)>,
     /// Those that clients have sent.
     writes: u64,
-    /// Who asked a sentinel: the connection on which the answer goes.
-    askers: BTreeMap<Asker, u64>,
+    /// Who asked a sentinel: the connection on which the answer goes, and the group of a vote.
+    askers: BTreeMap<Asker, (u64, Option<usize>)>,
     /// What the world itself asked.
     answer: Option<Value>,
     /// Every event of a sentinel, for stories and failures.
@@ -102,14 +118,34 @@ impl Drop for World {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
 pub struct Shape {
+    pub groups: usize,
+    /// In each group.
     pub servers: usize,
     pub sentinels: usize,
     pub quorum: usize,
+    pub naming: Naming,
+    pub failover_timeout: Millis,
+}
+
+impl Shape {
+    pub const SMALL: Shape = Shape {
+        groups: 1,
+        servers: 3,
+        sentinels: 3,
+        quorum: 2,
+        naming: Naming::Addresses,
+        failover_timeout: Millis::from_secs(10),
+    };
+}
+
+pub fn group_name(group: usize) -> String {
+    if group == 0 { "m".to_owned() } else { format!("m{group}") }
 }
 
 impl World {
-    /// One primary, the others its replicas, and sentinels that know no more than the primary.
+    /// Groups of a primary and its replicas, and sentinels that know no more than the primaries.
     pub fn new(seed: u64, shape: &Shape) -> World {
         let mut rng = Rng::from_seed(seed);
         let node = |kind| Node {
@@ -119,16 +155,13 @@ impl World {
             clock_offset: 1_000_000,
             kind,
         };
-        let servers = (0..shape.servers).map(|place| {
-            node(Kind::Server(Box::new(Server::new((place > 0).then_some(0), &mut rng))))
+        let hosts = Hosts::new(shape.naming, shape.groups * shape.servers + shape.sentinels);
+        let servers = (0..shape.groups * shape.servers).map(|place| {
+            let primary = Some(place - place % shape.servers).filter(|primary| *primary != place);
+            node(Kind::Server(Box::new(Server::new(primary, &hosts, &mut rng))))
         });
         let mut nodes: Vec<Node> = servers.collect();
-        let disk = vec![
-            format!("sentinel monitor m {} 6379 {}", host_of(0), shape.quorum),
-            "sentinel down-after-milliseconds m 2000".to_owned(),
-            "sentinel failover-timeout m 10000".to_owned(),
-        ];
-        let sentinel = || node(Kind::Sentinel { machine: None, disk: disk.clone() });
+        let sentinel = || node(Kind::Sentinel { machine: None, disk: Vec::new() });
         nodes.extend((0..shape.sentinels).map(|_| sentinel()));
         let mut world = World {
             now: Millis::ZERO,
@@ -136,6 +169,12 @@ impl World {
             nodes,
             faults: Faults::none(),
             checkers: Checkers::default(),
+            hosts,
+            shape: *shape,
+            strict_voters: BTreeSet::new(),
+            saves: 0,
+            old_files: Vec::new(),
+            numbers: BTreeMap::new(),
             events: BTreeMap::new(),
             connections: BTreeMap::new(),
             next: 0,
@@ -147,18 +186,28 @@ impl World {
         };
         world.at(Millis::ZERO, Event::Beat);
         for place in world.sentinels() {
+            *world.disk(place) = world.first_file(place, 0);
             world.start_sentinel(place);
         }
         world
     }
 
     pub fn sentinels(&self) -> Vec<usize> {
-        let is_sentinel = |place: &usize| matches!(self.nodes[*place].kind, Kind::Sentinel { .. });
-        (0..self.nodes.len()).filter(is_sentinel).collect()
+        (self.shape.groups * self.shape.servers..self.nodes.len()).collect()
     }
 
     pub fn servers(&self) -> Vec<Place> {
-        (0..self.nodes.len() - self.sentinels().len()).collect()
+        (0..self.shape.groups * self.shape.servers).collect()
+    }
+
+    /// The servers of a group.
+    pub fn members(&self, group: usize) -> std::ops::Range<Place> {
+        group * self.shape.servers..(group + 1) * self.shape.servers
+    }
+
+    /// The group of a server.
+    fn group_of(&self, place: Place) -> usize {
+        place / self.shape.servers
     }
 
     /// The same with servers that keep answered writes.
@@ -175,6 +224,16 @@ impl World {
     pub fn server(&self, place: Place) -> &Server {
         let Kind::Server(server) = &self.nodes[place].kind else { panic!("{place} is a sentinel") };
         server
+    }
+
+    pub fn server_mut(&mut self, place: Place) -> &mut Server {
+        let Kind::Server(server) = &mut self.nodes[place].kind else { panic!("a sentinel") };
+        server
+    }
+
+    pub fn disk(&mut self, place: usize) -> &mut Vec<String> {
+        let Kind::Sentinel { disk, .. } = &mut self.nodes[place].kind else { panic!("a server") };
+        disk
     }
 
     fn at(&mut self, when: Millis, event: Event) {
@@ -197,14 +256,14 @@ impl World {
         &mut self,
         what: &str,
         limit: Millis,
-        is_so: fn(&mut World) -> bool,
+        is_so: impl Fn(&mut World) -> bool,
     ) -> Millis {
         let begun = self.now;
         while !is_so(self) {
             if self.now.since(begun) > limit {
                 panic!("not so after {limit} ms: {what}");
             }
-            self.run(Millis(10));
+            self.run(Millis(10 * self.shape.groups.min(20) as u64));
         }
         self.now.since(begun)
     }
@@ -214,10 +273,12 @@ impl World {
             eprintln!("{at:>8} {place} {text}");
         }
         for place in self.servers() {
-            let Server { follows, data, .. } = self.server(place);
+            let Server { follows, data, dataset, .. } = self.server(place);
+            let ip = self.hosts.ip(place);
+            eprintln!("server {place} at {ip} follows {follows:?}, {dataset:?}");
             let Some(Data { member, log, link, waiting, .. }) = data else { continue };
             let (end, waiting) = (log.len(), waiting.len());
-            eprintln!("server {place} follows {follows:?}, {link:?}, up to {end}, {waiting} wait");
+            eprintln!("    {link:?}, up to {end}, {waiting} wait");
             eprintln!("    {member:?}");
         }
     }
@@ -237,6 +298,11 @@ impl World {
                 }
                 self.step(place, Input::Received { connection, reply });
             }
+            Event::Local(place, life, input) => match self.paused(place) {
+                Some(until) => self.at(until, Event::Local(place, life, input)),
+                None if self.nodes[place].life == life => self.step(place, input),
+                None => {}
+            },
             Event::Acknowledged { to, life, from, term, offset } => {
                 let arrives = self.nodes[to].is_up && self.nodes[to].life == life;
                 if arrives && self.paused(to).is_none() {
@@ -272,13 +338,14 @@ impl World {
     /// Primaries write, replicas that reach theirs copy.
     fn copy_data(&mut self) {
         let now = self.now;
-        let servers = self.nodes.len() - self.sentinels().len();
         let runs =
             |world: &World, place: usize| world.nodes[place].is_up && world.paused(place).is_none();
-        for place in 0..servers {
+        for place in self.servers() {
             if !runs(self, place) {
                 continue;
             }
+            let Kind::Server(server) = &mut self.nodes[place].kind else { unreachable!() };
+            server.resolve(&self.hosts);
             let follows = self.server(place).follows;
             let source = follows.filter(|primary| {
                 runs(self, *primary)
@@ -287,8 +354,8 @@ impl World {
                     && self.server(*primary).follows != Some(place)
                     && *primary != place
             });
-            let offset = source.map(|primary| self.server(primary).offset);
-            let replicas = (0..servers).filter(|other| {
+            let source = source.map(|at| (self.server(at).offset, self.server(at).dataset));
+            let replicas = self.members(self.group_of(place)).filter(|other| {
                 self.server(*other).follows == Some(place) && self.server(*other).is_in_step
             });
             let replicas = replicas.collect();
@@ -298,9 +365,10 @@ impl World {
                 self.work(place);
                 continue;
             }
-            match (follows, offset) {
+            match (follows, source) {
                 (None, _) => server.offset += 1,
-                (Some(_), Some(offset)) => {
+                (Some(_), Some((offset, dataset))) => {
+                    server.dataset.copy(dataset, now);
                     (server.offset, server.is_in_step, server.lost) = (offset, true, None);
                 }
                 (Some(_), None) => {
@@ -374,40 +442,8 @@ impl World {
                 actions = machine.not_saved(actions.into()).into();
             } else {
                 disk.clone_from(&lines);
-                self.checkers.saved(&lines);
+                self.saved(place, lines);
             }
         }
-    }
-
-    /// Asks a sentinel, as an operator would.
-    pub fn ask(&mut self, place: usize, words: &[&str]) -> Option<Value> {
-        self.next += 1;
-        let words = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        self.answer = None;
-        let (by, request) = (Asker(self.next), Request::Sentinel(words));
-        self.step(place, Input::Asked { by, request });
-        self.answer.take()
-    }
-
-    /// Where a sentinel sends clients.
-    pub fn primary_of(&mut self, place: usize) -> Option<Place> {
-        let answer = self.ask(place, &["get-master-addr-by-name", "m"])?;
-        let host = answer.items()?.first()?.text()?;
-        Some(place_of(&String::from_utf8_lossy(host)))
-    }
-
-    /// All sentinels name the same primary; it is one, and the other servers follow it.
-    pub fn has_converged(&mut self) -> bool {
-        let named: BTreeSet<Option<Place>> =
-            self.sentinels().into_iter().map(|place| self.primary_of(place)).collect();
-        let Some(Some(primary)) = named.first().copied().filter(|_| named.len() == 1) else {
-            return false;
-        };
-        let servers = self.nodes.len() - self.sentinels().len();
-        (0..servers).all(|place| {
-            let server = self.server(place);
-            let follows = if place == primary { None } else { Some(primary) };
-            server.follows == follows && (server.is_in_step || place == primary)
-        })
     }
 }

@@ -2,85 +2,119 @@
 
 use redpoll::base::Millis;
 use redpoll::resp::Value;
-use redpoll::sentinel::{Action, Asker, Input, Request};
+use redpoll::sentinel::{Action, Asker, ConnectionId, Input, Request};
 
 use super::{Connection, Event, Kind, PATIENCE, World};
-use crate::server::{Effects, Place, host_of, place_of};
+use crate::server::{Effects, Place};
 
 impl World {
     pub(super) fn act(&mut self, place: usize, action: Action) {
         match action {
-            Action::Connect { connection, host, port } => {
-                let to = place_of(&host);
-                let wanted =
-                    if matches!(self.nodes[to].kind, Kind::Server(_)) { 6379 } else { 26379 };
-                assert_eq!(port, wanted);
-                self.next += 1;
-                let number = self.next;
-                let opened = Connection {
-                    from: place,
-                    id: connection,
-                    to,
-                    to_life: self.nodes[to].life,
-                    is_open: false,
-                    is_silent: false,
-                    subscribes: false,
-                    last_arrival: [self.now; 2],
-                };
-                self.connections.insert(number, opened);
-                let is_there = self.reaches(place, to) && self.reaches(to, place);
-                let is_refused = !self.nodes[to].is_up && !self.cut.contains(&(place, to));
-                let span = if is_there || is_refused { self.faults.delay_max } else { PATIENCE };
-                self.at(self.now + span, Event::Dialled(number));
-            }
+            Action::Connect { connection, host, port } => self.dial(place, connection, &host, port),
             Action::Close { connection } => {
-                self.connections.retain(|_, open| open.from != place || open.id != connection);
+                if let Some(number) = self.number_of(place, connection) {
+                    self.connections.remove(&number);
+                }
             }
             Action::Send { connection, command, .. } => {
                 self.note_request(place, &command);
-                let mut open = self.connections.iter();
-                let found = open.find(|(_, open)| open.from == place && open.id == connection);
-                let Some(number) = found.map(|(number, _)| *number) else { return };
+                let Some(number) = self.number_of(place, connection) else { return };
+                if let [name, host, _] = &command[..]
+                    && name == b"SLAVEOF"
+                {
+                    self.check_demotion(
+                        self.connections[&number].to,
+                        &String::from_utf8_lossy(host),
+                    );
+                }
                 self.send(number, 0, |number| Event::Command(number, command));
             }
-            Action::Answer { to, reply, .. } => {
-                self.note_vote(place, &reply);
-                self.answer(to, reply);
+            Action::Answer { to, reply, .. } => self.answer(place, to, reply),
+            Action::Resolve { name } => {
+                let ips =
+                    self.look_up(&name).map(|at| self.hosts.ip_of(&name, at)).into_iter().collect();
+                self.tell_soon(place, Input::Resolved { name, ips });
             }
             Action::Event(event) => {
                 self.checkers.event(place, event.name, &event.text);
                 self.log.push((self.now, place, format!("{} {}", event.name, event.text)));
             }
             Action::Crash => self.crash(place),
-            Action::Resolve { .. } | Action::RunScript { .. } | Action::KillScript { .. } => {}
+            Action::RunScript { .. } | Action::KillScript { .. } => {}
             Action::Persist { .. } => unreachable!("performed before"),
         }
     }
 
-    /// Whoever asks for a vote has voted for itself.
+    fn look_up(&self, host: &str) -> Option<Place> {
+        let has_vanished = |place: &Place| {
+            self.faults.names_vanish && !self.nodes[*place].is_up && self.hosts.ip(*place) != host
+        };
+        self.hosts.place(host).filter(|place| !has_vanished(place))
+    }
+
+    fn tell_soon(&mut self, place: usize, input: Input) {
+        self.at(self.now + Millis(2), Event::Local(place, self.nodes[place].life, input));
+    }
+
+    fn number_of(&self, place: usize, id: ConnectionId) -> Option<u64> {
+        self.numbers.get(&(place, id)).copied().filter(|it| self.connections.contains_key(it))
+    }
+
+    fn dial(&mut self, place: usize, connection: ConnectionId, host: &str, port: u16) {
+        let Some(to) = self.look_up(host) else {
+            return self.tell_soon(place, Input::Closed { connection });
+        };
+        let wanted = if matches!(self.nodes[to].kind, Kind::Server(_)) { 6379 } else { 26379 };
+        assert_eq!(port, wanted);
+        self.next += 1;
+        let number = self.next;
+        let opened = Connection {
+            from: place,
+            id: connection,
+            to,
+            ip: self.hosts.ip_of(host, to),
+            to_life: self.nodes[to].life,
+            is_open: false,
+            is_silent: false,
+            subscribes: false,
+            last_arrival: [self.now; 2],
+        };
+        self.connections.insert(number, opened);
+        self.numbers.insert((place, connection), number);
+        let is_there = self.reaches(place, to) && self.reaches(to, place);
+        let is_refused = !self.nodes[to].is_up && !self.cut.contains(&(place, to));
+        let span = if is_there || is_refused { self.faults.delay_max } else { PATIENCE };
+        self.at(self.now + span, Event::Dialled(number));
+    }
+
+    /// The group, epoch and candidate of a request for a vote.
+    fn vote_request(&self, command: &[Vec<u8>]) -> Option<(usize, u64, String)> {
+        let [_, _, host, _, epoch, candidate] = command else { return None };
+        let [host, epoch, candidate] =
+            [host, epoch, candidate].map(|word| String::from_utf8_lossy(word).into_owned());
+        let group = self.group_of(self.hosts.place(&host)?);
+        (candidate != "*").then(|| (group, epoch.parse().expect("a number"), candidate))
+    }
+
+    /// Whoever asks for a vote has voted for itself. A request in epoch 0 only reads a vote.
     fn note_request(&mut self, place: usize, command: &[Vec<u8>]) {
-        if let [_, _, _, _, epoch, candidate] = command
-            && candidate != b"*"
-        {
-            let words = [epoch, candidate].map(|word| String::from_utf8_lossy(word));
-            self.checkers.voted(place, words[0].parse().expect("a number"), &words[1]);
+        if let Some((group, epoch @ 1.., candidate)) = self.vote_request(command) {
+            self.checkers.voted(place, group, epoch, &candidate);
         }
     }
 
-    fn note_vote(&mut self, place: usize, reply: &Value) {
-        if let Some([Value::Int(_), leader, Value::Int(epoch)]) = reply.items() {
+    fn answer(&mut self, place: usize, to: Asker, reply: Value) {
+        let Some((number, group)) = self.askers.remove(&to) else {
+            self.answer = Some(reply);
+            return;
+        };
+        if let (Some(group), Some([_, leader, Value::Int(epoch)])) = (group, reply.items()) {
             let leader = String::from_utf8_lossy(leader.text().expect("a name")).into_owned();
             if leader != "*" {
-                self.checkers.voted(place, epoch.unsigned_abs(), &leader);
+                self.checkers.voted(place, group, epoch.unsigned_abs(), &leader);
             }
         }
-    }
-
-    fn answer(&mut self, to: Asker, reply: Value) {
-        match self.askers.remove(&to) {
-            Some(number) => self.send(number, 1, |number| Event::Reply(number, reply)),
-            None => self.answer = Some(reply),
-        }
+        self.send(number, 1, |number| Event::Reply(number, reply));
     }
 
     /// Sends on a connection, from who opened it (0) or to there (1).
@@ -109,10 +143,14 @@ impl World {
             return self.at(until, Event::Dialled(number));
         }
         let (from, to, id) = (connection.from, connection.to, connection.id);
-        if self.reaches(from, to) && self.reaches(to, from) {
+        let peer_ip = connection.ip;
+        if self.reaches(from, to)
+            && self.reaches(to, from)
+            && self.hosts.place(&peer_ip) == Some(to)
+        {
             let connection = self.connections.get_mut(&number).expect("looked up above");
             (connection.is_open, connection.to_life) = (true, self.nodes[to].life);
-            let (local_ip, peer_ip) = (host_of(from), host_of(to));
+            let local_ip = self.hosts.ip(from);
             self.step(from, Input::Connected { connection: id, local_ip, peer_ip });
         } else {
             self.connections.remove(&number);
@@ -136,7 +174,9 @@ impl World {
         match &mut self.nodes[to].kind {
             Kind::Server(server) => {
                 let mut effects = Effects::default();
-                let reply = server.run(now, &command, &mut effects);
+                let reply = server.run(now, &command, (&self.hosts, &mut self.rng), &mut effects);
+                let is_own_replica = command[0] == b"SLAVEOF" && server.follows == Some(to);
+                assert!(!is_own_replica, "server {to} is made a replica of itself");
                 self.look_at_leader(to);
                 self.send(number, 1, |number| Event::Reply(number, reply));
                 self.settle(to, effects);
@@ -146,6 +186,13 @@ impl World {
     }
 
     fn command_to_sentinel(&mut self, number: u64, to: usize, command: &[Vec<u8>]) {
+        let vote = self.vote_request(command);
+        let mut command = command.to_vec();
+        if self.strict_voters.contains(&to)
+            && vote.as_ref().is_some_and(|it| it.1 < self.epoch_of(to))
+        {
+            command[4] = b"0".to_vec();
+        }
         let request = match &*command[0] {
             b"SENTINEL" => Request::Sentinel(command[1..].to_vec()),
             b"PUBLISH" => Request::Hello(command[2].clone().into()),
@@ -158,7 +205,7 @@ impl World {
         };
         self.next += 1;
         let by = Asker(self.next);
-        self.askers.insert(by, number);
+        self.askers.insert(by, (number, vote.map(|(group, ..)| group)));
         self.step(to, Input::Asked { by, request });
     }
 

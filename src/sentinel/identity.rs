@@ -1,0 +1,77 @@
+//! Server identity. An address does not identify a server: one process can have several addresses
+//! or names, and a new process can take over an old address. Run ids and replication IDs do.
+
+use super::address::Address;
+use super::context::Context;
+use super::event::Level;
+use super::group::Group;
+use super::instance::{Instance, InstanceId, Kind};
+
+impl Instance {
+    /// Whether the latest INFO came from the process that a command would reach now.
+    pub fn is_identified(&self, cx: &Context) -> bool {
+        let connection = cx.links.get(self.link).connection();
+        connection.is_some() && connection == self.report.connection
+    }
+
+    /// Whether both entries are one process.
+    pub fn is_alias_of(&self, other: &Instance) -> bool {
+        self.run_id.is_some() && self.run_id == other.run_id
+    }
+}
+
+impl Group {
+    /// Records the run id from INFO. A new process inherits nothing from the previous one.
+    pub fn note_process(&mut self, cx: &mut Context, id: InstanceId, run_id: Option<&str>) {
+        let Some(run_id) = run_id else { return };
+        let member = self.get_mut(id);
+        let before = member.run_id.replace(run_id.to_owned());
+        if before.is_none_or(|before| before == run_id) {
+            return;
+        }
+        (member.is_claimed, member.is_refusal_logged) = (false, false);
+        (member.is_replaced, member.report.offset) = (false, 0);
+        if member.kind == Kind::Primary {
+            member.rebooted = Some(cx.now);
+        } else {
+            (member.report.role_since, member.report.primary_since) = (cx.now, cx.now);
+        }
+        self.tell(cx, Level::Notice, "+reboot", id);
+        self.note_restart_in_failover(cx, id);
+    }
+
+    /// Handles a hello about another group, received from the server `id` of this group.
+    pub fn note_claim(&mut self, cx: &Context, id: InstanceId, their_primary: &Address) {
+        let server = self.get(id);
+        let is_theirs = |address: &Address| cx.names.is_same(address, their_primary);
+        let serves_them = server.report.primary.iter().chain([&server.address]).any(is_theirs);
+        if serves_them && !is_theirs(self.address()) {
+            self.get_mut(id).is_claimed = true;
+        }
+    }
+
+    /// Whether a server of another group has taken over the address of this entry.
+    pub fn is_foreign(&self, server: &Instance) -> bool {
+        server.is_claimed && !server.report.dataset.is_related(&self.primary().report.dataset)
+    }
+
+    /// The reason why `server` must not be made a replica of `primary`, if there is one.
+    pub fn veto(
+        &self,
+        cx: &Context,
+        server: &Instance,
+        primary: &Instance,
+    ) -> Option<&'static str> {
+        if server.is_alias_of(primary) || cx.names.is_same(&server.address, &primary.address) {
+            return Some("it is the master under another address");
+        }
+        self.is_foreign(server).then_some("it belongs to another master")
+    }
+
+    /// Whether replicating from the primary would replace data with an unrelated, empty dataset.
+    /// A primary that was promoted from this data and emptied by its clients does not count.
+    pub fn would_wipe(&self, server: &Instance) -> bool {
+        let (source, data) = (&self.primary().report.dataset, &server.report.dataset);
+        source.is_empty() && !data.is_empty() && !source.continues(data)
+    }
+}

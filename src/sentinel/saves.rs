@@ -1,0 +1,80 @@
+//! Scheduling of saves. A save rewrites the whole file, so a sentinel with many groups cannot
+//! afford one for each change.
+//!
+//! - Discovered replicas and sentinels can be discovered again, so their saves are rate-limited.
+//! - A vote must be on disk before it is sent. During a *mass failure* (many primaries down at
+//!   once), a save reserves a range of epochs: the file claims a vote in the last epoch of the
+//!   range for every group. Votes within the range then need no save, because after a restart the
+//!   sentinel refuses to vote in any of those epochs.
+
+use super::context::{Context, EPOCH_MAX};
+use super::group::Group;
+use super::machine::Machine;
+use crate::base::{Epoch, Millis};
+
+/// With fewer groups than this, every change is saved at once.
+const MANY_GROUPS: u64 = 8;
+/// The pause between deferred saves grows with the size of the file, up to a limit.
+const PAUSE_PER_GROUP: u64 = 10;
+const PAUSE_MAX: Millis = Millis::from_secs(3);
+/// Primaries that go down within this time belong to one mass failure.
+const MASS_FAILURE_WINDOW: Millis = Millis::from_secs(30);
+/// Epochs reserved for each group.
+const RESERVED_PER_GROUP: u64 = 8;
+
+/// The changes that the file lacks, and the epochs that it covers in advance.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Saves {
+    is_deferred: bool,
+    next_deferred: Millis,
+    reserved: Epoch,
+    mass_failure_until: Millis,
+}
+
+impl Saves {
+    pub fn is_due(&self, now: Millis) -> bool {
+        self.is_deferred && now >= self.next_deferred
+    }
+
+    /// The value to write for the current epoch or the epoch of a vote.
+    pub fn epoch_to_write(&self, epoch: Epoch) -> Epoch {
+        epoch.max(self.reserved)
+    }
+}
+
+impl Context {
+    /// Saves a change that a restart may lose, within a few seconds.
+    pub fn save_soon(&mut self) {
+        self.saves.is_deferred = true;
+    }
+
+    /// Saves a new current epoch or a vote, unless the file already covers that epoch.
+    pub fn save_epoch(&mut self, epoch: Epoch) {
+        self.must_save |= epoch > self.saves.reserved;
+    }
+
+    /// Saves a group's new primary or config epoch: at once, except during a mass failure.
+    pub fn save_config(&mut self) {
+        self.save_soon();
+        self.must_save |= self.now >= self.saves.mass_failure_until;
+    }
+}
+
+impl Machine {
+    /// Prepares the save that is about to be written.
+    pub(super) fn begin_save(&mut self) {
+        let (now, groups) = (self.cx.now, self.groups.len() as u64);
+        let has_failed = |group: &&Group| {
+            group.primary().down_since.is_some_and(|at| now.since(at) < MASS_FAILURE_WINDOW)
+        };
+        let mut saves = Saves::default();
+        if groups >= MANY_GROUPS {
+            saves.next_deferred = now + Millis(groups * PAUSE_PER_GROUP).min(PAUSE_MAX);
+        }
+        if self.groups.values().filter(has_failed).count() as u64 >= MANY_GROUPS {
+            saves.reserved = Epoch(self.cx.epoch.0 + groups * RESERVED_PER_GROUP).min(EPOCH_MAX);
+            saves.mass_failure_until = now + MASS_FAILURE_WINDOW;
+        }
+        self.cx.saves = saves;
+    }
+}
