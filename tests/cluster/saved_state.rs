@@ -12,6 +12,15 @@ fn own_claims(node: &TestServer) -> String {
     line.splitn(7, ' ').last().expect("eight fields").to_owned()
 }
 
+/// The first release wrote no lines for in-place updates.
+fn stop_with_the_first_release_s_file(node: &mut TestServer) {
+    node.stop();
+    let path = node.folder().join("nodes.conf");
+    let text = std::fs::read_to_string(&path).expect("the node has saved it");
+    let lines = text.split_inclusive('\n').filter(|line| !line.starts_with("vars redpoll-since"));
+    std::fs::write(&path, lines.collect::<String>()).expect("it is writable");
+}
+
 #[test]
 fn scattered_slots_thousands_of_marks_and_the_highest_epoch_survive_restarts() {
     let mut cluster = TestCluster::apart(&[Redpoll; 2]);
@@ -32,7 +41,7 @@ fn scattered_slots_thousands_of_marks_and_the_highest_epoch_survive_restarts() {
     assert!(client.run("CLUSTER BUMPEPOCH").text().starts_with("BUMPED"));
     let expected = own_claims(node);
     assert!(expected.len() > 65_535);
-    for end in [TestServer::stop, TestServer::kill] {
+    for end in [TestServer::stop, TestServer::kill, stop_with_the_first_release_s_file] {
         tell(node, "CLUSTER SAVECONFIG");
         end(node);
         node.restart();

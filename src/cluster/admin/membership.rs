@@ -44,9 +44,6 @@ impl Machine {
         cx: AdminContext<'_>,
     ) -> Result<Value, AdminError> {
         let id = self.resolve(name)?;
-        if self.table.joined(id).is_none() {
-            return Err(AdminError::UnknownNode(name.to_owned()));
-        }
         if id == self.my_id() {
             return Err(AdminError::ReplicateMyself);
         }

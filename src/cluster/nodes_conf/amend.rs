@@ -26,6 +26,8 @@ pub(super) const NODE: &str = "redpoll-node";
 const ROOM: usize = 512;
 /// As many lines as one that is as long as the longest has room for: a slot that moves changes two.
 const LINES: usize = 3;
+/// The most that is reserved for these lines. For a larger change the file is replaced.
+const LINES_LEN_MAX: usize = 256 * 1024;
 
 /// The places for amendments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +58,7 @@ impl Amendable {
     #[must_use]
     pub fn new(text: String) -> Amendable {
         let longest = text.lines().map(str::len).max().unwrap_or(0);
-        Amendable { text, line_len: ROOM + LINES * longest }
+        Amendable { text, line_len: ROOM + (LINES * longest).min(LINES_LEN_MAX) }
     }
 
     /// What the file is to contain.

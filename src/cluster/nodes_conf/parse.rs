@@ -199,7 +199,7 @@ fn parse_line(
     if flags.contains(NodeFlags::PRIMARY | NodeFlags::REPLICA) {
         return Err(ConfProblem::Flags);
     }
-    // A node in handshake has a temporary id and is never saved. A node with a line has its real id.
+    // A node in handshake is never saved, so a node with a line has its real id.
     let mut node = Node::new(id, flags - NodeFlags::HANDSHAKE, now);
     parse_address(&mut node, address, tls_bus)?;
     if *primary != "-" {

@@ -101,7 +101,10 @@ proptest! {
     fn any_state_survives_a_full_save_and_an_update_in_place(seed: u64) {
         let mut rng = Rng::from_seed(seed);
         let table = members(&mut rng);
-        let (first, second) = (state(&mut rng, table.clone()), state(&mut rng, table));
+        let (first, mut second) = (state(&mut rng, table.clone()), state(&mut rng, table));
+        // These never go back.
+        second.current_epoch = second.current_epoch.max(first.current_epoch);
+        second.last_vote_epoch = second.last_vote_epoch.max(first.last_vote_epoch);
         let whole = Amendable::new(text(&first));
         let mut file = whole.content();
         prop_assert_eq!(file.len() as u64, whole.content_len());

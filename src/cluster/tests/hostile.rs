@@ -252,7 +252,8 @@ fn a_peer_cannot_grow_the_list_of_forgotten_nodes_beyond_a_frame() {
     }
     let extensions = vec![Extension::Forgotten { node: id('d'), ttl_s: 60 }];
     let ping = Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions };
-    stage.hear(stage.header_of('c'), Body::Heartbeat(ping));
+    let header = Header { message_flags: MessageFlags::EXT_DATA, ..stage.header_of('c') };
+    stage.hear(header, Body::Heartbeat(ping));
     assert!(stage.node(id('d')).is_none() && !stage.machine.blacklist.contains_key(&id('d')));
 }
 

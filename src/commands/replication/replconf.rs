@@ -109,7 +109,7 @@ fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     let id: NodeId = id.parse().map_err(|_| CmdError::Syntax)?;
     let word = if word == "-" { None } else { Some(word.parse().map_err(|_| CmdError::Syntax)?) };
     let now = cx.now;
-    // Sentinels learn of a new replica only after it has connected, so they cannot confirm its vote.
+    // Sentinels know a new replica only after it has connected: they cannot confirm its vote.
     let is_trusted = cx.view.is_none() && permission::may_run_one_of(ROLE_COMMANDS, cx.client);
     let greeting = cx.server.with_member(|member, end| {
         let greeting = match is_trusted {

@@ -1,8 +1,8 @@
 //! The dataset as commands: a base without an RDB.
 //!
 //! Collections come in commands of at most [`ITEMS_MAX`] elements each; an expiry comes last. A
-//! pending stream entry that was deleted is added as a placeholder, claimed, and deleted again. Only
-//! a stream whose ids contradict each other is written as one RESTORE.
+//! pending stream entry that was deleted is added as a placeholder, claimed, and deleted again.
+//! Only a stream whose ids contradict each other is written as one RESTORE.
 
 use std::collections::BTreeSet;
 
@@ -178,8 +178,8 @@ fn deleted_pending(stream: &Stream) -> BTreeSet<StreamId> {
     pending.map(|pending| pending.id).filter(|id| stream.get(*id).is_none()).collect()
 }
 
-/// Whether XADD, XSETID, XDEL and XTRIM can rebuild the stream. XSETID and RESTORE can leave ids and
-/// counters that these commands refuse.
+/// Whether XADD, XSETID, XDEL and XTRIM can rebuild the stream. XSETID and RESTORE can leave ids
+/// and counters that these commands refuse.
 fn is_expressible(stream: &Stream, deleted: &BTreeSet<StreamId>) -> bool {
     let ids = stream.ids();
     let is_removable = |id: StreamId| id <= ids.max_deleted || stream.is_empty() || id < ids.first;

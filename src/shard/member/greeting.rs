@@ -3,7 +3,8 @@
 //! The replica names itself and the highest term in which it has voted. A higher term than the
 //! leader's forces an election, and any client that may replicate can send any name and term. So
 //! the leader does not act on such a report from an untrusted client. It asks the named replica
-//! with a shard message, which only the cluster bus or a sentinel delivers, and only to a known node.
+//! with a shard message, which only the cluster bus or a sentinel delivers, and only to a node
+//! that it knows.
 
 use super::leader::Link;
 use super::{Action, Member, Part};
@@ -108,7 +109,8 @@ impl Member {
     }
 
     /// Asks replicas for the votes that clients have reported. The request names an empty log, so
-    /// it wins no new vote: a replica that has voted in a higher term rejects it and names that term.
+    /// it wins no new vote: a replica that has voted in a higher term rejects it and names that
+    /// term.
     pub(super) fn ask_for_reported_votes(&mut self, out: &mut Vec<Action>) {
         let Part::Leads(leadership) = &mut self.part else { return };
         let rank = Rank { term: None, offset: 0 };

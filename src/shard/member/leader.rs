@@ -22,7 +22,8 @@ pub(super) struct Leadership {
     pub overtaken: Option<Millis>,
     /// Nothing was promised before.
     pub is_first: bool,
-    /// Replicas in whose name a client has reported a vote in a higher term. The next tick asks them.
+    /// Replicas in whose name a client has reported a vote in a higher term. The next tick asks
+    /// them.
     pub to_ask: BTreeSet<NodeId>,
     /// The leader has asked a replica for its vote since the election.
     pub has_asked: bool,
