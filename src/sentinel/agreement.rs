@@ -13,7 +13,7 @@ use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind};
 use crate::base::{Epoch, Millis};
 
-/// Hello periods for which a hello counts, and for which a conflict must last to be taken seriously.
+/// Hello periods for which a hello counts, and for which a conflict must last to be acted on.
 const HELLO_PERIODS: u64 = 3;
 
 /// Another sentinel's configuration of a group.

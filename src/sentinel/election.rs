@@ -175,7 +175,16 @@ impl Group {
         let mut votes = self.votes_in(epoch);
         votes.remove(&*cx.my_id.to_string());
         let undecided = self.undecided(cx, epoch) + usize::from(self.leader_epoch < epoch);
-        votes.values().any(|votes| votes + undecided >= self.votes_needed())
+        // A candidate has its own vote, even if it can no longer be asked about it.
+        let has_unseen_vote = |candidate: &str| {
+            let rival = self.sentinel(candidate).map(|id| self.get(id));
+            rival.is_some_and(|it| {
+                it.opinion.leader_epoch < epoch && !Group::is_undecided(cx, it, epoch)
+            })
+        };
+        votes.into_iter().any(|(candidate, votes)| {
+            votes + usize::from(has_unseen_vote(candidate)) + undecided >= self.votes_needed()
+        })
     }
 
     /// Whether enough have voted in the latest election, but for so many candidates that none wins.

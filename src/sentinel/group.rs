@@ -268,7 +268,7 @@ impl Group {
             let more = format!("new reported role is {}", role.text());
             self.tell_more(cx, Level::Verbose, name, id, &more);
         }
-        if cx.tilt_since.is_none() && kind == Kind::Replica {
+        if cx.tilt_since.is_none() && kind == Kind::Replica && !self.forget_if_unrelated(cx, id) {
             self.look_at_replica(cx, id);
         }
     }
@@ -298,6 +298,9 @@ impl Group {
             if let Some(last) = replicas.get(MEMBERS_MAX - 1) {
                 self.failover = None;
                 self.remove(cx, *last);
+            }
+            for member in self.members.values_mut() {
+                member.is_unproven = true;
             }
             let unknown = cx.new_instance(Kind::Replica, &self.name, address.clone());
             self.add(unknown)

@@ -50,9 +50,35 @@ impl Group {
         }
     }
 
-    /// Whether a server of another group has taken over the address of this entry.
+    /// Whether the server at this entry's address belongs to another group, as far as is known.
     pub fn is_foreign(&self, server: &Instance) -> bool {
-        server.is_claimed && !server.report.dataset.is_related(&self.primary().report.dataset)
+        let data = &server.report.dataset;
+        (server.is_claimed || (server.is_unproven && !data.is_empty()))
+            && !data.is_related(&self.primary().report.dataset)
+    }
+
+    /// Decides on a server from a configuration that did not know the current primary. One of the
+    /// two configurations may have described another deployment under the same group name, so the
+    /// server is forgotten if it has unrelated data. Returns whether it has been.
+    pub fn forget_if_unrelated(&mut self, cx: &mut Context, id: InstanceId) -> bool {
+        let (server, primary) = (self.get(id), self.primary());
+        if !server.is_unproven || !primary.is_identified(cx) || self.failover.is_some() {
+            return false;
+        }
+        let is_unrelated = primary.report.dataset.replid.is_some() && self.is_foreign(server);
+        self.get_mut(id).is_unproven = false;
+        if is_unrelated {
+            self.tell_more(
+                cx,
+                Level::Warning,
+                "-slave",
+                id,
+                "#its data is unrelated to the master",
+            );
+            self.remove(cx, id);
+            cx.save_soon();
+        }
+        is_unrelated
     }
 
     /// The reason why `server` must not be made a replica of `primary`, if there is one.

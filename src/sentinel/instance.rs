@@ -148,6 +148,8 @@ pub(super) struct Instance {
     pub view: Option<View>,
     /// Sentinels have announced this process as a server of another group.
     pub is_claimed: bool,
+    /// The entry is from a configuration that did not know the current primary.
+    pub is_unproven: bool,
     /// A refusal to reconfigure this server has been logged.
     pub is_refusal_logged: bool,
 }
@@ -180,6 +182,7 @@ impl Instance {
             heard: now,
             view: None,
             is_claimed: false,
+            is_unproven: false,
             is_refusal_logged: false,
         }
     }
@@ -196,6 +199,7 @@ impl Instance {
         self.down_since = None;
         self.script_killed = false;
         self.is_refusal_logged = false;
+        self.is_unproven &= kind == Kind::Replica;
         let role = kind.role().expect("a server's");
         if std::mem::replace(&mut self.report.role, role) != role {
             self.report.connection = None; // the role is assumed until the next INFO

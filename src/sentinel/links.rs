@@ -88,8 +88,8 @@ pub(super) struct Link {
     /// The host that was last dialled, and the address at which it answered.
     pub host: String,
     pub peer_ip: String,
-    /// The latest ping was refused for lack of a valid login.
-    pub is_refused: bool,
+    /// A ping has been answered, and the latest was not refused for lack of a valid login.
+    pub is_accepted: bool,
     /// Of another sentinel: it promotes nobody whom the group's members do not let lead.
     pub asks_members: Option<bool>,
     /// The latest attempt to connect.
@@ -112,7 +112,7 @@ impl Link {
             local_ip: String::new(),
             host: String::new(),
             peer_ip: String::new(),
-            is_refused: false,
+            is_accepted: false,
             asks_members: None,
             tried: None,
             unanswered: None,
@@ -127,7 +127,7 @@ impl Link {
             connection.as_ref().is_some_and(|connection| connection.is_open)
         };
         let is_subscribed = self.is_to_sentinel() || is_open(&self.messages);
-        is_open(&self.commands) && is_subscribed && !self.is_refused
+        is_open(&self.commands) && is_subscribed && self.is_accepted
     }
 
     pub fn is_to_sentinel(&self) -> bool {

@@ -277,9 +277,9 @@ impl Machine {
         let cx = &mut self.cx;
         let link = cx.links.get_mut(id);
         link.ponged(cx.now, is_well(reply));
-        link.is_refused = reply.error().is_some_and(|text| text.starts_with(b"NOAUTH"));
+        link.is_accepted = !reply.error().is_some_and(|text| text.starts_with(b"NOAUTH"));
         cx.names.connected(&link.host, &link.peer_ip, cx.now);
-        if link.is_refused {
+        if !link.is_accepted {
             cx.hang_up(id); // only a new connection logs in again
         }
     }

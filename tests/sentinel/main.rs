@@ -3,7 +3,9 @@
 mod answers;
 mod failover;
 mod group;
+mod many;
 mod names;
 mod promise;
+mod repair;
 mod split;
 mod takeover;

@@ -155,6 +155,24 @@ fn primary_of_another_group_at_the_address_of_a_replica_is_left_alone() {
     assert_eq!(world.agreed_primary(0), Some(0), "it is not promoted either");
 }
 
+/// The group has config epoch 1. An operator gives one sentinel the address of another deployment.
+#[test]
+fn server_that_was_monitored_by_mistake_keeps_its_data() {
+    let mut world = World::settled(7, &Shape { groups: 2, servers: 2, ..Shape::SMALL });
+    let (new, wrong, other) = (fail_over(&mut world), world.sentinels()[0], world.hosts.host(2));
+    for place in world.sentinels() {
+        world.ask(place, &["remove", "m1"]);
+    }
+    world.ask(wrong, &["remove", "m"]);
+    world.ask(wrong, &["monitor", "m", &other, "6379", "2"]);
+    world.run(LONG);
+    assert_eq!(world.primary_of(wrong), Some(new));
+    world.crash(wrong);
+    world.restart(wrong);
+    world.run(LONG);
+    assert!(is_primary_with_data(&world, 2) && world.server(3).follows == Some(2));
+}
+
 #[test]
 fn server_known_under_two_addresses_is_not_made_its_own_replica() {
     let mut world = World::settled(8, &Shape { servers: 2, ..Shape::SMALL });

@@ -11,10 +11,11 @@ use std::rc::Rc;
 use std::thread;
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
 use tokio::sync::watch::{self, Receiver};
 use tokio::time::Instant;
 
-/// Lookups at the same time; whoever wants more is told so, and asks again.
+/// Lookups at the same time. Further callers wait, or fail if abandoned lookups fill every place.
 const LOOKUPS_MAX: usize = 8;
 /// How long an answer is used: peers that cannot be reached are tried ten times a second.
 const ANSWER_LIFE: Duration = Duration::from_secs(1);
@@ -28,9 +29,17 @@ struct Lookup {
 }
 
 /// See the module's head.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Names {
     lookups: Rc<RefCell<BTreeMap<String, Lookup>>>,
+    /// Queues the callers that need a new lookup. A sentinel dials thousands of names at once.
+    places: Rc<Semaphore>,
+}
+
+impl Default for Names {
+    fn default() -> Names {
+        Names { lookups: Rc::default(), places: Rc::new(Semaphore::new(LOOKUPS_MAX)) }
+    }
 }
 
 impl Names {
@@ -39,6 +48,8 @@ impl Names {
     /// # Errors
     /// If it has none, or too many others are being looked up.
     pub(super) async fn look_up(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
+        let is_asked = self.lookups.borrow().contains_key(name);
+        let _place = if is_asked { None } else { self.places.acquire().await.ok() };
         let mut answer = self.ask(name)?.answer;
         let answer = answer.wait_for(Option::is_some).await.map_err(io::Error::other)?;
         let (_, answer) = answer.as_ref().expect("waited for");
@@ -86,6 +97,18 @@ mod tests {
         assert_eq!(found, other.expect("the same"));
         assert_eq!(names.lookups.borrow().len(), 1);
         names.look_up("no such name").await.expect_err("a blank is in no name");
+    }
+
+    #[tokio::test]
+    async fn many_names_wait_for_their_turn() {
+        let (names, tasks) = (Names::default(), tokio::task::LocalSet::new());
+        let look_up = |number| {
+            let names = names.clone();
+            tasks.spawn_local(async move { names.look_up(&format!("127.0.0.{number}")).await })
+        };
+        for lookup in (1..=10 * LOOKUPS_MAX).map(look_up).collect::<Vec<_>>() {
+            tasks.run_until(lookup).await.expect("no panic").expect("an address");
+        }
     }
 
     #[test]

@@ -1,0 +1,67 @@
+//! Servers that a sentinel has to reconfigure, or cannot log in to.
+
+use support::{Kind, TestSentinel, TestServer, eventually, free_port};
+
+use crate::group::follows;
+
+/// A primary, its replica, and a sentinel that knows both and repairs after a second.
+fn start(more: &str) -> (TestServer, TestServer, TestSentinel) {
+    let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
+    let port = primary.port().to_string();
+    let replica = TestServer::start(&["--replicaof", "127.0.0.1", &port]);
+    eventually("the replica is in sync", || {
+        replica.client().run("INFO").text().contains("master_link_status:up")
+    });
+    let lines = format!(
+        "sentinel monitor m 127.0.0.1 {port} 1\nsentinel failover-timeout m 1000\n\
+         sentinel down-after-milliseconds m 600000\n{more}"
+    );
+    let sentinel = TestSentinel::start(Kind::Redpoll, &lines);
+    assert!(sentinel.client().run("SENTINEL DEBUG info-period 200 publish-period 200").is_ok());
+    eventually("the replica is known", || {
+        sentinel.client().run("INFO").text().contains("slaves=1")
+    });
+    (primary, replica, sentinel)
+}
+
+#[test]
+fn replica_of_a_host_name_is_redirected_whether_or_not_names_are_resolved() {
+    for resolves in ["yes", "no"] {
+        let (primary, replica, _sentinel) =
+            start(&format!("sentinel resolve-hostnames {resolves}"));
+        assert!(replica.client().run(&format!("REPLICAOF localhost {}", free_port())).is_ok());
+        eventually("it replicates from the primary", || follows(replica.port(), primary.port()));
+    }
+}
+
+#[test]
+fn server_with_data_is_not_made_a_replica_of_an_empty_primary() {
+    let (primary, replica, sentinel) = start("");
+    let mut client = replica.client();
+    for command in ["CONFIG SET replica-read-only no", "SET only copy", "REPLICAOF NO ONE"] {
+        assert!(client.run(command).is_ok(), "{command}");
+    }
+    eventually("the sentinel refuses", || sentinel.log().contains("-slave-reconf-refused"));
+    assert_eq!(replica.client().run("GET only").text(), "copy");
+    assert!(primary.client().run("SET new data").is_ok());
+    eventually("it replicates from the primary", || follows(replica.port(), primary.port()));
+}
+
+#[test]
+fn refused_login_is_shown_and_tried_again() {
+    let primary = TestServer::start(&[]);
+    let mut admin = primary.client();
+    assert!(admin.run("CONFIG SET requirepass other").is_ok());
+    assert!(admin.run("AUTH other").is_ok());
+    let lines = format!(
+        "sentinel monitor m 127.0.0.1 {} 1\nsentinel auth-pass m secret\n\
+         sentinel down-after-milliseconds m 600000",
+        primary.port()
+    );
+    let sentinel = TestSentinel::start(Kind::Redpoll, &lines);
+    let flags = || sentinel.client().run("SENTINEL MASTER m").field("flags").expect("flags").text();
+    eventually("the login has failed", || admin.run("INFO errorstats").text().contains("NOAUTH"));
+    assert_eq!(flags(), "master,disconnected");
+    assert!(admin.run("CONFIG SET requirepass secret").is_ok());
+    eventually("the sentinel has logged in", || flags() == "master");
+}
