@@ -106,10 +106,11 @@ impl Journal {
     /// The commands of complete units in order, some together, others in several pieces, with their
     /// database.
     pub fn commands(&self) -> impl Iterator<Item = (u8, Commands<'_>)> {
-        let mut shared = self.shared.iter().peekable();
         self.entries.iter().flat_map(move |(db, range)| {
             let (mut pieces, mut start) = (SmallVec::<[_; 1]>::new(), range.start);
-            while let Some((at, block)) = shared.next_if(|(at, _)| *at < range.end) {
+            // Entries are not in byte order: a unit's MULTI is stored behind its commands.
+            let first = self.shared.partition_point(|(at, _)| *at < range.start);
+            for (at, block) in self.shared[first..].iter().take_while(|(at, _)| *at < range.end) {
                 pieces.push((*db, Commands::Copied(&self.bytes[start..*at])));
                 pieces.push((*db, Commands::Shared(block)));
                 start = *at;
@@ -261,6 +262,30 @@ mod tests {
         assert!(bytes == expected);
         journal.clear();
         assert_eq!(journal.commands().count(), 0);
+    }
+
+    #[test]
+    fn large_arguments_keep_their_place_inside_multi_and_exec() {
+        for large_ones in 0..1 << 5 {
+            let (mut journal, mut expected) = (Journal::default(), Vec::new());
+            for unit in [0..2, 2..3, 3..5] {
+                let is_wrapped = unit.len() > 1;
+                expected.extend_from_slice(if is_wrapped { MULTI } else { b"" });
+                for number in unit {
+                    let mut request = OwnedRequest::from_args(["SET", "key"]);
+                    match large_ones >> number & 1 {
+                        0 => request.push(b"small"),
+                        _ => request.push_big(large(number)),
+                    }
+                    journal.add_request(0, request.as_raw());
+                    encode(&mut expected, request.as_raw().args());
+                }
+                journal.end_unit();
+                expected.extend_from_slice(if is_wrapped { EXEC } else { b"" });
+            }
+            let pieces: Vec<_> = journal.commands().map(|(_, one)| one.bytes().to_vec()).collect();
+            assert!(pieces.concat() == expected, "{large_ones:05b}");
+        }
     }
 
     fn large(fill: u8) -> Arc<Vec<u8>> {
