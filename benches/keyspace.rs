@@ -7,7 +7,7 @@
 use std::hint::black_box;
 
 use redpoll::base::{KeyHasher, Millis, Rng, Slot};
-use redpoll::keyspace::{Held, Key, Keyspace, Lifetime, NewStr, Place};
+use redpoll::keyspace::{Held, Key, Keyspace, Lifetime, NewStr};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -84,8 +84,7 @@ fn main() {
     let fill = (cpu() - start) as f64 / keys as f64;
     let after = memory();
     let per_key = |total: usize| total as f64 / keys as f64;
-    let counted: u64 =
-        Slot::all().map(|slot| keyspace.slot(Place { db: 0, slot }).lock().bytes()).sum();
+    let (_, counted) = Held::in_background(&keyspace, 0, |all| all.total_size());
     println!("fill           {fill:7.1} ns/key");
     println!("allocated      {:7.1} bytes/key", per_key(after.0 - before.0));
     println!("resident       {:7.1} bytes/key", per_key(after.1 - before.1));
@@ -96,7 +95,4 @@ fn main() {
         println!("GET batch {batch:<4} {:7.1} ns", time(&keyspace, &names, batch, get));
         println!("SET batch {batch:<4} {:7.1} ns", time(&keyspace, &names, batch, set));
     }
-    Slot::all().for_each(|slot| {
-        keyspace.slot(Place { db: 0, slot }).lock().check(keyspace.hasher());
-    });
 }

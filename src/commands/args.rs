@@ -6,7 +6,7 @@ use super::Registered;
 use crate::base::number::parse_i64;
 use crate::keyspace::Key;
 use crate::resp::RawRequest;
-use crate::spec::{CmdError, CmdResult};
+use crate::spec::{CmdError, CmdResult, Plan};
 
 /// The block of its own that a big argument was received in.
 pub type Block<'a> = &'a Arc<Vec<u8>>;
@@ -41,6 +41,13 @@ impl<'a> Args<'a> {
     #[must_use]
     pub fn command(&self) -> &'static Registered {
         self.command
+    }
+
+    /// The command's declared plan, which [`Held::all_slots`](crate::keyspace::Held::all_slots)
+    /// asks for.
+    #[must_use]
+    pub fn plan(&self) -> Plan {
+        self.command.spec.plan
     }
 
     /// All arguments, the command's name included.

@@ -12,7 +12,7 @@
 //!
 //! 1. [`Inner::bind`] finds its keys. `None` means that it takes locks which are not held, as for a
 //!    key that a script has not declared. Nothing of the request has happened then. With the
-//!    keyspace to itself ([`Plan::Exclusive`]) the handler can run anything.
+//!    keyspace to itself (`Plan::Exclusive`) the handler can run anything.
 //! 2. [`Inner::admit`] asks the gates. EXEC names [`Gates::PERMISSION`] alone: the others were
 //!    asked about all that is queued before it ran. A script names all of them, and from its first
 //!    write on leaves out [`Gates::STATE`], so that it is not stopped halfway.
@@ -32,7 +32,7 @@ use super::admission::{gates, routing};
 use super::{Args, Ctx, Followers, Registered, Reply, keys, permission};
 use crate::keyspace::Key;
 use crate::resp::{Encoder, Proto, RawRequest};
-use crate::spec::{CmdError, CmdResult, Flags, Group, Plan};
+use crate::spec::{CmdError, CmdResult, Flags, Group};
 use crate::state::ClientFlags;
 
 impl Ctx<'_> {
@@ -169,11 +169,9 @@ impl Registered {
     /// scripts do, and so may lock any slot while others are held.
     #[must_use]
     pub fn takes_all(&self) -> bool {
-        let walks = matches!(self.spec.group, Group::Generic | Group::Cluster) && !self.has_keys;
-        self.spec.plan == Plan::Exclusive
+        self.spec.plan.visits_all_slots()
             || self.flags.contains(Flags::SELECTS)
             || self.spec.group == Group::Scripting
-            || (walks && self.spec.plan != Plan::Batch)
     }
 }
 

@@ -78,7 +78,7 @@ fn is_alone(command: &Registered, request: RawRequest<'_>) -> bool {
     match command.spec.plan {
         Plan::Batch => command.count.is_some_and(takes_many),
         Plan::BySize => request.bytes_total() > SMALL_BYTES_MAX,
-        Plan::Alone | Plan::Script | Plan::Exclusive | Plan::Transaction => true,
+        Plan::Alone | Plan::AllSlots | Plan::Script | Plan::Exclusive | Plan::Transaction => true,
     }
 }
 

@@ -3,9 +3,12 @@
 //! Databases are allocated at first use. SWAPDB exchanges two indexes, which needs the exclusive
 //! gate, as does nothing else here: everything besides is done under the locks of the slots
 //! concerned.
+//!
+//! The methods that wait for a slot's lock are private to this module tree. Other code locks slots
+//! through [`super::Held`], which knows what its thread has locked already and so cannot deadlock.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwapOption, Guard};
@@ -14,9 +17,9 @@ use parking_lot::Mutex;
 use super::access::Expiry;
 use super::database::Database;
 use super::gate::Gate;
+use super::hidden::HiddenSlots;
 use super::history::Recording;
 use super::meter::Meter;
-use super::occupancy::Occupancy;
 use super::queues::Queues;
 use super::slot_store::SlotStore;
 use super::snapshot::Snapshots;
@@ -50,8 +53,7 @@ pub struct Keyspace {
     /// Only while [`Recording::Uses`] is recorded and memory is limited.
     queues: ArcSwapOption<Queues>,
     /// Slots whose keys nobody is to see yet.
-    hidden: Occupancy,
-    hides: AtomicBool,
+    hidden: HiddenSlots,
     pub(super) snapshots: Snapshots,
 }
 
@@ -78,8 +80,7 @@ impl Keyspace {
             recording: AtomicU64::new(0),
             meter: Meter::default(),
             queues: ArcSwapOption::empty(),
-            hidden: Occupancy::default(),
-            hides: AtomicBool::new(false),
+            hidden: HiddenSlots::default(),
             snapshots: Snapshots::default(),
         }
     }
@@ -139,7 +140,7 @@ impl Keyspace {
     /// If there is no such database.
     #[inline]
     #[must_use]
-    pub fn slot(&self, place: Place) -> &Mutex<SlotStore> {
+    pub(super) fn slot(&self, place: Place) -> &Mutex<SlotStore> {
         self.database(place.db).slot(place.slot)
     }
 
@@ -151,7 +152,7 @@ impl Keyspace {
     }
 
     /// Locks one slot and works on it.
-    pub fn with_slot<R>(&self, place: Place, work: impl FnOnce(&mut SlotStore) -> R) -> R {
+    pub(super) fn with_slot<R>(&self, place: Place, work: impl FnOnce(&mut SlotStore) -> R) -> R {
         let mut store = self.slot(place).lock();
         let before = (store.len(), store.expires());
         let metered = self.meter.is_on();
@@ -174,6 +175,9 @@ impl Keyspace {
         let has = (!store.is_empty(), store.expires() > 0);
         if (before.0 > 0, before.1 > 0) != has {
             self.database(place.db).occupy(place.slot, has.0, has.1);
+        }
+        if self.hidden.contains(place.slot) {
+            self.hidden.record(place.slot, store);
         }
         let due = store.sweep_due();
         if due < Millis::MAX {
@@ -247,30 +251,27 @@ impl Keyspace {
     /// Shows walks, counts, expiry and eviction nothing of these slots from now on, and all of the
     /// others. Lookups are whoever routes them's to refuse.
     pub fn hide(&self, slots: &SlotSet) {
-        if slots.is_empty() && !self.hides.load(Ordering::Relaxed) {
-            return;
-        }
-        Slot::all().for_each(|slot| self.hidden.set(slot, slots.contains(slot)));
-        self.hides.store(!slots.is_empty(), Ordering::Release);
+        self.hidden.replace(slots);
     }
 
     /// Whether the keys of a slot are there for nobody.
     #[inline]
     #[must_use]
     pub fn is_hidden(&self, slot: Slot) -> bool {
-        self.hides.load(Ordering::Relaxed) && self.hidden.contains(slot)
+        self.hidden.contains(slot)
     }
 
-    /// [`Keyspace::counts`] of what is not hidden.
+    /// [`Keyspace::counts`] of what is not hidden. It never waits for a slot's lock, so a command
+    /// may call it while it holds other locks, or that one.
     #[must_use]
     pub fn shown_counts(&self, db: u8) -> (usize, usize) {
         let (mut keys, mut expires) = self.counts(db);
-        if self.hides.load(Ordering::Relaxed) && self.is_allocated(db) {
-            for slot in self.hidden.iter() {
-                let store = self.slot(Place { db, slot }).lock();
-                keys = keys.saturating_sub(store.len());
-                expires = expires.saturating_sub(store.expires());
+        for slot in self.hidden.iter().filter(|_| self.is_allocated(db)) {
+            if let Some(store) = self.slot(Place { db, slot }).try_lock() {
+                self.hidden.record(slot, &store);
             }
+            let hidden = self.hidden.counts(slot);
+            (keys, expires) = (keys.saturating_sub(hidden.0), expires.saturating_sub(hidden.1));
         }
         (keys, expires)
     }
@@ -288,20 +289,14 @@ impl Keyspace {
         self.cell(db).get().is_some()
     }
 
-    /// Number of keys in a slot.
-    #[must_use]
-    pub fn slot_len(&self, place: Place) -> usize {
-        if self.is_allocated(place.db) { self.slot(place).lock().len() } else { 0 }
-    }
-
     /// Empties a slot; the table is the caller's to free, elsewhere if it is large.
-    pub fn flush_slot(&self, place: Place) -> Table {
+    pub(super) fn flush_slot(&self, place: Place) -> Table {
         self.with_slot(place, |store| self.empty_slot(place, store))
     }
 
-    /// Empties a database and hands its tables to `sink`. Slot by slot: FLUSHDB takes the exclusive
-    /// gate around it so that nobody sees half of it.
-    pub fn flush(&self, db: u8, mut sink: impl FnMut(Table)) {
+    /// Empties a database slot by slot and hands its tables to `sink`.
+    #[cfg(test)]
+    pub(super) fn flush(&self, db: u8, mut sink: impl FnMut(Table)) {
         if !self.is_allocated(db) {
             return;
         }

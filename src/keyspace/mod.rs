@@ -13,6 +13,7 @@ pub mod entry;
 pub mod evict;
 mod fifo;
 pub mod gate;
+mod hidden;
 pub mod history;
 #[expect(clippy::module_inception, reason = "the type the folder is named after")]
 pub mod keyspace;
@@ -39,6 +40,7 @@ pub use gate::{Gate, Pass};
 pub use history::{Clock, Recording};
 pub use keyspace::{Keyspace, Place};
 pub use meter::Meter;
+pub use scan::AllSlots;
 pub use slot_store::SlotStore;
 pub use snapshot::{Chunk, Encode, Preempted, Walk};
 pub use string::{INLINE_MAX, NewStr, StrRef};

@@ -18,7 +18,7 @@ use crate::cluster::ClusterView;
 use crate::commands::Followers;
 use crate::commands::follow;
 use crate::engine::{Bailiff, Turn};
-use crate::keyspace::{Place, Table};
+use crate::keyspace::{Held, Table};
 use crate::state::{Lane, Server};
 
 /// Sweeping begins this often, and takes at most its share of that time.
@@ -102,9 +102,10 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
         let mut told = 0;
         for &slot in lost.by_ref() {
             if is_lost(&view, slot) {
-                let place = Place { db: 0, slot };
-                told += KEYS_PER_SLOT + follow::give_up_slot(server, followers, place);
-                tables.push(server.keyspace.flush_slot(place));
+                Held::in_background(&server.keyspace, 0, |all| {
+                    told += KEYS_PER_SLOT + follow::give_up_slot(server, followers, all, slot);
+                    tables.push(all.flush_slot(slot));
+                });
                 server.stats.reset_slot(slot);
             }
             if told > KEYS_TOLD {

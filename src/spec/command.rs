@@ -167,10 +167,21 @@ pub enum Plan {
     BySize,
     /// Runs a script that has been sent before: by itself, unless that has always been quick.
     Script,
+    /// Visits slots that it does not name, one at a time. It runs by itself and holds no key's
+    /// lock. Inside a transaction or script, which holds some, it needs the keyspace to itself.
+    AllSlots,
     /// Needs the whole keyspace to itself.
     Exclusive,
     /// Runs the queued requests of the connection, holding the locks of all their keys.
     Transaction,
+}
+
+impl Plan {
+    /// Whether the command may lock slots that it does not name.
+    #[must_use]
+    pub const fn visits_all_slots(self) -> bool {
+        matches!(self, Plan::AllSlots | Plan::Exclusive)
+    }
 }
 
 /// The family a command belongs to.

@@ -52,6 +52,9 @@ const SHELL_ONLY: &[(&str, &str)] = &[
     ("thread_rng", "use base::Rng"),
 ];
 
+/// Ways to lock slots that ignore the locks that a command holds already.
+const NOT_IN_COMMANDS: &[&str] = &["Held::new", "Held::lock", "Held::whole", "Held::in_background"];
+
 /// Where `unsafe` may be written.
 const UNSAFE_FILES: &[&str] = &[
     "src/base/checked.rs",
@@ -246,6 +249,12 @@ fn check_calls(source: &Source) -> Vec<Breach> {
         for (call, instead) in SHELL_ONLY.iter().filter(|_| !in_shell) {
             if contains_word(line, call) {
                 let what = format!("{call} outside the shell: {instead}");
+                breaches.push(source.breach("banned call", number, what));
+            }
+        }
+        for call in NOT_IN_COMMANDS.iter().filter(|_| source.is_under(&["src/commands"])) {
+            if contains_word(line, call) {
+                let what = format!("{call} in a command can deadlock: use cx.db.all_slots");
                 breaches.push(source.breach("banned call", number, what));
             }
         }

@@ -20,6 +20,7 @@ pub const CLUSTER_COUNTKEYSINSLOT: Command = Command::new(
         arity: Arity::Exact(3),
         flags: Flags::STALE,
         args: &[Arg::int("slot")],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     cluster_countkeysinslot,
@@ -31,7 +32,7 @@ fn cluster_countkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<R
     if is_kept_out(cx, slot) {
         return Ok(Reply::Written);
     }
-    Ok(Reply::Int(cx.db.slot_len(slot) as i64))
+    Ok(Reply::Int(cx.db.all_slots(args.plan())?.slot_len(slot) as i64))
 }
 
 pub const CLUSTER_GETKEYSINSLOT: Command = Command::new(
@@ -45,6 +46,7 @@ pub const CLUSTER_GETKEYSINSLOT: Command = Command::new(
         flags: Flags::STALE,
         args: &[Arg::int("slot"), Arg::int("count")],
         tips: &["nondeterministic_output"],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     cluster_getkeysinslot,
@@ -64,7 +66,7 @@ fn cluster_getkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
     let out = &mut *cx.out;
     // Expired keys too: COUNTKEYSINSLOT counts them, and a slot is not handed over while it holds
     // any.
-    cx.db.each_in_slot(slot, count, |entry| {
+    cx.db.all_slots(args.plan())?.each_in_slot(slot, count, |entry| {
         out.bulk(entry.key());
         found += 1;
     });
@@ -106,7 +108,9 @@ fn cluster_flushslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
         Some(_) => return Err(CmdError::Syntax),
     }
     let mut names: Vec<Box<[u8]>> = Vec::new();
-    cx.db.each_in_slot(slot, usize::MAX, |entry| names.push(entry.key().into()));
+    cx.db
+        .all_slots(args.plan())?
+        .each_in_slot(slot, usize::MAX, |entry| names.push(entry.key().into()));
     for name in names {
         let key = cx.db.key(&name);
         if cx.db.remove(&key) {

@@ -15,7 +15,6 @@ use crate::cluster::admin::AdminError;
 use crate::cluster::migration::{Command as Wanted, Fields, Heard, Record, Stage, all_of};
 use crate::commands::{Args, Command, Ctx, Followers, Reply, Report, follow};
 use crate::config::table::Fsync;
-use crate::keyspace::Place;
 use crate::replication::Reach;
 use crate::replication::journal::encode;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
@@ -195,7 +194,7 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     }
     enabled(cx)?;
     let heard = match word.to_ascii_lowercase().as_slice() {
-        b"establish" => return establish(cx, more),
+        b"establish" => return establish(cx, args.plan(), more),
         b"capa" => match epoch_in(more) {
             Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => Heard::Epoch(epoch),
             _ => return Ok(Reply::Written), // there is none that matters
@@ -225,12 +224,12 @@ fn epoch_in(words: &[&[u8]]) -> Option<ConfigEpoch> {
 }
 
 /// A source wants to bring slots.
-fn establish(cx: &mut Ctx<'_>, words: &[&[u8]]) -> CmdResult<Reply> {
+fn establish(cx: &mut Ctx<'_>, plan: Plan, words: &[&[u8]]) -> CmdResult<Reply> {
     let refused = |error: AdminError| CmdError::owned(format!("ERR {error}"));
     let Fields { job, source, ranges, .. } = Fields::read(words).map_err(refused)?;
     let source = source.filter(|_| !ranges.is_empty()).ok_or(CmdError::Syntax)?;
     let slots = all_of(&ranges);
-    empty_foreign(cx, slots.iter());
+    empty_foreign(cx, plan, slots.iter())?;
     cx.client.set(ClientFlags::IMPORTS, true);
     // A source's buffers hold whole values: they do not count for `maxmemory-clients`.
     cx.server.clients.disown(&cx.client.shared);
@@ -241,23 +240,22 @@ fn establish(cx: &mut Ctx<'_>, words: &[&[u8]]) -> CmdResult<Reply> {
 /// Empties slots that have nothing to do with this node: what was left there must not come back
 /// with what arrives. The request may still be refused, so a replica keeps all its keys, and any
 /// node keeps those of slots without an owner.
-fn empty_foreign(cx: &mut Ctx<'_>, slots: impl Iterator<Item = Slot>) {
-    let Some(view) = cx.view.filter(|view| !view.node(view.me).is_replica) else { return };
+fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>) -> CmdResult<()> {
+    let Some(view) = cx.view.filter(|view| !view.node(view.me).is_replica) else { return Ok(()) };
     let followers = Followers::of(cx.server, cx.settings);
     let is_foreign = |slot: &Slot| {
         view.owner(*slot).is_some_and(|owner| owner != view.me)
             && view.importing_from(*slot).is_none()
             && !view.arriving.contains(*slot)
     };
+    let mut all = cx.db.all_slots(plan)?;
     for slot in slots.filter(is_foreign) {
-        let place = Place { db: 0, slot };
-        if cx.server.keyspace.slot_len(place) == 0 {
-            continue;
+        if all.slot_len(slot) > 0 {
+            follow::give_up_slot(cx.server, followers, &all, slot);
+            drop(all.flush_slot(slot));
         }
-        follow::give_up_slot(cx.server, followers, place);
-        let table = cx.server.keyspace.flush_slot(place);
-        drop(table);
     }
+    Ok(())
 }
 
 /// Hands a word on when what came before it is as safe as it has to be.

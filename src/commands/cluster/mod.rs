@@ -194,7 +194,7 @@ fn forward(
 ) -> CmdResult<Reply> {
     enabled(cx)?;
     let command = read(&rest(args)?).map_err(refused)?;
-    let facts = local_facts(cx, &command);
+    let facts = local_facts(cx, 0);
     cx.ask(Request::Cluster { command, facts })
 }
 
@@ -211,13 +211,8 @@ fn refused(error: AdminError) -> CmdError {
     CmdError::owned(format!("ERR {error}"))
 }
 
-/// What the control plane may have to know of the keys. While a slot is being moved away no new
-/// keys come into it, so that its count cannot grow until it is used.
-fn local_facts(cx: &Ctx<'_>, command: &Admin) -> LocalFacts {
-    let keys_in_slot = match command {
-        Admin::SetSlot(slot, _) => cx.db.slot_len(*slot) as u64,
-        _ => 0,
-    };
+/// What the control plane may have to know of the keys. Only SETSLOT needs `keys_in_slot`.
+fn local_facts(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalFacts {
     LocalFacts { keys_in_slot, is_empty: cx.server.keyspace.counts(0).0 == 0 }
 }
 

@@ -44,7 +44,7 @@ pub(super) fn hear(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> 
         return Err(CmdError::Syntax);
     };
     let command = Admin::HearSetSlot(slot, action);
-    let facts = local_facts(cx, &command);
+    let facts = local_facts(cx, 0);
     cx.ask(Request::Cluster { command, facts })
 }
 

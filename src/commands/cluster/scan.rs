@@ -15,7 +15,7 @@ use crate::commands::{Args, Command, Ctx, Reply, follow};
 use crate::keyspace::{Claims, EntryRef};
 use crate::spec::{
     Arg, ArgKind, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group,
-    KeyFlags, KeySpec,
+    KeyFlags, KeySpec, Plan,
 };
 
 pub const CLUSTERSCAN: Command = Command::new(
@@ -37,6 +37,7 @@ pub const CLUSTERSCAN: Command = Command::new(
             Arg::int("slot").token("SLOT").optional(),
         ],
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     clusterscan,
@@ -79,7 +80,13 @@ fn clusterscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
     };
     let expired = |place, key: &[u8]| follow::removed(server, place, key, Event::EXPIRED);
-    let next = cx.db.scan_slots((slot, position), last, options.count, show, expired);
+    let next = cx.db.all_slots(args.plan())?.scan_slots(
+        (slot, position),
+        last,
+        options.count,
+        show,
+        expired,
+    );
     let next = match (next, Slot::new(last.number() + 1)) {
         (Some((slot, position)), _) => text_of(own_name, slot, position),
         (None, Some(following)) if options.slot.is_none() => text_of(NOBODY, following, 0),

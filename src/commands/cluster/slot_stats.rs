@@ -5,8 +5,9 @@ use crate::base::Slot;
 use crate::base::number::parse_i64;
 use crate::cluster::ClusterView;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Claims;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::keyspace::{AllSlots, Claims};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::state::Server;
 
 pub const CLUSTER_SLOT_STATS: Command = Command::new(
     CommandSpec {
@@ -36,6 +37,7 @@ pub const CLUSTER_SLOT_STATS: Command = Command::new(
             ],
         )],
         tips: &["nondeterministic_output", "request_policy:all_shards"],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     cluster_slot_stats,
@@ -59,6 +61,8 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
     }
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
     let words = rest(args)?;
+    let all = cx.db.all_slots(args.plan())?;
+    let figures = |slot| figures(cx.server, &all, slot);
     let found: Vec<Figures> = match words.as_slice() {
         [kind, first, last] if kind.eq_ignore_ascii_case(b"slotsrange") => {
             let (first, last) = (slot(first)?, slot(last)?);
@@ -67,14 +71,11 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
                     "ERR Start slot number {first} is greater than end slot number {last}"
                 )));
             }
-            slots(view)
-                .filter(|slot| (first..=last).contains(slot))
-                .map(|it| figures(cx, it))
-                .collect()
+            slots(view).filter(|slot| (first..=last).contains(slot)).map(figures).collect()
         }
         [kind, metric, options @ ..] if kind.eq_ignore_ascii_case(b"orderby") => {
             let order = Order::read(metric, options)?;
-            let mut found: Vec<Figures> = slots(view).map(|slot| figures(cx, slot)).collect();
+            let mut found: Vec<Figures> = slots(view).map(figures).collect();
             order.sort(&mut found);
             found
         }
@@ -104,9 +105,9 @@ fn slots(view: &ClusterView) -> impl Iterator<Item = Slot> {
     Slot::all().filter(move |slot| view.owner(*slot) == Some(shard))
 }
 
-fn figures(cx: &Ctx<'_>, slot: Slot) -> Figures {
-    let (keys, bytes) = cx.db.slot_size(slot);
-    let used = cx.server.stats.slot(slot);
+fn figures(server: &Server, all: &AllSlots<'_, '_>, slot: Slot) -> Figures {
+    let (keys, bytes) = all.slot_size(slot);
+    let used = server.stats.slot(slot);
     (slot, [keys as u64, bytes, used.nanos / 1000, used.bytes_in, used.bytes_out])
 }
 

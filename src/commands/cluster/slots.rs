@@ -10,7 +10,7 @@ use crate::cluster::Admin;
 use crate::cluster::admin::{Notice, judge, notice};
 use crate::commands::{Args, Command, Ctx, Reply, Report};
 use crate::replication::Reach;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::durability::Need;
 use crate::state::{ClientFlags, Request};
 
@@ -141,6 +141,7 @@ pub const CLUSTER_SETSLOT: Command = Command::new(
                 ],
             ),
         ],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     cluster_setslot,
@@ -160,13 +161,14 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written);
     }
     let view = Arc::clone(cx.view.ok_or(CmdError::ClusterDisabled)?);
-    let keys = || cx.db.slot_len(slot) as u64;
-    let change = judge(&*view, slot, &action, keys).map_err(refused)?;
+    // No new keys come into a slot that is being moved away, so this count cannot grow.
+    let keys = cx.db.all_slots(args.plan())?.slot_len(slot) as u64;
+    let change = judge(&*view, slot, &action, || keys).map_err(refused)?;
     let notice = notice(&view, slot, change);
     let listeners = if notice == Notice::None { 0 } else { listeners(cx.server, &view) };
     let told = if listeners > 0 { Some(tell(cx, slot, &action)?) } else { None };
     let command = Admin::SetSlot(slot, action);
-    let facts = local_facts(cx, &command);
+    let facts = local_facts(cx, keys);
     let request = Request::Cluster { command, facts };
     // Whoever succeeds this node has to have the keys, and to know of it.
     let promised = cx.settings.min_replicas_to_ack as usize;

@@ -10,8 +10,9 @@ use bytes::Bytes;
 
 use super::{Ctx, tracking};
 use crate::base::Millis;
+use crate::base::Slot;
 use crate::config::Settings;
-use crate::keyspace::{Held, IncidentKind, Key, Place};
+use crate::keyspace::{AllSlots, Held, IncidentKind, Key, Place};
 use crate::resp::OwnedRequest;
 use crate::spec::event::EventClass;
 use crate::spec::{Event, Flags};
@@ -284,19 +285,18 @@ fn given_up(server: &Server, followers: Followers, place: Place, key: &[u8]) {
 
 /// Tells whoever follows changes that all keys of a slot go; how many. Call it with the keyspace to
 /// yourself.
-pub fn give_up_slot(server: &Server, followers: Followers, place: Place) -> usize {
+pub fn give_up_slot(
+    server: &Server,
+    followers: Followers,
+    all: &AllSlots<'_, '_>,
+    slot: Slot,
+) -> usize {
     if !followers.intersects(Followers::LOGGED | Followers::TRACKED | Followers::WATCHED) {
         return 0;
     }
-    server.keyspace.with_slot(place, |store| {
-        let mut at = Some(0);
-        while let Some(bucket) = at {
-            at = store.table().scan(bucket, |entry| {
-                given_up(server, followers, place, entry.key());
-            });
-        }
-        store.len()
-    })
+    let place = Place { db: all.db(), slot };
+    all.each_in_slot(slot, usize::MAX, |entry| given_up(server, followers, place, entry.key()));
+    all.slot_len(slot)
 }
 
 /// Tells of elements of a collection that were removed because their time was over. Call it with

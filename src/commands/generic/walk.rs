@@ -5,7 +5,9 @@ use crate::commands::scan::{Extra, Options, Page, read_cursor};
 use crate::commands::{Args, Command, Ctx, Reply, follow};
 use crate::keyspace::Claims;
 use crate::keyspace::EntryRef;
-use crate::spec::{Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Event, Flags, Group};
+use crate::spec::{
+    Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Event, Flags, Group, Plan,
+};
 
 pub const KEYS: Command = Command::new(
     CommandSpec {
@@ -21,6 +23,7 @@ pub const KEYS: Command = Command::new(
         categories: Some(Categories::KEYSPACE.union(Categories::DANGEROUS)),
         args: &[Arg::new("pattern", ArgKind::Pattern)],
         tips: &["request_policy:all_shards", "nondeterministic_output_order"],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     keys,
@@ -34,7 +37,7 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let begun = cx.out.begin_deferred();
     let mut found = 0;
     let out = &mut *cx.out;
-    cx.db.each_key(|entry| {
+    cx.db.all_slots(args.plan())?.each_key(|entry| {
         if pattern == b"*" || glob::matches(pattern, entry.key(), false) {
             out.bulk(entry.key());
             found += 1;
@@ -63,6 +66,7 @@ pub const SCAN: Command = Command::new(
         ],
         tips: &["nondeterministic_output", "request_policy:special"],
         history: &[("6.0.0", "Added the `TYPE` subcommand.")],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     scan,
@@ -82,7 +86,7 @@ fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
     };
     let expired = |place, key: &[u8]| follow::removed(server, place, key, Event::EXPIRED);
-    let next = cx.db.scan(cursor, options.count, show, expired);
+    let next = cx.db.all_slots(args.plan())?.scan(cursor, options.count, show, expired);
     page.finish(next, cx.out);
     Ok(Reply::Written)
 }
@@ -97,18 +101,19 @@ pub const RANDOMKEY: Command = Command::new(
         arity: Arity::Exact(1),
         flags: Flags::READONLY,
         tips: &["request_policy:all_shards", "nondeterministic_output"],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     randomkey,
 );
 
-fn randomkey(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+fn randomkey(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if cx.is_kept_out(Claims::first) {
         return Ok(Reply::Written);
     }
     let server = cx.server;
     let expired = |place, key: &[u8]| follow::removed(server, place, key, Event::EXPIRED);
-    let Some(key) = cx.db.random_key(cx.rng, expired) else {
+    let Some(key) = cx.db.all_slots(args.plan())?.random_key(cx.rng, expired) else {
         return Ok(Reply::Nil);
     };
     cx.out.bulk(&key);

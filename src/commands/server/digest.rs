@@ -41,16 +41,17 @@ impl Digest {
 }
 
 /// The digest of the whole dataset. O(all data).
-pub(super) fn digest(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+pub(super) fn digest(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut all = Digest::default();
-    for db in 0..cx.db.keyspace().databases() {
-        if cx.db.keyspace().counts(db as u8).0 == 0 {
+    let mut slots = cx.db.all_slots(args.plan())?;
+    for db in slots.keyspace().database_numbers() {
+        if slots.size(db) == 0 {
             continue;
         }
-        all.mix(&(db as u32).to_be_bytes());
-        cx.db.select(db as u8);
+        all.mix(&u32::from(db).to_be_bytes());
+        slots.select(db);
         for slot in Slot::all() {
-            cx.db.scan_slot(slot, usize::MAX, |entry| {
+            slots.scan_slot(slot, usize::MAX, |entry| {
                 let mut one = Digest::default();
                 one.mix(entry.key());
                 add_value(&mut one, entry);

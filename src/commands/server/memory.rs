@@ -3,8 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::keyspace::Place;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec};
+use crate::keyspace::Claims;
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
+};
 use crate::state::Request;
 use crate::state::control::MemoryRequest;
 
@@ -70,16 +72,21 @@ pub const MEMORY_STATS: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
+        plan: Plan::AllSlots,
         ..CommandSpec::BASE
     },
     memory_stats,
 );
 
-fn memory_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
+fn memory_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    if cx.is_kept_out(Claims::first) {
+        return Ok(Reply::Written);
+    }
     let memory = cx.server.read_memory(cx.now);
     let peak = cx.server.stats.peak_memory_bytes.load(Ordering::Relaxed).max(memory.allocated);
     let clients = cx.server.clients.memory();
-    let (keys, dataset) = keys_and_bytes(cx);
+    let (keys, dataset) = cx.db.all_slots(args.plan())?.total_size();
+    let keys = keys as u64;
     let overhead = memory.startup + clients;
     let net = memory.allocated.saturating_sub(memory.startup).max(1);
     let ratio = |part: u64, whole: u64| part as f64 / whole.max(1) as f64;
@@ -124,18 +131,6 @@ fn memory_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
         cx.out.double(value);
     }
     Ok(Reply::Written)
-}
-
-/// All databases' keys, and the bytes that they, their values and the tables take.
-pub(super) fn keys_and_bytes(cx: &Ctx<'_>) -> (u64, u64) {
-    let keyspace = &cx.server.keyspace;
-    let (mut keys, mut bytes) = (0, 0);
-    for db in keyspace.database_numbers().filter(|&db| keyspace.is_allocated(db)) {
-        keys += keyspace.counts(db).0 as u64;
-        let slots = crate::base::Slot::all().map(|slot| Place { db, slot });
-        bytes += slots.map(|place| keyspace.with_slot(place, |slot| slot.bytes())).sum::<u64>();
-    }
-    (keys, bytes)
 }
 
 pub const MEMORY_DOCTOR: Command = Command::new(

@@ -407,7 +407,7 @@ impl<'k> Held<'k> {
     }
 
     /// The slot at a place, if it is locked: for whole mode.
-    pub(super) fn held_mut(&mut self, place: Place) -> Option<&mut SlotStore> {
+    pub(in crate::keyspace) fn held_mut(&mut self, place: Place) -> Option<&mut SlotStore> {
         let lock = *self.index.as_ref()?.get(&place)?;
         Some(&mut self.holds[lock as usize].store)
     }

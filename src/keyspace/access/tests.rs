@@ -171,11 +171,11 @@ fn the_whole_keyspace_is_reached_through_the_exclusive_gate() {
     held.put(&renamed, moved);
     assert_eq!(text(&mut held, &renamed), Some(b"7".to_vec()));
     let mut names = 0;
-    held.each_key(|_| names += 1);
+    held.all_slots(crate::spec::Plan::Exclusive).unwrap().each_key(|_| names += 1);
     assert_eq!(names, 300);
     held.swap(0, 1);
     names = 0;
-    held.each_key(|_| names += 1);
+    held.all_slots(crate::spec::Plan::Exclusive).unwrap().each_key(|_| names += 1);
     assert_eq!(names, 1);
     assert_eq!(held.flush(1), 300);
     assert!(held.garbage.len() > 250);

@@ -3,15 +3,20 @@
 //! A cursor is a slot and a position in its table's hash order, so that Redis' guarantee for one
 //! table (see [`super::table`]) holds for the whole database: slots are visited in order, and no
 //! key changes its slot. Expired keys are not shown; SCAN and RANDOMKEY remove those that they meet
-//! where lookups would. Walks lock one slot at a time; they run in batches without keys or in whole
-//! mode, where slots that the batch has locked are looked at through its own guards.
+//! where lookups would.
+//!
+//! Walks lock one slot at a time, in any order. That is free of deadlocks only for a thread that
+//! holds no other slot or has the keyspace to itself, so all of them are methods of [`AllSlots`].
+
+use std::ops::{Deref, DerefMut};
 
 use super::access::{Expiry, Garbage, Held};
 use super::entry::EntryRef;
-use super::keyspace::Place;
+use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;
-use super::table::POSITION_BITS;
-use crate::base::{Rng, Slot};
+use super::table::{POSITION_BITS, Table};
+use crate::base::{Millis, Rng, Slot};
+use crate::spec::{CmdError, Plan};
 
 /// Slots that one call looks into before it returns with what it has: all, at about 30 ns each when
 /// empty, since clients expect a small database in one piece.
@@ -25,12 +30,59 @@ const LIVE_TRIES: usize = 100;
 
 const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
 
-impl Held<'_> {
+const UNDECLARED: CmdError =
+    CmdError::text("ERR internal error: the command did not declare that it visits all slots");
+
+/// Access to slots that a batch has not named. It is the only way to them from outside this module
+/// tree, and it exists only while locking them cannot deadlock.
+pub struct AllSlots<'h, 'k>(&'h mut Held<'k>);
+
+impl<'k> Held<'k> {
+    /// Gives access to all slots to a command that is declared with `plan`.
+    ///
+    /// The engine runs such a command without any key's lock, or with the keyspace to itself, also
+    /// inside a transaction or script. A handler that lacks the declaration fails in every context,
+    /// so its first test shows the mistake.
+    ///
+    /// # Errors
+    /// If `plan` does not allow it, or if the batch holds some slots while other threads run.
+    pub fn all_slots(&mut self, plan: Plan) -> Result<AllSlots<'_, 'k>, CmdError> {
+        match plan.visits_all_slots() && self.may_roam() {
+            true => Ok(AllSlots(self)),
+            false => Err(UNDECLARED),
+        }
+    }
+
+    /// Runs `work` with access to all slots of a database, on a background thread that holds no
+    /// slot. Command handlers must not call it; `tests/tidy` checks that.
+    pub fn in_background<R>(
+        keyspace: &'k Keyspace,
+        db: u8,
+        work: impl FnOnce(&mut AllSlots<'_, 'k>) -> R,
+    ) -> R {
+        work(&mut AllSlots(&mut Held::new(keyspace, db, Millis::ZERO)))
+    }
+}
+
+impl<'k> Deref for AllSlots<'_, 'k> {
+    type Target = Held<'k>;
+    fn deref(&self) -> &Held<'k> {
+        self.0
+    }
+}
+
+impl<'k> DerefMut for AllSlots<'_, 'k> {
+    fn deref_mut(&mut self) -> &mut Held<'k> {
+        self.0
+    }
+}
+
+impl AllSlots<'_, '_> {
     /// Calls `each` for about `count` keys, or for none, from `cursor` on; where to go on, 0 at the
     /// end.
     ///
     /// A cursor that nobody returned is as good as any: it names a place, whatever is there. `gone`
-    /// is told of expired keys that were removed, see [`Held::remove_expired`].
+    /// is told of expired keys that were removed, see [`AllSlots::remove_expired`].
     pub fn scan(
         &mut self,
         cursor: u64,
@@ -43,7 +95,7 @@ impl Held<'_> {
             .map_or(0, |(slot, position)| pack(slot, position))
     }
 
-    /// As [`Held::scan`], from a slot and a position in it on, not beyond the slot `last`; where to
+    /// As [`AllSlots::scan`], from a slot and a position in it on, not beyond the slot `last`; where to
     /// go on, if not all of them have been seen.
     pub fn scan_slots(
         &mut self,
@@ -59,7 +111,7 @@ impl Held<'_> {
         next
     }
 
-    /// What [`Held::scan_slots`] does, but for the names of expired keys, which it leaves to
+    /// What [`AllSlots::scan_slots`] does, but for the names of expired keys, which it leaves to
     /// `expired`.
     fn walk(
         &self,
@@ -131,7 +183,29 @@ impl Held<'_> {
     /// Number of keys in a slot, and the bytes that they take.
     #[must_use]
     pub fn slot_size(&self, slot: Slot) -> (usize, u64) {
+        if !self.keyspace.is_allocated(self.db()) {
+            return (0, 0);
+        }
         self.look(slot, |store| (store.len(), store.bytes()))
+    }
+
+    /// Number of keys in all databases, and the bytes that they take.
+    #[must_use]
+    pub fn total_size(&self) -> (usize, u64) {
+        let databases =
+            self.keyspace.database_numbers().filter(|db| self.keyspace.is_allocated(*db));
+        let places = databases.flat_map(|db| Slot::all().map(move |slot| Place { db, slot }));
+        let sizes = places.map(|place| self.look_at(place, |store| (store.len(), store.bytes())));
+        sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
+    }
+
+    /// Empties a slot. The caller frees the table, on another thread if it is large.
+    pub fn flush_slot(&mut self, slot: Slot) -> Table {
+        let (keyspace, place) = (self.keyspace, Place { db: self.db(), slot });
+        match self.held_mut(place) {
+            Some(store) => keyspace.empty_slot(place, store),
+            None => keyspace.flush_slot(place),
+        }
     }
 
     /// Calls `each` for up to `count` keys of a slot, expired ones included.
@@ -156,7 +230,7 @@ impl Held<'_> {
         }
     }
 
-    /// Some key, all of them about equally likely; `gone` as in [`Held::scan`].
+    /// Some key, all of them about equally likely; `gone` as in [`AllSlots::scan`].
     pub fn random_key(
         &mut self,
         rng: &mut Rng,
@@ -248,15 +322,15 @@ impl Held<'_> {
         live
     }
 
-    /// Looks at a slot through the batch's guard if it has one.
     fn look<R>(&self, slot: Slot, work: impl FnOnce(&SlotStore) -> R) -> R {
-        let place = Place { db: self.db(), slot };
+        self.look_at(Place { db: self.db(), slot }, work)
+    }
+
+    /// Looks at a slot through the batch's guard if it has one.
+    fn look_at<R>(&self, place: Place, work: impl FnOnce(&SlotStore) -> R) -> R {
         match self.held(place) {
             Some(store) => work(store),
-            None => {
-                assert!(self.may_roam(), "walks run in batches without keys or in whole mode");
-                work(&self.keyspace.slot(place).lock())
-            }
+            None => work(&self.keyspace.slot(place).lock()),
         }
     }
 }

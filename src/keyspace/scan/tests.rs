@@ -53,7 +53,7 @@ fn scan_all(held: &mut Held<'_>, count: usize) -> (BTreeSet<String>, BTreeSet<St
             page += 1;
             assert!(seen.insert(name(entry)), "nothing moves, so nothing comes twice");
         };
-        cursor = held.scan(cursor, count, show, |place, key| {
+        cursor = AllSlots(held).scan(cursor, count, show, |place, key| {
             assert_eq!(place, Place { db: 0, slot: Slot::of(key) });
             gone.insert(String::from_utf8(key.to_vec()).expect("text"));
         });
@@ -75,7 +75,8 @@ fn a_scan_shows_every_key_and_random_ones_are_spread() {
     assert_eq!(seen, (0..4000).filter(|n| n % 4 != 0).map(|n| n.to_string()).collect());
     assert!(calls > 200);
     let mut rng = Rng::from_seed(4);
-    let mut draw = || held.random_key(&mut rng, |_, _| panic!("a replica removes nothing"));
+    let mut draw =
+        || AllSlots(&mut held).random_key(&mut rng, |_, _| panic!("a replica removes nothing"));
     let drawn: BTreeSet<_> = (0..300).filter_map(|_| draw()).collect();
     assert!(drawn.len() > 250, "{}", drawn.len());
     assert!(gone.is_empty());
@@ -99,7 +100,7 @@ fn in_whole_mode_they_are_removed_as_lookups_do() {
     let pass = keyspace.gate().exclusive();
     let mut held = Held::whole(&keyspace, 0, &mut [], NOW + Millis(2));
     let told = |_: Place, _: &[u8]| panic!("they are incidents");
-    held.scan(0, 1000, |_| (), told);
+    AllSlots(&mut held).scan(0, 1000, |_| (), told);
     assert_eq!(held.incidents.len(), 250);
     held.release();
     assert_eq!(keyspace.counts(0), (750, 0));
@@ -114,7 +115,8 @@ fn the_one_live_key_is_drawn_whatever_has_expired() {
         set(&keyspace, &number.to_string(), Lifetime::Until(NOW + Millis(1)));
     }
     let mut held = Held::lock(&keyspace, 0, &mut [], NOW + Millis(2));
-    let drawn = held.random_key(&mut Rng::from_seed(4), |_, key| assert_ne!(key, b"live"));
+    let drawn =
+        AllSlots(&mut held).random_key(&mut Rng::from_seed(4), |_, key| assert_ne!(key, b"live"));
     assert_eq!(drawn, Some(b"live".to_vec()));
 }
 
@@ -123,12 +125,35 @@ fn a_lone_key_is_scanned_and_drawn() {
     let keyspace = keyspace();
     set(&keyspace, "key", Lifetime::Forever);
     let mut held = Held::lock(&keyspace, 0, &mut [], NOW);
-    assert_eq!(held.random_key(&mut Rng::from_seed(4), |_, _| ()), Some(b"key".to_vec()));
+    assert_eq!(
+        AllSlots(&mut held).random_key(&mut Rng::from_seed(4), |_, _| ()),
+        Some(b"key".to_vec())
+    );
     assert_eq!(scan_all(&mut held, 10).0, BTreeSet::from(["key".to_owned()]));
     let mut named = Vec::new();
-    held.scan_slot(Slot::of(b"key"), 10, |entry| named.push(name(entry)));
+    AllSlots(&mut held).scan_slot(Slot::of(b"key"), 10, |entry| named.push(name(entry)));
     assert_eq!(named, ["key"]);
-    held.scan(u64::MAX, 10, |_| (), |_, _| ());
+    AllSlots(&mut held).scan(u64::MAX, 10, |_| (), |_, _| ());
+}
+
+#[test]
+fn all_slots_needs_the_declaration_and_no_locks_beside_other_threads() {
+    let keyspace = keyspace();
+    let mut held = Held::lock(&keyspace, 0, &mut [], NOW);
+    assert!(held.all_slots(Plan::Alone).is_err());
+    assert!(held.all_slots(Plan::AllSlots).is_ok());
+    change(&keyspace, "key", |held, _| assert!(held.all_slots(Plan::AllSlots).is_err()));
+}
+
+#[test]
+fn hidden_keys_are_not_counted_while_their_slot_is_locked() {
+    let keyspace = keyspace();
+    keyspace.hide(&[Slot::of(b"hidden")].into_iter().collect());
+    set(&keyspace, "hidden", Lifetime::Until(NOW + Millis(1)));
+    set(&keyspace, "shown", Lifetime::Forever);
+    change(&keyspace, "hidden", |held, _| assert_eq!(held.keyspace().shown_counts(0), (1, 0)));
+    keyspace.hide(&Default::default());
+    assert_eq!(keyspace.shown_counts(0), (2, 1));
 }
 
 proptest! {
@@ -154,7 +179,7 @@ proptest! {
                 seen.insert(name(entry));
             };
             // As a client that keeps it in a double hands it back.
-            cursor = held.scan(cursor, count, show, |_, _| ()) as f64 as u64;
+            cursor = AllSlots(&mut held).scan(cursor, count, show, |_, _| ()) as f64 as u64;
             held.release();
             if cursor == 0 {
                 break;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::base::{Slot, SlotSet};
-use crate::keyspace::Place;
+use crate::keyspace::Held;
 use crate::replication::LogReader;
 use crate::server::walk::{Form, Urgency, Wanted, begin_in_turn};
 use crate::state::{Lane, Server};
@@ -51,11 +51,8 @@ pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<Portion> {
 }
 
 fn size_of(server: &Server, slot: Slot) -> (u64, u64) {
-    if !server.keyspace.is_allocated(0) {
-        return (0, 0);
-    }
-    let store = server.keyspace.slot(Place { db: 0, slot }).lock();
-    (store.len() as u64, store.bytes())
+    let (keys, bytes) = Held::in_background(&server.keyspace, 0, |all| all.slot_size(slot));
+    (keys as u64, bytes)
 }
 
 /// Walks over some slots on a thread of its own. The channel ends early if that fails.
