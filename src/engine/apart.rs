@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group;
+use super::group::{self, reply_limit};
 use super::session::Session;
 use super::stage::Stay;
 use super::worker::Worker;
@@ -40,6 +40,14 @@ fn run(worker: &mut Worker, call: LongCall) {
         }
         session.wait = None;
         server.long_scripts.rest(LOOK_EVERY);
+    }
+    // The reply travels in one piece, so the values that it shares are copied now.
+    let limit = reply_limit::bytes_max(&server, worker.settings(), &session.client);
+    if !session.killed && session.out.len() > limit {
+        reply_limit::close(&mut session, worker);
+    }
+    if session.killed {
+        return shared.post(Mail::Kill);
     }
     let logged_to = Some(session.client.logged_to).filter(|reach| *reach != Reach::default());
     let reply = std::mem::take(&mut session.out).into_bytes().into();

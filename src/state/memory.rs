@@ -43,6 +43,8 @@ pub struct Gauge {
     /// How long the latest reading between ticks took, in microseconds.
     cost_micros: AtomicU64,
     exceeded: Exceeded,
+    /// [`Resources::system`] of the latest reading, readable without the mutex.
+    system: AtomicU64,
 }
 
 /// When and for how long more than `maxmemory` was used, in milliseconds.
@@ -83,7 +85,16 @@ impl Gauge {
             }
         }
         self.read_at.store(now.0, Ordering::Relaxed);
+        self.system.store(latest.system, Ordering::Relaxed);
         *latest
+    }
+
+    /// The most that one client's replies may take whatever the settings say: a quarter of the
+    /// machine's memory, because a growing buffer briefly needs twice its size, and 1 GiB at least.
+    #[inline]
+    #[must_use]
+    pub fn reply_bytes_max(&self) -> u64 {
+        (self.system.load(Ordering::Relaxed) / 4).max(1 << 30)
     }
 
     /// Who is to be asked between ticks.

@@ -345,6 +345,9 @@ fn columns(
 fn reply(cx: &mut Ctx<'_>, elements: &[Vec<u8>], get: &[Pattern<'_>]) -> Reply {
     cx.out.array(elements.len() * get.len().max(1));
     for element in elements {
+        if !cx.out.fits(get.len()) {
+            break;
+        }
         columns(cx, element, get, |cx, value| match value {
             Some(text) => cx.out.bulk(text),
             None => cx.out.null(),

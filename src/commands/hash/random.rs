@@ -59,10 +59,10 @@ fn hrandfield(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let wanted = usize::try_from(count.unsigned_abs()).map_err(|_| CmdError::OutOfRange)?;
     if count < 0 {
         begin(cx.out, wanted, values);
-        for _ in 0..wanted {
+        cx.out.repeat(wanted, |out| {
             let pair = hash.random(cx.rng).expect("a stored hash is not empty");
-            put(cx.out, pair, values);
-        }
+            put(out, pair, values);
+        });
     } else {
         begin(cx.out, wanted.min(hash.len()), values);
         hash.sample(wanted, cx.rng, |field, value| put(cx.out, (field, value), values));

@@ -126,9 +126,9 @@ fn srandmember(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let out = &mut *cx.out;
     if count < 0 {
         out.array(wanted);
-        for _ in 0..wanted {
+        out.repeat(wanted, |out| {
             bulk_value(out, set.random(cx.rng).expect("a stored set is not empty"));
-        }
+        });
     } else {
         out.array(wanted.min(set.len()));
         set.sample(wanted, cx.rng, |member| bulk_value(out, member));

@@ -46,7 +46,7 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.enclose(Within::Transaction, |cx| {
         let mut lap = (cx.read_clock)();
         for queued in &execution.transaction.queued {
-            let mark = cx.out.mark();
+            let (mark, was_over_limit) = (cx.out.mark(), cx.out.is_over_limit());
             match run(cx, queued, args.command(), &mut lap) {
                 Ok(Reply::Later) => {
                     if let Some(ticket) = cx.effects.awaiting.take() {
@@ -55,6 +55,10 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 }
                 Ok(_) => {}
                 Err(error) => cx.write_error(&error),
+            }
+            // The transaction must run to its end, but its client will be closed without a reply.
+            if was_over_limit {
+                cx.out.rewind(mark);
             }
         }
     });

@@ -60,10 +60,10 @@ fn zrandmember(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let wanted = usize::try_from(count.unsigned_abs()).map_err(|_| CmdError::OutOfRange)?;
     if count < 0 {
         begin(cx.out, wanted, scores);
-        for _ in 0..wanted {
+        cx.out.repeat(wanted, |out| {
             let element = zset.random(cx.rng).expect("a stored sorted set is not empty");
-            put(cx.out, element, scores);
-        }
+            put(out, element, scores);
+        });
     } else {
         begin(cx.out, wanted.min(zset.len()), scores);
         zset.sample(wanted, cx.rng, |member, score| put(cx.out, (member, score), scores));

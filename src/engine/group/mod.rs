@@ -8,6 +8,7 @@
 
 mod detours;
 mod logins;
+pub(super) mod reply_limit;
 mod steps;
 
 use steps::Ran;
@@ -100,6 +101,7 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
         terms.apply(&mut group);
         group.make_room(client, out, bailiff, &mut lent);
 
+        out.set_limit(reply_limit::bytes_max(server, settings, client));
         let Group { steps, keys, exclusive, has_elements, .. } = &mut group;
         let caller = Caller { client, out, tickets, execution: execution.as_ref(), effects };
         let locks = Locks { keys, exclusive: *exclusive };
@@ -131,6 +133,8 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
         }
         outcome
     };
+    // Messages and late answers are checked when they are sent.
+    out.set_limit(usize::MAX);
     match outcome {
         Ok(ran) => Ok(conclude(session, worker, execution, ran, effects)),
         Err(anew) => {
@@ -150,6 +154,9 @@ fn conclude(
     effects: &mut Effects,
 ) -> usize {
     let (taken, view) = (ran.taken, ran.view);
+    if session.out.is_over_limit() {
+        reply_limit::close(session, worker);
+    }
     let ready = settle(session, &worker.server, execution, ran, effects);
     if view.is_some_and(|seen| worker.view_has_changed(seen)) {
         session.view_changed(&worker.server);

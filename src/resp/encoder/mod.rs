@@ -2,6 +2,10 @@
 //!
 //! One buffer, and a list of places in it where a big value is to be sent by reference. Handlers
 //! say what they mean (a map, a double); how that looks in RESP2 is decided here and nowhere else.
+//!
+//! An encoder can have a limit on the bytes that it copies. Beyond the limit it drops what it is
+//! given, so a handler needs no check of its own unless only the limit would end its loop. The
+//! output is incomplete from then on: the owner must not send it.
 
 use bytes::Bytes;
 
@@ -32,19 +36,31 @@ pub struct Mark {
 }
 
 /// Collects replies; [`super::OutputQueue::take_from`] takes them away.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Encoder {
     pub(super) buf: Vec<u8>,
     /// What is to be sent before the byte of `buf` at that offset; ascending.
     pub(super) shared: Vec<(usize, Bytes)>,
     shared_bytes: usize,
     proto: Proto,
+    /// The most bytes that `buf` may have.
+    limit: usize,
+    /// The offset in `buf` of the first write that was dropped.
+    dropped_at: Option<usize>,
+}
+
+impl Default for Encoder {
+    fn default() -> Encoder {
+        Encoder::new(Proto::default())
+    }
 }
 
 impl Encoder {
+    /// An empty encoder without a limit.
     #[must_use]
     pub fn new(proto: Proto) -> Encoder {
-        Encoder { proto, ..Encoder::default() }
+        let (buf, shared) = (Vec::new(), Vec::new());
+        Encoder { buf, shared, shared_bytes: 0, proto, limit: usize::MAX, dropped_at: None }
     }
 
     /// Takes a buffer for what will be written, unless it has one.
@@ -108,6 +124,7 @@ impl Encoder {
         self.buf.clear();
         self.shared.clear();
         self.shared_bytes = 0;
+        self.dropped_at = None;
     }
 
     #[inline]
@@ -122,7 +139,7 @@ impl Encoder {
         shared.iter_mut().for_each(|(at, _)| *at -= mark.at);
         let shared_bytes = shared.iter().map(|(_, part)| part.len()).sum();
         self.shared_bytes -= shared_bytes;
-        Encoder { buf, shared, shared_bytes, proto: self.proto }
+        Encoder { buf, shared, shared_bytes, ..Encoder::new(self.proto) }
     }
 
     /// Adds what another encoder has.
@@ -148,6 +165,7 @@ impl Encoder {
         let dropped: usize = self.shared[mark.shared..].iter().map(|(_, part)| part.len()).sum();
         self.shared.truncate(mark.shared);
         self.shared_bytes -= dropped;
+        self.dropped_at.take_if(|at| *at >= mark.at);
     }
 
     #[inline]
@@ -184,6 +202,9 @@ impl Encoder {
 
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        if !self.fits(bytes.len()) {
+            return;
+        }
         self.buf.reserve(bytes.len() + 32);
         self.length(b'$', bytes.len());
         self.buf.extend_from_slice(bytes);
@@ -272,6 +293,9 @@ impl Encoder {
 
     /// Text for people, with its format's three letters (`txt`, `mkd`).
     pub fn verbatim(&mut self, format: [u8; 3], text: &[u8]) {
+        if !self.fits(text.len()) {
+            return;
+        }
         match self.proto {
             Proto::Resp2 => self.bulk(text),
             Proto::Resp3 => {
@@ -295,7 +319,9 @@ impl Encoder {
     /// Appends replies that are already encoded.
     #[inline]
     pub fn raw(&mut self, encoded: &[u8]) {
-        self.buf.extend_from_slice(encoded);
+        if self.fits(encoded.len()) {
+            self.buf.extend_from_slice(encoded);
+        }
     }
 
     /// Begins an array, map, set or push whose length is not known yet.
@@ -393,6 +419,9 @@ impl Encoder {
 
     #[inline]
     fn line(&mut self, sigil: u8, text: &[u8]) {
+        if !self.fits(text.len()) {
+            return;
+        }
         self.buf.reserve(text.len() + 3);
         self.buf.push(sigil);
         self.buf.extend_from_slice(text);
@@ -420,5 +449,6 @@ impl Encoder {
     }
 }
 
+mod limit;
 #[cfg(test)]
 mod tests;

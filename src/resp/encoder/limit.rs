@@ -1,0 +1,98 @@
+//! The limit on an encoder's size, which applies while a reply is built.
+
+use super::Encoder;
+
+/// The size of the shortest element, a null of RESP3.
+const ELEMENT_BYTES_MIN: usize = 3;
+
+impl Encoder {
+    /// Sets how many bytes the encoder may hold, not counting the values that it shares.
+    /// `usize::MAX` is no limit.
+    #[inline]
+    pub fn set_limit(&mut self, bytes: usize) {
+        self.limit = bytes;
+    }
+
+    /// Whether a write was dropped because of the limit. [`Encoder::rewind`] to a mark before that
+    /// write makes the output valid again.
+    #[inline]
+    #[must_use]
+    pub fn is_over_limit(&self) -> bool {
+        self.dropped_at.is_some()
+    }
+
+    /// Whether `bytes` more stay within the limit. If they do not, the encoder is over its limit.
+    #[inline]
+    pub fn fits(&mut self, bytes: usize) -> bool {
+        let fits = self.buf.len().saturating_add(bytes) <= self.limit;
+        if !fits {
+            self.drop_write();
+        }
+        fits
+    }
+
+    #[cold]
+    fn drop_write(&mut self) {
+        if self.dropped_at.is_none() {
+            self.dropped_at = Some(self.buf.len());
+            // Later marks must differ from earlier ones: only a rewind to these undoes the drop.
+            self.buf.push(0);
+        }
+    }
+
+    /// Calls `write` for each of `count` elements, until the encoder is over its limit. This is for
+    /// a count that the client chooses and the data does not bound.
+    pub fn repeat(&mut self, count: usize, mut write: impl FnMut(&mut Encoder)) {
+        self.fits(count.saturating_mul(ELEMENT_BYTES_MIN));
+        for _ in 0..count {
+            if self.is_over_limit() {
+                return;
+            }
+            write(self);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limited(bytes: usize) -> Encoder {
+        let mut out = Encoder::default();
+        out.set_limit(bytes);
+        out
+    }
+
+    #[test]
+    fn a_value_up_to_the_limit_is_written_and_a_longer_one_is_dropped() {
+        for (len, is_over) in [(1000, false), (1001, true)] {
+            let mut out = limited(1000);
+            out.bulk(&vec![b'x'; len]);
+            assert_eq!((out.is_over_limit(), out.len() < 10), (is_over, is_over));
+        }
+    }
+
+    #[test]
+    fn only_a_rewind_over_the_dropped_write_makes_the_output_valid() {
+        let mut out = limited(10);
+        let before = out.mark();
+        out.bulk(&[b'x'; 11]);
+        let after = out.mark();
+        out.rewind(after);
+        assert!(out.is_over_limit());
+        out.rewind(before);
+        assert!(!out.is_over_limit() && out.is_empty());
+    }
+
+    #[test]
+    fn repetition_ends_at_the_limit() {
+        for (count, expected) in [(5, 5), (100, 10), (usize::MAX, 0)] {
+            let (mut out, mut calls) = (limited(1000), 0);
+            out.repeat(count, |out| {
+                out.bulk(&[b'x'; 100]);
+                calls += 1;
+            });
+            assert_eq!((calls, out.is_over_limit()), (expected, count > 5));
+        }
+    }
+}
