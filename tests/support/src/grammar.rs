@@ -4,8 +4,9 @@ use fastrand::Rng;
 
 use crate::{Client, Value, words};
 
+/// The type of an argument, as `COMMAND DOCS` names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+pub enum Kind {
     Key,
     String,
     Integer,
@@ -39,6 +40,17 @@ pub struct Grammar {
     args: Vec<Arg>,
 }
 
+/// An argument of a generated request that is no fixed token.
+#[derive(Clone, Debug)]
+pub struct Parameter {
+    /// Its index in the request.
+    pub index: usize,
+    pub kind: Kind,
+    pub name: String,
+    /// The token that precedes it.
+    pub token: Option<String>,
+}
+
 /// What the arguments of one command have to agree on.
 struct Choice<'a> {
     rng: &'a mut Rng,
@@ -48,6 +60,7 @@ struct Choice<'a> {
     now_seconds: u64,
     serial: usize,
     command: &'a str,
+    parameters: Vec<Parameter>,
 }
 
 /// The grammars of all commands and subcommands that a server documents.
@@ -117,14 +130,31 @@ fn arg(doc: &Value) -> Arg {
 impl Grammar {
     /// A command that follows the grammar; `serial` grows from step to step.
     pub fn generate(&self, rng: &mut Rng, now_seconds: u64, serial: usize) -> Vec<Vec<u8>> {
+        self.generate_with_parameters(rng, now_seconds, serial).0
+    }
+
+    /// [`Grammar::generate`], with a description of the arguments that a caller may replace.
+    pub fn generate_with_parameters(
+        &self,
+        rng: &mut Rng,
+        now_seconds: u64,
+        serial: usize,
+    ) -> (Vec<Vec<u8>>, Vec<Parameter>) {
         let mut out: Vec<Vec<u8>> = self.name.split('|').map(|word| word.into()).collect();
         let group = self.group.as_str();
-        let mut choice =
-            Choice { rng, group, announced: None, now_seconds, serial, command: &self.name };
+        let mut choice = Choice {
+            rng,
+            group,
+            announced: None,
+            now_seconds,
+            serial,
+            command: &self.name,
+            parameters: Vec::new(),
+        };
         for arg in &self.args {
             choice.emit(arg, &mut out);
         }
-        out
+        (out, choice.parameters)
     }
 }
 
@@ -150,6 +180,10 @@ impl Choice<'_> {
     }
 
     fn emit_once(&mut self, arg: &Arg, out: &mut Vec<Vec<u8>>) {
+        if !matches!(arg.kind, Kind::PureToken | Kind::OneOf | Kind::Block) {
+            let (name, token) = (arg.name.clone(), arg.token.clone());
+            self.parameters.push(Parameter { index: out.len(), kind: arg.kind, name, token });
+        }
         let rng = &mut *self.rng;
         match arg.kind {
             Kind::Key => out.push(words::key(rng, self.group)),
