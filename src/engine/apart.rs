@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group::{self, reply_limit};
+use super::group;
+use super::reply_limit;
 use super::session::Session;
 use super::stage::Stay;
 use super::worker::Worker;
@@ -42,9 +43,10 @@ fn run(worker: &mut Worker, call: LongCall) {
         server.long_scripts.rest(LOOK_EVERY);
     }
     // The reply travels in one piece, so the values that it shares are copied now.
-    let limit = reply_limit::bytes_max(&server, worker.settings(), &session.client);
+    let limit = reply_limit::bytes_max(&server, worker.settings(), session.client.flags);
     if !session.killed && session.out.len() > limit {
-        reply_limit::close(&mut session, worker);
+        reply_limit::record_excess(&server, &shared);
+        session.killed = true;
     }
     if session.killed {
         return shared.post(Mail::Kill);

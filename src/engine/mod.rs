@@ -9,6 +9,7 @@ mod eviction;
 mod group;
 mod plan;
 mod replay;
+mod reply_limit;
 mod requests;
 mod serve;
 pub mod session;

@@ -7,9 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::config::Settings;
-use crate::engine::session::Session;
-use crate::engine::worker::Worker;
-use crate::state::{Client, ClientFlags, Server};
+use crate::state::{ClientFlags, ClientShared, Server};
 
 /// More than a socket takes in one write. With this margin the encoder's limit closes only clients
 /// that the connection would close, too.
@@ -17,15 +15,15 @@ const SOCKET_BYTES: u64 = 8 << 20;
 
 /// The most bytes that the replies of a connection may take before any of them is sent.
 #[inline]
-pub(in crate::engine) fn bytes_max(server: &Server, settings: &Settings, client: &Client) -> usize {
-    let configured = hard_limit(settings, client).min(share_of_clients(settings, client));
+pub(super) fn bytes_max(server: &Server, settings: &Settings, flags: ClientFlags) -> usize {
+    let configured = hard_limit(settings, flags).min(share_of_clients(settings, flags));
     configured.saturating_add(SOCKET_BYTES).min(server.memory.reply_bytes_max()) as usize
 }
 
 #[inline]
-fn hard_limit(settings: &Settings, client: &Client) -> u64 {
+fn hard_limit(settings: &Settings, flags: ClientFlags) -> u64 {
     let limits = &settings.client_output_buffer_limit;
-    let is_subscribed = client.flags.contains(ClientFlags::SUBSCRIBED);
+    let is_subscribed = flags.contains(ClientFlags::SUBSCRIBED);
     match if is_subscribed { limits.pubsub.hard } else { limits.normal.hard } {
         0 => u64::MAX,
         hard => hard,
@@ -33,27 +31,21 @@ fn hard_limit(settings: &Settings, client: &Client) -> u64 {
 }
 
 #[inline]
-fn share_of_clients(settings: &Settings, client: &Client) -> u64 {
+fn share_of_clients(settings: &Settings, flags: ClientFlags) -> u64 {
     let limit = settings.maxmemory_clients.limit(settings.maxmemory);
-    limit.filter(|_| !client.flags.contains(ClientFlags::NO_EVICT)).unwrap_or(u64::MAX)
+    limit.filter(|_| !flags.contains(ClientFlags::NO_EVICT)).unwrap_or(u64::MAX)
 }
 
-/// Closes a connection whose replies went over the limit. None of them is sent.
+/// Counts and logs a connection whose replies went over the limit. The caller closes it without
+/// sending them.
 #[cold]
-pub(in crate::engine) fn close(session: &mut Session, worker: &mut Worker) {
-    let (_, lent) = worker.lend();
-    let (client, stats) = (&session.client, &lent.server.stats);
-    let counter = match share_of_clients(lent.settings, client) < hard_limit(lent.settings, client)
-    {
-        true => &stats.evicted_clients,
-        false => &stats.client_output_buffer_limit_disconnections,
+pub(super) fn record_excess(server: &Server, client: &ClientShared) {
+    let (settings, flags) = (server.settings.load(), client.flags());
+    let counter = match share_of_clients(&settings, flags) < hard_limit(&settings, flags) {
+        true => &server.stats.evicted_clients,
+        false => &server.stats.client_output_buffer_limit_disconnections,
     };
     counter.fetch_add(1, Ordering::Relaxed);
-    let limit = bytes_max(lent.server, lent.settings, client);
-    tracing::warn!(
-        client = client.shared.id,
-        limit,
-        "client closed: reply exceeds the output limit"
-    );
-    session.killed = true;
+    let limit = bytes_max(server, &settings, flags);
+    tracing::warn!(client = client.id, limit, "client closed: reply exceeds the output limit");
 }

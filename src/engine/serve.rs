@@ -9,6 +9,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::clock::Clock;
+use super::reply_limit;
 use super::stage::{self, Caller, Locks};
 use super::worker::Worker;
 use crate::base::Slot;
@@ -198,6 +199,7 @@ fn run_again(
     let before = cx.woken_by.replace(name.clone());
     let outer_pushes = std::mem::take(&mut cx.effects.pushes);
     let (is_ok, out) = cx.write_apart(call.proto, |cx| {
+        cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, waiter.client.flags()));
         let result = inner.call_again(cx);
         if let Err(error) = &result {
             cx.write_error(error);
@@ -227,6 +229,10 @@ fn answer_error(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, proto: Proto, error: &Cm
 /// the invalidations that its command caused for it; they follow the reply.
 fn answer(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, out: Encoder, pushes: Vec<Arc<Value>>) {
     cx.server.waiters.leave(waiter);
+    if out.is_over_limit() {
+        reply_limit::record_excess(cx.server, &waiter.client);
+        return waiter.client.post(Mail::Kill);
+    }
     let reply = out.into_bytes().into();
     let pushes = pushes.into_iter().map(|push| (Arc::clone(&waiter.client), push)).collect();
     cx.effects.served.push(Served { waiter: Arc::clone(waiter), reply, pushes });

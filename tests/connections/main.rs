@@ -2,6 +2,7 @@
 
 mod control;
 mod messages;
+mod reply_limits;
 mod waiting;
 
 use support::{Client, TestServer, Value, encode, eventually, start_oracle};

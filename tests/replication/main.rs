@@ -3,6 +3,7 @@
 
 mod clusters;
 mod copies;
+mod databases;
 mod failures;
 mod gate;
 mod gates;

@@ -85,8 +85,22 @@ const SOCKETS: &[&str] = &[
 
 /// The engine's modules: each imports only those that come before it.
 const ENGINE: &[&str] = &[
-    "clock", "wait", "requests", "clients", "eviction", "stage", "worker", "plan", "account",
-    "session", "serve", "group", "apart", "turn", "replay",
+    "clock",
+    "reply_limit",
+    "wait",
+    "requests",
+    "clients",
+    "eviction",
+    "stage",
+    "worker",
+    "plan",
+    "account",
+    "session",
+    "serve",
+    "group",
+    "apart",
+    "turn",
+    "replay",
 ];
 
 const FILE_LINES_MAX: usize = 500;

@@ -8,13 +8,13 @@
 
 mod detours;
 mod logins;
-pub(super) mod reply_limit;
 mod steps;
 
 use steps::Ran;
 
 use super::account::{self, Question};
 use super::plan::{Group, Scene, prefetch_elements, take_execution};
+use super::reply_limit;
 use super::serve;
 use super::session::Session;
 use super::stage::{self, Caller, Locks};
@@ -101,7 +101,6 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
         terms.apply(&mut group);
         group.make_room(client, out, bailiff, &mut lent);
 
-        out.set_limit(reply_limit::bytes_max(server, settings, client));
         let Group { steps, keys, exclusive, has_elements, .. } = &mut group;
         let caller = Caller { client, out, tickets, execution: execution.as_ref(), effects };
         let locks = Locks { keys, exclusive: *exclusive };
@@ -133,12 +132,11 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
         }
         outcome
     };
-    // Messages and late answers are checked when they are sent.
-    out.set_limit(usize::MAX);
     match outcome {
         Ok(ran) => Ok(conclude(session, worker, execution, ran, effects)),
         Err(anew) => {
             put_back(&mut session.client, execution);
+            session.out.set_limit(usize::MAX);
             Err(anew)
         }
     }
@@ -154,8 +152,11 @@ fn conclude(
     effects: &mut Effects,
 ) -> usize {
     let (taken, view) = (ran.taken, ran.view);
+    // Messages and late answers are checked when they are sent.
+    session.out.set_limit(usize::MAX);
     if session.out.is_over_limit() {
-        reply_limit::close(session, worker);
+        reply_limit::record_excess(&worker.server, &session.client.shared);
+        session.killed = true;
     }
     let ready = settle(session, &worker.server, execution, ran, effects);
     if view.is_some_and(|seen| worker.view_has_changed(seen)) {

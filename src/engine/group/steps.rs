@@ -8,6 +8,7 @@ use crate::commands::admission::{self, Asked, Refusal};
 use crate::commands::{Ctx, Followers, Registered};
 use crate::engine::clock::Clock;
 use crate::engine::plan::Step;
+use crate::engine::reply_limit;
 use crate::engine::serve;
 use crate::engine::wait::{KeyWait, Replies, need_of_writes};
 use crate::keyspace::Key;
@@ -58,6 +59,7 @@ pub(super) fn run(
     };
     // Checked under the locks: no command of a killed client follows the kill.
     let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
+    cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
     for step in steps {
         let (changes, written) = (cx.effects.changes, cx.out.len());
         if ran.need.is_some() {

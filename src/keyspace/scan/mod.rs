@@ -95,8 +95,8 @@ impl AllSlots<'_, '_> {
             .map_or(0, |(slot, position)| pack(slot, position))
     }
 
-    /// As [`AllSlots::scan`], from a slot and a position in it on, not beyond the slot `last`; where to
-    /// go on, if not all of them have been seen.
+    /// As [`AllSlots::scan`], from a slot and a position in it on, not beyond the slot `last`;
+    /// where to go on, if not all of them have been seen.
     pub fn scan_slots(
         &mut self,
         from: (Slot, u64),
