@@ -40,6 +40,10 @@ const STRIDE: u64 = 67;
 const PAYLOADS: &[&str] =
     &["value", "member", "field", "element", "pivot", "message", "arg", "consumer", "consumername"];
 
+/// Numbers of elements just beyond those at which a collection changes its encoding, or expires,
+/// is copied or is freed in another way.
+const LENGTHS: [usize; 6] = [65, 101, 129, 257, 513, 1025];
+
 /// Integers at which arithmetic overflows, directly or after a conversion of units.
 const EDGES: &[i128] = &[
     1 << 15,
@@ -205,16 +209,21 @@ impl Case {
                 (_, "generic" | "server" | "scripting" | "transactions") => any,
                 _ => group,
             };
-            let mut lines = filling(group).to_vec();
+            let value = self.value();
+            let mut lines: Vec<String> = filling(group).iter().map(ToString::to_string).collect();
+            let length = if rng.u8(..5) == 0 { LENGTHS[rng.usize(..LENGTHS.len())] } else { 0 };
+            lines.extend(growth(group, length));
+            let fields: String = (0..length).map(|number| format!(" {number}")).collect();
             lines.extend(match state {
+                // The hash keeps one field, or none.
                 KeyState::Expired if group == "hash" && rng.bool() => {
-                    Some("HPEXPIRE K 1 FIELDS 2 a V")
+                    let last = if rng.bool() { "b" } else { "none" };
+                    Some(format!("HPEXPIRE K 1 FIELDS {} a V {last}{fields}", length + 3))
                 }
-                KeyState::Expired => Some("PEXPIRE K 1"),
-                KeyState::Present if rng.u8(..4) == 0 => Some("EXPIRE K 100000"),
+                KeyState::Expired => Some("PEXPIRE K 1".into()),
+                KeyState::Present if rng.u8(..4) == 0 => Some("EXPIRE K 100000".into()),
                 _ => None,
             });
-            let value = self.value();
             self.preparation.extend(lines.iter().map(|line| request(line, key, value)));
         }
         if self.context == Context::Served {
@@ -247,6 +256,24 @@ fn filling(group: &str) -> &'static [&'static str] {
             "XGROUP CREATE K g2 0",
         ],
         _ => &[],
+    }
+}
+
+/// Requests that add `length` small elements to the collection `K`.
+fn growth(group: &str, length: usize) -> Vec<String> {
+    let all = |command: &str, element: fn(usize) -> String| {
+        vec![format!("{command} K{}", (0..length).map(element).collect::<String>())]
+    };
+    match group {
+        _ if length == 0 => Vec::new(),
+        "hash" => all("HSET", |number| format!(" {number} {number}")),
+        "list" => all("RPUSH", |number| format!(" {number}")),
+        "set" => all("SADD", |number| format!(" {number}")),
+        "hyperloglog" => all("PFADD", |number| format!(" {number} x{number} y{number}")),
+        "sorted-set" => all("ZADD", |number| format!(" {} {number}", number / 2)),
+        "geo" => all("GEOADD", |number| format!(" 14.{number} 37.{number} {number}")),
+        "stream" => (0..length.min(257)).map(|number| format!("XADD K 3-{number} f v")).collect(),
+        _ => Vec::new(),
     }
 }
 

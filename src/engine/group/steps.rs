@@ -37,6 +37,25 @@ pub(super) struct Ran {
     pub view: Option<*const ClusterView>,
 }
 
+impl Ran {
+    /// The state before the first step.
+    #[inline]
+    fn new(cx: &Ctx<'_>) -> Ran {
+        Ran {
+            taken: 0,
+            paused: None,
+            blocked: None,
+            // What a source brings is made safe at its end, all at once.
+            need: need_of_writes(cx.followers.contains(Followers::LOGGED), cx.server, cx.settings)
+                .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS)),
+            replies: Replies::default(),
+            now: cx.now,
+            began: cx.began,
+            view: cx.view.map(std::sync::Arc::as_ptr),
+        }
+    }
+}
+
 /// Runs the steps, and serves those who wait for what they made ready before the next.
 #[inline]
 pub(super) fn run(
@@ -45,18 +64,7 @@ pub(super) fn run(
     keys: &[Key<'_>],
     clock: &Clock,
 ) -> Ran {
-    let mut ran = Ran {
-        taken: 0,
-        paused: None,
-        blocked: None,
-        // What a source brings is made safe at its end, all at once.
-        need: need_of_writes(cx.followers.contains(Followers::LOGGED), cx.server, cx.settings)
-            .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS)),
-        replies: Replies::default(),
-        now: cx.now,
-        began: cx.began,
-        view: cx.view.map(std::sync::Arc::as_ptr),
-    };
+    let mut ran = Ran::new(cx);
     // Checked under the locks: no command of a killed client follows the kill.
     let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));

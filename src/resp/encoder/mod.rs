@@ -384,11 +384,18 @@ impl Encoder {
 
     /// Everything written, in one piece: for callers that do not queue it.
     #[must_use]
-    pub fn into_bytes(mut self) -> Vec<u8> {
-        while let Some((at, part)) = self.shared.pop() {
-            self.buf.splice(at..at, part);
+    pub fn into_bytes(self) -> Vec<u8> {
+        if self.shared.is_empty() {
+            return self.buf;
         }
-        self.buf
+        let (mut bytes, mut from) = (Vec::with_capacity(self.len()), 0);
+        for (at, part) in &self.shared {
+            bytes.extend_from_slice(&self.buf[from..*at]);
+            bytes.extend_from_slice(part);
+            from = *at;
+        }
+        bytes.extend_from_slice(&self.buf[from..]);
+        bytes
     }
 
     #[inline]

@@ -48,7 +48,7 @@ impl Client {
             Ok(reply) => reply,
             Err(error) => {
                 let shown: Vec<String> =
-                    args.iter().map(|arg| arg.as_ref().escape_ascii().to_string()).collect();
+                    args.iter().take(20).map(|arg| show(arg.as_ref())).collect();
                 panic!("no reply to {}: {error}", shown.join(" "))
             }
         }
@@ -119,6 +119,11 @@ impl Client {
             }
         }
     }
+}
+
+/// The beginning of an argument, for a message.
+fn show(arg: &[u8]) -> String {
+    arg[..arg.len().min(200)].escape_ascii().to_string()
 }
 
 /// A command as an array of bulk strings.
