@@ -10,12 +10,15 @@ use parking_lot::{Mutex, MutexGuard};
 use super::kill::DeferredReply;
 use super::{ClientFlags, ClientShared};
 
+/// A killed connection, and the reply that waits until it is closed.
+type Killed = (Arc<ClientShared>, Arc<DeferredReply>);
+
 /// Every connection by id. A side table that any thread may read; ids are never used twice.
 #[derive(Debug)]
 pub struct Registry {
     by_id: DashMap<u64, Arc<ClientShared>>,
-    /// Killed connections that are not closed yet, with the reply that waits for each.
-    closing: Mutex<BTreeMap<u64, (Arc<ClientShared>, Arc<DeferredReply>)>>,
+    /// Killed connections that are not closed yet.
+    closing: Mutex<BTreeMap<u64, Killed>>,
     next_id: AtomicU64,
     count: AtomicUsize,
     per_worker: Box<[AtomicUsize]>,
