@@ -5,16 +5,19 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use redpoll::REDIS_VERSION;
+use redpoll::server::{self, Mode, ReportingAllocator};
 
 /// The allocator whose figures INFO reports.
 #[cfg(not(feature = "checked-allocator"))]
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: ReportingAllocator<tikv_jemallocator::Jemalloc> =
+    ReportingAllocator(tikv_jemallocator::Jemalloc);
 
 #[cfg(feature = "checked-allocator")]
 #[global_allocator]
-static ALLOCATOR: redpoll::base::checked::CheckedAllocator =
-    redpoll::base::checked::CheckedAllocator;
+static ALLOCATOR: ReportingAllocator<redpoll::base::checked::CheckedAllocator> =
+    ReportingAllocator(redpoll::base::checked::CheckedAllocator);
 
 /// A sharded, replicated cache cluster that speaks the Redis protocol.
 #[derive(Parser)]
@@ -27,6 +30,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Run one node: `redpoll server [file.conf] [--directive value ...]`.
+    #[command(after_help = SERVER_EXAMPLES)]
     Server {
         /// A configuration file, then directives.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -65,19 +69,37 @@ enum Command {
     },
 }
 
+const SERVER_EXAMPLES: &str = "Examples:
+  redpoll server --port 7777 --replicaof 127.0.0.1 6379
+  redpoll server /etc/redpoll/redpoll.conf --loglevel verbose
+  redpoll server sentinel.conf --sentinel [DIRECTIVE ...]
+  redpoll server - < redpoll.conf    (settings from the standard input)
+  redpoll server --version           (or -v)";
+
 fn main() -> ExitCode {
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
-    if let Some(subcommand) = alias(arguments.first()) {
-        arguments.insert(1, subcommand.into());
+    let alias = alias(arguments.first());
+    if let Some((_, tool)) = alias {
+        arguments.splice(..1, ["redpoll".into(), tool.into()]);
     }
+    let product = alias.map_or("redpoll", |(product, _)| product);
+    if let [_, tool, flag, ..] = &*arguments
+        && let Some(tool) = TOOLS.iter().find(|known| tool == **known)
+        && (flag == "--version" || flag == "-v")
+    {
+        sigpipe::reset();
+        println!("{}", version(product, tool));
+        return ExitCode::SUCCESS;
+    }
+    let mode = |is_sentinel| Mode { is_sentinel, may_daemonize: product != "redpoll" };
     let command = Arguments::parse_from(arguments).command;
     if !matches!(command, Command::Server { .. } | Command::Sentinel { .. }) {
         // Who reads the first lines only, such as `head`, ends a tool, which has no need to say so.
         sigpipe::reset();
     }
     match command {
-        Command::Server { arguments } => redpoll::server::run(&arguments),
-        Command::Sentinel { arguments } => redpoll::server::run_sentinel(&arguments),
+        Command::Server { arguments } => server::run(&arguments, mode(false)),
+        Command::Sentinel { arguments } => server::run(&arguments, mode(true)),
         Command::CheckAof { arguments } => redpoll::tools::check_aof::run(&arguments),
         Command::CheckRdb { file } => redpoll::tools::check_rdb::run(&file),
         Command::Local { action } => redpoll::tools::local::run(action),
@@ -89,16 +111,30 @@ fn main() -> ExitCode {
     }
 }
 
-/// Names of the executable, and the subcommands they stand for.
-const ALIASES: [(&str, &str); 4] = [
-    ("redpoll-server", "server"),
-    ("redpoll-sentinel", "sentinel"),
-    ("redpoll-check-aof", "check-aof"),
-    ("redpoll-check-rdb", "check-rdb"),
-];
+/// An executable named `PRODUCT-TOOL` runs the subcommand `TOOL`.
+const PRODUCTS: [&str; 3] = ["redpoll", "redis", "valkey"];
+const TOOLS: [&str; 4] = ["server", "sentinel", "check-aof", "check-rdb"];
 
-/// The subcommand that the name of the executable stands for.
-fn alias(executable: Option<&OsString>) -> Option<&'static str> {
+/// The product and the tool in the name of the executable. Packages add versions to it, as in
+/// `redis6-server` and `redis-server-7.0.15`.
+fn alias(executable: Option<&OsString>) -> Option<(&'static str, &'static str)> {
     let name = Path::new(executable?).file_name()?.to_str()?;
-    ALIASES.iter().find(|(alias, _)| *alias == name).map(|&(_, subcommand)| subcommand)
+    let product = PRODUCTS.into_iter().find(|product| name.starts_with(product))?;
+    let tool = TOOLS.into_iter().find(|tool| name.contains(&format!("-{tool}")))?;
+    Some((product, tool))
+}
+
+/// The answer to `--version`, in the form that scripts parse. Like INFO, it gives the compatible
+/// Redis version first and redpoll's own version as the build.
+fn version(product: &str, tool: &str) -> String {
+    let own = env!("CARGO_PKG_VERSION");
+    if tool.starts_with("check-") {
+        return format!("{product}-{tool} {REDIS_VERSION} (redpoll {own})");
+    }
+    let title = if product == "valkey" { "Valkey" } else { "Redis" };
+    format!(
+        "{title} server v={REDIS_VERSION} sha=00000000:0 malloc=jemalloc-5.3.0 bits={} \
+         build=redpoll-{own}",
+        usize::BITS
+    )
 }

@@ -91,6 +91,8 @@ impl Selector {
             b"resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
             b"allcommands" => self.commands = Commands::new(catalog, true),
             b"nocommands" => self.commands = Commands::new(catalog, false),
+            // Valkey writes this rule for every user. No rule restricts databases here.
+            b"alldbs" => {}
             _ => return self.apply_prefixed(catalog, rule),
         }
         Ok(())

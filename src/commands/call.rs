@@ -265,6 +265,7 @@ impl<'a> Inner<'a> {
         if cx.db.is_whole() {
             cx.db.select(self.db);
         }
+        crate::state::running::record_nested(self.command.index);
         cx.make_way(self.command.flags);
         let result = cx.call(self.command, self.request, &self.keys);
         if cx.effects.wanted.is_none() {

@@ -11,6 +11,8 @@ pub struct Arguments {
     pub file: Option<Vec<u8>>,
     /// More settings come from the standard input.
     pub stdin: bool,
+    /// `--sentinel` was given, alone or with a sentinel directive.
+    pub sentinel: bool,
     /// Directives that override the file's, one per line.
     overrides: Vec<u8>,
     /// Where secrets stand: the number of the argument, and from which byte of it on.
@@ -23,12 +25,16 @@ impl Arguments {
     /// A first argument that does not begin with `-` is the file; `-` as the first or the last one
     /// is the standard input. `--name` begins a directive and what follows are its words, up to the
     /// next `--`. The argument right after `--name` always belongs to it, so that a password may
-    /// begin with dashes; `--save` alone is the exception, which may stand without a word.
+    /// begin with dashes; `--save` and `--sentinel` are the exceptions, which may stand alone.
     #[must_use]
     pub fn sort<A: AsRef<[u8]>>(arguments: &[A]) -> Arguments {
         let mut rest: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();
         let count = rest.len();
         let mut sorted = Arguments::default();
+        if rest.first() == Some(&b"--sentinel".as_slice()) {
+            sorted.sentinel = true; // the file may follow
+            rest.remove(0);
+        }
         match rest.first().copied() {
             Some(first) if !first.starts_with(b"-") => sorted.file = Some(rest.remove(0).to_vec()),
             Some(b"-") => {
@@ -42,26 +48,32 @@ impl Arguments {
             sorted.stdin = true;
             rest.pop();
         }
-        let (mut needs_word, mut is_secret) = (false, false);
+        let (mut needs_word, mut is_secret, mut is_sentinel) = (false, false, false);
         for (index, word) in rest.into_iter().enumerate() {
             match word.strip_prefix(b"--") {
                 Some(name) if !needs_word => {
                     sorted.overrides.push(b'\n');
                     sorted.overrides.extend_from_slice(name);
                     let is_bare = !name.is_empty() && !name.iter().any(u8::is_ascii_whitespace);
-                    needs_word = is_bare && !name.eq_ignore_ascii_case(b"save");
                     let end = name.iter().position(u8::is_ascii_whitespace).unwrap_or(name.len());
-                    is_secret = Setting::find(&name[..end]).is_some_and(Setting::is_secret);
+                    is_sentinel = name[..end].eq_ignore_ascii_case(b"sentinel");
+                    sorted.sentinel |= is_sentinel;
+                    needs_word = is_bare && !is_sentinel && !name.eq_ignore_ascii_case(b"save");
+                    is_secret = Setting::find(&name[..end]).is_some_and(Setting::is_secret)
+                        || (is_sentinel && name.split(u8::is_ascii_whitespace).any(is_password));
                     if is_secret && end < name.len() {
                         sorted.secrets.push((first + index, b"-- ".len() + end));
                     }
                 }
                 _ => {
                     sorted.overrides.push(b' ');
-                    sorted.overrides.extend(words::quote(word));
+                    // The sentinel recognizes a password line by its unquoted directive.
+                    let quote = if is_sentinel { words::quote_if_needed } else { words::quote };
+                    sorted.overrides.extend(quote(word));
                     if is_secret {
                         sorted.secrets.push((first + index, 0));
                     }
+                    is_secret |= is_sentinel && is_password(word);
                     needs_word = false;
                 }
             }
@@ -75,4 +87,9 @@ impl Arguments {
     pub fn overrides(&self) -> Part {
         Part { origin: Origin::CommandLine, text: self.overrides.clone() }
     }
+}
+
+/// Whether a sentinel directive sets a password.
+fn is_password(directive: &[u8]) -> bool {
+    directive.to_ascii_lowercase().ends_with(b"-pass")
 }

@@ -39,6 +39,16 @@ pub struct Loaded {
     pub settings: Settings,
     /// The settings that included files name. CONFIG REWRITE must write these after the `include`.
     pub included: Vec<&'static Setting>,
+    /// The lines that begin with `sentinel`, in the order in which they were read.
+    pub sentinel_lines: Vec<SentinelLine>,
+}
+
+/// A line that begins with `sentinel`, left for the sentinel to parse.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SentinelLine {
+    pub place: Place,
+    pub is_included: bool,
+    pub text: Vec<u8>,
 }
 
 /// Why the settings could not be read. `Display` is the block that is shown before the process
@@ -76,8 +86,8 @@ pub enum LineError {
 /// A line of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    origin: Origin,
-    line: usize,
+    pub origin: Origin,
+    pub line: usize,
 }
 
 impl fmt::Display for Place {
@@ -99,8 +109,21 @@ pub type Open<'a> = dyn FnMut(&[u8]) -> io::Result<Vec<Part>> + 'a;
 /// # Errors
 /// [`LoadError`] for the first line that is wrong.
 pub fn load(parts: &[Part], open: &mut Open<'_>) -> Result<Loaded, LoadError> {
-    let loaded = Loaded { settings: Settings::default(), included: Vec::new() };
-    let mut reader = Reader { loaded, seen: Vec::new(), open };
+    read(parts, open, false)
+}
+
+/// As [`load`], but `sentinel` lines are collected instead of rejected.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_sentinel(parts: &[Part], open: &mut Open<'_>) -> Result<Loaded, LoadError> {
+    read(parts, open, true)
+}
+
+fn read(parts: &[Part], open: &mut Open<'_>, is_sentinel: bool) -> Result<Loaded, LoadError> {
+    let (included, sentinel_lines) = (Vec::new(), Vec::new());
+    let loaded = Loaded { settings: Settings::default(), included, sentinel_lines };
+    let mut reader = Reader { loaded, seen: Vec::new(), open, is_sentinel };
     for part in parts {
         reader.part(part, 0)?;
     }
@@ -116,17 +139,23 @@ struct Reader<'a, 'b> {
     /// The settings named since adding up last started over.
     seen: Vec<&'static Setting>,
     open: &'a mut Open<'b>,
+    is_sentinel: bool,
 }
 
 impl Reader<'_, '_> {
     fn part(&mut self, part: &Part, depth: usize) -> Result<(), LoadError> {
         for (index, line) in part.text.split(|byte| *byte == b'\n').enumerate() {
+            let place = || Place { origin: part.origin.clone(), line: index + 1 };
+            if self.is_sentinel && first_word(line).eq_ignore_ascii_case(b"sentinel") {
+                let (is_included, text) = (depth > 0, line.to_vec());
+                self.loaded.sentinel_lines.push(SentinelLine { place: place(), is_included, text });
+                continue;
+            }
             match self.line(line, depth) {
                 Ok(None) => {}
                 Ok(Some(included)) => self.include(&included, depth)?,
                 Err(cause) => {
-                    let place = Place { origin: part.origin.clone(), line: index + 1 };
-                    return Err(LoadError::Line { place, line: presentable(line), cause });
+                    return Err(LoadError::Line { place: place(), line: presentable(line), cause });
                 }
             }
         }
@@ -183,8 +212,19 @@ impl Reader<'_, '_> {
             return Err(LineError::TooDeep);
         }
         let path = || String::from_utf8_lossy(pattern).into_owned();
-        (self.open)(pattern).map_err(|cause| LineError::Include { path: path(), cause })
+        let mut parts = (self.open)(pattern);
+        // Redis changes its directory as soon as it reads `dir`, so its files may rely on that.
+        let dir = &self.loaded.settings.dir;
+        let is_missing = parts.as_ref().map_or(true, Vec::is_empty);
+        if is_missing && !pattern.starts_with(b"/") && dir != b"." {
+            parts = (self.open)(&[dir.as_slice(), pattern].join(&b'/')).or(parts);
+        }
+        parts.map_err(|cause| LineError::Include { path: path(), cause })
     }
+}
+
+fn first_word(line: &[u8]) -> &[u8] {
+    line.trim_ascii_start().split(u8::is_ascii_whitespace).next().unwrap_or_default()
 }
 
 fn unknown(name: &[u8]) -> LineError {
@@ -212,7 +252,7 @@ pub(super) fn split_directive(line: &[u8]) -> Result<Option<Directive>, Unbalanc
     };
     let Some(comment) = words::find_comment(line) else { return split(line) };
     let whole = split(line);
-    let name = line.trim_ascii_start().split(u8::is_ascii_whitespace).next().unwrap_or_default();
+    let name = first_word(line);
     let is_value = |directive: &Option<Directive>| directive.as_ref().is_some_and(makes_sense);
     if is_secret(name) || whole.as_ref().is_ok_and(is_value) {
         return whole;

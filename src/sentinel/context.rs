@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::address::{Address, Names, is_ip, is_valid_host};
+use super::conf::SentinelId;
 use super::event::{Event, Level};
 use super::exchange::{Action, ConnectionId};
 use super::instance::{Instance, InstanceId, Kind};
@@ -13,7 +14,7 @@ use super::options::Globals;
 use super::saves::Saves;
 use super::scripts::Scripts;
 use super::timing::Timing;
-use crate::base::{Epoch, Millis, NodeId, Rng};
+use crate::base::{Epoch, Millis, Rng};
 
 /// The channel on which sentinels find each other.
 pub(super) const HELLO_CHANNEL: &str = "__sentinel__:hello";
@@ -48,7 +49,7 @@ pub(super) struct Context {
     pub timing: Timing,
     pub globals: Globals,
     pub environment: Environment,
-    pub my_id: NodeId,
+    pub my_id: SentinelId,
     /// The highest epoch this sentinel has seen.
     pub epoch: Epoch,
     pub rng: Rng,
@@ -71,7 +72,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub fn new(environment: Environment, my_id: NodeId, rng: Rng) -> Context {
+    pub fn new(environment: Environment, my_id: SentinelId, rng: Rng) -> Context {
         Context {
             now: Millis::ZERO,
             timing: Timing::default(),

@@ -2,6 +2,7 @@
 //! servers that they watch.
 
 use super::address::Address;
+use super::conf::SentinelId;
 use super::context::{Context, EPOCH_MAX};
 use super::event::Level;
 use super::failover::Failover;
@@ -9,13 +10,13 @@ use super::group::{Group, MEMBERS_MAX};
 use super::instance::{Instance, InstanceId, Kind};
 use super::links::{LinkId, Owner};
 use super::machine::Machine;
-use crate::base::{Epoch, NodeId};
+use crate::base::Epoch;
 
 /// What one sentinel says of itself and of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Hello {
     sentinel: Address,
-    id: NodeId,
+    id: SentinelId,
     epoch: Epoch,
     group: String,
     primary: Address,

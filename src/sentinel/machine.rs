@@ -28,13 +28,14 @@
 
 use std::collections::BTreeMap;
 
+use super::conf::SentinelId;
 use super::context::{Context, hello_of};
 use super::down::is_well;
 use super::event::Level;
 use super::exchange::{Action, Asker, ConnectionId, Input, Request};
 use super::group::Group;
 use super::links::{Channel, LinkId, Owner, Question};
-use crate::base::{Epoch, Millis, NodeId};
+use crate::base::{Epoch, Millis};
 use crate::resp::Value;
 
 /// The clock is looked at 10 to 19 times a second, at random, so that sentinels do not act in step.
@@ -287,7 +288,7 @@ impl Machine {
     /// Drops a connection that has reached another sentinel than the intended one, whose votes
     /// would otherwise count twice.
     fn identified(&mut self, link: LinkId, reply: &Value) {
-        let found = reply.text().and_then(|text| NodeId::from_text(text).ok());
+        let found = reply.text().and_then(|text| SentinelId::from_text(text).ok());
         if let (Some(found), Owner::Sentinel { id }) = (found, &self.cx.links.get(link).owner)
             && !found.to_string().eq_ignore_ascii_case(id)
         {

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use crate::base::Millis;
+use crate::config::kind::{Choice, Choices, Kind, Source};
+use crate::config::table::LogLevel;
 
 /// Settings of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,6 +151,8 @@ pub(super) const OPTIONS: &[GroupOption] = &[
 
 impl GroupOption {
     pub fn find(name: &[u8]) -> Option<&'static GroupOption> {
+        let is_valkey_name = name.eq_ignore_ascii_case(b"primary-reboot-down-after-period");
+        let name = if is_valkey_name { b"master-reboot-down-after-period" } else { name };
         OPTIONS.iter().find(|option| option.name.as_bytes().eq_ignore_ascii_case(name))
     }
 }
@@ -177,6 +181,8 @@ pub(super) struct Globals {
     pub sentinel_pass: Vec<u8>,
     /// SENTINEL SET changes no scripts.
     pub deny_scripts_reconfig: bool,
+    /// The process setting `loglevel`, which the driver applies and saves.
+    pub log_level: LogLevel,
 }
 
 impl Default for Globals {
@@ -189,15 +195,25 @@ impl Default for Globals {
             sentinel_user: Vec::new(),
             sentinel_pass: Vec::new(),
             deny_scripts_reconfig: true,
+            log_level: LogLevel::Notice,
         }
     }
+}
+
+/// Where a setting of the whole sentinel can be set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// In a `sentinel` line of the file only.
+    File,
+    /// With SENTINEL CONFIG only.
+    Command,
+    Both,
 }
 
 /// One setting of the whole sentinel.
 pub(super) struct GlobalOption {
     pub name: &'static str,
-    /// Whether SENTINEL CONFIG knows it; others can only be set in the file.
-    pub at_runtime: bool,
+    pub scope: Scope,
     pub read: fn(&mut Globals, &[u8]) -> Option<()>,
     pub show: fn(&Globals) -> Vec<u8>,
 }
@@ -216,53 +232,76 @@ pub(super) fn is_plain(text: &[u8]) -> bool {
     text.is_ascii() && !text.iter().any(|byte| *byte <= b' ' || matches!(byte, b',' | 0x7f))
 }
 
-pub(super) const GLOBALS: &[GlobalOption] = &[
+const GLOBALS: &[GlobalOption] = &[
     GlobalOption {
         name: "resolve-hostnames",
-        at_runtime: true,
+        scope: Scope::Both,
         read: |globals, value| yes_or_no(value).map(|yes| globals.resolve_hostnames = yes),
         show: |globals| shown_bool(globals.resolve_hostnames),
     },
     GlobalOption {
         name: "announce-hostnames",
-        at_runtime: true,
+        scope: Scope::Both,
         read: |globals, value| yes_or_no(value).map(|yes| globals.announce_hostnames = yes),
         show: |globals| shown_bool(globals.announce_hostnames),
     },
     GlobalOption {
         name: "announce-ip",
-        at_runtime: true,
+        scope: Scope::Both,
         read: |globals, value| is_plain(value).then(|| globals.announce_ip = value.to_vec()),
         show: |globals| globals.announce_ip.clone(),
     },
     GlobalOption {
         name: "announce-port",
-        at_runtime: true,
+        scope: Scope::Both,
         read: |globals, value| number(value, 0).map(|port| globals.announce_port = port),
         show: |globals| shown(globals.announce_port),
     },
     GlobalOption {
         name: "sentinel-user",
-        at_runtime: true,
+        scope: Scope::Both,
         read: |globals, value| put(&mut globals.sentinel_user, value),
         show: |globals| globals.sentinel_user.clone(),
     },
     GlobalOption {
         name: "sentinel-pass",
-        at_runtime: true,
+        scope: Scope::Both,
         read: |globals, value| put(&mut globals.sentinel_pass, value),
         show: |globals| globals.sentinel_pass.clone(),
     },
     GlobalOption {
         name: "deny-scripts-reconfig",
-        at_runtime: false,
+        scope: Scope::File,
         read: |globals, value| yes_or_no(value).map(|yes| globals.deny_scripts_reconfig = yes),
         show: |globals| shown_bool(globals.deny_scripts_reconfig),
+    },
+    GlobalOption {
+        name: "loglevel",
+        scope: Scope::Command,
+        read: |globals, value| {
+            Choice.update(&[value], &mut globals.log_level, Source::Runtime).ok()
+        },
+        show: |globals| globals.log_level.word().into(),
     },
 ];
 
 impl GlobalOption {
+    /// The options that have a `sentinel` line in the file.
+    pub fn in_file() -> impl Iterator<Item = &'static GlobalOption> {
+        GLOBALS.iter().filter(|option| option.scope != Scope::Command)
+    }
+
+    /// The options of SENTINEL CONFIG.
+    pub fn at_runtime() -> impl Iterator<Item = &'static GlobalOption> {
+        GLOBALS.iter().filter(|option| option.scope != Scope::File)
+    }
+
+    pub fn is_called(&self, name: &[u8]) -> bool {
+        self.name.as_bytes().eq_ignore_ascii_case(name)
+    }
+
+    /// The option that a `sentinel` line names.
     pub fn find(name: &[u8]) -> Option<&'static GlobalOption> {
-        GLOBALS.iter().find(|option| option.name.as_bytes().eq_ignore_ascii_case(name))
+        GlobalOption::in_file().find(|option| option.is_called(name))
     }
 }

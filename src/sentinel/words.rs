@@ -83,7 +83,7 @@ impl Group {
         });
         let words = self.servers().filter_map(|server| server.member.as_ref()?.answer.word);
         Visit {
-            sentinel: cx.my_id,
+            sentinel: cx.my_id.to_node_id(),
             sentinels: others.len() + 1,
             all_ask: is_known && !others.contains(&Some(false)),
             word: words.max().filter(|_| self.needs_words),

@@ -13,7 +13,7 @@ use tokio::runtime::Builder;
 use super::acl::{self, UsersError};
 use super::aof::{AppendOnly, Incomplete};
 use super::bus::{Bus, BusError};
-use super::config_file::{self, ConfigError, ConfigFile, Loaded};
+use super::config_file::{self, ConfigFile, Loaded};
 use super::connection::tending::Tender;
 use super::control::turns::Turns;
 use super::control::{ControlError, ControlLoop};
@@ -30,7 +30,7 @@ use super::snapshot::{self, Saver};
 use super::supervisor::Supervisor;
 use super::unsupported::{self, Unsupported};
 use super::workers::{self, Order, WorkerHandle};
-use super::{dir, logging, long_scripts, resources};
+use super::{crash, dir, logging, long_scripts, process, resources};
 use crate::base::error::with_causes;
 use crate::base::{KeyHasher, ReplId, Rng};
 use crate::cluster::state::State;
@@ -55,6 +55,8 @@ enum StartError {
     },
     #[error("could not open the log file")]
     Log(#[source] io::Error),
+    #[error("could not continue in the background")]
+    Daemonize(#[source] io::Error),
     #[error("could not start a thread")]
     Thread(#[source] io::Error),
     #[error(transparent)]
@@ -77,56 +79,56 @@ enum StartError {
     Aof(#[from] Incomplete),
 }
 
-/// Runs one node until it is told to end. `arguments` are a configuration file and directives, as
-/// `redis-server` takes them.
-pub fn run(arguments: &[OsString]) -> ExitCode {
-    let others = || arguments.iter().filter(|word| *word != "--sentinel").cloned();
-    match others().count() == arguments.len() {
-        true => run_loaded(config_file::load(arguments)),
-        false => run_sentinel(&others().collect::<Vec<_>>()),
-    }
+/// How the program was started.
+#[derive(Clone, Copy, Debug)]
+pub struct Mode {
+    /// Run a sentinel even without `--sentinel`.
+    pub is_sentinel: bool,
+    /// Obey `daemonize yes`, as scripts that start `redis-server` expect.
+    pub may_daemonize: bool,
 }
 
-/// Runs a sentinel until it is told to end. Its file is also where it keeps its state.
-pub fn run_sentinel(arguments: &[OsString]) -> ExitCode {
-    run_loaded(config_file::load_sentinel(arguments))
-}
-
-fn run_loaded(loaded: Result<Loaded, ConfigError>) -> ExitCode {
-    let loaded = match loaded {
+/// Runs one node or sentinel until it is told to end. `arguments` are a configuration file and
+/// directives, as `redis-server` takes them.
+pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
+    let loaded = match config_file::load(arguments, mode.is_sentinel) {
         Ok(loaded) => loaded,
         Err(error) => {
             eprintln!("{error}");
             return ExitCode::FAILURE;
         }
     };
-    match serve(loaded) {
+    match serve(loaded, mode) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // The log may not be there yet, and who starts a node by hand looks at the terminal.
-            eprintln!("redpoll: {}", with_causes(&error));
+            let error = with_causes(&error);
+            tracing::error!(%error, "exiting after a fatal error");
+            eprintln!("redpoll: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
 /// Everything from settings to the end of the process.
-fn serve(loaded: Loaded) -> Result<(), StartError> {
+fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let Loaded { mut settings, file, watched } = loaded;
     let is_sentinel = watched.is_some();
     unsupported::check(&settings, None)?;
     install_commands(is_sentinel, &settings)?;
     enter_dir(&mut settings)?;
     let logging = logging::start(&settings).map_err(StartError::Log)?;
+    crash::install();
     let listeners = listen::open_all(&settings)?;
     let where_to = listen::describe(&listeners);
     unsupported::tell_of_no_effect(&settings);
-    write_pid(&settings);
     let watch = watched.map(|lines| Watch::open(&settings, file.as_ref(), &lines)).transpose()?;
+    detach(&settings, mode)?;
     let bus = settings.cluster_enabled.then(|| Bus::open(&settings)).transpose()?;
     let notes = notes_of(&settings, is_sentinel)?;
     let server =
         Arc::new(build(settings, file.as_ref(), Control::default(), bus.as_ref(), is_sentinel));
+    crash::attach(&server);
     notes.iter().for_each(|notes| drop(server.shard.set(Shard::new(notes.member()))));
     acl::load_at_start(&server, &server.settings())?;
     let loads_aof = server.settings.load().appendonly;
@@ -138,7 +140,7 @@ fn serve(loaded: Loaded) -> Result<(), StartError> {
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
     let janitor = Janitor::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
-    tell_ready(&server, workers.len(), &where_to);
+    log_listening(&server, workers.len(), &where_to);
     let control = ControlLoop {
         server: Arc::clone(&server),
         turns: Turns::default(),
@@ -168,15 +170,28 @@ fn serve(loaded: Loaded) -> Result<(), StartError> {
     result.and(flushed.map_err(StartError::from))
 }
 
+/// Moves to the background if `daemonize` applies, and writes the pid file. The ports are already
+/// open, so a start script can connect as soon as its command returns.
+fn detach(settings: &Settings, mode: Mode) -> Result<(), StartError> {
+    let is_supervised = process::is_init() || Supervisor::is_expected(settings);
+    if settings.daemonize && mode.may_daemonize && !is_supervised {
+        process::daemonize().map_err(StartError::Daemonize)?;
+    } else if settings.daemonize {
+        tracing::info!("ignoring `daemonize yes`: running in the foreground");
+    }
+    write_pid(settings);
+    Ok(())
+}
+
 /// What the server remembers as a member of its group. In a cluster `nodes.conf` has that.
 fn notes_of(settings: &Settings, is_sentinel: bool) -> Result<Option<NotesFile>, NotesError> {
     let is_alone = !settings.cluster_enabled && !is_sentinel;
     is_alone.then(|| NotesFile::open(settings)).transpose()
 }
 
-fn tell_ready(server: &Server, workers: usize, addresses: &str) {
+fn log_listening(server: &Server, workers: usize, addresses: &str) {
     let (version, pid) = (env!("CARGO_PKG_VERSION"), server.identity.pid);
-    tracing::info!(version, pid, workers, %addresses, "ready to accept connections");
+    tracing::info!(version, pid, workers, %addresses, "listening");
 }
 
 fn run_control(control: ControlLoop) -> Result<(), StartError> {

@@ -7,15 +7,12 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use super::argv;
-use super::replace::{New, replace};
-use super::sentinel::{self, FileError};
-use crate::base::error::with_causes;
+use super::replace::{New, current_text, replace};
 use crate::base::text;
 use crate::config::arguments::Arguments;
-use crate::config::file::{self, LoadError, Origin, Part};
+use crate::config::file::{self, LoadError, Origin, Part, SentinelLine};
 use crate::config::{Setting, Settings, disk, rewrite};
 use crate::resp::Value;
-use crate::sentinel::conf::Directive;
 use crate::spec::CmdError;
 
 /// Where a sentinel differs from a server unless it is told otherwise.
@@ -26,7 +23,7 @@ pub(super) struct Loaded {
     pub settings: Settings,
     pub file: Option<ConfigFile>,
     /// What a sentinel is to watch; `None` for a server.
-    pub watched: Option<Vec<Directive>>,
+    pub watched: Option<Vec<SentinelLine>>,
 }
 
 /// The configuration file, which CONFIG REWRITE writes.
@@ -47,45 +44,41 @@ pub(super) enum ConfigError {
     Stdin(io::Error),
     #[error("{0}")]
     Load(#[from] LoadError),
-    #[error("redpoll: {}", with_causes(.0))]
-    Sentinel(#[from] FileError),
 }
 
 /// Reads the file, the standard input and the directives that the arguments name, in this order.
 ///
 /// # Errors
 /// If something cannot be read or a line is wrong; `Display` is what to show.
-pub(super) fn load(arguments: &[OsString]) -> Result<Loaded, ConfigError> {
-    let (parts, path) = read(arguments)?;
+pub(super) fn load(arguments: &[OsString], is_sentinel: bool) -> Result<Loaded, ConfigError> {
+    let words: Vec<&[u8]> = arguments.iter().map(|word| word.as_bytes()).collect();
+    let arguments = Arguments::sort(&words);
+    if let Err(error) = argv::hide(&words, &arguments.secrets) {
+        eprintln!("redpoll: the process list shows the passwords on the command line: {error}");
+    }
+    let (parts, path) = read(&arguments)?;
+    if is_sentinel || arguments.sentinel {
+        return load_sentinel(parts, path);
+    }
     let loaded = file::load(&parts, &mut disk::open_included)?;
     let file = path.map(|path| ConfigFile { path, included: loaded.included });
     Ok(Loaded { settings: loaded.settings, file, watched: None })
 }
 
 /// The same for a sentinel, whose own directives stand in the same texts.
-///
-/// # Errors
-/// As [`load`].
-pub(super) fn load_sentinel(arguments: &[OsString]) -> Result<Loaded, ConfigError> {
-    let (mut parts, path) = read(arguments)?;
-    let watched = sentinel::read(&mut parts)?;
+fn load_sentinel(mut parts: Vec<Part>, path: Option<PathBuf>) -> Result<Loaded, ConfigError> {
     parts.insert(0, Part { origin: Origin::CommandLine, text: SENTINEL_DEFAULTS.to_vec() });
-    let loaded = file::load(&parts, &mut disk::open_included)?;
+    let loaded = file::load_sentinel(&parts, &mut disk::open_included)?;
     let file = path.map(|path| ConfigFile { path, included: loaded.included });
     let (save, replicaof) = (Vec::new(), None);
     let (appendonly, cluster_enabled) = (false, false);
     // It keeps no data, whatever a file that was a server's says.
     let settings = Settings { save, appendonly, replicaof, cluster_enabled, ..loaded.settings };
-    Ok(Loaded { settings, file, watched: Some(watched) })
+    Ok(Loaded { settings, file, watched: Some(loaded.sentinel_lines) })
 }
 
 /// The texts to read settings from, and the file's path.
-fn read(arguments: &[OsString]) -> Result<(Vec<Part>, Option<PathBuf>), ConfigError> {
-    let words: Vec<&[u8]> = arguments.iter().map(|word| word.as_bytes()).collect();
-    let arguments = Arguments::sort(&words);
-    if let Err(error) = argv::hide(&words, &arguments.secrets) {
-        eprintln!("redpoll: the process list shows the passwords on the command line: {error}");
-    }
+fn read(arguments: &Arguments) -> Result<(Vec<Part>, Option<PathBuf>), ConfigError> {
     let mut parts = Vec::new();
     let path = arguments.file.clone().map(|path| PathBuf::from(OsString::from_vec(path)));
     let opened = path.map(|path| absolute(&path)).transpose()?;
@@ -105,7 +98,10 @@ fn read(arguments: &[OsString]) -> Result<(Vec<Part>, Option<PathBuf>), ConfigEr
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, ConfigError> {
-    fs::canonicalize(path).map_err(|cause| cannot_open(path, cause))
+    // A pipe, as in `<(command)`, has no canonical path.
+    fs::canonicalize(path)
+        .or_else(|_| std::path::absolute(path))
+        .map_err(|cause| cannot_open(path, cause))
 }
 
 fn cannot_open(path: &Path, cause: io::Error) -> ConfigError {
@@ -129,7 +125,7 @@ impl ConfigFile {
     /// # Errors
     /// If the file cannot be read or written; it is then as it was.
     fn rewrite(&self, settings: &Settings) -> io::Result<()> {
-        let text = text::decode(fs::read(&self.path)?)?;
+        let text = current_text(&self.path)?.unwrap_or_default();
         let text = rewrite::rewrite(&text, settings, &self.included);
         replace(&self.path, &text, New::Private, true)
     }

@@ -17,6 +17,7 @@ use tracing_subscriber::registry::Registry;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::crash;
 use crate::config::Settings;
 use crate::config::table::{LogFormat, LogLevel};
 
@@ -51,6 +52,7 @@ impl LogFile {
     fn follow_path(&mut self) {
         let is_there = fs::metadata(&self.path).is_ok_and(|at| identity(&at) == self.identity);
         if !is_there && let Ok(new) = LogFile::open(self.path.clone()) {
+            crash::follow_log(&new.file);
             *self = new;
         }
     }
@@ -83,6 +85,9 @@ fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
 impl Write for Sink {
     /// Takes a whole event: the layers write each at once.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        if crash::is_in_progress() {
+            return Ok(event.len()); // the crash report ends the log
+        }
         let line = one_line(event);
         match &mut *self.0.lock() {
             Some(log) => {
@@ -122,8 +127,12 @@ pub(super) fn start(settings: &Settings) -> io::Result<Logging> {
         let path = OsStr::from_bytes(&settings.logfile);
         *sink.0.lock() = Some(LogFile::open(std::path::absolute(path)?)?);
     }
+    crash::report_to(
+        sink.0.lock().as_ref().map(|log| (&*log.path, &log.file)),
+        settings.log_format,
+    );
     let logging = INSTALLED.get_or_init(|| {
-        let (filter, level) = reload::Layer::new(level_of(settings));
+        let (filter, level) = reload::Layer::new(filter_of(settings.loglevel));
         let layers = tracing_subscriber::registry().with(filter);
         let ansi = false;
         let result = match settings.log_format {
@@ -144,15 +153,23 @@ pub(super) fn start(settings: &Settings) -> io::Result<Logging> {
 impl Logging {
     /// Takes over a changed `loglevel`.
     pub(super) fn apply(&self, settings: &Settings) {
-        drop(self.level.reload(level_of(settings)));
+        drop(self.level.reload(filter_of(settings.loglevel)));
     }
 }
 
-fn level_of(settings: &Settings) -> LevelFilter {
-    match settings.loglevel {
+/// Changes the level of a process that logs already.
+pub(super) fn set_level(level: LogLevel) {
+    if let Some(logging) = INSTALLED.get() {
+        drop(logging.level.reload(filter_of(level)));
+    }
+}
+
+fn filter_of(level: LogLevel) -> LevelFilter {
+    match level {
         LogLevel::Debug => LevelFilter::DEBUG,
         LogLevel::Verbose | LogLevel::Notice => LevelFilter::INFO,
         LogLevel::Warning => LevelFilter::WARN,
+        LogLevel::Nothing => LevelFilter::OFF,
     }
 }
 

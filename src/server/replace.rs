@@ -3,8 +3,10 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+
+use crate::base::text;
 
 /// Who may read a file that was not there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,19 +21,74 @@ pub(super) enum New {
 /// as the system allows, its owner and group; a symbolic link is followed. With `sync` the step
 /// survives a power failure once this returns.
 ///
+/// A file that is a mount point, or whose directory is read-only, cannot be replaced that way. It
+/// is overwritten in place, which is not atomic.
+///
 /// # Errors
-/// If any step fails; the old file then stands.
+/// If any step fails; the old content then stands, unless the disk fails during an overwrite.
 pub(super) fn replace(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<()> {
     let path = &target(path)?;
+    let is_rename_impossible = |error: &io::Error| {
+        use ErrorKind::{CrossesDevices, InvalidFilename, ResourceBusy};
+        is_read_only(error)
+            || matches!(error.kind(), ResourceBusy | CrossesDevices | InvalidFilename)
+    };
+    match rename_over(path, content, new, sync) {
+        Err(error) if is_rename_impossible(&error) && path.is_file() => {
+            overwrite(path, content, sync)
+        }
+        result => result,
+    }
+}
+
+/// Whether an error means that this process cannot write the file at all, not just at the moment.
+pub(super) fn is_read_only(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
+}
+
+/// The text of a file that is about to be replaced; `None` if the file has been deleted.
+///
+/// # Errors
+/// If the file cannot be read, or is a device or a pipe.
+pub(super) fn current_text(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    regular_file(path)?.map(|_| text::decode(fs::read(path)?)).transpose()
+}
+
+/// The metadata of a file, if it exists. `/dev/null` and pipes must not be replaced.
+fn regular_file(path: &Path) -> io::Result<Option<Metadata>> {
+    match fs::metadata(path) {
+        Ok(file) if file.is_file() => Ok(Some(file)),
+        Ok(_) => Err(io::Error::new(ErrorKind::PermissionDenied, "not a regular file")),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Overwrites a text file in one write. Before and after that write the file is valid, with empty
+/// lines at its end. It grows first, so a full disk fails before the old content is touched.
+fn overwrite(path: &Path, content: &[u8], sync: bool) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).open(path)?;
+    let old_len = file.metadata()?.len();
+    let growth = (content.len() as u64).saturating_sub(old_len) as usize;
+    if let Err(error) = file.write_all_at(&vec![b'\n'; growth], old_len) {
+        drop(file.set_len(old_len));
+        return Err(error);
+    }
+    let mut padded = content.to_vec();
+    padded.resize(content.len().max(old_len as usize), b'\n');
+    file.write_all_at(&padded, 0)?;
+    if sync {
+        file.sync_all()?;
+    }
+    file.set_len(content.len() as u64)
+}
+
+fn rename_over(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
     let name = path.file_name().unwrap_or(OsStr::new("file")).to_string_lossy();
     let temporary = parent.join(format!("{name}.tmp-{}", std::process::id()));
-    let old = match fs::metadata(path) {
-        Ok(old) => Some(old),
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => return Err(error),
-    };
+    let old = regular_file(path)?;
     let written = (|| {
         let mut file = create(&temporary, old.is_none() && new == New::Shared)?;
         file.write_all(content)?;

@@ -1,13 +1,18 @@
 //! What systemd hears of a unit of `Type=notify`: that clients are served, that the node ends, and
 //! that it is at work while it loads or saves, which may take longer than its start or stop may.
 //!
+//! The log line `Ready to accept connections`, which start scripts wait for, is written here too.
+//!
 //! The protocol is one datagram to the socket that `NOTIFY_SOCKET` names, which may be an abstract
 //! one: those begin with `@` there.
 
+use std::ffi::OsString;
+
 use super::net::Datagrams;
+use super::process;
 use crate::base::Millis;
 use crate::config::Settings;
-use crate::config::table::Supervised;
+use crate::config::table::{LogFormat, Supervised};
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -28,26 +33,38 @@ pub(super) struct Supervisor {
     socket: Option<Datagrams>,
     phase: Phase,
     asked: Millis,
+    has_logged_ready: bool,
 }
 
 impl Supervisor {
+    /// Whether a supervisor waits for notifications from this process.
+    pub(super) fn is_expected(settings: &Settings) -> bool {
+        address(settings).is_some()
+    }
+
     /// Looks for one, as the settings say.
     pub(super) fn find(settings: &Settings) -> Supervisor {
-        let is_wanted = matches!(settings.supervised, Supervised::Systemd | Supervised::Auto);
-        let address = std::env::var_os("NOTIFY_SOCKET").filter(|_| is_wanted);
-        let socket = address.and_then(|address| match Datagrams::to(&address) {
+        let socket = address(settings).and_then(|address| match Datagrams::to(&address) {
             Ok(socket) => Some(socket),
             Err(error) => {
                 tracing::warn!(%error, ?address, "the supervisor cannot be told anything");
                 None
             }
         });
-        Supervisor { socket, phase: Phase::Starting, asked: Millis::ZERO }
+        Supervisor { socket, phase: Phase::Starting, asked: Millis::ZERO, has_logged_ready: false }
     }
 
     /// Tells what has changed; called some times a second.
     pub(super) fn tick(&mut self, server: &Server, is_ending: bool, now: Millis) {
         let is_loading = server.conditions.load().contains(Condition::LOADING);
+        if !self.has_logged_ready && !is_loading && !is_ending {
+            self.has_logged_ready = true;
+            log_ready(server.settings.load().log_format);
+        }
+        // A sentinel reaps children where it collects the results of its scripts.
+        if process::is_init() && !server.identity.is_sentinel {
+            process::reap_children().for_each(drop);
+        }
         match self.phase {
             Phase::Starting | Phase::Serving if is_ending => self.ends(),
             Phase::Starting if !is_loading => {
@@ -77,4 +94,15 @@ impl Supervisor {
             tracing::warn!(%error, "could not notify the supervisor");
         }
     }
+}
+
+fn address(settings: &Settings) -> Option<OsString> {
+    let is_wanted = matches!(settings.supervised, Supervised::Systemd | Supervised::Auto);
+    std::env::var_os("NOTIFY_SOCKET").filter(|_| is_wanted)
+}
+
+fn log_ready(format: LogFormat) {
+    // Some test libraries also match the `*` that marks a notice in Redis' text format.
+    let mark = if format == LogFormat::Text { "* " } else { "" };
+    tracing::info!("{mark}Ready to accept connections");
 }

@@ -28,6 +28,7 @@ pub mod persistence;
 pub mod pubsub;
 pub mod registry;
 pub mod replication;
+pub mod running;
 pub mod scripts;
 pub mod server;
 pub mod shard;

@@ -165,6 +165,12 @@ impl Registry {
         self.by_id.get(&id).map(|client| Arc::clone(&client))
     }
 
+    /// As [`Registry::get`], but returns `None` instead of waiting for a lock.
+    #[must_use]
+    pub fn try_get(&self, id: u64) -> Option<Arc<ClientShared>> {
+        self.by_id.try_get(&id).try_unwrap().map(|client| Arc::clone(&client))
+    }
+
     /// Every connection, oldest first. O(n log n).
     #[must_use]
     pub fn all(&self) -> Vec<Arc<ClientShared>> {

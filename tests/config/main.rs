@@ -35,7 +35,8 @@ const NOT_CHANGED: [(&str, &str); 17] = [
 ];
 
 /// Settings and values about which the two disagree, and why.
-const DIFFERENCES: [(&str, &str, &str); 4] = [
+const DIFFERENCES: [(&str, &str, &str); 5] = [
+    ("loglevel", "*", "refusals list `nothing` of Redis 7.2, too"),
     ("*", "18446744073709551616", "a size past 2^64 is refused, the oracle wraps it around"),
     ("*", "17179869184gb", "a size past 2^64 is refused, the oracle wraps it around"),
     ("maxmemory-policy", "*", "refusals list a policy of ours, too"),

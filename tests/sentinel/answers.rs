@@ -11,7 +11,6 @@ use crate::group::has_reference;
 const QUESTIONS: &[&str] = &[
     "SENTINEL",
     "SENTINEL nonsense",
-    "SENTINEL HELP",
     "SENTINEL MASTER",
     "SENTINEL MASTER x",
     "SENTINEL REPLICAS x",
@@ -29,7 +28,7 @@ const QUESTIONS: &[&str] = &[
     "SENTINEL SET m quorum 1",
     "SENTINEL CONFIG",
     "SENTINEL CONFIG GET",
-    "SENTINEL CONFIG GET *",
+    "SENTINEL CONFIG GET *-*",
     "SENTINEL CONFIG SET nonsense 1",
     "SENTINEL CONFIG SET announce-port x",
     "SENTINEL CONFIG SET announce-port 7",

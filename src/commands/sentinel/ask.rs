@@ -149,3 +149,33 @@ pub const SENTINEL_SLAVES: Command = Command::new(
     },
     forward,
 );
+
+// Valkey's names for the subcommands above.
+
+pub const SENTINEL_GET_PRIMARY_ADDR_BY_NAME: Command = Command::new(
+    CommandSpec {
+        name: "sentinel|get-primary-addr-by-name",
+        since: "8.0.0",
+        ..SENTINEL_GET_MASTER_ADDR_BY_NAME.spec
+    },
+    forward,
+);
+
+pub const SENTINEL_IS_PRIMARY_DOWN_BY_ADDR: Command = Command::new(
+    CommandSpec {
+        name: "sentinel|is-primary-down-by-addr",
+        since: "8.0.0",
+        ..SENTINEL_IS_MASTER_DOWN_BY_ADDR.spec
+    },
+    forward,
+);
+
+pub const SENTINEL_PRIMARIES: Command = Command::new(
+    CommandSpec { name: "sentinel|primaries", since: "8.0.0", ..SENTINEL_MASTERS.spec },
+    forward,
+);
+
+pub const SENTINEL_PRIMARY: Command = Command::new(
+    CommandSpec { name: "sentinel|primary", since: "8.0.0", ..SENTINEL_MASTER.spec },
+    forward,
+);

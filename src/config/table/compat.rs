@@ -108,7 +108,7 @@ macro_rules! compat {
             proc_title_template: Vec<u8>
                 = text("{title} {listen-addr} {server-mode}"), TitleTemplate, AtRuntime + NO_EFFECT;
 
-            /// Write a report to the log after a crash.
+            /// Write a report to the log after a crash. redpoll always does.
             crash_log_enabled: bool = true, YesNo, AtRuntime + NO_EFFECT;
 
             /// Test the memory after a crash.

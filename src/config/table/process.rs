@@ -9,6 +9,7 @@ choices! {
         Verbose = "verbose",
         Notice = "notice",
         Warning = "warning",
+        Nothing = "nothing",
     }
 
     /// How a log line is written.
@@ -40,9 +41,9 @@ macro_rules! process {
             /// The working directory, in which all files without a path are.
             dir: Vec<u8> = text("."), Text, AtRuntime + PROTECTED;
 
-            /// Run in the background. redpoll always runs in the foreground, whatever this says:
-            /// use systemd or another supervisor.
-            daemonize: bool = false, YesNo, AtStart + NO_EFFECT;
+            /// Run in the background. This applies only if the program is started under a name of
+            /// Redis or Valkey, such as `redis-server`, and no supervisor is waiting for it.
+            daemonize: bool = false, YesNo, AtStart;
 
             /// Whom to tell that the server is ready. `auto` looks at the environment.
             supervised: Supervised = Supervised::No, Choice, AtStart;

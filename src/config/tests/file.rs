@@ -159,6 +159,11 @@ fn command_lines_are_sorted_as_redis_server_does() {
     let words =
         ["a.conf", "--requirepass", "--x", "--hz", "5", "--masterauth yz", "--user", "u", "on"];
     assert_eq!(Arguments::sort(&words).secrets, [(2, 0), (5, 13), (7, 0), (8, 0)]);
+    let words = ["--sentinel", "a.conf", "--sentinel", "--sentinel", "auth-pass", "m", "x y"];
+    let sorted = Arguments::sort(&words);
+    assert!(sorted.sentinel && sorted.file.is_some() && sorted.secrets.contains(&(6, 0)));
+    assert_eq!(text(&sorted.overrides().text), "\nsentinel\nsentinel auth-pass m \"x y\"");
+    assert!(!Arguments::sort(&["--requirepass", "--sentinel"]).sentinel);
     let sorted = Arguments::sort(&["a.conf", "--hz", "5", "-"]);
     assert_eq!((sorted.file.as_deref(), sorted.stdin), (Some(b"a.conf".as_slice()), true));
     assert!(Arguments::sort(&["-"]).stdin);

@@ -117,6 +117,7 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
     match admit(cx, step, &keys[step.first_key..step.routed_end]) {
         Ok(command) if step.queued => queue(cx, command, step.request),
         Ok(command) => {
+            crate::state::running::record(command.index, cx.client.shared.id);
             step.called = true;
             cx.effects.calls += 1;
             cx.make_way(step.flags);

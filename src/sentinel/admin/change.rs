@@ -1,7 +1,7 @@
 //! Subcommands that change which groups are watched, or what becomes of them.
 
 use super::super::address::Address;
-use super::super::conf::new_group;
+use super::super::conf::{name_bytes, name_text, new_group};
 use super::super::context::SimulatedCrash;
 use super::super::event::Level;
 use super::super::instance::Kind;
@@ -41,7 +41,7 @@ impl Machine {
             return Err(wrong("Too many masters are monitored"));
         }
         let quorum = u32::try_from(quorum).map_err(|_| wrong("Invalid quorum"))?;
-        let (address, name) = (Address::new(host, port), text(name));
+        let (address, name) = (Address::new(host, port), name_text(name));
         let mut group =
             new_group(&mut self.cx, &self.groups, &name, address, quorum).map_err(wrong)?;
         // A group of this name may have been removed after a vote in any epoch so far.
@@ -55,7 +55,7 @@ impl Machine {
 
     pub(super) fn remove(&mut self, name: &[u8]) -> Answer {
         self.group(name)?;
-        let group = self.groups.remove(&text(name)).expect("looked up above");
+        let group = self.groups.remove(&name_text(name)).expect("looked up above");
         group.tell(&mut self.cx, Level::Warning, "-monitor", group.primary);
         group.members.values().for_each(|member| self.cx.forget(member));
         self.cx.must_save = true;
@@ -63,7 +63,7 @@ impl Machine {
     }
 
     pub(super) fn reset(&mut self, pattern: &[u8]) -> Answer {
-        let matches = |name: &String| glob::matches(pattern, name.as_bytes(), false);
+        let matches = |name: &String| glob::matches(pattern, &name_bytes(name), false);
         let mut count = 0;
         for (_, group) in self.groups.iter_mut().filter(|(name, _)| matches(name)) {
             group.reset(&mut self.cx);
@@ -79,7 +79,7 @@ impl Machine {
         if self.group(name)?.select_replica(&self.cx).is_none() {
             return Err("NOGOODSLAVE No suitable replica to promote".to_owned());
         }
-        let group = self.groups.get_mut(&text(name)).expect("looked up above");
+        let group = self.groups.get_mut(&name_text(name)).expect("looked up above");
         group.force_failover(&mut self.cx);
         group.go_on(&mut self.cx);
         Ok(Value::ok().into())

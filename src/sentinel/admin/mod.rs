@@ -10,6 +10,7 @@ mod settings;
 mod tests;
 
 use super::address::Address;
+use super::conf::{name_bytes, name_text};
 use super::election::Verdict;
 use super::exchange::{Action, Asker, Request};
 use super::group::Group;
@@ -82,7 +83,7 @@ impl Machine {
                 Ok(Value::Verbatim { format: *b"txt", text: text.into() }.into())
             }
             Request::Role => {
-                let names = self.groups.keys().map(|name| Value::bulk(name.as_bytes())).collect();
+                let names = self.groups.keys().map(|name| Value::bulk(&name_bytes(name))).collect();
                 Ok(Value::Array(vec![Value::bulk(b"sentinel"), Value::Array(names)]).into())
             }
         };
@@ -104,14 +105,17 @@ impl Machine {
         let name = words.first().copied().unwrap_or_default().to_ascii_lowercase();
         let arguments = words.get(1..).unwrap_or_default();
         match (&*name, arguments) {
-            (b"masters", []) => Ok(self.report_groups().into()),
-            (b"master", [name]) => Ok(self.report_primary(self.group(name)?).into()),
+            (b"masters" | b"primaries", []) => Ok(self.report_groups().into()),
+            (b"master" | b"primary", [name]) => Ok(self.report_primary(self.group(name)?).into()),
             (b"replicas" | b"slaves", [name]) => Ok(self.report_replicas(self.group(name)?).into()),
             (b"sentinels", [name]) => Ok(self.report_sentinels(self.group(name)?).into()),
-            (b"get-master-addr-by-name", [name]) => Ok(self.report_address(name).into()),
-            (b"is-master-down-by-addr", [ip, port, epoch, candidate]) => {
-                self.opinion(ip, port, epoch, candidate)
+            (b"get-master-addr-by-name" | b"get-primary-addr-by-name", [name]) => {
+                Ok(self.report_address(name).into())
             }
+            (
+                b"is-master-down-by-addr" | b"is-primary-down-by-addr",
+                [ip, port, epoch, candidate],
+            ) => self.opinion(ip, port, epoch, candidate),
             (b"myid", []) => Ok(Value::bulk(&self.cx.my_id.to_text()).into()),
             (b"ckquorum", [name]) => self.check_quorum(name),
             (b"info-cache", names) => Ok(self.report_info_cache(names).into()),
@@ -134,7 +138,7 @@ impl Machine {
 
     pub(super) fn group(&self, name: &[u8]) -> Result<&Group, Refusal> {
         let unknown = || wrong("No such master with that name");
-        self.groups.get(&text(name)).ok_or_else(unknown)
+        self.groups.get(&name_text(name)).ok_or_else(unknown)
     }
 
     /// What this sentinel thinks of a primary, and its vote if it is asked for that.

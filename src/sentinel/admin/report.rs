@@ -1,5 +1,6 @@
 //! What a sentinel tells about the instances that it watches.
 
+use super::super::conf::{name_bytes, name_text};
 use super::super::group::Group;
 use super::super::instance::{Instance, Kind, Move};
 use super::super::machine::{MANNERS, Machine};
@@ -38,7 +39,7 @@ impl Machine {
     }
 
     pub(super) fn report_address(&self, name: &[u8]) -> Value {
-        let Some(group) = self.groups.get(&text(name)) else { return Value::NullArray };
+        let Some(group) = self.groups.get(&name_text(name)) else { return Value::NullArray };
         let address = group.address();
         let (host, port) = (self.cx.shown(address), address.port.to_string());
         Value::Array(vec![Value::bulk(host.as_bytes()), Value::bulk(port.as_bytes())])
@@ -48,7 +49,7 @@ impl Machine {
         let (cx, now) = (&self.cx, self.cx.now);
         let link = cx.links.get(member.link);
         let mut fields = Fields::default();
-        fields.add("name", group.name_of(cx, member));
+        fields.0.push((Value::bulk(b"name"), Value::bulk(&name_bytes(&group.name_of(cx, member)))));
         fields.add("ip", cx.shown(&member.address));
         fields.add("port", member.address.port);
         fields.add("runid", member.run_id.as_deref().unwrap_or_default());
@@ -111,7 +112,7 @@ impl Machine {
 
     /// The latest INFO of a group's servers, of all groups if none is named.
     pub(super) fn report_info_cache(&self, names: &[&[u8]]) -> Value {
-        let names: Vec<String> = names.iter().map(|name| text(name)).collect();
+        let names: Vec<String> = names.iter().map(|name| name_text(name)).collect();
         let wanted = |group: &&Group| names.is_empty() || names.contains(&group.name);
         let mut reply = Vec::new();
         for group in self.groups.values().filter(wanted) {
@@ -124,7 +125,7 @@ impl Machine {
                 };
                 Value::Array(vec![Value::Int(i64::try_from(age.0).unwrap_or(i64::MAX)), text])
             });
-            reply.push(Value::bulk(group.name.as_bytes()));
+            reply.push(Value::bulk(&name_bytes(&group.name)));
             reply.push(Value::Array(entries.collect()));
         }
         Value::Array(reply)

@@ -1,10 +1,11 @@
 //! SENTINEL SET, CONFIG and DEBUG.
 
+use super::super::conf::name_text;
 use super::super::event::Level;
 use super::super::group::Group;
 use super::super::instance::Kind;
 use super::super::machine::Machine;
-use super::super::options::{GLOBALS, GlobalOption, GroupOption, Sort, rename};
+use super::super::options::{GlobalOption, GroupOption, Sort, rename};
 use super::{Answer, Refusal, integer, saved, text, wrong};
 use crate::base::{Millis, glob};
 use crate::resp::Value;
@@ -16,7 +17,7 @@ impl Machine {
     /// Options with their values, one after the other: those before a mistake stay as they are set.
     pub(super) fn set(&mut self, name: &[u8], mut words: &[&[u8]]) -> Answer {
         self.group(name)?;
-        let group = text(name);
+        let group = name_text(name);
         while let Some((option, values)) = words.split_first() {
             let used = self.set_one(&group, option, values)?;
             words = &values[used..];
@@ -75,39 +76,56 @@ impl Machine {
     /// SENTINEL CONFIG GET and SET.
     pub(super) fn config(&mut self, words: &[&[u8]]) -> Answer {
         match words {
-            [get, pattern] if get.eq_ignore_ascii_case(b"get") => {
-                let options = GLOBALS.iter().filter(|option| option.at_runtime);
-                let wanted = options
-                    .filter(|option| glob::matches(pattern, option.name.as_bytes(), true))
-                    .map(|option| {
-                        let value = (option.show)(&self.cx.globals);
-                        (Value::bulk(option.name.as_bytes()), Value::bulk(&value))
-                    });
+            [get, patterns @ ..] if get.eq_ignore_ascii_case(b"get") && !patterns.is_empty() => {
+                let is_wanted = |option: &&GlobalOption| {
+                    patterns.iter().any(|it| glob::matches(it, option.name.as_bytes(), true))
+                };
+                let wanted = GlobalOption::at_runtime().filter(is_wanted).map(|option| {
+                    let value = (option.show)(&self.cx.globals);
+                    (Value::bulk(option.name.as_bytes()), Value::bulk(&value))
+                });
                 Ok(Value::Map(wanted.collect()).into())
             }
-            [set, name, value] if set.eq_ignore_ascii_case(b"set") => {
-                let shown = text(name);
-                let option = GlobalOption::find(name).filter(|option| option.at_runtime);
-                let option = option.ok_or_else(|| {
-                    wrong(format!("Invalid argument '{shown}' to SENTINEL CONFIG SET"))
-                })?;
-                (option.read)(&mut self.cx.globals, value).ok_or_else(|| {
-                    let value = text(value);
-                    wrong(format!("Invalid value '{value}' to SENTINEL CONFIG SET '{shown}'"))
-                })?;
-                if matches!(option.name, "sentinel-user" | "sentinel-pass") {
-                    for group in self.groups.values() {
-                        let others = group.of_kind(Kind::Sentinel);
-                        others.for_each(|other| self.cx.reconnect(other.link));
-                    }
-                }
-                self.cx.must_save = true;
-                saved(Value::ok())
+            [set, pairs @ ..] if set.eq_ignore_ascii_case(b"set") && pairs.len() >= 2 => {
+                self.config_set(pairs)
             }
             _ => Err(wrong(
                 "Only SENTINEL CONFIG GET <option> / SET <option> <value> are supported.",
             )),
         }
+    }
+
+    /// Sets all options, or none if one is invalid.
+    fn config_set(&mut self, pairs: &[&[u8]]) -> Answer {
+        let mut globals = self.cx.globals.clone();
+        let mut named: Vec<&str> = Vec::new();
+        let mut pairs = pairs.iter();
+        while let Some(name) = pairs.next() {
+            let shown = text(name);
+            let option = GlobalOption::at_runtime().find(|option| option.is_called(name));
+            let option = option.ok_or_else(|| {
+                wrong(format!("Invalid argument '{shown}' to SENTINEL CONFIG SET"))
+            })?;
+            if named.contains(&option.name) {
+                return Err(wrong(format!("Duplicate argument '{shown}' to SENTINEL CONFIG SET")));
+            }
+            named.push(option.name);
+            let missing = || wrong(format!("Missing argument '{shown}' value"));
+            let value = pairs.next().ok_or_else(missing)?;
+            (option.read)(&mut globals, value).ok_or_else(|| {
+                let value = text(value);
+                wrong(format!("Invalid value '{value}' to SENTINEL CONFIG SET '{shown}'"))
+            })?;
+        }
+        self.cx.globals = globals;
+        if named.iter().any(|name| matches!(*name, "sentinel-user" | "sentinel-pass")) {
+            for group in self.groups.values() {
+                let others = group.of_kind(Kind::Sentinel);
+                others.for_each(|other| self.cx.reconnect(other.link));
+            }
+        }
+        self.cx.must_save = true;
+        saved(Value::ok())
     }
 
     /// SENTINEL DEBUG: all periods, or new values for some.

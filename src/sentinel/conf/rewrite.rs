@@ -1,60 +1,87 @@
 //! Carrying a sentinel's lines into the text of its file, whose other lines and comments stay.
 
-use super::super::options::{GLOBALS, OPTIONS};
-use super::split;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::super::options::{GlobalOption, Globals, GroupOption, Options};
+use super::{Directive, line, split};
 
 /// The line that those stand under for which there was no place.
 const MARKER: &str = "# Written by the sentinel";
 
+/// The arguments of a line after `sentinel`.
+type Words = Vec<Vec<u8>>;
+
 /// The text with `lines` in it, and no others of a sentinel, but for those that say a default.
+///
+/// `given` are the directives that the next start reads from other sources, such as included files.
+/// An option that they set is written only if its value has changed since, and then at the end of
+/// the text, where it overrides them. So a password from an included file is never copied.
+///
+/// O(n log n) in the number of lines.
 #[must_use]
-pub fn rewrite(text: &[u8], lines: &[String]) -> Vec<u8> {
-    let words_of = |line: &[u8]| split(line).and_then(Result::ok);
-    let mut wanted: Vec<(Vec<Vec<u8>>, &str)> = Vec::new();
-    for line in lines {
-        let words = words_of(line.as_bytes()).expect("what is written can be read");
-        wanted.push((words, line));
-    }
+pub fn rewrite(text: &[u8], lines: &[String], given: &[Directive]) -> Vec<u8> {
+    let mut given: BTreeMap<Words, Assignment> = given
+        .iter()
+        .filter_map(|directive| Assignment::of(&directive.words))
+        .map(|assignment| (assignment.option.clone(), assignment))
+        .collect();
+    let is_given = |words: &Words| {
+        !given.is_empty() && Assignment::of(words).is_some_and(|it| given.contains_key(&it.option))
+    };
     let text = text.strip_suffix(b"\n").unwrap_or(text);
-    let mut kept: Vec<Line> = Vec::new();
-    for line in text.split(|byte| *byte == b'\n').filter(|_| !text.is_empty()) {
-        let words = words_of(line).map(normal);
-        let same = wanted.iter().position(|(other, _)| words.as_ref() == Some(other));
-        if let Some(same) = same {
-            wanted.remove(same);
+    let old = text.split(|byte| *byte == b'\n').filter(|_| !text.is_empty());
+    let old = old.map(|line| (line, words_of(line)));
+    let old: Vec<_> = old.filter(|(_, words)| !words.as_ref().is_some_and(is_given)).collect();
+
+    let mut wanted = Wanted::default();
+    for line in lines {
+        let Some(words) = words_of(line.as_bytes()) else { continue };
+        let assignment = Assignment::of(&words);
+        if !assignment.is_some_and(|it| given.remove(&it.option).as_ref() == Some(&it)) {
+            wanted.add(words, line.clone());
         }
-        kept.push(Line { text: line.to_vec(), words, is_settled: same.is_some() });
     }
+    // These options have no line because they are back at their defaults.
+    for Assignment { mut option, value, default } in given.into_values() {
+        if value != default && wanted.has_group_of(&option) {
+            option.push(default);
+            let text = line(&option.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            wanted.add(option, text);
+        }
+    }
+    merge(&old, wanted)
+}
+
+/// Keeps the old lines that are still true, replaces the others, and appends what is left.
+fn merge(old: &[(&[u8], Option<Words>)], mut wanted: Wanted) -> Vec<u8> {
+    let is_true = |words: &Option<Words>| words.as_ref().is_none_or(|it| wanted.take_equal(it));
+    let is_kept: Vec<bool> = old.iter().map(|(_, words)| words).map(is_true).collect();
     let mut out = Vec::new();
-    for line in kept {
-        let stale = line.words.filter(|_| !line.is_settled);
-        let Some(stale) = stale else {
-            push(&mut out, &line.text);
+    for ((line, words), is_kept) in old.iter().zip(is_kept) {
+        let Some(stale) = words.as_ref().filter(|_| !is_kept) else {
+            push(&mut out, line);
             continue;
         };
-        // What says something else about the same takes the place.
-        match wanted.iter().position(|(words, _)| key(words) == key(&stale)) {
-            Some(next) => push(&mut out, wanted.remove(next).1.as_bytes()),
-            None if is_default(&stale) && still_there(lines, &stale) => push(&mut out, &line.text),
+        let is_default = |it: Assignment| it.value == it.default && wanted.has_group_of(&it.option);
+        let is_default = Assignment::of(stale).is_some_and(is_default);
+        match wanted.take_successor(stale) {
+            Some(successor) => push(&mut out, successor.as_bytes()),
+            None if is_default && !wanted.by_subject.contains_key(&subject(stale)) => {
+                push(&mut out, line);
+            }
             None => {}
         }
     }
-    let has_marker = out.split(|byte| *byte == b'\n').any(|line| line == MARKER.as_bytes());
-    if !wanted.is_empty() && !has_marker {
+    let mut rest = wanted.lines.into_iter().flatten().peekable();
+    if rest.peek().is_some() && !old.iter().any(|(line, _)| line.trim_ascii() == MARKER.as_bytes())
+    {
         if !out.is_empty() {
             out.push(b'\n');
         }
         push(&mut out, MARKER.as_bytes());
     }
-    wanted.iter().for_each(|(_, line)| push(&mut out, line.as_bytes()));
+    rest.for_each(|line| push(&mut out, line.as_bytes()));
     out
-}
-
-struct Line {
-    text: Vec<u8>,
-    /// Those after `sentinel`, if that is what it begins with.
-    words: Option<Vec<Vec<u8>>>,
-    is_settled: bool,
 }
 
 fn push(out: &mut Vec<u8>, line: &[u8]) {
@@ -62,40 +89,92 @@ fn push(out: &mut Vec<u8>, line: &[u8]) {
     out.push(b'\n');
 }
 
-/// The directive's name is written in any case.
-fn normal(mut words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-    if let Some(name) = words.first_mut() {
-        name.make_ascii_lowercase();
+/// The arguments of a `sentinel` line, with the name of the directive in lower case.
+fn words_of(line: &[u8]) -> Option<Words> {
+    let mut words = split(line)?.ok()?;
+    words.first_mut()?.make_ascii_lowercase();
+    Some(words)
+}
+
+/// The subject of a line: its option, or else its directive and group.
+fn subject(words: &Words) -> Words {
+    let length = if words.len() > 2 { 2 } else { 1 };
+    Assignment::of(words)
+        .map_or_else(|| words.iter().take(length).cloned().collect(), |it| it.option)
+}
+
+/// The lines that the new text must have, and that have no position in it yet.
+#[derive(Default)]
+struct Wanted {
+    lines: Vec<Option<String>>,
+    by_words: BTreeMap<Words, usize>,
+    by_subject: BTreeMap<Words, VecDeque<usize>>,
+    groups: BTreeSet<Vec<u8>>,
+}
+
+impl Wanted {
+    fn add(&mut self, words: Words, line: String) {
+        if let [name, group, ..] = &*words
+            && name == b"monitor"
+        {
+            self.groups.insert(group.clone());
+        }
+        self.by_subject.entry(subject(&words)).or_default().push_back(self.lines.len());
+        self.by_words.insert(words, self.lines.len());
+        self.lines.push(Some(line));
     }
-    words
-}
 
-/// What a line is about: its directive, and the group if there is one.
-fn key(words: &[Vec<u8>]) -> (&[u8], Option<&[u8]>) {
-    let name = words.first().map(Vec::as_slice).unwrap_or_default();
-    let group = words.get(1).filter(|_| words.len() > 2);
-    (name, group.map(Vec::as_slice))
-}
+    /// Whether an option belongs to the whole sentinel or to a group that is still monitored.
+    fn has_group_of(&self, option: &Words) -> bool {
+        option.get(1).is_none_or(|group| self.groups.contains(group))
+    }
 
-/// Whether it says what would be so without it.
-fn is_default(words: &[Vec<u8>]) -> bool {
-    match words {
-        [name, value] => GLOBALS.iter().any(|option| {
-            let default = (option.show)(&super::super::options::Globals::default());
-            option.name.as_bytes() == &**name && default == *value
-        }),
-        [name, _, value] => OPTIONS.iter().any(|option| {
-            let default = (option.show)(&super::Options::default());
-            option.name.as_bytes() == &**name && default == *value
-        }),
-        _ => false,
+    /// Removes the line with these arguments; false if there is none.
+    fn take_equal(&mut self, words: &Words) -> bool {
+        self.by_words.get(words).and_then(|index| self.lines[*index].take()).is_some()
+    }
+
+    /// Removes the next line with the same subject.
+    fn take_successor(&mut self, words: &Words) -> Option<String> {
+        let indexes = self.by_subject.get_mut(&subject(words))?;
+        std::iter::from_fn(|| indexes.pop_front()).find_map(|index| self.lines[index].take())
     }
 }
 
-/// Whether the group that a line names, if it names one, is still watched.
-fn still_there(lines: &[String], words: &[Vec<u8>]) -> bool {
-    let (_, Some(group)) = key(words) else { return true };
-    let monitored = lines.iter().filter_map(|line| line.strip_prefix("sentinel monitor "));
-    let mut names = monitored.filter_map(|rest| rest.split(' ').next());
-    names.any(|name| name.as_bytes() == group)
+/// A line that sets an option, in canonical form.
+#[derive(PartialEq, Eq)]
+struct Assignment {
+    /// The arguments before the value.
+    option: Words,
+    value: Vec<u8>,
+    default: Vec<u8>,
+}
+
+impl Assignment {
+    fn of(words: &[Vec<u8>]) -> Option<Assignment> {
+        match words {
+            [name, value] => {
+                let (option, mut globals) = (GlobalOption::find(name)?, Globals::default());
+                let default = (option.show)(&globals);
+                (option.read)(&mut globals, value)?;
+                let value = (option.show)(&globals);
+                Some(Assignment { option: vec![option.name.into()], value, default })
+            }
+            [name, group, value] => {
+                let (option, mut options) = (GroupOption::find(name)?, Options::default());
+                let default = (option.show)(&options);
+                (option.read)(&mut options, value)?;
+                let value = (option.show)(&options);
+                Some(Assignment { option: vec![option.name.into(), group.clone()], value, default })
+            }
+            [name, group, command, called] if name.eq_ignore_ascii_case(b"rename-command") => {
+                let default = command.to_ascii_uppercase();
+                let is_renamed = !called.eq_ignore_ascii_case(command);
+                let value = if is_renamed { called.clone() } else { default.clone() };
+                let option = vec![name.to_ascii_lowercase(), group.clone(), default.clone()];
+                Some(Assignment { option, value, default })
+            }
+            _ => None,
+        }
+    }
 }

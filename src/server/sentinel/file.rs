@@ -1,52 +1,156 @@
-//! The configuration file of a sentinel, in which it also keeps what it has to remember.
+//! The file in which a sentinel saves its state.
+//!
+//! That is its configuration file if it can be written. Otherwise it is a state file in `dir`, with
+//! the same syntax. If neither can be written, the state is kept in memory only.
 
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
-use crate::base::text;
-use crate::config::file::Part;
-use crate::sentinel::conf::{self, ConfError, Directive};
-use crate::server::replace::{New, replace};
+use crate::base::{Millis, Rng};
+use crate::config::file::{Origin, Place, SentinelLine};
+use crate::config::rewrite::rewrite_one;
+use crate::config::table::LogLevel;
+use crate::config::{Setting, Settings};
+use crate::sentinel::conf::{self, Directive, Mistake, Source};
+use crate::sentinel::{Environment, Machine};
+use crate::server::process;
+use crate::server::replace::{New, current_text, is_read_only, replace};
 
 /// Why a sentinel cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::server) enum FileError {
     #[error("a sentinel needs a configuration file, be it empty: it keeps its state there")]
     None,
-    #[error("the configuration file is wrong at line {}", .0.line)]
-    Line(#[from] ConfError),
-    #[error("the configuration file cannot be written")]
+    #[error("error in the {place}")]
+    Line {
+        place: Place,
+        #[source]
+        mistake: Mistake,
+    },
+    #[error("the state cannot be saved")]
     Write(#[from] io::Error),
 }
 
+/// The destination of a sentinel's state.
 pub(super) struct StateFile {
-    pub path: PathBuf,
+    /// `None` if no file can be written.
+    path: Option<PathBuf>,
+    /// The directives that the next start reads from elsewhere.
+    given: Vec<Directive>,
+    /// The latest content, from which a deleted file is restored.
+    text: Vec<u8>,
+    /// The level that SENTINEL CONFIG SET has chosen.
+    pub log_level: Option<LogLevel>,
 }
 
 impl StateFile {
-    /// Puts the lines of the sentinel into the file as it is now, durably: all of it or nothing.
+    /// Builds the sentinel that `lines` and any earlier state describe, and saves it.
+    ///
+    /// # Errors
+    /// If a line is wrong, or a file is writable but the write fails.
+    pub(super) fn open(
+        config: &Path,
+        lines: &[SentinelLine],
+        environment: &Environment,
+    ) -> Result<(StateFile, Machine), FileError> {
+        let mut lines: Vec<_> = lines.iter().map(|line| (source_of(line), line.clone())).collect();
+        let (mut file, machine) = load(config, Source::ConfigFile, &lines, environment)?;
+        match file.save(&machine.lines()) {
+            Err(error) if is_read_only(&error) => {}
+            saved => return Ok(saved.map(|()| (file, machine))?),
+        }
+        let path = std::path::absolute(format!("sentinel-state-{}.conf", environment.port))?;
+        // The command line overrides saved options, as it does those of the configuration file.
+        let at = lines.partition_point(|(source, _)| *source != Source::CommandLine);
+        lines.splice(at..at, saved_lines(&path)?);
+        let (mut file, machine) = load(&path, Source::StateFile, &lines, environment)?;
+        let path = path.display();
+        match file.save(&machine.lines()) {
+            Ok(()) => tracing::info!(%path, "configuration file is read-only: using a state file"),
+            Err(error) if is_read_only(&error) => {
+                tracing::warn!(
+                    %path,
+                    "neither the configuration file nor a state file can be written: failovers and \
+                     votes will be forgotten at the next start. Set `dir` to a writable directory"
+                );
+                file.path = None;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok((file, machine))
+    }
+
+    /// Puts the lines of the sentinel into the file as it is now, durably.
     ///
     /// # Errors
     /// If it cannot be read or written; it is then as it was.
-    pub(super) fn save(&self, lines: &[String]) -> io::Result<()> {
-        let text = text::decode(fs::read(&self.path)?)?;
-        replace(&self.path, &conf::rewrite(&text, lines), New::Private, true)
+    pub(super) fn save(&mut self, lines: &[String]) -> io::Result<()> {
+        let Some(path) = &self.path else { return Ok(()) };
+        let current = current_text(path)?;
+        let mut text = conf::rewrite(current.as_ref().unwrap_or(&self.text), lines, &self.given);
+        if let Some((loglevel, setting)) = self.log_level.zip(Setting::find(b"loglevel")) {
+            text = rewrite_one(&text, &Settings { loglevel, ..Settings::default() }, setting);
+        }
+        replace(path, &text, New::Private, true)?;
+        (self.text, self.log_level) = (text, None);
+        Ok(())
     }
 }
 
-/// Takes the sentinel's directives out of texts that are to be read for settings.
-///
-/// # Errors
-/// If one has unbalanced quotes.
-pub(in crate::server) fn read(parts: &mut [Part]) -> Result<Vec<Directive>, FileError> {
-    let mut all = Vec::new();
-    for part in parts {
-        let found = conf::directives(&part.text)?;
-        let mut lines: Vec<&[u8]> = part.text.split(|byte| *byte == b'\n').collect();
-        found.iter().for_each(|directive| lines[directive.line - 1] = b"");
-        part.text = lines.join(&b'\n');
-        all.extend(found);
+fn source_of(line: &SentinelLine) -> Source {
+    match line.place.origin {
+        Origin::File(_) if line.is_included => Source::Included,
+        Origin::File(_) => Source::ConfigFile,
+        Origin::StandardInput | Origin::CommandLine => Source::CommandLine,
     }
-    Ok(all)
+}
+
+/// Builds the sentinel, and the writer for `path`, which is the file of `own` directives.
+fn load(
+    path: &Path,
+    own: Source,
+    lines: &[(Source, SentinelLine)],
+    environment: &Environment,
+) -> Result<(StateFile, Machine), FileError> {
+    // The line number of a directive is its index in `lines`, which has the real place.
+    let located = |index: usize, mistake| {
+        let place = lines[index].1.place.clone();
+        FileError::Line { place, mistake }
+    };
+    let mut directives = Vec::new();
+    for (index, (source, line)) in lines.iter().enumerate() {
+        let parsed = conf::directives(&line.text).map_err(|error| located(index, error.mistake))?;
+        let placed = |directive| Directive { line: index, source: *source, ..directive };
+        directives.extend(parsed.into_iter().map(placed));
+    }
+    let machine =
+        Machine::load(&directives, environment.clone(), Rng::from_entropy(), Millis::ZERO)
+            .map_err(|error| located(error.line, error.mistake))?;
+    directives.retain(|directive| directive.source != own);
+    let path = Some(path.to_owned());
+    Ok((StateFile { path, given: directives, text: Vec::new(), log_level: None }, machine))
+}
+
+/// The lines of a state file. `dir` is often `/tmp`, and the lines can name scripts to run, so a
+/// file or link that another user could have put there is rejected.
+fn saved_lines(path: &Path) -> io::Result<Vec<(Source, SentinelLine)>> {
+    match fs::symlink_metadata(path) {
+        Ok(file) if file.is_file() && file.uid() == process::user_id() => {}
+        Ok(_) => {
+            return Err(io::Error::other(format!(
+                "{} is not a regular file owned by this user",
+                path.display()
+            )));
+        }
+        Err(_) => return Ok(Vec::new()),
+    }
+    let text = current_text(path)?.unwrap_or_default();
+    let origin = Origin::File(path.display().to_string());
+    let lines = text.split(|byte| *byte == b'\n').enumerate().map(|(index, line)| {
+        let place = Place { origin: origin.clone(), line: index + 1 };
+        (Source::StateFile, SentinelLine { place, is_included: false, text: line.to_vec() })
+    });
+    Ok(lines.collect())
 }

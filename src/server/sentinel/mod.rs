@@ -16,15 +16,16 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use self::connection::Talk;
+pub(super) use self::file::FileError;
 use self::file::StateFile;
-pub(super) use self::file::{FileError, read};
 use self::scripts::{Scripts, is_executable};
 use super::config_file::ConfigFile;
+use super::logging;
 use super::net::{Dialer, Source};
-use crate::base::{Millis, Rng};
+use crate::base::Millis;
 use crate::config::Settings;
+use crate::config::file::SentinelLine;
 use crate::resp::Value;
-use crate::sentinel::conf::Directive;
 use crate::sentinel::{
     Action, Asker, ConnectionId, Environment, Input, Level, Machine, Request, event,
 };
@@ -62,7 +63,7 @@ impl Watch {
     pub(super) fn open(
         settings: &Settings,
         file: Option<&ConfigFile>,
-        directives: &[Directive],
+        lines: &[SentinelLine],
     ) -> Result<Watch, FileError> {
         let path = file.map(|file| file.path.clone()).ok_or(FileError::None)?;
         let environment = Environment {
@@ -70,9 +71,10 @@ impl Watch {
             own_password: settings.requirepass.clone(),
             is_executable,
         };
-        let machine = Machine::load(directives, environment, Rng::from_entropy(), Millis::ZERO)?;
-        let file = StateFile { path };
-        file.save(&machine.lines())?;
+        let (file, mut machine) = StateFile::open(&path, lines, &environment)?;
+        machine.set_log_level(settings.loglevel);
+        // Test libraries wait for this line.
+        tracing::info!("Sentinel ID is {}", machine.id());
         let (sender, events) = channel(EVENTS_MAX);
         Ok(Watch {
             server: None,
@@ -138,7 +140,12 @@ impl Watch {
     fn step(&mut self, input: Input) {
         let now = Millis(self.begun.elapsed().as_millis() as u64);
         let mut actions = Vec::new();
+        let log_level = self.machine.log_level();
         self.machine.step(now, input, &mut actions);
+        if self.machine.log_level() != log_level {
+            logging::set_level(self.machine.log_level());
+            self.file.log_level = Some(self.machine.log_level());
+        }
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             let Action::Persist { lines } = action else {

@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use crate::sentinel::Input;
 use crate::sentinel::scripts::{JobId, ScriptEnd};
+use crate::server::process;
 
 /// Those that run; the machine bounds how many these are.
 #[derive(Default)]
@@ -15,7 +16,9 @@ pub(super) struct Scripts(BTreeMap<JobId, Child>);
 impl Scripts {
     /// Starts one. What the machine is to hear of it.
     pub(super) fn run(&mut self, job: JobId, words: &[String]) -> Vec<Input> {
-        let (program, arguments) = words.split_first().expect("a script has a path");
+        let Some((program, arguments)) = words.split_first() else {
+            return vec![Input::ScriptEnded { job, end: ScriptEnd::Failed }];
+        };
         let started = Command::new(program).args(arguments).stdin(Stdio::null()).spawn();
         match started {
             Ok(child) => {
@@ -30,15 +33,14 @@ impl Scripts {
         }
     }
 
-    /// Those that have ended since.
+    /// The scripts that have ended since the last call. Other children are reaped, too.
     pub(super) fn ended(&mut self) -> Vec<Input> {
-        let mut ended = Vec::new();
-        self.0.retain(|job, child| {
-            let Ok(Some(status)) = child.try_wait() else { return true };
-            ended.push(Input::ScriptEnded { job: *job, end: end_of(status) });
-            false
+        let ended = process::reap_children().filter_map(|(pid, status)| {
+            let job = *self.0.iter().find(|(_, child)| child.id() == pid)?.0;
+            self.0.remove(&job);
+            Some(Input::ScriptEnded { job, end: end_of(status) })
         });
-        ended
+        ended.collect()
     }
 
     pub(super) fn kill(&mut self, job: JobId) {

@@ -1,5 +1,6 @@
 //! DEBUG: what test tools rely on. Off unless `enable-debug-command` allows it.
 
+mod crash;
 mod inside;
 mod object;
 mod protocol;
@@ -46,6 +47,10 @@ const ACTIONS: &[(&str, std::ops::RangeInclusive<usize>, Action)] = &[
     ("REPLICATE", 1..=usize::MAX, replicate),
     ("SDSLEN", 1..=1, inside::text_len),
     ("SET-SKIP-CHECKSUM-VALIDATION", 1..=1, skip_checksums),
+    ("PANIC", 0..=0, crash::panic),
+    ("SEGFAULT", 0..=0, crash::segfault),
+    ("OOM", 0..=0, crash::out_of_memory),
+    ("STACK-OVERFLOW", 0..=0, crash::stack_overflow),
 ];
 
 type Action = fn(&mut Ctx<'_>, &mut Args<'_>) -> CmdResult<Reply>;
@@ -205,6 +210,8 @@ const HELP: &[&str] = &[
     "    Write <message> to the server log.",
     "OBJECT <key>",
     "    Show low level info about `key` and associated value.",
+    "OOM | PANIC | SEGFAULT | STACK-OVERFLOW",
+    "    Crash the server in that way. It writes a crash report to its log.",
     "PAUSE-CRON <0|1>",
     "    Stop the removal of expired keys that nobody accesses.",
     "POPULATE <count> [<prefix>] [<size>]",

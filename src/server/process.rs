@@ -1,0 +1,41 @@
+//! Process management that the standard library does not offer: reaping and daemonizing.
+
+#![expect(unsafe_code, reason = "system calls without a safe form")]
+
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+/// Whether this is process 1 of a container, which inherits all orphaned processes.
+pub(super) fn is_init() -> bool {
+    std::process::id() == 1
+}
+
+/// The effective user ID.
+pub(super) fn user_id() -> u32 {
+    // SAFETY: the call has no arguments and cannot fail.
+    unsafe { libc::geteuid() }
+}
+
+/// Reaps every child that has ended, whether this process started it or inherited it. Never blocks.
+pub(super) fn reap_children() -> impl Iterator<Item = (u32, ExitStatus)> {
+    std::iter::from_fn(|| {
+        let mut status = 0;
+        // SAFETY: `status` is valid for writes during the call.
+        let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
+        (pid > 0).then(|| (pid.unsigned_abs(), ExitStatus::from_raw(status)))
+    })
+}
+
+/// Continues in the background, in a new session and without standard streams. The calling process
+/// exits with status 0. Must be called before the first thread is started.
+///
+/// # Errors
+/// If no process can be created.
+pub(super) fn daemonize() -> io::Result<()> {
+    // SAFETY: the process has one thread, so the child inherits no lock that is held.
+    match unsafe { libc::daemon(1, 0) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
