@@ -10,6 +10,7 @@ mod aof_full_disk;
 mod aof_interchange;
 mod aof_space;
 mod older;
+mod older_52ac145;
 mod rdb_crash;
 mod rdb_files;
 mod rdb_interchange;

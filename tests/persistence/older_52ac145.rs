@@ -1,0 +1,180 @@
+//! Files that version 52ac145 wrote open whole. They are in `recorded/52ac145/`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use support::{
+    Client, Kind, Program, TestCluster, TestServer, binary, eventually, free_port, nodes_seen_by,
+    run_to_end,
+};
+
+/// DEBUG DIGEST on that version: of `dump.rdb`, of the AOF, and of the shard member.
+const SAVED: &str = "e0832dd3fd9a16beb25558c0cf01d29cbb9792d6";
+const APPENDED: &str = "b2ef927efac5b27cb59330c01c458e56c5c5cfa1";
+const MEMBER: &str = "efc142ead538de8f4b84ccaa39786b05a652bdce";
+/// The recorded primaries, in the order of their slots. The first wrote `nodes.conf`.
+const PRIMARIES: [&str; 3] = [
+    "3fa3d1893aba917ece8464798ab8b57f99090494",
+    "bc191fb8f477592c46405b7c50459c577ca5dba3",
+    "6c0128a7488750e42e2069abdd7642e9ef692064",
+];
+
+fn recorded(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/persistence/recorded/52ac145").join(name)
+}
+
+fn text(name: &str) -> String {
+    fs::read_to_string(recorded(name)).expect("a recorded text")
+}
+
+/// A recorded text in which each of the ports is replaced by one that this test owns.
+fn with_own_ports(name: &str, ports: &BTreeMap<u16, u16>) -> String {
+    let replace = |token: &str| {
+        let (number, rest) = token.split_at(token.trim_end_matches([' ', '\n', '@', ',']).len());
+        let port = number.parse().ok().and_then(|port| ports.get(&port));
+        port.map_or(token.to_owned(), |port| format!("{port}{rest}"))
+    };
+    text(name).split_inclusive([' ', '\n', '@', ',', ':']).map(replace).collect()
+}
+
+fn copy(from: &str, to: PathBuf) {
+    fs::create_dir_all(to.parent().expect("a directory")).expect("a directory");
+    fs::write(to, fs::read(recorded(from)).expect("a recorded file")).expect("a copy");
+}
+
+fn start_with(directives: &[&str], fill: impl Fn(&TestServer)) -> TestServer {
+    let directives = [&["--enable-debug-command", "yes"], directives].concat();
+    let mut server = TestServer::stopped(Kind::Redpoll, &directives);
+    fill(&server);
+    server.restart();
+    server
+}
+
+#[track_caller]
+fn assert_replies(client: &mut Client, replies: &[(&str, &str)]) {
+    for (command, expected) in replies {
+        let reply = client.run(command).to_string();
+        assert!(reply.contains(expected), "{command}: {reply}");
+    }
+}
+
+/// What a digest does not cover: functions, expiry times and consumer groups.
+const BEYOND_DIGEST: &[(&str, &str)] = &[
+    ("FCALL stock 1 hash", "7"),
+    ("FCALL_RO answer 0", "42"),
+    ("PEXPIRETIME expires", "4102444800000"),
+    ("HPEXPIRETIME session FIELDS 1 token", "4102444800000"),
+    ("XPENDING stream group", "reader"),
+];
+
+#[test]
+fn its_snapshot_is_loaded_with_functions() {
+    let server = start_with(&[], |server| copy("dump.rdb", server.folder().join("dump.rdb")));
+    assert_replies(&mut server.client(), &[&[("DEBUG DIGEST", SAVED)], BEYOND_DIGEST].concat());
+}
+
+#[test]
+fn its_aof_is_loaded_and_continued() {
+    let mut server = start_with(&["--appendonly", "yes", "--appendfsync", "always"], |server| {
+        for part in ["manifest", "2.base.rdb", "2.incr.aof"] {
+            let name = format!("appendonlydir/appendonly.aof.{part}");
+            copy(&name, server.folder().join(&name));
+        }
+    });
+    assert_replies(&mut server.client(), &[("DEBUG DIGEST", APPENDED), ("APPEND text !", "12")]);
+    server.kill();
+    server.restart();
+    let later = [("GET text", "hello world!"), ("FCALL late 0", "appended")];
+    assert_replies(&mut server.client(), &[&later, BEYOND_DIGEST].concat());
+}
+
+#[test]
+fn its_shard_member_is_intact_after_a_clean_shutdown() {
+    let server = start_with(&["--min-replicas-to-ack", "1"], |server| {
+        copy("member/dump.rdb", server.folder().join("dump.rdb"));
+        let name = format!("member-{}.conf", server.port());
+        copy("member/member-21312.conf", server.folder().join(name));
+    });
+    let mut client = server.client();
+    eventually("it is intact", || client.run("INFO replication").text().contains("shard_whole:1"));
+    let term = "shard_term:2-f75270e361fe88b4be8ebbb88143986dff5b63af";
+    let voter = "26b27977813139f400273157b8c64ea39b237276";
+    let replies =
+        [("DEBUG DIGEST", MEMBER), ("INFO replication", term), ("INFO replication", voter)];
+    assert_replies(&mut client, &replies);
+}
+
+#[test]
+fn its_cluster_node_has_the_amended_slots_and_its_shard_state() {
+    let ports = (21331..=21336).chain(31331..=31336).map(|port| (port, free_port())).collect();
+    let server =
+        start_with(&["--cluster-enabled", "yes", "--min-replicas-to-ack", "1"], |server| {
+            let text = with_own_ports("nodes.conf", &ports);
+            fs::write(server.folder().join("nodes.conf"), text).expect("a copy");
+        });
+    assert_eq!(nodes_seen_by(&server).len(), 6);
+    let replies = [
+        ("CLUSTER MYID", PRIMARIES[0]),
+        // Only the amendments have the config epoch 7 and the gap in the slots.
+        ("CLUSTER NODES", " 7 connected 0-4 6-5460"),
+        ("CLUSTER INFO", "cluster_current_epoch:7"),
+        ("CLUSTER SAVECONFIG", "OK"),
+    ];
+    assert_replies(&mut server.client(), &replies);
+    let saved = fs::read_to_string(server.folder().join("nodes.conf")).expect("saved");
+    assert!(saved.contains(&format!("redpoll-shard 1-{};bound", PRIMARIES[0])), "{saved}");
+}
+
+#[test]
+fn its_sentinel_keeps_every_line() {
+    let ports: BTreeMap<_, _> =
+        (21311..=21313).chain(21321..=21323).map(|port| (port, free_port())).collect();
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, text) = (directory.path().join("conf"), with_own_ports("sentinel.conf", &ports));
+    fs::write(&path, &text).expect("a copy");
+    // The servers are gone, and this sentinel must not start a failover meanwhile.
+    let patient = ["--sentinel", "down-after-milliseconds", "shop", "3600000"];
+    let binary = binary();
+    let words = [&[&binary, "sentinel", "conf"][..], &patient].concat();
+    let mut program = Program::start(directory.path(), &words);
+    let status = format!("address=127.0.0.1:{},slaves=2,sentinels=3", ports[&21312]);
+    let replies = [
+        ("SENTINEL MYID", "1545901b70cba99bb710b01052124e3bd6bba70d"),
+        ("INFO sentinel", &status),
+        ("SENTINEL FLUSHCONFIG", "OK"),
+    ];
+    assert_replies(&mut program.connect(ports[&21321]), &replies);
+    let saved = fs::read_to_string(path).expect("saved");
+    for line in text.lines().filter(|line| !line.contains("down-after")) {
+        assert!(saved.lines().any(|saved| saved == line), "{line} is missing in\n{saved}");
+    }
+}
+
+#[test]
+fn its_backup_is_restored_and_its_plan_is_resumed() {
+    let cluster = TestCluster::start(3);
+    let node = &cluster.addresses()[0];
+    let tool = |words: &[&str]| {
+        let (is_ok, printed) = run_to_end(&binary(), &[&["cluster"], words, &["--yes"]].concat());
+        assert!(is_ok, "{printed}");
+    };
+    tool(&["restore", node, &recorded("backup").display().to_string()]);
+    let owners = [0, 8000, 16383].map(|slot| cluster.first_owner(slot));
+    assert_eq!(owners.map(|owner| owner.client().run("DBSIZE").int()).iter().sum::<i64>(), 13);
+    for (command, expected) in BEYOND_DIGEST {
+        let mut replies = owners.iter().map(|owner| owner.client().run(command));
+        let has_it =
+            |reply: support::Value| !reply.is_error() && reply.to_string().contains(expected);
+        assert!(replies.any(has_it), "{command}");
+    }
+
+    let ids = owners.map(|owner| owner.client().run("CLUSTER MYID").text());
+    let renamed = PRIMARIES.iter().zip(&ids);
+    let plan = renamed.fold(text("plan.json"), |plan, (old, new)| plan.replace(old, new));
+    let path = owners[0].folder().join("plan.json");
+    fs::write(&path, plan).expect("a copy");
+    tool(&["rebalance", node, "--plan", &path.display().to_string()]);
+    assert_replies(&mut owners[0].client(), &[("CLUSTER NODES", " 10905-10923 16367-16383")]);
+    assert!(!path.exists(), "a finished plan is deleted");
+}
