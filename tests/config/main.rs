@@ -2,6 +2,7 @@
 //!
 //! Both sides are given the same changes; `DIFFERENCES` lists what may differ and why.
 
+mod extremes;
 mod listening;
 mod users;
 

@@ -50,7 +50,7 @@ macro_rules! memory {
             maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, Choice, AtRuntime;
 
             /// How many keys are compared to find one to evict. More is closer to exact and costs
-            /// more time.
+            /// more time. Values above 64 act as 64.
             maxmemory_samples: u32 = 5, Int(1..=INT_MAX), AtRuntime;
 
             /// How much of a request's time evicting may take: 0 the least, 100 until the limit is

@@ -225,7 +225,8 @@ fn criteria(settings: &Settings) -> Option<Criteria> {
         Policy::VolatileTtl => Order::SoonestExpiry,
         Policy::AllkeysS3fifo => Order::Queued,
     };
-    let samples = settings.maxmemory_samples as usize;
+    // Sampling for one key is not interrupted. Newer versions of Redis have the same limit.
+    let samples = settings.maxmemory_samples.min(64) as usize;
     Some(Criteria { order, volatile_only: policy.is_volatile(), samples })
 }
 
