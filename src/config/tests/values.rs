@@ -116,7 +116,10 @@ fn numbers_switches_and_choices() {
         "loglevel",
         &[
             ("NOTICE", "notice"),
-            ("x", "! argument(s) must be one of the following: debug, verbose, notice, warning"),
+            (
+                "x",
+                "! argument(s) must be one of the following: debug, verbose, notice, warning, nothing",
+            ),
         ],
     );
 }
