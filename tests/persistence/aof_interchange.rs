@@ -201,7 +201,7 @@ fn the_single_file_of_older_versions_is_taken_over() {
     assert_eq!(digest(&mut server.client()), before);
 }
 
-/// No commands would bring that back.
+/// XCLAIM refuses a deleted entry, so the rewrite needs a placeholder.
 #[test]
 fn what_is_pending_although_it_was_deleted_survives_a_rewrite() {
     for to in [Kind::Redpoll, Kind::Redis] {
