@@ -22,7 +22,9 @@ pub const INVALID: CmdError = CmdError::text("ERR Invalid arguments specified fo
 /// [`INVALID`] when a key count is missing, no number, or larger than the arguments there are.
 pub fn find(command: &Registered, request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     if let Some(find_keys) = command.find_keys {
-        return find_keys(request, found);
+        // A key finder relies on the arity, which `redis.acl_check_cmd` does not check.
+        let is_complete = command.spec.arity.accepts(request.len());
+        return if is_complete { find_keys(request, found) } else { Err(INVALID) };
     }
     let mut specs = command.spec.keys.iter().filter(|spec| !spec.flags.contains(KeyFlags::NOT_KEY));
     if specs.try_for_each(|spec| find_by_spec(spec, request, found)).is_err() {

@@ -1,5 +1,7 @@
 //! Arguments of functions that scripts call, and the errors for wrong ones, in Lua's words.
 
+use std::borrow::Cow;
+
 use super::lua::{Frame, Kind, Raise};
 
 /// Cuts a number to an integer as the processor does: what does not fit is the least one.
@@ -9,8 +11,19 @@ pub fn truncated(number: f64) -> i64 {
     if (-TWO_TO_63..TWO_TO_63).contains(&number) { number as i64 } else { i64::MIN }
 }
 
+/// The most bytes of a script's string that an error repeats.
+const EXCERPT_MAX: usize = 4096;
+
+/// The beginning of a script's string, for an error text.
+#[must_use]
+pub fn excerpt(text: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&text[..text.len().min(EXCERPT_MAX)])
+}
+
 impl Frame<'_> {
-    fn wrong_type(&self, index: usize, expected: &str) -> Raise {
+    /// The error for an argument of another type.
+    #[must_use]
+    pub fn wrong_type(&self, index: usize, expected: &str) -> Raise {
         Raise::argument(index, format!("{expected} expected, got {}", self.type_name(index)))
     }
 
@@ -44,7 +57,7 @@ impl Frame<'_> {
     /// # Errors
     /// If it is something else.
     #[inline]
-    pub fn check_string(&mut self, index: usize) -> Result<(), Raise> {
+    pub fn check_string(&self, index: usize) -> Result<(), Raise> {
         if self.make_string(index) { Ok(()) } else { Err(self.wrong_type(index, "string")) }
     }
 

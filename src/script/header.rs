@@ -54,7 +54,8 @@ pub fn read(body: &[u8]) -> CmdResult<(ScriptFlags, usize)> {
     let end = end.ok_or(CmdError::text("ERR Invalid script shebang"))?;
     let line = words::split(&body[..end]);
     let line = line.map_err(|_| CmdError::text("ERR Invalid engine in script shebang"))?;
-    let (engine, options) = line.split_first().expect("the line is not empty");
+    let (engine, options) =
+        line.split_first().ok_or(CmdError::text("ERR Invalid script shebang"))?;
     if engine != b"#!lua" {
         return Err(CmdError::echoing(&[b"ERR Unexpected engine in script shebang: ", engine]));
     }

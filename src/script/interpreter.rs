@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::convert::write_result;
-use super::lua::{Chunk, Frame, Kind, Lua, WordTable};
+use super::lua::{BOTTOM_HAS_ROOM, Chunk, Frame, Kind, Lua, Pushed, Raise, WordTable};
 use super::{Host, Random, sandbox};
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
@@ -55,7 +55,7 @@ impl Interpreter {
     #[must_use]
     pub fn new(memory_max: usize, random: Arc<Random>) -> Interpreter {
         let mut lua = Lua::new(memory_max, random);
-        sandbox::set_up(&mut lua.frame(), true);
+        sandbox::set_up(&mut lua.frame(), true).expect(BOTTOM_HAS_ROOM);
         let globals = lua.keep();
         let handler = lua.keep();
         let [keys, args] =
@@ -70,7 +70,21 @@ impl Interpreter {
     }
 
     pub fn set_memory_max(&mut self, bytes: usize) {
+        let is_lower = bytes < self.lua.memory_max();
         self.lua.set_memory_max(bytes);
+        if is_lower {
+            self.forget_compiled();
+        }
+    }
+
+    /// Gives back the memory of all compiled scripts. Their texts are kept elsewhere.
+    #[cold]
+    fn forget_compiled(&mut self) {
+        self.latest = None;
+        for chunk in std::mem::take(&mut self.compiled).into_values() {
+            self.lua.forget(chunk);
+        }
+        self.lua.collect_garbage();
     }
 
     /// Compiles a script, unless it is kept.
@@ -93,18 +107,12 @@ impl Interpreter {
         if let Some(chunk) = self.compiled.get(&sha) {
             return Ok(*chunk);
         }
-        if self.lua.compile(body, "@user_script").is_err() {
-            let mut frame = self.lua.frame();
-            let text = frame.bytes(frame.top()).unwrap_or_default().to_vec();
-            frame.truncate(0);
-            let prefix = b"ERR Error compiling script (new function): ";
-            return Err(CmdError::echoing(&[prefix, &text]));
+        if self.compiled.len() >= COMPILED_MAX || self.lua.memory() > self.lua.memory_max() / 2 {
+            self.forget_compiled();
         }
-        if self.compiled.len() >= COMPILED_MAX {
-            for chunk in std::mem::take(&mut self.compiled).into_values() {
-                self.lua.forget(chunk);
-            }
-        }
+        self.lua.compile(body, "@user_script").map_err(|text| {
+            CmdError::echoing(&[b"ERR Error compiling script (new function): ", &text])
+        })?;
         let chunk = self.lua.keep();
         self.compiled.insert(sha, chunk);
         Ok(chunk)
@@ -125,11 +133,14 @@ impl Interpreter {
         let chunk = self.chunk(script.sha, script.body);
         let chunk = chunk.map_err(|error| ScriptError::new(error.wire().into_owned()))?;
         let result = self.lua.with_host(host, |frame| {
-            frame.push_chunk(self.handler);
-            self.keys.fill(frame, script.keys);
-            self.args.fill(frame, script.args);
-            frame.push_chunk(chunk);
-            let result = match frame.call(0, Some(1), 1) {
+            let mut start = || {
+                frame.push_chunk(self.handler)?;
+                self.keys.fill(frame, script.keys)?;
+                self.args.fill(frame, script.args)?;
+                frame.push_chunk(chunk)
+            };
+            start().expect(BOTTOM_HAS_ROOM);
+            let result = match frame.call(0, 1, 1) {
                 Ok(()) => write_value(frame, out, on_error),
                 Err(_) => Err(read_error(frame, &name_of(&script.sha))),
             };
@@ -142,13 +153,14 @@ impl Interpreter {
     }
 }
 
-pub(super) fn push_words(frame: &mut Frame<'_>, words: RawRequest<'_>) {
-    frame.push_table(words.len(), 0);
+pub(super) fn push_words(frame: &mut Frame<'_>, words: RawRequest<'_>) -> Pushed {
+    frame.push_table(words.len(), 0)?;
     let table = frame.top();
     for (index, word) in words.args().enumerate() {
-        frame.push_bytes(word);
-        frame.set_element(table, index + 1);
+        frame.push_bytes(word)?;
+        frame.set_element(table, index + 1)?;
     }
+    Ok(())
 }
 
 /// Writes the value on top. An error, unless it is part of something, is the script's.
@@ -159,16 +171,15 @@ pub(super) fn write_value(
 ) -> Result<(), ScriptError> {
     let value = frame.top();
     if frame.kind(value) == Kind::Table {
-        frame.push_field(value, b"err");
+        frame.push_field(value, b"err")?;
         if let Some(text) = frame.bytes(value + 1) {
-            frame.push_field(value, b"ignore_error_stats_update");
+            frame.push_field(value, b"ignore_error_stats_update")?;
             let is_counted = frame.truth(value + 2);
             return Err(ScriptError { text: text.to_vec(), is_counted });
         }
         frame.truncate(value);
     }
-    write_result(frame, out, on_error);
-    Ok(())
+    Ok(write_result(frame, out, on_error)?)
 }
 
 /// The error on top, with the script's name and the place where it happened.
@@ -180,7 +191,7 @@ pub(super) fn read_error(frame: &mut Frame<'_>, name: &str) -> ScriptError {
         return ScriptError::new([prefix.as_bytes(), text].concat());
     }
     for field in ["err", "source", "line", "ignore_error_stats_update"] {
-        frame.push_field(error, field.as_bytes());
+        frame.push_field(error, field.as_bytes()).expect(BOTTOM_HAS_ROOM);
     }
     let is_counted = frame.truth(error + 4);
     let (is_text, has_line) = (frame.make_string(error + 1), frame.make_string(error + 3));
@@ -196,5 +207,16 @@ pub(super) fn read_error(frame: &mut Frame<'_>, name: &str) -> ScriptError {
 impl ScriptError {
     fn new(text: Vec<u8>) -> ScriptError {
         ScriptError { text, is_counted: false }
+    }
+}
+
+/// An error that happens after the script has returned, while its reply is written.
+impl From<Raise> for ScriptError {
+    fn from(raise: Raise) -> ScriptError {
+        let text = match &raise {
+            Raise::Here(text) | Raise::Plain(text) | Raise::Argument(_, text) => &**text,
+            Raise::Top => "unknown error",
+        };
+        ScriptError::new(format!("ERR Error writing the reply of the script: {text}").into_bytes())
     }
 }

@@ -15,7 +15,7 @@ mod lua;
 mod random;
 mod sandbox;
 
-pub use functions::{Arguments, Function, Libraries, Library};
+pub use functions::{Arguments, Change, Function, Libraries, Library, Origin, Policy};
 pub use habits::Habits;
 pub use interpreter::{Interpreter, Script, ScriptError, Sha};
 pub use random::Random;

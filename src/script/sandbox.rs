@@ -1,10 +1,11 @@
 //! What scripts find: globals that they can read and not change.
 
-use super::libraries::{bits, cjson, cmsgpack, math, redis, strings, structs};
-use super::lua::{Frame, Guard, Kind, Outcome, Raise};
+use super::arguments::excerpt;
+use super::libraries::{bits, cjson, cmsgpack, load, math, redis, strings, structs};
+use super::lua::{Frame, Guard, Kind, Outcome, Pushed, Raise};
 
 /// Adds a library's table.
-type Push = fn(&mut Frame<'_>);
+type Push = fn(&mut Frame<'_>) -> Pushed;
 
 /// Lua's own functions that scripts get, and what takes care of them.
 const BASE: &[(&str, Option<Guard>)] = &[
@@ -14,8 +15,6 @@ const BASE: &[(&str, Option<Guard>)] = &[
     ("gcinfo", None),
     ("getmetatable", Some(Guard::GetMetatable)),
     ("ipairs", None),
-    ("load", Some(Guard::Load)),
-    ("loadstring", Some(Guard::LoadString)),
     ("next", Some(Guard::Reads)),
     ("pcall", Some(Guard::Pcall)),
     ("rawequal", None),
@@ -27,14 +26,14 @@ const BASE: &[(&str, Option<Guard>)] = &[
     ("tostring", Some(Guard::ToString)),
     ("type", None),
     ("unpack", Some(Guard::Unpack)),
-    ("xpcall", None),
+    ("xpcall", Some(Guard::Xpcall)),
     ("_VERSION", None),
 ];
 
 /// Functions of `table` that would look past what is read-only.
 const TABLE: &[(&str, Guard)] = &[
     ("foreach", Guard::Reads),
-    ("insert", Guard::Writes),
+    ("insert", Guard::Insert),
     ("remove", Guard::Writes),
     ("setn", Guard::Writes),
     ("sort", Guard::Writes),
@@ -45,35 +44,36 @@ const COROUTINE: &[(&str, Guard)] = &[("resume", Guard::Resumes), ("wrap", Guard
 /// Replaces the globals of a new interpreter by those of scripts, or of functions if they are not
 /// `for_scripts`. The table behind them, to which KEYS and ARGV are added, stays on top, above the
 /// function that handles errors.
-pub fn set_up(frame: &mut Frame<'_>, for_scripts: bool) {
+pub fn set_up(frame: &mut Frame<'_>, for_scripts: bool) -> Pushed {
     frame.truncate(0);
-    frame.push_globals();
+    frame.push_globals()?;
     let old = frame.top();
-    frame.push_table(0, 40);
+    frame.push_table(0, 40)?;
     let new = frame.top();
     for (name, guard) in BASE {
-        frame.push_field(old, name.as_bytes());
+        frame.push_field(old, name.as_bytes())?;
         if let Some(guard) = guard {
-            frame.guard(*guard);
+            frame.guard(*guard)?;
         }
-        frame.set_field(new, name);
+        frame.set_field(new, name)?;
     }
-    frame.push_field(old, b"next");
-    frame.push_field(new, b"next");
-    frame.push_nil();
+    frame.push_field(old, b"next")?;
+    frame.push_field(new, b"next")?;
+    frame.push_nil()?;
     frame.guard_pairs();
-    frame.set_field(new, "pairs");
+    frame.set_field(new, "pairs")?;
+    load::add(frame, new)?;
 
-    amend(frame, old, "string", &[], strings::amend);
-    amend(frame, old, "math", &[], math::amend);
-    amend(frame, old, "table", TABLE, |_, _| {});
-    amend(frame, old, "coroutine", COROUTINE, |_, _| {});
-    show_string_metatable(frame, old);
+    amend(frame, old, "string", &[], strings::amend)?;
+    amend(frame, old, "math", &[], math::amend)?;
+    amend(frame, old, "table", TABLE, |_, _| Ok(()))?;
+    amend(frame, old, "coroutine", COROUTINE, |_, _| Ok(()))?;
+    show_string_metatable(frame, old)?;
     for name in ["string", "math", "table", "coroutine"] {
-        frame.push_nil();
-        frame.push_field(old, name.as_bytes());
-        frame.protect();
-        frame.set_field(new, name);
+        frame.push_nil()?;
+        frame.push_field(old, name.as_bytes())?;
+        frame.protect()?;
+        frame.set_field(new, name)?;
     }
     let libraries: [(&str, Push); 5] = [
         ("cjson", cjson::push),
@@ -83,48 +83,54 @@ pub fn set_up(frame: &mut Frame<'_>, for_scripts: bool) {
         ("redis", redis::push),
     ];
     for (name, push) in libraries {
-        frame.push_nil();
-        push(frame);
+        frame.push_nil()?;
+        push(frame)?;
         if for_scripts && name == "redis" {
-            redis::add_debugging(frame);
+            redis::add_debugging(frame)?;
         }
-        frame.protect();
-        frame.set_field(new, name);
+        frame.protect()?;
+        frame.set_field(new, name)?;
     }
     if for_scripts {
-        frame.push_function(handle_error);
-        frame.set_field(new, "__redis__err__handler");
+        frame.push_function(handle_error)?;
+        frame.set_field(new, "__redis__err__handler")?;
     }
-    close(frame, new);
+    close(frame, new)
 }
 
 /// Makes the table at `new` what scripts see.
-fn close(frame: &mut Frame<'_>, new: usize) {
-    refuse_others(frame, new);
-    frame.push_table(0, 1);
+fn close(frame: &mut Frame<'_>, new: usize) -> Pushed {
+    refuse_others(frame, new)?;
+    frame.push_table(0, 1)?;
     let metatable = frame.top();
-    frame.push_function(refuse_unknown);
-    frame.set_field(metatable, "__index");
-    frame.push_nil();
-    frame.push_copy(metatable);
-    frame.protect();
-    frame.push_copy(new);
-    frame.protect();
+    frame.push_function(refuse_unknown)?;
+    frame.set_field(metatable, "__index")?;
+    frame.push_nil()?;
+    frame.push_copy(metatable)?;
+    frame.protect()?;
+    frame.push_copy(new)?;
+    frame.protect()?;
     let globals = frame.top();
-    frame.push_copy(globals);
-    frame.set_field(new, "_G");
+    frame.push_copy(globals)?;
+    frame.set_field(new, "_G")?;
     frame.set_globals();
     frame.truncate(new);
-    frame.push_function(handle_error);
+    frame.push_function(|frame| {
+        // A script that has failed at the memory limit is reported like any other.
+        frame.lift_memory_limit();
+        handle_error(frame)
+    })?;
     frame.replace(new - 1);
+    Ok(())
 }
 
 /// Makes it an error to ask a table for what it does not have.
-pub fn refuse_others(frame: &mut Frame<'_>, table: usize) {
-    frame.push_table(0, 1);
-    frame.push_function(refuse_unknown);
-    frame.set_field(frame.top() - 1, "__index");
+pub fn refuse_others(frame: &mut Frame<'_>, table: usize) -> Pushed {
+    frame.push_table(0, 1)?;
+    frame.push_function(refuse_unknown)?;
+    frame.set_field(frame.top() - 1, "__index")?;
     frame.set_metatable(table);
+    Ok(())
 }
 
 /// Replaces functions of one of Lua's own libraries.
@@ -133,47 +139,49 @@ fn amend(
     globals: usize,
     library: &str,
     guards: &[(&str, Guard)],
-    replace: fn(&mut Frame<'_>, usize),
-) {
-    frame.push_field(globals, library.as_bytes());
+    replace: fn(&mut Frame<'_>, usize) -> Pushed,
+) -> Pushed {
+    frame.push_field(globals, library.as_bytes())?;
     let table = frame.top();
     for (name, guard) in guards {
-        frame.push_field(table, name.as_bytes());
-        frame.guard(*guard);
-        frame.set_field(table, name);
+        frame.push_field(table, name.as_bytes())?;
+        frame.guard(*guard)?;
+        frame.set_field(table, name)?;
     }
-    replace(frame, table);
+    replace(frame, table)?;
     frame.truncate(table - 1);
+    Ok(())
 }
 
 /// Scripts see a copy of the metatable that strings share.
-fn show_string_metatable(frame: &mut Frame<'_>, globals: usize) {
-    frame.push_string_metatable();
+fn show_string_metatable(frame: &mut Frame<'_>, globals: usize) -> Pushed {
+    frame.push_string_metatable()?;
     let metatable = frame.top();
-    frame.push_nil();
-    frame.push_table(0, 1);
-    frame.push_nil();
-    frame.push_field(globals, b"string");
-    frame.protect();
-    frame.set_field(frame.top() - 1, "__index");
-    frame.protect();
-    frame.set_field(metatable, "__metatable");
+    frame.push_nil()?;
+    frame.push_table(0, 1)?;
+    frame.push_nil()?;
+    frame.push_field(globals, b"string")?;
+    frame.protect()?;
+    frame.set_field(frame.top() - 1, "__index")?;
+    frame.protect()?;
+    frame.set_field(metatable, "__metatable")?;
     frame.truncate(metatable - 1);
+    Ok(())
 }
 
 fn refuse_unknown(frame: &mut Frame<'_>) -> Outcome {
     frame.make_string(2);
-    let name = String::from_utf8_lossy(frame.bytes(2).unwrap_or(b"(null)")).into_owned();
+    let name = excerpt(frame.bytes(2).unwrap_or(b"(null)"));
     Err(Raise::here(format!("Script attempted to access nonexistent global variable '{name}'")))
 }
 
 /// Makes a table of an error, and notes where it happened.
 fn handle_error(frame: &mut Frame<'_>) -> Outcome {
-    let is_plain_table = frame.kind(1) == Kind::Table && !frame.has_metatable(1);
+    let is_plain_table = frame.kind(1) == Kind::Table && !frame.has_metatable(1)?;
     if !is_plain_table {
         let text = match frame.kind(1) {
             Kind::Table => {
-                frame.push_field(1, b"err");
+                frame.push_field(1, b"err")?;
                 frame.bytes(frame.top()).unwrap_or(b"ERR unknown error").to_vec()
             }
             Kind::Boolean => format!("ERR {}", frame.truth(1)).into_bytes(),
@@ -181,15 +189,15 @@ fn handle_error(frame: &mut Frame<'_>) -> Outcome {
             _ => format!("ERR {}", frame.type_name(1)).into_bytes(),
         };
         frame.truncate(0);
-        redis::push_error(frame, &text);
+        redis::push_error(frame, &text)?;
     }
     frame.truncate(1);
     let place = frame.place(1).filter(|(source, _)| source != b"=[C]").or_else(|| frame.place(2));
     if let Some((source, line)) = place {
-        frame.push_bytes(&source);
-        frame.set_field(1, "source");
-        frame.push_number(f64::from(line));
-        frame.set_field(1, "line");
+        frame.push_bytes(&source)?;
+        frame.set_field(1, "source")?;
+        frame.push_number(f64::from(line))?;
+        frame.set_field(1, "line")?;
     }
     Ok(1)
 }

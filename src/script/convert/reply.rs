@@ -2,15 +2,13 @@
 
 use crate::base::number::parse_i64;
 use crate::resp::Proto;
-use crate::script::lua::{Frame, Raise};
+use crate::script::lua::{Frame, Pushed, Raise};
 
 /// Adds the value of an encoded reply, one of ours.
 ///
 /// # Errors
-/// If it is nested too deep for the interpreter.
-///
-/// # Panics
-/// If it is malformed.
+/// If it is nested too deep or too large for the interpreter, or the command gave no reply that a
+/// script can have.
 #[inline]
 pub fn push_reply(frame: &mut Frame<'_>, encoded: &[u8]) -> Result<(), Raise> {
     Reader { rest: encoded }.push_value(frame)
@@ -20,93 +18,95 @@ struct Reader<'a> {
     rest: &'a [u8],
 }
 
+#[cold]
+fn unreadable() -> Raise {
+    Raise::here("the reply of this command is not available to scripts")
+}
+
 impl<'a> Reader<'a> {
-    fn line(&mut self) -> &'a [u8] {
-        let end = self.rest.iter().position(|&byte| byte == b'\r').expect("lines have an end");
-        let line = &self.rest[..end];
-        self.rest = &self.rest[end + 2..];
-        line
+    fn line(&mut self) -> Result<&'a [u8], Raise> {
+        self.string(self.rest.iter().position(|&byte| byte == b'\r').ok_or_else(unreadable)?)
     }
 
-    fn int(&mut self) -> i64 {
-        parse_i64(self.line()).expect("a number follows")
+    fn int(&mut self) -> Result<i64, Raise> {
+        parse_i64(self.line()?).ok_or_else(unreadable)
     }
 
-    /// The bytes of a string of which the length comes next.
-    fn string(&mut self, len: usize) -> &'a [u8] {
-        let text = &self.rest[..len];
-        self.rest = &self.rest[len + 2..];
-        text
+    /// The next `len` bytes, which a line break follows.
+    fn string(&mut self, len: usize) -> Result<&'a [u8], Raise> {
+        let (text, rest) = self.rest.split_at_checked(len).ok_or_else(unreadable)?;
+        self.rest = rest.get(2..).ok_or_else(unreadable)?;
+        Ok(text)
     }
 
     fn push_value(&mut self, frame: &mut Frame<'_>) -> Result<(), Raise> {
-        let sigil = self.rest[0];
-        self.rest = &self.rest[1..];
+        let (&sigil, rest) = self.rest.split_first().ok_or_else(unreadable)?;
+        self.rest = rest;
         match sigil {
             b':' => {
-                let value = self.int();
-                frame.push_number(value as f64);
+                let value = self.int()?;
+                frame.push_number(value as f64)?;
             }
-            b'$' | b'*' => match self.int() {
-                -1 => frame.push_bool(false),
-                len if sigil == b'$' => frame.push_bytes(self.string(len as usize)),
+            b'$' | b'*' => match self.int()? {
+                -1 => frame.push_bool(false)?,
+                len if sigil == b'$' => frame.push_bytes(self.string(len as usize)?)?,
                 len => self.push_array(frame, len as usize)?,
             },
             b'_' => {
-                self.line();
-                frame.push_nil();
+                self.line()?;
+                frame.push_nil()?;
             }
-            b'#' => frame.push_bool(self.line() == b"t"),
-            b'+' => self.push_wrapped(frame, "ok"),
-            b'-' => self.push_wrapped(frame, "err"),
-            b'(' => self.push_wrapped(frame, "big_number"),
+            b'#' => frame.push_bool(self.line()? == b"t")?,
+            b'+' => self.push_wrapped(frame, "ok")?,
+            b'-' => self.push_wrapped(frame, "err")?,
+            b'(' => self.push_wrapped(frame, "big_number")?,
             b',' => {
-                let text = std::str::from_utf8(self.line()).unwrap_or_default();
+                let text = std::str::from_utf8(self.line()?).unwrap_or_default();
                 let value = text.parse().unwrap_or(f64::NAN);
-                frame.push_table(0, 1);
-                frame.push_number(value);
-                frame.set_field(frame.top() - 1, "double");
+                frame.push_table(0, 1)?;
+                frame.push_number(value)?;
+                frame.set_field(frame.top() - 1, "double")?;
             }
             b'=' => {
-                let len = self.int() as usize;
-                push_verbatim(frame, self.string(len));
+                let len = self.int()? as usize;
+                push_verbatim(frame, self.string(len)?)?;
             }
             b'%' => self.push_map(frame)?,
             b'~' => self.push_set(frame)?,
-            _ => unreachable!("no reply of ours begins like this"),
+            _ => return Err(unreadable()),
         }
         Ok(())
     }
 
     /// A text in a table of its own.
-    fn push_wrapped(&mut self, frame: &mut Frame<'_>, field: &str) {
-        frame.push_table(0, 1);
-        frame.push_bytes(field.as_bytes());
-        frame.push_bytes(self.line());
-        frame.set(frame.top() - 2).expect("a name can be a key");
+    fn push_wrapped(&mut self, frame: &mut Frame<'_>, field: &str) -> Pushed {
+        frame.push_table(0, 1)?;
+        frame.push_bytes(field.as_bytes())?;
+        frame.push_bytes(self.line()?)?;
+        frame.set(frame.top() - 2)
     }
 
     fn push_array(&mut self, frame: &mut Frame<'_>, len: usize) -> Result<(), Raise> {
         frame.make_room(4, "in a reply")?;
         // Where nils may come, the length that a script sees depends on how the table grew.
-        frame.push_table(if frame.proto() == Proto::Resp2 { len } else { 0 }, 0);
+        frame.push_table(if frame.proto() == Proto::Resp2 { len } else { 0 }, 0)?;
         let table = frame.top();
         for index in 1..=len {
             self.push_value(frame)?;
-            frame.set_element(table, index);
+            frame.set_element(table, index)?;
         }
         Ok(())
     }
 
     fn push_map(&mut self, frame: &mut Frame<'_>) -> Result<(), Raise> {
-        let pairs = self.int() as usize;
+        let pairs = self.int()? as usize;
         self.push_keyed(frame, "map", pairs, |reader, frame| reader.push_value(frame))
     }
 
     fn push_set(&mut self, frame: &mut Frame<'_>) -> Result<(), Raise> {
-        let len = self.int() as usize;
+        let len = self.int()? as usize;
         self.push_keyed(frame, "set", len, |_, frame| {
-            frame.push_bool(true);
+            frame.push_bool(true)?;
             Ok(())
         })
     }
@@ -120,27 +120,28 @@ impl<'a> Reader<'a> {
         mut push_value: impl FnMut(&mut Self, &mut Frame<'_>) -> Result<(), Raise>,
     ) -> Result<(), Raise> {
         frame.make_room(6, "in a reply")?;
-        frame.push_table(0, 1);
-        frame.push_table(0, len);
+        frame.push_table(0, 1)?;
+        frame.push_table(0, len)?;
         let table = frame.top();
         for _ in 0..len {
             self.push_value(frame)?;
             push_value(self, frame)?;
             frame.set(table)?;
         }
-        frame.set_field(table - 1, field);
+        frame.set_field(table - 1, field)?;
         Ok(())
     }
 }
 
 /// A text for people, behind its format and a colon.
-fn push_verbatim(frame: &mut Frame<'_>, text: &[u8]) {
-    frame.push_table(0, 1);
-    frame.push_table(0, 2);
+fn push_verbatim(frame: &mut Frame<'_>, text: &[u8]) -> Pushed {
+    let (format, text) = text.get(..3).zip(text.get(4..)).ok_or_else(unreadable)?;
+    frame.push_table(0, 1)?;
+    frame.push_table(0, 2)?;
     let table = frame.top();
-    frame.push_bytes(&text[..3]);
-    frame.set_field(table, "format");
-    frame.push_bytes(&text[4..]);
-    frame.set_field(table, "string");
-    frame.set_field(table - 1, "verbatim_string");
+    frame.push_bytes(format)?;
+    frame.set_field(table, "format")?;
+    frame.push_bytes(text)?;
+    frame.set_field(table, "string")?;
+    frame.set_field(table - 1, "verbatim_string")
 }

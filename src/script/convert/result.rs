@@ -1,84 +1,191 @@
 //! What a script returns, as the reply to its caller.
+//!
+//! Tables can share strings and subtables, so a reply can be far larger than the memory of its
+//! script. Both `script-memory-max` and the limit of the client's output apply while it is written.
 
 use crate::resp::{Encoder, Proto};
 use crate::script::arguments::truncated;
-use crate::script::lua::{Frame, Kind};
+use crate::script::lua::{Frame, Kind, Raise};
 
-/// Writes the value on top and takes it off. `on_error` hears of errors in it that were not counted
-/// when they happened.
-pub fn write_result(frame: &mut Frame<'_>, out: &mut Encoder, on_error: &mut dyn FnMut(&[u8])) {
-    let value = frame.top();
-    if !frame.reserve(4) || frame.is_deep() {
-        let text = b"ERR reached lua stack limit";
-        on_error(text);
-        out.error(text);
-        frame.truncate(value - 1);
-        return;
+/// The work of writing a value, in the steps of [`Frame::spend`].
+const STEPS_PER_VALUE: usize = 16;
+
+/// Writes the value on top. `on_error` hears of errors in it that were not counted when they
+/// happened. Writing stops when `out` is over its limit, which closes the client.
+///
+/// # Errors
+/// If the reply is larger than a script's memory, or the script is to end. A part may be written.
+#[inline]
+pub fn write_result(
+    frame: &mut Frame<'_>,
+    out: &mut Encoder,
+    on_error: &mut dyn FnMut(&[u8]),
+) -> Result<(), Raise> {
+    let len_max = out.len().saturating_add(frame.transfer_bytes_max());
+    match (Writer { frame, out, on_error, len_max }).value() {
+        Ok(()) | Err(Stop::OutputLimit) => Ok(()),
+        Err(Stop::Error(raise)) => Err(raise),
     }
-    match frame.kind(value) {
-        Kind::String => out.bulk(frame.bytes(value).unwrap_or_default()),
-        Kind::Number => out.int(truncated(frame.number(value).unwrap_or_default())),
-        Kind::Boolean => match (frame.proto(), frame.truth(value)) {
-            (Proto::Resp3, value) => out.bool(value),
-            (Proto::Resp2, true) => out.int(1),
-            (Proto::Resp2, false) => out.null(),
-        },
-        Kind::Table => write_table(frame, out, on_error),
-        _ => out.null(),
-    }
-    frame.truncate(value - 1);
 }
 
-/// Up to the first zero, where texts of C end, and without line breaks.
+/// Why a reply is not written to its end.
+enum Stop {
+    OutputLimit,
+    Error(Raise),
+}
+
+impl From<Raise> for Stop {
+    fn from(raise: Raise) -> Stop {
+        Stop::Error(raise)
+    }
+}
+
+type Written = Result<(), Stop>;
+
+struct Writer<'a, 'lua> {
+    frame: &'a mut Frame<'lua>,
+    out: &'a mut Encoder,
+    on_error: &'a mut dyn FnMut(&[u8]),
+    /// The length that `out` may reach within the memory limit.
+    len_max: usize,
+}
+
+/// Up to the first zero, where texts of C end.
+fn up_to_zero(text: &[u8]) -> &[u8] {
+    text.split(|&byte| byte == 0).next().unwrap_or_default()
+}
+
+/// Up to the first zero, and without line breaks.
 fn one_line(text: &[u8]) -> Vec<u8> {
-    let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
-    text.iter().map(|&byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }).collect()
+    let clean = |&byte: &u8| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
+    up_to_zero(text).iter().map(clean).collect()
 }
 
-/// Writes the table on top: as what its first known field says, or as an array.
-fn write_table(frame: &mut Frame<'_>, out: &mut Encoder, on_error: &mut dyn FnMut(&[u8])) {
-    let table = frame.top();
-    let field = table + 1;
-    frame.push_field(table, b"err");
-    if let Some(text) = frame.bytes(field) {
-        frame.push_field(table, b"ignore_error_stats_update");
-        if !frame.truth(field + 1) {
-            on_error(text);
+impl Writer<'_, '_> {
+    /// Writes the value on top and takes it off.
+    fn value(&mut self) -> Written {
+        // No single value is larger than the script's memory, so this bounds the whole.
+        if self.out.len() > self.len_max {
+            return Err(Raise::NO_MEMORY.into());
         }
-        return out.error(text.split(|&byte| byte == 0).next().unwrap_or_default());
+        if !self.out.fits(0) || self.out.is_over_limit() {
+            return Err(Stop::OutputLimit);
+        }
+        let Writer { frame, out, .. } = self;
+        frame.spend(STEPS_PER_VALUE)?;
+        let value = frame.top();
+        match frame.kind(value) {
+            _ if !frame.reserve(4) || frame.is_deep() => {
+                let text = b"ERR reached lua stack limit";
+                (self.on_error)(text);
+                self.out.error(text);
+            }
+            Kind::String => out.bulk(frame.text(value)),
+            Kind::Number => out.int(truncated(frame.number(value).unwrap_or_default())),
+            Kind::Boolean => match (frame.proto(), frame.truth(value)) {
+                (Proto::Resp3, value) => out.bool(value),
+                (Proto::Resp2, true) => out.int(1),
+                (Proto::Resp2, false) => out.null(),
+            },
+            Kind::Table => self.table()?,
+            _ => out.null(),
+        }
+        self.frame.truncate(value - 1);
+        Ok(())
     }
-    frame.truncate(table);
-    frame.push_field(table, b"ok");
-    if let Some(text) = frame.bytes(field) {
-        return out.raw(&[b"+", &one_line(text)[..], b"\r\n"].concat());
+
+    /// Whether a field of the table at `table` is of that kind. The field is then above the table.
+    fn has(&mut self, table: usize, name: &[u8], kind: Kind) -> Result<bool, Raise> {
+        self.frame.truncate(table);
+        self.frame.push_field(table, name)?;
+        Ok(self.frame.kind(table + 1) == kind)
     }
-    frame.truncate(table);
-    frame.push_field(table, b"double");
-    if frame.kind(field) == Kind::Number {
-        return write_double(out, frame.number(field).unwrap_or_default());
+
+    /// Writes the table on top: as what its first known field says, or as an array.
+    fn table(&mut self) -> Written {
+        let table = self.frame.top();
+        let field = table + 1;
+        if self.has(table, b"err", Kind::String)? {
+            self.frame.push_field(table, b"ignore_error_stats_update")?;
+            let text = self.frame.text(field);
+            if !self.frame.truth(field + 1) {
+                (self.on_error)(text);
+            }
+            if self.out.fits(text.len()) {
+                self.out.error(up_to_zero(text));
+            }
+        } else if self.has(table, b"ok", Kind::String)? {
+            self.out.raw(&[b"+", &one_line(self.frame.text(field))[..], b"\r\n"].concat());
+        } else if self.has(table, b"double", Kind::Number)? {
+            write_double(self.out, self.frame.number(field).unwrap_or_default());
+        } else if self.has(table, b"map", Kind::Table)? {
+            self.map()?;
+        } else if self.has(table, b"set", Kind::Table)? {
+            self.set()?;
+        } else if self.has(table, b"big_number", Kind::String)? {
+            self.out.big_number(&one_line(self.frame.text(field)));
+        } else if !(self.has(table, b"verbatim_string", Kind::Table)? && self.verbatim()?) {
+            self.frame.truncate(table);
+            self.array()?;
+        }
+        Ok(())
     }
-    frame.truncate(table);
-    frame.push_field(table, b"map");
-    if frame.kind(field) == Kind::Table {
-        return write_map(frame, out, on_error);
+
+    /// Writes the table on top as a text with its format, if it has both.
+    fn verbatim(&mut self) -> Result<bool, Raise> {
+        let (frame, table) = (&*self.frame, self.frame.top());
+        frame.push_field(table, b"format")?;
+        frame.push_field(table, b"string")?;
+        let (Some(format), Some(text)) = (frame.bytes(table + 1), frame.bytes(table + 2)) else {
+            return Ok(false);
+        };
+        let letter = |at| format.get(at).copied().unwrap_or(b' ');
+        self.out.verbatim([letter(0), letter(1), letter(2)], text);
+        Ok(true)
     }
-    frame.truncate(table);
-    frame.push_field(table, b"set");
-    if frame.kind(field) == Kind::Table {
-        return write_set(frame, out, on_error);
+
+    fn map(&mut self) -> Written {
+        let table = self.frame.top();
+        let (begun, mut pairs) = (self.out.begin_deferred(), 0);
+        self.frame.push_nil()?;
+        while self.frame.next(table)? {
+            self.frame.push_copy(table + 1)?;
+            self.value()?;
+            self.value()?;
+            pairs += 1;
+        }
+        self.out.end_map(begun, pairs);
+        Ok(())
     }
-    frame.truncate(table);
-    frame.push_field(table, b"big_number");
-    if let Some(digits) = frame.bytes(field) {
-        return out.big_number(&one_line(digits));
+
+    fn set(&mut self) -> Written {
+        let table = self.frame.top();
+        let (begun, mut len) = (self.out.begin_deferred(), 0);
+        self.frame.push_nil()?;
+        while self.frame.next(table)? {
+            self.frame.truncate(table + 1);
+            self.frame.push_copy(table + 1)?;
+            self.value()?;
+            len += 1;
+        }
+        self.out.end_set(begun, len);
+        Ok(())
     }
-    frame.truncate(table);
-    frame.push_field(table, b"verbatim_string");
-    if frame.kind(field) == Kind::Table && write_verbatim(frame, out) {
-        return;
+
+    fn array(&mut self) -> Written {
+        let table = self.frame.top();
+        let (begun, mut len) = (self.out.begin_deferred(), 0);
+        loop {
+            self.frame.push_element(table, len + 1)?;
+            if self.frame.kind(table + 1) == Kind::Nil {
+                break;
+            }
+            self.value()?;
+            len += 1;
+        }
+        self.out.end_array(begun, len);
+        Ok(())
     }
-    frame.truncate(table);
-    write_array(frame, out, on_error);
 }
 
 /// What is no number can have a sign here.
@@ -88,57 +195,4 @@ fn write_double(out: &mut Encoder, value: f64) {
         (true, Proto::Resp2) => out.bulk(b"-nan"),
         (true, Proto::Resp3) => out.raw(b",-nan\r\n"),
     }
-}
-
-/// Writes the table on top as a text with its format, if it has both.
-fn write_verbatim(frame: &Frame<'_>, out: &mut Encoder) -> bool {
-    let table = frame.top();
-    frame.push_field(table, b"format");
-    frame.push_field(table, b"string");
-    let (Some(format), Some(text)) = (frame.bytes(table + 1), frame.bytes(table + 2)) else {
-        return false;
-    };
-    let letter = |at| format.get(at).copied().unwrap_or(b' ');
-    out.verbatim([letter(0), letter(1), letter(2)], text);
-    true
-}
-
-fn write_map(frame: &mut Frame<'_>, out: &mut Encoder, on_error: &mut dyn FnMut(&[u8])) {
-    let table = frame.top();
-    let (begun, mut pairs) = (out.begin_deferred(), 0);
-    frame.push_nil();
-    while frame.next(table) {
-        frame.push_copy(table + 1);
-        write_result(frame, out, on_error);
-        write_result(frame, out, on_error);
-        pairs += 1;
-    }
-    out.end_map(begun, pairs);
-}
-
-fn write_set(frame: &mut Frame<'_>, out: &mut Encoder, on_error: &mut dyn FnMut(&[u8])) {
-    let table = frame.top();
-    let (begun, mut len) = (out.begin_deferred(), 0);
-    frame.push_nil();
-    while frame.next(table) {
-        frame.truncate(table + 1);
-        frame.push_copy(table + 1);
-        write_result(frame, out, on_error);
-        len += 1;
-    }
-    out.end_set(begun, len);
-}
-
-fn write_array(frame: &mut Frame<'_>, out: &mut Encoder, on_error: &mut dyn FnMut(&[u8])) {
-    let table = frame.top();
-    let (begun, mut len) = (out.begin_deferred(), 0);
-    loop {
-        frame.push_element(table, len + 1);
-        if frame.kind(table + 1) == Kind::Nil {
-            break;
-        }
-        write_result(frame, out, on_error);
-        len += 1;
-    }
-    out.end_array(begun, len);
 }

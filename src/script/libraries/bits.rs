@@ -1,25 +1,25 @@
 //! `bit`: operations on 32 bits.
 
-use crate::script::lua::{Frame, Outcome, Raise};
+use crate::script::lua::{Frame, Outcome, Pushed, Raise};
 
 /// Adds the library's table.
-pub fn push(frame: &mut Frame<'_>) {
-    frame.push_table(0, 12);
+pub fn push(frame: &mut Frame<'_>) -> Pushed {
+    frame.push_table(0, 12)?;
     let table = frame.top();
-    frame.define(table, "tobit", |frame| give(frame, |bits| bits));
-    frame.define(table, "bnot", |frame| give(frame, |bits| !bits));
-    frame.define(table, "bswap", |frame| give(frame, u32::swap_bytes));
-    frame.define(table, "band", |frame| fold(frame, |a, b| a & b));
-    frame.define(table, "bor", |frame| fold(frame, |a, b| a | b));
-    frame.define(table, "bxor", |frame| fold(frame, |a, b| a ^ b));
-    frame.define(table, "lshift", |frame| shift(frame, |bits, by| bits << by));
-    frame.define(table, "rshift", |frame| shift(frame, |bits, by| bits >> by));
+    frame.define(table, "tobit", |frame| give(frame, |bits| bits))?;
+    frame.define(table, "bnot", |frame| give(frame, |bits| !bits))?;
+    frame.define(table, "bswap", |frame| give(frame, u32::swap_bytes))?;
+    frame.define(table, "band", |frame| fold(frame, |a, b| a & b))?;
+    frame.define(table, "bor", |frame| fold(frame, |a, b| a | b))?;
+    frame.define(table, "bxor", |frame| fold(frame, |a, b| a ^ b))?;
+    frame.define(table, "lshift", |frame| shift(frame, |bits, by| bits << by))?;
+    frame.define(table, "rshift", |frame| shift(frame, |bits, by| bits >> by))?;
     frame.define(table, "arshift", |frame| {
         shift(frame, |bits, by| (bits.cast_signed() >> by).cast_unsigned())
-    });
-    frame.define(table, "rol", |frame| shift(frame, u32::rotate_left));
-    frame.define(table, "ror", |frame| shift(frame, u32::rotate_right));
-    frame.define(table, "tohex", to_hex);
+    })?;
+    frame.define(table, "rol", |frame| shift(frame, u32::rotate_left))?;
+    frame.define(table, "ror", |frame| shift(frame, u32::rotate_right))?;
+    frame.define(table, "tohex", to_hex)
 }
 
 /// Added to a number, it moves the lowest bits of the whole part to the lowest of the mantissa, and
@@ -31,7 +31,7 @@ fn bits(frame: &Frame<'_>, index: usize) -> Result<u32, Raise> {
 }
 
 fn push_bits(frame: &Frame<'_>, bits: u32) -> Outcome {
-    frame.push_number(f64::from(bits.cast_signed()));
+    frame.push_number(f64::from(bits.cast_signed()))?;
     Ok(1)
 }
 
@@ -60,6 +60,6 @@ fn to_hex(frame: &mut Frame<'_>) -> Outcome {
         text.make_ascii_uppercase();
     }
     let kept = digits.unsigned_abs().min(8) as usize;
-    frame.push_bytes(&text.as_bytes()[8 - kept..]);
+    frame.push_bytes(&text.as_bytes()[8 - kept..])?;
     Ok(1)
 }

@@ -1,22 +1,22 @@
 //! `cmsgpack`: values as MessagePack.
 
 use crate::script::arguments::truncated;
-use crate::script::lua::{Frame, Kind, Outcome, Raise};
+use crate::script::lua::{Buffer, Builder, Frame, Kind, Outcome, Pushed, Raise};
 
 /// Adds the library's table.
-pub fn push(frame: &mut Frame<'_>) {
-    frame.push_table(0, 8);
+pub fn push(frame: &mut Frame<'_>) -> Pushed {
+    frame.push_table(0, 8)?;
     let table = frame.top();
-    frame.define(table, "pack", pack);
-    frame.define(table, "unpack", |frame| unpack(frame, 0, 0));
+    frame.define(table, "pack", pack)?;
+    frame.define(table, "unpack", |frame| unpack(frame, 0, 0))?;
     frame.define(table, "unpack_one", |frame| {
         let offset = frame.integer_or(2, 0)?;
         unpack(frame, 1, offset)
-    });
+    })?;
     frame.define(table, "unpack_limit", |frame| {
         let (limit, offset) = (frame.integer_argument(2)?, frame.integer_or(3, 0)?);
         unpack(frame, limit, offset)
-    });
+    })?;
     frame.describe(
         table,
         &[
@@ -25,38 +25,43 @@ pub fn push(frame: &mut Frame<'_>) {
             ("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo"),
             ("_DESCRIPTION", "MessagePack C implementation for Lua"),
         ],
-    );
+    )
 }
 
 /// Tables that are nested deeper become nil, so those that contain themselves end, too.
 const DEPTH_MAX: usize = 16;
+/// The most bytes of a marker with its number or length.
+const HEADER_MAX: usize = 9;
 
 fn pack(frame: &mut Frame<'_>) -> Outcome {
     let values = frame.top();
     if values == 0 {
         return Err(Raise::argument(0, "MessagePack pack needs input."));
     }
-    let mut out = Vec::new();
+    let mut out = frame.buffer();
     for index in 1..=values {
-        frame.push_copy(index);
+        frame.push_copy(index)?;
         pack_value(frame, &mut out, 0)?;
     }
-    frame.push_bytes(&out);
+    frame.push_buffer(out)?;
     Ok(1)
 }
 
 /// Packs the value on top, and takes it off.
-fn pack_value(frame: &mut Frame<'_>, out: &mut Vec<u8>, depth: usize) -> Result<(), Raise> {
+fn pack_value(frame: &mut Frame<'_>, out: &mut Buffer<'_>, depth: usize) -> Result<(), Raise> {
     let value = frame.top();
     match frame.kind(value) {
-        Kind::String => pack_bytes(out, frame.text(value)),
-        Kind::Boolean => out.push(if frame.truth(value) { 0xc3 } else { 0xc2 }),
-        Kind::Number => pack_number(out, frame.number(value).unwrap_or_default()),
+        Kind::String => {
+            let text = frame.text(value);
+            pack_bytes(out.room(HEADER_MAX + text.len())?, text);
+        }
+        Kind::Boolean => out.room(1)?.push(if frame.truth(value) { 0xc3 } else { 0xc2 }),
+        Kind::Number => pack_number(out.room(HEADER_MAX)?, frame.number(value).unwrap_or_default()),
         Kind::Table if depth < DEPTH_MAX => pack_table(frame, out, depth + 1)?,
-        _ => out.push(0xc0),
+        _ => out.room(1)?.push(0xc0),
     }
     frame.truncate(value - 1);
-    frame.afford(out.len())
+    Ok(())
 }
 
 /// The first of these markers whose length field is wide enough, and the length in it: one byte,
@@ -114,12 +119,12 @@ fn pack_integer(out: &mut Vec<u8>, value: i64) {
 }
 
 /// Packs the table on top: as an array if its keys are the numbers from 1 on.
-fn pack_table(frame: &mut Frame<'_>, out: &mut Vec<u8>, depth: usize) -> Result<(), Raise> {
+fn pack_table(frame: &mut Frame<'_>, out: &mut Buffer<'_>, depth: usize) -> Result<(), Raise> {
     let table = frame.top();
     frame.make_room(4, "in function mp_encode_lua_table")?;
     let (mut count, mut largest, mut is_array) = (0_usize, 0.0_f64, true);
-    frame.push_nil();
-    while frame.next(table) {
+    frame.push_nil()?;
+    while frame.next(table)? {
         count += 1;
         let key = table + 1;
         let number = frame.number(key).filter(|_| frame.kind(key) == Kind::Number);
@@ -128,24 +133,25 @@ fn pack_table(frame: &mut Frame<'_>, out: &mut Vec<u8>, depth: usize) -> Result<
         largest = largest.max(index.unwrap_or_default());
         frame.truncate(key);
     }
+    let header = out.room(HEADER_MAX)?;
     if is_array && largest == count as f64 {
         match count {
-            0..16 => out.push(0x90 | count as u8),
-            _ => pack_length(out, [None, Some(0xdc), Some(0xdd)], count),
+            0..16 => header.push(0x90 | count as u8),
+            _ => pack_length(header, [None, Some(0xdc), Some(0xdd)], count),
         }
         for index in 1..=count {
-            frame.push_element(table, index);
+            frame.push_element(table, index)?;
             pack_value(frame, out, depth)?;
         }
         return Ok(());
     }
     match count {
-        0..16 => out.push(0x80 | count as u8),
-        _ => pack_length(out, [None, Some(0xde), Some(0xdf)], count),
+        0..16 => header.push(0x80 | count as u8),
+        _ => pack_length(header, [None, Some(0xde), Some(0xdf)], count),
     }
-    frame.push_nil();
-    while frame.next(table) {
-        frame.push_copy(table + 1);
+    frame.push_nil()?;
+    while frame.next(table)? {
+        frame.push_copy(table + 1)?;
         pack_value(frame, out, depth)?;
         pack_value(frame, out, depth)?;
     }
@@ -155,9 +161,8 @@ fn pack_table(frame: &mut Frame<'_>, out: &mut Vec<u8>, depth: usize) -> Result<
 /// Unpacks `limit` values from `offset` on; all there are if both are zero. Otherwise where the
 /// next one begins comes first, -1 for nowhere.
 fn unpack(frame: &mut Frame<'_>, limit: i64, offset: i64) -> Outcome {
-    frame.check_string(1)?;
     frame.truncate(1);
-    let input = frame.text(1).to_vec();
+    let ([input], mut results) = frame.split_texts()?;
     let len = input.len();
     if limit < 0 || offset < 0 {
         return Err(Raise::here(format!(
@@ -170,7 +175,7 @@ fn unpack(frame: &mut Frame<'_>, limit: i64, offset: i64) -> Outcome {
     let is_all = limit == 0 && offset == 0;
     let (mut reader, mut values) = (Reader { rest }, 0);
     while !reader.rest.is_empty() && (is_all || values < limit as usize) {
-        reader.push_value(frame).map_err(Broken::raise)?;
+        reader.push_value(&mut results).map_err(Broken::raise)?;
         values += 1;
     }
     if is_all {
@@ -178,7 +183,7 @@ fn unpack(frame: &mut Frame<'_>, limit: i64, offset: i64) -> Outcome {
     }
     let next = if reader.rest.is_empty() { -1.0 } else { (len - reader.rest.len()) as f64 };
     frame.make_room(1, "in function mp_unpack_full")?;
-    frame.push_number(next);
+    frame.push_number(next)?;
     frame.insert(2);
     Ok(values + 1)
 }
@@ -229,7 +234,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Adds the next value.
-    fn push_value(&mut self, frame: &mut Frame<'_>) -> Result<(), Broken> {
+    fn push_value(&mut self, frame: &mut Builder<'_, '_>) -> Result<(), Broken> {
         frame.make_room(
             1,
             "too many return values at once; use unpack_one or unpack_limit instead.",
@@ -244,15 +249,15 @@ impl<'a> Reader<'a> {
             _ => 0,
         };
         match marker {
-            0x00..=0x7f | 0xe0..=0xff => frame.push_number(f64::from(marker.cast_signed())),
-            0xc0 => frame.push_nil(),
-            0xc2 | 0xc3 => frame.push_bool(marker == 0xc3),
-            0xca => frame.push_number(f64::from(f32::from_bits(self.number(4)? as u32))),
-            0xcb => frame.push_number(f64::from_bits(self.number(8)?)),
-            0xcc..=0xce => frame.push_number(self.number(1 << (marker - 0xcc))? as f64),
-            0xcf => frame.push_number(self.signed(8)?),
-            0xd0..=0xd3 => frame.push_number(self.signed(1 << (marker - 0xd0))?),
-            0xa0..=0xbf | 0xd9..=0xdb => frame.push_bytes(self.take(len)?),
+            0x00..=0x7f | 0xe0..=0xff => frame.push_number(f64::from(marker.cast_signed()))?,
+            0xc0 => frame.push_nil()?,
+            0xc2 | 0xc3 => frame.push_bool(marker == 0xc3)?,
+            0xca => frame.push_number(f64::from(f32::from_bits(self.number(4)? as u32)))?,
+            0xcb => frame.push_number(f64::from_bits(self.number(8)?))?,
+            0xcc..=0xce => frame.push_number(self.number(1 << (marker - 0xcc))? as f64)?,
+            0xcf => frame.push_number(self.signed(8)?)?,
+            0xd0..=0xd3 => frame.push_number(self.signed(1 << (marker - 0xd0))?)?,
+            0xa0..=0xbf | 0xd9..=0xdb => frame.push_bytes(self.take(len)?)?,
             0x90..=0x9f | 0xdc | 0xdd => self.push_array(frame, len)?,
             0x80..=0x8f | 0xde | 0xdf => self.push_map(frame, len)?,
             _ => return Err(Broken::Format),
@@ -260,19 +265,19 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn push_array(&mut self, frame: &mut Frame<'_>, len: usize) -> Result<(), Broken> {
-        frame.push_table(0, 0);
+    fn push_array(&mut self, frame: &mut Builder<'_, '_>, len: usize) -> Result<(), Broken> {
+        frame.push_table(0, 0)?;
         let table = frame.top();
         frame.make_room(1, "in function mp_decode_to_lua_array")?;
         for index in 1..=len {
             self.push_value(frame)?;
-            frame.set_element(table, index);
+            frame.set_element(table, index)?;
         }
         Ok(())
     }
 
-    fn push_map(&mut self, frame: &mut Frame<'_>, len: usize) -> Result<(), Broken> {
-        frame.push_table(0, 0);
+    fn push_map(&mut self, frame: &mut Builder<'_, '_>, len: usize) -> Result<(), Broken> {
+        frame.push_table(0, 0)?;
         let table = frame.top();
         for _ in 0..len {
             self.push_value(frame)?;

@@ -1,15 +1,15 @@
 //! What of `math` is not Lua's own: random numbers.
 
-use crate::script::lua::{Frame, Outcome, Raise};
+use crate::script::lua::{Frame, Outcome, Pushed, Raise};
 
 /// Replaces functions of the library at `table`.
-pub fn amend(frame: &mut Frame<'_>, table: usize) {
-    frame.define(table, "random", random);
+pub fn amend(frame: &mut Frame<'_>, table: usize) -> Pushed {
+    frame.define(table, "random", random)?;
     frame.define(table, "randomseed", |frame| {
         let seed = frame.integer_argument(1)? as i32;
         frame.random().seed(seed);
         Ok(0)
-    });
+    })
 }
 
 fn random(frame: &mut Frame<'_>) -> Outcome {
@@ -17,7 +17,7 @@ fn random(frame: &mut Frame<'_>) -> Outcome {
     let bound = |index| frame.integer_argument(index).map(|bound| f64::from(bound as i32));
     let (from, to) = match frame.top() {
         0 => {
-            frame.push_number(drawn);
+            frame.push_number(drawn)?;
             return Ok(1);
         }
         1 => (1.0, bound(1)?),
@@ -27,6 +27,6 @@ fn random(frame: &mut Frame<'_>) -> Outcome {
     if from > to {
         return Err(Raise::argument(frame.top(), "interval is empty"));
     }
-    frame.push_number((drawn * (to - from + 1.0)).floor() + from);
+    frame.push_number((drawn * (to - from + 1.0)).floor() + from)?;
     Ok(1)
 }

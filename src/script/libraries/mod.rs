@@ -3,29 +3,31 @@
 pub mod bits;
 pub mod cjson;
 pub mod cmsgpack;
+pub mod load;
 pub mod math;
 pub mod redis;
 pub mod strings;
 pub mod structs;
 
-use super::lua::{Frame, Outcome, Settings};
+use super::lua::{Frame, Outcome, Pushed, Settings};
 
 impl Frame<'_> {
     /// Sets a function of the library at `table`.
-    fn define<F>(&mut self, table: usize, name: &str, function: F)
+    fn define<F>(&mut self, table: usize, name: &str, function: F) -> Pushed
     where
         F: Fn(&mut Frame<'_>) -> Outcome + Copy,
     {
-        self.push_function(function);
-        self.set_field(table, name);
+        self.push_function(function)?;
+        self.set_field(table, name)
     }
 
     /// Sets texts of the library at `table`.
-    fn describe(&mut self, table: usize, texts: &[(&str, &str)]) {
+    fn describe(&mut self, table: usize, texts: &[(&str, &str)]) -> Pushed {
         for (name, text) in texts {
-            self.push_bytes(text.as_bytes());
-            self.set_field(table, name);
+            self.push_bytes(text.as_bytes())?;
+            self.set_field(table, name)?;
         }
+        Ok(())
     }
 }
 

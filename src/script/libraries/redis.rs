@@ -5,55 +5,56 @@ use sha1::{Digest, Sha1};
 use crate::base::number::format_double;
 use crate::resp::{OwnedRequest, Proto};
 use crate::script::convert::push_reply;
-use crate::script::lua::{Buffers, Frame, Kind, Outcome, Raise};
+use crate::script::lua::{Buffers, Frame, Kind, Outcome, Pushed, Raise};
 use crate::script::{Audience, Importance};
 
 /// Adds the table as functions see it while their library is loaded: without commands.
-pub fn push_basic(frame: &mut Frame<'_>) {
-    frame.push_table(0, 24);
+pub fn push_basic(frame: &mut Frame<'_>) -> Pushed {
+    frame.push_table(0, 24)?;
     let table = frame.top();
-    frame.define(table, "log", log);
+    frame.define(table, "log", log)?;
     for (name, value) in
         [("LOG_DEBUG", 0), ("LOG_VERBOSE", 1), ("LOG_NOTICE", 2), ("LOG_WARNING", 3)]
     {
-        frame.push_number(f64::from(value));
-        frame.set_field(table, name);
+        frame.push_number(f64::from(value))?;
+        frame.set_field(table, name)?;
     }
-    frame.describe(table, &[("REDIS_VERSION", crate::REDIS_VERSION)]);
-    frame.push_number(f64::from(version_number(crate::REDIS_VERSION)));
-    frame.set_field(table, "REDIS_VERSION_NUM");
+    frame.describe(table, &[("REDIS_VERSION", crate::REDIS_VERSION)])?;
+    frame.push_number(f64::from(version_number(crate::REDIS_VERSION)))?;
+    frame.set_field(table, "REDIS_VERSION_NUM")
 }
 
 /// Adds the table as running scripts see it.
-pub fn push(frame: &mut Frame<'_>) {
-    push_basic(frame);
+pub fn push(frame: &mut Frame<'_>) -> Pushed {
+    push_basic(frame)?;
     let table = frame.top();
-    frame.define(table, "call", |frame| call(frame, true));
-    frame.define(table, "pcall", |frame| call(frame, false));
-    frame.define(table, "error_reply", error_reply);
-    frame.define(table, "status_reply", status_reply);
-    frame.define(table, "sha1hex", sha1hex);
-    frame.define(table, "setresp", set_resp);
-    frame.define(table, "set_repl", set_repl);
-    frame.define(table, "acl_check_cmd", acl_check_cmd);
+    frame.define(table, "call", |frame| call(frame, true))?;
+    frame.define(table, "pcall", |frame| call(frame, false))?;
+    frame.define(table, "error_reply", error_reply)?;
+    frame.define(table, "status_reply", status_reply)?;
+    frame.define(table, "sha1hex", sha1hex)?;
+    frame.define(table, "setresp", set_resp)?;
+    frame.define(table, "set_repl", set_repl)?;
+    frame.define(table, "acl_check_cmd", acl_check_cmd)?;
     for (name, value) in
         [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)]
     {
-        frame.push_number(f64::from(value));
-        frame.set_field(table, name);
+        frame.push_number(f64::from(value))?;
+        frame.set_field(table, name)?;
     }
+    Ok(())
 }
 
 /// Adds to the table on top what only EVAL's scripts have.
-pub fn add_debugging(frame: &mut Frame<'_>) {
+pub fn add_debugging(frame: &mut Frame<'_>) -> Pushed {
     let table = frame.top();
-    frame.define(table, "breakpoint", |frame| push_bool(frame, false));
-    frame.define(table, "replicate_commands", |frame| push_bool(frame, true));
-    frame.define(table, "debug", |_| Ok(0));
+    frame.define(table, "breakpoint", |frame| push_bool(frame, false))?;
+    frame.define(table, "replicate_commands", |frame| push_bool(frame, true))?;
+    frame.define(table, "debug", |_| Ok(0))
 }
 
 fn push_bool(frame: &Frame<'_>, value: bool) -> Outcome {
-    frame.push_bool(value);
+    frame.push_bool(value)?;
     Ok(1)
 }
 
@@ -63,35 +64,42 @@ fn version_number(version: &str) -> u32 {
 }
 
 /// Adds an error as scripts see it: a table.
-pub fn push_error(frame: &mut Frame<'_>, text: &[u8]) {
-    frame.push_table(0, 4);
+pub fn push_error(frame: &mut Frame<'_>, text: &[u8]) -> Pushed {
+    frame.push_table(0, 4)?;
     let table = frame.top();
-    frame.push_bytes(text);
-    frame.set_field(table, "err");
+    frame.push_bytes(text)?;
+    frame.set_field(table, "err")
 }
 
 /// Raises an error of the library's own.
 pub fn raise(frame: &mut Frame<'_>, text: &str) -> Raise {
-    push_error(frame, format!("ERR {text}").as_bytes());
-    Raise::Top
+    push_error(frame, format!("ERR {text}").as_bytes()).err().unwrap_or(Raise::Top)
 }
 
 const NO_COMMAND: &str = "Please specify at least one argument for this redis lib call";
 const BAD_COMMAND: &str = "Lua redis lib command arguments must be strings or integers";
 
-/// Reads the arguments as a command; false if one cannot be part of it.
-fn read_command(frame: &Frame<'_>, request: &mut OwnedRequest) -> bool {
+/// Moves the arguments into a request, which leaves the whole stack for the reply.
+fn read_command(frame: &mut Frame<'_>, request: &mut OwnedRequest) -> Result<(), Raise> {
+    let arguments = frame.top();
+    if arguments == 0 {
+        return Err(raise(frame, NO_COMMAND));
+    }
     request.clear();
-    (1..=frame.top()).all(|index| {
+    // One string may be passed thousands of times.
+    let mut bytes_left = frame.transfer_bytes_max();
+    for index in 1..=arguments {
         if let Some(bytes) = frame.bytes(index) {
+            bytes_left = bytes_left.checked_sub(bytes.len()).ok_or(Raise::NO_MEMORY)?;
             request.push(bytes);
         } else if frame.kind(index) == Kind::Number {
             request.push(&format_double(frame.number(index).unwrap_or_default()));
         } else {
-            return false;
+            return Err(raise(frame, BAD_COMMAND));
         }
-        true
-    })
+    }
+    frame.truncate(0);
+    Ok(())
 }
 
 /// `call` and `pcall`.
@@ -111,21 +119,20 @@ fn call(frame: &mut Frame<'_>, raises: bool) -> Outcome {
 const BUFFERS_KEPT_MAX: usize = 64 * 1024;
 
 fn run(frame: &mut Frame<'_>, buffers: &mut Buffers) -> Outcome {
-    if frame.top() == 0 {
-        return Err(raise(frame, NO_COMMAND));
-    }
     let Buffers { request, reply } = buffers;
-    if !read_command(frame, request) {
-        return Err(raise(frame, BAD_COMMAND));
-    }
+    read_command(frame, request)?;
     reply.clear();
     reply.set_proto(frame.proto());
+    reply.set_limit(frame.transfer_bytes_max());
     if let Err(error) = frame.host().call(request, reply) {
-        push_error(frame, &error.wire());
+        push_error(frame, &error.wire())?;
         let table = frame.top();
-        frame.push_bool(true);
-        frame.set_field(table, "ignore_error_stats_update");
+        frame.push_bool(true)?;
+        frame.set_field(table, "ignore_error_stats_update")?;
         return Err(Raise::Top);
+    }
+    if reply.is_over_limit() || reply.len() > frame.transfer_bytes_max() {
+        return Err(Raise::NO_MEMORY);
     }
     match reply.whole() {
         Some(bytes) => push_reply(frame, bytes)?,
@@ -135,31 +142,31 @@ fn run(frame: &mut Frame<'_>, buffers: &mut Buffers) -> Outcome {
 }
 
 /// The only argument up to its first zero, if it is a string.
-fn only_string(frame: &mut Frame<'_>) -> Option<Vec<u8>> {
+fn only_string(frame: &mut Frame<'_>) -> Result<Option<Vec<u8>>, Raise> {
     let text = frame.bytes(1).filter(|_| frame.top() == 1);
     let text = text.map(|text| text.split(|&byte| byte == 0).next().unwrap_or_default().to_vec());
     if text.is_none() {
-        push_error(frame, b"ERR wrong number or type of arguments");
+        push_error(frame, b"ERR wrong number or type of arguments")?;
     }
-    text
+    Ok(text)
 }
 
 fn error_reply(frame: &mut Frame<'_>) -> Outcome {
-    if let Some(text) = only_string(frame) {
+    if let Some(text) = only_string(frame)? {
         let text = text.strip_prefix(b"-").unwrap_or(&text);
         let text = text.trim_ascii_end();
         let has_code = text.contains(&b' ');
-        push_error(frame, &[if has_code { &b""[..] } else { b"ERR " }, text].concat());
+        push_error(frame, &[if has_code { &b""[..] } else { b"ERR " }, text].concat())?;
     }
     Ok(1)
 }
 
 fn status_reply(frame: &mut Frame<'_>) -> Outcome {
-    if let Some(text) = only_string(frame) {
-        frame.push_table(0, 1);
+    if let Some(text) = only_string(frame)? {
+        frame.push_table(0, 1)?;
         let table = frame.top();
-        frame.push_bytes(&text);
-        frame.set_field(table, "ok");
+        frame.push_bytes(&text)?;
+        frame.set_field(table, "ok")?;
     }
     Ok(1)
 }
@@ -171,7 +178,7 @@ fn sha1hex(frame: &mut Frame<'_>) -> Outcome {
     frame.make_string(1);
     let digest = Sha1::digest(frame.bytes(1).unwrap_or_default());
     let text: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    frame.push_bytes(text.as_bytes());
+    frame.push_bytes(text.as_bytes())?;
     Ok(1)
 }
 
@@ -190,9 +197,13 @@ fn log(frame: &mut Frame<'_>) -> Outcome {
         3 => Importance::Warning,
         _ => return Err(raise(frame, "Invalid debug level.")),
     };
-    let words = (2..=arguments).filter(|&index| frame.make_string(index)).collect::<Vec<_>>();
-    let words: Vec<&[u8]> = words.into_iter().map(|index| frame.text(index)).collect();
-    let text = words.join(&b' ');
+    let mut text = frame.buffer();
+    for (count, index) in (2..=arguments).filter(|&index| frame.make_string(index)).enumerate() {
+        if count > 0 {
+            text.extend(b" ")?;
+        }
+        text.extend(frame.text(index))?;
+    }
     frame.host().log(importance, &text);
     Ok(0)
 }
@@ -224,13 +235,8 @@ fn set_repl(frame: &mut Frame<'_>) -> Outcome {
 }
 
 fn acl_check_cmd(frame: &mut Frame<'_>) -> Outcome {
-    if frame.top() == 0 {
-        return Err(raise(frame, NO_COMMAND));
-    }
     let mut request = OwnedRequest::default();
-    if !read_command(frame, &mut request) {
-        return Err(raise(frame, BAD_COMMAND));
-    }
+    read_command(frame, &mut request)?;
     match frame.host().may_run(&request) {
         Some(may) => push_bool(frame, may),
         None => Err(raise(frame, "Invalid command passed to redis.acl_check_cmd()")),

@@ -1,15 +1,15 @@
 //! `struct`: numbers and strings packed as a format says, as C would lay them out.
 
 use crate::script::arguments::truncated;
-use crate::script::lua::{Frame, Outcome, Raise};
+use crate::script::lua::{Frame, Outcome, Pushed, Raise};
 
 /// Adds the library's table.
-pub fn push(frame: &mut Frame<'_>) {
-    frame.push_table(0, 3);
+pub fn push(frame: &mut Frame<'_>) -> Pushed {
+    frame.push_table(0, 3)?;
     let table = frame.top();
-    frame.define(table, "pack", pack);
-    frame.define(table, "unpack", unpack);
-    frame.define(table, "size", size);
+    frame.define(table, "pack", pack)?;
+    frame.define(table, "unpack", unpack)?;
+    frame.define(table, "size", size)
 }
 
 /// Integers have so many bytes at most; what is beyond eight is zero.
@@ -129,27 +129,27 @@ fn unsigned(number: f64) -> u64 {
 fn pack(frame: &mut Frame<'_>) -> Outcome {
     frame.check_string(1)?;
     // The first argument that is missing is said to be nil.
-    frame.push_nil();
-    let text = frame.text(1).to_vec();
-    let (mut format, mut out, mut argument) = (Format::new(&text), Vec::new(), 1);
+    frame.push_nil()?;
+    let (mut format, mut packed, mut argument) = (Format::new(frame.text(1)), frame.buffer(), 1);
     while let Some(item) = format.next()? {
-        frame.afford(out.len())?;
+        // Padding and a number, or the zero behind a string.
+        let out = packed.room(2 * INT_BYTES_MAX)?;
         out.resize(out.len() + format.padding(out.len(), &item), 0);
         match item.letter {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
                 argument += 1;
                 let value = unsigned(frame.number_argument(argument)?);
-                format.put(&mut out, value, item.size);
+                format.put(out, value, item.size);
             }
             b'x' => out.push(0),
             b'f' => {
                 argument += 1;
                 let bits = (frame.number_argument(argument)? as f32).to_bits();
-                format.put(&mut out, u64::from(bits), 4);
+                format.put(out, u64::from(bits), 4);
             }
             b'd' => {
                 argument += 1;
-                format.put(&mut out, frame.number_argument(argument)?.to_bits(), 8);
+                format.put(out, frame.number_argument(argument)?.to_bits(), 8);
             }
             b'c' | b's' => {
                 argument += 1;
@@ -159,13 +159,14 @@ fn pack(frame: &mut Frame<'_>) -> Outcome {
                 let Some(bytes) = bytes.get(..size) else {
                     return Err(Raise::argument(argument + 1, "string too short"));
                 };
+                let out = packed.room(bytes.len() + 1)?;
                 out.extend_from_slice(bytes);
                 out.extend((item.letter == b's').then_some(0));
             }
             letter => format.control(letter)?,
         }
     }
-    frame.push_bytes(&out);
+    frame.push_buffer(packed)?;
     Ok(1)
 }
 
@@ -176,8 +177,8 @@ fn unpack(frame: &mut Frame<'_>) -> Outcome {
     if from < 1 {
         return Err(Raise::argument(3, "offset must be 1 or greater"));
     }
-    let (text, data) = (frame.text(1).to_vec(), frame.text(2).to_vec());
-    let (mut format, mut at, mut results) = (Format::new(&text), from as usize - 1, 0);
+    let ([text, data], mut frame) = frame.split_texts()?;
+    let (mut format, mut at, mut results) = (Format::new(text), from as usize - 1, 0);
     let too_short = || Raise::argument(2, "data string too short");
     while let Some(item) = format.next()? {
         at += format.padding(at, &item);
@@ -186,28 +187,27 @@ fn unpack(frame: &mut Frame<'_>) -> Outcome {
         frame.make_room(2, "too many results")?;
         at = end;
         match item.letter {
-            b'B' | b'H' | b'L' | b'T' | b'I' => frame.push_number(format.get(bytes) as f64),
+            b'B' | b'H' | b'L' | b'T' | b'I' => frame.push_number(format.get(bytes) as f64)?,
             b'b' | b'h' | b'l' | b'i' => {
-                frame.push_number(signed(format.get(bytes), item.size) as f64);
+                frame.push_number(signed(format.get(bytes), item.size) as f64)?;
             }
             b'f' => {
-                frame.push_number(f64::from(f32::from_bits(format.get(bytes) as u32)));
+                frame.push_number(f64::from(f32::from_bits(format.get(bytes) as u32)))?;
             }
-            b'd' => frame.push_number(f64::from_bits(format.get(bytes))),
+            b'd' => frame.push_number(f64::from_bits(format.get(bytes)))?,
             b'c' if item.size == 0 => {
-                let size = if results == 0 { None } else { frame.number(frame.top()) };
+                let size = frame.pop_number();
                 let size = size.ok_or_else(|| Raise::here("format 'c0' needs a previous size"))?;
-                frame.truncate(frame.top() - 1);
                 results -= 1;
                 let end = at.checked_add(unsigned(size) as usize).ok_or_else(too_short)?;
-                frame.push_bytes(data.get(at..end).ok_or_else(too_short)?);
+                frame.push_bytes(data.get(at..end).ok_or_else(too_short)?)?;
                 at = end;
             }
-            b'c' => frame.push_bytes(bytes),
+            b'c' => frame.push_bytes(bytes)?,
             b's' => {
                 let len = data[at..].iter().position(|&byte| byte == 0);
                 let len = len.ok_or_else(|| Raise::here("unfinished string in data"))?;
-                frame.push_bytes(&data[at..at + len]);
+                frame.push_bytes(&data[at..at + len])?;
                 at += len + 1;
             }
             b'x' => continue,
@@ -218,7 +218,7 @@ fn unpack(frame: &mut Frame<'_>) -> Outcome {
         }
         results += 1;
     }
-    frame.push_number(at as f64 + 1.0);
+    frame.push_number(at as f64 + 1.0)?;
     Ok(results + 1)
 }
 
@@ -230,8 +230,7 @@ fn signed(value: u64, size: usize) -> i64 {
 
 fn size(frame: &mut Frame<'_>) -> Outcome {
     frame.check_string(1)?;
-    let text = frame.text(1).to_vec();
-    let (mut format, mut total) = (Format::new(&text), 0);
+    let (mut format, mut total) = (Format::new(frame.text(1)), 0);
     while let Some(item) = format.next()? {
         total += format.padding(total, &item);
         match item.letter {
@@ -244,6 +243,6 @@ fn size(frame: &mut Frame<'_>) -> Outcome {
         }
         total += item.size;
     }
-    frame.push_number(total as f64);
+    frame.push_number(total as f64)?;
     Ok(1)
 }

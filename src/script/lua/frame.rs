@@ -28,6 +28,10 @@ pub enum Kind {
     Thread,
 }
 
+/// The result of adding a value: an error if the stack is full, the memory limit is reached or the
+/// script is to end.
+pub type Pushed = Result<(), Raise>;
+
 /// How many numbers a group of functions can have to itself.
 pub const SETTINGS: usize = 12;
 /// Numbers that some functions share, see [`Frame::push_settings`].
@@ -41,16 +45,36 @@ pub struct Frame<'lua> {
     pub(super) shared: &'lua Shared,
     /// Values that can be added before there has to be asked for room.
     free: Cell<usize>,
+    /// The memory limit applies. It does not to what the server adds around a script.
+    pub(super) is_metered: bool,
 }
 
 /// How many are asked for at once.
 const ROOM: usize = 16;
+/// The work of adding a value, in the steps of [`Frame::spend`].
+const STEPS_PER_VALUE: usize = 16;
+/// Bytes that a table takes for an element and for a field.
+const ELEMENT_BYTES: usize = 16;
+pub(super) const FIELD_BYTES: usize = 40;
+/// The most elements and fields that a table is made with. Lua raises an error for more fields.
+const PRESIZED_MAX: usize = 1 << 26;
 
 impl<'lua> Frame<'lua> {
+    /// The frame below all scripts.
+    ///
     /// # Safety
     /// `state` belongs to the interpreter of `shared`, and nobody else uses it meanwhile.
     pub(super) unsafe fn new(state: *mut lua_State, shared: &'lua Shared) -> Frame<'lua> {
-        Frame { state, shared, free: Cell::new(0) }
+        Frame { state, shared, free: Cell::new(0), is_metered: false }
+    }
+
+    /// The frame of a function that the interpreter has just called. Lua leaves it room for some
+    /// values, however many arguments it has.
+    ///
+    /// # Safety
+    /// As [`Frame::new`].
+    pub(super) unsafe fn of_call(state: *mut lua_State, shared: &'lua Shared) -> Frame<'lua> {
+        Frame { state, shared, free: Cell::new(ffi::LUA_MINSTACK as usize), is_metered: true }
     }
 
     /// How many values there are.
@@ -132,7 +156,7 @@ impl<'lua> Frame<'lua> {
 
     /// Makes a string of a number in its place; whether the value is a string now.
     #[inline]
-    pub fn make_string(&mut self, index: usize) -> bool {
+    pub fn make_string(&self, index: usize) -> bool {
         match self.kind(index) {
             Kind::String => true,
             // SAFETY: a number's text needs memory only, which is not refused.
@@ -147,106 +171,128 @@ impl<'lua> Frame<'lua> {
     #[inline]
     #[must_use]
     pub fn reserve(&self, values: usize) -> bool {
-        // SAFETY: growing the stack needs memory only, which is not refused.
-        unsafe { ffi::lua_checkstack(self.state, values as c_int) != 0 }
+        self.shared.bounded.set(self.is_metered);
+        // SAFETY: this call catches a refusal of memory, and then returns zero.
+        let has_room = unsafe { ffi::lua_checkstack(self.state, values as c_int) != 0 };
+        self.shared.bounded.set(false);
+        has_room
     }
 
-    /// Room for one more value.
-    ///
-    /// # Panics
-    /// If there is none: whoever adds many asks [`Frame::reserve`] before.
+    /// Makes room for one more value. Every method that adds a value calls this first.
     #[inline]
-    fn room(&self) {
-        let free = self.free.get();
-        if free > 0 {
-            return self.free.set(free - 1);
+    pub(super) fn room(&self) -> Pushed {
+        if self.free.get() == 0 {
+            self.grow()?;
         }
-        let more = if self.reserve(ROOM) { ROOM } else { usize::from(self.reserve(1)) };
-        assert!(more > 0, "the interpreter's stack is full");
-        self.free.set(more - 1);
+        self.free.set(self.free.get() - 1);
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn grow(&self) -> Pushed {
+        if self.is_metered {
+            self.spend(ROOM * STEPS_PER_VALUE)?;
+        }
+        let more = [ROOM, 1].into_iter().find(|&values| self.reserve(values));
+        self.free.set(more.ok_or_else(|| Raise::here("stack overflow"))?);
+        Ok(())
     }
 
     #[inline]
-    pub fn push_nil(&self) {
-        self.room();
+    pub fn push_nil(&self) -> Pushed {
+        self.room()?;
         // SAFETY: there is room.
-        unsafe { ffi::lua_pushnil(self.state) }
+        unsafe { ffi::lua_pushnil(self.state) };
+        Ok(())
     }
 
     #[inline]
-    pub fn push_bool(&self, value: bool) {
-        self.room();
+    pub fn push_bool(&self, value: bool) -> Pushed {
+        self.room()?;
         // SAFETY: there is room.
-        unsafe { ffi::lua_pushboolean(self.state, c_int::from(value)) }
+        unsafe { ffi::lua_pushboolean(self.state, c_int::from(value)) };
+        Ok(())
     }
 
     #[inline]
-    pub fn push_number(&self, value: f64) {
-        self.room();
+    pub fn push_number(&self, value: f64) -> Pushed {
+        self.room()?;
         // SAFETY: there is room.
-        unsafe { ffi::lua_pushnumber(self.state, value) }
+        unsafe { ffi::lua_pushnumber(self.state, value) };
+        Ok(())
     }
 
     #[inline]
-    pub fn push_bytes(&self, bytes: &[u8]) {
-        self.room();
+    pub fn push_bytes(&self, bytes: &[u8]) -> Pushed {
+        self.afford(bytes.len())?;
+        self.room()?;
         // SAFETY: there is room, and the bytes are copied.
-        unsafe { ffi::lua_pushlstring_(self.state, bytes.as_ptr().cast(), bytes.len()) }
+        unsafe { ffi::lua_pushlstring_(self.state, bytes.as_ptr().cast(), bytes.len()) };
+        Ok(())
     }
 
     /// The address zero: JSON's null.
-    pub fn push_null(&self) {
-        self.room();
+    pub fn push_null(&self) -> Pushed {
+        self.room()?;
         // SAFETY: there is room.
-        unsafe { ffi::lua_pushlightuserdata(self.state, ptr::null_mut()) }
+        unsafe { ffi::lua_pushlightuserdata(self.state, ptr::null_mut()) };
+        Ok(())
     }
 
     /// An empty table with room for so many elements and fields.
     #[inline]
-    pub fn push_table(&self, elements: usize, fields: usize) {
-        self.room();
+    pub fn push_table(&self, elements: usize, fields: usize) -> Pushed {
+        let (elements, fields) = (elements.min(PRESIZED_MAX), fields.min(PRESIZED_MAX));
+        self.afford(elements * ELEMENT_BYTES + fields * FIELD_BYTES)?;
+        self.room()?;
         // SAFETY: there is room.
-        unsafe { ffi::lua_createtable(self.state, elements as c_int, fields as c_int) }
+        unsafe { ffi::lua_createtable(self.state, elements as c_int, fields as c_int) };
+        Ok(())
     }
 
     /// Another of the value at `index`.
     #[inline]
-    pub fn push_copy(&self, index: usize) {
+    pub fn push_copy(&self, index: usize) -> Pushed {
         assert!(self.kind(index) != Kind::None, "there is a value to copy");
-        self.room();
+        self.room()?;
         // SAFETY: there is room, and a value.
-        unsafe { ffi::lua_pushvalue(self.state, index as c_int) }
+        unsafe { ffi::lua_pushvalue(self.state, index as c_int) };
+        Ok(())
     }
 
     /// A function in Rust.
-    pub fn push_function<F>(&self, function: F)
+    pub fn push_function<F>(&self, function: F) -> Pushed
     where
         F: Fn(&mut Frame<'_>) -> Outcome + Copy,
     {
         let _ = function;
-        self.room();
+        self.room()?;
         // SAFETY: there is room, and a value of `F`.
-        unsafe { ffi::lua_pushcclosure(self.state, native::call::<F>, 0) }
+        unsafe { ffi::lua_pushcclosure(self.state, native::call::<F>, 0) };
+        Ok(())
     }
 
     /// Numbers for functions to share, see [`Frame::push_bound`].
-    pub fn push_settings(&self, values: [i32; SETTINGS]) {
-        self.room();
+    pub fn push_settings(&self, values: [i32; SETTINGS]) -> Pushed {
+        self.afford(size_of::<Settings>())?;
+        self.room()?;
         // SAFETY: there is room. The block is as large as asked for, and aligned for more than
         // numbers of 32 bits.
         unsafe {
             let block = ffi::lua_newuserdata(self.state, size_of::<Settings>());
             block.cast::<Settings>().write(Cell::new(values));
         }
+        Ok(())
     }
 
     /// A function that has the settings at `index`.
-    pub fn push_bound<F>(&mut self, function: F, settings: usize)
+    pub fn push_bound<F>(&mut self, function: F, settings: usize) -> Pushed
     where
         F: Fn(&mut Frame<'_>) -> Outcome + Copy,
     {
-        self.push_copy(settings);
+        self.push_copy(settings)?;
         self.bind(function, 1);
+        Ok(())
     }
 
     /// Makes a function that has the values on top, settings first, and takes their place.
@@ -262,12 +308,13 @@ impl<'lua> Frame<'lua> {
     }
 
     /// Adds the value of that number which the running function was bound to.
-    pub fn push_bound_value(&self, number: usize) {
-        self.room();
+    pub fn push_bound_value(&self, number: usize) -> Pushed {
+        self.room()?;
         // SAFETY: there is room; what is no value of the function is nil.
         unsafe {
             ffi::lua_pushvalue(self.state, ffi::lua_upvalueindex(number as c_int));
         }
+        Ok(())
     }
 
     /// The settings that the running function was bound to.
@@ -287,16 +334,18 @@ impl<'lua> Frame<'lua> {
     /// Takes the value on top off, and has the interpreter keep it.
     pub fn keep(&mut self) -> Chunk {
         assert!(self.top() > 0, "there is a value to keep");
-        // SAFETY: there is one, and memory is not refused.
+        // SAFETY: there is one, and memory is not refused. Only the frame below all scripts keeps
+        // values, and it has room for the one that this call adds meanwhile.
         unsafe { Chunk(ffi::luaL_ref(self.state, ffi::LUA_REGISTRYINDEX)) }
     }
 
     /// Adds a value that the interpreter keeps.
     #[inline]
-    pub fn push_chunk(&self, chunk: Chunk) {
-        self.room();
+    pub fn push_chunk(&self, chunk: Chunk) -> Pushed {
+        self.room()?;
         // SAFETY: there is room. The number is one that the interpreter gave.
-        unsafe { ffi::lua_rawgeti_(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) }
+        unsafe { ffi::lua_rawgeti_(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) };
+        Ok(())
     }
 
     /// Takes all values but the first `top` off.
@@ -329,36 +378,39 @@ impl<'lua> Frame<'lua> {
 
     /// Adds the element `number` of a table.
     #[inline]
-    pub fn push_element(&self, table: usize, number: usize) {
+    pub fn push_element(&self, table: usize, number: usize) -> Pushed {
         self.assert_table(table);
-        self.room();
+        self.room()?;
         // SAFETY: it is a table, whose metatable is not asked.
-        unsafe { ffi::lua_rawgeti_(self.state, table as c_int, number as c_int) }
+        unsafe { ffi::lua_rawgeti_(self.state, table as c_int, number as c_int) };
+        Ok(())
     }
 
     /// Adds the field `name` of a table.
     #[inline]
-    pub fn push_field(&self, table: usize, name: &[u8]) {
+    pub fn push_field(&self, table: usize, name: &[u8]) -> Pushed {
         self.assert_table(table);
-        self.push_bytes(name);
+        self.push_bytes(name)?;
         // SAFETY: as above; the name's place takes the value.
-        unsafe { ffi::lua_rawget_(self.state, table as c_int) }
+        unsafe { ffi::lua_rawget_(self.state, table as c_int) };
+        Ok(())
     }
 
     /// Takes the value on top as the element `number` of a table.
     #[inline]
-    pub fn set_element(&mut self, table: usize, number: usize) {
+    pub fn set_element(&mut self, table: usize, number: usize) -> Pushed {
         self.assert_table(table);
         assert!(table < self.top(), "the value is above the table");
         // SAFETY: it is a table, whose metatable is not asked.
-        unsafe { ffi::lua_rawseti_(self.state, table as c_int, number as c_int) }
+        unsafe { ffi::lua_rawseti_(self.state, table as c_int, number as c_int) };
+        self.afford(0)
     }
 
     /// Takes the two values on top as a key of a table and what it has.
     ///
     /// # Errors
-    /// Nothing and what is no number cannot be keys.
-    pub fn set(&mut self, table: usize) -> Result<(), Raise> {
+    /// Nothing and what is no number cannot be keys, and the table may outgrow the memory limit.
+    pub fn set(&mut self, table: usize) -> Pushed {
         self.assert_table(table);
         let key = self.top() - 1;
         assert!(table < key, "key and value are above the table");
@@ -370,15 +422,15 @@ impl<'lua> Frame<'lua> {
             _ => {}
         }
         // SAFETY: it is a table, whose metatable is not asked, and the key can be one.
-        unsafe { ffi::lua_rawset(self.state, table as c_int) }
-        Ok(())
+        unsafe { ffi::lua_rawset(self.state, table as c_int) };
+        self.afford(0)
     }
 
     /// Takes the value on top as the field `name` of a table.
-    pub fn set_field(&mut self, table: usize, name: &str) {
-        self.push_bytes(name.as_bytes());
+    pub fn set_field(&mut self, table: usize, name: &str) -> Pushed {
+        self.push_bytes(name.as_bytes())?;
         self.insert(self.top() - 1);
-        self.set(table).expect("a name can be a key");
+        self.set(table)
     }
 
     /// Takes the key on top and puts the next of the table, with its value, there; false when there
@@ -386,24 +438,23 @@ impl<'lua> Frame<'lua> {
     ///
     /// The table must not get new keys meanwhile.
     #[inline]
-    pub fn next(&mut self, table: usize) -> bool {
+    pub fn next(&mut self, table: usize) -> Result<bool, Raise> {
         self.assert_table(table);
-        self.room();
+        self.room()?;
         // SAFETY: it is a table, and the key one of it, or nothing.
-        unsafe { ffi::lua_next(self.state, table as c_int) != 0 }
+        Ok(unsafe { ffi::lua_next(self.state, table as c_int) != 0 })
     }
 
     /// Whether a table has its own idea of what is in it.
-    #[must_use]
-    pub fn has_metatable(&self, index: usize) -> bool {
-        self.room();
+    pub fn has_metatable(&self, index: usize) -> Result<bool, Raise> {
+        self.room()?;
         // SAFETY: what is pushed, if anything, goes at once.
         unsafe {
             let has = ffi::lua_getmetatable(self.state, index as c_int) != 0;
             if has {
                 ffi::lua_settop(self.state, -2);
             }
-            has
+            Ok(has)
         }
     }
 
@@ -412,9 +463,10 @@ impl<'lua> Frame<'lua> {
     }
 
     /// An address that no script can make, as a key.
-    pub(super) fn push_mark(&self, mark: *const c_void) {
-        self.room();
+    pub(super) fn push_mark(&self, mark: *const c_void) -> Pushed {
+        self.room()?;
         // SAFETY: there is room.
-        unsafe { ffi::lua_pushlightuserdata(self.state, mark.cast_mut()) }
+        unsafe { ffi::lua_pushlightuserdata(self.state, mark.cast_mut()) };
+        Ok(())
     }
 }

@@ -8,13 +8,13 @@
 //! All functions here are called by the interpreter like its own: they have nothing to drop, so its
 //! errors may pass over them.
 
-use std::os::raw::{c_char, c_int, c_void};
+use std::os::raw::{c_int, c_void};
 use std::ptr;
 
 use mlua_sys as ffi;
 use mlua_sys::{lua_CFunction, lua_State};
 
-use super::frame::{Frame, Kind};
+use super::frame::{Frame, Kind, Pushed};
 use super::native::Raise;
 use super::numbers;
 use super::shared::Shared;
@@ -24,6 +24,9 @@ static CONTENTS: u8 = 0;
 const READONLY: &std::ffi::CStr = c"Attempt to modify a readonly table";
 /// More values than this never fit on the stack.
 const VALUES_MAX: i64 = 8_000;
+/// The lowest position for `table.insert`. Lua moves every index from the position on, present or
+/// not, in a loop that nothing can interrupt.
+const POSITION_MIN: c_int = -(1 << 16);
 
 /// What a function of Lua's own is replaced by.
 #[derive(Clone, Copy)]
@@ -36,12 +39,13 @@ pub enum Guard {
     Wraps,
     /// It resumes a coroutine.
     Resumes,
+    /// `table.insert`.
+    Insert,
     GetMetatable,
     Pairs,
     Unpack,
-    Load,
-    LoadString,
     Pcall,
+    Xpcall,
     ToNumber,
     ToString,
 }
@@ -56,9 +60,9 @@ impl Guard {
             Guard::GetMetatable => get_metatable,
             Guard::Pairs => pairs,
             Guard::Unpack => unpack,
-            Guard::Load => load,
-            Guard::LoadString => load_string,
+            Guard::Insert => insert,
             Guard::Pcall => pcall,
+            Guard::Xpcall => xpcall,
             Guard::ToNumber => numbers::to_number,
             Guard::ToString => numbers::to_string,
         }
@@ -70,16 +74,17 @@ impl Frame<'_> {
     ///
     /// # Panics
     /// If it is none of Lua's own.
-    pub fn guard(&mut self, guard: Guard) {
+    pub fn guard(&mut self, guard: Guard) -> Pushed {
         let state = self.state();
         let top = self.top();
         // SAFETY: there is a function on top; its address takes the place of the function.
         unsafe {
             let original = ffi::lua_tocfunction(state, top as c_int).expect("a function in C");
             ffi::lua_settop(state, top as c_int - 1);
-            self.push_mark(original as *const c_void);
+            self.push_mark(original as *const c_void)?;
             ffi::lua_pushcclosure(state, guard.function(), 1);
         }
+        Ok(())
     }
 
     /// Replaces `pairs` on top; below it is the `next` that takes care, and `next` below that. All
@@ -93,28 +98,30 @@ impl Frame<'_> {
 
     /// Makes a read-only table of the one on top. What is below it, a table or nothing, is what
     /// scripts see as its metatable, and goes.
-    pub fn protect(&mut self) {
+    pub fn protect(&mut self) -> Pushed {
         let contents = self.top();
-        assert!(contents >= 2 && self.reserve(5), "there is what scripts see as metatable");
-        self.push_table(0, 0);
-        self.push_table(0, 4);
+        assert!(contents >= 2, "there is what scripts see as metatable");
+        self.push_table(0, 0)?;
+        self.push_table(0, 4)?;
         let metatable = self.top();
-        self.push_copy(contents);
-        self.set_field(metatable, "__index");
+        self.push_copy(contents)?;
+        self.set_field(metatable, "__index")?;
+        self.room()?;
         // SAFETY: there is room, and a table at `metatable`.
         unsafe {
             ffi::lua_pushcclosure(self.state(), refuse, 0);
         }
-        self.set_field(metatable, "__newindex");
-        self.push_copy(contents - 1);
-        self.set_field(metatable, "__metatable");
-        self.push_mark((&raw const CONTENTS).cast());
-        self.push_copy(contents);
-        self.set(metatable).expect("an address can be a key");
+        self.set_field(metatable, "__newindex")?;
+        self.push_copy(contents - 1)?;
+        self.set_field(metatable, "__metatable")?;
+        self.push_mark((&raw const CONTENTS).cast())?;
+        self.push_copy(contents)?;
+        self.set(metatable)?;
         // SAFETY: the metatable is on top, the new table below it.
         unsafe { ffi::lua_setmetatable(self.state(), metatable as c_int - 1) };
         self.replace(contents - 1);
         self.truncate(contents - 1);
+        Ok(())
     }
 
     /// Makes the table on top what scripts see as their globals.
@@ -125,25 +132,28 @@ impl Frame<'_> {
     }
 
     /// Has the read-only table of globals show what is in the table at `contents`.
-    pub fn show_globals(&mut self, contents: usize) {
-        self.push_globals();
+    pub fn show_globals(&mut self, contents: usize) -> Pushed {
+        self.push_globals()?;
+        self.room()?;
         // SAFETY: the globals have a metatable since they are read-only.
         let has = unsafe { ffi::lua_getmetatable(self.state(), self.top() as c_int) != 0 };
         assert!(has, "the globals are read-only");
         let metatable = self.top();
-        self.push_copy(contents);
-        self.set_field(metatable, "__index");
-        self.push_mark((&raw const CONTENTS).cast());
-        self.push_copy(contents);
-        self.set(metatable).expect("an address can be a key");
+        self.push_copy(contents)?;
+        self.set_field(metatable, "__index")?;
+        self.push_mark((&raw const CONTENTS).cast())?;
+        self.push_copy(contents)?;
+        self.set(metatable)?;
         self.truncate(metatable - 2);
+        Ok(())
     }
 
     /// Adds the table of globals.
-    pub fn push_globals(&self) {
-        assert!(self.reserve(1), "the stack is nearly empty");
+    pub fn push_globals(&self) -> Pushed {
+        self.room()?;
         // SAFETY: there is room.
-        unsafe { ffi::lua_pushvalue(self.state(), ffi::LUA_GLOBALSINDEX) }
+        unsafe { ffi::lua_pushvalue(self.state(), ffi::LUA_GLOBALSINDEX) };
+        Ok(())
     }
 
     /// Replaces a table and a key, the two on top, by what the table says is there.
@@ -152,16 +162,17 @@ impl Frame<'_> {
     /// What its metatable's function raises.
     pub fn index(&mut self) -> Result<(), Raise> {
         let table = self.top() - 1;
-        if !self.has_metatable(table) {
+        if !self.has_metatable(table)? {
             // SAFETY: there are a table and a key.
             unsafe { ffi::lua_rawget_(self.state(), table as c_int) };
             self.replace(table);
             return Ok(());
         }
+        self.room()?;
         // SAFETY: there is room for a function.
         unsafe { ffi::lua_pushcclosure(self.state(), index, 0) };
         self.insert(table);
-        self.call(2, Some(1), 0)
+        self.call(2, 1, 0)
     }
 
     /// Takes the table on top as the metatable of the value at `index`.
@@ -173,13 +184,15 @@ impl Frame<'_> {
     }
 
     /// Adds the metatable of all strings.
-    pub fn push_string_metatable(&mut self) {
-        self.push_bytes(b"");
+    pub fn push_string_metatable(&mut self) -> Pushed {
+        self.push_bytes(b"")?;
         let text = self.top();
+        self.room()?;
         // SAFETY: the string library gives strings a metatable.
         let has = unsafe { ffi::lua_getmetatable(self.state(), text as c_int) != 0 };
         assert!(has, "strings have a metatable");
         self.replace(text);
+        Ok(())
     }
 }
 
@@ -236,6 +249,16 @@ unsafe extern "C-unwind" fn writes(state: *mut lua_State) -> c_int {
             ffi::lua_error(state);
         }
         original(state, 1)
+    }
+}
+
+unsafe extern "C-unwind" fn insert(state: *mut lua_State) -> c_int {
+    // SAFETY: the interpreter calls it.
+    unsafe {
+        if ffi::lua_gettop(state) == 3 && (ffi::lua_tointeger_(state, 2) as c_int) < POSITION_MIN {
+            return ffi::luaL_argerror(state, 2, c"position out of bounds".as_ptr());
+        }
+        writes(state)
     }
 }
 
@@ -339,119 +362,6 @@ unsafe extern "C-unwind" fn wraps(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Replaces the text at `text` and the name at `name`, the two on top, by a function; false: by
-/// what is wrong with it. Compiled scripts, which could do anything, are refused as text that
-/// begins oddly.
-///
-/// The name stays on the stack meanwhile: the compiler does not see to it that it lives.
-pub(super) unsafe fn compile(state: *mut lua_State, text: c_int, name: c_int) -> bool {
-    // SAFETY: the caller has pushed two strings.
-    unsafe {
-        let mut len = 0;
-        let chunk_name = ffi::lua_tolstring(state, name, ptr::null_mut());
-        ffi::lua_pushstring_(state, chunk_name); // as the compiler sees it: up to a zero
-        let chunk_name = ffi::lua_tolstring(state, -1, ptr::null_mut());
-        let start = ffi::lua_tolstring(state, text - 1, &raw mut len);
-        let is_compiled = len > 0 && *start == ffi::LUA_SIGNATURE[0] as c_char;
-        let status = if is_compiled {
-            let status = ffi::luaL_loadbuffer(state, c"\x01".as_ptr(), 1, chunk_name);
-            let message = ffi::lua_tolstring(state, -1, ptr::null_mut());
-            ffi::luaL_gsub(state, message, c"char(1)".as_ptr(), c"char(27)".as_ptr());
-            ffi::lua_remove(state, -2);
-            status
-        } else {
-            ffi::luaL_loadbuffer(state, start, len, chunk_name)
-        };
-        // Text, name, the name again, result: the last takes the first's place.
-        ffi::lua_replace(state, -4);
-        ffi::lua_settop(state, -3);
-        status == ffi::LUA_OK
-    }
-}
-
-/// What `load` and `loadstring` answer.
-unsafe fn compiled(state: *mut lua_State) -> c_int {
-    // SAFETY: text and name are on top.
-    unsafe {
-        if compile(state, -2, -1) {
-            return 1;
-        }
-        ffi::lua_pushnil(state);
-        ffi::lua_insert(state, -2);
-        2
-    }
-}
-
-unsafe extern "C-unwind" fn load_string(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it.
-    unsafe {
-        ffi::luaL_checklstring(state, 1, ptr::null_mut());
-        if ffi::lua_type(state, 2) <= ffi::LUA_TNIL {
-            ffi::lua_settop(state, 1);
-            ffi::lua_pushvalue(state, 1);
-        } else {
-            ffi::luaL_checklstring(state, 2, ptr::null_mut());
-            ffi::lua_settop(state, 2);
-        }
-        compiled(state)
-    }
-}
-
-/// What `load` answers for the error on top, one of its reader's: nil and a table.
-unsafe fn reader_error(state: *mut lua_State) -> c_int {
-    // SAFETY: the caller is called by the interpreter, and has pushed an error.
-    unsafe {
-        ffi::lua_pushnil(state);
-        ffi::lua_insert(state, -2);
-        if ffi::lua_type(state, -1) == ffi::LUA_TSTRING {
-            ffi::lua_pushstring_(state, c"ERR ".as_ptr());
-            ffi::lua_insert(state, -2);
-            ffi::lua_concat(state, 2);
-            ffi::lua_createtable(state, 0, 1);
-            ffi::lua_insert(state, -2);
-            ffi::lua_setfield(state, -2, c"err".as_ptr());
-        }
-        2
-    }
-}
-
-/// Collects what the function it gets returns, piece by piece.
-unsafe extern "C-unwind" fn load(state: *mut lua_State) -> c_int {
-    // SAFETY: the interpreter calls it. Function, name and text are the first three values.
-    unsafe {
-        ffi::luaL_optlstring(state, 2, c"=(load)".as_ptr(), ptr::null_mut());
-        ffi::luaL_checktype(state, 1, ffi::LUA_TFUNCTION);
-        ffi::lua_settop(state, 2);
-        if ffi::lua_type(state, 2) == ffi::LUA_TNIL {
-            ffi::lua_pushstring_(state, c"=(load)".as_ptr());
-            ffi::lua_replace(state, 2);
-        }
-        ffi::lua_pushstring_(state, c"".as_ptr());
-        loop {
-            ffi::lua_pushvalue(state, 1);
-            let failed = ffi::lua_pcall(state, 0, 1, 0) != ffi::LUA_OK;
-            let kind = ffi::lua_type(state, -1);
-            let is_string = ffi::lua_isstring(state, -1) != 0;
-            let is_end = is_string && ffi::lua_objlen(state, -1) == 0;
-            if !failed && (kind == ffi::LUA_TNIL || is_end) {
-                break;
-            }
-            if failed || !is_string {
-                if !failed {
-                    ffi::luaL_where(state, 1);
-                    ffi::lua_pushstring_(state, c"reader function must return a string".as_ptr());
-                    ffi::lua_concat(state, 2);
-                }
-                return reader_error(state);
-            }
-            ffi::lua_concat(state, 2);
-        }
-        ffi::lua_settop(state, 3);
-        ffi::lua_insert(state, 2);
-        compiled(state)
-    }
-}
-
 /// Of an error that is a table, what it says is returned, if that is a string.
 unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it. The place for the first result is below the function.
@@ -473,6 +383,43 @@ unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
                 }
             }
         }
+        ffi::lua_gettop(state)
+    }
+}
+
+/// Calls the error handler of `xpcall`, unless the thread's stack is nearly used up. A handler runs
+/// on top of the function that failed, and again if it fails itself. Lua counts those calls, but
+/// not that some of its functions take 8 KiB of stack each.
+unsafe extern "C-unwind" fn handles(state: *mut lua_State) -> c_int {
+    // SAFETY: the interpreter calls it with an error; `xpcall` has given it the handler.
+    unsafe {
+        if !Shared::of(state).is_deep() {
+            ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
+            ffi::lua_insert(state, 1);
+            ffi::lua_call(state, 1, 1);
+        }
+        1
+    }
+}
+
+/// Lua's own adds its first result last, when the others may have used up the room on the stack.
+unsafe extern "C-unwind" fn xpcall(state: *mut lua_State) -> c_int {
+    // SAFETY: the interpreter calls it. The values are the first result, the handler and the
+    // function. After an error there are three values again.
+    unsafe {
+        ffi::luaL_checkany(state, 2);
+        ffi::lua_settop(state, 2);
+        if ffi::lua_type(state, 2) == ffi::LUA_TFUNCTION {
+            ffi::lua_pushcclosure(state, handles, 1);
+        }
+        ffi::lua_insert(state, 1);
+        ffi::lua_pushboolean(state, 1);
+        ffi::lua_insert(state, 1);
+        if ffi::lua_pcall(state, 0, ffi::LUA_MULTRET, 2) != ffi::LUA_OK {
+            ffi::lua_pushboolean(state, 0);
+            ffi::lua_replace(state, 1);
+        }
+        ffi::lua_remove(state, 2);
         ffi::lua_gettop(state)
     }
 }

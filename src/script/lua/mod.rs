@@ -8,10 +8,17 @@
 //! read and written without their metatables, and memory is refused only while the interpreter
 //! itself runs (see [`shared`]), whose own functions are made for it. A Rust function returns its
 //! error as a [`Raise`]; it is raised when everything of that function is gone (see [`native`]).
+//!
+//! **Limits** hold by construction: every method that adds a value returns [`Pushed`], which is an
+//! error when the stack is full, the memory limit is reached (see [`memory`]) or the script is to
+//! end. Raising that error needs neither room on the stack nor memory within the limit.
 #![expect(unsafe_code, reason = "the interpreter is a library in C")]
 
+mod builder;
+mod compile;
 mod frame;
 mod guard;
+mod memory;
 mod native;
 mod numbers;
 mod shared;
@@ -19,9 +26,11 @@ mod state;
 mod words;
 mod world;
 
-pub use frame::{Frame, Kind, SETTINGS, Settings};
+pub use builder::Builder;
+pub use frame::{Frame, Kind, Pushed, SETTINGS, Settings};
 pub use guard::Guard;
+pub use memory::Buffer;
 pub use native::{Outcome, Raise};
 pub use shared::Buffers;
-pub use state::{Chunk, Lua};
+pub use state::{BOTTOM_HAS_ROOM, Chunk, Lua};
 pub use words::WordTable;

@@ -28,6 +28,9 @@ pub enum Raise {
 }
 
 impl Raise {
+    /// The memory limit is reached.
+    pub const NO_MEMORY: Raise = Raise::Plain(Cow::Borrowed("not enough memory"));
+
     #[must_use]
     pub fn here(text: impl Into<Cow<'static, str>>) -> Raise {
         Raise::Here(text.into())
@@ -64,10 +67,10 @@ where
     shared.bounded.set(false);
     let left = {
         // SAFETY: as above; the frame is that of this call.
-        let mut frame = unsafe { Frame::new(state, shared) };
+        let mut frame = unsafe { Frame::of_call(state, shared) };
         match function(&mut frame) {
             Ok(results) => Left::Return(results as c_int),
-            Err(raise) => leave(&frame, raise),
+            Err(raise) => leave(&mut frame, raise),
         }
     };
     shared.bounded.set(true);
@@ -87,15 +90,18 @@ where
     }
 }
 
-/// Puts an error's text on the stack.
+/// Replaces all values by an error's text.
 #[cold]
-fn leave(frame: &Frame<'_>, raise: Raise) -> Left {
+fn leave(frame: &mut Frame<'_>, raise: Raise) -> Left {
     let (text, left) = match raise {
         Raise::Top => return Left::Raise,
         Raise::Plain(text) => (text, Left::Raise),
         Raise::Here(text) => (text, Left::Here),
         Raise::Argument(index, text) => (text, Left::Argument(index as c_int)),
     };
-    frame.push_bytes(text.as_bytes());
+    frame.truncate(0);
+    // SAFETY: the stack is empty, so it has the room that Lua leaves a function. The bytes are
+    // copied, and memory is not refused.
+    unsafe { mlua_sys::lua_pushlstring_(frame.state, text.as_ptr().cast(), text.len()) };
     left
 }

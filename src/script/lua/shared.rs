@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use mlua_sys::{lua_State, lua_getallocf};
 
+use super::frame::FIELD_BYTES;
 use crate::resp::{Encoder, OwnedRequest, Proto};
 use crate::script::{Host, Random};
 
@@ -16,6 +17,8 @@ use crate::script::{Host, Random};
 const ALIGN: usize = 16;
 /// How much of the thread's stack nested calls may take.
 const STACK_BYTES_MAX: usize = 1280 * 1024;
+/// Functions in Rust ask whether the script goes on after this much work: about a millisecond.
+pub(super) const STEPS_PER_POLL: usize = 1 << 20;
 
 /// See the module's head.
 pub(super) struct Shared {
@@ -25,6 +28,14 @@ pub(super) struct Shared {
     pub limit: Cell<usize>,
     /// The interpreter itself runs, which can bear that there is no memory.
     pub bounded: Cell<bool>,
+    /// Memory was refused since the latest garbage collection between scripts.
+    pub was_refused: Cell<bool>,
+    /// What was in use after the running script last collected garbage at the limit.
+    pub collected_to: Cell<usize>,
+    /// The size of the latest allocation.
+    pub latest_bytes: Cell<usize>,
+    /// The work that is left until the host is asked whether the script goes on.
+    pub steps_left: Cell<usize>,
     /// Whose script runs.
     pub host: Cell<Option<NonNull<dyn Host>>>,
     /// The protocol whose replies the script wants.
@@ -59,6 +70,27 @@ impl Shared {
         }
     }
 
+    /// Whether `bytes` more are within the limit.
+    #[inline]
+    pub(super) fn fits(&self, bytes: usize) -> bool {
+        self.used.get().saturating_add(bytes) <= self.limit.get()
+    }
+
+    /// Whether to refuse an allocation that exceeds the limit.
+    ///
+    /// Lua 5.1 resizes a table in two allocations: the array part, then the hash part. If only the
+    /// second fails, the table has some keys in both parts, and `next` never reaches its end. So
+    /// a block of the size of a hash part is granted directly after one of the size of an array
+    /// part, provided that the interpreter was within its limit.
+    #[cold]
+    fn refuses(&self, old: usize, new: usize) -> bool {
+        let is_hash_part =
+            old == 0 && new.is_multiple_of(FIELD_BYTES) && (new / FIELD_BYTES).is_power_of_two();
+        let ends_resize = is_hash_part && self.latest_bytes.get().is_power_of_two();
+        self.was_refused.set(true);
+        !(ends_resize && self.fits(0))
+    }
+
     /// Whether calls are nested as deep as the thread's stack bears.
     #[inline]
     pub(super) fn is_deep(&self) -> bool {
@@ -83,10 +115,15 @@ pub(super) unsafe extern "C" fn allocate(
     unsafe {
         let shared = &*shared.cast::<Shared>();
         let old = if block.is_null() { 0 } else { old };
-        let used = shared.used.get() - old + new;
-        if new > old && shared.bounded.get() && used > shared.limit.get() {
+        let used = (shared.used.get() - old).saturating_add(new);
+        if used > shared.limit.get()
+            && new > old
+            && shared.bounded.get()
+            && shared.refuses(old, new)
+        {
             return ptr::null_mut();
         }
+        shared.latest_bytes.set(new);
         let Ok(wanted) = Layout::from_size_align(new, ALIGN) else { return ptr::null_mut() };
         let given = match (old, new) {
             (0, 0) => ptr::null_mut(),

@@ -9,9 +9,7 @@ use mlua_sys as ffi;
 use mlua_sys::{lua_Debug, lua_State};
 
 use super::frame::Frame;
-use super::guard;
-use super::native::Raise;
-use super::shared::{Shared, allocate};
+use super::shared::{STEPS_PER_POLL, Shared, allocate};
 use crate::resp::Proto;
 use crate::script::{Host, KILLED, Random};
 
@@ -25,6 +23,13 @@ const GARBAGE_MIN: usize = 1 << 20;
 /// much more garbage than that, its strings no longer fit the processor's caches.
 const GROWTH: c_int = 200;
 const GROWTH_IF_SMALL: c_int = 280;
+/// Errors that Lua makes outside of any protected call, where a refusal of memory would end the
+/// process. Strings are interned, so Lua needs no memory for a text that is kept.
+const UNPROTECTED_ERRORS: [&str; 3] =
+    ["error in error handling", "C stack overflow", "cannot resume non-suspended coroutine"];
+
+/// Why adding a few values to the frame below all scripts cannot fail.
+pub const BOTTOM_HAS_ROOM: &str = "the bottom frame is nearly empty and has no memory limit";
 
 /// A value that an interpreter keeps: a compiled script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +56,10 @@ impl Lua {
             used: Cell::new(0),
             limit: Cell::new(memory_max),
             bounded: Cell::new(false),
+            was_refused: Cell::new(false),
+            collected_to: Cell::new(0),
+            latest_bytes: Cell::new(0),
+            steps_left: Cell::new(STEPS_PER_POLL),
             host: Cell::new(None),
             proto: Cell::default(),
             random,
@@ -69,13 +78,23 @@ impl Lua {
             ffi::lua_sethook(state, Some(pace), ffi::LUA_MASKCOUNT, PACE);
             state
         };
-        Lua { state, shared, settled: 0 }
+        let mut lua = Lua { state, shared, settled: 0 };
+        for text in UNPROTECTED_ERRORS {
+            lua.frame().push_bytes(text.as_bytes()).expect(BOTTOM_HAS_ROOM);
+            lua.keep();
+        }
+        lua
     }
 
     /// Bytes that the interpreter has.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.shared.used.get()
+    }
+
+    #[must_use]
+    pub fn memory_max(&self) -> usize {
+        self.shared.limit.get()
     }
 
     pub fn set_memory_max(&mut self, bytes: usize) {
@@ -88,21 +107,21 @@ impl Lua {
         unsafe { Frame::new(self.state, &self.shared) }
     }
 
-    /// Compiles a script; `name` is what errors call it. Its text is on top of the stack if it
-    /// cannot be compiled.
+    /// Compiles a script and leaves it on top of the stack; `name` is what errors call it.
     ///
     /// # Errors
-    /// [`Raise::Top`].
-    pub fn compile(&mut self, script: &[u8], name: &str) -> Result<(), Raise> {
-        let frame = self.frame();
-        frame.push_bytes(script);
-        frame.push_bytes(name.as_bytes());
-        let (state, shared) = (self.state, &self.shared);
-        shared.bounded.set(true);
-        // SAFETY: text and name are on top.
-        let done = unsafe { guard::compile(state, -2, -1) };
-        shared.bounded.set(false);
-        if done { Ok(()) } else { Err(Raise::Top) }
+    /// The compiler's text.
+    pub fn compile(&mut self, script: &[u8], name: &str) -> Result<(), Vec<u8>> {
+        let mut frame = self.frame();
+        frame.push_bytes(script).expect(BOTTOM_HAS_ROOM);
+        frame.push_bytes(name.as_bytes()).expect(BOTTOM_HAS_ROOM);
+        if frame.compile().expect(BOTTOM_HAS_ROOM) {
+            return Ok(());
+        }
+        let text = frame.bytes(frame.top()).unwrap_or_default().to_vec();
+        frame.truncate(0);
+        self.tidy_up();
+        Err(text)
     }
 
     /// Keeps the value on top of the stack.
@@ -112,7 +131,9 @@ impl Lua {
 
     pub fn forget(&mut self, chunk: Chunk) {
         // SAFETY: the number is one that `keep` gave.
-        unsafe { ffi::luaL_unref(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) }
+        unsafe { ffi::luaL_unref(self.state, ffi::LUA_REGISTRYINDEX, chunk.0) };
+        // The value may have been most of what was in use.
+        self.settled = 0;
     }
 
     /// Has `work` done with a way to the server.
@@ -132,19 +153,31 @@ impl Lua {
         // SAFETY: this sets a number.
         unsafe { set_growth(self.state, &self.shared) };
         self.shared.proto.set(Proto::Resp2);
+        self.shared.collected_to.set(0);
+        self.shared.steps_left.set(STEPS_PER_POLL);
         let result = work(&mut self.frame());
         self.shared.host.set(None);
         result
     }
 
-    /// Gives garbage back if there may be much.
+    /// Gives garbage back if there may be much, or if it may leave the next script too little
+    /// memory: Lua's own collector does not know the limit.
     pub fn tidy_up(&mut self) {
-        let used = self.memory();
-        if used > GARBAGE_MIN && used / 2 > self.settled {
-            // SAFETY: a collection calls nothing of ours.
-            unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOLLECT, 0) };
-            self.settled = self.memory();
+        let (used, settled) = (self.memory(), self.settled);
+        let is_large = used > GARBAGE_MIN && used / 2 > settled;
+        let tolerated = (self.memory_max().saturating_sub(settled) / 4).max(settled / 16);
+        if is_large || used.saturating_sub(settled) > tolerated || self.shared.was_refused.get() {
+            self.collect_garbage();
         }
+    }
+
+    /// Gives all garbage back.
+    #[cold]
+    pub fn collect_garbage(&mut self) {
+        // SAFETY: a collection calls nothing of ours.
+        unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOLLECT, 0) };
+        self.settled = self.memory();
+        self.shared.was_refused.set(false);
     }
 }
 

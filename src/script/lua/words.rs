@@ -5,8 +5,9 @@ use std::os::raw::c_int;
 
 use mlua_sys as ffi;
 
-use super::frame::Frame;
-use super::state::Chunk;
+use super::frame::{Frame, Pushed};
+use super::native::Raise;
+use super::state::{BOTTOM_HAS_ROOM, Chunk};
 use crate::resp::RawRequest;
 
 /// A table that had more words is not kept.
@@ -23,32 +24,38 @@ pub struct WordTable {
 
 impl WordTable {
     pub fn new(frame: &mut Frame<'_>, globals: Chunk, name: &'static str) -> WordTable {
-        frame.push_chunk(globals);
+        WordTable::add(frame, globals, name).expect(BOTTOM_HAS_ROOM)
+    }
+
+    fn add(frame: &mut Frame<'_>, globals: Chunk, name: &'static str) -> Result<WordTable, Raise> {
+        frame.push_chunk(globals)?;
         let at = frame.top();
-        frame.push_table(0, 0);
-        frame.push_copy(at + 1);
-        frame.set_field(at, name);
+        frame.push_table(0, 0)?;
+        frame.push_copy(at + 1)?;
+        frame.set_field(at, name)?;
         let table = frame.keep();
         frame.truncate(at - 1);
-        WordTable { name, globals, table }
+        Ok(WordTable { name, globals, table })
     }
 
     /// Puts words into the table, and adds it to the frame.
     #[inline]
-    pub fn fill(&self, frame: &mut Frame<'_>, words: RawRequest<'_>) {
-        frame.push_chunk(self.table);
+    pub fn fill(&self, frame: &mut Frame<'_>, words: RawRequest<'_>) -> Pushed {
+        frame.push_chunk(self.table)?;
         for (index, word) in (1..).zip(words.args()) {
-            frame.push_bytes(word);
+            frame.push_bytes(word)?;
             // SAFETY: the table is below the word, and its metatable is not asked.
             unsafe { ffi::lua_rawseti_(frame.state, -2, index) };
         }
+        Ok(())
     }
 
     /// Takes so many words out again. If the script has left something of its own there, the next
     /// one gets another table. Empties the frame.
     #[inline]
     pub fn clear(&mut self, frame: &mut Frame<'_>, count: usize) {
-        assert!(frame.reserve(3), "the script has ended");
+        frame.truncate(0);
+        assert!(frame.reserve(3), "{BOTTOM_HAS_ROOM}");
         let state = frame.state;
         // SAFETY: there is room for the table, a key and a value. Its metatable is not asked.
         let is_clean = count <= KEPT_MAX

@@ -6,36 +6,45 @@ use std::os::raw::c_int;
 
 use mlua_sys as ffi;
 
-use super::frame::Frame;
+use super::frame::{Frame, Pushed};
 use super::native::Raise;
-use super::shared::Buffers;
+use super::shared::{Buffers, STEPS_PER_POLL};
 use crate::resp::Proto;
 use crate::script::{Host, KILLED, Random};
 
+/// The room on the stack that Lua needs to format a location.
+const LOCATION_VALUES: usize = 8;
+
 impl Frame<'_> {
-    /// Calls a function that lies below its `arguments`; these are replaced by at most `results`
-    /// values, or all. An error is left on top. `handler`, if not 0, is a function that is handed
-    /// an error where it happens.
+    /// Calls a function that lies below its `arguments`; these are replaced by `results` values,
+    /// one at most. An error is left on top. `handler`, if not 0, is a function that is handed an
+    /// error where it happens.
     ///
     /// # Errors
-    /// [`Raise::Top`].
-    pub fn call(
-        &mut self,
-        arguments: usize,
-        results: Option<usize>,
-        handler: usize,
-    ) -> Result<(), Raise> {
-        assert!(arguments < self.top(), "the function is below its arguments");
+    /// [`Raise::Top`], or that calls are nested too deep.
+    pub fn call(&mut self, arguments: usize, results: usize, handler: usize) -> Result<(), Raise> {
+        assert!(arguments < self.top() && results <= 1, "the result takes the function's place");
         if self.shared.is_deep() {
             return Err(Raise::here("C stack overflow"));
         }
-        let results = results.map_or(ffi::LUA_MULTRET, |results| results as c_int);
+        let [arguments, results, handler] = [arguments, results, handler].map(|it| it as c_int);
         self.shared.bounded.set(true);
         // SAFETY: function and arguments are there. Errors end here.
-        let status =
-            unsafe { ffi::lua_pcall(self.state, arguments as c_int, results, handler as c_int) };
+        let status = unsafe { ffi::lua_pcall(self.state, arguments, results, handler) };
         self.shared.bounded.set(false);
         if status == ffi::LUA_OK { Ok(()) } else { Err(Raise::Top) }
+    }
+
+    /// Adds a text behind the place in the script that called the running function.
+    pub fn push_located(&mut self, text: &[u8]) -> Pushed {
+        self.make_room(LOCATION_VALUES, "location")?;
+        self.room()?;
+        // SAFETY: there is room, and memory is not refused.
+        unsafe { ffi::luaL_where(self.state, 1) };
+        let top = self.top();
+        self.push_bytes(&[self.text(top), text].concat())?;
+        self.replace(top);
+        Ok(())
     }
 
     /// File and line where the function `level` calls up is; `None` where there is none. The second
@@ -65,27 +74,32 @@ impl Frame<'_> {
         unsafe { self.shared.host.get().expect("a script is running").as_mut() }
     }
 
-    /// To be asked now and then by what takes long.
+    /// Counts work that Lua's instruction hook does not see; a step takes about a nanosecond. After
+    /// [`STEPS_PER_POLL`] steps of all calls, the host is asked whether the script goes on.
     ///
     /// # Errors
     /// If the script is to end.
-    pub fn go_on(&self) -> Result<(), Raise> {
+    #[inline]
+    pub fn spend(&self, steps: usize) -> Result<(), Raise> {
+        let Some(left) = self.shared.steps_left.get().checked_sub(steps) else {
+            return self.poll();
+        };
+        self.shared.steps_left.set(left);
+        Ok(())
+    }
+
+    #[cold]
+    fn poll(&self) -> Result<(), Raise> {
         // SAFETY: as in `host`, whose result borrows the frame as a whole.
         let goes_on =
             self.shared.host.get().is_none_or(|mut host| unsafe { host.as_mut().goes_on() });
-        if !goes_on { Err(Raise::Plain(KILLED.into())) } else { Ok(()) }
-    }
-
-    /// Whether the interpreter could have so many bytes more; for what is built outside of it.
-    ///
-    /// # Errors
-    /// If not.
-    #[inline]
-    pub fn afford(&self, bytes: usize) -> Result<(), Raise> {
-        match self.shared.used.get().saturating_add(bytes) > self.shared.limit.get() {
-            true => Err(Raise::Plain("not enough memory".into())),
-            false => Ok(()),
+        if !goes_on {
+            // A protected call may catch the error, so the next step raises it again.
+            self.shared.steps_left.set(0);
+            return Err(Raise::Plain(KILLED.into()));
         }
+        self.shared.steps_left.set(STEPS_PER_POLL);
+        Ok(())
     }
 
     /// Whether calls are nested as deep as they may be.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::script::kill_form;
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::resp::{Encoder, OwnedRequest};
-use crate::script::{Audience, Host, Importance, Libraries};
+use crate::script::{Audience, Change, Host, Importance, Libraries, Origin, Policy};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Server;
 use crate::state::functions::Sources;
@@ -56,7 +56,7 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// For what is known to load: it takes as long as it does.
+    /// For what is known to load: neither its time nor `script-memory-max` refuses it.
     #[must_use]
     pub fn patient() -> Loader {
         Loader { until: None, is_late: false }
@@ -71,10 +71,19 @@ impl Loader {
         }
     }
 
-    /// The error, or that it took too long.
-    pub(super) fn judge<T>(&self, result: CmdResult<T>) -> CmdResult<T> {
+    /// Adds a library to a change, and returns its name.
+    pub(super) fn add(mut self, change: &mut Change<'_>, code: &[u8]) -> CmdResult<Vec<u8>> {
+        let origin = if self.until.is_some() { Origin::Client } else { Origin::Trusted };
         let late = "ERR Error registering functions: ERR FUNCTION LOAD timeout";
+        let result = change.add(code, origin, &mut self);
         result.map_err(|error| if self.is_late { CmdError::text(late) } else { error })
+    }
+
+    /// Loads and installs one library, and returns its name.
+    fn load(self, libraries: &mut Libraries, code: &[u8], replaces: bool) -> CmdResult<Vec<u8>> {
+        let mut change = libraries.change(if replaces { Policy::Replace } else { Policy::Append });
+        let name = self.add(&mut change, code)?;
+        change.commit().map(|()| name)
     }
 }
 
@@ -104,21 +113,14 @@ impl Host for Loader {
 pub fn install(server: &Server, sources: &Sources, merges: bool) {
     let mut libraries = server.functions.lock(server.settings.load().script_memory_max);
     if !merges {
-        forget_all(&mut libraries);
+        libraries.flush();
     }
     for source in sources {
-        if let Err(error) = libraries.load(source, merges, &mut Loader::patient()) {
+        if let Err(error) = Loader::patient().load(&mut libraries, source, merges) {
             tracing::error!(%error, "a library of functions does not load");
         }
     }
     server.functions.publish(&libraries);
-}
-
-pub(super) fn forget_all(libraries: &mut Libraries) {
-    let names: Vec<Vec<u8>> = libraries.all().map(|library| library.name.clone()).collect();
-    for name in names {
-        libraries.delete(&name);
-    }
 }
 
 pub const FUNCTION_LOAD: Command = Command::new(
@@ -146,9 +148,7 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let code = args.bytes()?;
     let functions = &cx.server.functions;
     let mut libraries = functions.lock(cx.settings.script_memory_max);
-    let mut loader = Loader::of(cx);
-    let loaded = libraries.load(code, replaces, &mut loader);
-    let name = loader.judge(loaded)?;
+    let name = Loader::of(cx).load(&mut libraries, code, replaces)?;
     functions.publish(&libraries);
     cx.effects.changes += 1;
     cx.out.bulk(&name);
@@ -196,7 +196,7 @@ fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(CmdError::text("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
     }
     let mut libraries = cx.server.functions.lock(cx.settings.script_memory_max);
-    forget_all(&mut libraries);
+    libraries.flush();
     cx.server.functions.publish(&libraries);
     cx.effects.changes += 1;
     Ok(Reply::Ok)

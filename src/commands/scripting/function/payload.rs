@@ -1,9 +1,9 @@
 //! FUNCTION DUMP and RESTORE: all libraries in one payload.
 
-use super::{BASE, CHANGE, Loader, forget_all};
+use super::{BASE, CHANGE, Loader};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::persist::rdb::functions::{self, PayloadError};
-use crate::script::Libraries;
+use crate::script::Policy;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags};
 
 pub const FUNCTION_DUMP: Command = Command::new(
@@ -45,14 +45,6 @@ pub const FUNCTION_RESTORE: Command = Command::new(
     restore,
 );
 
-/// What becomes of libraries that are there.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Policy {
-    Flush,
-    Append,
-    Replace,
-}
-
 fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let payload = args.bytes()?;
     let policy = match args.token().as_ref().map(|policy| policy.upper()) {
@@ -75,36 +67,13 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     })?;
     let functions = &cx.server.functions;
     let mut libraries = functions.lock(cx.settings.script_memory_max);
-    let before = functions.sources();
-    if policy == Policy::Flush {
-        forget_all(&mut libraries);
+    let mut change = libraries.change(policy);
+    for source in &sources {
+        Loader::of(cx).add(&mut change, source).map_err(|error| restored(&error))?;
     }
-    let result = load_all(cx, &mut libraries, &sources, policy);
-    if result.is_err() {
-        // All or nothing.
-        forget_all(&mut libraries);
-        for source in before.iter() {
-            let loaded = libraries.load(source, false, &mut Loader::patient());
-            loaded.expect("it has been loaded before");
-        }
-        return result;
-    }
+    change.commit()?;
     functions.publish(&libraries);
     cx.effects.changes += 1;
-    result
-}
-
-fn load_all(
-    cx: &Ctx<'_>,
-    libraries: &mut Libraries,
-    sources: &[Vec<u8>],
-    policy: Policy,
-) -> CmdResult<Reply> {
-    for source in sources {
-        let mut loader = Loader::of(cx);
-        let result = libraries.load(source, policy == Policy::Replace, &mut loader);
-        loader.judge(result).map_err(|error| restored(&error))?;
-    }
     Ok(Reply::Ok)
 }
 

@@ -1,21 +1,20 @@
 //! Reading JSON.
 
 use super::{number, setting};
-use crate::script::lua::{Frame, Outcome, Raise, SETTINGS};
+use crate::script::lua::{Builder, Frame, Outcome, Pushed, Raise, SETTINGS};
 
 pub(super) fn decode(frame: &mut Frame<'_>) -> Outcome {
     if frame.top() != 1 {
         return Err(Raise::argument(1, "expected 1 argument"));
     }
-    frame.check_string(1)?;
-    let text = frame.text(1).to_vec();
+    let ([text], mut frame) = frame.split_texts()?;
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
         return Err(Raise::here("JSON parser does not support UTF-16 or UTF-32"));
     }
     let settings = frame.settings().get();
-    let mut parser = Parser { text: &text, at: 0, depth: 0, settings };
+    let mut parser = Parser { text, at: 0, depth: 0, settings };
     let token = parser.next();
-    parser.value(frame, token)?;
+    parser.value(&mut frame, token)?;
     match parser.next() {
         (_, Token::End) => Ok(1),
         token => Err(unexpected("the end", &token)),
@@ -192,24 +191,27 @@ impl Parser<'_> {
     }
 
     /// Adds the value that begins with a token.
-    fn value(&mut self, frame: &mut Frame<'_>, token: Placed) -> Result<(), Raise> {
-        match token.1 {
-            Token::String(text) => frame.push_bytes(&text),
-            Token::Number(value) => frame.push_number(value),
-            Token::Boolean(value) => frame.push_bool(value),
+    ///
+    /// This function, `object` and `array` recurse. They leave all other work to functions that do
+    /// not, so that 1,000 levels fit the thread's stack in unoptimized builds, too.
+    fn value(&mut self, frame: &mut Builder<'_, '_>, token: Placed) -> Pushed {
+        match &token.1 {
+            Token::String(text) => frame.push_bytes(text),
+            Token::Number(value) => frame.push_number(*value),
+            Token::Boolean(value) => frame.push_bool(*value),
             Token::Null => frame.push_null(),
-            Token::ObjectBegin => self.object(frame)?,
-            Token::ArrayBegin => self.array(frame)?,
-            _ => return Err(unexpected("value", &token)),
+            Token::ObjectBegin => self.object(frame),
+            Token::ArrayBegin => self.array(frame),
+            _ => Err(unexpected("value", &token)),
         }
-        Ok(())
     }
 
-    fn descend(&mut self, frame: &Frame<'_>) -> Result<(), Raise> {
+    /// Adds the table for an object or array.
+    fn descend(&mut self, frame: &Frame<'_>) -> Pushed {
         self.depth += 1;
         let fits = self.depth <= self.settings[setting::DECODE_DEPTH];
         if fits && frame.reserve(4) && !frame.is_deep() {
-            return Ok(());
+            return frame.push_table(0, 0);
         }
         Err(Raise::here(format!(
             "Found too many nested data structures ({}) at character {}",
@@ -217,52 +219,53 @@ impl Parser<'_> {
         )))
     }
 
-    fn object(&mut self, frame: &mut Frame<'_>) -> Result<(), Raise> {
+    fn object(&mut self, frame: &mut Builder<'_, '_>) -> Pushed {
         self.descend(frame)?;
-        frame.push_table(0, 0);
-        let table = frame.top();
-        let mut token = self.next();
-        if !matches!(token.1, Token::ObjectEnd) {
-            loop {
-                let Token::String(key) = &token.1 else {
-                    return Err(unexpected("object key string", &token));
-                };
-                frame.push_bytes(key);
-                match self.next() {
-                    (_, Token::Colon) => {}
-                    token => return Err(unexpected("colon", &token)),
-                }
-                let value = self.next();
-                self.value(frame, value)?;
-                frame.set(table)?;
-                match self.next() {
-                    (_, Token::ObjectEnd) => break,
-                    (_, Token::Comma) => token = self.next(),
-                    token => return Err(unexpected("comma or object end", &token)),
-                }
-            }
+        let (table, mut is_first) = (frame.top(), true);
+        while let Some(token) = self.next_field(frame, std::mem::take(&mut is_first))? {
+            self.value(frame, token).and_then(|()| frame.set(table))?;
         }
         self.depth -= 1;
         Ok(())
     }
 
-    fn array(&mut self, frame: &mut Frame<'_>) -> Result<(), Raise> {
+    /// Adds the next key of an object, and returns the first token of its value.
+    fn next_field(&mut self, frame: &Frame<'_>, is_first: bool) -> Result<Option<Placed>, Raise> {
+        let token = match self.next() {
+            (_, Token::ObjectEnd) => return Ok(None),
+            token if is_first => token,
+            (_, Token::Comma) => self.next(),
+            token => return Err(unexpected("comma or object end", &token)),
+        };
+        let Token::String(key) = &token.1 else {
+            return Err(unexpected("object key string", &token));
+        };
+        frame.push_bytes(key)?;
+        match self.next() {
+            (_, Token::Colon) => Ok(Some(self.next())),
+            token => Err(unexpected("colon", &token)),
+        }
+    }
+
+    fn array(&mut self, frame: &mut Builder<'_, '_>) -> Pushed {
         self.descend(frame)?;
-        frame.push_table(0, 0);
-        let table = frame.top();
-        let mut token = self.next();
-        if !matches!(token.1, Token::ArrayEnd) {
-            for index in 1.. {
-                self.value(frame, token)?;
-                frame.set_element(table, index);
-                match self.next() {
-                    (_, Token::ArrayEnd) => break,
-                    (_, Token::Comma) => token = self.next(),
-                    token => return Err(unexpected("comma or array end", &token)),
-                }
-            }
+        let (table, mut len) = (frame.top(), 0);
+        while let Some(token) = self.next_element(len == 0)? {
+            len += 1;
+            self.value(frame, token).and_then(|()| frame.set_element(table, len))?;
         }
         self.depth -= 1;
         Ok(())
+    }
+
+    /// The first token of the next element of an array.
+    #[inline]
+    fn next_element(&mut self, is_first: bool) -> Result<Option<Placed>, Raise> {
+        match self.next() {
+            (_, Token::ArrayEnd) => Ok(None),
+            token if is_first => Ok(Some(token)),
+            (_, Token::Comma) => Ok(Some(self.next())),
+            token => Err(unexpected("comma or array end", &token)),
+        }
     }
 }

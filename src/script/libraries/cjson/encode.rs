@@ -2,73 +2,72 @@
 
 use super::setting;
 use crate::base::number::format_significant;
-use crate::script::lua::{Frame, Kind, Outcome, Raise, SETTINGS};
+use crate::script::lua::{Buffer, Frame, Kind, Outcome, Pushed, Raise, SETTINGS};
 
 pub(super) fn encode(frame: &mut Frame<'_>) -> Outcome {
     if frame.top() != 1 {
         return Err(Raise::argument(1, "expected 1 argument"));
     }
     let settings = frame.settings().get();
-    let mut writer = Writer { settings, out: Vec::new() };
+    let mut writer = Writer { settings, out: frame.buffer() };
     writer.value(frame, 0)?;
-    frame.push_bytes(&writer.out);
+    frame.push_buffer(writer.out)?;
     Ok(1)
 }
 
-struct Writer {
+struct Writer<'lua> {
     settings: [i32; SETTINGS],
-    out: Vec<u8>,
+    out: Buffer<'lua>,
 }
 
 fn unfit(type_name: &str, reason: &str) -> Raise {
     Raise::here(format!("Cannot serialise {type_name}: {reason}"))
 }
 
-impl Writer {
+impl Writer<'_> {
     /// Writes the value on top, which stays.
     fn value(&mut self, frame: &mut Frame<'_>, depth: i32) -> Result<(), Raise> {
         let value = frame.top();
         match frame.kind(value) {
             Kind::String => self.string(frame.text(value)),
-            Kind::Number => self.number(frame.number(value).unwrap_or_default())?,
+            Kind::Number => self.number(frame.number(value).unwrap_or_default()),
             Kind::Boolean => self.word(if frame.truth(value) { "true" } else { "false" }),
-            Kind::Table => self.table(frame, depth + 1)?,
+            Kind::Table => self.table(frame, depth + 1),
             Kind::Nil | Kind::Address => self.word("null"),
-            _ => return Err(unfit(frame.type_name(value), "type not supported")),
+            _ => Err(unfit(frame.type_name(value), "type not supported")),
         }
-        frame.afford(self.out.len())
     }
 
-    fn word(&mut self, word: &str) {
-        self.out.extend_from_slice(word.as_bytes());
+    fn word(&mut self, word: &str) -> Pushed {
+        self.out.extend(word.as_bytes())
     }
 
-    fn string(&mut self, text: &[u8]) {
-        self.out.reserve(text.len() + 2);
-        self.out.push(b'"');
+    fn string(&mut self, text: &[u8]) -> Pushed {
+        self.out.room(text.len() + 2)?.reserve(text.len() + 2);
+        self.out.extend(b"\"")?;
         let mut rest = text;
         while let Some(at) = rest.iter().position(|&byte| is_escaped(byte)) {
-            self.out.extend_from_slice(&rest[..at]);
+            self.out.extend(&rest[..at])?;
             match rest[at] {
-                byte @ (b'"' | b'\\' | b'/') => self.out.extend([b'\\', byte]),
-                b'\x08' => self.word("\\b"),
-                b'\t' => self.word("\\t"),
-                b'\n' => self.word("\\n"),
-                b'\x0c' => self.word("\\f"),
-                b'\r' => self.word("\\r"),
-                byte => self.word(&format!("\\u{byte:04x}")),
+                byte @ (b'"' | b'\\' | b'/') => self.out.extend(&[b'\\', byte])?,
+                b'\x08' => self.word("\\b")?,
+                b'\t' => self.word("\\t")?,
+                b'\n' => self.word("\\n")?,
+                b'\x0c' => self.word("\\f")?,
+                b'\r' => self.word("\\r")?,
+                byte => self.word(&format!("\\u{byte:04x}"))?,
             }
             rest = &rest[at + 1..];
         }
-        self.out.extend_from_slice(rest);
-        self.out.push(b'"');
+        self.out.extend(rest)?;
+        self.out.extend(b"\"")
     }
 
     fn number(&mut self, number: f64) -> Result<(), Raise> {
         let text = match (self.settings[setting::ENCODE_INVALID], number) {
             (_, number) if number.is_finite() => {
                 let digits = self.settings[setting::PRECISION] as usize;
-                self.out.extend_from_slice(&format_significant(number, digits));
+                self.out.extend(&format_significant(number, digits))?;
                 return Ok(());
             }
             (0, _) => return Err(unfit("number", "must not be NaN or Inf")),
@@ -82,7 +81,7 @@ impl Writer {
             }
             _ => "null",
         };
-        self.word(text);
+        self.word(text)?;
         Ok(())
     }
 
@@ -102,8 +101,8 @@ impl Writer {
     fn elements(&self, frame: &mut Frame<'_>) -> Result<Option<i64>, Raise> {
         let table = frame.top();
         let (mut count, mut largest) = (0_i64, 0_i64);
-        frame.push_nil();
-        while frame.next(table) {
+        frame.push_nil()?;
+        while frame.next(table)? {
             let key = table + 1;
             let number = frame.number(key).filter(|_| frame.kind(key) == Kind::Number);
             match number.filter(|number| number.floor() == *number && *number >= 1.0) {
@@ -129,46 +128,46 @@ impl Writer {
 
     fn array(&mut self, frame: &mut Frame<'_>, elements: i64, depth: i32) -> Result<(), Raise> {
         let table = frame.top();
-        self.out.push(b'[');
+        self.out.extend(b"[")?;
         for index in 1..=elements as usize {
             if index > 1 {
-                self.out.push(b',');
+                self.out.extend(b",")?;
             }
-            frame.push_element(table, index);
+            frame.push_element(table, index)?;
             self.value(frame, depth)?;
             frame.truncate(table);
         }
-        self.out.push(b']');
+        self.out.extend(b"]")?;
         Ok(())
     }
 
     fn object(&mut self, frame: &mut Frame<'_>, depth: i32) -> Result<(), Raise> {
         let table = frame.top();
-        self.out.push(b'{');
+        self.out.extend(b"{")?;
         let mut is_first = true;
-        frame.push_nil();
-        while frame.next(table) {
+        frame.push_nil()?;
+        while frame.next(table)? {
             if !std::mem::take(&mut is_first) {
-                self.out.push(b',');
+                self.out.extend(b",")?;
             }
             let key = table + 1;
             match frame.kind(key) {
-                Kind::String => self.string(frame.text(key)),
+                Kind::String => self.string(frame.text(key))?,
                 Kind::Number => {
-                    self.out.push(b'"');
+                    self.out.extend(b"\"")?;
                     self.number(frame.number(key).unwrap_or_default())?;
-                    self.out.push(b'"');
+                    self.out.extend(b"\"")?;
                 }
                 _ => {
                     let reason = "table key must be a number or string";
                     return Err(unfit(frame.type_name(key), reason));
                 }
             }
-            self.out.push(b':');
+            self.out.extend(b":")?;
             self.value(frame, depth)?;
             frame.truncate(key);
         }
-        self.out.push(b'}');
+        self.out.extend(b"}")?;
         Ok(())
     }
 }

@@ -7,7 +7,8 @@ mod number;
 use std::cell::Cell;
 
 use super::change;
-use crate::script::lua::{Frame, Kind, Outcome, Raise, SETTINGS};
+use crate::script::arguments::excerpt;
+use crate::script::lua::{Frame, Kind, Outcome, Pushed, Raise, SETTINGS};
 
 /// Which number of the settings is what.
 mod setting {
@@ -26,46 +27,47 @@ const DEFAULTS: [i32; SETTINGS] = [0, 2, 10, 1000, 1000, 14, 1, 0, 1, 0, 0, 0];
 const PRECISION_MAX: i32 = 14;
 
 /// Adds a table of the library with settings of its own.
-pub fn push(frame: &mut Frame<'_>) {
-    frame.push_settings(DEFAULTS);
+pub fn push(frame: &mut Frame<'_>) -> Pushed {
+    frame.push_settings(DEFAULTS)?;
     let settings = frame.top();
-    frame.push_table(0, 16);
+    frame.push_table(0, 16)?;
     let table = frame.top();
-    bind(frame, "encode", encode::encode);
-    bind(frame, "decode", decode::decode);
+    bind(frame, "encode", encode::encode)?;
+    bind(frame, "decode", decode::decode)?;
     bind(frame, "encode_sparse_array", |frame| {
         allow_arguments(frame, 3)?;
         choose(frame, 1, setting::SPARSE_CONVERT, &[])?;
         set_number(frame, 2, setting::SPARSE_RATIO, 0, i32::MAX)?;
         set_number(frame, 3, setting::SPARSE_SAFE, 0, i32::MAX)?;
         Ok(3)
-    });
-    bind(frame, "encode_max_depth", |f| number(f, setting::ENCODE_DEPTH, i32::MAX));
-    bind(frame, "decode_max_depth", |f| number(f, setting::DECODE_DEPTH, i32::MAX));
-    bind(frame, "encode_number_precision", |f| number(f, setting::PRECISION, PRECISION_MAX));
-    bind(frame, "encode_keep_buffer", |f| choice(f, setting::KEEP_BUFFER, &[]));
+    })?;
+    bind(frame, "encode_max_depth", |f| number(f, setting::ENCODE_DEPTH, i32::MAX))?;
+    bind(frame, "decode_max_depth", |f| number(f, setting::DECODE_DEPTH, i32::MAX))?;
+    bind(frame, "encode_number_precision", |f| number(f, setting::PRECISION, PRECISION_MAX))?;
+    bind(frame, "encode_keep_buffer", |f| choice(f, setting::KEEP_BUFFER, &[]))?;
     bind(frame, "encode_invalid_numbers", |f| {
         choice(f, setting::ENCODE_INVALID, &["off", "on", "null"])
-    });
-    bind(frame, "decode_invalid_numbers", |f| choice(f, setting::DECODE_INVALID, &["off", "on"]));
+    })?;
+    bind(frame, "decode_invalid_numbers", |f| choice(f, setting::DECODE_INVALID, &["off", "on"]))?;
     frame.define(table, "new", |frame| {
-        push(frame);
+        push(frame)?;
         Ok(1)
-    });
-    frame.push_null();
-    frame.set_field(table, "null");
-    frame.describe(table, &[("_NAME", "cjson"), ("_VERSION", "2.1.0")]);
+    })?;
+    frame.push_null()?;
+    frame.set_field(table, "null")?;
+    frame.describe(table, &[("_NAME", "cjson"), ("_VERSION", "2.1.0")])?;
     frame.replace(settings);
+    Ok(())
 }
 
 /// Sets a function of the table on top, which has the settings below.
-fn bind<F>(frame: &mut Frame<'_>, name: &str, function: F)
+fn bind<F>(frame: &mut Frame<'_>, name: &str, function: F) -> Pushed
 where
     F: Fn(&mut Frame<'_>) -> Outcome + Copy,
 {
     let table = frame.top();
-    frame.push_bound(function, table - 1);
-    frame.set_field(table, name);
+    frame.push_bound(function, table - 1)?;
+    frame.set_field(table, name)
 }
 
 /// Refuses more arguments than these, and adds those that are missing.
@@ -74,7 +76,7 @@ fn allow_arguments(frame: &mut Frame<'_>, most: usize) -> Result<(), Raise> {
         return Err(Raise::argument(most + 1, "found too many arguments"));
     }
     while frame.top() < most {
-        frame.push_nil();
+        frame.push_nil()?;
     }
     Ok(())
 }
@@ -107,7 +109,7 @@ fn set_number(
         }
         change(frame.settings(), index, value);
     }
-    frame.push_number(f64::from(frame.settings().get()[index]));
+    frame.push_number(f64::from(frame.settings().get()[index]))?;
     Ok(())
 }
 
@@ -127,15 +129,15 @@ fn choose(
             let word = frame.text(argument);
             let chosen = words.iter().position(|known| known.as_bytes() == word);
             let chosen = chosen.ok_or_else(|| {
-                let word = String::from_utf8_lossy(word);
+                let word = excerpt(word);
                 Raise::argument(argument, format!("invalid option '{word}'"))
             })?;
             change(frame.settings(), index, chosen as i32);
         }
     }
     match Cell::get(frame.settings())[index] {
-        value @ 0..=1 => frame.push_bool(value == 1),
-        value => frame.push_bytes(words[value as usize].as_bytes()),
+        value @ 0..=1 => frame.push_bool(value == 1)?,
+        value => frame.push_bytes(words[value as usize].as_bytes())?,
     }
     Ok(())
 }

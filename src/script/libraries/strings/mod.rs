@@ -4,17 +4,17 @@
 mod pattern;
 
 use super::change;
-use crate::script::lua::{Frame, Kind, Outcome, Raise, SETTINGS};
+use crate::script::lua::{Buffer, Frame, Kind, Outcome, Pushed, Raise, SETTINGS};
 use pattern::{Capture, Matcher};
 
 /// Replaces functions of the library at `table`.
-pub fn amend(frame: &mut Frame<'_>, table: usize) {
-    frame.define(table, "find", |frame| search(frame, true));
-    frame.define(table, "match", |frame| search(frame, false));
-    frame.define(table, "gmatch", each_match);
-    frame.define(table, "gfind", each_match);
-    frame.define(table, "gsub", substitute);
-    frame.define(table, "rep", repeat);
+pub fn amend(frame: &mut Frame<'_>, table: usize) -> Pushed {
+    frame.define(table, "find", |frame| search(frame, true))?;
+    frame.define(table, "match", |frame| search(frame, false))?;
+    frame.define(table, "gmatch", each_match)?;
+    frame.define(table, "gfind", each_match)?;
+    frame.define(table, "gsub", substitute)?;
+    frame.define(table, "rep", repeat)
 }
 
 /// Bytes that mean something in a pattern.
@@ -25,7 +25,7 @@ fn up_to_zero(pattern: &[u8]) -> &[u8] {
     pattern.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-fn check_strings(frame: &mut Frame<'_>) -> Result<(), Raise> {
+fn check_strings(frame: &Frame<'_>) -> Result<(), Raise> {
     frame.check_string(1)?;
     frame.check_string(2)
 }
@@ -40,10 +40,10 @@ fn search(frame: &mut Frame<'_>, finds: bool) -> Outcome {
     let first = (first.max(1) as usize - 1).min(text.len());
     let letters = up_to_zero(pattern);
     if is_plain || (finds && !letters.iter().any(|byte| SPECIAL.contains(byte))) {
-        return match position(&text[first..], pattern) {
+        return match position(frame, &text[first..], pattern)? {
             Some(at) => {
-                frame.push_number((first + at + 1) as f64);
-                frame.push_number((first + at + pattern.len()) as f64);
+                frame.push_number((first + at + 1) as f64)?;
+                frame.push_number((first + at + pattern.len()) as f64)?;
                 Ok(2)
             }
             None => nothing(frame),
@@ -59,8 +59,8 @@ fn search(frame: &mut Frame<'_>, finds: bool) -> Outcome {
             if !finds {
                 return push_captures(frame, text, matcher.captures(), Some((at, end)));
             }
-            frame.push_number(at as f64 + 1.0);
-            frame.push_number(end as f64);
+            frame.push_number(at as f64 + 1.0)?;
+            frame.push_number(end as f64)?;
             return Ok(2 + push_captures(frame, text, matcher.captures(), None)?);
         }
         if is_anchored {
@@ -71,20 +71,22 @@ fn search(frame: &mut Frame<'_>, finds: bool) -> Outcome {
 }
 
 fn nothing(frame: &Frame<'_>) -> Outcome {
-    frame.push_nil();
+    frame.push_nil()?;
     Ok(1)
 }
 
-fn position(text: &[u8], part: &[u8]) -> Option<usize> {
-    let Some((&first, rest)) = part.split_first() else { return Some(0) };
+fn position(frame: &Frame<'_>, text: &[u8], part: &[u8]) -> Result<Option<usize>, Raise> {
+    let Some((&first, rest)) = part.split_first() else { return Ok(Some(0)) };
     let mut from = 0;
-    loop {
-        let at = from + text[from..].iter().position(|&byte| byte == first)?;
+    while let Some(skipped) = text[from..].iter().position(|&byte| byte == first) {
+        let at = from + skipped;
         if text[at + 1..].starts_with(rest) {
-            return Some(at);
+            return Ok(Some(at));
         }
+        frame.spend(skipped + 1 + rest.len() / 16)?;
         from = at + 1;
     }
+    Ok(None)
 }
 
 /// Adds what was captured, or the whole match if nothing was.
@@ -96,7 +98,7 @@ fn push_captures(
 ) -> Outcome {
     frame.make_room(captures.len() + 1, "too many captures")?;
     if let ([], Some((start, end))) = (captures, whole) {
-        frame.push_bytes(&text[start..end]);
+        frame.push_bytes(&text[start..end])?;
         return Ok(1);
     }
     for &capture in captures {
@@ -108,8 +110,8 @@ fn push_captures(
 fn push_capture(frame: &Frame<'_>, text: &[u8], capture: Capture) -> Result<(), Raise> {
     match capture {
         Capture::Open { .. } => return Err(Raise::here("unfinished capture")),
-        Capture::Position(at) => frame.push_number(at as f64 + 1.0),
-        Capture::Text { start, end } => frame.push_bytes(&text[start..end]),
+        Capture::Position(at) => frame.push_number(at as f64 + 1.0)?,
+        Capture::Text { start, end } => frame.push_bytes(&text[start..end])?,
     }
     Ok(())
 }
@@ -118,7 +120,7 @@ fn push_capture(frame: &Frame<'_>, text: &[u8], capture: Capture) -> Result<(), 
 fn each_match(frame: &mut Frame<'_>) -> Outcome {
     check_strings(frame)?;
     frame.truncate(2);
-    frame.push_settings([0; SETTINGS]);
+    frame.push_settings([0; SETTINGS])?;
     frame.insert(1);
     frame.bind(next_match, 3);
     Ok(1)
@@ -127,8 +129,8 @@ fn each_match(frame: &mut Frame<'_>) -> Outcome {
 /// How far the search has come is in the first two settings.
 fn next_match(frame: &mut Frame<'_>) -> Outcome {
     frame.truncate(0);
-    frame.push_bound_value(2);
-    frame.push_bound_value(3);
+    frame.push_bound_value(2)?;
+    frame.push_bound_value(3)?;
     let [low, high, ..] = frame.settings().get();
     let from = (i64::from(high) << 31 | i64::from(low)) as usize;
     let text = frame.text(1);
@@ -162,10 +164,11 @@ fn substitute(frame: &mut Frame<'_>) -> Outcome {
     let len = frame.text(1).len();
     let most = frame.integer_or(4, len as i64 + 1)?;
     let is_anchored = frame.text(2).starts_with(b"^");
-    let (mut out, mut at, mut count) = (Vec::new(), 0, 0);
+    let letters = usize::from(is_anchored)..up_to_zero(frame.text(2)).len();
+    let (mut out, mut at, mut count) = (frame.buffer(), 0, 0);
     while count < most {
         let found = {
-            let pattern = &up_to_zero(frame.text(2))[usize::from(is_anchored)..];
+            let pattern = &frame.text(2)[letters.clone()];
             let mut matcher = Matcher::new(frame, frame.text(1), pattern);
             matcher.match_at(at)?.map(|end| Found {
                 start: at,
@@ -177,12 +180,11 @@ fn substitute(frame: &mut Frame<'_>) -> Outcome {
         if let Some(found) = found {
             count += 1;
             replace(frame, &mut out, &found)?;
-            frame.afford(out.len())?;
         }
         match end {
             Some(end) if end > at => at = end,
             _ if at < len => {
-                out.push(frame.text(1)[at]);
+                out.extend(&frame.text(1)[at..=at])?;
                 at += 1;
             }
             _ => break,
@@ -191,24 +193,24 @@ fn substitute(frame: &mut Frame<'_>) -> Outcome {
             break;
         }
     }
-    out.extend_from_slice(&frame.text(1)[at..]);
-    frame.push_bytes(&out);
-    frame.push_number(count as f64);
+    out.extend(&frame.text(1)[at..])?;
+    frame.push_buffer(out)?;
+    frame.push_number(count as f64)?;
     Ok(2)
 }
 
 /// Writes what a match is replaced by.
-fn replace(frame: &mut Frame<'_>, out: &mut Vec<u8>, found: &Found) -> Result<(), Raise> {
+fn replace(frame: &mut Frame<'_>, out: &mut Buffer<'_>, found: &Found) -> Result<(), Raise> {
     let base = frame.top();
     let whole = (found.start, found.end);
     match frame.kind(3) {
         Kind::Function => {
-            frame.push_copy(3);
+            frame.push_copy(3)?;
             let captures = push_captures(frame, frame.text(1), &found.captures, Some(whole))?;
-            frame.call(captures, Some(1), 0)?;
+            frame.call(captures, 1, 0)?;
         }
         Kind::Table => {
-            frame.push_copy(3);
+            frame.push_copy(3)?;
             let first = &found.captures[..found.captures.len().min(1)];
             push_captures(frame, frame.text(1), first, Some(whole))?;
             frame.index()?;
@@ -217,9 +219,9 @@ fn replace(frame: &mut Frame<'_>, out: &mut Vec<u8>, found: &Found) -> Result<()
     }
     let result = frame.top();
     if !frame.truth(result) {
-        out.extend_from_slice(&frame.text(1)[found.start..found.end]);
+        out.extend(&frame.text(1)[found.start..found.end])?;
     } else if frame.make_string(result) {
-        out.extend_from_slice(frame.text(result));
+        out.extend(frame.text(result))?;
     } else {
         let name = frame.type_name(result);
         return Err(Raise::here(format!("invalid replacement value (a {name})")));
@@ -229,14 +231,15 @@ fn replace(frame: &mut Frame<'_>, out: &mut Vec<u8>, found: &Found) -> Result<()
 }
 
 /// Writes the replacement, with `%0` to `%9` for what was matched.
-fn write_template(frame: &Frame<'_>, out: &mut Vec<u8>, found: &Found) -> Result<(), Raise> {
+fn write_template(frame: &Frame<'_>, out: &mut Buffer<'_>, found: &Found) -> Result<(), Raise> {
     let (text, mut template) = (frame.text(1), frame.text(3).iter());
+    frame.spend(template.len())?;
     let whole = Capture::Text { start: found.start, end: found.end };
     while let Some(&byte) = template.next() {
         let digit = match byte {
             b'%' => template.next().copied().unwrap_or(0),
             _ => {
-                out.push(byte);
+                out.extend(&[byte])?;
                 continue;
             }
         };
@@ -248,13 +251,13 @@ fn write_template(frame: &Frame<'_>, out: &mut Vec<u8>, found: &Found) -> Result
                 *capture.ok_or_else(|| Raise::here("invalid capture index"))?
             }
             other => {
-                out.push(other);
+                out.extend(&[other])?;
                 continue;
             }
         };
         match capture {
-            Capture::Text { start, end } => out.extend_from_slice(&text[start..end]),
-            Capture::Position(at) => out.extend((at + 1).to_string().into_bytes()),
+            Capture::Text { start, end } => out.extend(&text[start..end])?,
+            Capture::Position(at) => out.extend((at + 1).to_string().as_bytes())?,
             Capture::Open { .. } => return Err(Raise::here("unfinished capture")),
         }
     }
@@ -268,6 +271,6 @@ fn repeat(frame: &mut Frame<'_>) -> Outcome {
     let times = if text.is_empty() { 0 } else { times.max(0) as usize };
     // Once here and once in the interpreter.
     frame.afford(text.len().saturating_mul(times).saturating_mul(2))?;
-    frame.push_bytes(&text.repeat(times));
+    frame.push_bytes(&text.repeat(times))?;
     Ok(1)
 }

@@ -7,8 +7,8 @@ use crate::script::lua::{Frame, Raise};
 
 /// Captures there may be.
 const CAPTURES_MAX: usize = 32;
-/// After so many steps a match asks whether it may go on.
-const STEPS: u32 = 1 << 20;
+/// Bytes that a repetition scans before it counts its work.
+const SCANNED_AT_ONCE: usize = 256;
 
 /// What a part of a pattern in parentheses has matched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,6 @@ pub struct Matcher<'a> {
     pattern: &'a [u8],
     captures: [Capture; CAPTURES_MAX],
     level: usize,
-    steps: u32,
 }
 
 type Matched = Result<Option<usize>, Raise>;
@@ -34,7 +33,7 @@ impl<'a> Matcher<'a> {
     #[must_use]
     pub fn new(frame: &'a Frame<'a>, text: &'a [u8], pattern: &'a [u8]) -> Matcher<'a> {
         let captures = [Capture::Position(0); CAPTURES_MAX];
-        Matcher { frame, text, pattern, captures, level: 0, steps: STEPS }
+        Matcher { frame, text, pattern, captures, level: 0 }
     }
 
     /// The end of what the pattern matches at `at`.
@@ -58,23 +57,13 @@ impl<'a> Matcher<'a> {
         self.pattern.get(at).copied().unwrap_or(0)
     }
 
-    #[inline]
-    fn step(&mut self) -> Result<(), Raise> {
-        self.steps -= 1;
-        if self.steps == 0 {
-            self.steps = STEPS;
-            self.frame.go_on()?;
-        }
-        Ok(())
-    }
-
     /// Matches the pattern from `p` on against the text from `s` on.
     fn run(&mut self, mut s: usize, mut p: usize) -> Matched {
         if self.frame.is_deep() {
             return Err(Raise::here("pattern too complex"));
         }
         loop {
-            self.step()?;
+            self.frame.spend(1)?;
             match (self.letter(p), self.letter(p + 1)) {
                 (0, _) => return Ok(Some(s)),
                 (b'(', b')') => return self.open(s, p + 2, Capture::Position(s)),
@@ -150,17 +139,19 @@ impl<'a> Matcher<'a> {
         if self.text.get(s) != Some(&begin) {
             return Ok(None);
         }
-        let mut open = 1;
+        let mut open = 1_usize;
         for (at, &byte) in self.text.iter().enumerate().skip(s + 1) {
             if byte == end {
                 open -= 1;
                 if open == 0 {
+                    self.frame.spend(at - s)?;
                     return Ok(Some(at + 1));
                 }
             } else if byte == begin {
                 open += 1;
             }
         }
+        self.frame.spend(self.text.len() - s)?;
         Ok(None)
     }
 
@@ -181,6 +172,7 @@ impl<'a> Matcher<'a> {
         let index = usize::from(digit).wrapping_sub(usize::from(b'1'));
         match self.captures().get(index) {
             Some(&Capture::Text { start, end }) => {
+                self.frame.spend((end - start) / 16)?;
                 let is_same = self.text[s..].starts_with(&self.text[start..end]);
                 Ok(is_same.then_some(s + end - start))
             }
@@ -192,7 +184,15 @@ impl<'a> Matcher<'a> {
     /// As many as there are, and fewer if the rest does not match otherwise.
     fn most(&mut self, s: usize, p: usize, next: usize) -> Matched {
         let rest = &self.text[s.min(self.text.len())..];
-        let mut count = rest.iter().take_while(|&&byte| self.fits(byte, p, next)).count();
+        let mut count = 0;
+        for part in rest.chunks(SCANNED_AT_ONCE) {
+            let fitting = part.iter().take_while(|&&byte| self.fits(byte, p, next)).count();
+            self.frame.spend(fitting * (next - p))?;
+            count += fitting;
+            if fitting < part.len() {
+                break;
+            }
+        }
         loop {
             if let Some(end) = self.run(s + count, next + 1)? {
                 return Ok(Some(end));
@@ -210,6 +210,7 @@ impl<'a> Matcher<'a> {
             if let Some(end) = self.run(s, next + 1)? {
                 return Ok(Some(end));
             }
+            self.frame.spend(next - p)?;
             if s >= self.text.len() || !self.fits(self.text[s], p, next) {
                 return Ok(None);
             }
@@ -236,6 +237,7 @@ impl<'a> Matcher<'a> {
                         at += 1;
                     }
                     if self.letter(at) == b']' {
+                        self.frame.spend(at - p)?;
                         return Ok(at + 1);
                     }
                 }

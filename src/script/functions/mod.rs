@@ -1,0 +1,219 @@
+//! Libraries of functions: scripts that are loaded once and called by name.
+//!
+//! All have one interpreter, since what a library keeps between calls is there for every caller.
+
+mod change;
+mod register;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use change::{Change, Origin, Policy};
+
+use super::header::ScriptFlags;
+use super::interpreter::{ScriptError, push_words, read_error, write_value};
+use super::lua::{BOTTOM_HAS_ROOM, Chunk, Lua};
+use super::{Habits, Host, Random, sandbox};
+use crate::base::words;
+use crate::resp::{Encoder, RawRequest};
+use crate::spec::{CmdError, CmdResult};
+
+/// A function that can be called.
+#[derive(Debug)]
+pub struct Function {
+    pub name: Vec<u8>,
+    pub description: Option<Vec<u8>>,
+    pub flags: ScriptFlags,
+    pub habits: Arc<Habits>,
+    callback: Chunk,
+}
+
+/// Functions that came together.
+#[derive(Debug)]
+pub struct Library {
+    pub name: Vec<u8>,
+    /// The whole text, its first line included.
+    pub code: Arc<[u8]>,
+    pub functions: Vec<Function>,
+}
+
+/// What a function is called with.
+pub struct Arguments<'a> {
+    pub keys: RawRequest<'a>,
+    pub args: RawRequest<'a>,
+}
+
+/// Why a name is refused.
+const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and \
+                        must be at least one character long";
+
+fn is_name(name: &[u8]) -> bool {
+    !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
+}
+
+/// The name that the first line of a library says, and where the line ends.
+///
+/// # Errors
+/// If it is none that is known.
+pub fn read_name(code: &[u8]) -> CmdResult<(Vec<u8>, usize)> {
+    if !code.starts_with(b"#!") {
+        return Err(CmdError::text("ERR Missing library metadata"));
+    }
+    const INVALID: CmdError = CmdError::text("ERR Invalid library metadata");
+    let end = code.iter().position(|&byte| byte == b'\n').ok_or(INVALID)?;
+    let line = words::split(&code[..end]).map_err(|_| INVALID)?;
+    let (engine, options) = line.split_first().ok_or(INVALID)?;
+    let engine = &engine[2.min(engine.len())..];
+    let mut name = None;
+    for option in options {
+        let (key, value) = option.split_at(option.len().min(5));
+        if !key.eq_ignore_ascii_case(b"name=") {
+            return Err(CmdError::echoing(&[b"ERR Invalid metadata value given: ", option]));
+        }
+        if name.replace(value.to_vec()).is_some() {
+            let text = "ERR Invalid metadata value, name argument was given multiple times";
+            return Err(CmdError::text(text));
+        }
+    }
+    let name = name.ok_or(CmdError::text("ERR Library name was not given"))?;
+    if !is_name(&name) {
+        return Err(CmdError::owned(format!("ERR {BAD_NAME}")));
+    }
+    if !engine.eq_ignore_ascii_case(b"lua") {
+        return Err(CmdError::echoing(&[b"ERR Engine '", engine, b"' not found"]));
+    }
+    Ok((name, end))
+}
+
+/// See the module's head.
+pub struct Libraries {
+    lua: Lua,
+    handler: Chunk,
+    /// The table behind the globals.
+    globals: Chunk,
+    libraries: BTreeMap<Vec<u8>, Library>,
+    /// Where each function is, by its name in lower case.
+    functions: BTreeMap<Vec<u8>, (Vec<u8>, usize)>,
+}
+
+impl Libraries {
+    /// None yet; functions may have so many bytes.
+    #[must_use]
+    pub fn new(memory_max: usize, random: Arc<Random>) -> Libraries {
+        let mut lua = Lua::new(memory_max, random);
+        sandbox::set_up(&mut lua.frame(), false).expect(BOTTOM_HAS_ROOM);
+        let globals = lua.keep();
+        let handler = lua.keep();
+        Libraries { lua, handler, globals, libraries: BTreeMap::new(), functions: BTreeMap::new() }
+    }
+
+    pub fn set_memory_max(&mut self, bytes: usize) {
+        let is_lower = bytes < self.lua.memory_max();
+        self.lua.set_memory_max(bytes);
+        if is_lower {
+            self.lua.collect_garbage();
+        }
+    }
+
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.lua.memory()
+    }
+
+    /// In the order of their names.
+    pub fn all(&self) -> impl ExactSizeIterator<Item = &Library> {
+        self.libraries.values()
+    }
+
+    /// How many functions there are.
+    #[must_use]
+    pub fn function_count(&self) -> usize {
+        self.libraries.values().map(|library| library.functions.len()).sum()
+    }
+
+    /// The function of that name, whatever its case.
+    #[must_use]
+    pub fn find(&self, name: &[u8]) -> Option<&Function> {
+        let (library, index) = self.functions.get(&name.to_ascii_lowercase())?;
+        Some(&self.libraries[library].functions[*index])
+    }
+
+    /// The flags of all functions, by their names in lower case.
+    #[must_use]
+    pub fn flags(&self) -> BTreeMap<Vec<u8>, ScriptFlags> {
+        let flags =
+            |(library, index): &(Vec<u8>, usize)| self.libraries[library].functions[*index].flags;
+        self.functions.iter().map(|(name, place)| (name.clone(), flags(place))).collect()
+    }
+
+    /// Deletes a library; whether there was one.
+    pub fn delete(&mut self, name: &[u8]) -> bool {
+        let existed = self.remove(name);
+        self.lua.tidy_up();
+        existed
+    }
+
+    /// Deletes all libraries.
+    pub fn flush(&mut self) {
+        self.functions.clear();
+        for library in std::mem::take(&mut self.libraries).into_values() {
+            self.release(library);
+        }
+        self.lua.tidy_up();
+    }
+
+    fn insert(&mut self, library: Library) {
+        for (index, function) in library.functions.iter().enumerate() {
+            let place = (library.name.clone(), index);
+            self.functions.insert(function.name.to_ascii_lowercase(), place);
+        }
+        self.libraries.insert(library.name.clone(), library);
+    }
+
+    fn remove(&mut self, name: &[u8]) -> bool {
+        let Some(library) = self.libraries.remove(name) else { return false };
+        for function in &library.functions {
+            self.functions.remove(&function.name.to_ascii_lowercase());
+        }
+        self.release(library);
+        true
+    }
+
+    /// Lets the garbage collector have what a library keeps.
+    fn release(&mut self, library: Library) {
+        for function in library.functions {
+            self.lua.forget(function.callback);
+        }
+    }
+
+    /// Calls a function and writes what it returns, as [`super::Interpreter::run`] does.
+    ///
+    /// # Errors
+    /// If there is none of that name, or it ends with an error.
+    pub fn call(
+        &mut self,
+        name: &[u8],
+        arguments: &Arguments<'_>,
+        host: &mut dyn Host,
+        out: &mut Encoder,
+        on_error: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), ScriptError> {
+        let function = self.find(name).expect("the caller has looked it up");
+        let (callback, name) = (function.callback, function.name.clone());
+        let handler = self.handler;
+        let result = self.lua.with_host(host, |frame| {
+            frame.push_chunk(handler)?;
+            frame.push_chunk(callback)?;
+            push_words(frame, arguments.keys)?;
+            push_words(frame, arguments.args)?;
+            let result = match frame.call(2, 1, 1) {
+                Ok(()) => write_value(frame, out, on_error),
+                Err(_) => Err(read_error(frame, &String::from_utf8_lossy(&name))),
+            };
+            frame.truncate(0);
+            result
+        });
+        self.lua.tidy_up();
+        result
+    }
+}

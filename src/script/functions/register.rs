@@ -1,0 +1,264 @@
+//! Running the text of a library, which registers its functions.
+
+use std::sync::Arc;
+
+use super::{BAD_NAME, Function, Libraries, is_name};
+use crate::script::header::ScriptFlags;
+use crate::script::libraries::redis;
+use crate::script::lua::{BOTTOM_HAS_ROOM, Chunk, Frame, Kind, Outcome, Pushed, Raise, SETTINGS};
+use crate::script::{Host, sandbox};
+use crate::spec::{CmdError, CmdResult};
+
+impl Libraries {
+    /// Runs a library's text, which says what functions it has.
+    pub(super) fn register(
+        &mut self,
+        body: &[u8],
+        host: &mut dyn Host,
+    ) -> CmdResult<Vec<Function>> {
+        self.lua
+            .compile(body, "@user_function")
+            .map_err(|text| CmdError::echoing(&[b"ERR Error compiling function: ", &text]))?;
+        let (handler, globals) = (self.handler, self.globals);
+        self.lua.with_host(host, |frame| {
+            let result = run(frame, handler, globals).expect(BOTTOM_HAS_ROOM);
+            frame.truncate(0);
+            result
+        })
+    }
+}
+
+/// Runs the compiled library, the only value of the frame. The inner error is the library's.
+fn run(
+    frame: &mut Frame<'_>,
+    handler: Chunk,
+    globals: Chunk,
+) -> Result<CmdResult<Vec<Function>>, Raise> {
+    // The library, what it registers, what it sees, where errors go.
+    let (library, list, scene, errors) = (1, 2, 3, 4);
+    frame.push_table(0, 0)?;
+    push_scene(frame, list)?;
+    frame.push_chunk(handler)?;
+    frame.show_globals(scene)?;
+    frame.push_copy(library)?;
+    let has_failed = frame.call(0, 0, errors).is_err();
+    let error = frame.top();
+    frame.push_chunk(globals)?;
+    frame.show_globals(frame.top())?;
+    if !has_failed {
+        return collect(frame, list).map(Ok);
+    }
+    match frame.kind(error) {
+        Kind::Table => frame.push_field(error, b"err")?,
+        _ => frame.push_copy(error)?,
+    }
+    let text = frame.bytes(frame.top()).unwrap_or(b"ERR unknown error");
+    Ok(Err(CmdError::echoing(&[b"ERR Error registering functions: ", text])))
+}
+
+/// Adds what a library sees while it is loaded: a table `redis` that can register functions, which
+/// are added to the table at `list`.
+fn push_scene(frame: &mut Frame<'_>, list: usize) -> Pushed {
+    frame.push_table(0, 1)?;
+    let scene = frame.top();
+    frame.push_nil()?;
+    redis::push_basic(frame)?;
+    let library = frame.top();
+    frame.push_settings([0; SETTINGS])?;
+    frame.push_copy(list)?;
+    frame.bind(register_function, 2);
+    frame.set_field(library, "register_function")?;
+    sandbox::refuse_others(frame, library)?;
+    frame.protect()?;
+    frame.set_field(scene, "redis")?;
+    sandbox::refuse_others(frame, scene)
+}
+
+/// Takes the functions out of the table in which they were registered.
+fn collect(frame: &mut Frame<'_>, list: usize) -> Result<Vec<Function>, Raise> {
+    let mut functions = Vec::new();
+    for index in 1.. {
+        frame.push_element(list, index)?;
+        let entry = frame.top();
+        if frame.kind(entry) != Kind::Table {
+            break;
+        }
+        for field in ["name", "description", "flags"] {
+            frame.push_field(entry, field.as_bytes())?;
+        }
+        let name = frame.bytes(entry + 1).unwrap_or_default().to_vec();
+        let description = frame.bytes(entry + 2).map(<[u8]>::to_vec);
+        let flags = frame.number(entry + 3).unwrap_or_default() as u8;
+        frame.push_field(entry, b"callback")?;
+        let callback = frame.keep();
+        let flags = ScriptFlags::from_bits_truncate(flags);
+        let habits = Arc::default();
+        functions.push(Function { name, description, flags, habits, callback });
+        frame.truncate(entry - 1);
+    }
+    // What is registered from now on comes too late.
+    frame.push_bool(true)?;
+    frame.set_field(list, "is_closed")?;
+    Ok(functions)
+}
+
+fn refuse(frame: &mut Frame<'_>, text: &str) -> Raise {
+    redis::raise(frame, text)
+}
+
+/// `redis.register_function(name, callback)`, or one table with these and more.
+fn register_function(frame: &mut Frame<'_>) -> Outcome {
+    let arguments = frame.top();
+    frame.push_bound_value(2)?;
+    frame.push_field(arguments + 1, b"is_closed")?;
+    if frame.truth(arguments + 2) {
+        let text = "redis.register_function can only be called on FUNCTION LOAD command";
+        return Err(refuse(frame, text));
+    }
+    frame.truncate(arguments);
+    if !(1..=2).contains(&arguments) {
+        return Err(refuse(frame, "wrong number of arguments to redis.register_function"));
+    }
+    frame.push_table(0, 4)?;
+    let entry = frame.top();
+    if arguments == 1 {
+        read_named(frame, entry)?;
+    } else {
+        if !frame.make_string(1) {
+            let text = "first argument to redis.register_function must be a string";
+            return Err(refuse(frame, text));
+        }
+        if frame.kind(2) != Kind::Function {
+            let text = "second argument to redis.register_function must be a function";
+            return Err(refuse(frame, text));
+        }
+        frame.push_copy(1)?;
+        frame.set_field(entry, "name")?;
+        frame.push_copy(2)?;
+        frame.set_field(entry, "callback")?;
+    }
+    charge_description(frame, entry)?;
+    add(frame, entry)
+}
+
+/// Counts the description of an entry towards the memory limit. Each function gets a copy of it,
+/// and thousands may share one string here.
+fn charge_description(frame: &mut Frame<'_>, entry: usize) -> Pushed {
+    frame.push_field(entry, b"description")?;
+    let [before, ..] = frame.settings().get();
+    let bytes = frame.bytes(frame.top()).map_or(0, <[u8]>::len) + before as usize;
+    frame.afford(bytes)?;
+    let mut settings = [0; SETTINGS];
+    settings[0] = i32::try_from(bytes).map_err(|_| Raise::NO_MEMORY)?;
+    frame.settings().set(settings);
+    Ok(())
+}
+
+/// Adds an entry to those of the library.
+fn add(frame: &mut Frame<'_>, entry: usize) -> Outcome {
+    frame.push_field(entry, b"name")?;
+    let name = frame.text(frame.top()).to_vec();
+    if !is_name(&name) {
+        return Err(refuse(frame, BAD_NAME));
+    }
+    frame.push_bound_value(2)?;
+    let list = frame.top();
+    let mut count = 0;
+    loop {
+        frame.push_element(list, count + 1)?;
+        if frame.kind(list + 1) != Kind::Table {
+            break;
+        }
+        frame.push_field(list + 1, b"name")?;
+        if frame.bytes(list + 2) == Some(&name[..]) {
+            return Err(refuse(frame, "Function already exists in the library"));
+        }
+        frame.truncate(list);
+        count += 1;
+    }
+    frame.truncate(list);
+    frame.push_copy(entry)?;
+    frame.set_element(list, count + 1)?;
+    Ok(0)
+}
+
+/// Reads arguments that have names, whatever their case.
+fn read_named(frame: &mut Frame<'_>, entry: usize) -> Result<(), Raise> {
+    if frame.kind(1) != Kind::Table {
+        let text = "calling redis.register_function with a single argument is only applicable to \
+                    Lua table (representing named arguments).";
+        return Err(refuse(frame, text));
+    }
+    frame.push_nil()?;
+    let (key, value) = (entry + 1, entry + 2);
+    while frame.next(1)? {
+        // A number would be a string, too, but is no name.
+        let is_number = frame.kind(key) == Kind::Number;
+        let name = if is_number { Some(&b""[..]) } else { frame.bytes(key) };
+        let Some(name) = name.map(<[u8]>::to_ascii_lowercase) else {
+            let text = "named argument key given to redis.register_function is not a string";
+            return Err(refuse(frame, text));
+        };
+        let field = match &name[..] {
+            b"function_name" if frame.make_string(value) => "name",
+            b"function_name" => {
+                let text =
+                    "function_name argument given to redis.register_function must be a string";
+                return Err(refuse(frame, text));
+            }
+            b"description" if frame.make_string(value) => "description",
+            b"description" => {
+                let text = "description argument given to redis.register_function must be a string";
+                return Err(refuse(frame, text));
+            }
+            b"callback" if frame.kind(value) == Kind::Function => "callback",
+            b"callback" => {
+                let text = "callback argument given to redis.register_function must be a function";
+                return Err(refuse(frame, text));
+            }
+            b"flags" => {
+                let flags = read_flags(frame, value)?;
+                frame.push_number(f64::from(flags.bits()))?;
+                frame.replace(value);
+                "flags"
+            }
+            _ => {
+                let text = "unknown argument given to redis.register_function";
+                return Err(refuse(frame, text));
+            }
+        };
+        frame.set_field(entry, field)?;
+    }
+    for (field, what) in [("name", "function name"), ("callback", "callback")] {
+        frame.push_field(entry, field.as_bytes())?;
+        if frame.kind(frame.top()) == Kind::Nil {
+            let text = format!("redis.register_function must get a {what} argument");
+            return Err(refuse(frame, &text));
+        }
+    }
+    Ok(())
+}
+
+fn read_flags(frame: &mut Frame<'_>, table: usize) -> Result<ScriptFlags, Raise> {
+    if frame.kind(table) != Kind::Table {
+        let text =
+            "flags argument to redis.register_function must be a table representing function flags";
+        return Err(refuse(frame, text));
+    }
+    let mut flags = ScriptFlags::empty();
+    for index in 1.. {
+        frame.push_element(table, index)?;
+        let flag = frame.top();
+        if frame.kind(flag) == Kind::Nil {
+            frame.truncate(table);
+            break;
+        }
+        let name = frame.bytes(flag).map(<[u8]>::to_ascii_lowercase).unwrap_or_default();
+        match ScriptFlags::by_name(&name) {
+            Some(known) => flags |= known,
+            None => return Err(refuse(frame, "unknown flag given")),
+        }
+        frame.truncate(table);
+    }
+    Ok(flags)
+}

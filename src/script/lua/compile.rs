@@ -1,0 +1,45 @@
+//! The compiler, which accepts source text only: bytecode could corrupt the interpreter.
+
+use mlua_sys as ffi;
+
+use super::frame::{Frame, Kind};
+use super::native::Raise;
+
+/// The end of the compiler's error for the byte that stands in for bytecode.
+const STAND_IN: &[u8] = b"char(1)'";
+/// The room on the stack that the compiler's result and its error texts take.
+const COMPILER_VALUES: usize = 8;
+
+impl Frame<'_> {
+    /// Replaces a text and its name, the two strings on top, by a function and returns true, or by
+    /// the compiler's error. Bytecode is refused like a text that begins with a control character.
+    ///
+    /// # Errors
+    /// If there is no room on the stack, or no memory for the name.
+    pub fn compile(&mut self) -> Result<bool, Raise> {
+        let (text, name) = (self.top() - 1, self.top());
+        assert!(self.kind(text) == Kind::String && self.kind(name) == Kind::String);
+        // The compiler does not protect its copy of the name, up to the first zero, from the
+        // garbage collector. The same string on the stack does.
+        self.push_bytes(self.text(name).split(|&byte| byte == 0).next().unwrap_or_default())?;
+        if !self.reserve(COMPILER_VALUES) {
+            return Err(Raise::here("stack overflow"));
+        }
+        let is_bytecode = self.text(text).first() == Some(&ffi::LUA_SIGNATURE[0]);
+        let source = if is_bytecode { b"\x01" } else { self.text(text) };
+        let name = self.text(name + 1).as_ptr().cast();
+        self.shared.bounded.set(true);
+        // SAFETY: both strings are on the stack, and Lua ends a string with a zero. Errors end in
+        // this call, which adds one value.
+        let status =
+            unsafe { ffi::luaL_loadbuffer(self.state, source.as_ptr().cast(), source.len(), name) };
+        self.shared.bounded.set(false);
+        let error = self.bytes(self.top()).filter(|_| is_bytecode);
+        if let Some(start) = error.and_then(|error| error.strip_suffix(STAND_IN)) {
+            self.push_bytes(&[start, b"char(27)'"].concat())?;
+        }
+        self.replace(text);
+        self.truncate(text);
+        Ok(status == ffi::LUA_OK)
+    }
+}
