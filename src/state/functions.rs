@@ -3,12 +3,14 @@
 //! All have one interpreter, so one function runs at a time. Whoever calls one has the locks of its
 //! keys already, and whoever has the interpreter never waits for locks: nobody waits in a circle.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
+use crate::script::header::ScriptFlags;
 use crate::script::{Libraries, Random};
 
 /// The texts of some libraries.
@@ -20,6 +22,8 @@ pub struct Functions {
     random: Arc<Random>,
     /// For those who must not wait for a function that runs.
     sources: ArcSwap<Sources>,
+    /// The flags of each function, by its name in lower case.
+    flags: ArcSwap<BTreeMap<Vec<u8>, ScriptFlags>>,
     functions: AtomicUsize,
     interpreter_bytes: AtomicUsize,
 }
@@ -37,6 +41,7 @@ impl Functions {
             libraries: Mutex::new(None),
             random,
             sources: ArcSwap::default(),
+            flags: ArcSwap::default(),
             functions: AtomicUsize::new(0),
             interpreter_bytes: AtomicUsize::new(0),
         }
@@ -57,6 +62,7 @@ impl Functions {
     pub fn publish(&self, libraries: &Libraries) {
         let sources = libraries.all().map(|library| Arc::clone(&library.code)).collect();
         self.sources.store(Arc::new(sources));
+        self.flags.store(Arc::new(libraries.flags()));
         self.functions.store(libraries.function_count(), Ordering::Relaxed);
         self.note_memory(libraries);
     }
@@ -69,6 +75,12 @@ impl Functions {
     #[must_use]
     pub fn sources(&self) -> Arc<Sources> {
         self.sources.load_full()
+    }
+
+    /// The flags of the function of that name, without waiting for one that runs.
+    #[must_use]
+    pub fn flags(&self, name: &[u8]) -> Option<ScriptFlags> {
+        self.flags.load().get(&name.to_ascii_lowercase()).copied()
     }
 
     /// How many libraries there are.

@@ -6,13 +6,6 @@ use crate::commands::{Ctx, Registered};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 
-/// What is asked for: a command, with the flags of all that it will run.
-#[derive(Clone, Copy)]
-pub struct Asked {
-    pub command: &'static Registered,
-    pub flags: Flags,
-}
-
 /// Something that may be the matter with the node, and whom it concerns.
 struct Gate {
     /// Without any of these everybody passes.
@@ -33,9 +26,13 @@ const GATES: &[Gate] = &[
     Gate { on: Condition::ASYNC_LOADING, pass: dataset_is_not_replaced },
 ];
 
+/// Conditions under which some commands wait.
+const PAUSES: Condition =
+    Condition::STANDSTILL.union(Condition::UNSURE).union(Condition::SLOTS_HELD);
+
 /// Conditions under which anybody is asked at all: those of the gates, and of pauses.
 const SUSPICIOUS: Condition = {
-    let (mut any, mut at) = (Condition::STANDSTILL.union(Condition::UNSURE), 0);
+    let (mut any, mut at) = (PAUSES, 0);
     while at < GATES.len() {
         any = any.union(GATES[at].on);
         at += 1;
@@ -43,29 +40,24 @@ const SUSPICIOUS: Condition = {
     any
 };
 
-/// Whether a command may run now. What comes from this node's primary passes all gates. Only what
-/// no gate refuses waits for the end of a pause.
+/// Whether no gate and no pause can concern a command with these flags.
 #[inline]
-pub(super) fn check(cx: &Ctx<'_>, asked: Asked) -> Result<(), Refusal> {
-    let is_suspicious = cx.conditions.intersects(SUSPICIOUS);
-    if is_suspicious || asked.flags.contains(Flags::PROTECTED) {
-        pass_gates(cx, asked)
-    } else {
-        Ok(())
-    }
+pub(super) fn are_open(cx: &Ctx<'_>, flags: Flags) -> bool {
+    !cx.conditions.intersects(SUSPICIOUS) && !flags.contains(Flags::PROTECTED)
 }
 
-#[cold]
-fn pass_gates(cx: &Ctx<'_>, asked: Asked) -> Result<(), Refusal> {
+/// Whether a command may run now; `flags` are those of all that it will run. What comes from this
+/// node's primary passes all gates. Only what no gate refuses waits for the end of a pause.
+pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<(), Refusal> {
     if cx.client.is_trusted() {
-        disk_takes_the_stream(cx, asked.flags);
+        disk_takes_the_stream(cx, flags);
         return Ok(());
     }
-    debug_is_enabled(cx, asked.command).map_err(Refusal::Condition)?;
+    debug_is_enabled(cx, command).map_err(Refusal::Condition)?;
     for gate in GATES.iter().filter(|gate| cx.conditions.intersects(gate.on)) {
-        (gate.pass)(cx, asked.flags).map_err(Refusal::Condition)?;
+        (gate.pass)(cx, flags).map_err(Refusal::Condition)?;
     }
-    if is_paused(asked.flags, cx.conditions) { Err(Refusal::Paused) } else { Ok(()) }
+    if is_paused(flags, cx.conditions) { Err(Refusal::Paused) } else { Ok(()) }
 }
 
 /// Whether a command may run that is asked for more than its own flags say, now that it is known
@@ -93,8 +85,11 @@ fn is_paused(flags: Flags, conditions: Condition) -> bool {
     let pauses = Flags::WRITE.union(Flags::MAY_REPLICATE);
     let is_unsure =
         conditions.contains(Condition::UNSURE) && !conditions.contains(Condition::CLUSTER_DOWN);
+    // A script that declares nothing may write, too.
+    let may_write = flags.contains(Flags::WRITE)
+        || flags.contains(Flags::MAY_REPLICATE.union(Flags::NO_MANDATORY_KEYS));
     conditions.contains(Condition::PAUSE_ALL)
-        || (is_unsure && flags.contains(Flags::WRITE))
+        || (is_unsure && may_write)
         || (conditions.intersects(Condition::STANDSTILL) && flags.intersects(pauses))
 }
 

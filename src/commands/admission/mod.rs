@@ -8,15 +8,13 @@
 pub(super) mod gates;
 pub mod routing;
 
-pub use gates::Asked;
-
 use smallvec::SmallVec;
 
-use super::{Ctx, Registered, Table, keys, permission};
+use super::{Ctx, Registered, Table, keys, permission, scripting};
 use crate::base::{Slot, same_bytes};
 use crate::keyspace::{Key, Keyspace};
 use crate::resp::RawRequest;
-use crate::spec::{CmdError, CmdResult, Flags};
+use crate::spec::{CmdError, CmdResult, Flags, Plan};
 use crate::state::conditions::Condition;
 use crate::state::{Client, ClientFlags};
 
@@ -146,16 +144,47 @@ pub enum Refusal {
     Paused,
 }
 
+/// A request that asks to run.
+#[derive(Clone, Copy)]
+pub struct Asked<'a> {
+    pub command: &'static Registered,
+    pub request: &'a RawRequest<'a>,
+    /// The flags of the command and of all commands that it will run.
+    pub flags: Flags,
+}
+
 /// Whether a command may run here and now; `keys` are those that say where it is served. Ask under
 /// their locks.
 #[inline]
-pub fn under_locks(cx: &mut Ctx<'_>, asked: Asked, keys: &[Key<'_>]) -> Result<(), Refusal> {
-    routing::check(cx, asked.flags, keys).map_err(Refusal::Elsewhere)?;
-    gates::check(cx, asked)?;
-    if cx.conditions.contains(Condition::SLOTS_HELD) && is_held(cx, asked.flags, keys) {
+pub fn under_locks(cx: &mut Ctx<'_>, asked: Asked<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
+    if gates::are_open(cx, asked.flags) && routing::is_simply_served(cx, keys) {
+        return Ok(());
+    }
+    examine(cx, asked, keys)
+}
+
+#[cold]
+fn examine(cx: &mut Ctx<'_>, asked: Asked<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
+    let runs_scripts = asked.flags.contains(Flags::NO_MANDATORY_KEYS);
+    let flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
+    routing::check(cx, flags, keys).map_err(Refusal::Elsewhere)?;
+    gates::check(cx, asked.command, flags)?;
+    if cx.conditions.contains(Condition::SLOTS_HELD) && is_held(cx, flags, keys) {
         return Err(Refusal::Paused);
     }
     Ok(())
+}
+
+/// The flags of a request, in which its scripts count as what they declare. For EXEC they are read
+/// now, since a function may have been replaced after it was queued.
+fn flags_with_scripts(cx: &Ctx<'_>, asked: Asked<'_>) -> Flags {
+    let of = |command, request| scripting::flags::of_request(cx.server, command, request);
+    let own = of(asked.command, *asked.request);
+    let execution = cx.execution.filter(|_| asked.command.spec.plan == Plan::Transaction);
+    let queued = execution.iter().flat_map(|execution| &execution.transaction.queued);
+    queued
+        .filter_map(|it| Some(of(cx.table.by_index(it.command)?, it.request.as_raw())))
+        .fold(own, Flags::with)
 }
 
 /// Whether a command concerns slots that are changing hands. One that names no keys may write any.

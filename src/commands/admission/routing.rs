@@ -19,15 +19,18 @@ use crate::state::conditions::Condition;
 /// MOVED, ASK, TRYAGAIN, CROSSSLOT or CLUSTERDOWN.
 #[inline]
 pub fn check(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<()> {
+    if is_simply_served(cx, keys) { Ok(()) } else { decide_slowly(cx, flags, keys) }
+}
+
+/// Whether every request with these keys is served here, whatever its flags are.
+#[inline]
+pub(super) fn is_simply_served(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
     let (Some(view), [first, rest @ ..]) = (cx.view, keys) else {
-        return Ok(());
+        return true;
     };
     let together = rest.iter().all(|key| key.slot == first.slot);
     let down = cx.conditions.contains(Condition::CLUSTER_DOWN);
-    if !down && together && view.is_simply_mine(first.slot) {
-        return Ok(());
-    }
-    decide_slowly(cx, flags, keys)
+    !down && together && view.is_simply_mine(first.slot)
 }
 
 #[cold]

@@ -5,6 +5,7 @@
 
 mod eval;
 mod fcall;
+pub mod flags;
 pub mod function;
 mod host;
 mod images;

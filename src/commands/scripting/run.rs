@@ -1,6 +1,7 @@
 //! Running a script or a function for a client: what it may do, where its replies go, and what
 //! becomes of its errors.
 
+use super::flags::apply;
 use super::host::Run;
 use crate::commands::admission::gates;
 use crate::commands::{Anew, Args, Ctx, KeptBack, Reply, Within};
@@ -10,6 +11,7 @@ use crate::resp::{Encoder, RawRequest};
 use crate::script::header::ScriptFlags;
 use crate::script::{Habits, Host, ScriptError};
 use crate::spec::{CmdError, CmdResult, Flags};
+use crate::state::conditions::Condition;
 use crate::state::scripts::Form;
 
 /// What is to run.
@@ -47,19 +49,17 @@ impl<'a> Words<'a> {
 /// What a program that says what it does is asked for, as a command with these flags would be.
 fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<()> {
     if flags.contains(ScriptFlags::UNDECLARED) {
-        return Ok(());
+        // Such a script cannot have the flag `allow-stale`.
+        let is_stale = cx.conditions.contains(Condition::STALE);
+        return if is_stale { gates::check_declared(cx, Flags::LOADING) } else { Ok(()) };
     }
     if cx.view.is_some() && flags.contains(ScriptFlags::NO_CLUSTER) {
         let text = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
         return Err(CmdError::text(text));
     }
-    let writes = !flags.contains(ScriptFlags::NO_WRITES);
-    let mut wanted = Flags::LOADING;
-    wanted.set(Flags::WRITE, writes);
-    wanted.set(Flags::DENY_OOM, writes && !flags.contains(ScriptFlags::ALLOW_OOM));
-    wanted.set(Flags::STALE, flags.contains(ScriptFlags::ALLOW_STALE));
+    let wanted = apply(flags, Flags::LOADING);
     gates::check_declared(cx, wanted)?;
-    if writes && only_reads {
+    if wanted.contains(Flags::WRITE) && only_reads {
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Err(CmdError::text(text));
     }

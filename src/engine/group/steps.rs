@@ -171,7 +171,7 @@ fn admit(
             return Err(Refusal::Condition(error.clone()));
         }
     };
-    admission::under_locks(cx, Asked { command, flags: step.flags }, keys)?;
+    admission::under_locks(cx, Asked { command, request: &step.request, flags: step.flags }, keys)?;
     Ok(command)
 }
 

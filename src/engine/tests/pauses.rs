@@ -49,7 +49,8 @@ fn writes_wait_once_no_other_node_was_heard_for_too_long() {
     local.check("SET k v => +OK");
     local.pass(minute + minute);
     assert!(local.feed(b"SET k w\r\n").is_empty());
-    local.another(1).check("GET k => \"v\"\nPUBLISH c m => :0");
+    local.another(1).check("GET k => \"v\"\nPUBLISH c m => :0\nEVAL_RO return 0 => nil");
+    assert!(local.another(1).feed(b"EVAL return 0\r\n").is_empty(), "the script may write");
     local.server.conditions.set_lease(Millis::MAX);
     set(&local, Condition::UNSURE, false);
     assert_eq!(shown(&local.deliver(Mail::Wake)), ["+OK"]);

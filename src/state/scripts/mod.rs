@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 pub use self::known::KnownScript;
 use crate::base::Millis;
 use crate::keyspace::Work;
+use crate::script::header::ScriptFlags;
 use crate::script::{Interpreter, Random, Sha};
 
 /// Scripts that are kept although nobody asked for that: those that were run by their text.
@@ -159,6 +160,12 @@ impl Scripts {
     #[must_use]
     pub fn is_quick(&self, sha: &Sha) -> bool {
         self.known.read().get(sha).is_some_and(|script| script.habits.is_quick())
+    }
+
+    /// The flags of a script that is kept.
+    #[must_use]
+    pub fn flags(&self, sha: &Sha) -> Option<ScriptFlags> {
+        self.known.read().get(sha).map(|script| script.flags)
     }
 
     /// Keeps a script, until it is flushed if it was loaded on purpose.

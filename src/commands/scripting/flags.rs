@@ -1,0 +1,38 @@
+//! The command flags that a script's own flags stand for.
+//!
+//! EVAL and FCALL may do anything, so their declarations say little. A script with a `#!lua` line
+//! and every function say whether they write. Pauses, redirects and refusals go by that.
+
+use super::eval::parse_sha;
+use crate::commands::Registered;
+use crate::resp::RawRequest;
+use crate::script::header::{self, ScriptFlags};
+use crate::spec::Flags;
+use crate::state::Server;
+
+/// The flags of a request: those of its command, or those of the script that it runs. A script that
+/// is unknown or declares nothing leaves the command's flags as they are.
+pub fn of_request(server: &Server, command: &Registered, request: RawRequest<'_>) -> Flags {
+    let script = request.get(1).filter(|_| command.flags.contains(Flags::NO_MANDATORY_KEYS));
+    // The declaration of the first argument says how it names the script.
+    let declared = script.zip(command.spec.args.first()).and_then(|(script, arg)| match arg.name {
+        "script" => header::read(script).ok().map(|(flags, _)| flags),
+        "sha1" => server.scripts.flags(&parse_sha(script)?),
+        "function" => server.functions.flags(script),
+        _ => None,
+    });
+    match declared.filter(|flags| !flags.contains(ScriptFlags::UNDECLARED)) {
+        Some(declared) => apply(declared, command.flags),
+        None => command.flags,
+    }
+}
+
+/// The flags of a command, with those replaced that a script declares.
+pub(super) fn apply(declared: ScriptFlags, mut flags: Flags) -> Flags {
+    let writes = !declared.contains(ScriptFlags::NO_WRITES);
+    flags.remove(Flags::MAY_REPLICATE);
+    flags.set(Flags::WRITE, writes);
+    flags.set(Flags::DENY_OOM, writes && !declared.contains(ScriptFlags::ALLOW_OOM));
+    flags.set(Flags::STALE, declared.contains(ScriptFlags::ALLOW_STALE));
+    flags
+}
