@@ -1,8 +1,12 @@
-//! Scripts that take long: whom they disturb, and how they are ended.
+//! Scripts and functions on running nodes: long scripts, limits, flags and the Lua libraries.
 
 mod busy;
+mod flags;
 mod functions;
+mod libraries;
+mod limits;
 mod load;
+mod restore;
 
 use support::{Client, TestServer, Value, encode, eventually};
 
@@ -29,6 +33,14 @@ fn begin_script(server: &TestServer, words: &[&str], key: &str) -> Client {
     let mut other = server.client();
     eventually("the script is busy", || show(&other.run(&format!("GET {key}"))) == BUSY);
     client
+}
+
+/// The most resident memory that the server has had.
+fn peak_bytes(server: &TestServer) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid()));
+    let status = status.expect("the server is running");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
+    line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
 }
 
 fn reply(client: &mut Client) -> String {
