@@ -13,6 +13,21 @@ const HURRY: Millis = Millis(100);
 /// The same for one with which something is going on.
 pub(super) const CLOSER_LOOK: Millis = Millis::from_secs(1);
 
+/// Hellos sent directly to another sentinel in one hello period, for all groups together, and the
+/// number of pending replies at which no further one is sent.
+const DIRECT_HELLOS_MAX: usize = 50;
+const BACKLOG_MAX: usize = 16;
+
+/// Whether a periodic hello is due. Another sentinel gets every hello through the servers too, so
+/// the direct ones yield to pings and vote requests, which share their connection.
+fn wants_hello(cx: &Context, member: &Instance) -> bool {
+    let link = cx.links.get(member.link);
+    let periods = link.users.div_ceil(DIRECT_HELLOS_MAX) as u64;
+    let period = Millis(cx.timing.publish_period.0.saturating_mul(periods));
+    let is_congested = link.is_to_sentinel() && link.questions() >= BACKLOG_MAX;
+    !is_congested && member.greeted.is_none_or(|greeted| cx.now.since(greeted) > period)
+}
+
 impl Group {
     /// Keeps the connections to an instance, and asks and tells it what is due.
     pub fn tend(&mut self, cx: &mut Context, id: InstanceId) {
@@ -40,8 +55,7 @@ impl Group {
         if cx.links.get(link).wants_ping(now, period) {
             cx.ask(link, Question::Ping, &[&self.call(self.get(id), "PING")]);
         }
-        let greeted = self.get(id).greeted;
-        if greeted.is_none_or(|greeted| now.since(greeted) > cx.timing.publish_period) {
+        if wants_hello(cx, self.get(id)) {
             self.greet(cx, id);
         }
     }

@@ -300,6 +300,11 @@ impl Machine {
         match question {
             Question::Ping => self.ponged(link, reply),
             Question::Identity => self.identified(link, reply),
+            // In a mass failure, a ping waits behind one such question for each group.
+            Question::Opinion { .. } if reply.items().is_some() => {
+                let link = self.cx.links.get_mut(link);
+                link.ponged(self.cx.now, true);
+            }
             _ => {}
         }
         if *question == Question::Manners

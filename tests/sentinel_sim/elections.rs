@@ -35,6 +35,17 @@ fn primaries_that_die_together_are_replaced_within_seconds() {
     }
 }
 
+#[test]
+fn hellos_to_a_slow_sentinel_delay_neither_pings_nor_elections() {
+    let mut world = World::settled(1, &MANY);
+    world.faults.service_time = Millis(60);
+    world.run(Millis::from_secs(15));
+    kill_primaries(&mut world);
+    await_promotions(&mut world, Millis::from_secs(40));
+    let is_sentinel_down = |(.., text): &(_, _, String)| text.starts_with("+sdown sentinel");
+    assert!(!world.log.iter().any(is_sentinel_down));
+}
+
 /// Votes in reserved epochs are not saved one by one. The checkers see a second vote.
 #[test]
 fn sentinels_that_restart_during_a_mass_failure_do_not_vote_twice() {

@@ -7,6 +7,8 @@ use redpoll::base::{Millis, Rng};
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
     pub delay_max: Millis,
+    /// How long a sentinel takes for each command on a connection.
+    pub service_time: Millis,
     /// A connection goes silent without anybody being told.
     pub silence: f64,
     pub partition: f64,

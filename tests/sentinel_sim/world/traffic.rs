@@ -132,7 +132,9 @@ impl World {
     pub(super) fn arrival(&mut self, number: u64, way: usize) -> Millis {
         let delay = Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
         let connection = self.connections.get_mut(&number).expect("it is there");
-        let at = (self.now + delay).max(connection.last_arrival[way] + Millis(1));
+        let is_served = way == 0 && matches!(self.nodes[connection.to].kind, Kind::Sentinel { .. });
+        let gap = Millis(1) + if is_served { self.faults.service_time } else { Millis::ZERO };
+        let at = (self.now + delay).max(connection.last_arrival[way] + gap);
         connection.last_arrival[way] = at;
         at
     }
