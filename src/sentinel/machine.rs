@@ -78,10 +78,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(mut cx: Context, groups: BTreeMap<String, Group>, clock: Millis) -> Machine {
-        // An edited file may lack the current epoch. The next election has to outrank all others.
-        let epochs = groups.values().map(|group| group.config_epoch.max(group.leader_epoch));
-        cx.epoch = epochs.fold(cx.epoch, Ord::max);
+    pub(super) fn new(cx: Context, groups: BTreeMap<String, Group>, clock: Millis) -> Machine {
         let now = cx.now;
         Machine {
             cx,
