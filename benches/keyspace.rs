@@ -7,7 +7,7 @@
 use std::hint::black_box;
 
 use redpoll::base::{KeyHasher, Millis, Rng, Slot};
-use redpoll::keyspace::{Held, Key, Keyspace, Lifetime, NewStr};
+use redpoll::keyspace::{Held, Key, Keyspace, Lifetime, NewStr, Place};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

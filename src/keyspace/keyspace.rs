@@ -294,20 +294,6 @@ impl Keyspace {
         self.with_slot(place, |store| self.empty_slot(place, store))
     }
 
-    /// Empties a database slot by slot and hands its tables to `sink`.
-    #[cfg(test)]
-    pub(super) fn flush(&self, db: u8, mut sink: impl FnMut(Table)) {
-        if !self.is_allocated(db) {
-            return;
-        }
-        for slot in Slot::all() {
-            let table = self.flush_slot(Place { db, slot });
-            if !table.is_empty() {
-                sink(table);
-            }
-        }
-    }
-
     /// Exchanges two databases; see [`super::Held::swap`].
     pub(super) fn swap(&self, one: u8, other: u8) {
         // A sweep that is in the midst of a block goes on in the other database.
