@@ -118,7 +118,8 @@ fn numbers_switches_and_choices() {
             ("NOTICE", "notice"),
             (
                 "x",
-                "! argument(s) must be one of the following: debug, verbose, notice, warning, nothing",
+                "! argument(s) must be one of the following: debug, verbose, notice, warning, \
+                 nothing",
             ),
         ],
     );
