@@ -129,7 +129,11 @@ fn killed_client_runs_no_further_command() {
         let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let _stop = Stop(&stop);
-            scope.spawn(|| while !stop.load(Ordering::SeqCst) && victim.send(&pipeline).is_ok() {});
+            scope.spawn(|| {
+                while !stop.load(Ordering::SeqCst) {
+                    let Ok(()) = victim.send(&pipeline) else { break };
+                }
+            });
             eventually("the victim writes", || !operator.run("GET counter").is_null());
             for command in ["MULTI", &kill, "DEL counter", "EXEC"] {
                 operator.run(command);
