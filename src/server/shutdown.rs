@@ -16,9 +16,10 @@ use crate::config::kind::ShutdownOn;
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::spec::{CmdError, CmdResult};
-use crate::state::aof::Flush;
+use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
 use crate::state::control::{Shutdown, Waiting};
+use crate::state::scripts::{Form, Unkillable};
 use crate::state::{Mail, Server};
 
 /// What those who asked for a shutdown are told when there is none.
@@ -42,6 +43,9 @@ pub(super) struct Ending {
     /// Who hears if the process stays up.
     waiting: Vec<Waiting>,
     by_signal: bool,
+    began: Millis,
+    /// The log says that the shutdown waits for a script that cannot be killed.
+    has_reported_script: bool,
 }
 
 impl ControlLoop {
@@ -78,20 +82,30 @@ impl ControlLoop {
     }
 
     /// Ends the process: at once, or after replicas have caught up and a last save; false if at
-    /// once. A second request joins the first one, and can add nothing to it but FORCE.
+    /// once. A second request joins the first one, and can add only FORCE and NOSAVE to it.
     fn end(&mut self, options: Shutdown, from: Option<Waiting>) -> bool {
         if let Some(ending) = &mut self.ending {
             ending.waiting.extend(from);
             ending.options.force |= options.force;
+            ending.options.save = options.save.filter(|save| !save).or(ending.options.save);
             return true;
         }
         let waiting = from.into_iter().collect();
         let server = &self.server;
         let goal = Arc::new(AtomicU64::new(server.log.end()));
         let timeout = Millis::from_secs(u64::from(server.settings.load().shutdown_timeout));
-        let deadline = unix_millis() + timeout;
+        let began = unix_millis();
+        let deadline = began + timeout;
         let stage = Stage::Replicas { deadline };
-        let ending = self.ending.insert(Ending { options, stage, goal, waiting, by_signal: false });
+        let ending = self.ending.insert(Ending {
+            options,
+            stage,
+            goal,
+            waiting,
+            by_signal: false,
+            began,
+            has_reported_script: false,
+        });
         // Nothing is written from now on: it would be lost, or no replica would ever have all.
         server.conditions.set(Condition::SHUTTING_DOWN, true);
         if !options.now && timeout > Millis::ZERO && lagging(server, &ending.goal) > 0 {
@@ -111,14 +125,69 @@ impl ControlLoop {
                 let is_over = now >= deadline || lagging(&self.server, &ending.goal) == 0;
                 !is_over || self.flush_aof()
             }
-            (Stage::Aof, flush) if flush == Flush::Done || ending.options.force => self.finish(),
-            (Stage::Aof, Flush::Failed) => {
+            (Stage::Aof, Flush::Failed) if !ending.options.force => {
                 tracing::warn!("not shutting down: the append-only file could not be written");
                 self.stay_up();
                 true
             }
-            (Stage::Aof | Stage::Snapshot, _) => true,
+            (Stage::Aof, _) if self.awaits_script() => self.end_busy_scripts(now),
+            (Stage::Aof, flush) if flush == Flush::Done || ending.options.force => self.finish(),
+            (Stage::Aof, _) => true,
+            (Stage::Snapshot, _) => {
+                // A script that only reads may have begun just before all commands were paused.
+                kill_busy_scripts(&self.server, now);
+                true
+            }
         }
+    }
+
+    /// Whether the shutdown writes a final snapshot. One that FLUSHALL has asked for counts, too:
+    /// without it a restart would load the flushed keys.
+    fn saves(&self) -> bool {
+        let has_points = !self.server.settings.load().save.is_empty();
+        let is_wanted = |ending: &Ending| ending.options.save.unwrap_or(has_points);
+        !is_loading(&self.server)
+            && (self.ending.as_ref().is_some_and(is_wanted)
+                || (self.saver.owes_flush() && !self.has_running_script()))
+    }
+
+    /// Whether a long script that began before the shutdown is still running.
+    fn has_running_script(&self) -> bool {
+        let oldest = self.server.keyspace.gate().claims().first();
+        oldest.zip(self.ending.as_ref()).is_some_and(|(claim, ending)| claim.since <= ending.began)
+    }
+
+    /// Whether the first AOF base or the final snapshot has to wait for a script. Commands are not
+    /// paused for the snapshot until then, so that SCRIPT KILL and SHUTDOWN are still answered.
+    fn awaits_script(&self) -> bool {
+        let is_forced = self.ending.as_ref().is_some_and(|ending| ending.options.force);
+        let aof = &self.server.aof;
+        let needs_base = !is_forced && aof.flush() == Flush::Requested && aof.phase() != Phase::On;
+        (needs_base || self.saves()) && self.has_running_script()
+    }
+
+    /// Deals with the busy scripts that the shutdown waits for; false if the process is to end now.
+    fn end_busy_scripts(&mut self, now: Millis) -> bool {
+        let Some(ending) = &mut self.ending else { return true };
+        if kill_busy_scripts(&self.server, now) {
+            return true;
+        }
+        if ending.options.force {
+            tracing::warn!("exiting without saving: a busy script has written");
+            ending.options.save = Some(false);
+            return self.finish();
+        }
+        if !std::mem::replace(&mut ending.has_reported_script, true) {
+            tracing::warn!(
+                "the dataset cannot be saved until a busy script ends, which has written. \
+                 SHUTDOWN NOSAVE FORCE exits without saving"
+            );
+        }
+        // A signal cannot be answered with an error, and its sender expects the process to end.
+        if !ending.by_signal {
+            self.stay_up();
+        }
+        true
     }
 
     /// Stops waiting for replicas and has the AOF completed; false if the process is to end now.
@@ -133,7 +202,8 @@ impl ControlLoop {
             tracing::info!(in_sync, replicas, "replicas that have everything");
         }
         if ending.options.force || is_loading(server) || !aof::needs_flush(server) {
-            return self.finish();
+            server.aof.set_flush(Flush::Done);
+            return self.awaits_script() || self.finish();
         }
         tracing::info!("waiting for the append-only file before shutting down");
         // The first base may be scheduled behind a snapshot.
@@ -144,12 +214,12 @@ impl ControlLoop {
 
     /// Saves for the last time; false if there is nothing to save.
     fn finish(&mut self) -> bool {
+        let saves = self.saves();
         let Some(ending) = &mut self.ending else { return true };
         ending.stage = Stage::Snapshot;
         let (options, server) = (ending.options, Arc::clone(&self.server));
         server.aof.set_flush(if options.force { Flush::Waived } else { Flush::Idle });
-        let has_points = !server.settings.load().save.is_empty();
-        if is_loading(&server) || !options.save.unwrap_or(has_points) {
+        if !saves {
             return false;
         }
         tracing::info!("saving before exiting");
@@ -213,6 +283,13 @@ impl ControlLoop {
             ending.waiting.into_iter().for_each(|one| one.answer(Err(CALLED_OFF)));
         }
     }
+}
+
+/// Kills the busy scripts that have only read; false if a busy one has written.
+fn kill_busy_scripts(server: &Server, now: Millis) -> bool {
+    let threshold = server.settings.load().busy_reply_threshold;
+    let outcomes = [Form::Script, Form::Function].map(|it| server.scripts.kill(now, threshold, it));
+    !outcomes.contains(&Err(Unkillable::Wrote))
 }
 
 fn is_loading(server: &Server) -> bool {

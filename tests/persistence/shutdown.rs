@@ -176,3 +176,63 @@ fn full_sync_through_a_file_does_not_bring_flushed_keys_back() {
     eventually("the file is complete", || primary.log().contains("full copy made"));
     assert_eq!(primary.folder().join("dump.rdb").exists(), was_complete);
 }
+
+#[test]
+fn an_endless_script_before_the_first_base_is_killed_or_fails_the_shutdown() {
+    for_each(&[false, true], |writes| {
+        let mut server =
+            TestServer::start(&[&DIRECTIVES[..], &["--busy-reply-threshold", "50"]].concat());
+        let (mut client, mut scripted) = (populate(&server, 0), server.client());
+        let call = if *writes { "'SET', 'half', 1" } else { "'GET', 'half'" };
+        let script = format!("redis.call({call}) while true do end");
+        // The snapshot keeps the first base from beginning before the script does.
+        run_all(
+            &mut client,
+            &["CONFIG SET rdb-key-save-delay 50000", "BGSAVE", "CONFIG SET appendonly yes"],
+        );
+        scripted.send(&encode(&["EVAL", &script, "0"])).expect("sent");
+        eventually("the script is busy", || client.run("GET half").is_error_of("BUSY"));
+        let mut shutdown = request_shutdown(&server, "SHUTDOWN NOSAVE");
+        if *writes {
+            assert!(shutdown.read().expect("a reply").is_error_of(REFUSED));
+            server.kill();
+        } else {
+            assert_eq!(keys_after_restart(&mut server), KEYS);
+        }
+    });
+}
+
+#[test]
+fn sigterm_beside_an_endless_script_saves_or_leaves_the_server_responsive() {
+    for_each(&[false, true], |writes| {
+        let mut server = TestServer::start(
+            &[&DIRECTIVES[..], &["--busy-reply-threshold", "50", "--save", "3600 1"]].concat(),
+        );
+        let (mut client, mut scripted) = (populate(&server, 0), server.client());
+        let call = if *writes { "'SET', 'half', 1" } else { "'GET', 'half'" };
+        let script = format!("redis.call({call}) while true do end");
+        scripted.send(&encode(&["EVAL", &script, "0"])).expect("sent");
+        eventually("the script is busy", || client.run("GET half").is_error_of("BUSY"));
+        server.signal("TERM");
+        if *writes {
+            eventually("the server says why it waits", || server.log().contains("busy script"));
+            assert!(client.run("SCRIPT KILL").is_error_of("UNKILLABLE"));
+            request_shutdown(&server, "SHUTDOWN NOSAVE");
+        }
+        assert_eq!(keys_after_restart(&mut server), if *writes { 0 } else { KEYS });
+    });
+}
+
+#[test]
+fn flushed_keys_do_not_return_when_a_shutdown_overtakes_the_empty_snapshot() {
+    let mut server = TestServer::start(&[&DIRECTIVES[..], &["--save", "3600 1"]].concat());
+    let mut client = populate(&server, 0);
+    run_all(&mut client, &["SAVE", "CONFIG SET rdb-key-save-delay 1000000", "BGREWRITEAOF"]);
+    eventually("the rewrite runs", || server.log().contains("rewriting started"));
+    run_all(&mut client, &["FLUSHALL"]);
+    request_shutdown(&server, "SHUTDOWN NOSAVE");
+    eventually("the server exits", || server.is_gone());
+    server.stop();
+    server.restart();
+    assert_eq!(server.client().run("DBSIZE").int(), 0);
+}

@@ -164,6 +164,12 @@ impl Saver {
         }
     }
 
+    /// Whether the snapshot that follows a FLUSHALL is not on the disk yet.
+    pub(in crate::server) fn owes_flush(&self) -> bool {
+        let running = self.running.as_ref().map(|running| &running.purpose);
+        running.into_iter().chain(&self.next).any(|purpose| matches!(purpose, Purpose::Flush(_)))
+    }
+
     /// Gives up what runs and begins with this. A client's SAVE only goes for the last one.
     fn supersede(&mut self, server: &Arc<Server>, purpose: Purpose) {
         let is_last = matches!(purpose, Purpose::Shutdown { .. });
