@@ -73,8 +73,13 @@ impl Group {
 
     /// Whether a majority of the known sentinels has recently announced this configuration.
     pub fn is_confirmed(&self, cx: &Context) -> bool {
+        self.confirmations(cx) >= self.majority()
+    }
+
+    /// How many sentinels have recently announced this configuration, including this one.
+    pub fn confirmations(&self, cx: &Context) -> usize {
         let views = self.of_kind(Kind::Sentinel).filter_map(|other| self.current_view(cx, other));
-        1 + views.filter(|view| view.conflicts_since.is_none()).count() >= self.majority()
+        1 + views.filter(|view| view.conflicts_since.is_none()).count()
     }
 
     /// Whether this sentinel should hold an election to end a conflict in favour of its primary.

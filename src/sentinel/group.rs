@@ -1,7 +1,7 @@
 //! A group: a primary under the name that clients ask for, its replicas, and the other sentinels
 //! that watch it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::{Address, joined};
 use super::context::Context;
@@ -40,6 +40,8 @@ pub(super) struct Group {
     pub lost_elections: u32,
     /// The latest failover that an operator ordered on this sentinel.
     pub forced_epoch: Option<Epoch>,
+    /// Other names under which sentinels monitor the same servers.
+    pub other_names: BTreeSet<String>,
     /// The primary's latest INFO lists a replica whose name has not been resolved yet.
     pub awaits_names: bool,
     /// Its servers keep answered writes: nobody is promoted unless they agree.
@@ -64,6 +66,7 @@ impl Group {
             rival_seen: None,
             lost_elections: 0,
             forced_epoch: None,
+            other_names: BTreeSet::new(),
             awaits_names: false,
             needs_words: false,
         }

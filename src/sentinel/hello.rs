@@ -62,7 +62,7 @@ impl Machine {
         {
             let server = server.id;
             self.cx.can_use(&hello.primary.host);
-            group.note_claim(&self.cx, server, &hello.primary);
+            group.note_claim(&self.cx, server, &hello.group, &hello.primary);
         }
         self.learn(hello);
     }

@@ -7,6 +7,9 @@ use super::event::Level;
 use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind};
 
+/// How many other names of one group a sentinel remembers.
+const OTHER_NAMES_MAX: usize = 16;
+
 impl Instance {
     /// Whether the latest INFO came from the process that a command would reach now.
     pub fn is_identified(&self, cx: &Context) -> bool {
@@ -41,12 +44,25 @@ impl Group {
     }
 
     /// Handles a hello about another group, received from the server `id` of this group.
-    pub fn note_claim(&mut self, cx: &Context, id: InstanceId, their_primary: &Address) {
+    pub fn note_claim(
+        &mut self,
+        cx: &Context,
+        id: InstanceId,
+        name: &str,
+        their_primary: &Address,
+    ) {
         let server = self.get(id);
         let is_theirs = |address: &Address| cx.names.is_same(address, their_primary);
         let serves_them = server.report.primary.iter().chain([&server.address]).any(is_theirs);
-        if serves_them && !is_theirs(self.address()) {
+        if !serves_them || self.other_names.contains(name) {
+            return;
+        }
+        if !is_theirs(self.address()) {
             self.get_mut(id).is_claimed = true;
+        } else if id != self.primary && self.other_names.len() < OTHER_NAMES_MAX {
+            // Both groups have this replica and its primary, so they are one. Its sentinels may
+            // miss a failover, and then go on announcing the former primary.
+            self.other_names.insert(name.to_owned());
         }
     }
 

@@ -9,7 +9,7 @@ use super::failover::State;
 use super::group::Group;
 use super::info::Role;
 use super::instance::{Instance, InstanceId, Kind, Move};
-use crate::base::Millis;
+use crate::base::{Epoch, Millis};
 
 /// A server that was a primary is left alone for so many periods of hellos: there may be news that
 /// make it one again.
@@ -79,10 +79,22 @@ impl Group {
         let server = self.get(id);
         let is_ordered = self.forced_epoch == Some(self.config_epoch)
             && !self.of_kind(Kind::Sentinel).any(|other| self.disagrees(cx, other));
-        let is_authorized = server.is_replaced || is_ordered || self.is_confirmed(cx);
+        let is_own_decision = server.is_replaced || is_ordered;
+        let is_authorized = is_own_decision || self.is_confirmed(cx);
+        // A sentinel that has met no other one is a majority by itself, even with a wrong address.
+        let (data, source) = (&server.report.dataset, &self.primary().report.dataset);
+        let lacks_quorum = !is_own_decision
+            && !data.is_empty()
+            && !data.is_related(source)
+            && self.confirmations(cx) < self.quorum as usize;
+        // An elected primary may need this replica before it takes any write.
+        let is_elected = self.config_epoch > Epoch(0) && source.replid2.is_some();
         let refusal = match self.veto(cx, server, self.primary()) {
-            None if self.would_wipe(server) => Some("it has data and the master is empty"),
+            None if self.would_wipe(server) && !is_elected => {
+                Some("it has data and the master is empty")
+            }
             None if !is_authorized => Some("no majority of sentinels confirms the master"),
+            None if lacks_quorum => Some("it has other data and no quorum confirms the master"),
             veto => veto,
         };
         let was_logged =

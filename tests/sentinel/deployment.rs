@@ -112,6 +112,10 @@ fn a_sentinel_fails_over_however_its_file_is_mounted() {
         assert_eq!(client.run("SENTINEL MYID") == id, is_saved, "{mounts}");
         assert_eq!(field(&mut client, "port") == promoted, is_saved, "{mounts}");
         assert_eq!(program.output().contains("will be forgotten"), !is_saved, "{mounts}");
+        drop(program);
+
+        let (_program, mut client) = host.start(&[], &[]);
+        assert_eq!(field(&mut client, "port") == promoted, is_saved, "writable after {mounts}");
     }
 }
 
@@ -129,6 +133,25 @@ fn a_state_file_that_is_a_link_is_rejected() {
     let mut program = Program::start(host.root.path(), &words);
     assert!(!program.wait().success() && program.output().contains("owned by this user"));
     assert_eq!(host.read("planted"), "");
+}
+
+#[test]
+fn a_second_sentinel_does_not_share_a_state_file() {
+    let host = Host::new(GROUP);
+    host.write(&format!("data/sentinel-state-{}.conf", host.port), "");
+    let _first = host.start(&[], &[]);
+    let words = [&binary(), "sentinel", "etc/sentinel.conf", "--bind", "127.0.0.2"];
+    let mut second = Program::start(host.root.path(), &words);
+    assert!(!second.wait().success() && second.output().contains("another sentinel uses"));
+}
+
+#[test]
+fn a_config_epoch_is_not_paired_with_an_address_from_another_file() {
+    let host = Host::new("sentinel monitor m 127.0.0.2 0 1\nsentinel config-epoch m 7");
+    let saved = format!("{GROUP}\nsentinel config-epoch m 3\nsentinel current-epoch 3\n");
+    host.write(&format!("data/sentinel-state-{}.conf", host.port), &saved);
+    let (_program, mut client) = host.start(&[], &[]);
+    assert_eq!(["ip", "config-epoch"].map(|name| field(&mut client, name)), ["127.0.0.1", "3"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use support::{Kind, TestSentinel, TestServer, eventually, free_port};
 
-use crate::group::follows;
+use crate::group::{follows, takes_writes};
 
 /// A primary, its replica, and a sentinel that knows both and repairs after a second.
 fn start(more: &str) -> (TestServer, TestServer, TestSentinel) {
@@ -64,4 +64,65 @@ fn refused_login_is_shown_and_tried_again() {
     assert_eq!(flags(), "master,disconnected");
     assert!(admin.run("CONFIG SET requirepass secret").is_ok());
     eventually("the sentinel has logged in", || flags() == "master");
+}
+
+/// Kills the primary, waits for the failover, and restarts it with a key that its successor lacks.
+fn return_with_own_data(primary: &mut TestServer, replica: &TestServer, sentinel: &TestSentinel) {
+    assert!(replica.client().run("CONFIG SET min-replicas-to-write 1").is_ok());
+    primary.kill();
+    assert!(
+        sentinel
+            .client()
+            .run("SENTINEL SET m down-after-milliseconds 2000 failover-timeout 10000")
+            .is_ok()
+    );
+    eventually("the replica is promoted", || sentinel.log().contains("+switch-master"));
+    let other = TestServer::start(&[]);
+    assert!(other.client().run("SET old data").is_ok() && other.client().run("SAVE").is_ok());
+    let file = |server: &TestServer| server.folder().join("dump.rdb");
+    std::fs::copy(file(&other), file(primary)).expect("a snapshot");
+    primary.restart();
+}
+
+#[test]
+fn former_primary_replicates_from_an_elected_empty_one_that_needs_a_replica() {
+    let (mut primary, replica, sentinel) = start("");
+    return_with_own_data(&mut primary, &replica, &sentinel);
+    eventually("the new primary takes writes", || takes_writes(replica.port()));
+}
+
+#[test]
+fn former_primary_is_demoted_although_a_sentinel_announces_it_under_another_name() {
+    let (mut primary, replica, sentinel) = start("");
+    assert!(primary.client().run("SET some data").is_ok());
+    let lines = format!("sentinel monitor other 127.0.0.1 {} 2", primary.port());
+    let other = TestSentinel::start(Kind::Redpoll, &lines);
+    assert!(other.client().run("SENTINEL DEBUG info-period 200 publish-period 100").is_ok());
+    let mut listener = replica.client();
+    listener.run("SUBSCRIBE __sentinel__:hello");
+    for _ in 0..5 {
+        eventually("it announces", || {
+            listener.read().expect("a hello").to_string().contains(",other,")
+        });
+    }
+    // The former primary's return is then noticed only after the other sentinel has announced it.
+    assert!(sentinel.client().run("SENTINEL DEBUG publish-period 1000").is_ok());
+    return_with_own_data(&mut primary, &replica, &sentinel);
+    eventually("it replicates from the new primary", || follows(primary.port(), replica.port()));
+}
+
+#[test]
+fn lone_sentinel_below_its_quorum_does_not_replace_unrelated_data() {
+    let (wrong, real) = (TestServer::start(&[]), TestServer::start(&[]));
+    assert!(wrong.client().run("SET stray 1").is_ok() && real.client().run("SET real 1").is_ok());
+    let lines = format!(
+        "sentinel monitor m 127.0.0.1 {} 2\nsentinel known-replica m 127.0.0.1 {}",
+        wrong.port(),
+        real.port()
+    );
+    let sentinel = TestSentinel::start(Kind::Redpoll, &lines);
+    assert!(sentinel.client().run("SENTINEL DEBUG info-period 200 publish-period 200").is_ok());
+    let decisions = ["-slave-reconf-refused", "+convert-to-slave"];
+    eventually("it decides", || decisions.iter().any(|event| sentinel.log().contains(event)));
+    assert!(takes_writes(real.port()) && !sentinel.log().contains("+convert-to-slave"));
 }

@@ -208,8 +208,11 @@ impl Loading {
         group_name: String,
         words: &[&[u8]],
     ) -> Result<(), Mistake> {
+        let is_superseded = self.is_saved_before(source, &group_name);
         let group = self.groups.get_mut(&group_name).ok_or(Mistake::NoSuchPrimary)?;
         match (name, words) {
+            // A config epoch belongs to the address in its own file, not to the saved one.
+            (b"config-epoch", [_]) if is_superseded => {}
             (b"config-epoch", [word]) => raise(&mut group.config_epoch, word)?,
             (b"leader-epoch", [word]) => raise(&mut group.leader_epoch, word)?,
             (b"needs-words", [b"yes"]) => group.needs_words = true,

@@ -1,11 +1,12 @@
 //! The file in which a sentinel saves its state.
 //!
 //! That is its configuration file if it can be written. Otherwise it is a state file in `dir`, with
-//! the same syntax. If neither can be written, the state is kept in memory only.
+//! the same syntax, for as long as that file exists. If neither can be written, the state is kept
+//! in memory only.
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::base::{Millis, Rng};
@@ -43,6 +44,8 @@ pub(super) struct StateFile {
     text: Vec<u8>,
     /// The level that SENTINEL CONFIG SET has chosen.
     pub log_level: Option<LogLevel>,
+    /// Keeps other sentinels from using the same state file.
+    _lock: Option<fs::File>,
 }
 
 impl StateFile {
@@ -56,19 +59,26 @@ impl StateFile {
         environment: &Environment,
     ) -> Result<(StateFile, Machine), FileError> {
         let mut lines: Vec<_> = lines.iter().map(|line| (source_of(line), line.clone())).collect();
-        let (mut file, machine) = load(config, Source::ConfigFile, &lines, environment)?;
-        match file.save(&machine.lines()) {
-            Err(error) if is_read_only(&error) => {}
-            saved => return Ok(saved.map(|()| (file, machine))?),
-        }
         let path = std::path::absolute(format!("sentinel-state-{}.conf", environment.port))?;
+        // A state file has failovers that the configuration file lacks, even if that is writable
+        // by now.
+        if !fs::symlink_metadata(&path).is_ok_and(|file| is_own_file(&file)) {
+            let (mut file, machine) = load(config, Source::ConfigFile, &lines, environment)?;
+            match file.save(&machine.lines()) {
+                Err(error) if is_read_only(&error) => {}
+                saved => return Ok(saved.map(|()| (file, machine))?),
+            }
+        }
         // The command line overrides saved options, as it does those of the configuration file.
         let at = lines.partition_point(|(source, _)| *source != Source::CommandLine);
         lines.splice(at..at, saved_lines(&path)?);
         let (mut file, machine) = load(&path, Source::StateFile, &lines, environment)?;
+        file._lock = lock(&path)?;
         let path = path.display();
         match file.save(&machine.lines()) {
-            Ok(()) => tracing::info!(%path, "configuration file is read-only: using a state file"),
+            Ok(()) => {
+                tracing::info!(%path, "using a state file: the configuration file is or was read-only")
+            }
             Err(error) if is_read_only(&error) => {
                 tracing::warn!(
                     %path,
@@ -130,14 +140,37 @@ fn load(
             .map_err(|error| located(error.line, error.mistake))?;
     directives.retain(|directive| directive.source != own);
     let path = Some(path.to_owned());
-    Ok((StateFile { path, given: directives, text: Vec::new(), log_level: None }, machine))
+    Ok((
+        StateFile { path, given: directives, text: Vec::new(), log_level: None, _lock: None },
+        machine,
+    ))
+}
+
+/// Locks a state file through a file beside it, because saving replaces the state file itself.
+/// `None` if `dir` takes no such file or lock.
+fn lock(path: &Path) -> io::Result<Option<fs::File>> {
+    let mut options = fs::File::options();
+    options.append(true).create(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+    let Ok(file) = options.open(path.with_extension("conf.lock")) else { return Ok(None) };
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(fs::TryLockError::Error(_)) => Ok(None),
+        Err(fs::TryLockError::WouldBlock) => Err(io::Error::other(format!(
+            "another sentinel uses {}: give each sentinel its own `dir`",
+            path.display()
+        ))),
+    }
+}
+
+fn is_own_file(file: &fs::Metadata) -> bool {
+    file.is_file() && file.uid() == process::user_id()
 }
 
 /// The lines of a state file. `dir` is often `/tmp`, and the lines can name scripts to run, so a
 /// file or link that another user could have put there is rejected.
 fn saved_lines(path: &Path) -> io::Result<Vec<(Source, SentinelLine)>> {
     match fs::symlink_metadata(path) {
-        Ok(file) if file.is_file() && file.uid() == process::user_id() => {}
+        Ok(file) if is_own_file(&file) => {}
         Ok(_) => {
             return Err(io::Error::other(format!(
                 "{} is not a regular file owned by this user",
