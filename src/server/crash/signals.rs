@@ -67,7 +67,7 @@ extern "C" fn report_signal(signal: c_int) {
     report.line("backtrace (resolve the offsets with `addr2line -Cfipe PATH-OF-REDPOLL`):");
     let mut frames = [std::ptr::null_mut(); FRAMES_MAX];
     let count = capture(&mut frames);
-    for frame in frames.iter().take(count) {
+    for &frame in frames.iter().take(count) {
         match frame.addr().wrapping_sub(BASE.load(Ordering::Relaxed)) {
             offset @ ..EXECUTABLE_BYTES_MAX => report.line(format_args!("  redpoll {offset:#x}")),
             _ => report.line(format_args!("  library {frame:p}")),
