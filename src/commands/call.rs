@@ -267,7 +267,12 @@ impl<'a> Inner<'a> {
         }
         crate::state::running::record_nested(self.command.index);
         cx.make_way(self.command.flags);
+        let garbage = cx.db.garbage.len();
         let result = cx.call(self.command, self.request, &self.keys);
+        // In a transaction, UNLINK and other fast commands must not wait for a large collection.
+        if cx.within == Within::Script || !self.command.flags.contains(Flags::FAST) {
+            cx.db.limit_garbage(garbage);
+        }
         if cx.effects.wanted.is_none() {
             let ended = (cx.read_clock)();
             let took = ended.saturating_duration_since(std::mem::replace(lap, ended));

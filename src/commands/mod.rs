@@ -33,6 +33,7 @@ mod propagation_error;
 pub mod pubsub;
 pub mod reference;
 pub mod replication;
+pub mod reply_limit;
 pub mod scan;
 pub mod scripting;
 pub mod sentinel;

@@ -47,7 +47,14 @@ impl Ctx<'_> {
     pub(super) fn invalidate(&mut self, key: &[u8], by: u64) {
         self.tell_readers(key, self.server.tracking.take_readers(key), by);
         if self.server.tracking.broadcasts() {
-            self.effects.broadcast.push((key.into(), by));
+            let changed = &mut self.effects.broadcast;
+            // A script can change one key any number of times. Duplicates go before the list grows.
+            if changed.len() == changed.capacity() {
+                changed.sort_unstable();
+                changed.dedup();
+                changed.reserve(changed.len());
+            }
+            changed.push((key.into(), by));
         }
     }
 

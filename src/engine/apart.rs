@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::group;
-use super::reply_limit;
 use super::session::Session;
 use super::stage::Stay;
 use super::worker::Worker;
 use crate::base::Rng;
+use crate::commands::reply_limit;
 use crate::replication::Reach;
 use crate::replication::journal::encode;
 use crate::resp::Limits;

@@ -9,7 +9,6 @@ mod eviction;
 mod group;
 mod plan;
 mod replay;
-mod reply_limit;
 mod requests;
 mod serve;
 pub mod session;

@@ -9,12 +9,11 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::clock::Clock;
-use super::reply_limit;
 use super::stage::{self, Caller, Locks};
 use super::worker::Worker;
 use crate::base::Slot;
 use crate::commands::admission::routing;
-use crate::commands::{Ctx, Effects, Inner, Ready, keys};
+use crate::commands::{Ctx, Effects, Inner, Ready, keys, reply_limit};
 use crate::keyspace::{Claim, Key};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;

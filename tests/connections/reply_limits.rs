@@ -95,3 +95,43 @@ fn a_reply_below_the_limit_or_one_that_is_not_wanted_closes_nothing() {
     client.send(&bytes_of(&["CLIENT REPLY SKIP", "SRANDMEMBER set -100000"])).expect("sent");
     assert_eq!(client.run("PING").to_string(), "+PONG");
 }
+
+#[test]
+fn repeating_a_large_value_inside_one_command_takes_no_memory_for_each_repetition() {
+    let server = TestServer::start(&["--client-output-buffer-limit", "normal 16mb 0 0"]);
+    let (mut client, mut tracker, large) =
+        (server.client(), server.client(), "{v}".repeat(1 << 18));
+    let is_bounded = || peak_bytes(&server) < 120 << 20;
+    tracker.run("HELLO 3");
+    assert!(tracker.run("CLIENT TRACKING ON BCAST").is_ok());
+    assert!(client.call(&["SET", "weight:1", &large]).is_ok());
+    client.run(&format!("RPUSH list{}", " 1".repeat(200)));
+    let script = |call: &str| format!("for i = 1, 200 do redis.call({call}) end");
+    for (what, request) in [
+        ("overwritten values", vec!["EVAL", &script("'SET', 'key', ARGV[1]"), "0", &large]),
+        ("tracked key names", vec!["EVAL", &script("'INCR', ARGV[1]"), "0", &large]),
+        ("weights", vec!["SORT", "list", "BY", "weight:*", "ALPHA", "LIMIT", "0", "1"]),
+    ] {
+        assert!(!client.call(&request).is_error(), "{what}");
+        assert!(is_bounded(), "{what}");
+    }
+    let repeated = ["SETRANGE key 1000000 x", "DEL key"].repeat(200);
+    for line in [&["MULTI"], &repeated[..], &["EXEC"]].concat() {
+        assert!(!client.run(line).is_error());
+    }
+    assert!(is_bounded(), "values deleted in a transaction");
+    assert!(client.call(&["CLIENT", "SETNAME", &large]).is_ok());
+    let id = format!(" {}", client.run("CLIENT ID").int());
+    assert!(is_closed_by(client, &[&format!("CLIENT LIST ID{}", id.repeat(200))]));
+    assert!(is_bounded(), "CLIENT LIST");
+}
+
+#[test]
+fn no_evict_applies_to_the_rest_of_its_transaction() {
+    let server = filled(&["--maxmemory-clients", "1mb"]);
+    let mut client = server.client();
+    for line in ["MULTI", "CLIENT NO-EVICT ON", "SRANDMEMBER set -1000"] {
+        client.run(line);
+    }
+    assert_eq!(client.run("EXEC").items()[1].items().len(), 1000);
+}

@@ -88,22 +88,8 @@ const SOCKETS: &[&str] = &[
 
 /// The engine's modules: each imports only those that come before it.
 const ENGINE: &[&str] = &[
-    "clock",
-    "reply_limit",
-    "wait",
-    "requests",
-    "clients",
-    "eviction",
-    "stage",
-    "worker",
-    "plan",
-    "account",
-    "session",
-    "serve",
-    "group",
-    "apart",
-    "turn",
-    "replay",
+    "clock", "wait", "requests", "clients", "eviction", "stage", "worker", "plan", "account",
+    "session", "serve", "group", "apart", "turn", "replay",
 ];
 
 const FILE_LINES_MAX: usize = 500;

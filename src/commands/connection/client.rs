@@ -2,7 +2,7 @@
 
 use super::describe::describe;
 use super::session::{is_printable_word, set_name};
-use crate::commands::{Args, Command, Ctx, Reply};
+use crate::commands::{Args, Command, Ctx, Reply, reply_limit};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::ClientFlags;
 
@@ -202,6 +202,8 @@ pub const CLIENT_NO_EVICT: Command = Command::new(
 fn client_no_evict(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let on = on_or_off(args)?;
     cx.client.set(ClientFlags::NO_EVICT, on);
+    // The rest of a transaction has the new limit, too.
+    cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
     Ok(Reply::Ok)
 }
 

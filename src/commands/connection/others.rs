@@ -73,6 +73,10 @@ fn client_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     for client in listed {
         text.extend(describe(cx.table, &client, cx.now));
         text.push(b'\n');
+        // CLIENT LIST ID can repeat a client any number of times.
+        if !cx.out.fits(text.len()) {
+            break;
+        }
     }
     cx.out.verbatim(*b"txt", &text);
     Ok(Reply::Written)

@@ -4,7 +4,9 @@
 //! alone with the whole keyspace, and why a cluster refuses these options.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::rc::Rc;
 
 use super::pattern::Pattern;
 use crate::base::float::parse_double;
@@ -281,22 +283,37 @@ fn collect(entry: EntryRef<'_>, query: &Query<'_>) -> CmdResult<Vec<Vec<u8>>> {
     Ok(elements)
 }
 
+/// Bytes up to which each element has its own copy of its weight.
+const COPIED_WEIGHT_MAX: usize = 256;
+
 /// What an element is sorted by.
 enum Weight {
     Number(f64),
-    Text(Option<Vec<u8>>),
+    Text(Option<Rc<[u8]>>),
 }
 
 /// Sorts. Numbers that are equal are told apart by the elements' bytes.
 fn arrange(cx: &mut Ctx<'_>, elements: Vec<Vec<u8>>, query: &Query<'_>) -> CmdResult<Vec<Vec<u8>>> {
     let mut weighed = Vec::with_capacity(elements.len());
+    // Equal elements have equal weights, and share a long one: it would be copied for each of them.
+    let mut long_weights: BTreeSet<Rc<[u8]>> = BTreeSet::new();
+    let mut share = |text: Vec<u8>| {
+        if query.by.is_none() || text.len() <= COPIED_WEIGHT_MAX {
+            return Rc::from(text);
+        }
+        long_weights.get(&text[..]).cloned().unwrap_or_else(|| {
+            let weight = Rc::from(text);
+            long_weights.insert(Rc::clone(&weight));
+            weight
+        })
+    };
     for element in elements {
         let by = match &query.by {
             Some(pattern) => pattern.look_up(cx, &element),
             None => Some(element.clone()),
         };
         let weight = match by {
-            text if query.alpha => Weight::Text(text),
+            text if query.alpha => Weight::Text(text.map(&mut share)),
             None => Weight::Number(0.0),
             Some(text) => Weight::Number(score(&text).ok_or(NOT_A_SCORE)?),
         };

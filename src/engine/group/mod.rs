@@ -14,13 +14,12 @@ use steps::Ran;
 
 use super::account::{self, Question};
 use super::plan::{Group, Scene, prefetch_elements, take_execution};
-use super::reply_limit;
 use super::serve;
 use super::session::Session;
 use super::stage::{self, Caller, Locks};
 use super::wait::{Outcome, Owed, Wait};
 use super::worker::Worker;
-use crate::commands::{Account, Anew, Effects, Ready, Registered};
+use crate::commands::{Account, Anew, Effects, Ready, Registered, reply_limit};
 use crate::spec::CmdError;
 use crate::state::transaction::Execution;
 use crate::state::{Client, ClientFlags, Server};

@@ -33,6 +33,9 @@ use crate::types::{Collection, Kind};
 /// A collection with more elements is freed by the garbage's owner instead of in place.
 const LIGHT_ELEMENTS_MAX: usize = 64;
 
+/// So many removed values of one script or transaction are always freed in the background.
+const NESTED_GARBAGE_MAX: usize = 16;
+
 /// The key holds another kind of value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrongType;
@@ -207,6 +210,18 @@ impl Held<'_> {
 
     fn bin(&mut self, entry: Entry) {
         self.garbage.extend(Garbage::if_heavy(entry));
+    }
+
+    /// Frees the values that were removed since [`Held::garbage`] had `since` items, if several
+    /// wait already. The list is handed over only when the batch ends, so a script or a transaction
+    /// could fill it without bound.
+    #[inline]
+    pub fn limit_garbage(&mut self, since: usize) {
+        while self.garbage.len() > since.max(NESTED_GARBAGE_MAX)
+            && matches!(self.garbage.last(), Some(Garbage::Entry(_)))
+        {
+            self.garbage.pop();
+        }
     }
 
     /// The entry, its use recorded.

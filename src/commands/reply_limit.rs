@@ -15,7 +15,7 @@ const SOCKET_BYTES: u64 = 8 << 20;
 
 /// The most bytes that the replies of a connection may take before any of them is sent.
 #[inline]
-pub(super) fn bytes_max(server: &Server, settings: &Settings, flags: ClientFlags) -> usize {
+pub fn bytes_max(server: &Server, settings: &Settings, flags: ClientFlags) -> usize {
     let configured = hard_limit(settings, flags).min(share_of_clients(settings, flags));
     configured.saturating_add(SOCKET_BYTES).min(server.memory.reply_bytes_max()) as usize
 }
@@ -39,7 +39,7 @@ fn share_of_clients(settings: &Settings, flags: ClientFlags) -> u64 {
 /// Counts and logs a connection whose replies went over the limit. The caller closes it without
 /// sending them.
 #[cold]
-pub(super) fn record_excess(server: &Server, client: &ClientShared) {
+pub fn record_excess(server: &Server, client: &ClientShared) {
     let (settings, flags) = (server.settings.load(), client.flags());
     let counter = match share_of_clients(&settings, flags) < hard_limit(&settings, flags) {
         true => &server.stats.evicted_clients,
