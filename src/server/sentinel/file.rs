@@ -77,7 +77,7 @@ impl StateFile {
         let path = path.display();
         match file.save(&machine.lines()) {
             Ok(()) => {
-                tracing::info!(%path, "using a state file: the configuration file is or was read-only")
+                tracing::info!(%path, "using a state file: the config is or was read-only")
             }
             Err(error) if is_read_only(&error) => {
                 tracing::warn!(
