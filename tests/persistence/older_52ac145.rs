@@ -164,8 +164,13 @@ fn its_backup_is_restored_and_its_plan_is_resumed() {
     assert_eq!(owners.map(|owner| owner.client().run("DBSIZE").int()).iter().sum::<i64>(), 13);
     for (command, expected) in BEYOND_DIGEST {
         let mut replies = owners.iter().map(|owner| owner.client().run(command));
-        let has_it =
-            |reply: support::Value| !reply.is_error() && reply.to_string().contains(expected);
+        let has_it = |reply: support::Value| match (&reply, expected.parse::<i64>()) {
+            // The tool sends a key's remaining lifetime, so the time in transit is added to it.
+            (support::Value::Int(at), Ok(saved)) if command.starts_with("PEXPIRETIME") => {
+                at.abs_diff(saved) < support::PATIENCE.as_millis() as u64
+            }
+            _ => !reply.is_error() && reply.to_string().contains(expected),
+        };
         assert!(replies.any(has_it), "{command}");
     }
 

@@ -96,7 +96,7 @@ impl World {
         (candidate != "*").then(|| (group, epoch.parse().expect("a number"), candidate))
     }
 
-    /// Whoever asks for a vote has voted for itself. A request in epoch 0 only reads a vote.
+    /// A candidate has voted for itself. A request in epoch 0 only reads a vote.
     fn note_request(&mut self, place: usize, command: &[Vec<u8>]) {
         if let Some((group, epoch @ 1.., candidate)) = self.vote_request(command) {
             self.checkers.voted(place, group, epoch, &candidate);
