@@ -191,3 +191,13 @@ fn whole_slots_on_their_way_are_held_and_called_back() {
     assert!(said.contains("was cancelled"), "{said}");
     assert_eq!(client.run("DBSIZE"), Value::Int(100), "nor does it go key by key");
 }
+
+#[test]
+fn a_declined_plan_is_not_kept_for_a_later_call() {
+    let cluster = TestCluster::start(2);
+    let (nodes, directory) = (cluster.addresses(), tempfile::tempdir().expect("a directory"));
+    let (plan, weight) = (directory.path().join("plan.json"), format!("{}=0", nodes[1]));
+    let declined =
+        run(&["rebalance", &nodes[0], "--weight", &weight, "--plan", &plan.to_string_lossy()]);
+    assert!(declined.code == 4 && !plan.exists(), "{declined:?}");
+}

@@ -138,10 +138,16 @@ pub(super) fn rebalance(session: &Session, options: &RebalanceOptions) -> Result
     };
     let on_its_way: SlotSet = moves.iter().map(|one| one.slot).collect();
     moves.extend(new.into_iter().filter(|one| !on_its_way.contains(one.slot)));
-    if let Some(path) = options.plan.as_ref().filter(|_| !was_kept && !moves.is_empty()) {
+    let new_file = options.plan.as_ref().filter(|_| !was_kept && !moves.is_empty());
+    if let Some(path) = new_file {
         plan::write(path, &picture, &moves)?;
     }
-    finish(session, &picture, &moves, options.by, options.dry_run, &options.moving)?;
+    let outcome = finish(session, &picture, &moves, options.by, options.dry_run, &options.moving);
+    // A later call would carry the declined plan out, whatever its own options say.
+    if let (Err(ToolError::Declined), Some(path)) = (&outcome, new_file) {
+        plan::remove(path)?;
+    }
+    outcome?;
     match &options.plan {
         Some(path) if !options.dry_run && path.exists() => plan::remove(path),
         _ => Ok(()),
