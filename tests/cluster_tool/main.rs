@@ -2,6 +2,7 @@
 //! of Redis.
 
 mod application;
+mod backups;
 mod copies;
 mod manual;
 mod members;

@@ -27,6 +27,26 @@ pub(super) fn copy(from: &mut Link, to: &mut Link) -> Result<usize, ToolError> {
     Ok(libraries.len())
 }
 
+/// Loads a library on a node. Returns false if the node keeps a conflicting library instead.
+///
+/// # Errors
+/// If the node refuses it for another reason.
+pub(super) fn load(to: &mut Link, source: &[u8], replaces: bool) -> Result<bool, ToolError> {
+    let mut command = vec![b"FUNCTION".as_slice(), b"LOAD"];
+    command.extend(replaces.then_some(b"REPLACE".as_slice()));
+    command.push(source);
+    match to.ask(&command) {
+        Err(ToolError::Refused { answer, .. })
+            if !replaces && answer.contains("already exists") =>
+        {
+            let libraries = to.ask(&["FUNCTION", "LIST", "WITHCODE"])?;
+            let libraries = libraries.items().unwrap_or_default();
+            Ok(libraries.iter().any(|library| code(library) == Some(source)))
+        }
+        loaded => loaded.map(|_| true),
+    }
+}
+
 fn code(library: &Value) -> Option<&[u8]> {
     let mut fields = library.items()?.chunks_exact(2);
     fields.find(|pair| pair[0].text() == Some(b"library_code"))?[1].text()

@@ -120,7 +120,9 @@ enum Action {
     /// Save a snapshot of each primary into a folder.
     Backup(backup::BackupOptions),
     /// Put the keys of a backup, or of any snapshot, into the cluster.
-    Restore(backup::RestoreOptions),
+    Restore(backup::restore::Options),
+    /// Check that a backup, or any snapshot, is complete and intact. Needs no cluster.
+    VerifyBackup(backup::verify::Options),
     /// Copy the keys of another server or cluster while it is in use.
     Import(import::Options),
     /// Send a command to all nodes.
@@ -153,7 +155,8 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Action::Slots(options) => slots::run(&session, &options),
         Action::Migrations(options) => migrations::run(&session, &options),
         Action::Backup(options) => backup::backup(&session, &options),
-        Action::Restore(options) => backup::restore(&session, &options),
+        Action::Restore(options) => backup::restore::run(&session, &options),
+        Action::VerifyBackup(options) => backup::verify::run(&session, &options),
         Action::Import(options) => import::run(&session, &options),
         Action::Call(options) => call::run(&session, &options),
     };

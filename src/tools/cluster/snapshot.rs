@@ -1,5 +1,6 @@
 //! Snapshots: received from a server as a replica does, and unpacked into a cluster.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Read};
 
@@ -10,6 +11,7 @@ use super::Session;
 use super::address::Address;
 use super::deliver::{Courier, Parcel};
 use super::error::ToolError;
+use super::functions;
 use super::link::Link;
 use super::picture::Picture;
 use crate::base::error::with_causes;
@@ -89,6 +91,10 @@ pub(super) struct Unpacking<'a> {
     /// The one that is wanted, and how many keys the others have.
     database: u32,
     pub elsewhere: u64,
+    /// Whether a function library of the snapshot replaces one that a node has.
+    pub replaces_libraries: bool,
+    /// The snapshot's libraries that some node did not get, because it has another version.
+    pub kept_libraries: BTreeSet<Vec<u8>>,
     failure: Option<ToolError>,
 }
 
@@ -101,7 +107,17 @@ impl<'a> Unpacking<'a> {
         database: u32,
     ) -> Unpacking<'a> {
         let primaries = picture.primaries().map(|one| one.address.clone()).collect();
-        Unpacking { session, courier, primaries, bar, database, elsewhere: 0, failure: None }
+        Unpacking {
+            session,
+            courier,
+            primaries,
+            bar,
+            database,
+            elsewhere: 0,
+            replaces_libraries: true,
+            kept_libraries: BTreeSet::new(),
+            failure: None,
+        }
     }
 
     /// # Errors
@@ -138,12 +154,14 @@ impl Sink for Unpacking<'_> {
     }
 
     fn function(&mut self, source: Vec<u8>) -> Result<(), Fault> {
-        let load: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &source];
-        let told = self
-            .primaries
-            .iter()
-            .try_for_each(|address| self.session.link(address)?.ask(&load).map(drop));
-        self.note(told)
+        let loaded = self.primaries.iter().try_for_each(|address| {
+            let link = &mut self.session.link(address)?;
+            if !functions::load(link, &source, self.replaces_libraries)? {
+                self.kept_libraries.insert(source.clone());
+            }
+            Ok(())
+        });
+        self.note(loaded)
     }
 
     fn counts(&mut self, _: u8, keys: u64, _: u64) {

@@ -1,36 +1,25 @@
-//! `backup` and `restore`: a snapshot of each primary, and back into any cluster.
+//! `backup`: a snapshot of each primary, and a manifest that describes them.
 
-use std::fs::{self, File};
+pub(super) mod restore;
+pub(super) mod verify;
+
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 
-use super::deliver::Courier;
 use super::error::ToolError;
 use super::member::Member;
-use super::snapshot::{self, Unpacking};
-use super::{Session, ranges, show};
-use crate::persist::rdb::Fault;
-use crate::persist::rdb::file::{Record, Sink};
+use super::{Session, ranges, show, snapshot};
 
 #[derive(clap::Args)]
 pub(super) struct BackupOptions {
     /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a folder, which is made.
     #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "FOLDER"])]
     words: Vec<String>,
-}
-
-#[derive(clap::Args)]
-pub(super) struct RestoreOptions {
-    /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a folder that `backup`
-    /// made, or a snapshot of any server.
-    #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "FOLDER"])]
-    words: Vec<String>,
-    /// Overwrite keys that the cluster has already.
-    #[arg(long)]
-    replace: bool,
 }
 
 /// What the folder holds, in a file of its own.
@@ -87,7 +76,7 @@ pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), T
     let contents = Contents { version: VERSION, snapshots };
     let text = serde_json::to_string_pretty(&contents).map_err(io::Error::other);
     let path = folder.join(CONTENTS);
-    text.and_then(|text| fs::write(&path, text + "\n"))
+    text.and_then(|text| write_manifest(&path, &text))
         .map_err(|cause| failed("write", &path, cause))?;
     let (mut keys, mut bytes) = (0, 0);
     for snapshot in &contents.snapshots {
@@ -112,86 +101,40 @@ fn save(
     // Not every version knows that nothing is to follow the snapshot.
     link.call(&["REPLCONF", "rdb-only", "1"])?;
     let broken = |cause| failed("write", &path, cause);
-    let mut written = File::create(&path).map_err(broken)?;
+    let mut written = create_private(&path).map_err(broken)?;
     link.send(b"SYNC\r\n")?;
     let bytes = snapshot::fetch(&mut link, bar, |part| written.write_all(part).map_err(broken))?;
     written.sync_all().map_err(broken)?;
     drop(link);
     // It is read as a node would read it: a backup that cannot be is none.
-    let mut tally = Tally::default();
-    snapshot::read(open(&path)?, path.display(), &mut tally)?;
+    let keys = verify::count_keys(&path)?;
     Ok(Snapshot {
         file,
         node: primary.address.to_string(),
         id: primary.id.to_string(),
         slots: ranges::show(&primary.slots),
-        keys: tally.0,
+        keys,
         bytes,
     })
 }
 
-/// Counts keys.
-#[derive(Default)]
-struct Tally(u64);
-
-impl Sink for Tally {
-    fn key(&mut self, _: Record) -> Result<(), Fault> {
-        self.0 += 1;
-        Ok(())
+/// Creates or empties a file that only its owner can read.
+fn create_private(path: &Path) -> io::Result<File> {
+    const MODE: u32 = 0o600;
+    let file = File::options().write(true).create(true).truncate(true).mode(MODE).open(path)?;
+    // An interrupted backup may have left the file with another mode.
+    if file.metadata()?.permissions().mode() & 0o777 != MODE {
+        // Some network file systems have no modes; a backup there is still a backup.
+        file.set_permissions(Permissions::from_mode(MODE)).ok();
     }
-
-    fn function(&mut self, _: Vec<u8>) -> Result<(), Fault> {
-        Ok(())
-    }
+    Ok(file)
 }
 
-/// Puts the keys of snapshots into the cluster, whichever nodes have which slots now.
-///
-/// # Errors
-/// If a file is broken, or a node refuses a key.
-pub(super) fn restore(session: &Session, options: &RestoreOptions) -> Result<(), ToolError> {
-    let (entry, folder) = session.entry_and(&options.words)?;
-    let files = files(Path::new(&folder))?;
-    let picture = session.survey(entry.as_ref())?;
-    let mut courier = Courier::new(session, &picture, options.replace)?;
-    let bar = session.show.progress("restoring", 0);
-    let mut unpacking = Unpacking::new(session, &picture, &mut courier, &bar, 0);
-    for file in &files {
-        unpacking.unpack(open(file)?, file.display())?;
-    }
-    let elsewhere = unpacking.elsewhere;
-    courier.flush()?;
-    bar.finish_and_clear();
-    let done = courier.done;
-    session.show.say(format!("{} keys restored", done.keys));
-    session.show.result(&serde_json::json!({
-        "restored": done.keys, "kept": done.kept, "other_databases": elsewhere
-    }))?;
-    match (done.kept, elsewhere) {
-        (0, 0) => Ok(()),
-        (0, count) => Err(ToolError::Failed(format!(
-            "{count} keys are in other databases than 0, which a cluster has not"
-        ))),
-        (count, _) => Err(ToolError::Failed(format!(
-            "{count} keys were there already and stayed as they are; --replace overwrites them"
-        ))),
-    }
-}
-
-/// The snapshots in a folder, or the one file that is named.
-fn files(path: &Path) -> Result<Vec<PathBuf>, ToolError> {
-    if path.is_file() {
-        return Ok(vec![path.to_owned()]);
-    }
-    let list = path.join(CONTENTS);
-    let text = fs::read_to_string(&list).map_err(|cause| failed("read", &list, cause))?;
-    let contents: Result<Contents, _> = serde_json::from_str(&text);
-    let contents = contents.map_err(|error| failed("read", &list, io::Error::other(error)))?;
-    if contents.version != VERSION {
-        let what = format!("{}: version {} is not known here", list.display(), contents.version);
-        return Err(ToolError::Usage(what));
-    }
-    Ok(contents.snapshots.iter().map(|snapshot| path.join(&snapshot.file)).collect())
+/// Writes the manifest durably: a directory without one is no backup.
+fn write_manifest(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = create_private(path)?;
+    writeln!(file, "{text}")?;
+    file.sync_all()
 }
 
 fn open(path: &Path) -> Result<File, ToolError> {
