@@ -20,7 +20,7 @@ fn shard(kinds: [Kind; 3]) -> Option<Cluster> {
     assert!(program_exists(&reference("server")), "redis-server is missing: run scripts/test");
     let node = |kind: &Kind| match kind {
         Kind::Redpoll => start(*kind, &of_shard(&[])),
-        Kind::Redis => {
+        _ => {
             let ours = of_cluster().iter().position(|word| word == "--worker-threads");
             start(*kind, &of_cluster()[..ours.expect("the last one")])
         }

@@ -12,7 +12,7 @@ fn start(kind: Kind, more: &[&str]) -> Option<TestServer> {
     let directives = [&DEBUG, more].concat();
     match kind {
         Kind::Redis => start_oracle(&directives),
-        Kind::Redpoll => Some(TestServer::start_kind(kind, &directives)),
+        _ => kind.is_installed().then(|| TestServer::start_kind(kind, &directives)),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use support::Kind::{Redis, Redpoll};
+use support::Kind::Redpoll;
 use support::{eventually, until};
 
 use super::load::Load;
@@ -129,9 +129,9 @@ impl World {
     fn reload(&self, at: usize, from_log: bool) -> String {
         let node = &self.nodes[at];
         match (node.server.kind(), from_log && node.has_aof) {
-            (Redis, _) => "nothing".to_owned(),
             (Redpoll, true) => self.tell(at, "DEBUG LOADAOF"),
             (Redpoll, false) => self.tell(at, "DEBUG RELOAD"),
+            _ => "nothing".to_owned(),
         }
     }
 

@@ -26,7 +26,47 @@ const LOG_TAIL_LINES: usize = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Redpoll,
+    /// The reference server, see [`start_oracle`].
     Redis,
+    /// Redis 8.8. A test must check [`Kind::is_installed`] first.
+    Redis88,
+    /// Valkey 9.1. A test must check [`Kind::is_installed`] first.
+    Valkey91,
+}
+
+impl Kind {
+    /// Whether servers of this kind can be started. `scripts/test` installs Redis 8.8 and
+    /// Valkey 9.1 only where `micromamba` is available; elsewhere their tests are skipped.
+    #[must_use]
+    pub fn is_installed(self) -> bool {
+        let is_installed = match self {
+            Kind::Redpoll => true,
+            _ if std::env::var("REDPOLL_ORACLE").is_ok_and(|value| value == "none") => false,
+            Kind::Redis => true,
+            Kind::Redis88 | Kind::Valkey91 => Path::new(&self.program("server")).exists(),
+        };
+        if !is_installed {
+            eprintln!("skipped: {self:?} is not installed");
+        }
+        is_installed
+    }
+
+    /// The path of one of this product's programs: `server`, `cli`, `check-rdb` and so on.
+    ///
+    /// # Panics
+    /// For [`Kind::Redpoll`], which has a single program.
+    #[must_use]
+    pub fn program(self, suffix: &str) -> String {
+        let (package, product) = match self {
+            Kind::Redpoll => panic!("redpoll has a single program"),
+            Kind::Redis => return reference(suffix),
+            Kind::Redis88 => ("redis-server-8.8.0", "redis"),
+            Kind::Valkey91 => ("valkey-server-9.1.0", "valkey"),
+        };
+        let tools = std::env::var_os("REDPOLL_TEST_TOOLS")
+            .map_or_else(|| profile_directory().with_file_name("test-tools"), PathBuf::from);
+        format!("{}/{package}/bin/{product}-{suffix}", tools.display())
+    }
 }
 
 /// A running server on a loopback port with a folder of its own; stopped when dropped.
@@ -373,15 +413,18 @@ pub fn start_oracle(directives: &[&str]) -> Option<TestServer> {
 }
 
 pub(crate) fn command_of(kind: Kind) -> Vec<String> {
-    if kind == Kind::Redis {
-        return vec![reference("server")];
+    if kind != Kind::Redpoll {
+        return vec![kind.program("server")];
     }
     if let Ok(command) = std::env::var("REDPOLL_BIN") {
         return command.split_whitespace().map(String::from).collect();
     }
-    // target/<profile>/deps/<test binary>: the server lies one folder up.
-    let test = std::env::current_exe().expect("the path of this test");
-    let folder = test.parent().and_then(Path::parent).expect("cargo's folders");
-    let binary = folder.join("redpoll").to_string_lossy().into_owned();
+    let binary = profile_directory().join("redpoll").to_string_lossy().into_owned();
     vec![binary, "server".into()]
+}
+
+/// `target/<profile>`, derived from the test binary's path `target/<profile>/deps/<name>`.
+fn profile_directory() -> PathBuf {
+    let test = std::env::current_exe().expect("the path of this test");
+    test.parent().and_then(Path::parent).expect("cargo's directories").to_owned()
 }
