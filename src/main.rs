@@ -93,8 +93,9 @@ fn main() -> ExitCode {
     }
     let mode = |is_sentinel| Mode { is_sentinel, may_daemonize: product != "redpoll" };
     let command = Arguments::parse_from(arguments).command;
-    if !matches!(command, Command::Server { .. } | Command::Sentinel { .. }) {
-        // Who reads the first lines only, such as `head`, ends a tool, which has no need to say so.
+    if !matches!(command, Command::Server { .. } | Command::Sentinel { .. } | Command::Cluster(_)) {
+        // A tool ends quietly when its reader, such as `head`, has gone. The cluster tool must not
+        // be killed in the middle of a change, so it handles EPIPE itself.
         sigpipe::reset();
     }
     match command {

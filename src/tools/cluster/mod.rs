@@ -5,6 +5,7 @@
 //! between by pure functions from a [`picture`] of the cluster to a plan (`layout`, `balance`,
 //! `health`).
 
+#[allow(dead_code)]
 mod address;
 mod backup;
 mod balance;
@@ -18,6 +19,8 @@ mod fix;
 mod functions;
 mod health;
 mod import;
+#[allow(dead_code)]
+mod interrupt;
 mod join;
 mod layout;
 mod leave;
@@ -29,11 +32,14 @@ mod picture;
 mod plan;
 mod ranges;
 mod reshard;
+#[allow(dead_code)]
 mod show;
 mod sizes;
 mod slots;
 mod snapshot;
 mod survey;
+#[allow(dead_code)]
+mod wait;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -139,7 +145,7 @@ struct Session {
 /// Runs the command.
 pub fn run(arguments: Arguments) -> ExitCode {
     let Arguments { common, action } = arguments;
-    let show = Show { json: common.json, yes: common.yes };
+    let show = Show::new(common.json, common.yes);
     let login = Login { user: common.user.clone(), password: common.password.clone() };
     let session = Session { common, show, login };
     let done = match action {
@@ -160,10 +166,10 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Action::Import(options) => import::run(&session, &options),
         Action::Call(options) => call::run(&session, &options),
     };
-    match done {
+    match done.and_then(|()| show::output_result()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            show.failure(&error);
+            show::failure(&error);
             ExitCode::from(error.exit_code())
         }
     }

@@ -1,64 +1,70 @@
-//! What people and machines see: lines, colours, questions, progress, JSON.
+//! The tool's output: lines, colours, prompts, progress bars and JSON.
+//!
+//! All output goes through this module. It escapes control characters, and a closed pipe does not
+//! stop the command (`println!` would panic).
 
-use std::io::{self, BufRead, Write};
+use std::fmt::Write as _;
+use std::io::{self, BufRead, ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use console::{Alignment, Style, style};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle, WeakProgressBar};
+use parking_lot::Mutex;
 use serde::Serialize;
+use serde_json::{Value as Json, json};
 
 use super::error::ToolError;
 use crate::base::error::with_causes;
 
-/// What is over before the first of these is not shown.
+/// How often a progress bar is redrawn.
 const TICK: Duration = Duration::from_millis(500);
 
-/// Whether the one JSON value is out.
-static ANSWERED: AtomicBool = AtomicBool::new(false);
+/// The escape sequences that this module produces: reset, bold, red, green and yellow.
+const STYLES: [&str; 5] = ["\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"];
 
-/// Who reads, and who answers questions.
+/// Whether `--json` was given and its one value has not been printed yet.
+static JSON_PENDING: AtomicBool = AtomicBool::new(false);
+/// The progress bars created so far, newest last.
+static BARS: Mutex<Vec<WeakProgressBar>> = Mutex::new(Vec::new());
+/// The first failed write to the standard output.
+static OUTPUT_ERROR: Mutex<Option<io::Error>> = Mutex::new(None);
+
+/// The output mode, and how prompts are answered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Show {
-    /// Nothing is printed but one JSON value at the end.
+    /// The standard output gets one JSON value and nothing else.
     pub json: bool,
-    /// All questions are answered with yes.
+    /// Every prompt is answered with yes.
     pub yes: bool,
 }
 
 impl Show {
-    /// A line for people.
+    pub(super) fn new(json: bool, yes: bool) -> Show {
+        JSON_PENDING.store(json, Ordering::Relaxed);
+        Show { json, yes }
+    }
+
+    /// Prints a line, unless the output is JSON.
     pub(super) fn say(self, line: impl AsRef<str>) {
         if !self.json {
-            println!("{}", line.as_ref());
+            print_line(&printable(line.as_ref(), console::colors_enabled()));
         }
     }
 
-    /// The answer for machines: a value of its own, on one line.
+    /// Prints the result on one line, if the output is JSON.
     ///
     /// # Errors
-    /// If it cannot be written as JSON.
+    /// If it cannot be serialized.
     pub(super) fn result(self, result: &impl Serialize) -> Result<(), ToolError> {
         if self.json {
-            ANSWERED.store(true, Ordering::Relaxed);
             let text = serde_json::to_string(result);
-            println!("{}", text.map_err(|error| ToolError::Failed(error.to_string()))?);
+            print_json(&text.map_err(|error| ToolError::Failed(error.to_string()))?);
         }
         Ok(())
     }
 
-    /// Says what has gone wrong; machines are told as well, unless they have their answer.
-    pub(super) fn failure(self, error: &ToolError) {
-        eprintln!("redpoll cluster: {}", with_causes(error));
-        if let Some(hint) = error.hint() {
-            eprintln!("{hint}");
-        }
-        if self.json && !ANSWERED.load(Ordering::Relaxed) {
-            println!("{}", serde_json::json!({ "error": with_causes(error) }));
-        }
-    }
-
-    /// Asks whether to go on.
+    /// Asks whether to continue.
     ///
     /// # Errors
     /// [`ToolError::Declined`] unless the answer is yes.
@@ -66,8 +72,7 @@ impl Show {
         if self.yes {
             return Ok(());
         }
-        eprint!("{question} (yes/no) ");
-        let _ = io::stderr().flush();
+        let _ = write!(io::stderr(), "{} (yes/no) ", printable(question, false));
         let mut answer = String::new();
         let read = io::stdin().lock().read_line(&mut answer);
         match (read, answer.trim().to_lowercase().as_str()) {
@@ -76,8 +81,7 @@ impl Show {
         }
     }
 
-    /// A bar for something of `length` steps; it is there on a terminal only, and not for what is
-    /// over within a moment.
+    /// A progress bar of `length` steps. It is drawn only on a terminal.
     pub(super) fn progress(self, what: &str, length: u64) -> ProgressBar {
         let template = "{prefix} {bar:30} {pos}/{len} {msg} {eta_precise}";
         let style = ProgressStyle::with_template(template).expect("a valid template");
@@ -88,18 +92,133 @@ impl Show {
         let bar = ProgressBar::with_draw_target(Some(length), target).with_style(style);
         bar.set_prefix(what.to_owned());
         bar.enable_steady_tick(TICK);
-        // Whatever ends it, an error has the line to itself.
+        BARS.lock().push(bar.downgrade());
+        // The bar is cleared when it is dropped, so that an error has the line to itself.
         bar.with_finish(ProgressFinish::AndClear)
     }
 
-    /// A sign of life for something whose length nobody knows, under the rules of
-    /// [`Show::progress`].
+    /// A spinner for work of unknown length. It is drawn only on a terminal.
     pub(super) fn waiting(self, what: &str) -> ProgressBar {
         let bar = self.progress(what, 0);
-        let template = "{prefix} {spinner} {elapsed}";
+        let template = "{prefix} {spinner} {elapsed} {msg}";
         bar.set_style(ProgressStyle::with_template(template).expect("a valid template"));
         bar
     }
+}
+
+/// Prints a line on the standard error, also with `--json`.
+pub(super) fn notice(line: &str) {
+    let line = printable(line, console::colors_enabled());
+    let _ = above_bar(|| writeln!(io::stderr(), "{line}"));
+}
+
+/// Reports an error, also as the JSON value if none has been printed.
+pub(super) fn failure(error: &ToolError) {
+    let message = with_causes(error);
+    notice(&format!("redpoll cluster: {message}"));
+    if let Some(hint) = error.hint() {
+        notice(hint);
+    }
+    if JSON_PENDING.load(Ordering::Relaxed) {
+        print_json(&json!({ "error": message }).to_string());
+    }
+}
+
+/// Whether a write to the standard output has failed, so that printing more is pointless.
+pub(super) fn is_output_closed() -> bool {
+    OUTPUT_ERROR.lock().is_some()
+}
+
+/// Checks that the output was written. A reader that has gone, such as `head`, is no failure.
+///
+/// # Errors
+/// If a write failed, for example on a full disk.
+pub(super) fn output_result() -> Result<(), ToolError> {
+    let what = "write the output of the command, which itself succeeded".to_owned();
+    let error = OUTPUT_ERROR.lock().take().filter(|error| error.kind() != ErrorKind::BrokenPipe);
+    error.map_or(Ok(()), |cause| Err(ToolError::File { what, cause }))
+}
+
+fn print_line(line: &str) {
+    if let Err(error) = above_bar(|| writeln!(io::stdout(), "{line}")) {
+        OUTPUT_ERROR.lock().get_or_insert(error);
+    }
+}
+
+/// Prints serialized JSON. The serializer has escaped only the control characters below 0x20.
+fn print_json(text: &str) {
+    JSON_PENDING.store(false, Ordering::Relaxed);
+    let mut line = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_control(character) {
+            let _ = write!(line, "\\u{:04x}", u32::from(character));
+        } else {
+            line.push(character);
+        }
+    }
+    print_line(&line);
+}
+
+/// Runs `print` with the current progress bar hidden.
+fn above_bar<T>(print: impl FnOnce() -> T) -> T {
+    let bar = BARS.lock().iter().rev().find_map(WeakProgressBar::upgrade);
+    match bar {
+        Some(bar) if !bar.is_finished() && !bar.is_hidden() => bar.suspend(print),
+        _ => print(),
+    }
+}
+
+/// Whether a terminal would act on the character: controls, and overrides of text direction.
+fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn push_hex(text: &mut String, bytes: &[u8]) {
+    text.extend(bytes.iter().map(|byte| format!("\\x{byte:02x}")));
+}
+
+fn push_escaped(text: &mut String, character: char) {
+    match character {
+        '\n' | '\r' | '\t' | '\\' => text.extend(character.escape_default()),
+        _ if is_control(character) => push_hex(text, character.to_string().as_bytes()),
+        _ => text.push(character),
+    }
+}
+
+/// A key or other data as one line for a terminal or a message. Printable UTF-8 is kept; other
+/// bytes and the backslash are escaped as in redis-cli, so different data never looks the same.
+pub(super) fn escaped(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        chunk.valid().chars().for_each(|character| push_escaped(&mut text, character));
+        push_hex(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// A key or other data in JSON: a string if it is valid UTF-8, otherwise `{"hex": "ff00"}`.
+pub(super) fn json_bytes(bytes: &[u8]) -> Json {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => json!(text),
+        Err(_) => {
+            json!({ "hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() })
+        }
+    }
+}
+
+/// Escapes the control characters in a message, which may quote a server. Line breaks and tabs are
+/// kept, and so are this module's own styles if `is_styled`.
+fn printable(message: &str, is_styled: bool) -> String {
+    let mut text = String::with_capacity(message.len());
+    for (at, character) in message.char_indices() {
+        let is_style = is_styled && STYLES.iter().any(|style| message[at..].starts_with(style));
+        if is_style || matches!(character, '\n' | '\t' | '\\') {
+            text.push(character);
+        } else {
+            push_escaped(&mut text, character);
+        }
+    }
+    text
 }
 
 /// `[OK]` and the like, coloured on a terminal.
@@ -123,14 +242,14 @@ pub(super) fn heading(text: &str) -> String {
     style(text).bold().to_string()
 }
 
-/// Rows under each other, each column as wide as its widest cell; numbers to the right.
+/// A table whose columns are as wide as their widest cell. Numbers are aligned to the right.
 pub(super) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().map(|row| console::measure_text_width(&row[column]));
         cells.chain([head[column].len()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..head.len()).map(width).collect();
-    // `3.70 MiB` is one as well, and nothing may stand for one.
+    // `3.70 MiB` and an empty cell count as numbers.
     let number = |cell: &str| {
         let word = cell.split(' ').next().unwrap_or_default();
         word.is_empty() || word.parse::<f64>().is_ok()
@@ -149,7 +268,7 @@ pub(super) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     lines.join("\n")
 }
 
-/// Bytes as people say them.
+/// A size with its unit, such as `3.70 MiB`.
 pub(super) fn bytes(count: u64) -> String {
     indicatif::BinaryBytes(count).to_string()
 }
@@ -159,7 +278,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_under_each_other() {
+    fn different_bytes_are_shown_differently() {
+        assert_eq!(escaped("clé 1".as_bytes()), "clé 1");
+        assert_eq!(escaped(b"\xff\\xff\n\x1b[2J\xc2\x9b"), r"\xff\\xff\n\x1b[2J\xc2\x9b");
+        assert_eq!(json_bytes(b"ff\0"), json!("ff\0"));
+        assert_eq!(json_bytes(b"\xff\0"), json!({ "hex": "ff00" }));
+    }
+
+    #[test]
+    fn messages_keep_only_line_breaks_and_our_own_styles() {
+        let message = "\x1b[32mok\x1b[0m\n\x1b[8m\r\\x00";
+        assert_eq!(printable(message, true), "\x1b[32mok\x1b[0m\n\\x1b[8m\\r\\x00");
+        assert!(!printable(message, false).contains('\x1b'));
+    }
+
+    #[test]
+    fn columns_are_aligned() {
         let rows = [["a:1", "7"], ["long:22", "1234"]].map(|row| row.map(String::from).to_vec());
         let table = console::strip_ansi_codes(&table(&["node", "keys"], &rows)).into_owned();
         assert_eq!(table, "node     keys\na:1         7\nlong:22  1234");
