@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use support::{TestServer, eventually, run_to_end, start_oracle};
+use support::{TestServer, Value, eventually, run_to_end, start_oracle};
 
 use crate::aof_dataset::{add, digest, files, fill, info, rewrite};
 use crate::aof_files::{ALWAYS, last_file, refusal};
@@ -21,6 +21,9 @@ fn space_is_there_while_it_is_of_use() {
     let mut server = TestServer::start(&ALWAYS);
     let mut client = server.client();
     fill(&mut client);
+    // The deletion must be in the AOF before the kill, or the restarted server would write it.
+    eventually("the short-lived key expires", || client.run("EXISTS gone") == Value::Int(0));
+    assert!(client.run("SET after-the-deletion 1").is_ok());
     let (file, written) = sizes(&server);
     assert!(file > written + 100_000, "{file} bytes, of which {written} were written");
     let before = digest(&mut client);
