@@ -1,43 +1,46 @@
-//! L3: whose data counts in a shard: the rule by which an answered write survives every failover.
+//! L3: the shard protocol, which keeps acknowledged writes durable across failovers.
 //!
-//! The cluster's votes say where clients go, and know nothing of data. Here the nodes that hold a
-//! shard's data, its *members*, decide which of them may lead it. With `min-replicas-to-ack W` an
-//! answered write is on W + 1 members, so any n - W of n members include one that has it: whoever
-//! wants to lead needs the *word* of so many first, and none gives it to who has less than itself.
+//! The protocol is Raft's election rule with flexible quorums, and with a member list that changes
+//! like Kafka's in-sync replica set. The cluster's *failover votes* only decide where clients go.
+//! The *shard votes* of the *members*, the nodes that hold the shard's data, decide which node may
+//! lead. With `min-replicas-to-ack W`, an acknowledged write is on W + 1 of the n members, so any
+//! n - W members include one that has it. A candidate needs n - W votes, and no member votes for a
+//! candidate whose log is less up to date than its own.
 //!
-//! - A word is given for a [`Term`] and silences every lower one: no write is acknowledged there
-//!   any more. It is on the disk before it is said.
-//! - Data are compared by the last term that left its [`Record`] in them, then by length
+//! - A vote is for one [`Term`] and fences all lower terms: the voter acknowledges no more writes
+//!   from them. The voter persists its vote before sending it.
+//! - Logs are compared by the term of their last membership entry ([`Record`]), then by offset
 //!   ([`Rank`]).
-//! - The record that begins a term also says who counts ([`Lists`]). A change of that goes through
-//!   both lists together.
-//! - A member that has come back without its data counts again when it is in step.
+//! - The entry that starts a term also lists the members ([`Lists`]). Membership changes use joint
+//!   consensus.
+//! - A member is *intact* if it has everything that it acknowledged. A member that restarts without
+//!   its data is *recovering*, and does not vote until it has caught up.
 //!
-//! [`Member`] is one of them, without clock, network or disk. Nodes tell each other [`Letter`]s;
-//! what a restart may not forget is in [`Notes`]. In a cluster its bus carries the letters,
-//! elsewhere sentinels do ([`Errand`]).
+//! [`Member`] is one node's state machine; it uses no clock, network or disk. Members exchange
+//! shard messages ([`Letter`]) and persist their hard state ([`Notes`]). In a cluster the bus
+//! carries the messages. Elsewhere sentinels relay them ([`Errand`]).
 
-mod errand;
-mod letter;
-mod lists;
+mod entry;
+mod hard_state;
 mod member;
-mod notes;
-mod record;
+mod membership;
+mod message;
+mod sentinel_request;
 mod sentinels;
 mod term;
 
-pub use errand::{Answer, Errand, Visit};
-pub use letter::Letter;
-pub use lists::{List, Lists};
+pub use entry::Record;
+pub use hard_state::{Notes, Sealed};
 pub use member::{
     Action, Arbiters, Consent, Facts, Greeting, Input, Member, Overtaken, Peer, Report,
 };
-pub use notes::{Notes, Sealed};
-pub use record::Record;
+pub use membership::{List, Lists};
+pub use message::Letter;
+pub use sentinel_request::{Answer, Errand, Visit};
 pub use sentinels::Sentinels;
 pub use term::{Rank, Term};
 
-/// The text is none of these.
+/// The error for text that is not a valid shard message, membership entry or saved state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("nothing that a shard's members tell each other")]
-pub struct Unreadable;
+#[error("malformed shard message or state")]
+pub struct ParseError;

@@ -1,38 +1,39 @@
-//! What sentinels have said of a group when they looked by.
+//! A member's view of its group's sentinels, built from their polls.
 
 use std::collections::BTreeMap;
 
 use super::{Arbiters, Notes, Peer, Visit};
 use crate::base::{Millis, NodeId};
 
-/// Sentinels look by every second. What one has said holds for so long.
-const HOLDS: Millis = Millis::from_secs(10);
-/// More than watch any group: whoever was here longest ago is forgotten first.
+/// How long the contents of a poll stay valid. Sentinels poll every second.
+const POLL_VALID_FOR: Millis = Millis::from_secs(10);
+/// Maximum number of sentinels that are remembered, more than any real group has. The one with the
+/// oldest poll is dropped first.
 const SENTINELS_MAX: usize = 100;
-/// A sentinel that was told something, and is back, has written it down.
-const VISITS_TO_KNOW: u32 = 2;
+/// A sentinel that polls again after a reply has persisted what that reply said.
+const POLLS_TO_PERSIST: u32 = 2;
 
 #[derive(Clone, Debug)]
-struct Seen {
+struct LastPoll {
     at: Millis,
     visit: Visit,
-    /// How often it was here since there is something that it has to know.
-    visits: u32,
+    /// The number of polls by this sentinel since the guarantee was turned on.
+    polls: u32,
 }
 
-/// See the head of this file.
+/// The latest poll of each sentinel that monitors this server.
 #[derive(Clone, Debug, Default)]
 pub struct Sentinels {
-    seen: BTreeMap<NodeId, Seen>,
-    /// They may not all know yet that something is promised.
-    have_to_learn: bool,
+    seen: BTreeMap<NodeId, LastPoll>,
+    /// Some sentinels may not know yet that the guarantee is on.
+    may_be_unaware: bool,
 }
 
 impl Sentinels {
-    /// Something is promised from now on, of which they do not know.
+    /// Records that the guarantee has just been turned on, which the sentinels do not know yet.
     pub fn has_news(&mut self) {
-        self.have_to_learn = true;
-        self.seen.values_mut().for_each(|seen| seen.visits = 0);
+        self.may_be_unaware = true;
+        self.seen.values_mut().for_each(|seen| seen.polls = 0);
     }
 
     pub fn visited(&mut self, now: Millis, visit: Visit, is_bound: bool) {
@@ -43,49 +44,49 @@ impl Sentinels {
             let oldest = *oldest.0;
             self.seen.remove(&oldest);
         }
-        let visits = before.map_or(0, |seen| seen.visits).saturating_add(u32::from(is_bound));
-        self.seen.insert(visit.sentinel, Seen { at: now, visit, visits });
-        let knows = |seen: &Seen| seen.visits >= VISITS_TO_KNOW;
-        if self.are_all(now) && self.recent(now).all(knows) {
-            self.have_to_learn = false;
+        let polls = before.map_or(0, |seen| seen.polls).saturating_add(u32::from(is_bound));
+        self.seen.insert(visit.sentinel, LastPoll { at: now, visit, polls });
+        let knows = |seen: &LastPoll| seen.polls >= POLLS_TO_PERSIST;
+        if self.have_all_polled(now) && self.recent(now).all(knows) {
+            self.may_be_unaware = false;
         }
     }
 
-    fn recent(&self, now: Millis) -> impl Iterator<Item = &Seen> {
-        self.seen.values().filter(move |seen| now.since(seen.at) < HOLDS)
+    fn recent(&self, now: Millis) -> impl Iterator<Item = &LastPoll> {
+        self.seen.values().filter(move |seen| now.since(seen.at) < POLL_VALID_FOR)
     }
 
-    /// Whether every sentinel that another one knows has been here.
-    fn are_all(&self, now: Millis) -> bool {
+    /// Whether as many sentinels have polled recently as any of them knows of.
+    fn have_all_polled(&self, now: Millis) -> bool {
         let known = self.recent(now).map(|seen| seen.visit.sentinels).max();
         known.is_some_and(|known| self.recent(now).count() >= known)
     }
 
-    /// Whether the group has promised something of which a server with these notes knows nothing:
-    /// it has lost them, and so its data.
+    /// Whether a sentinel knows of a guarantee that this hard state does not. The server has then
+    /// lost its hard state, and so its data.
     #[must_use]
     pub fn know_better(&self, notes: &Notes) -> bool {
         !notes.is_bound && self.seen.values().any(|seen| seen.visit.word > notes.word)
     }
 
-    /// What a server with these notes can rely on. A promise that was begun goes on until somebody
-    /// will not keep it.
+    /// How far a server with this hard state can rely on the sentinels. Once on, the guarantee
+    /// stays on until a sentinel reports that not all of them will honour it.
     #[must_use]
     pub fn arbiters(&self, now: Millis, notes: &Notes) -> Arbiters {
         let all_ask = self.recent(now).all(|seen| seen.visit.all_ask);
-        let may_begin = self.are_all(now) && !self.know_better(notes);
+        let may_begin = self.have_all_polled(now) && !self.know_better(notes);
         if !all_ask || !notes.is_bound && !may_begin {
             return Arbiters::Ignore;
         }
-        if self.have_to_learn { Arbiters::Learn } else { Arbiters::Ask }
+        if self.may_be_unaware { Arbiters::Learn } else { Arbiters::Ask }
     }
 
-    /// The other members. One that any sentinel reaches has not failed.
+    /// The other members. A member counts as failed only if no sentinel reaches it.
     #[must_use]
     pub fn members(&self, now: Millis, me: NodeId) -> Vec<Peer> {
         let mut found = BTreeMap::new();
         let any = self.recent(now).next().is_some();
-        for seen in self.seen.values().filter(|seen| !any || now.since(seen.at) < HOLDS) {
+        for seen in self.seen.values().filter(|seen| !any || now.since(seen.at) < POLL_VALID_FOR) {
             for peer in seen.visit.members.iter().filter(|peer| peer.id != me) {
                 *found.entry(peer.id).or_insert(true) &= peer.has_failed;
             }
@@ -110,11 +111,11 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_begins_when_all_sentinels_ask_and_is_given_when_they_know() {
+    fn guarantee_starts_when_all_sentinels_support_it_and_holds_when_they_know() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
         let (free, bound) = (Notes::default(), Notes { is_bound: true, ..Notes::default() });
         sentinels.visited(now, visit(1, true, &[]), false);
-        assert_eq!(sentinels.arbiters(now, &free), Arbiters::Ignore, "there is another one");
+        assert_eq!(sentinels.arbiters(now, &free), Arbiters::Ignore, "one has not polled");
         sentinels.visited(now, visit(2, true, &[]), false);
         assert_eq!(sentinels.arbiters(now, &free), Arbiters::Ask);
         sentinels.has_news();
@@ -125,15 +126,15 @@ mod tests {
             }
         }
         assert_eq!(sentinels.arbiters(now, &bound), Arbiters::Ask);
-        let later = now + HOLDS;
-        assert_eq!(sentinels.arbiters(later, &bound), Arbiters::Ask, "they are away");
+        let later = now + POLL_VALID_FOR;
+        assert_eq!(sentinels.arbiters(later, &bound), Arbiters::Ask, "the guarantee stays on");
         assert_eq!(sentinels.arbiters(later, &free), Arbiters::Ignore);
         sentinels.visited(later, visit(2, false, &[]), true);
         assert_eq!(sentinels.arbiters(later, &bound), Arbiters::Ignore);
     }
 
     #[test]
-    fn who_has_forgotten_a_promise_begins_none() {
+    fn server_that_lost_its_hard_state_does_not_start_the_guarantee() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
         let word = format!("3-{}", id(5)).parse().ok();
         let told = Visit { sentinels: 1, word, ..visit(1, true, &[]) };
@@ -142,12 +143,12 @@ mod tests {
         assert!(sentinels.know_better(&free));
         assert_eq!(sentinels.arbiters(now, &free), Arbiters::Ignore);
         let ended = Notes { word, ..free };
-        assert!(!sentinels.know_better(&ended), "it has ended it itself");
+        assert!(!sentinels.know_better(&ended), "the server turned the guarantee off itself");
         assert_eq!(sentinels.arbiters(now, &ended), Arbiters::Ask);
     }
 
     #[test]
-    fn who_is_reached_by_one_sentinel_has_not_failed() {
+    fn member_reached_by_one_sentinel_has_not_failed() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
         sentinels.visited(now, visit(1, true, &[(7, true), (8, true), (9, false)]), true);
         sentinels.visited(now, visit(2, true, &[(7, false), (8, true)]), true);
@@ -156,11 +157,15 @@ mod tests {
             members.iter().map(|peer| (peer.id, peer.has_failed)).collect::<Vec<_>>()
         };
         assert_eq!(failed(now), [(id(7), false), (id(8), true)]);
-        assert_eq!(failed(now + HOLDS), failed(now), "nobody knows better");
+        assert_eq!(
+            failed(now + POLL_VALID_FOR),
+            failed(now),
+            "the last polls are used if none is recent"
+        );
     }
 
     #[test]
-    fn so_many_are_remembered() {
+    fn number_of_remembered_sentinels_is_bounded() {
         let mut sentinels = Sentinels::default();
         for number in 0..=SENTINELS_MAX as u8 {
             sentinels.visited(Millis(number.into()), visit(number, true, &[]), true);

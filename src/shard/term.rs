@@ -1,13 +1,13 @@
-//! When a shard was led, and by whom.
+//! Terms and log positions.
 
 use std::fmt;
 use std::str::FromStr;
 
-use super::Unreadable;
+use super::ParseError;
 use crate::base::NodeId;
 
-/// One node's time at the head of a shard. Ordered by number, then by node, so that no two nodes
-/// have the same. Written `7-<node>`.
+/// One node's period as leader of a shard, as in Raft. Terms are ordered by number, then by node
+/// ID, so two nodes never share a term. Text form: `7-<node>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Term {
     pub number: u64,
@@ -21,27 +21,27 @@ impl fmt::Display for Term {
 }
 
 impl FromStr for Term {
-    type Err = Unreadable;
-    fn from_str(text: &str) -> Result<Term, Unreadable> {
-        let (number, leader) = text.split_once('-').ok_or(Unreadable)?;
-        let number = number.parse().map_err(|_| Unreadable)?;
-        let leader = leader.parse().map_err(|_| Unreadable)?;
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<Term, ParseError> {
+        let (number, leader) = text.split_once('-').ok_or(ParseError)?;
+        let number = number.parse().map_err(|_| ParseError)?;
+        let leader = leader.parse().map_err(|_| ParseError)?;
         Ok(Term { number, leader })
     }
 }
 
 /// Reads a term, or `-` for none.
-pub(super) fn optional(text: &str) -> Result<Option<Term>, Unreadable> {
+pub(super) fn parse_optional(text: &str) -> Result<Option<Term>, ParseError> {
     if text == "-" { Ok(None) } else { text.parse().map(Some) }
 }
 
-/// A term, or none, as [`optional`] reads it.
-pub(super) fn shown(term: Option<Term>) -> String {
+/// Formats an optional term in the form that [`parse_optional`] reads.
+pub(super) fn format_optional(term: Option<Term>) -> String {
     term.map_or("-".to_owned(), |term| term.to_string())
 }
 
-/// How far data are: by the last term in them before their length, since what an older term wrote
-/// after it was left behind counts for nothing. Written `7-<node>@123`.
+/// A log position. Positions are compared by the last term in the log, then by offset, because
+/// whatever a deposed leader appended was never acknowledged. Text form: `7-<node>@123`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
     pub term: Option<Term>,
@@ -50,14 +50,14 @@ pub struct Rank {
 
 impl fmt::Display for Rank {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", shown(self.term), self.offset)
+        write!(f, "{}@{}", format_optional(self.term), self.offset)
     }
 }
 
 impl FromStr for Rank {
-    type Err = Unreadable;
-    fn from_str(text: &str) -> Result<Rank, Unreadable> {
-        let (term, offset) = text.split_once('@').ok_or(Unreadable)?;
-        Ok(Rank { term: optional(term)?, offset: offset.parse().map_err(|_| Unreadable)? })
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<Rank, ParseError> {
+        let (term, offset) = text.split_once('@').ok_or(ParseError)?;
+        Ok(Rank { term: parse_optional(term)?, offset: offset.parse().map_err(|_| ParseError)? })
     }
 }

@@ -1,128 +1,146 @@
-//! How a member comes to lead: it asks the others for their word.
+//! The candidate's side of a shard election: requesting and counting votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Action, Member, Part};
+use super::{Action, Member, State};
 use crate::base::{Millis, NodeId};
 use crate::shard::{Letter, List, Lists, Rank, Term};
 
-/// Who has not answered is asked again after so long.
+/// Interval at which the vote request is repeated to members that have not granted it.
 const ASK_AGAIN: Millis = Millis(200);
-/// After a refusal for the sake of a higher term, a higher one is tried after this and a random
-/// moment.
+/// After a rejection that names a higher term, the candidate waits this long, plus jitter, before
+/// it campaigns in a new term.
 const TRY_AGAIN: Millis = Millis(50);
 const TRY_AGAIN_JITTER: u64 = 250;
-/// Who has less than another waits so long for the answers of all before it hands over.
-const HAND_OVER_AFTER: Millis = Millis(300);
-/// A replica stands for as long as the cluster wants it to.
+/// How long a candidate that has found a more up-to-date member waits for the remaining replies
+/// before it transfers leadership.
+const TRANSFER_AFTER: Millis = Millis(300);
+/// A replica ends its campaign if the cluster has not repeated its request for this long.
 const WANTED_FOR: Millis = Millis(1000);
 
-/// An attempt to lead.
+/// The state of one campaign.
 #[derive(Clone, Debug)]
 pub(super) struct Candidacy {
     pub term: Term,
-    /// What the record of the term will say; `None` if this node does not know who counts. It can
-    /// only find out then who has more.
+    /// The member lists for the term's first membership entry. `None` if this node does not know
+    /// the members; it then campaigns only to find a more up-to-date node.
     pub lists: Option<Lists>,
-    /// It takes no words: nothing was promised before, or what was is given up.
-    pub is_free: bool,
+    /// No votes are needed, because the guarantee was off before or the operator has accepted data
+    /// loss.
+    pub needs_no_votes: bool,
     is_called: bool,
-    pub words: BTreeSet<NodeId>,
-    pub refusals: BTreeMap<NodeId, Refusal>,
-    began: Millis,
-    /// When the cluster last wanted it.
-    wanted: Millis,
-    asked: Option<Millis>,
-    /// Another has a higher word: when to stand again.
-    again: Option<Millis>,
+    pub votes: BTreeSet<NodeId>,
+    pub rejections: BTreeMap<NodeId, Rejection>,
+    started_at: Millis,
+    /// When the cluster last asked this node to campaign.
+    requested_at: Millis,
+    asked_at: Option<Millis>,
+    /// When to campaign again, after a member has reported a vote in a higher term.
+    retry_at: Option<Millis>,
 }
 
-/// What somebody has who does not give its word.
+/// The state of a member that has rejected the vote request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Refusal {
+pub(super) struct Rejection {
     pub rank: Rank,
     pub is_whole: bool,
 }
 
 impl Candidacy {
-    /// It need not be a member itself: one that has just been taken off the list may have most,
-    /// and then nobody else gets its word.
+    /// Whether the candidate has all the votes that it needs. The candidate need not be a member: a
+    /// node that was just removed from the list may have the most up-to-date log, and then no other
+    /// node could get its vote.
     pub fn has_enough(&self) -> bool {
-        let by_words = |lists: &Lists| lists.are_off() || lists.have_words(&self.words);
-        self.lists.as_ref().is_some_and(|lists| self.is_free || by_words(lists))
+        let by_votes = |lists: &Lists| lists.are_off() || lists.have_words(&self.votes);
+        self.lists.as_ref().is_some_and(|lists| self.needs_no_votes || by_votes(lists))
     }
 }
 
 impl Member {
-    /// Whether this node stands and has all that it takes, also on its disk.
+    /// Whether this node is a candidate that has enough votes and has persisted its term.
     #[must_use]
     pub fn is_elected(&self) -> bool {
-        let Part::Stands(candidacy) = &self.part else { return false };
-        self.has_noted(candidacy.term) && candidacy.has_enough()
+        let State::Candidate(candidacy) = &self.state else { return false };
+        self.has_persisted(candidacy.term) && candidacy.has_enough()
     }
 
-    pub(super) fn called_to_stand(
+    pub(super) fn on_campaign_request(
         &mut self,
         now: Millis,
         end: u64,
         is_called: bool,
         out: &mut Vec<Action>,
     ) {
-        let founds = matches!(&self.part, Part::Leads(leadership) if leadership.is_first);
-        let begins = founds && self.kept().is_none();
-        match &mut self.part {
-            // Nobody may have what it has begun, and then nobody could give it a word for more.
+        let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
+        let begins = is_bootstrap && self.kept().is_none();
+        match &mut self.state {
+            // The first entry is not committed, so possibly no other node has it. No member could
+            // then vote for this node in a further term.
             _ if begins => {}
-            Part::Stands(candidacy) => {
-                candidacy.wanted = now;
+            State::Candidate(candidacy) => {
+                candidacy.requested_at = now;
                 candidacy.is_called |= is_called;
-                self.pursue(now, end, out);
+                self.campaign(now, end, out);
             }
-            _ if self.record.is_some() => self.stand(now, end, is_called, out),
+            _ if self.record.is_some() => self.start_election(now, end, is_called, out),
             _ => {}
         }
     }
 
-    /// Begins an attempt, unless it is others' turn.
-    pub(super) fn stand(&mut self, now: Millis, end: u64, is_called: bool, out: &mut Vec<Action>) {
-        if now < self.quiet_until {
+    /// Starts an election, unless this node is backing off in favour of another candidate.
+    pub(super) fn start_election(
+        &mut self,
+        now: Millis,
+        end: u64,
+        is_called: bool,
+        out: &mut Vec<Action>,
+    ) {
+        if now < self.backoff_until {
             return;
         }
-        // Who is bound although its data say that a promise has ended lacks the start of the next.
+        // If the saved state requires a quorum but the last membership entry in the log turned the
+        // guarantee off, this node has missed the entry that turned it on again.
         let is_past = |lists: &Lists| lists.are_off() && self.notes.is_bound;
         let lists = self.record.as_ref().map(|it| it.lists.clone()).filter(|it| !is_past(it));
-        self.begin(now, lists, false, out);
-        if let Part::Stands(candidacy) = &mut self.part {
+        self.become_candidate(now, lists, false, out);
+        if let State::Candidate(candidacy) = &mut self.state {
             candidacy.is_called = is_called;
         }
-        self.pursue(now, end, out);
+        self.campaign(now, end, out);
     }
 
-    fn begin(&mut self, now: Millis, lists: Option<Lists>, is_free: bool, out: &mut Vec<Action>) {
+    fn become_candidate(
+        &mut self,
+        now: Millis,
+        lists: Option<Lists>,
+        needs_no_votes: bool,
+        out: &mut Vec<Action>,
+    ) {
         self.leave(out);
         let term = self.next_term();
-        // Who does not know who counts only asks who has more: nobody gives it a word, and it has
-        // to be free to follow whoever leads already.
+        // A node that does not know the members only looks for a more up-to-date node. It cannot
+        // win, and it must remain able to replicate from an existing leader, so it does not vote
+        // for itself.
         if lists.is_some() {
             self.notes.word = Some(term);
         }
         self.notes.is_bound = true;
-        self.part = Part::Stands(Candidacy {
+        self.state = State::Candidate(Candidacy {
             term,
             lists,
-            is_free,
+            needs_no_votes,
             is_called: true,
-            words: self.is_whole.then_some(self.me).into_iter().collect(),
-            refusals: BTreeMap::new(),
-            began: now,
-            wanted: now,
-            asked: None,
-            again: None,
+            votes: self.is_whole.then_some(self.me).into_iter().collect(),
+            rejections: BTreeMap::new(),
+            started_at: now,
+            requested_at: now,
+            asked_at: None,
+            retry_at: None,
         });
     }
 
-    /// The shard promises nothing yet, but enough replicas are in step: it can from now on.
-    pub(super) fn found(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
+    /// Turns the durability guarantee on, if enough replicas have caught up.
+    pub(super) fn bootstrap(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
         let list = self.wanted_list(&List::default());
         if list.members.is_empty() {
             return;
@@ -131,133 +149,137 @@ impl Member {
             true => Lists { now: list, next: None },
             false => Lists { now: List::default(), next: Some(list) },
         };
-        self.goes_on = true;
-        self.begin(now, Some(lists), true, out);
-        self.pursue(now, end, out);
+        self.keeps_leading = true;
+        self.become_candidate(now, Some(lists), true, out);
+        self.campaign(now, end, out);
     }
 
-    /// Leads with what is here, whatever others have. What counts then begins anew.
+    /// Forced failover with data loss: this node leads with its own data, whatever the other
+    /// members have. The guarantee then starts again from an empty member list.
     pub(super) fn give_up(&mut self, now: Millis, out: &mut Vec<Action>) {
-        self.begin(now, Some(Lists::default()), true, out);
+        self.become_candidate(now, Some(Lists::default()), true, out);
         if !self.facts.owns {
             out.push(Action::Seek);
         }
     }
 
-    /// Takes the next step of an attempt.
-    pub(super) fn pursue(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
+    /// Takes the next step of the campaign: lead, give up, retry, transfer leadership or request
+    /// votes.
+    pub(super) fn campaign(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
         let owns = self.facts.owns;
         if self.is_elected() {
             out.extend(owns.then_some(Action::Lead));
             return;
         }
-        let mine = self.rank_for_words(end);
-        let Part::Stands(candidacy) = &mut self.part else { return };
-        if !owns && now.since(candidacy.wanted) > WANTED_FOR {
-            self.part = Part::Idle;
+        let mine = self.position_for_votes(end);
+        let State::Candidate(candidacy) = &mut self.state else { return };
+        if !owns && now.since(candidacy.requested_at) > WANTED_FOR {
+            self.state = State::Idle;
             return;
         }
         let is_called = candidacy.is_called || owns;
-        if candidacy.again.is_some_and(|again| now >= again) {
-            return self.stand(now, end, is_called, out);
+        if candidacy.retry_at.is_some_and(|retry_at| now >= retry_at) {
+            return self.start_election(now, end, is_called, out);
         }
-        if candidacy.is_free {
+        if candidacy.needs_no_votes {
             return;
         }
-        let missing = self.missing_words();
-        if self.hand_over(now, mine, &missing, out) {
+        let missing = self.missing_voters();
+        if self.transfer_leadership(now, mine, &missing, out) {
             return;
         }
-        let Part::Stands(candidacy) = &mut self.part else { return };
-        if candidacy.asked.is_none_or(|asked| now.since(asked) >= ASK_AGAIN) {
-            candidacy.asked = Some(now);
+        let State::Candidate(candidacy) = &mut self.state else { return };
+        if candidacy.asked_at.is_none_or(|asked_at| now.since(asked_at) >= ASK_AGAIN) {
+            candidacy.asked_at = Some(now);
             let letter = Letter::Stand { term: candidacy.term, rank: mine, is_called };
             out.extend(missing.into_iter().map(|to| Action::Tell { to, letter: letter.clone() }));
         }
     }
 
-    /// How far the data are, for others to compare theirs with when they get to read it. Replicas
-    /// go on copying meanwhile, but what they have of a term came from who led it: if that is still
-    /// here, no other has more of it.
-    fn rank_for_words(&self, end: u64) -> Rank {
+    /// The log position to send in a vote request. Replicas keep replicating while the request is
+    /// in flight, so they may be past the offset that it names. But all their data of a term came
+    /// from that term's leader. If this node was that leader and is intact, no member has more of
+    /// the term, and the request names the maximum offset.
+    fn position_for_votes(&self, end: u64) -> Rank {
         let rank = self.rank(end);
         let has_all = self.is_whole && self.led.is_some() && self.led == rank.term;
         if has_all { Rank { offset: u64::MAX, ..rank } } else { rank }
     }
 
-    /// Those whose words this candidate has not.
-    pub(super) fn missing_words(&self) -> BTreeSet<NodeId> {
-        let Part::Stands(candidacy) = &self.part else { return BTreeSet::new() };
-        let mut asked = match &candidacy.lists {
+    /// The nodes that have not voted for this candidate.
+    pub(super) fn missing_voters(&self) -> BTreeSet<NodeId> {
+        let State::Candidate(candidacy) = &self.state else { return BTreeSet::new() };
+        let mut missing = match &candidacy.lists {
             Some(lists) => lists.members(),
             None => self.facts.peers.iter().map(|peer| peer.id).collect(),
         };
-        asked.retain(|id| *id != self.me && !candidacy.words.contains(id));
-        asked
+        missing.retain(|id| *id != self.me && !candidacy.votes.contains(id));
+        missing
     }
 
-    /// Has whoever has most take over, if that is not this node; whether it has.
-    fn hand_over(
+    /// Transfers leadership to the most up-to-date node, if that is another node. Returns whether
+    /// it did.
+    fn transfer_leadership(
         &mut self,
         now: Millis,
         mine: Rank,
         missing: &BTreeSet<NodeId>,
         out: &mut Vec<Action>,
     ) -> bool {
-        let Part::Stands(candidacy) = &self.part else { return false };
-        let refusals = &candidacy.refusals;
-        let best = refusals.iter().max_by_key(|(_, refusal)| refusal.rank);
-        // Where nobody knows what the data are, length says nothing.
+        let State::Candidate(candidacy) = &self.state else { return false };
+        let rejections = &candidacy.rejections;
+        let best = rejections.iter().max_by_key(|(_, rejection)| rejection.rank);
+        // Offsets of logs without a known term cannot be compared.
         let is_ahead = |rank: Rank| rank > mine && rank.term.is_some();
-        let best = best.filter(|(_, refusal)| is_ahead(refusal.rank));
+        let best = best.filter(|(_, rejection)| is_ahead(rejection.rank));
         let Some((&to, _)) = best else { return false };
         let has_failed =
             |id: &NodeId| self.facts.peers.iter().any(|peer| peer.id == *id && peer.has_failed);
-        let is_silent = |id: &&NodeId| !refusals.contains_key(*id) && !has_failed(id);
+        let is_silent = |id: &&NodeId| !rejections.contains_key(*id) && !has_failed(id);
         let all_answered = missing.iter().find(is_silent).is_none();
-        if !all_answered && now.since(candidacy.began) < HAND_OVER_AFTER {
+        if !all_answered && now.since(candidacy.started_at) < TRANSFER_AFTER {
             return false;
         }
         out.push(Action::Tell { to, letter: Letter::TakeOver });
-        self.goes_on = false;
-        self.part = Part::Idle;
-        self.keep_quiet(now);
+        self.keeps_leading = false;
+        self.state = State::Idle;
+        self.back_off(now);
         true
     }
 
-    /// A member has given its word for a term.
-    pub(super) fn has_word(
+    /// Handles a granted vote.
+    pub(super) fn on_vote(
         &mut self,
         now: Millis,
         end: u64,
         (from, term): (NodeId, Term),
         out: &mut Vec<Action>,
     ) {
-        if let Part::Stands(candidacy) = &mut self.part
+        if let State::Candidate(candidacy) = &mut self.state
             && candidacy.term == term
         {
-            candidacy.refusals.remove(&from);
-            candidacy.words.insert(from);
-            self.pursue(now, end, out);
+            candidacy.rejections.remove(&from);
+            candidacy.votes.insert(from);
+            self.campaign(now, end, out);
         }
     }
 
-    /// A member does not give its word.
-    pub(super) fn refused(
+    /// Handles a rejected vote request. `word` is the highest term in which the sender has voted.
+    pub(super) fn on_rejection(
         &mut self,
         now: Millis,
         (from, term): (NodeId, Term),
         word: Option<Term>,
-        refusal: Refusal,
+        rejection: Rejection,
     ) {
         let wait = TRY_AGAIN + Millis(self.rng.below(TRY_AGAIN_JITTER));
-        if let Part::Stands(candidacy) = &mut self.part
+        if let State::Candidate(candidacy) = &mut self.state
             && candidacy.term == term
-            && !candidacy.words.contains(&from)
+            && !candidacy.votes.contains(&from)
         {
-            candidacy.refusals.insert(from, refusal);
+            candidacy.rejections.insert(from, rejection);
             if word > Some(term) {
-                candidacy.again.get_or_insert(now + wait);
+                candidacy.retry_at.get_or_insert(now + wait);
             }
         }
     }

@@ -1,45 +1,48 @@
-//! How a member follows, and what it acknowledges.
+//! The follower's side of the shard protocol: which primary a member replicates from, and when it
+//! acknowledges.
 
-use super::{Member, Part};
+use super::{Member, State};
 use crate::base::NodeId;
 use crate::shard::{Record, Term};
 
-/// A node that wants to be followed leads a lower term than this one has followed or given its word
-/// to.
+/// The error for a primary whose term is stale (lower than the term that this node has voted in or
+/// replicated from) or implausible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this node has voted in a higher term, or the primary's term is implausible")]
 pub struct Overtaken;
 
 impl Member {
-    /// What a primary is told when this node asks to follow it; `None` if nothing is promised nor,
-    /// as `is_wanted` says, is to be.
+    /// The node ID and voted term that this replica sends to a primary in the handshake. `None` if
+    /// the durability guarantee is neither on nor configured (`is_wanted`).
     #[must_use]
     pub fn introduces_itself(&self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
         (is_wanted || self.notes.is_bound).then_some((self.me, self.notes.word))
     }
 
-    /// Somebody has said whom to follow, whatever that one promises.
+    /// Records that an operator or a sentinel has named the primary. The member then accepts that
+    /// primary even if it offers no guarantee.
     pub fn is_sent_to_follow(&mut self) {
-        self.is_sent = true;
+        self.is_primary_named = true;
     }
 
-    /// Whether to follow a primary that promises nothing and knows of no term above `word`. One
-    /// that has never heard of what was promised here has lost its data with its notes.
+    /// Whether to replicate from a primary whose guarantee is off and whose highest known term is
+    /// `word`. A primary that has never seen this member's term has lost its saved state, and its
+    /// data with it.
     #[must_use]
     pub fn trusts(&self, word: Option<Term>) -> bool {
-        !self.notes.is_bound || self.is_sent || word >= self.notes.word
+        !self.notes.is_bound || self.is_primary_named || word >= self.notes.word
     }
 
-    /// A primary is about to be followed. `led`: its term, and how far its log goes; `None` if it
-    /// promises nothing. Wait for [`Member::is_noted`] then.
+    /// Prepares to replicate from a primary. `led` is the primary's term and end offset, or `None`
+    /// if its guarantee is off. The caller must then wait for [`Member::is_noted`].
     ///
     /// # Errors
-    /// [`Overtaken`]: it may not be followed.
+    /// [`Overtaken`] if the primary's term is stale or implausible.
     pub fn follow(&mut self, led: Option<(Term, u64)>) -> Result<(), Overtaken> {
         let Some((term, goal)) = led else {
             self.notes.is_bound = false;
             (self.record, self.is_whole) = (None, false);
-            (self.part, self.has_linked, self.is_sent) = (Part::Idle, true, false);
+            (self.state, self.has_linked, self.is_primary_named) = (State::Idle, true, false);
             return Ok(());
         };
         if Some(term) < self.notes.word || !self.is_plausible(term) {
@@ -48,70 +51,75 @@ impl Member {
         self.notes.word = Some(term);
         self.notes.is_bound = true;
         self.seen = self.seen.max(term.number);
-        self.part = Part::Follows { term, goal };
-        (self.has_linked, self.goes_on, self.is_called) = (true, false, false);
-        self.is_sent = false;
+        self.state = State::Follower { term, goal };
+        (self.has_linked, self.keeps_leading, self.is_called) = (true, false, false);
+        self.is_primary_named = false;
         Ok(())
     }
 
-    /// Whether what a restart may not forget is on the disk.
+    /// Whether the current hard state has been persisted.
     #[must_use]
     pub fn is_noted(&self) -> bool {
-        self.noted == self.notes
+        self.persisted == self.notes
     }
 
-    /// The primary's stream goes on where the data here end.
+    /// Records a partial resync: the primary's stream continues at the end of this node's log.
     pub fn resumed(&mut self) {
-        self.tip = None;
+        self.term_end = None;
     }
 
-    /// The data here are about to be replaced by those of the primary.
+    /// Records that a full sync is about to replace this node's data.
     pub fn starts_over(&mut self) {
-        // It may have begun to stand while they were on their way, with words for the old ones.
-        if matches!(self.part, Part::Stands(_)) {
-            self.part = Part::Idle;
+        // The node may have started a campaign during the transfer. Its votes were granted for the
+        // old data.
+        if matches!(self.state, State::Candidate(_)) {
+            self.state = State::Idle;
         }
-        (self.record, self.is_whole, self.tip) = (None, false, None);
+        (self.record, self.is_whole, self.term_end) = (None, false, None);
         self.led = None;
     }
 
-    /// A record has come with the primary's stream.
+    /// Applies a membership entry from the primary's stream.
     pub fn take(&mut self, record: Record) {
         if !self.is_plausible(record.term) {
             return;
         }
         self.seen = self.seen.max(record.term.number);
-        // Who catches up gets the end of an earlier promise, too.
-        let is_past = matches!(self.part, Part::Follows { term, .. } if record.term < term);
+        // A replica that catches up also receives entries of earlier terms that turned the
+        // guarantee off.
+        let is_past = matches!(self.state, State::Follower { term, .. } if record.term < term);
         if record.lists.are_off() && !is_past {
             self.notes.is_bound = false;
         }
         self.record = Some(record);
     }
 
-    /// Whether this node acknowledges what it has, which goes up to `end`.
+    /// Whether this node may acknowledge its log, which ends at `end`. It may not while it shuts
+    /// down.
     ///
     /// # Errors
-    /// [`Overtaken`]: it follows that primary no longer.
+    /// [`Overtaken`] if this node must no longer replicate from that primary.
     pub fn acknowledges(&mut self, end: u64) -> Result<bool, Overtaken> {
         self.recover(end);
-        if self.may_acknowledge() { Ok(self.retired.is_none()) } else { Err(Overtaken) }
+        if self.may_acknowledge() { Ok(self.shutdown.is_none()) } else { Err(Overtaken) }
     }
 
     fn may_acknowledge(&self) -> bool {
-        let Part::Follows { term, .. } = self.part else {
-            // A primary that begins to promise something has to be asked for its term.
+        let State::Follower { term, .. } = self.state else {
+            // When the primary turns the guarantee on, the replica must reconnect to learn its
+            // term.
             let is_off = |record: &Record| record.lists.are_off();
             return !self.notes.is_bound && self.record.as_ref().is_none_or(is_off);
         };
-        // What a later term has written is acknowledged on a link that was opened in it.
+        // Entries of a later term are acknowledged only on a link that was opened in that term.
         let is_of_term = self.record.as_ref().is_none_or(|record| record.term <= term);
-        is_of_term && self.has_noted(term)
+        is_of_term && self.has_persisted(term)
     }
 
-    /// Who has lost something has it again when it has got to where its primary was.
+    /// Marks a recovering member as intact once it has reached the offset that its primary named in
+    /// the handshake.
     pub(super) fn recover(&mut self, end: u64) {
-        if let Part::Follows { goal, .. } = self.part {
+        if let State::Follower { goal, .. } = self.state {
             self.is_whole |= end >= goal && self.record.is_some();
         }
     }

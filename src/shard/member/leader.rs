@@ -1,26 +1,27 @@
-//! How a member leads: what it may answer, and who counts.
+//! The leader's side of the shard protocol: the commit offset and membership changes.
 
 use std::collections::BTreeSet;
 
-use super::{Action, Arbiters, Member, Part};
+use super::{Action, Arbiters, Member, State};
 use crate::base::{Millis, NodeId};
 use crate::shard::{List, Lists, Record, Term};
 
-/// A replica has given its word elsewhere: so long the leader waits to be replaced before it asks
-/// for a term of its own.
-const OVERTAKEN_FOR: Millis = Millis(500);
+/// How long a leader waits to be replaced, after a replica has voted in a higher term, before it
+/// campaigns again.
+const STALE_TERM_GRACE: Millis = Millis(500);
 
-/// What a leader knows of its term.
+/// A leader's state for its term.
 #[derive(Clone, Debug)]
 pub(super) struct Leadership {
     pub term: Term,
-    /// Where the log went on after the record that began the term, or the promise in it.
+    /// The offset just after the membership entry that started the term, or that turned the
+    /// guarantee on in this term.
     begins: Option<u64>,
-    /// The same of the latest record.
+    /// The offset just after the latest membership entry.
     listed: Option<u64>,
-    /// Since when a replica is known to have given its word elsewhere.
-    pub overtaken: Option<Millis>,
-    /// Nothing was promised before.
+    /// When the leader learned that a replica has voted in a higher term.
+    pub stale_since: Option<Millis>,
+    /// The guarantee was off before this term.
     pub is_first: bool,
     /// Replicas in whose name a client has reported a vote in a higher term. The next tick asks
     /// them.
@@ -29,12 +30,13 @@ pub(super) struct Leadership {
     pub has_asked: bool,
 }
 
-/// A member that copies this node.
+/// The leader's record of a member that replicates from it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Link {
-    /// As it was told.
+    /// The term that the replica was given in the handshake.
     term: Option<Term>,
-    /// Where the log ended then: it is in step when it has got there.
+    /// The log's end at the handshake. The replica has caught up once it has acknowledged this
+    /// offset.
     goal: u64,
     pub acknowledged: u64,
 }
@@ -44,33 +46,33 @@ impl Link {
         Link { term, goal, acknowledged: 0 }
     }
 
-    fn is_in_step(&self) -> bool {
+    fn is_caught_up(&self) -> bool {
         self.acknowledged >= self.goal
     }
 }
 
 impl Member {
-    /// The term that this node, which has the slots, is to begin now that nobody writes: what it
-    /// returns is the first that goes into the new history, then comes [`Member::wrote`]. `None`
-    /// if it has not the words for it, or leads already.
+    /// Starts the term that this node has won. Call it when the node owns the slots and no write is
+    /// running. The returned entry must be the first under the new replication ID; append it, then
+    /// call [`Member::wrote`]. Returns `None` if the node lacks votes or already leads.
     pub fn lead(&mut self) -> Option<Record> {
         if !self.is_elected() {
             return None;
         }
-        let Part::Stands(candidacy) = &self.part else { return None };
+        let State::Candidate(candidacy) = &self.state else { return None };
         let record = Record { term: candidacy.term, lists: candidacy.lists.clone()? };
         let term = record.term;
-        let is_first = candidacy.is_free;
-        self.part = Part::Leads(Leadership {
+        let is_first = candidacy.needs_no_votes;
+        self.state = State::Leader(Leadership {
             term,
             begins: None,
             listed: None,
-            overtaken: None,
+            stale_since: None,
             is_first,
             to_ask: BTreeSet::new(),
             has_asked: false,
         });
-        (self.is_whole, self.goes_on, self.tip) = (true, true, None);
+        (self.is_whole, self.keeps_leading, self.term_end) = (true, true, None);
         self.led = Some(term);
         self.is_called = false;
         self.links.clear();
@@ -78,70 +80,75 @@ impl Member {
         Some(record)
     }
 
-    /// The latest record is in the log, which goes up to `end`.
+    /// Records that the latest membership entry has been appended. `end` is the offset just after
+    /// it.
     pub fn wrote(&mut self, end: u64) {
-        let Part::Leads(leadership) = &mut self.part else { return };
+        let State::Leader(leadership) = &mut self.state else { return };
         leadership.begins.get_or_insert(end);
         leadership.listed = Some(end);
         if self.record.as_ref().is_some_and(|record| record.lists.are_off()) {
-            // Whoever the cluster elects leads from now on.
+            // From now on, the node that the cluster elects needs no shard votes.
             self.notes.is_bound = false;
-            self.part = Part::Idle;
+            self.state = State::Idle;
         }
     }
 
-    /// The cluster has made this node a primary without the words for it: what its log, which goes
-    /// up to `end`, gets from now on belongs to no term.
+    /// Records that the cluster has made this node a primary without shard votes. Whatever is
+    /// appended after `end` belongs to no term.
     pub fn goes_on_alone(&mut self, end: u64) {
-        if self.notes.is_bound && !matches!(self.part, Part::Leads(_)) {
-            self.tip.get_or_insert(end);
+        if self.notes.is_bound && !matches!(self.state, State::Leader(_)) {
+            self.term_end.get_or_insert(end);
         }
     }
 
-    /// A member has everything up to `offset`, on a link for which it was told `term`.
+    /// Records a member's acknowledgement of `offset`, received on a link that was opened in
+    /// `term`.
     pub fn acknowledged(&mut self, from: NodeId, term: Option<Term>, offset: u64) {
         if let Some(link) = self.links.get_mut(&from).filter(|link| link.term == term) {
             link.acknowledged = link.acknowledged.max(offset);
         }
     }
 
-    /// Up to where this node may answer writes; `None`: no further than before.
+    /// The commit offset: writes up to it may be acknowledged. `None` means that the offset does
+    /// not advance.
     #[must_use]
     pub fn kept(&self) -> Option<u64> {
         if !self.notes.is_bound {
             return Some(u64::MAX);
         }
-        if self.retired.is_some() {
-            return None; // what is answered now might not be saved here
+        if self.shutdown.is_some() {
+            return None; // a write acknowledged now might miss the final save
         }
-        let (Part::Leads(leadership), Some(record)) = (&self.part, &self.record) else {
+        let (State::Leader(leadership), Some(record)) = (&self.state, &self.record) else {
             return None;
         };
         let has = |id: &NodeId| self.links.get(id).map_or(0, |link| link.acknowledged);
-        let everybody = record.lists.acknowledged(self.me, has);
-        leadership.begins.filter(|begins| everybody >= *begins).map(|_| everybody)
+        let quorum_offset = record.lists.acknowledged(self.me, has);
+        leadership.begins.filter(|begins| quorum_offset >= *begins).map(|_| quorum_offset)
     }
 
-    /// The record that a member has to get which has just been linked.
+    /// The membership entry to append when a member has connected. `None` unless this node leads.
     #[must_use]
     pub fn introduction(&self) -> Option<&Record> {
-        self.record.as_ref().filter(|_| matches!(self.part, Part::Leads(_)))
+        self.record.as_ref().filter(|_| matches!(self.state, State::Leader(_)))
     }
 
-    /// Stands again if others have turned away; changes who counts, one change at a time.
-    pub(super) fn govern(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
+    /// The leader's periodic work. It campaigns again if a replica has voted in a higher term, and
+    /// otherwise changes the membership, one change at a time.
+    pub(super) fn tick_leader(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
         self.ask_for_reported_votes(out);
-        let Part::Leads(leadership) = &self.part else { return };
-        if leadership.overtaken.is_some_and(|since| now.since(since) >= OVERTAKEN_FOR) {
-            return self.stand(now, end, true, out);
+        let State::Leader(leadership) = &self.state else { return };
+        if leadership.stale_since.is_some_and(|since| now.since(since) >= STALE_TERM_GRACE) {
+            return self.start_election(now, end, true, out);
         }
         let Some(Record { term, lists: before }) = &self.record else { return };
         let is_settled = leadership.listed.is_some_and(|listed| self.kept() >= Some(listed));
         let (term, begins) = (*term, before.beginning().is_some());
         let Some(lists) = self.next_lists(before, is_settled) else { return };
-        if let Part::Leads(leadership) = &mut self.part {
+        if let State::Leader(leadership) = &mut self.state {
             leadership.listed = None;
-            // A successor that lacks this record may give the beginning up.
+            // A new leader that lacks this entry may abandon turning the guarantee on, so nothing
+            // is committed before the entry is.
             leadership.begins.take_if(|_| begins);
         }
         let record = Record { term, lists };
@@ -149,14 +156,16 @@ impl Member {
         out.push(Action::Write(record));
     }
 
-    /// What follows `lists`, if anything does now. `is_settled`: they are acknowledged.
+    /// The member lists that should follow `lists`, if a change is due. `is_settled` says whether
+    /// the entry with `lists` is committed.
     fn next_lists(&self, lists: &Lists, is_settled: bool) -> Option<Lists> {
         let alone = |list: &List| Lists { now: list.clone(), next: None };
         if let Some(first) = lists.beginning() {
             if is_settled && self.awaited().is_empty() {
                 return Some(alone(first));
             }
-            // Nothing is promised yet, so a list that does not fit is dropped, and another begun.
+            // The guarantee does not hold yet, so an outdated first list is dropped, and the leader
+            // starts again with another.
             let wanted = self.wanted_list(first);
             let fits = wanted.needed == first.needed && wanted.members.is_superset(&first.members);
             return (!fits).then(Lists::default);
@@ -171,10 +180,10 @@ impl Member {
         (next != lists.now).then(|| Lists { now: lists.now.clone(), next: Some(next) })
     }
 
-    /// Whom the beginning of a promise waits for: who has no record of this term may be elected
-    /// without anybody's word.
+    /// The replicas that must still acknowledge before the guarantee starts. A replica without an
+    /// entry of this term could be elected without shard votes.
     pub(super) fn awaited(&self) -> Vec<NodeId> {
-        let (Part::Leads(leadership), Some(record)) = (&self.part, &self.record) else {
+        let (State::Leader(leadership), Some(record)) = (&self.state, &self.record) else {
             return Vec::new();
         };
         let Some(begins) = record.lists.beginning().and(leadership.begins) else {
@@ -184,15 +193,15 @@ impl Member {
         self.facts.electable.iter().copied().filter(|id| !knows(id)).collect()
     }
 
-    /// Who should count: whoever is here and has everything. Who has failed counts no more, unless
-    /// too few are left.
+    /// The member list that the shard should have: the present members and the replicas that have
+    /// caught up. Failed nodes are removed, unless too few members would remain.
     pub(super) fn wanted_list(&self, present: &List) -> List {
         let wanted = self.facts.wanted;
         if wanted == 0 || self.facts.arbiters == Arbiters::Ignore {
             return List::default();
         }
         let counts = |id: &NodeId| {
-            present.members.contains(id) || self.links.get(id).is_some_and(Link::is_in_step)
+            present.members.contains(id) || self.links.get(id).is_some_and(Link::is_caught_up)
         };
         let here = self.facts.peers.iter().filter(|peer| !peer.has_failed).map(|peer| peer.id);
         let mut members: BTreeSet<NodeId> = here.filter(counts).collect();

@@ -1,34 +1,34 @@
-//! One member of a shard: what it knows, and how it judges others.
+//! The shard member state machine: its state, inputs, actions and voting rule.
 //!
-//! Several threads of a node share it under one lock: the one that runs the cluster steps it, the
-//! one that owns the role follows and leads, those that serve replicas tell what these have. What
-//! it is told of the log's end is read under that lock, so that nothing is acknowledged behind the
-//! back of a word.
+//! Several threads of a node share the member under one lock. The control thread steps it, the
+//! replication thread reports role changes, and the threads that serve replicas report their
+//! acknowledgements. Callers read the log's end offset while they hold that lock, so the member
+//! cannot acknowledge data that one of its votes did not take into account.
 
 mod candidate;
 mod follower;
-mod greeting;
+mod handshake;
 mod leader;
 mod report;
-mod retired;
+mod shutdown;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use self::candidate::{Candidacy, Refusal};
+use self::candidate::{Candidacy, Rejection};
 pub use self::follower::Overtaken;
-pub use self::greeting::Greeting;
+pub use self::handshake::Greeting;
 use self::leader::{Leadership, Link};
 pub use self::report::Report;
-use self::retired::Retired;
+use self::shutdown::ShuttingDown;
 use super::{Letter, Notes, Rank, Record, Sealed, Term};
 use crate::base::epoch::ceiling;
 use crate::base::{Millis, NodeId, Rng};
 
-/// Who has given its word, or has handed over, leaves others so much time, and a random moment.
-const QUIET: Millis = Millis(1000);
-const QUIET_JITTER: u64 = 500;
+/// After voting or transferring leadership, a member does not campaign for this long, plus jitter.
+const BACKOFF: Millis = Millis(1000);
+const BACKOFF_JITTER: u64 = 500;
 
 /// Another node of the shard that can be a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,86 +37,89 @@ pub struct Peer {
     pub has_failed: bool,
 }
 
-/// Those who say where clients go: a cluster's primaries, or a group's sentinels.
+/// The failover authority (a cluster's primaries or a group's sentinels, which decide where clients
+/// go), by how it treats shard votes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Arbiters {
-    /// They have nobody lead without the members' words.
+    /// It promotes a node only after that node has won the shard votes.
     #[default]
     Ask,
-    /// They will, but may not all know yet that something is promised.
+    /// It will do so, but some sentinels may not know yet that the guarantee is on.
     Learn,
-    /// One of them may have anybody lead: nothing can be promised.
+    /// A part of it may promote any replica, so the guarantee cannot hold.
     Ignore,
 }
 
-/// What the cluster, or the sentinels, and the settings say.
+/// The member's environment, according to the settings and to the cluster or the sentinels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// This node has the shard's slots.
+    /// This node owns the shard's slots.
     pub owns: bool,
     pub is_replica: bool,
-    /// It is a replica whose primary has not failed.
+    /// This node is a replica whose primary has not failed.
     pub has_primary: bool,
-    /// Its data are loaded.
+    /// This node has loaded its data.
     pub is_ready: bool,
     /// `min-replicas-to-ack`.
     pub wanted: usize,
     pub peers: Vec<Peer>,
-    /// Nodes that cannot be members and that the cluster may elect all the same.
+    /// Replicas that cannot be members but that the cluster may still elect.
     pub strangers: Vec<NodeId>,
-    /// Replicas that are elected by votes alone for as long as they have not heard of a promise,
-    /// failed ones too. Sentinels know better, and elect none such.
+    /// Replicas, including failed ones, that failover votes alone can elect until they learn that
+    /// the guarantee is on. Sentinels track the guarantee themselves and never promote such a
+    /// replica.
     pub electable: Vec<NodeId>,
     pub arbiters: Arbiters,
 }
 
-/// What happened.
+/// An event for [`Member::step`].
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time passed.
+    /// The periodic tick, with the current environment.
     Tick(Facts),
     Heard {
         from: NodeId,
         letter: Letter,
     },
-    /// The cluster would have this replica lead; said again for as long as it would.
-    /// `is_called`: although its primary is well.
+    /// The cluster wants this replica to campaign, and repeats the input for as long as it does.
+    /// `is_called` is set if the primary has not failed.
     Stand {
         is_called: bool,
     },
-    /// An operator has this node lead with what it has.
+    /// An operator forces this node to lead with the data that it has (`GIVE-UP-DATA`).
     GiveUp,
-    /// This node is of no shard any more, and has that name from now on.
+    /// This node has left its shard. `me` is its node ID from now on.
     Departed {
         me: NodeId,
     },
-    /// These are on the disk.
+    /// This hard state has been persisted.
     Noted(Notes),
 }
 
-/// What is to be done, in order. No letter leaves before the present [`Member::notes`] are on the
-/// disk.
+/// An effect that the driver performs, in order. The driver must not send a message before the
+/// current [`Member::notes`] have been persisted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Tell {
         to: NodeId,
         letter: Letter,
     },
-    /// To be appended to the log at once, before anybody else has the member; then
+    /// Append this entry to the log before releasing the member's lock, then call
     /// [`Member::wrote`].
     Write(Record),
-    /// This node has the slots and enough words: as soon as nobody writes, [`Member::lead`].
+    /// This node owns the slots and has won the election. Call [`Member::lead`] as soon as no write
+    /// is running.
     Lead,
-    /// The link to the primary ends.
+    /// Close the link to the primary.
     Unlink,
-    /// The cluster is to elect this replica, whatever it thinks of the primary.
+    /// Start a cluster failover for this replica, even if the primary has not failed.
     Seek,
 }
 
 /// Whether this node may lead the shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consent {
-    /// Nothing is promised: the cluster alone decides.
+    /// The guarantee is off, so the cluster alone decides.
     #[default]
     Free,
     Given,
@@ -124,65 +127,69 @@ pub enum Consent {
 }
 
 #[derive(Clone, Debug)]
-enum Part {
-    /// It has just started, or has given its word and heard of no leader since.
+enum State {
+    /// The node has just started, or has voted and has not connected to a leader since.
     Idle,
-    Stands(Candidacy),
-    Leads(Leadership),
-    /// It is whole when it has got to `goal`.
-    Follows {
+    Candidate(Candidacy),
+    Leader(Leadership),
+    /// The node replicates from the leader of `term`. It is intact once it has reached `goal`.
+    Follower {
         term: Term,
         goal: u64,
     },
 }
 
-/// See the head of this file.
+/// One node's state machine in the shard protocol. It acts as voter, candidate, leader and
+/// follower, and does no I/O.
 #[derive(Clone, Debug)]
 pub struct Member {
     me: NodeId,
     rng: Rng,
     facts: Facts,
     notes: Notes,
-    /// What of them is on the disk.
-    noted: Notes,
-    /// What it had when it was shut down, until its data are loaded. That may take long, and
-    /// meanwhile the disk is told that it runs.
+    /// The hard state that is known to be on disk.
+    persisted: Notes,
+    /// The clean-shutdown mark, kept here until the data is loaded. Loading may take long, and the
+    /// mark is removed from the disk meanwhile because the node is running.
     sealed: Option<Sealed>,
-    /// The latest record in the data; `None` if nobody knows what they are.
+    /// The latest membership entry in the log. `None` if the origin of the data is unknown.
     record: Option<Record>,
-    /// It has all that it ever acknowledged.
+    /// Whether the node is intact: it has everything that it ever acknowledged.
     is_whole: bool,
-    part: Part,
-    /// Up to where the data are those of the record's term, if the log has gone on without one.
-    tip: Option<u64>,
-    /// The latest term that this process has led, if the data have had all of it since.
+    state: State,
+    /// The offset at which the data of the latest entry's term ends, if the log has continued
+    /// outside any term.
+    term_end: Option<u64>,
+    /// The latest term that this process has led, provided that it has had all data of that term
+    /// ever since.
     led: Option<Term>,
-    /// The highest number of a term that was heard of.
+    /// The highest term number that this node has seen.
     seen: u64,
     /// The number of the term in the saved state when this process started.
     term_at_start: u64,
     /// The time of the latest step.
     now: Millis,
-    /// Until then it does not stand by itself.
-    quiet_until: Millis,
-    /// It has led since it has the slots, and nobody is known to have more.
-    goes_on: bool,
-    /// It has followed somebody since it started, had the slots or left a shard.
+    /// The node does not campaign on its own before this time.
+    backoff_until: Millis,
+    /// The node has been leader since it got the slots, and knows of no more up-to-date node.
+    keeps_leading: bool,
+    /// The node has connected to a primary since it last started, owned the slots or left a shard.
     has_linked: bool,
-    /// An operator, or a sentinel, has said whom to follow, and it has not yet.
-    is_sent: bool,
-    /// Another has wanted it to lead, and nobody has been followed since.
+    /// An operator or a sentinel has named a primary, and the node has not connected to it yet.
+    is_primary_named: bool,
+    /// Another member has transferred leadership to this node, and this node has not replicated
+    /// from any primary since.
     is_called: bool,
-    /// On a primary: who copies it.
+    /// On a primary: the members that replicate from it.
     links: BTreeMap<NodeId, Link>,
-    retired: Option<Retired>,
+    shutdown: Option<ShuttingDown>,
 }
 
 impl Member {
-    /// A member that has just started.
+    /// Creates the member at startup from its persisted hard state.
     #[must_use]
     pub fn open(me: NodeId, mut notes: Notes, rng: Rng) -> Member {
-        let noted = notes.clone();
+        let persisted = notes.clone();
         let sealed = notes.sealed.take();
         let term_at_start = notes.word.map_or(0, |word| word.number);
         Member {
@@ -193,66 +200,66 @@ impl Member {
             term_at_start,
             now: Millis::ZERO,
             notes,
-            noted,
+            persisted,
             sealed,
             record: None,
             is_whole: false,
-            part: Part::Idle,
-            tip: None,
+            state: State::Idle,
+            term_end: None,
             led: None,
-            quiet_until: Millis::ZERO,
-            goes_on: false,
+            backoff_until: Millis::ZERO,
+            keeps_leading: false,
             has_linked: false,
-            is_sent: false,
+            is_primary_named: false,
             is_called: false,
             links: BTreeMap::new(),
-            retired: None,
+            shutdown: None,
         }
     }
 
-    /// What has to be on the disk before anything that follows from it.
+    /// The hard state. It must be persisted before any action that depends on it.
     #[must_use]
     pub fn notes(&self) -> &Notes {
         &self.notes
     }
 
-    /// Takes one input. `end`: how far the log goes.
+    /// Handles one input and appends the resulting actions to `out`. `end` is the log's end offset.
     pub fn step(&mut self, now: Millis, end: u64, input: Input, out: &mut Vec<Action>) {
         self.now = now;
         self.recover(end);
         match input {
             Input::Tick(facts) => {
                 self.facts = facts;
-                self.tend(now, end, out);
+                self.tick(now, end, out);
             }
-            Input::Heard { from, letter } => self.hear(now, end, (from, letter), out),
-            Input::Stand { is_called } => self.called_to_stand(now, end, is_called, out),
+            Input::Heard { from, letter } => self.on_message(now, end, (from, letter), out),
+            Input::Stand { is_called } => self.on_campaign_request(now, end, is_called, out),
             Input::GiveUp => self.give_up(now, out),
             Input::Departed { me } => self.depart(me, out),
             Input::Noted(notes) => {
-                self.noted = notes;
-                if matches!(self.part, Part::Stands(_)) {
-                    self.pursue(now, end, out);
+                self.persisted = notes;
+                if matches!(self.state, State::Candidate(_)) {
+                    self.campaign(now, end, out);
                 }
             }
         }
     }
 
-    fn tend(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
+    fn tick(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
         let owns = self.facts.owns;
-        match &self.part {
-            Part::Leads(_) if !owns => self.part = Part::Idle,
-            Part::Leads(_) => self.govern(now, end, out),
-            Part::Stands(_) => self.pursue(now, end, out),
+        match &self.state {
+            State::Leader(_) if !owns => self.state = State::Idle,
+            State::Leader(_) => self.tick_leader(now, end, out),
+            State::Candidate(_) => self.campaign(now, end, out),
             _ if !owns || !self.facts.is_ready => {}
-            _ if self.notes.is_bound => self.stand(now, end, true, out),
-            _ => self.found(now, end, out),
+            _ if self.notes.is_bound => self.start_election(now, end, true, out),
+            _ => self.bootstrap(now, end, out),
         }
-        self.goes_on &= owns;
+        self.keeps_leading &= owns;
         self.has_linked &= !owns;
     }
 
-    fn hear(
+    fn on_message(
         &mut self,
         now: Millis,
         end: u64,
@@ -265,9 +272,9 @@ impl Member {
         match letter {
             Letter::Stand { term, rank, is_called } if term.leader == from => {
                 self.seen = self.seen.max(term.number);
-                let letter = match self.judge(end, term, rank, is_called) {
+                let letter = match self.should_grant_vote(end, term, rank, is_called) {
                     true => {
-                        self.give_word(now, term, out);
+                        self.grant_vote(now, term, out);
                         Letter::Word { term }
                     }
                     false => Letter::No {
@@ -280,37 +287,38 @@ impl Member {
                 out.push(Action::Tell { to: from, letter });
             }
             Letter::Stand { .. } => {}
-            Letter::Word { term } => self.has_word(now, end, (from, term), out),
+            Letter::Word { term } => self.on_vote(now, end, (from, term), out),
             Letter::No { term, word, rank, is_whole } => {
                 self.seen = self.seen.max(word.map_or(0, |word| word.number));
                 self.confirm_vote(now, term, word);
-                self.refused(now, (from, term), word, Refusal { rank, is_whole });
+                self.on_rejection(now, (from, term), word, Rejection { rank, is_whole });
             }
             Letter::TakeOver if self.record.is_some() && !self.facts.owns => {
-                (self.quiet_until, self.is_called) = (now, true);
+                (self.backoff_until, self.is_called) = (now, true);
                 out.push(Action::Seek);
             }
             Letter::TakeOver => {}
         }
     }
 
-    /// Whether a candidate gets this member's word.
-    fn judge(&self, end: u64, term: Term, rank: Rank, is_called: bool) -> bool {
+    /// Whether this member votes for the candidate.
+    fn should_grant_vote(&self, end: u64, term: Term, rank: Rank, is_called: bool) -> bool {
         if Some(term) <= self.notes.word {
-            return self.notes.word == Some(term); // it has it already, and asks again
+            return self.notes.word == Some(term); // a repeated request for a granted vote
         }
-        let keeps_to_primary = self.facts.has_primary || self.facts.owns;
-        self.is_whole && rank >= self.rank(end) && (is_called || !keeps_to_primary)
+        let has_live_primary = self.facts.has_primary || self.facts.owns;
+        self.is_whole && rank >= self.rank(end) && (is_called || !has_live_primary)
     }
 
-    /// From now on it acknowledges nothing below `term`, nor leads or stands there.
-    fn give_word(&mut self, now: Millis, term: Term, out: &mut Vec<Action>) {
+    /// Votes in `term`. From now on the member does not acknowledge, lead or campaign in a lower
+    /// term.
+    fn grant_vote(&mut self, now: Millis, term: Term, out: &mut Vec<Action>) {
         if self.notes.word == Some(term) {
             return;
         }
         self.notes.word = Some(term);
         self.leave(out);
-        self.keep_quiet(now);
+        self.back_off(now);
     }
 
     fn depart(&mut self, me: NodeId, out: &mut Vec<Action>) {
@@ -318,51 +326,55 @@ impl Member {
         self.starts_over();
         self.links.clear();
         (self.me, self.notes.is_bound) = (me, false);
-        (self.goes_on, self.has_linked) = (false, false);
+        (self.keeps_leading, self.has_linked) = (false, false);
     }
 
-    /// Ends whatever this node was part of.
+    /// Stops leading, campaigning or replicating.
     fn leave(&mut self, out: &mut Vec<Action>) {
-        if matches!(self.part, Part::Follows { .. }) {
+        if matches!(self.state, State::Follower { .. }) {
             out.push(Action::Unlink);
         }
-        self.part = Part::Idle;
+        self.state = State::Idle;
     }
 
-    fn keep_quiet(&mut self, now: Millis) {
-        self.quiet_until = now + QUIET + Millis(self.rng.below(QUIET_JITTER));
+    fn back_off(&mut self, now: Millis) {
+        self.backoff_until = now + BACKOFF + Millis(self.rng.below(BACKOFF_JITTER));
     }
 
-    /// How far the data are.
+    /// This node's log position. `end` is the log's end offset.
     #[must_use]
     pub fn rank(&self, end: u64) -> Rank {
         let term = self.record.as_ref().map(|record| record.term);
-        Rank { term, offset: self.tip.unwrap_or(end) }
+        Rank { term, offset: self.term_end.unwrap_or(end) }
     }
 
     #[must_use]
     pub fn consent(&self) -> Consent {
         if !self.notes.is_bound {
-            // Nobody has told it yet whether there is anybody to ask.
+            // The replica has not yet learned from a primary whether the guarantee is on.
             let is_new = self.facts.wanted > 0 && self.facts.is_replica && !self.has_linked;
             return if is_new { Consent::Missing } else { Consent::Free };
         }
-        let leads = matches!(self.part, Part::Leads(_));
-        if leads || self.goes_on || self.is_elected() { Consent::Given } else { Consent::Missing }
+        let leads = matches!(self.state, State::Leader(_));
+        if leads || self.keeps_leading || self.is_elected() {
+            Consent::Given
+        } else {
+            Consent::Missing
+        }
     }
 
-    /// Whether the disk knows that this node takes part in `term`, and that it runs.
-    fn has_noted(&self, term: Term) -> bool {
-        self.noted.word >= Some(term) && self.noted.sealed.is_none()
+    /// Whether the persisted state has a vote in `term` or higher, and no clean-shutdown mark.
+    fn has_persisted(&self, term: Term) -> bool {
+        self.persisted.word >= Some(term) && self.persisted.sealed.is_none()
     }
 
-    /// Whether another member still wants this one to lead.
+    /// Whether a leadership transfer to this node is pending.
     #[must_use]
     pub fn is_called(&self) -> bool {
         self.is_called
     }
 
-    /// The next term that nobody has used.
+    /// A term above every term that this node has seen.
     fn next_term(&self) -> Term {
         let word = self.notes.word.map_or(0, |word| word.number);
         Term { number: self.seen.max(word).saturating_add(1), leader: self.me }

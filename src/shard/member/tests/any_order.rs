@@ -1,26 +1,26 @@
-//! Random orders of everything that can happen.
+//! Randomized tests that interleave all events of the shard protocol.
 
 use super::super::{Consent, Input, Peer};
 use super::world::{Without, World, id};
 use crate::base::{Millis, rng::seeds};
 
-/// `node` tries to follow who leads, or else `other`.
+/// Tries to connect `node` to a leader, or else to `other`.
 fn link(world: &mut World, node: usize, other: usize) {
-    // Most find out soon who leads.
+    // Most replicas find the leader quickly.
     let leads = (0..world.nodes.len()).rfind(|it| world.leads(*it) && world.rng.chance(0.8));
     let primary = leads.unwrap_or(other);
     if node == primary || world.leads(node) {
         return;
     }
     if world.rng.chance(0.2) {
-        world.shake_hands(node, primary); // a copy that never ends
+        world.handshake(node, primary); // a full sync that never completes
     } else {
         world.link(node, primary);
     }
 }
 
-/// One thing that happens to a shard.
-fn happen(world: &mut World) {
+/// Performs one random event.
+fn random_event(world: &mut World) {
     let count = world.nodes.len();
     let (node, other) = (world.rng.index(count), world.rng.index(count));
     match world.rng.below(24) {
@@ -35,12 +35,12 @@ fn happen(world: &mut World) {
             world.pull(node, some);
         }
         9..11 => link(world, node, other),
-        11..16 if !world.letters.is_empty() => {
-            let at = world.rng.index(world.letters.len());
+        11..16 if !world.messages.is_empty() => {
+            let at = world.rng.index(world.messages.len());
             match world.rng.below(8) {
-                0 => drop(world.letters.remove(at)),
+                0 => drop(world.messages.remove(at)),
                 1 => {
-                    let (from, to, letter) = world.letters[at].clone();
+                    let (from, to, letter) = world.messages[at].clone();
                     world.arrive(from, to, letter);
                 }
                 _ => world.deliver(at),
@@ -50,7 +50,7 @@ fn happen(world: &mut World) {
             let is_called = world.rng.chance(0.7);
             world.step(node, Input::Stand { is_called });
         }
-        // Whoever has the words, and now and then anybody else.
+        // The cluster promotes the winner of the shard votes, and occasionally any other node.
         17 if world.nodes[node].member.is_elected() || world.rng.chance(0.02) => {
             world.lead(node);
             for other in (0..count).filter(|other| *other != node) {
@@ -65,7 +65,7 @@ fn happen(world: &mut World) {
             let kept = world.rng.index(world.nodes[node].log.len() + 1);
             world.restart(node, kept);
         }
-        20 if world.rng.chance(0.1) => world.restart_in_peace(node),
+        20 if world.rng.chance(0.1) => world.restart_cleanly(node),
         21 if world.nodes[node].is_primary => world.ping(node),
         22 if world.rng.chance(0.1) => {
             let facts = &mut world.nodes[node].member.facts;
@@ -83,12 +83,13 @@ fn happen(world: &mut World) {
     }
 }
 
-/// The first loss that some order of events leads to, with all that happened.
+/// Runs random events until a write is lost. Returns the number of acknowledged writes, and the
+/// trace if one was lost.
 fn search(seed: u64, steps: usize, without: Without) -> (usize, Option<String>) {
     let shape = [(3, 1), (3, 1), (3, 2), (4, 2), (4, 1), (5, 2)][(seed % 6) as usize];
     let mut world = World::new(seed, shape.0, shape.1, without);
     for _ in 0..steps {
-        happen(&mut world);
+        random_event(&mut world);
         if let Some(lost) = world.lost() {
             let trace = world.trace.join("\n");
             return (world.answered.len(), Some(format!("seed {seed}: {trace}\nLOST: {lost}")));
@@ -98,7 +99,7 @@ fn search(seed: u64, steps: usize, without: Without) -> (usize, Option<String>) 
 }
 
 #[test]
-fn no_order_of_events_loses_an_answered_write() {
+fn no_order_of_events_loses_an_acknowledged_write() {
     let mut answered = 0;
     for seed in seeds(300) {
         let (count, lost) = search(seed, 600, Without::Nothing);
@@ -108,21 +109,21 @@ fn no_order_of_events_loses_an_answered_write() {
     assert!(answered > seeds(300).count(), "{answered}: nothing was tested");
 }
 
-/// A seed each with which an order of events soon loses a write.
+/// Each rule comes with a seed that quickly loses a write when the rule is omitted.
 #[test]
-fn without_any_part_of_the_rule_some_order_loses_one() {
-    let parts = [
-        (Without::WordBindsToTerm, 372),
-        (Without::WordKept, 2),
-        (Without::RankByTerm, 79),
-        (Without::TermInData, 19),
+fn omitting_any_rule_loses_a_write_in_some_order() {
+    let rules = [
+        (Without::VoteFencesLowerTerms, 372),
+        (Without::VotePersisted, 2),
+        (Without::TermBeforeOffset, 79),
+        (Without::TermInLog, 19),
         (Without::OwnTermFirst, 3877),
-        (Without::LostDoesNotCount, 2),
-        (Without::Goal, 74),
-        (Without::BothLists, 68),
+        (Without::RecoveringDoesNotVote, 2),
+        (Without::IntactAtGoal, 74),
+        (Without::JointConsensus, 68),
     ];
-    for (part, first) in parts {
-        let found = (first..first + 1000).find(|seed| search(*seed, 600, part).1.is_some());
-        assert!(found.is_some(), "{part:?}");
+    for (rule, first) in rules {
+        let found = (first..first + 1000).find(|seed| search(*seed, 600, rule).1.is_some());
+        assert!(found.is_some(), "{rule:?}");
     }
 }

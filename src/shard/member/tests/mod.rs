@@ -1,9 +1,9 @@
-//! A shard under any order of events: messages come late, twice or never, nodes restart with and
-//! without their data, and the cluster may elect anybody at any time.
+//! Tests of the shard protocol. Messages are delayed, duplicated or lost, nodes restart with and
+//! without their data, and the cluster may elect any node at any time.
 
 mod any_order;
-mod beginning;
+mod bootstrap;
 mod reported_terms;
-mod stories;
+mod scenarios;
 mod texts;
 mod world;

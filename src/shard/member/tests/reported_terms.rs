@@ -1,6 +1,6 @@
-//! Terms that clients and peers report: which of them a member acts on.
+//! Tests of which terms a member accepts from clients and peers.
 
-use super::super::{Greeting, Part};
+use super::super::{Greeting, State};
 use super::world::{Without, World, id, record};
 use crate::base::epoch::ceiling;
 use crate::shard::{Letter, Notes, Rank, Term};
@@ -17,16 +17,16 @@ fn vote(world: &World, node: usize) -> Option<Term> {
     world.nodes[node].member.notes().word
 }
 
-/// Lets the primary act on what it was told, and delivers its messages and the replies.
+/// Lets the primary act on the reports, and delivers its messages and the replies.
 fn settle(world: &mut World) {
     for _ in 0..3 {
         world.wait();
         // A message to an unknown node has no route.
-        if let Part::Leads(leadership) = &mut world.nodes[PRIMARY].member.part {
+        if let State::Leader(leadership) = &mut world.nodes[PRIMARY].member.state {
             leadership.to_ask.remove(&id(UNKNOWN));
         }
         world.tick(PRIMARY);
-        world.talk(PRIMARY, &[1, 2]);
+        world.exchange_messages(PRIMARY, &[1, 2]);
     }
 }
 

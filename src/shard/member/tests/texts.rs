@@ -1,10 +1,10 @@
-//! What is sent and written can be read again, and nothing else.
+//! Tests of the text forms: valid values round-trip, and malformed text is rejected.
 
 use super::world::{id, rank, record, sealed};
 use crate::shard::{Answer, Errand, Letter, List, Notes, Peer, Record, Sealed, Term, Visit};
 
 #[test]
-fn records_letters_and_notes_can_be_read_again() {
+fn entries_messages_and_hard_state_round_trip() {
     let term = Term { number: 7, leader: id(2) };
     for record in [record(1, &[], None), record(2, &[0, 1], None), record(3, &[0, 1], Some(&[]))] {
         let text = record.to_string();
@@ -14,24 +14,24 @@ fn records_letters_and_notes_can_be_read_again() {
         for sealed in [Sealed { history: None, ..sealed.clone() }, sealed] {
             let notes = Notes { word: Some(term), is_bound: true, sealed: Some(sealed) };
             assert_eq!(notes.to_string().parse(), Ok(notes.clone()));
-            assert!(!notes.to_string().contains(' '), "one word of a file");
+            assert!(!notes.to_string().contains(' '), "it is one token of nodes.conf");
         }
     }
     assert_eq!(Notes::default().to_string().parse(), Ok(Notes::default()));
-    let letters = [
+    let messages = [
         Letter::Stand { term, rank: rank(3, 99), is_called: true },
         Letter::Word { term },
         Letter::No { term, word: None, rank: rank(1, 0), is_whole: false },
         Letter::No { term, word: Some(term), rank: rank(1, 0), is_whole: true },
         Letter::TakeOver,
     ];
-    for letter in letters {
+    for letter in messages {
         assert_eq!(letter.to_string().parse(), Ok(letter));
     }
 }
 
 #[test]
-fn what_sentinels_carry_can_be_read_again() {
+fn sentinel_requests_and_replies_round_trip() {
     let term = Term { number: 7, leader: id(2) };
     let peers = [false, true].map(|has_failed| Peer { id: id(3), has_failed });
     let visit = |members: &[Peer], word| Visit {
@@ -67,7 +67,7 @@ fn what_sentinels_carry_can_be_read_again() {
 }
 
 #[test]
-fn what_nobody_writes_is_not_read() {
+fn malformed_text_is_rejected() {
     let node = id(0).to_string();
     let terms =
         ["", "7", "7-", "-7", "x-", &format!("18446744073709551616-{node}"), &format!("1-{node}0")];

@@ -1,37 +1,37 @@
-//! Members with logs, and what is on its way between them.
+//! A simulated shard: members with their logs, and the messages in flight between them.
 //!
-//! Parts of the rule can be left out ([`Without`]), to see that it takes all of them.
+//! Single rules of the protocol can be omitted ([`Without`]) to show that each is necessary.
 
 use std::collections::BTreeMap;
 
-use super::super::{Action, Facts, Greeting, Input, Member, Part, Peer};
+use super::super::{Action, Facts, Greeting, Input, Member, Peer, State};
 use crate::base::{Millis, NodeId, Rng};
 use crate::shard::{Letter, List, Lists, Notes, Rank, Record, Sealed, Term};
 
-/// A part of the rule that is left out.
+/// The rule that a simulation omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Without {
     Nothing,
-    /// A word silences the old primary alone.
-    WordBindsToTerm,
-    WordKept,
-    RankByTerm,
-    /// A member takes over the term of its link, not of its data.
-    TermInData,
+    /// Omitted: a vote fences only the old primary, not every lower term.
+    VoteFencesLowerTerms,
+    VotePersisted,
+    TermBeforeOffset,
+    /// Omitted: a member's log position has the term of its link, not that of its log.
+    TermInLog,
     OwnTermFirst,
-    /// Who has lost something gives its word all the same.
-    LostDoesNotCount,
-    /// Who has lost something counts as soon as it is linked.
-    Goal,
-    /// A change of members or of their number counts at once.
-    BothLists,
+    /// Omitted: a recovering member votes.
+    RecoveringDoesNotVote,
+    /// Omitted: a recovering member is intact as soon as it connects.
+    IntactAtGoal,
+    /// Omitted: a change of the members or of W takes effect at once.
+    JointConsensus,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     Write(u32),
     Record(Record),
-    /// What a primary writes on its own.
+    /// A PING that a primary appends on its own.
     Ping(u32),
 }
 
@@ -41,7 +41,7 @@ pub struct Node {
     pub disk: Notes,
     pub follows: Option<(usize, Option<Term>)>,
     pub seeks: bool,
-    /// Its log gets what it does itself, and not what a primary sends.
+    /// Whether the node's log takes its own writes rather than a primary's stream.
     pub is_primary: bool,
 }
 
@@ -49,7 +49,7 @@ pub struct World {
     pub rng: Rng,
     pub now: Millis,
     pub nodes: Vec<Node>,
-    pub letters: Vec<(usize, usize, Letter)>,
+    pub messages: Vec<(usize, usize, Letter)>,
     pub answered: BTreeMap<u32, Term>,
     pub without: Without,
     pub trace: Vec<String>,
@@ -61,7 +61,7 @@ pub fn id(node: usize) -> NodeId {
 }
 
 impl World {
-    /// Node 0 leads, the others follow and have everything, `wanted` have to have a write.
+    /// Creates a shard in which node 0 leads and the others have caught up. `wanted` is W.
     pub fn new(seed: u64, count: usize, wanted: usize, without: Without) -> World {
         let mut rng = Rng::from_seed(seed);
         let open = |node| Node {
@@ -77,7 +77,7 @@ impl World {
             rng,
             now: Millis(1_000_000),
             nodes,
-            letters: Vec::new(),
+            messages: Vec::new(),
             answered: BTreeMap::new(),
             without,
             trace: Vec::new(),
@@ -87,7 +87,8 @@ impl World {
             let facts = Facts { wanted, owns: node == 0, is_ready: true, ..world.facts(node) };
             world.step(node, Input::Tick(facts));
         }
-        // Nothing is promised yet; then everybody links again, and it is.
+        // The first round turns the guarantee on. In the second, the replicas reconnect in the new
+        // term.
         for _ in 0..2 {
             for node in 1..count {
                 assert!(world.link(node, 0));
@@ -125,14 +126,14 @@ impl World {
         out.into_iter().for_each(|action| self.perform(node, action));
     }
 
-    /// What has to be on the disk gets there before anything else happens.
+    /// Persists the node's hard state before anything else happens.
     fn save(&mut self, node: usize) {
         let (now, end, mut out) = (self.now, self.end(node), Vec::new());
         let Node { member, disk, .. } = &mut self.nodes[node];
         if *disk != *member.notes() {
             disk.clone_from(member.notes());
-            let noted = Input::Noted(disk.clone());
-            member.step(now, end, noted, &mut out);
+            let persisted = Input::Noted(disk.clone());
+            member.step(now, end, persisted, &mut out);
             out.into_iter().for_each(|action| self.perform(node, action));
         }
     }
@@ -142,10 +143,10 @@ impl World {
             Action::Tell { to, letter } => {
                 let to = (0..self.nodes.len()).find(|node| id(*node) == to).expect("a node");
                 self.note(format!("{node} to {to}: {letter}"));
-                self.letters.push((node, to, letter));
+                self.messages.push((node, to, letter));
             }
             Action::Write(mut record) => {
-                if self.without == Without::BothLists
+                if self.without == Without::JointConsensus
                     && let Some(next) = record.lists.next.take()
                 {
                     record.lists.now = next;
@@ -166,7 +167,7 @@ impl World {
         self.nodes[node].member.wrote(end);
     }
 
-    /// The cluster has this node lead, whatever the shard thinks.
+    /// The cluster promotes this node, with or without shard votes.
     pub fn lead(&mut self, node: usize) {
         (self.nodes[node].follows, self.nodes[node].is_primary) = (None, true);
         self.nodes[node].member.facts.owns = true;
@@ -182,7 +183,7 @@ impl World {
         self.step(node, Input::Tick(facts));
     }
 
-    /// Time passes, long enough for whoever keeps quiet.
+    /// Advances the clock beyond every member's backoff.
     pub fn wait(&mut self) {
         self.now = self.now + Millis(2000);
     }
@@ -199,9 +200,9 @@ impl World {
         self.nodes[node].log.push(Entry::Ping(self.written));
     }
 
-    /// `node` introduces itself to `primary`, and gets no data yet; the term that is led there, if
-    /// both want a link.
-    pub fn shake_hands(&mut self, node: usize, primary: usize) -> Option<Option<Term>> {
+    /// Performs the handshake of `node` with `primary`, without transferring data. Returns the
+    /// primary's term if both sides accept the link.
+    pub fn handshake(&mut self, node: usize, primary: usize) -> Option<Option<Term>> {
         let (now, end) = (self.now, self.end(primary));
         let word = self.nodes[node].member.notes.word;
         let greeting = self.nodes[primary].member.greet(now, (id(node), word), end);
@@ -210,7 +211,7 @@ impl World {
             Greeting::Free => None,
             Greeting::Leads(term) => Some(term),
         };
-        let goal = if self.without == Without::Goal { 0 } else { end };
+        let goal = if self.without == Without::IntactAtGoal { 0 } else { end };
         self.nodes[node].member.follow(led.map(|term| (term, goal))).ok()?;
         self.save(node);
         (self.nodes[node].follows, self.nodes[node].is_primary) = (None, false);
@@ -218,9 +219,10 @@ impl World {
         Some(led)
     }
 
-    /// Links `node` to `primary`; whether both want that.
+    /// Connects `node` to `primary` with a partial or full sync. Returns whether both sides
+    /// accepted the link.
     pub fn link(&mut self, node: usize, primary: usize) -> bool {
-        let Some(led) = self.shake_hands(node, primary) else { return false };
+        let Some(led) = self.handshake(node, primary) else { return false };
         let data = self.nodes[primary].log.clone();
         let there = &mut self.nodes[node];
         there.follows = Some((primary, led));
@@ -231,7 +233,7 @@ impl World {
             there.member.starts_over();
             there.log = data;
         }
-        if self.without == Without::TermInData {
+        if self.without == Without::TermInLog {
             let record = self.nodes[primary].member.record.clone();
             self.nodes[node].member.record = record;
         }
@@ -284,34 +286,34 @@ impl World {
         });
         for write in writes.collect::<Vec<_>>() {
             if !self.answered.contains_key(&write) {
-                self.note(format!("{primary} answers {write}"));
+                self.note(format!("{primary} acknowledges write {write}"));
                 self.answered.insert(write, term);
             }
         }
     }
 
-    /// One letter arrives.
+    /// Delivers one message.
     pub fn deliver(&mut self, at: usize) {
-        let (from, to, letter) = self.letters.remove(at);
+        let (from, to, letter) = self.messages.remove(at);
         self.arrive(from, to, letter);
     }
 
     pub fn arrive(&mut self, from: usize, to: usize, mut letter: Letter) {
         let end = self.end(to);
         let member = &self.nodes[to].member;
-        let before = (member.notes.word, self.nodes[to].follows, member.part.clone());
-        if self.without == Without::RankByTerm
+        let before = (member.notes.word, self.nodes[to].follows, member.state.clone());
+        if self.without == Without::TermBeforeOffset
             && let Letter::Stand { rank, .. } = &mut letter
         {
             rank.term = member.rank(end).term;
         }
         let is_request = matches!(letter, Letter::Stand { .. });
         self.step(to, Input::Heard { from: id(from), letter });
-        let (word, follows, part) = before;
-        if self.without == Without::WordBindsToTerm && is_request {
-            // Only the primary that it has just followed hears nothing more.
+        let (word, follows, state) = before;
+        if self.without == Without::VoteFencesLowerTerms && is_request {
+            // The member only drops the link to its current primary.
             let member = &mut self.nodes[to].member;
-            if member.notes.word != word && !matches!(part, Part::Stands(_)) {
+            if member.notes.word != word && !matches!(state, State::Candidate(_)) {
                 member.notes.word = word;
                 self.nodes[to].follows = follows.filter(|_| false);
                 self.save(to);
@@ -319,23 +321,24 @@ impl World {
         }
     }
 
-    /// All letters between `node` and `others` arrive, and the answers.
-    pub fn talk(&mut self, node: usize, others: &[usize]) {
+    /// Delivers all messages between `node` and `others`, including the replies.
+    pub fn exchange_messages(&mut self, node: usize, others: &[usize]) {
         let is_heard = |(from, to, _): &(usize, usize, Letter)| {
             (*from == node && others.contains(to)) || (*to == node && others.contains(from))
         };
-        while let Some(at) = self.letters.iter().position(is_heard) {
+        while let Some(at) = self.messages.iter().position(is_heard) {
             self.deliver(at);
         }
     }
 
-    /// `node` stands, reaches `others` alone, and is made the primary; whether it leads then.
+    /// `node` campaigns, reaches only `others`, and is promoted by the cluster. Returns whether it
+    /// then leads.
     pub fn elect(&mut self, node: usize, others: &[usize]) -> bool {
-        self.letters.clear();
+        self.messages.clear();
         for _ in 0..3 {
             self.wait();
             self.step(node, Input::Stand { is_called: true });
-            self.talk(node, others);
+            self.exchange_messages(node, others);
         }
         self.lead(node);
         self.leads(node)
@@ -346,26 +349,27 @@ impl World {
         self.note(format!("{node} restarts with {kept} entries"));
         let rng = self.rng.fork();
         let facts = self.facts(node);
-        // Its links end with the process: nobody copies what the next one writes unasked.
+        // The links end with the process, so replicas do not receive the new process's writes
+        // without a handshake.
         for other in &mut self.nodes {
             other.follows.take_if(|(primary, _)| *primary == node);
         }
         let there = &mut self.nodes[node];
         there.log.truncate(kept);
         (there.follows, there.seeks) = (None, false);
-        if self.without == Without::WordKept {
+        if self.without == Without::VotePersisted {
             there.disk.word = last_record(&there.log).map(|record| record.term);
         }
         there.member = Member::open(id(node), there.disk.clone(), rng);
         there.member.facts = facts;
-        if matches!(self.without, Without::LostDoesNotCount | Without::WordKept) {
+        if matches!(self.without, Without::RecoveringDoesNotVote | Without::VotePersisted) {
             there.member.record = last_record(&there.log).cloned();
             there.member.is_whole = true;
         }
     }
 
-    /// Shuts a node down and starts it again with all it had.
-    pub fn restart_in_peace(&mut self, node: usize) {
+    /// Shuts a node down cleanly and restarts it with all its data.
+    pub fn restart_cleanly(&mut self, node: usize) {
         let history = format!("{:040x}", 7).parse().expect("an id");
         let offset = self.end(node);
         let member = &mut self.nodes[node].member;
@@ -373,14 +377,15 @@ impl World {
         member.has_saved();
         self.nodes[node].disk = self.nodes[node].member.last_notes();
         self.restart(node, usize::MAX);
-        // It takes a while to load, and the cluster goes on.
+        // Loading takes a while, and the cluster keeps ticking meanwhile.
         let facts = Facts { is_ready: false, ..self.facts(node) };
         self.step(node, Input::Tick(facts));
         self.nodes[node].member.loaded(Some((history, offset)));
         self.nodes[node].member.facts.is_ready = true;
     }
 
-    /// A write that was answered and that somebody lacks who leads since.
+    /// Describes an acknowledged write that the leader of the same or a later term lacks, if there
+    /// is one.
     pub fn lost(&self) -> Option<String> {
         for (at, node) in self.nodes.iter().enumerate() {
             let Some(record) = node.member.introduction() else { continue };
@@ -388,7 +393,7 @@ impl World {
             for (write, term) in earlier {
                 if !node.log.contains(&Entry::Write(*write)) {
                     let leads = record.term;
-                    return Some(format!("{write}, answered in {term}, lacks {at} in {leads}"));
+                    return Some(format!("leader {at} of {leads} lacks write {write} of {term}"));
                 }
             }
         }
@@ -403,7 +408,7 @@ fn last_record(log: &[Entry]) -> Option<&Record> {
     })
 }
 
-/// Samples for the texts.
+/// A sample entry for the tests of the text forms.
 pub fn record(number: u64, members: &[usize], next: Option<&[usize]>) -> Record {
     let list = |members: &[usize]| List {
         members: members.iter().map(|node| id(*node)).collect(),

@@ -1,22 +1,24 @@
-//! Outside clusters sentinels carry the letters of members, and tell them of each other: what a
-//! sentinel brings ([`Errand`]), and what it takes along ([`Answer`]).
+//! Requests from a sentinel to a member ([`Errand`]), and the member's reply ([`Answer`]).
+//!
+//! Outside clusters there is no bus, so sentinels relay the shard messages and tell each member
+//! which other members exist.
 
 use std::fmt;
 use std::str::FromStr;
 
-use super::term::{optional, shown};
-use super::{Letter, List, Peer, Term, Unreadable};
+use super::term::{format_optional, parse_optional};
+use super::{Letter, List, ParseError, Peer, Term};
 use crate::base::NodeId;
 
-/// More members, or other sentinels, than any group has.
+/// Maximum number of members read from one poll. No real group has this many.
 const NAMES_MAX: usize = 1000;
 
-/// What a sentinel wants of a member.
+/// A sentinel's request to a member (`REPLCONF shard-errand`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Errand {
-    /// It looks by, and says what there is besides.
+    /// The periodic poll, which carries the sentinel's view of the group.
     Visit(Visit),
-    /// The member is to lead, if the others agree.
+    /// Asks the member to campaign for leadership.
     Stand,
     Letter {
         from: NodeId,
@@ -24,17 +26,17 @@ pub enum Errand {
     },
 }
 
-/// What a sentinel knows of a group.
+/// A sentinel's view of a group, sent with each poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Visit {
     pub sentinel: NodeId,
-    /// How many watch the group, this one included.
+    /// The number of sentinels that monitor the group, including the sender.
     pub sentinels: usize,
-    /// All of them have a replica lead only if the members agree.
+    /// Whether all of these sentinels promote a replica only after it has won the shard votes.
     pub all_ask: bool,
-    /// The latest term that it has heard of, if something is promised.
+    /// The highest term that the sentinel has seen, if the durability guarantee is on.
     pub word: Option<Term>,
-    /// The members that it knows.
+    /// The members that the sentinel knows.
     pub members: Vec<Peer>,
 }
 
@@ -43,7 +45,7 @@ impl fmt::Display for Errand {
         match self {
             Errand::Visit(Visit { sentinel, sentinels, all_ask, word, members }) => {
                 let all_ask = u8::from(*all_ask);
-                write!(f, "visit {sentinel} {sentinels} {all_ask} {} ", shown(*word))?;
+                write!(f, "visit {sentinel} {sentinels} {all_ask} {} ", format_optional(*word))?;
                 let failed = |peer: &Peer| if peer.has_failed { "!" } else { "" };
                 let names = members.iter().map(|peer| format!("{}{}", peer.id, failed(peer)));
                 f.write_str(&names.collect::<Vec<_>>().join(","))
@@ -55,19 +57,19 @@ impl fmt::Display for Errand {
 }
 
 impl FromStr for Errand {
-    type Err = Unreadable;
-    fn from_str(text: &str) -> Result<Errand, Unreadable> {
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<Errand, ParseError> {
         let (kind, rest) = text.split_once(' ').unwrap_or((text, ""));
         match kind {
             "stand" if rest.is_empty() => Ok(Errand::Stand),
             "letter" => {
-                let (from, letter) = rest.split_once(' ').ok_or(Unreadable)?;
+                let (from, letter) = rest.split_once(' ').ok_or(ParseError)?;
                 Ok(Errand::Letter { from: id(from)?, letter: letter.parse()? })
             }
             "visit" => {
-                let words: Vec<&str> = rest.split(' ').take(6).collect();
-                let [sentinel, sentinels, all_ask, word, members] = words[..] else {
-                    return Err(Unreadable);
+                let tokens: Vec<&str> = rest.split(' ').take(6).collect();
+                let [sentinel, sentinels, all_ask, word, members] = tokens[..] else {
+                    return Err(ParseError);
                 };
                 let names = members.split(',').filter(|name| !name.is_empty()).take(NAMES_MAX);
                 let peer = |name: &str| {
@@ -76,30 +78,31 @@ impl FromStr for Errand {
                 };
                 Ok(Errand::Visit(Visit {
                     sentinel: id(sentinel)?,
-                    sentinels: sentinels.parse().map_err(|_| Unreadable)?,
+                    sentinels: sentinels.parse().map_err(|_| ParseError)?,
                     all_ask: flag(all_ask)?,
-                    word: optional(word)?,
-                    members: names.map(peer).collect::<Result<_, Unreadable>>()?,
+                    word: parse_optional(word)?,
+                    members: names.map(peer).collect::<Result<_, ParseError>>()?,
                 }))
             }
-            _ => Err(Unreadable),
+            _ => Err(ParseError),
         }
     }
 }
 
-/// What a member says of itself. Its letters go with it.
+/// A member's status, sent in reply to a sentinel request together with its outgoing shard
+/// messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub me: NodeId,
-    /// It follows nobody.
+    /// Whether the member is a primary.
     pub is_primary: bool,
-    /// It leads with others' words alone.
+    /// Whether the member needs a quorum of shard votes to lead.
     pub is_bound: bool,
-    /// It leads, or has all that it takes.
+    /// Whether the member is the leader or has won its election.
     pub may_lead: bool,
     pub is_whole: bool,
     pub word: Option<Term>,
-    /// Who counts, as far as its data say.
+    /// The member list according to the member's log.
     pub list: List,
 }
 
@@ -107,17 +110,17 @@ impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flags = [self.is_primary, self.is_bound, self.may_lead, self.is_whole];
         let [primary, bound, leads, whole] = flags.map(u8::from);
-        let (me, word, list) = (self.me, shown(self.word), &self.list);
+        let (me, word, list) = (self.me, format_optional(self.word), &self.list);
         write!(f, "{me} {primary} {bound} {leads} {whole} {word} {list}")
     }
 }
 
 impl FromStr for Answer {
-    type Err = Unreadable;
-    fn from_str(text: &str) -> Result<Answer, Unreadable> {
-        let words: Vec<&str> = text.split(' ').take(8).collect();
-        let [me, primary, bound, leads, whole, word, list] = words[..] else {
-            return Err(Unreadable);
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<Answer, ParseError> {
+        let tokens: Vec<&str> = text.split(' ').take(8).collect();
+        let [me, primary, bound, leads, whole, word, list] = tokens[..] else {
+            return Err(ParseError);
         };
         Ok(Answer {
             me: id(me)?,
@@ -125,20 +128,20 @@ impl FromStr for Answer {
             is_bound: flag(bound)?,
             may_lead: flag(leads)?,
             is_whole: flag(whole)?,
-            word: optional(word)?,
+            word: parse_optional(word)?,
             list: list.parse()?,
         })
     }
 }
 
-fn id(text: &str) -> Result<NodeId, Unreadable> {
-    text.parse().map_err(|_| Unreadable)
+fn id(text: &str) -> Result<NodeId, ParseError> {
+    text.parse().map_err(|_| ParseError)
 }
 
-fn flag(text: &str) -> Result<bool, Unreadable> {
+fn flag(text: &str) -> Result<bool, ParseError> {
     match text {
         "0" => Ok(false),
         "1" => Ok(true),
-        _ => Err(Unreadable),
+        _ => Err(ParseError),
     }
 }

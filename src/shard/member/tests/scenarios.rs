@@ -1,5 +1,5 @@
-//! Short orders of events in which a write is lost if a part of the rule is missing. P (node 0)
-//! leads, A and B (1 and 2) have everything; one replica has to have a write unless said otherwise.
+//! Short scenarios, most of which lose a write if one rule of the protocol is omitted. P (node 0)
+//! is the leader, and A and B (nodes 1 and 2) have caught up. W is 1 unless stated otherwise.
 
 use super::super::{Consent, Facts, Greeting, Input, Peer};
 use super::world::{Without, World, id};
@@ -10,45 +10,45 @@ const P: usize = 0;
 const A: usize = 1;
 const B: usize = 2;
 
-/// Tells a story with the whole rule and without a part of it: that alone loses a write.
-fn needs(part: Without, tell: impl Fn(&mut World)) {
+/// Runs a scenario with all rules and without one. Only the second run must lose a write.
+fn needs(rule: Without, scenario: impl Fn(&mut World)) {
     let lost = |without| {
         let mut world = World::new(1, 3, 1, without);
-        tell(&mut world);
+        scenario(&mut world);
         world.lost()
     };
     assert_eq!(lost(Without::Nothing), None);
-    assert!(lost(part).is_some(), "{part:?}: nothing is lost");
+    assert!(lost(rule).is_some(), "{rule:?}: nothing is lost");
 }
 
 fn shard() -> World {
     World::new(1, 3, 1, Without::Nothing)
 }
 
-/// `node` asks for words, and `other` alone hears it. Its answer is on its way.
-fn ask(world: &mut World, node: usize, other: usize) {
+/// `node` requests votes, and only `other` receives the request. The reply stays in flight.
+fn request_vote(world: &mut World, node: usize, other: usize) {
     world.wait();
-    world.letters.clear();
+    world.messages.clear();
     world.step(node, Input::Stand { is_called: true });
     let is_it = |(from, to, _): &(usize, usize, _)| (*from, *to) == (node, other);
-    let at = world.letters.iter().position(is_it).expect("it asks");
+    let at = world.messages.iter().position(is_it).expect("a vote request");
     world.deliver(at);
 }
 
 #[test]
-fn who_reaches_nobody_does_not_lead_and_the_others_go_on() {
+fn isolated_node_does_not_lead_and_the_others_continue() {
     let mut world = shard();
     assert!(!world.elect(B, &[]));
     let write = world.write(P);
     world.pull(A, ALL);
     assert!(world.answered.contains_key(&write));
-    assert!(world.elect(A, &[B]), "if the primary is the one that is alone");
+    assert!(world.elect(A, &[B]), "now the primary is isolated");
     let late = world.write(P);
     [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
     assert!(!world.answered.contains_key(&late) && world.lost().is_none());
 }
 
-/// P has taken A off the list; A copies all the same, and has more than B.
+/// P has removed A from the member list. A still replicates, and is more up to date than B.
 fn shard_without_a() -> World {
     let mut world = shard();
     let peers = vec![Peer { id: id(A), has_failed: true }, Peer { id: id(B), has_failed: false }];
@@ -58,56 +58,56 @@ fn shard_without_a() -> World {
         world.step(P, Input::Tick(facts));
     }
     world.pull(A, ALL);
-    let report = world.nodes[A].member.report().expect("a promise");
+    let report = world.nodes[A].member.report().expect("the guarantee is on");
     assert_eq!(report.members, [id(P), id(B)]);
     world
 }
 
 #[test]
-fn who_has_most_leads_though_it_was_just_taken_off_the_list() {
+fn most_up_to_date_replica_is_elected_after_removal_from_members() {
     let mut world = shard_without_a();
     world.restart(P, 0);
-    assert!(!world.elect(A, &[P]), "its own word does not count");
+    assert!(!world.elect(A, &[P]), "A's own vote does not count");
     assert!(world.elect(A, &[P, B]));
 }
 
 #[test]
-fn a_leader_that_is_no_member_does_not_count_among_those_who_have_a_write() {
+fn non_member_leader_does_not_count_toward_the_write_quorum() {
     let mut world = shard_without_a();
     assert!(world.elect(A, &[B]));
     let write = world.write(A);
     assert!(world.link(B, A));
     world.pull(B, ALL);
-    assert!(!world.answered.contains_key(&write), "P could lead by its own word");
+    assert!(!world.answered.contains_key(&write), "P could lead by its own vote");
     assert!(world.link(P, A));
     world.pull(P, ALL);
     assert!(world.answered.contains_key(&write));
 }
 
 #[test]
-fn words_do_not_outlast_the_data_that_they_were_given_for() {
+fn full_sync_discards_the_votes_for_the_old_data() {
     let mut world = shard();
-    ask(&mut world, A, B);
-    world.talk(A, &[B]);
+    request_vote(&mut world, A, B);
+    world.exchange_messages(A, &[B]);
     assert_eq!(world.nodes[A].member.consent(), Consent::Given);
     world.nodes[A].member.starts_over();
     assert_eq!(world.nodes[A].member.consent(), Consent::Missing);
 }
 
 #[test]
-fn a_primary_that_was_away_answers_nothing_while_another_is_elected() {
+fn old_primary_acknowledges_nothing_while_another_is_elected() {
     let mut world = shard();
-    ask(&mut world, A, B);
+    request_vote(&mut world, A, B);
     let write = world.write(P);
     world.pull(B, ALL);
     assert!(!world.answered.contains_key(&write));
-    world.talk(A, &[B]);
+    world.exchange_messages(A, &[B]);
     world.lead(A);
     assert!(world.leads(A));
 }
 
 #[test]
-fn a_primary_that_comes_back_with_less_hands_over() {
+fn primary_that_restarts_with_less_data_transfers_leadership() {
     for kept in [0, 1, 4] {
         let mut world = shard();
         let write = world.write(P);
@@ -116,18 +116,18 @@ fn a_primary_that_comes_back_with_less_hands_over() {
         world.restart(P, kept);
         assert_eq!(world.nodes[P].member.consent(), Consent::Missing);
         world.tick(P);
-        world.talk(P, &[A, B]);
+        world.exchange_messages(P, &[A, B]);
         world.tick(P);
-        world.talk(P, &[A, B]);
+        world.exchange_messages(P, &[A, B]);
         assert!(world.nodes[A].seeks && !world.nodes[B].seeks, "{kept}");
         assert!(!world.leads(P) && world.elect(A, &[B]));
         assert!(world.lost().is_none());
     }
 }
 
-/// Its replicas copy on, so they are always ahead of what it could say when it asked.
+/// Its replicas keep replicating, so they are always past the offset at which it sent the request.
 #[test]
-fn a_leader_that_stands_again_gets_the_words_of_those_who_copy_it() {
+fn leader_that_campaigns_again_gets_the_votes_of_its_replicas() {
     let mut world = shard();
     world.wait();
     world.step(P, Input::Stand { is_called: true });
@@ -135,44 +135,44 @@ fn a_leader_that_stands_again_gets_the_words_of_those_who_copy_it() {
         world.write(P);
         [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
     }
-    world.talk(P, &[A]);
+    world.exchange_messages(P, &[A]);
     assert!(world.leads(P));
-    // One that has lost something does not know what others have of its term.
+    // A recovering leader does not know how much of its term the others have.
     world.restart(P, 4);
     assert!(!world.elect(P, &[A]));
 }
 
 #[test]
-fn a_word_holds_against_every_lower_term() {
-    needs(Without::WordBindsToTerm, |world| {
+fn vote_fences_every_lower_term() {
+    needs(Without::VoteFencesLowerTerms, |world| {
         world.elect(A, &[B]);
         world.link(P, A);
         world.pull(P, ALL);
-        ask(world, P, B);
+        request_vote(world, P, B);
         world.link(B, A);
         world.write(A);
         world.pull(B, ALL);
-        world.talk(P, &[B]);
+        world.exchange_messages(P, &[B]);
         world.lead(P);
     });
 }
 
 #[test]
-fn a_word_survives_a_restart() {
-    needs(Without::WordKept, |world| {
-        ask(world, A, B);
+fn vote_survives_a_restart() {
+    needs(Without::VotePersisted, |world| {
+        request_vote(world, A, B);
         world.restart(B, ALL);
         world.link(B, P);
         world.write(P);
         world.pull(B, ALL);
-        world.talk(A, &[B]);
+        world.exchange_messages(A, &[B]);
         world.lead(A);
     });
 }
 
 #[test]
-fn a_later_term_counts_for_more_than_length() {
-    needs(Without::RankByTerm, |world| {
+fn logs_are_compared_by_term_before_offset() {
+    needs(Without::TermBeforeOffset, |world| {
         for _ in 0..5 {
             world.write(P);
         }
@@ -186,8 +186,8 @@ fn a_later_term_counts_for_more_than_length() {
 }
 
 #[test]
-fn a_term_counts_when_it_is_in_the_data() {
-    needs(Without::TermInData, |world| {
+fn log_position_uses_the_term_in_the_log() {
+    needs(Without::TermInLog, |world| {
         world.write(P);
         world.pull(A, ALL);
         world.elect(P, &[A]);
@@ -197,7 +197,7 @@ fn a_term_counts_when_it_is_in_the_data() {
 }
 
 #[test]
-fn a_leader_answers_nothing_before_its_own_term_is_acknowledged() {
+fn leader_commits_nothing_before_an_entry_of_its_own_term() {
     needs(Without::OwnTermFirst, |world| {
         world.write(P);
         world.elect(A, &[B]);
@@ -209,8 +209,8 @@ fn a_leader_answers_nothing_before_its_own_term_is_acknowledged() {
 }
 
 #[test]
-fn who_has_lost_something_gives_no_word() {
-    needs(Without::LostDoesNotCount, |world| {
+fn recovering_member_does_not_vote() {
+    needs(Without::RecoveringDoesNotVote, |world| {
         world.write(P);
         world.pull(B, ALL);
         world.restart(P, 3);
@@ -219,8 +219,8 @@ fn who_has_lost_something_gives_no_word() {
 }
 
 #[test]
-fn who_has_lost_something_counts_when_it_is_in_step() {
-    needs(Without::Goal, |world| {
+fn recovering_member_is_intact_only_after_catching_up() {
+    needs(Without::IntactAtGoal, |world| {
         world.write(P);
         world.pull(B, ALL);
         world.restart(B, 1);
@@ -231,7 +231,7 @@ fn who_has_lost_something_counts_when_it_is_in_step() {
 }
 
 #[test]
-fn another_number_of_replicas_counts_when_all_know_it() {
+fn change_of_write_quorum_uses_joint_consensus() {
     let lost = |without| {
         let mut world = World::new(1, 3, 2, without);
         world.nodes[P].member.facts.wanted = 1;
@@ -242,20 +242,20 @@ fn another_number_of_replicas_counts_when_all_know_it() {
         world.lost()
     };
     assert_eq!(lost(Without::Nothing), None);
-    assert!(lost(Without::BothLists).is_some());
+    assert!(lost(Without::JointConsensus).is_some());
 }
 
 #[test]
-fn a_candidate_that_dies_with_the_words_stops_nobody_for_long() {
+fn shard_resumes_after_an_elected_candidate_dies() {
     let mut world = shard();
-    ask(&mut world, A, B);
-    assert!(!world.link(B, P), "it has given its word");
+    request_vote(&mut world, A, B);
+    assert!(!world.link(B, P), "B has voted in a higher term");
     world.tick(P);
     assert!(world.leads(P), "it may be about to be replaced");
-    world.letters.clear();
+    world.messages.clear();
     world.wait();
     world.tick(P);
-    world.talk(P, &[B]);
+    world.exchange_messages(P, &[B]);
     assert!(world.leads(P) && world.link(B, P));
     let write = world.write(P);
     world.pull(B, ALL);
@@ -263,24 +263,24 @@ fn a_candidate_that_dies_with_the_words_stops_nobody_for_long() {
 }
 
 #[test]
-fn who_is_shut_down_in_peace_has_lost_nothing() {
+fn member_is_intact_after_a_clean_shutdown() {
     let mut world = shard();
     let write = world.write(P);
     world.pull(A, ALL);
     world.pull(B, ALL);
-    [P, A, B].into_iter().for_each(|node| world.restart_in_peace(node));
+    [P, A, B].into_iter().for_each(|node| world.restart_cleanly(node));
     world.tick(P);
-    world.talk(P, &[A]);
+    world.exchange_messages(P, &[A]);
     assert!(world.leads(P) && world.answered.contains_key(&write));
     world.restart(P, ALL);
     world.wait();
     world.tick(P);
-    world.talk(P, &[A]);
-    assert!(!world.leads(P), "its notes are of an earlier end");
+    world.exchange_messages(P, &[A]);
+    assert!(!world.leads(P), "the clean-shutdown mark counts only once");
 }
 
 #[test]
-fn an_operator_can_give_up_what_is_lost() {
+fn operator_can_force_a_failover_with_data_loss() {
     let mut world = shard();
     world.write(P);
     world.pull(A, ALL);
@@ -288,9 +288,12 @@ fn an_operator_can_give_up_what_is_lost() {
     for _ in 0..5 {
         world.wait();
         world.tick(P);
-        world.talk(P, &[A, B]);
+        world.exchange_messages(P, &[A, B]);
     }
-    assert!(!world.leads(P) && world.nodes[P].member.report().expect("bound").lacks.is_some());
+    assert!(
+        !world.leads(P)
+            && world.nodes[P].member.report().expect("the guarantee is on").lacks.is_some()
+    );
     world.step(P, Input::GiveUp);
     assert_eq!(world.nodes[P].member.consent(), Consent::Free);
     for _ in 0..2 {
@@ -300,15 +303,15 @@ fn an_operator_can_give_up_what_is_lost() {
         });
         world.tick(P);
     }
-    assert!(world.leads(P), "everything begins anew");
+    assert!(world.leads(P), "the guarantee starts again");
     let write = world.write(P);
     world.pull(B, ALL);
     assert!(world.answered.contains_key(&write));
 }
 
-/// Somebody has asked for words in vain, and would wait for a primary that knows of that.
+/// B has campaigned without success. It would otherwise wait for a primary that knows of that term.
 #[test]
-fn who_stood_when_a_promise_ended_follows_all_the_same() {
+fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
     let mut world = shard();
     [P, A].into_iter().for_each(|node| world.restart(node, 3));
     world.tick(P);
@@ -327,13 +330,14 @@ fn who_stood_when_a_promise_ended_follows_all_the_same() {
     assert!(trusts(&mut world));
     world.nodes[P].disk = Notes::default();
     world.restart(P, 0);
-    assert!(!trusts(&mut world), "it has lost its notes with its data");
+    assert!(!trusts(&mut world), "P has lost its hard state and its data");
 }
 
 #[test]
-fn who_has_failed_counts_no_more_unless_too_few_are_left() {
+fn failed_member_is_removed_unless_too_few_remain() {
     let mut world = shard();
-    let members = |world: &World| world.nodes[P].member.report().expect("bound").members.len();
+    let members =
+        |world: &World| world.nodes[P].member.report().expect("the guarantee is on").members.len();
     let fail = |world: &mut World, node: usize| {
         let peers = &mut world.nodes[P].member.facts.peers;
         peers[node - 1].has_failed = true;
@@ -347,5 +351,5 @@ fn who_has_failed_counts_no_more_unless_too_few_are_left() {
     assert_eq!(members(&world), 2);
     fail(&mut world, A);
     assert_eq!(members(&world), 2);
-    assert!(world.elect(A, &[]), "it alone has every answered write");
+    assert!(world.elect(A, &[]), "A has every acknowledged write");
 }

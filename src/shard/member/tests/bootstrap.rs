@@ -1,5 +1,6 @@
-//! How a promise begins where votes alone elect whoever has not heard of it. P (node 0) has ended
-//! one, A and B (1 and 2) are its replicas.
+//! Tests of turning the guarantee on in a cluster, where failover votes alone can elect a replica
+//! that has not learned of it. The primary P (node 0) has turned an earlier guarantee off. A and B
+//! (nodes 1 and 2) are its replicas.
 
 use super::super::{Consent, Input};
 use super::world::{Without, World, id};
@@ -9,7 +10,7 @@ const P: usize = 0;
 const A: usize = 1;
 const B: usize = 2;
 
-fn shard_without_promise() -> World {
+fn shard_without_guarantee() -> World {
     let mut world = World::new(1, 3, 1, Without::Nothing);
     for node in [P, A, B] {
         let others = [P, A, B].into_iter().filter(|other| ![node, P].contains(other));
@@ -19,7 +20,7 @@ fn shard_without_promise() -> World {
     world
 }
 
-/// These follow P until nothing changes any more.
+/// Lets these replicas replicate from P until the state is stable.
 fn follow(world: &mut World, replicas: &[usize]) {
     for _ in 0..5 {
         replicas.iter().for_each(|replica| assert!(world.link(*replica, P)));
@@ -29,18 +30,18 @@ fn follow(world: &mut World, replicas: &[usize]) {
 }
 
 fn promise(world: &World, node: usize) -> &'static str {
-    world.nodes[node].member.report().expect("it is wanted").promise
+    world.nodes[node].member.report().expect("the guarantee is configured").promise
 }
 
 #[test]
-fn nothing_is_promised_while_a_replica_can_do_without_words() {
-    let mut world = shard_without_promise();
+fn guarantee_waits_while_a_replica_is_electable_without_shard_votes() {
+    let mut world = shard_without_guarantee();
     assert!(world.link(B, P));
     follow(&mut world, &[A]);
     assert_eq!(world.nodes[B].member.consent(), Consent::Free);
     assert_eq!([promise(&world, P), promise(&world, A)], ["starting"; 2]);
-    assert_eq!(world.nodes[P].member.report().expect("bound").awaited, [id(B)]);
-    world.shake_hands(B, P);
+    assert_eq!(world.nodes[P].member.report().expect("the guarantee is on").awaited, [id(B)]);
+    world.handshake(B, P);
     follow(&mut world, &[A]);
     assert_eq!(promise(&world, P), "starting", "B has nothing of this term");
     follow(&mut world, &[A, B]);
@@ -49,18 +50,18 @@ fn nothing_is_promised_while_a_replica_can_do_without_words() {
 
 #[test]
 fn a_replica_that_is_forgotten_is_not_waited_for() {
-    let mut world = shard_without_promise();
+    let mut world = shard_without_guarantee();
     follow(&mut world, &[A]);
     world.nodes[P].member.facts.electable = vec![id(A)];
     world.tick(P);
-    assert_eq!(promise(&world, P), "starting", "a successor might not know");
+    assert_eq!(promise(&world, P), "starting", "a new leader might lack the entry");
     world.pull(A, ALL);
     assert_eq!(promise(&world, P), "kept");
 }
 
 #[test]
-fn a_successor_waits_for_the_same_replica() {
-    let mut world = shard_without_promise();
+fn a_new_leader_waits_for_the_same_replica() {
+    let mut world = shard_without_guarantee();
     follow(&mut world, &[A]);
     assert!(world.elect(A, &[P]) && world.link(P, A));
     for _ in 0..3 {
@@ -71,8 +72,8 @@ fn a_successor_waits_for_the_same_replica() {
 }
 
 #[test]
-fn a_beginning_does_not_keep_a_setting_from_changing() {
-    let mut world = shard_without_promise();
+fn guarantee_can_be_turned_off_while_it_is_starting() {
+    let mut world = shard_without_guarantee();
     follow(&mut world, &[A]);
     world.nodes[P].member.facts.wanted = 0;
     world.tick(P);
@@ -80,8 +81,8 @@ fn a_beginning_does_not_keep_a_setting_from_changing() {
 }
 
 #[test]
-fn the_end_of_an_earlier_promise_frees_nobody_who_catches_up() {
-    let mut world = shard_without_promise();
+fn replica_that_replays_an_old_off_entry_still_needs_a_quorum() {
+    let mut world = shard_without_guarantee();
     world.nodes[P].member.facts.electable = vec![id(A)];
     follow(&mut world, &[A]);
     let write = world.write(P);
@@ -92,12 +93,12 @@ fn the_end_of_an_earlier_promise_frees_nobody_who_catches_up() {
     }
     assert_eq!(world.nodes[B].member.consent(), Consent::Missing);
     world.elect(B, &[]);
-    assert_eq!(world.nodes[B].member.consent(), Consent::Missing, "it has nobody's word");
+    assert_eq!(world.nodes[B].member.consent(), Consent::Missing, "B has no votes");
 }
 
 #[test]
-fn who_had_the_slots_asks_a_primary_before_it_takes_them_again() {
-    let mut world = shard_without_promise();
+fn demoted_primary_is_electable_only_after_a_handshake() {
+    let mut world = shard_without_guarantee();
     assert!(world.link(B, P));
     world.lead(B);
     world.tick(B);

@@ -1,22 +1,25 @@
-//! What members of a shard tell each other.
+//! Shard messages: the election messages between the members of a shard.
 
 use std::fmt;
 use std::str::FromStr;
 
-use super::term::{optional, shown};
-use super::{Rank, Term, Unreadable};
+use super::term::{format_optional, parse_optional};
+use super::{ParseError, Rank, Term};
 
-/// One message. It may come late, twice or never.
+/// A message between members. It may be delayed, duplicated or lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Letter {
-    /// The sender wants to lead `term`. `is_called`: it has the slots, or was asked to take over;
-    /// otherwise who still has a primary keeps to it.
+    /// Requests a vote for `term` (Raft's `RequestVote`). `is_called` is set if the sender owns the
+    /// slots or was asked to take over. Without it, a member that has a live primary rejects the
+    /// request.
     Stand { term: Term, rank: Rank, is_called: bool },
-    /// The sender acknowledges nothing below `term`, and has no more than who asked.
+    /// Grants the vote. The sender's log is not more up to date than the candidate's, and the
+    /// sender no longer acknowledges writes from terms below `term`.
     Word { term: Term },
-    /// It does not give its word for `term`. `word`: the highest that it has given.
+    /// Rejects the request for `term`. `word` is the highest term in which the sender has voted.
     No { term: Term, word: Option<Term>, rank: Rank, is_whole: bool },
-    /// The receiver has more than the sender, which wants it to lead.
+    /// Leadership transfer: the receiver's log is more up to date than the sender's, so the sender
+    /// asks the receiver to campaign.
     TakeOver,
 }
 
@@ -40,7 +43,7 @@ impl fmt::Display for Letter {
             }
             Letter::Word { term } => write!(f, "word {term}"),
             Letter::No { term, word, rank, is_whole } => {
-                write!(f, "no {term} {} {rank} {}", shown(*word), u8::from(*is_whole))
+                write!(f, "no {term} {} {rank} {}", format_optional(*word), u8::from(*is_whole))
             }
             Letter::TakeOver => f.write_str("take-over"),
         }
@@ -48,27 +51,27 @@ impl fmt::Display for Letter {
 }
 
 impl FromStr for Letter {
-    type Err = Unreadable;
-    fn from_str(text: &str) -> Result<Letter, Unreadable> {
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<Letter, ParseError> {
         let flag = |text: &str| match text {
             "0" => Ok(false),
             "1" => Ok(true),
-            _ => Err(Unreadable),
+            _ => Err(ParseError),
         };
-        let words: Vec<&str> = text.split(' ').take(6).collect();
-        Ok(match words[..] {
+        let tokens: Vec<&str> = text.split(' ').take(6).collect();
+        Ok(match tokens[..] {
             ["stand", term, rank, called] => {
                 Letter::Stand { term: term.parse()?, rank: rank.parse()?, is_called: flag(called)? }
             }
             ["word", term] => Letter::Word { term: term.parse()? },
             ["no", term, word, rank, whole] => Letter::No {
                 term: term.parse()?,
-                word: optional(word)?,
+                word: parse_optional(word)?,
                 rank: rank.parse()?,
                 is_whole: flag(whole)?,
             },
             ["take-over"] => Letter::TakeOver,
-            _ => return Err(Unreadable),
+            _ => return Err(ParseError),
         })
     }
 }

@@ -1,18 +1,18 @@
-//! Who counts in a shard, and how many have to.
+//! Shard membership: member lists, their quorums, and joint consensus during a change.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use super::Unreadable;
+use super::ParseError;
 use crate::base::NodeId;
 
-/// More members than any shard has.
+/// Maximum length of a member list that is accepted from text. No real shard has this many members.
 const MEMBERS_MAX: usize = 1000;
 
-/// The members of a shard, and how many besides the leader have to have a write before it is
-/// answered. Without members nothing is promised: whoever the cluster elects leads. Written
-/// `1:<node>,<node>`.
+/// The members of a shard, and the number of members besides the leader that must have a write
+/// before it is acknowledged (W). An empty list means that the durability guarantee is off: the
+/// node that the cluster elects is the primary. Text form: `1:<node>,<node>`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct List {
     pub members: BTreeSet<NodeId>,
@@ -20,13 +20,14 @@ pub struct List {
 }
 
 impl List {
-    /// Whether the words of `who` include one of somebody who has all that was answered.
-    fn has_words(&self, who: &BTreeSet<NodeId>) -> bool {
-        self.members.intersection(who).count() + self.needed >= self.members.len()
+    /// Whether `voters` is an election quorum (n - W members). Such a quorum includes a member that
+    /// has every acknowledged write.
+    fn has_quorum(&self, voters: &BTreeSet<NodeId>) -> bool {
+        self.members.intersection(voters).count() + self.needed >= self.members.len()
     }
 
-    /// Up to where enough members besides `leader` have everything. It takes one more of them if
-    /// the leader is no member.
+    /// The highest offset that W members besides `leader` have acknowledged. If the leader is not a
+    /// member, W + 1 members are needed. `has` returns a member's acknowledged offset.
     fn acknowledged(&self, leader: NodeId, has: impl Fn(&NodeId) -> u64) -> u64 {
         if self.members.is_empty() {
             return u64::MAX;
@@ -49,20 +50,21 @@ impl fmt::Display for List {
 }
 
 impl FromStr for List {
-    type Err = Unreadable;
-    fn from_str(text: &str) -> Result<List, Unreadable> {
-        let (needed, members) = text.split_once(':').ok_or(Unreadable)?;
-        let needed = needed.parse().map_err(|_| Unreadable)?;
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<List, ParseError> {
+        let (needed, members) = text.split_once(':').ok_or(ParseError)?;
+        let needed = needed.parse().map_err(|_| ParseError)?;
         let names = members.split(',').filter(|name| !name.is_empty()).take(MEMBERS_MAX + 1);
         let members: BTreeSet<NodeId> =
-            names.map(|name| name.parse().map_err(|_| Unreadable)).collect::<Result<_, _>>()?;
+            names.map(|name| name.parse().map_err(|_| ParseError)).collect::<Result<_, _>>()?;
         let fits = members.is_empty() && needed == 0
             || members.len() > needed && members.len() <= MEMBERS_MAX;
-        if fits { Ok(List { members, needed }) } else { Err(Unreadable) }
+        if fits { Ok(List { members, needed }) } else { Err(ParseError) }
     }
 }
 
-/// The list in force, and while it is being changed the next one: both count then.
+/// The member list in force and, during a change, the next one. While there are two, writes and
+/// elections need a quorum in each (joint consensus).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lists {
     pub now: List,
@@ -70,19 +72,20 @@ pub struct Lists {
 }
 
 impl Lists {
-    /// Nothing is promised.
+    /// Whether the durability guarantee is off.
     #[must_use]
     pub fn are_off(&self) -> bool {
         self.now.members.is_empty() && self.next.is_none()
     }
 
-    /// Nothing is promised yet: some node may not know that it needs words to lead.
+    /// The first member list, while the guarantee is being turned on. The guarantee does not hold
+    /// yet, because some node may not know that it needs shard votes to lead.
     #[must_use]
     pub fn beginning(&self) -> Option<&List> {
         self.next.as_ref().filter(|_| self.now.members.is_empty())
     }
 
-    /// Who counts, or is about to where nobody does.
+    /// The list in force, or the first list while the guarantee is being turned on.
     #[must_use]
     pub fn first(&self) -> &List {
         self.beginning().unwrap_or(&self.now)
@@ -97,13 +100,15 @@ impl Lists {
         self.all().flat_map(|list| list.members.iter().copied()).collect()
     }
 
-    /// Whether whoever has the words of `who` has all that was answered.
+    /// Whether `voters` is an election quorum in every list. A candidate with these votes has every
+    /// acknowledged write.
     #[must_use]
-    pub fn have_words(&self, who: &BTreeSet<NodeId>) -> bool {
-        self.all().all(|list| list.has_words(who))
+    pub fn have_words(&self, voters: &BTreeSet<NodeId>) -> bool {
+        self.all().all(|list| list.has_quorum(voters))
     }
 
-    /// Up to where a leader may answer, by how much each member has.
+    /// The highest offset that a write quorum of every list has acknowledged. `has` returns a
+    /// member's acknowledged offset.
     #[must_use]
     pub fn acknowledged(&self, leader: NodeId, has: impl Fn(&NodeId) -> u64) -> u64 {
         self.all().map(|list| list.acknowledged(leader, &has)).min().unwrap_or(0)

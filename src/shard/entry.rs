@@ -1,13 +1,14 @@
-//! What stands in the data themselves.
+//! Membership entries in the replication log.
 
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Lists, Term, Unreadable};
+use super::{Lists, ParseError, Term};
 
-/// Which term wrote what follows, and who counts from here on. It travels in the replication
-/// stream as the argument of a PING, which every other replica ignores and counts. Written
-/// `redpoll-shard/<term>/<list>`, and `/<next list>` during a change.
+/// A membership entry: the term of the writes that follow it, and the members from this offset on.
+/// It travels in the replication stream as the argument of a PING. Other kinds of replica ignore
+/// the PING but count its bytes. Text form: `redpoll-shard/<term>/<list>`, followed by
+/// `/<next list>` during a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub term: Term,
@@ -17,7 +18,7 @@ pub struct Record {
 const MARK: &str = "redpoll-shard";
 
 impl Record {
-    /// Whether a PING may carry one: looked at before anything is read.
+    /// Whether a PING's argument may be a membership entry. This is a cheap check before parsing.
     #[must_use]
     pub fn is_one(message: &[u8]) -> bool {
         message.starts_with(MARK.as_bytes())
@@ -32,17 +33,17 @@ impl fmt::Display for Record {
 }
 
 impl FromStr for Record {
-    type Err = Unreadable;
-    fn from_str(text: &str) -> Result<Record, Unreadable> {
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<Record, ParseError> {
         let mut parts = text.split('/');
         if parts.next() != Some(MARK) {
-            return Err(Unreadable);
+            return Err(ParseError);
         }
-        let term = parts.next().ok_or(Unreadable)?.parse()?;
-        let now = parts.next().ok_or(Unreadable)?.parse()?;
+        let term = parts.next().ok_or(ParseError)?.parse()?;
+        let now = parts.next().ok_or(ParseError)?.parse()?;
         let next = parts.next().map(str::parse).transpose()?;
         if parts.next().is_some() {
-            return Err(Unreadable);
+            return Err(ParseError);
         }
         Ok(Record { term, lists: Lists { now, next } })
     }

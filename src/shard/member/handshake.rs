@@ -1,25 +1,27 @@
-//! A replica's introduction to its primary (`REPLCONF shard-member`).
+//! The primary's side of the shard handshake (`REPLCONF shard-member`).
 //!
-//! The replica names itself and the highest term in which it has voted. A higher term than the
-//! leader's forces an election, and any client that may replicate can send any name and term. So
-//! the leader does not act on such a report from an untrusted client. It asks the named replica
-//! with a shard message, which only the cluster bus or a sentinel delivers, and only to a node
-//! that it knows.
+//! The replica sends its node ID and the highest term in which it has voted. A higher term than the
+//! leader's forces an election, and any client that may replicate can send any ID and term. So the
+//! leader does not act on such a report from an untrusted client. It asks the named replica with a
+//! shard message, which only the cluster bus or a sentinel delivers, and only to a node that it
+//! knows.
 
 use super::leader::Link;
-use super::{Action, Member, Part};
+use super::{Action, Member, State};
 use crate::base::{Millis, NodeId};
 use crate::shard::{Letter, Rank, Term};
 
-/// More replicas than any primary has.
+/// Size of the link table at which links of unknown nodes are dropped. No real primary has this
+/// many replicas.
 const LINKS_MAX: usize = 1000;
-/// How many names that are not known as members the leader asks in one tick.
+/// The leader asks an unknown node for its vote only while fewer nodes than this are queued for the
+/// next tick.
 const UNKNOWN_MAX: usize = 16;
 /// Terms count elections. A reported term is ignored if it exceeds the Unix time in milliseconds by
 /// more than this.
 const REPORTED_TERM_SLACK: u64 = 1 << 20;
 
-/// The primary's reply to a replica's introduction.
+/// The primary's reply to a replica's `REPLCONF shard-member`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Greeting {
     /// This node leads that term.
@@ -31,8 +33,8 @@ pub enum Greeting {
 }
 
 impl Member {
-    /// Takes an introduction from a client that may change this node's role anyway. The log goes up
-    /// to `end`.
+    /// Handles the handshake of a trusted client, which is allowed to change this node's role
+    /// anyway. `end` is the log's end offset.
     pub fn greet(
         &mut self,
         now: Millis,
@@ -40,17 +42,17 @@ impl Member {
         end: u64,
     ) -> Greeting {
         let credible = self.credible(now, vote);
-        if let Part::Leads(leadership) = &mut self.part
+        if let State::Leader(leadership) = &mut self.state
             && let Some(vote) = credible.filter(|vote| *vote > leadership.term)
         {
             self.seen = self.seen.max(vote.number);
-            leadership.overtaken.get_or_insert(now);
+            leadership.stale_since.get_or_insert(now);
             return Greeting::Later;
         }
         self.greet_untrusted(now, (from, vote), end)
     }
 
-    /// Takes an introduction from any client that may replicate. The log goes up to `end`.
+    /// Handles the handshake of any client that may replicate. `end` is the log's end offset.
     pub fn greet_untrusted(
         &mut self,
         now: Millis,
@@ -58,14 +60,14 @@ impl Member {
         end: u64,
     ) -> Greeting {
         let (credible, is_known) = (self.credible(now, vote), self.knows(from));
-        let term = match &mut self.part {
-            Part::Leads(leadership) if vote > Some(leadership.term) => {
+        let term = match &mut self.state {
+            State::Leader(leadership) if vote > Some(leadership.term) => {
                 if is_known || leadership.to_ask.len() < UNKNOWN_MAX {
                     leadership.to_ask.insert(from);
                 }
                 return Greeting::Later;
             }
-            Part::Leads(leadership) => Some(leadership.term),
+            State::Leader(leadership) => Some(leadership.term),
             _ => {
                 // Without a leader the report forces nothing: the next term is merely higher.
                 self.seen = self.seen.max(credible.map_or(0, |vote| vote.number));
@@ -97,8 +99,8 @@ impl Member {
             || self.record.as_ref().is_some_and(|record| record.lists.members().contains(&id))
     }
 
-    /// Adds a link. When the table is full, links of unknown names go, so that they cannot keep a
-    /// member out.
+    /// Adds a link. When the table is full, the links of unknown nodes are dropped, so that they
+    /// cannot keep a member out.
     fn link(&mut self, from: NodeId, link: Link) {
         if self.links.len() >= LINKS_MAX {
             let mut links = std::mem::take(&mut self.links);
@@ -112,7 +114,7 @@ impl Member {
     /// it wins no new vote: a replica that has voted in a higher term rejects it and names that
     /// term.
     pub(super) fn ask_for_reported_votes(&mut self, out: &mut Vec<Action>) {
-        let Part::Leads(leadership) = &mut self.part else { return };
+        let State::Leader(leadership) = &mut self.state else { return };
         let rank = Rank { term: None, offset: 0 };
         let letter = Letter::Stand { term: leadership.term, rank, is_called: false };
         for to in std::mem::take(&mut leadership.to_ask) {
@@ -123,12 +125,12 @@ impl Member {
 
     /// A replica has rejected a request for `term`; `vote` is the highest term it has voted in.
     pub(super) fn confirm_vote(&mut self, now: Millis, term: Term, vote: Option<Term>) {
-        if let Part::Leads(leadership) = &mut self.part
+        if let State::Leader(leadership) = &mut self.state
             && leadership.has_asked
             && leadership.term == term
             && vote > Some(term)
         {
-            leadership.overtaken.get_or_insert(now);
+            leadership.stale_since.get_or_insert(now);
         }
     }
 }

@@ -1,0 +1,68 @@
+//! A member's hard state: the state that must survive a restart.
+
+use std::fmt;
+use std::str::FromStr;
+
+use super::term::{format_optional, parse_optional};
+use super::{ParseError, Record, Term};
+use crate::base::ReplId;
+
+/// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
+/// `<term>;free`, followed by the [`Sealed`] mark if there is one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Notes {
+    /// The voted term: the highest term that this node has voted in, led or replicated from.
+    pub word: Option<Term>,
+    /// The node needs a quorum of shard votes to lead, even if it no longer knows the members.
+    pub is_bound: bool,
+    /// The clean-shutdown mark. It is present only while the node is not running.
+    pub sealed: Option<Sealed>,
+}
+
+/// The mark of a clean shutdown, which identifies saved data that includes everything the node
+/// acknowledged. A node that loads this data is intact. Text form: `<replid>@<offset>;<entry>` or
+/// `-@<offset>;<entry>`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sealed {
+    /// The snapshot's replication ID. `None` if the data is in the append-only file, whatever its
+    /// ID.
+    pub history: Option<ReplId>,
+    pub offset: u64,
+    pub record: Record,
+}
+
+impl fmt::Display for Notes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let bound = if self.is_bound { "bound" } else { "free" };
+        write!(f, "{};{bound}", format_optional(self.word))?;
+        let Some(Sealed { history, offset, record }) = &self.sealed else { return Ok(()) };
+        let history = history.map_or("-".to_owned(), |history| history.to_string());
+        write!(f, ";{history}@{offset};{record}")
+    }
+}
+
+impl FromStr for Notes {
+    type Err = ParseError;
+    fn from_str(text: &str) -> Result<Notes, ParseError> {
+        let parts: Vec<&str> = text.split(';').take(5).collect();
+        let (word, bound, sealed) = match parts[..] {
+            [word, bound] => (word, bound, None),
+            [word, bound, point, record] => {
+                let (history, offset) = point.split_once('@').ok_or(ParseError)?;
+                let history = match history {
+                    "-" => None,
+                    history => Some(history.parse().map_err(|_| ParseError)?),
+                };
+                let offset = offset.parse().map_err(|_| ParseError)?;
+                (word, bound, Some(Sealed { history, offset, record: record.parse()? }))
+            }
+            _ => return Err(ParseError),
+        };
+        let is_bound = match bound {
+            "bound" => true,
+            "free" => false,
+            _ => return Err(ParseError),
+        };
+        Ok(Notes { word: parse_optional(word)?, is_bound, sealed })
+    }
+}
