@@ -1,37 +1,39 @@
-//! What a replica does of its own, for its append-only file alone.
+//! Replica-local writes, buffered for the replica's append-only file (AOF).
 //!
-//! A replica's log is its primary's stream, byte for byte. What its own clients write, what it
-//! evicts and what expires of theirs is in no stream: it is kept here, each with the place in the
-//! log at which it happened, until the file has it. Both are appended under the locks of what was
-//! changed, so whoever puts them together by these places has the order of execution of every key.
-//! Such a place is never inside a command, or a transaction, of the stream.
+//! A replica's replication log is its primary's stream, byte for byte. Writes by the replica's own
+//! clients, its evictions, and the expiry of its clients' keys are not part of that stream. They
+//! are buffered here until the AOF has them, each with the log offset at which it happened. Both
+//! the log and this buffer are appended to under the locks of the changed keys, so merging them by
+//! offset gives the execution order for every key. Such an offset is never inside a command or
+//! transaction of the stream.
 
 use std::collections::VecDeque;
 use std::mem::size_of;
 
 use super::journal::{Commands, put_select};
 
-/// A piece is closed when it has so many bytes.
+/// A piece takes no more commands once it has this many bytes.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// How far the log goes, and what is aside of it. Both only grow, except that another history may
-/// begin at any offset.
+/// A write position: an offset in the replication log and one in the replica-local writes. Both
+/// only grow, except that the log may restart at any offset under another replication ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reach {
-    /// Bytes of the log.
+    /// The offset in the replication log.
     pub offset: u64,
-    /// Bytes kept aside so far, with what keeping them takes.
+    /// The bytes of replica-local writes so far, including their bookkeeping overhead.
     pub aside: u64,
 }
 
 impl Reach {
-    /// In the log alone.
+    /// The position of a write that went only to the replication log.
     #[must_use]
     pub fn in_log(offset: u64) -> Reach {
         Reach { offset, aside: 0 }
     }
 
-    /// What was written before, and `later`: each of which may be nothing of one kind.
+    /// Combines this position with that of a later write. A component that is zero in `later` keeps
+    /// its earlier value.
     #[must_use]
     pub fn and(self, later: Option<Reach>) -> Reach {
         let Reach { offset, aside } = later.unwrap_or_default();
@@ -40,22 +42,23 @@ impl Reach {
     }
 }
 
-/// Commands that were run at one place of the log.
+/// Replica-local commands that ran at one offset of the replication log.
 #[derive(Debug)]
 pub struct Piece {
-    /// The log's offset there.
+    /// The log offset at which the commands ran.
     pub at: u64,
-    /// [`Reach::aside`] after it.
+    /// The value of [`Reach::aside`] after this piece.
     pub end: u64,
-    /// The database that the log has selected there; `None` if it goes on with SELECT.
+    /// The database that the log has selected at that offset. `None` if the log continues with
+    /// SELECT.
     stream_db: Option<u8>,
-    /// The one that the latest of these commands works on.
+    /// The database of the piece's last command.
     db: Option<u8>,
     bytes: Vec<u8>,
 }
 
 impl Piece {
-    /// The commands, which begin and end in the database of the log.
+    /// The encoded commands, with the SELECTs needed to start and end in the log's database.
     #[must_use]
     pub fn into_bytes(mut self) -> Vec<u8> {
         let back = self.stream_db.unwrap_or(0);
@@ -73,7 +76,7 @@ impl Piece {
     }
 }
 
-/// See the module's head.
+/// The queue of replica-local writes that the AOF has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Aside {
     pieces: VecDeque<Piece>,
@@ -83,8 +86,8 @@ pub(super) struct Aside {
 }
 
 impl Aside {
-    /// Adds commands, each with its database, that were run where the log is at `at` and has
-    /// selected `stream_db`; the end then. They stay together.
+    /// Appends commands, each with its database, that ran when the log was at offset `at` and had
+    /// `stream_db` selected. They all go into one piece. Returns the new end position.
     pub(super) fn append<'a>(
         &mut self,
         (at, stream_db): (u64, Option<u8>),
@@ -99,7 +102,7 @@ impl Aside {
             let piece = Piece { at, end: self.end, stream_db, db: stream_db, bytes: Vec::new() };
             self.pieces.push_back(piece);
         }
-        let piece = self.pieces.back_mut().expect("one was added");
+        let piece = self.pieces.back_mut().expect("the queue has a piece");
         let before = piece.bytes.len();
         commands.for_each(|(db, commands)| piece.add(db, commands.bytes()));
         self.end += (piece.bytes.len() - before) as u64;
@@ -107,13 +110,13 @@ impl Aside {
         self.end
     }
 
-    /// Where the last piece ends, which is not added to any more.
+    /// Closes the last piece to further commands, and returns its end position.
     pub(super) fn close(&mut self) -> u64 {
         self.is_open = false;
         self.end
     }
 
-    /// The place in the log of the first piece.
+    /// The log offset of the first piece.
     pub(super) fn first_at(&self) -> Option<u64> {
         self.pieces.front().map(|piece| piece.at)
     }
@@ -122,7 +125,7 @@ impl Aside {
         self.pieces.pop_front()
     }
 
-    /// Drops what ends at `end` or before.
+    /// Drops the pieces that end at or before `end`.
     pub(super) fn forget(&mut self, end: u64) {
         while self.pieces.front().is_some_and(|piece| piece.end <= end) {
             self.pieces.pop_front();
@@ -138,7 +141,7 @@ mod tests {
         aside.append(place, std::iter::once((db, Commands::Copied(command.as_bytes()))))
     }
 
-    /// What is in the pieces; SELECT is shown as the number.
+    /// Takes all pieces as text, with each SELECT reduced to its database number.
     fn shown(aside: &mut Aside) -> Vec<(u64, String)> {
         let mut pieces = Vec::new();
         while let Some(piece) = aside.take_first() {
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_aside_begins_and_ends_in_the_database_of_the_log() {
+    fn local_writes_start_and_end_in_the_database_of_the_log() {
         let mut aside = Aside::default();
         add(&mut aside, (5, Some(0)), 0, "a");
         add(&mut aside, (5, Some(0)), 0, "b");
@@ -165,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_to_be_the_end_is_the_end_of_a_piece() {
+    fn reported_end_position_is_a_piece_boundary() {
         let mut aside = Aside::default();
         let first = add(&mut aside, (0, Some(0)), 0, "a");
         assert_eq!(aside.close(), first);
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn of_each_kind_the_latest_counts() {
+    fn combined_position_has_the_latest_of_each_component() {
         let reach = |offset, aside| Reach { offset, aside };
         assert_eq!(reach(5, 7).and(None), reach(5, 7));
         assert_eq!(reach(5, 7).and(Some(Reach::in_log(3))), reach(3, 7));

@@ -1,39 +1,41 @@
-//! FAILOVER: which replica takes over, and when. Writes wait meanwhile.
+//! Coordinated failover (FAILOVER): which replica is promoted, and when. Writes are paused
+//! meanwhile.
 
 use super::{Phase, Replica, Role};
 use crate::base::Millis;
 
-/// A handover under way.
+/// A coordinated failover in progress.
 #[derive(Clone, Debug)]
 pub struct Handover {
-    /// Where the replica is that is to take over; `None`: any.
+    /// The address of the replica to promote. `None` means any replica.
     pub target: Option<(String, u16)>,
-    /// For how long writes may wait; `None`: for ever.
+    /// When the wait for a replica ends. `None` means never.
     pub deadline: Option<Millis>,
-    /// The target takes over then, whatever it lacks.
+    /// Promote the target at the deadline even if it has not caught up.
     pub force: bool,
 }
 
-/// What is to be done next.
+/// The next step of a coordinated failover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
     Wait,
-    /// This replica takes over.
+    /// Promote the replica at this address.
     HandTo(String, u16),
     GiveUp,
 }
 
 impl Handover {
-    /// Looks whether a replica has the whole history, which ends at `end`, or time is over.
+    /// Decides the next step, by whether a replica has acknowledged the log up to `end` or the
+    /// deadline has passed.
     #[must_use]
     pub fn next(&self, now: Millis, role: &Role, end: u64) -> Next {
-        let is_meant = |replica: &&Replica| match &self.target {
+        let is_target = |replica: &&Replica| match &self.target {
             Some((host, port)) => replica.ip == *host && replica.port == *port,
             None => true,
         };
-        let has_all =
+        let is_caught_up =
             |replica: &&Replica| replica.phase == Phase::Online && replica.acknowledged == end;
-        if let Some(replica) = role.replicas.values().filter(is_meant).find(has_all) {
+        if let Some(replica) = role.replicas.values().filter(is_target).find(is_caught_up) {
             return Next::HandTo(replica.ip.clone(), replica.port);
         }
         if self.deadline.is_none_or(|deadline| now < deadline) {
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
     use crate::base::{ReplId, Rng};
 
-    /// A primary with two replicas, of which the second has everything.
+    /// A primary with two replicas, of which the second has caught up.
     fn role() -> Role {
         let mut role = Role::new(ReplId::random(&mut Rng::from_seed(1)));
         for (id, acknowledged) in [(1, 99), (2, 100)] {
@@ -73,23 +75,23 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_everything_takes_over() {
+    fn caught_up_replica_is_promoted() {
         let any = Handover { target: None, deadline: None, force: false };
         assert_eq!(any.next(Millis(0), &role(), 100), hand_to(2));
         assert_eq!(any.next(Millis(0), &role(), 101), Next::Wait);
         assert_eq!(to(2, None, false).next(Millis(0), &role(), 100), hand_to(2));
         let mut copying = role();
-        copying.replicas.get_mut(&2).expect("it is there").phase = Phase::SendBulk;
+        copying.replicas.get_mut(&2).expect("replica 2 exists").phase = Phase::SendBulk;
         assert_eq!(any.next(Millis(0), &copying, 100), Next::Wait);
     }
 
     #[test]
-    fn a_target_that_lacks_something_takes_over_by_force_alone() {
+    fn lagging_target_is_promoted_only_with_force() {
         let next = |handover: Handover, now| handover.next(Millis(now), &role(), 100);
-        assert_eq!(next(to(1, None, false), u64::MAX), Next::Wait, "nobody said for how long");
+        assert_eq!(next(to(1, None, false), u64::MAX), Next::Wait, "there is no deadline");
         assert_eq!(next(to(1, Some(50), true), 49), Next::Wait);
         assert_eq!(next(to(1, Some(50), true), 50), hand_to(1));
         assert_eq!(next(to(1, Some(50), false), 50), Next::GiveUp);
-        assert_eq!(next(to(2, Some(50), false), 50), hand_to(2), "it has everything by now");
+        assert_eq!(next(to(2, Some(50), false), 50), hand_to(2), "the target has caught up");
     }
 }

@@ -1,55 +1,55 @@
-//! Which history a dataset belongs to: the names that partial resynchronisation goes by.
+//! Replication IDs (`replid` and `replid2`), on which partial resync depends.
 //!
-//! A history is a name and the bytes written under it. A node that takes over from another goes on
-//! under a new name but keeps the old one as its second: replicas of the old primary have seen the
-//! same bytes up to the offset where the names changed, and may go on from there.
+//! A replication ID and an offset identify a dataset. A promoted replica generates a new ID and
+//! keeps the old one as its second ID. The other replicas of the old primary have the same bytes up
+//! to the offset at which the ID changed, so they can do a partial resync.
 
 use crate::base::{ReplId, Rng};
 
-/// Whether an offset that somebody tells can be one: there are so many that none is ever the last,
-/// and on the wire they are signed.
+/// Whether an offset from a peer or a file is valid. Offsets are signed on the wire, and this bound
+/// also leaves so much room that an offset never overflows.
 #[must_use]
-pub fn is_offset(said: &u64) -> bool {
-    i64::try_from(*said).is_ok()
+pub fn is_offset(offset: &u64) -> bool {
+    i64::try_from(*offset).is_ok()
 }
 
-/// The names of a node's history.
+/// A node's current and previous replication IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub id: ReplId,
     pub second: Option<Second>,
 }
 
-/// A name the history went by before.
+/// The previous replication ID (`replid2`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Second {
     pub id: ReplId,
-    /// The first byte that may differ from the history of that name.
+    /// The first byte that may differ from the stream with that ID (`second_repl_offset`).
     pub until: u64,
 }
 
 impl Identity {
-    /// A history that nobody shares.
+    /// A random replication ID that no other node has.
     #[must_use]
     pub fn fresh(rng: &mut Rng) -> Identity {
         Identity { id: ReplId::random(rng), second: None }
     }
 
-    /// The history of another node, taken over with all its data.
+    /// The primary's replication ID, as adopted after a full sync.
     #[must_use]
     pub fn of_primary(id: ReplId) -> Identity {
         Identity { id, second: None }
     }
 
-    /// Goes on under a new name from the byte after `offset`: a replica was promoted, or its
-    /// primary was.
+    /// Switches to a new ID from the byte after `offset`, because this replica or its primary was
+    /// promoted.
     pub fn shift(&mut self, id: ReplId, offset: u64) {
         self.second = Some(Second { id: self.id, until: offset + 1 });
         self.id = id;
     }
 
-    /// The same, but a name under which nothing was written does not push out the one before it:
-    /// that is the one that replicas know.
+    /// Like [`Identity::shift`], but if nothing was written under the current ID, the second ID is
+    /// kept. That is the one that replicas know.
     pub fn shift_or_rename(&mut self, id: ReplId, offset: u64) {
         match self.second {
             Some(second) if second.until == offset + 1 => self.id = id,
@@ -57,8 +57,8 @@ impl Identity {
         }
     }
 
-    /// Whether whoever has followed the history `asked` up to the byte before `next` has what this
-    /// node had there.
+    /// Whether a replica that has the stream `asked` up to the byte before `next` has the same
+    /// bytes as this node.
     #[must_use]
     pub fn shares(&self, asked: ReplId, next: u64) -> bool {
         let as_second = |second: Second| asked == second.id && next <= second.until;
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_former_name_holds_up_to_where_the_names_changed() {
+    fn previous_id_is_valid_up_to_the_offset_of_the_change() {
         let mut rng = Rng::from_seed(1);
         let mut identity = Identity::fresh(&mut rng);
         let (old, new) = (identity.id, ReplId::random(&mut rng));
@@ -82,7 +82,7 @@ mod tests {
         assert!(!identity.shares(old, 52));
         let third = ReplId::random(&mut rng);
         identity.shift(third, 60);
-        assert!(!identity.shares(old, 1), "only one former name is remembered");
+        assert!(!identity.shares(old, 1), "only one previous ID is kept");
         assert!(identity.shares(new, 61));
     }
 }

@@ -1,7 +1,9 @@
-//! The effects of one batch, encoded as replicas and the append-only file get them.
+//! The journal: the commands that one batch propagates, encoded for replicas and the append-only
+//! file.
 //!
-//! Effects come in units: one command, one transaction, one waiting client that is served. A unit
-//! of several effects is wrapped in MULTI and EXEC, so that nobody ever sees half of it.
+//! Propagated commands are grouped into atomic *units*: those of one client command, one
+//! transaction, or one blocked client that is served. A unit of several commands is wrapped in
+//! MULTI and EXEC, so that no reader applies only a part of it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,17 +13,17 @@ use smallvec::SmallVec;
 
 use crate::resp::RawRequest;
 
-/// From this length on an argument is not copied.
+/// Arguments of at least this length are shared rather than copied.
 pub(super) const SHARED_MIN: usize = 256 * 1024;
 
-/// Effects in the order in which they happened.
+/// The propagated commands of one batch, in execution order.
 #[derive(Debug, Default)]
 pub struct Journal {
     bytes: Vec<u8>,
-    /// Large arguments, each with its place: before the byte of this number in `bytes`.
+    /// Large arguments, each with the index in `bytes` before which it belongs.
     shared: Vec<(usize, Bytes)>,
-    /// Complete units: their commands with the database they work on. What stands together and
-    /// works on one is a single entry.
+    /// The commands of complete units, each with its database. Adjacent commands on the same
+    /// database may share one entry.
     entries: Vec<(u8, Range<usize>)>,
     /// Commands of the unit that is being collected.
     unit: Vec<(u8, Range<usize>)>,
@@ -36,7 +38,7 @@ impl Journal {
         self.entries.is_empty()
     }
 
-    /// Adds a command to the unit.
+    /// Adds a command to the current unit.
     pub fn add<'a>(&mut self, db: u8, args: impl ExactSizeIterator<Item = &'a [u8]>) {
         let start = self.bytes.len();
         if start == 0 {
@@ -46,8 +48,8 @@ impl Journal {
         self.unit.push((db, start..self.bytes.len()));
     }
 
-    /// As [`Journal::add`]. Large arguments are shared with the request, and so with the value that
-    /// they may have become: others would wait for the copy.
+    /// Like [`Journal::add`], but large arguments are shared with the request, and so with the
+    /// value that was stored from it. Copying them would make other clients wait for the locks.
     #[inline]
     pub fn add_request(&mut self, db: u8, request: RawRequest<'_>) {
         match (0..request.len()).any(|index| request.big(index).is_some()) {
@@ -74,7 +76,7 @@ impl Journal {
         self.unit.push((db, start..self.bytes.len()));
     }
 
-    /// Ends the unit: what is added from now on may be seen by itself.
+    /// Ends the current unit. Later commands are not atomic with it.
     pub fn end_unit(&mut self) {
         let (Some(&(first, _)), Some(&(last, _))) = (self.unit.first(), self.unit.last()) else {
             return;
@@ -103,8 +105,8 @@ impl Journal {
         self.entries.push((db, start..self.bytes.len()));
     }
 
-    /// The commands of complete units in order, some together, others in several pieces, with their
-    /// database.
+    /// The commands of the complete units in order, with their databases. One item may hold several
+    /// commands or a part of one.
     pub fn commands(&self) -> impl Iterator<Item = (u8, Commands<'_>)> {
         self.entries.iter().flat_map(move |(db, range)| {
             let (mut pieces, mut start) = (SmallVec::<[_; 1]>::new(), range.start);
@@ -120,7 +122,7 @@ impl Journal {
         })
     }
 
-    /// Forgets everything and keeps the memory, unless it is much.
+    /// Empties the journal. It keeps its buffer, up to a limit.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(Journal::KEPT_MAX);
@@ -131,15 +133,15 @@ impl Journal {
 
     /// Bytes of memory that a cleared journal keeps.
     const KEPT_MAX: usize = 64 * 1024;
-    /// What a batch of small writes takes.
+    /// Initial capacity, enough for a batch of small writes.
     const BYTES_START: usize = 2 * 1024;
 }
 
-/// Bytes of commands, or of a part of one.
+/// Encoded commands, or a part of one.
 #[derive(Clone, Copy, Debug)]
 pub enum Commands<'a> {
     Copied(&'a [u8]),
-    /// Nobody changes them: they can be kept as they are.
+    /// An immutable block, which the log can keep without copying it.
     Shared(&'a Bytes),
 }
 
@@ -153,7 +155,7 @@ impl Commands<'_> {
     }
 }
 
-/// A request's block as the owner of bytes.
+/// Lets [`Bytes`] own the buffer of a request's large argument.
 struct Block(Arc<Vec<u8>>);
 
 impl AsRef<[u8]> for Block {
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn only_units_of_several_effects_are_wrapped() {
+    fn only_units_of_several_commands_are_wrapped() {
         let mut journal = Journal::default();
         journal.end_unit();
         add(&mut journal, 0, "A");
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn single_effects_of_one_database_stand_together() {
+    fn single_commands_on_one_database_share_an_entry() {
         let mut journal = Journal::default();
         let mut expected = Vec::new();
         for (db, length) in [(0, 1), (0, 9), (1, 10), (1, 99), (1, 100), (0, 1234)] {

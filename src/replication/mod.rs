@@ -1,13 +1,16 @@
-//! L4: replication: the log of effects that replicas, the backlog and the append-only file read,
-//! and the rules by which nodes agree where to go on. No sockets, no clock.
+//! L4: the replication log and the rules of replication, without sockets or a clock.
 //!
-//! [`journal`] is what one batch brought about, in the commands that replicas are sent; [`log`] is
-//! the one sequence of bytes that all batches append to while they hold their locks, so that its
-//! order is the order of execution for every key; [`aside`] is what a replica does of its own,
-//! which only its append-only file gets. [`role`] is a node's part, and how that changes;
-//! [`handover`] decides which replica takes over from a primary. [`identity`] names histories,
-//! [`sync`] decides what a replica is sent, [`room`] how far behind it may be, [`handshake`] is the
-//! replica's side of that, [`transfer`] how a full copy is framed.
+//! - [`journal`]: the commands that one batch propagates.
+//! - [`log`]: the byte stream that replicas, the backlog and the append-only file read. Batches
+//!   append to it while they hold their locks, so its order is the execution order for every key.
+//! - [`aside`]: replica-local writes, which only the replica's append-only file gets.
+//! - [`role`]: whether a node is a primary or a replica, and how that changes.
+//! - [`handover`]: which replica a coordinated failover promotes.
+//! - [`identity`]: replication IDs.
+//! - [`sync`]: the primary's choice between partial and full sync.
+//! - [`room`]: how far a replica may lag.
+//! - [`handshake`]: the replica's side of the handshake.
+//! - [`transfer`]: the framing of a full sync's snapshot.
 
 mod aside;
 pub mod handover;

@@ -1,76 +1,78 @@
-//! What a primary answers to SYNC and PSYNC, and what it knows of a replica.
+//! The primary's side of SYNC and PSYNC: the choice between partial and full sync, and its record
+//! of each replica.
 
 use super::identity::Identity;
 use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::Term;
 
-/// What a replica has said of itself with REPLCONF.
+/// The properties that a replica has announced with REPLCONF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announced {
     pub port: u16,
-    /// Empty: the address that it connects from.
+    /// The announced IP address. If empty, the connection's peer address is used.
     pub ip: String,
-    /// It takes a full copy of unknown length.
+    /// `capa eof`: the replica accepts a snapshot of unknown length.
     pub eof: bool,
-    /// It takes a new name of the history with `+CONTINUE`.
+    /// `capa psync2`: the replica accepts a new replication ID with `+CONTINUE`.
     pub psync2: bool,
-    /// It wants the copy and nothing after it.
+    /// `rdb-only`: the replica wants the snapshot but no stream.
     pub rdb_only: bool,
-    /// `rdb-filter-only`: which parts of the copy it wants.
+    /// `rdb-filter-only`: the parts of the snapshot that the replica wants.
     pub filter: Option<Filter>,
-    /// Of Valkey, the first number of it; 0 if it has not said so.
+    /// The announced major version of Valkey, or 0 if there is none.
     pub version: u32,
-    /// It reads whatever form this server writes.
+    /// `capa redpoll`: the replica reads every format that this server writes.
     pub is_redpoll: bool,
-    /// The member of the shard that it is, and the term that it was told.
+    /// The replica's ID as a shard member, and the term that it was given in the handshake.
     pub member: Option<(NodeId, Option<Term>)>,
 }
 
 impl Announced {
-    /// Does it want files as Valkey 9 writes them, and read no others that have the same in them?
+    /// Whether the replica needs Valkey 9's RDB format, because it cannot read the same data in
+    /// another format.
     #[must_use]
     pub fn is_valkey(&self) -> bool {
         self.version >= 9 && !self.is_redpoll
     }
 }
 
-/// Parts of a full copy.
+/// The parts of a snapshot that a replica has requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     pub functions: bool,
 }
 
-/// A connection's request for the stream.
+/// A replica's SYNC or PSYNC request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// SYNC, from before there were partial resynchronisations: no line says where the stream
-    /// begins, and nothing is acknowledged.
+    /// SYNC, which predates partial resync. The reply names no offset, and the replica sends no
+    /// acknowledgements.
     Legacy,
-    /// PSYNC with the name of a history and the next byte wanted. `takes_over`: this node is to be
-    /// the primary of whoever asks, which was its own.
+    /// PSYNC, with a replication ID and the offset of the next byte wanted. `takes_over` is the
+    /// FAILOVER option: the sender is this node's primary and asks to swap roles.
     From { id: Option<ReplId>, next: i64, takes_over: bool },
 }
 
-/// Where a node stands when it is asked.
+/// A node's replication IDs and backlog range at the time of a sync request.
 #[derive(Clone, Copy, Debug)]
 pub struct Standing {
     pub identity: Identity,
-    /// Bytes of the history before the first that is kept; `None` if nothing is kept.
+    /// The offset just before the first retained byte. `None` if there is no backlog.
     pub kept_after: Option<u64>,
-    /// Bytes of the history.
+    /// The log's end offset.
     pub end: u64,
 }
 
 /// How a replica is brought up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It goes on after this many bytes.
+    /// Partial resync from the byte after this offset.
     Continue { after: u64 },
-    /// It gets a full copy.
+    /// Full sync.
     Full,
 }
 
-/// Decides how to serve `ask`.
+/// Chooses between a partial and a full sync.
 #[must_use]
 pub fn decide(standing: &Standing, ask: &Ask) -> Decision {
     let (Ask::From { id: Some(id), next, .. }, Some(kept_after)) = (ask, standing.kept_after)
@@ -86,20 +88,20 @@ pub fn decide(standing: &Standing, ask: &Ask) -> Decision {
     }
 }
 
-/// How far a replica is.
+/// The phase of a replica's synchronization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Waits for a full copy to be begun.
+    /// The replica waits for a snapshot to start.
     WaitStart,
-    /// A copy is made for it, and on its way if it needs no file.
+    /// The snapshot is being produced. In a diskless sync it is also being sent.
     WaitEnd,
-    /// A file is on its way.
+    /// The snapshot file is being sent.
     SendBulk,
     Online,
 }
 
 impl Phase {
-    /// As INFO shows it.
+    /// The name that INFO shows.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -116,35 +118,35 @@ pub struct Replica {
     pub ip: String,
     pub port: u16,
     pub phase: Phase,
-    /// Only the copy, no stream: not listed.
+    /// The replica wants only the snapshot, and is not listed among the replicas.
     pub rdb_only: bool,
-    /// Before PSYNC: never acknowledges.
+    /// The replica used SYNC, so it never acknowledges.
     pub is_legacy: bool,
-    /// It understands what only our own replicas do.
+    /// The replica understands redpoll's extensions.
     pub is_redpoll: bool,
-    /// Bytes it has applied, as far as it has told.
+    /// The highest offset that the replica has acknowledged as applied.
     pub acknowledged: u64,
-    /// Bytes that are on its disk.
+    /// The highest offset that the replica has acknowledged as fsynced.
     pub on_disk: u64,
     pub heard: Millis,
 }
 
 impl Replica {
-    /// It has told how far it is. Neither goes back.
+    /// Records an acknowledgement. Neither offset ever decreases.
     pub fn acknowledge(&mut self, now: Millis, applied: u64, on_disk: Option<u64>) {
         self.acknowledged = self.acknowledged.max(applied);
         self.on_disk = self.on_disk.max(on_disk.unwrap_or(0));
         self.heard = now;
     }
 
-    /// Whether it was heard of so long ago that the connection must be dead. One that waits for its
-    /// copy has nothing to say, nor has any from before PSYNC.
+    /// Whether the replica has timed out. A replica that waits for its snapshot, or that used SYNC,
+    /// sends nothing and so never times out here.
     #[must_use]
     pub fn is_silent(&self, now: Millis, timeout: Millis) -> bool {
         self.phase == Phase::Online && !self.is_legacy && now.since(self.heard) > timeout
     }
 
-    /// Seconds since it was heard of; zero before it is online.
+    /// Seconds since the replica last sent something. Zero until it is online.
     #[must_use]
     pub fn lag_secs(&self, now: Millis) -> u64 {
         if self.phase == Phase::Online { now.since(self.heard).as_secs() } else { 0 }
@@ -153,7 +155,7 @@ impl Replica {
 
 #[cfg(test)]
 impl Replica {
-    /// One that is online, has nothing, and was last heard of at the beginning of time.
+    /// An online replica at offset 0 that last sent something at time 0.
     pub(super) fn of_test(port: u16) -> Replica {
         Replica {
             ip: "192.0.2.1".to_owned(),
@@ -175,16 +177,16 @@ mod tests {
     use crate::base::Rng;
 
     #[test]
-    fn whoever_misses_nothing_that_is_gone_may_go_on() {
+    fn partial_resync_needs_an_offset_within_the_backlog() {
         let mut rng = Rng::from_seed(3);
         let (id, other) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
         let standing =
             Standing { identity: Identity::of_primary(id), kept_after: Some(100), end: 200 };
         let ask =
             |id, next| decide(&standing, &Ask::From { id: Some(id), next, takes_over: false });
-        let go_on = |after| Decision::Continue { after };
-        assert_eq!(ask(id, 101), go_on(100));
-        assert_eq!(ask(id, 201), go_on(200), "nothing is missing");
+        let resume = |after| Decision::Continue { after };
+        assert_eq!(ask(id, 101), resume(100));
+        assert_eq!(ask(id, 201), resume(200), "nothing is missing");
         assert_eq!(ask(id, 100), Decision::Full, "the byte is gone");
         assert_eq!(ask(id, 202), Decision::Full, "the byte was never written");
         assert_eq!(ask(other, 150), Decision::Full);
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_name_counts_up_to_the_change() {
+    fn second_replication_id_is_valid_up_to_the_change() {
         let mut rng = Rng::from_seed(4);
         let (old, new) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
         let mut identity = Identity::of_primary(old);
@@ -208,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn only_who_has_something_to_say_is_silent() {
+    fn only_online_psync_replicas_time_out() {
         let online = || Replica::of_test(1);
         let is_silent = |replica: Replica, at| replica.is_silent(Millis(at), Millis(60_000));
         assert!(!is_silent(online(), 60_000));
         assert!(is_silent(online(), 60_001));
         assert!(!is_silent(Replica { heard: Millis(1), ..online() }, 60_001));
         let legacy = Replica { is_legacy: true, ..online() };
-        assert!(!is_silent(legacy, u64::MAX), "whoever says SYNC acknowledges nothing");
+        assert!(!is_silent(legacy, u64::MAX), "a SYNC replica never acknowledges");
         for phase in [Phase::WaitStart, Phase::WaitEnd, Phase::SendBulk] {
             assert!(!is_silent(Replica { phase, ..online() }, u64::MAX), "{phase:?}");
         }

@@ -1,4 +1,4 @@
-//! How a full copy is framed: by its length, or by a mark that ends it.
+//! Framing of the snapshot in a full sync: a length prefix, or an EOF mark.
 //!
 //! ```text
 //! $<length>\r\n <length bytes>            a file
@@ -7,28 +7,28 @@
 
 use crate::base::Rng;
 
-/// Bytes of the mark.
+/// Length of the EOF mark.
 pub const MARK_LEN: usize = 40;
 
-/// What ends a copy of unknown length.
+/// The EOF mark, which ends a snapshot of unknown length.
 pub type Mark = [u8; MARK_LEN];
 
-/// A mark that no copy contains, most probably.
+/// A random EOF mark, which a snapshot is extremely unlikely to contain.
 #[must_use]
 pub fn random_mark(rng: &mut Rng) -> Mark {
     crate::base::ReplId::random(rng).to_text()
 }
 
-/// Why a transfer cannot go on.
+/// The reason why a snapshot transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    #[error("the primary refused the transfer: {0}")]
+    #[error("the primary aborted the full sync: {0}")]
     Refused(String),
-    #[error("the primary did not announce a full copy")]
+    #[error("the primary sent an invalid full sync header")]
     NoHeader,
 }
 
-/// How the end of a copy is found.
+/// How the end of a snapshot is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Framing {
     Length(u64),
@@ -36,10 +36,10 @@ pub enum Framing {
 }
 
 impl Framing {
-    /// Reads the line before a copy; `None` is a sign of life.
+    /// Parses the header line before a snapshot. Returns `None` for a keepalive (an empty line).
     ///
     /// # Errors
-    /// If it is another line.
+    /// If the line is an error reply or not a header.
     pub fn parse(line: &[u8]) -> Result<Option<Framing>, TransferError> {
         if line.is_empty() {
             return Ok(None);
@@ -57,7 +57,7 @@ impl Framing {
         length.map(|length| Some(Framing::Length(length))).ok_or(TransferError::NoHeader)
     }
 
-    /// The line before a copy.
+    /// The header line that precedes the snapshot.
     #[must_use]
     pub fn header(&self) -> Vec<u8> {
         match self {
@@ -67,19 +67,19 @@ impl Framing {
     }
 }
 
-/// A copy that is being received.
+/// The decoder for a snapshot that is being received.
 #[derive(Clone, Debug)]
 pub struct Body {
     framing: Framing,
     received: u64,
-    /// The end of what was received, as far as it may be the mark.
+    /// The last bytes received, held back because they may be part of the EOF mark.
     held: Vec<u8>,
 }
 
-/// What became of received bytes.
+/// The result of [`Body::take`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Taken {
-    /// How many of them belong to the copy or its frame.
+    /// The number of input bytes that belong to the snapshot or its framing.
     pub used: usize,
     pub is_complete: bool,
 }
@@ -90,13 +90,13 @@ impl Body {
         Body { framing, received: 0, held: Vec::new() }
     }
 
-    /// Bytes received so far, the mark's included.
+    /// Bytes received so far, including the EOF mark.
     #[must_use]
     pub fn received(&self) -> u64 {
         self.received
     }
 
-    /// How many bytes there will be, if that is known.
+    /// The snapshot's size, if it is known.
     #[must_use]
     pub fn total(&self) -> Option<u64> {
         match self.framing {
@@ -105,10 +105,11 @@ impl Body {
         }
     }
 
-    /// Takes received bytes and appends to `content` those that are certainly the copy's.
+    /// Consumes received bytes, and appends to `content` those that certainly belong to the
+    /// snapshot.
     ///
-    /// The mark is only looked for at the end of what was received: nothing follows it until the
-    /// copy is acknowledged.
+    /// The EOF mark is looked for only at the end of the input, because the primary sends nothing
+    /// after it until the replica has acknowledged the snapshot.
     pub fn take(&mut self, bytes: &[u8], content: &mut Vec<u8>) -> Taken {
         match self.framing {
             Framing::Length(length) => {
@@ -155,7 +156,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn however_it_is_cut_a_copy_arrives_whole(
+        fn snapshot_is_decoded_however_the_input_is_split(
             copy in proptest::collection::vec(any::<u8>(), 0..300),
             after in proptest::collection::vec(any::<u8>(), 0..20),
             cuts in proptest::collection::vec(1..60_usize, 1..40),

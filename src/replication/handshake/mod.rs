@@ -1,103 +1,105 @@
-//! A replica's side of the handshake, without socket or clock.
+//! The replica's side of the replication handshake, as a state machine without socket or clock.
 //!
 //! ```text
-//! PING → AUTH, REPLCONF ... (written together) → their replies → PSYNC → what it is answered
+//! PING → AUTH, REPLCONF ... (pipelined) → their replies → PSYNC → its reply
 //! ```
 //!
-//! The shell feeds lines and the time and performs what it is told; after [`Action::Resume`] or
-//! [`Action::Receive`] the machine is done. [`Action::Fail`] closes the connection, to be tried
-//! again.
+//! The driver feeds in reply lines and the time, and performs the resulting actions. The handshake
+//! is complete after [`Action::Resume`] or [`Action::Receive`]. After [`Action::Fail`] the driver
+//! closes the connection and retries.
 
 use super::identity::is_offset;
 use super::journal::encode;
 use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::Term;
 
-/// How long one reply before that to PSYNC may take.
+/// Timeout for each reply before the reply to PSYNC.
 const REPLY_LIMIT: Millis = Millis(5_000);
 
-/// A version of Valkey whose files are read here. Older ones are sent to those who do not say so,
-/// which cannot have hashes with expiring fields in them.
+/// The Valkey version whose RDB format this server reads. A Valkey primary sends an older format to
+/// replicas that do not announce it, and that format cannot hold hashes with expiring fields.
 const VALKEY_VERSION: &[u8] = b"9.0.0";
 
-/// What a replica says of itself and asks for.
+/// The parameters of a handshake: what the replica announces and requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
-    /// User and password; the user may be missing.
+    /// The optional user name, and the password.
     pub auth: Option<(Option<Vec<u8>>, Vec<u8>)>,
     pub port: u16,
     pub ip: Option<Vec<u8>>,
-    /// Name of the history and bytes of it that are here; `None` asks for a full copy.
+    /// The replica's replication ID and offset. `None` requests a full sync.
     pub history: Option<(ReplId, u64)>,
-    /// The primary is to hand its role over.
+    /// Send `PSYNC ... FAILOVER`, which asks the peer to become the primary.
     pub is_failover: bool,
-    /// The member of its shard that this node is, and the term that it has given its word for.
+    /// This node's ID as a shard member, and its voted term.
     pub member: Option<(NodeId, Option<Term>)>,
-    /// How long the primary may be silent.
+    /// How long the primary may send nothing.
     pub timeout: Millis,
 }
 
-/// What happened.
+/// An event for [`Handshake::step`].
 #[derive(Clone, Copy, Debug)]
 pub enum Input<'a> {
-    /// A line, without its end.
+    /// A reply line, without its line ending.
     Line(&'a [u8]),
     Tick,
 }
 
-/// What is to be done.
+/// An effect that the driver performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Send(Vec<u8>),
-    /// The shard's member has to agree before anything else is done.
+    /// The shard member must accept this primary before any further action is performed.
     Bind(Led),
-    /// The stream goes on where it stopped, under another name if there is one.
+    /// Partial resync: the stream continues where it stopped, under a new replication ID if there
+    /// is one.
     Resume {
         id: Option<ReplId>,
     },
-    /// A full copy follows, then the stream from `offset` on. Without a name there will be no
-    /// partial resynchronisation.
+    /// Full sync: a snapshot follows, then the stream from `offset`. Without a replication ID, no
+    /// partial resync will be possible later.
     Receive {
         id: Option<ReplId>,
         offset: u64,
         is_legacy: bool,
     },
-    /// What is known of the history is worth nothing to this primary.
+    /// Discard the cached replication ID and offset, which this primary cannot use.
     ForgetHistory,
     Fail(Failure),
 }
 
-/// What a primary leads.
+/// A primary's reply to `REPLCONF shard-member`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Led {
-    /// This term, and its log goes so far.
+    /// The primary leads this term, and its log ends at this offset.
     Term(Term, u64),
-    /// It promises nothing. The latest term that it has heard of.
+    /// The primary's durability guarantee is off. The value is the highest term that it has seen.
     Nothing(Option<Term>),
 }
 
-/// Why a handshake ended.
+/// The reason why a handshake failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    #[error("the primary answered PING with: {0}")]
+    #[error("error reply to PING from the primary: {0}")]
     Ping(String),
-    #[error("the primary refused to authenticate: {0}")]
+    #[error("unable to AUTH to the primary: {0}")]
     Auth(String),
-    #[error("the primary may not lead its shard now")]
+    #[error("the primary has not won its shard's election")]
     NotLeading,
-    #[error("the primary cannot serve replicas now: {0}")]
+    #[error("the primary is currently unable to PSYNC: {0}")]
     NotNow(String),
-    #[error("the replica does not take over: {0}")]
+    #[error("the failover target rejected PSYNC FAILOVER: {0}")]
     Refused(String),
-    #[error("the primary fell silent")]
+    #[error("timeout waiting for the primary's reply")]
     Silence,
 }
 
-/// Which reply is awaited. ROLE and INFO call all of them `handshake`.
+/// The reply that the handshake is waiting for. ROLE and INFO show all stages as `handshake`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Ping,
-    /// So many replies of the greeting are missing, the first of them AUTH's or not.
+    /// `left` replies to AUTH and REPLCONF are outstanding. `auth` says whether the next one is
+    /// AUTH's.
     Greeting {
         left: u8,
         auth: bool,
@@ -106,13 +108,13 @@ enum Stage {
     Done,
 }
 
-/// See the module's head.
+/// The state machine of one replication handshake, on the replica's side.
 #[derive(Clone, Debug)]
 pub struct Handshake {
     greeting: Greeting,
     stage: Stage,
-    /// When the last line came.
-    heard: Millis,
+    /// When the last line was received.
+    last_received: Millis,
 }
 
 fn command(args: &[&[u8]]) -> Vec<u8> {
@@ -121,8 +123,8 @@ fn command(args: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// What a primary says that it leads.
-fn led(line: &[u8]) -> Led {
+/// Parses the reply to `REPLCONF shard-member`. Any other reply means that the guarantee is off.
+fn parse_shard_reply(line: &[u8]) -> Led {
     let text = std::str::from_utf8(line).unwrap_or_default();
     let leads = || {
         let (term, end) = text.strip_prefix("+LEADS ")?.split_once(' ')?;
@@ -133,13 +135,13 @@ fn led(line: &[u8]) -> Led {
 }
 
 impl Handshake {
-    /// Begins on a fresh connection.
+    /// Starts the handshake on a new connection.
     pub fn start(now: Millis, greeting: Greeting, out: &mut Vec<Action>) -> Handshake {
         out.push(Action::Send(command(&[b"PING"])));
-        Handshake { greeting, stage: Stage::Ping, heard: now }
+        Handshake { greeting, stage: Stage::Ping, last_received: now }
     }
 
-    /// Takes one input and appends what is to be done about it.
+    /// Handles one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input<'_>, out: &mut Vec<Action>) {
         match input {
             Input::Tick => {
@@ -147,12 +149,12 @@ impl Handshake {
                     Stage::Sync => self.greeting.timeout,
                     _ => self.greeting.timeout.min(REPLY_LIMIT),
                 };
-                if self.stage != Stage::Done && now.since(self.heard) > limit {
+                if self.stage != Stage::Done && now.since(self.last_received) > limit {
                     self.fail(Failure::Silence, out);
                 }
             }
             Input::Line(line) => {
-                self.heard = now;
+                self.last_received = now;
                 self.line(line, out);
             }
         }
@@ -166,60 +168,66 @@ impl Handshake {
                     [b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
                 let is_alive = line.first() == Some(&b'+')
                     || refusals.iter().any(|refusal| line.starts_with(refusal));
-                if is_alive { self.greet(out) } else { self.fail(Failure::Ping(text()), out) }
+                if is_alive {
+                    self.send_replconf(out)
+                } else {
+                    self.fail(Failure::Ping(text()), out)
+                }
             }
             Stage::Greeting { auth: true, .. } if line.first() == Some(&b'-') => {
                 self.fail(Failure::Auth(text()), out);
             }
-            // Whatever else a primary does not understand it may refuse.
-            Stage::Greeting { left: 1, .. } => self.greeted(line, out),
+            // Errors are ignored here, because a primary may reject REPLCONF options that it does
+            // not know.
+            Stage::Greeting { left: 1, .. } => self.on_last_replconf_reply(line, out),
             Stage::Greeting { left, .. } => {
                 self.stage = Stage::Greeting { left: left - 1, auth: false };
             }
             Stage::Sync if line.is_empty() => {}
-            Stage::Sync => self.judge(line, out),
+            Stage::Sync => self.on_psync_reply(line, out),
             Stage::Done => {}
         }
     }
 
-    fn greet(&mut self, out: &mut Vec<Action>) {
+    fn send_replconf(&mut self, out: &mut Vec<Action>) {
         let (mut bytes, mut left) = (Vec::new(), 0);
-        let mut say = |args: &[&[u8]]| {
+        let mut send = |args: &[&[u8]]| {
             encode(&mut bytes, args.iter().copied());
             left += 1;
         };
         match &self.greeting.auth {
-            Some((Some(user), password)) => say(&[b"AUTH", user, password]),
-            Some((None, password)) => say(&[b"AUTH", password]),
+            Some((Some(user), password)) => send(&[b"AUTH", user, password]),
+            Some((None, password)) => send(&[b"AUTH", password]),
             None => {}
         }
         let port = self.greeting.port.to_string();
-        say(&[b"REPLCONF", b"listening-port", port.as_bytes()]);
+        send(&[b"REPLCONF", b"listening-port", port.as_bytes()]);
         if let Some(ip) = &self.greeting.ip {
-            say(&[b"REPLCONF", b"ip-address", ip]);
+            send(&[b"REPLCONF", b"ip-address", ip]);
         }
-        say(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"]);
-        say(&[b"REPLCONF", b"version", VALKEY_VERSION]);
+        send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"]);
+        send(&[b"REPLCONF", b"version", VALKEY_VERSION]);
         if let Some((id, word)) = self.greeting.member {
             let word = word.map_or("-".to_owned(), |word| word.to_string());
-            say(&[b"REPLCONF", b"shard-member", format!("{id} {word}").as_bytes()]);
+            send(&[b"REPLCONF", b"shard-member", format!("{id} {word}").as_bytes()]);
         }
         self.stage = Stage::Greeting { left, auth: self.greeting.auth.is_some() };
         out.push(Action::Send(bytes));
     }
 
-    /// The last reply: where this node is a member of a shard, the one to that.
-    fn greeted(&mut self, line: &[u8], out: &mut Vec<Action>) {
+    /// Handles the last REPLCONF reply. If this node is a shard member, that is the reply to
+    /// `shard-member`.
+    fn on_last_replconf_reply(&mut self, line: &[u8], out: &mut Vec<Action>) {
         if self.greeting.member.is_some() {
             if line.starts_with(b"-NOTLEADING") {
                 return self.fail(Failure::NotLeading, out);
             }
-            out.push(Action::Bind(led(line)));
+            out.push(Action::Bind(parse_shard_reply(line)));
         }
-        self.ask(out);
+        self.send_psync(out);
     }
 
-    fn ask(&mut self, out: &mut Vec<Action>) {
+    fn send_psync(&mut self, out: &mut Vec<Action>) {
         self.stage = Stage::Sync;
         out.push(Action::Send(match self.greeting.history {
             None => command(&[b"PSYNC", b"?", b"-1"]),
@@ -232,19 +240,19 @@ impl Handshake {
         }));
     }
 
-    /// The answer to PSYNC.
-    fn judge(&mut self, line: &[u8], out: &mut Vec<Action>) {
-        let words: Vec<&[u8]> = line.split(|&byte| byte == b' ').collect();
-        let id = words.get(1).and_then(|id| ReplId::from_text(&id.to_ascii_lowercase()).ok());
+    /// Handles the reply to PSYNC.
+    fn on_psync_reply(&mut self, line: &[u8], out: &mut Vec<Action>) {
+        let tokens: Vec<&[u8]> = line.split(|&byte| byte == b' ').collect();
+        let id = tokens.get(1).and_then(|id| ReplId::from_text(&id.to_ascii_lowercase()).ok());
         let temporary: [&[u8]; 2] = [b"-NOMASTERLINK", b"-LOADING"];
-        if words[0] == b"+FULLRESYNC" {
-            let offset = words.get(2).and_then(|offset| std::str::from_utf8(offset).ok());
+        if tokens[0] == b"+FULLRESYNC" {
+            let offset = tokens.get(2).and_then(|offset| std::str::from_utf8(offset).ok());
             let offset = offset.and_then(|offset| offset.parse().ok()).filter(is_offset);
             let id = id.filter(|_| offset.is_some());
             self.stage = Stage::Done;
             let offset = offset.unwrap_or(0);
             out.push(Action::Receive { id, offset, is_legacy: false });
-        } else if words[0] == b"+CONTINUE" && self.greeting.history.is_some() {
+        } else if tokens[0] == b"+CONTINUE" && self.greeting.history.is_some() {
             self.stage = Stage::Done;
             out.push(Action::Resume { id });
         } else if temporary.iter().any(|prefix| line.starts_with(prefix)) {

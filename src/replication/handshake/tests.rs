@@ -5,20 +5,20 @@ use proptest::sample::select;
 use super::*;
 use crate::base::Rng;
 
-/// A handshake, the time and what came out last.
-struct Story {
+/// A handshake with a simulated clock.
+struct Fixture {
     machine: Handshake,
     now: Millis,
 }
 
-fn start(greeting: Greeting) -> (Story, Vec<Action>) {
+fn start(greeting: Greeting) -> (Fixture, Vec<Action>) {
     let mut out = Vec::new();
     let greeting = Greeting { timeout: Millis(60_000), ..greeting };
     let machine = Handshake::start(Millis(0), greeting, &mut out);
-    (Story { machine, now: Millis(0) }, out)
+    (Fixture { machine, now: Millis(0) }, out)
 }
 
-impl Story {
+impl Fixture {
     fn line(&mut self, line: &str) -> Vec<Action> {
         let mut out = Vec::new();
         self.machine.step(self.now, Input::Line(line.as_bytes()), &mut out);
@@ -32,34 +32,34 @@ impl Story {
         out
     }
 
-    /// Answers everything up to PSYNC; what is sent then.
+    /// Replies to every command before PSYNC, and returns the PSYNC command.
     fn until_psync(&mut self) -> String {
         self.line("+PONG");
         for _ in 0..10 {
             if let [Action::Send(bytes)] = self.line("+OK").as_slice() {
-                return words(bytes);
+                return arguments(bytes);
             }
         }
         panic!("no PSYNC");
     }
 }
 
-/// The words of commands on the wire.
-fn words(bytes: &[u8]) -> String {
+/// The arguments of encoded commands, joined by spaces.
+fn arguments(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes).into_owned();
-    let is_word = |line: &&str| !line.starts_with(['*', '$']);
-    text.lines().filter(is_word).collect::<Vec<_>>().join(" ")
+    let is_argument = |line: &&str| !line.starts_with(['*', '$']);
+    text.lines().filter(is_argument).collect::<Vec<_>>().join(" ")
 }
 
 fn sent(actions: &[Action]) -> String {
     match actions {
-        [Action::Send(bytes)] => words(bytes),
+        [Action::Send(bytes)] => arguments(bytes),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn it_greets_and_asks_for_a_full_copy() {
+fn new_replica_sends_replconf_and_requests_a_full_sync() {
     let (mut stage, first) = start(Greeting { port: 7, ..Greeting::default() });
     assert_eq!(sent(&first), "PING");
     let greeting = "REPLCONF listening-port 7 REPLCONF capa eof capa psync2 capa redpoll \
@@ -68,14 +68,14 @@ fn it_greets_and_asks_for_a_full_copy() {
     assert_eq!(stage.line("-ERR unknown"), [], "a primary need not understand");
     assert_eq!(stage.line("+OK"), []);
     assert_eq!(sent(&stage.line("+OK")), "PSYNC ? -1");
-    assert_eq!(stage.line(""), [], "a sign of life");
+    assert_eq!(stage.line(""), [], "a keepalive");
     let id = ReplId::random(&mut Rng::from_seed(1));
     let expected = Action::Receive { id: Some(id), offset: 77, is_legacy: false };
     assert_eq!(stage.line(&format!("+FULLRESYNC {id} 77")), [expected]);
 }
 
 #[test]
-fn it_authenticates_and_gives_up_when_refused() {
+fn replica_authenticates_and_fails_when_refused() {
     let auth = Some((Some(b"me".to_vec()), b"secret".to_vec()));
     let ip = Some(b"10.0.0.1".to_vec());
     let (mut stage, _) = start(Greeting { auth, ip, ..Greeting::default() });
@@ -87,7 +87,7 @@ fn it_authenticates_and_gives_up_when_refused() {
 }
 
 #[test]
-fn it_goes_on_where_it_stopped_under_the_name_it_is_told() {
+fn partial_resync_adopts_the_replication_id_of_the_reply() {
     let mut rng = Rng::from_seed(2);
     let (id, new) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
     let history = Some((id, 41));
@@ -108,7 +108,7 @@ fn it_goes_on_where_it_stopped_under_the_name_it_is_told() {
 }
 
 #[test]
-fn a_primary_that_cannot_now_is_tried_again_and_an_old_one_is_asked_with_sync() {
+fn temporary_error_is_retried_and_unknown_psync_falls_back_to_sync() {
     for text in ["-NOMASTERLINK Can't SYNC", "-LOADING Redis is"] {
         let (mut stage, _) = start(Greeting::default());
         stage.until_psync();
@@ -125,7 +125,7 @@ fn a_primary_that_cannot_now_is_tried_again_and_an_old_one_is_asked_with_sync() 
 }
 
 #[test]
-fn silence_ends_it_sooner_before_psync_than_after() {
+fn timeout_is_shorter_before_psync_than_after() {
     let (mut stage, _) = start(Greeting::default());
     assert_eq!(stage.after(5_000), []);
     assert_eq!(stage.after(1), [Action::Fail(Failure::Silence)]);
@@ -146,7 +146,7 @@ fn an_error_to_ping_is_fatal() {
 }
 
 #[test]
-fn an_offset_that_leaves_no_room_is_none() {
+fn offset_beyond_i64_is_ignored() {
     let id = ReplId::random(&mut Rng::from_seed(1));
     for (offset, known) in [(i64::MAX as u64, true), (1 << 63, false), (u64::MAX, false)] {
         let (mut stage, _) = start(Greeting::default());
@@ -159,7 +159,7 @@ fn an_offset_that_leaves_no_room_is_none() {
     }
 }
 
-/// Lines that make sense in one place or another, and some that make none.
+/// Reply lines that are valid at some stage, and some that are never valid.
 const LINES: [&str; 16] = [
     "",
     "+PONG",
@@ -181,7 +181,7 @@ const LINES: [&str; 16] = [
 
 proptest! {
     #[test]
-    fn whatever_a_primary_says_a_handshake_ends_at_most_once(
+    fn handshake_ends_at_most_once_for_any_replies(
         lines in vec(prop_oneof![
             select(&LINES[..]).prop_map(|line| line.as_bytes().to_vec()),
             vec(any::<u8>(), 0..60),

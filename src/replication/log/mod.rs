@@ -1,20 +1,20 @@
-//! The log: one sequence of bytes, in blocks that many read and nobody copies.
+//! The replication log: one byte stream, stored in blocks that readers share.
 //!
-//! Workers append while they hold the locks of what they changed. Replica links, the append-only
-//! file and the backlog read it at offsets of their own: a full block is shared, only the end that
-//! is still growing is copied. An offset counts bytes since the history began, as Redis'
-//! `master_repl_offset` does; the offset of a reader is how many bytes it has had.
+//! Workers append while they hold the locks of the keys that they changed. Replica links, the
+//! append-only file (AOF) and partial resyncs read the log, each at its own offset. Full blocks are
+//! shared; only the growing tail is copied. An offset counts bytes since the start of the stream,
+//! like Redis' `master_repl_offset`. A reader's offset is the number of bytes that it has consumed.
 //!
-//! What is kept is bounded: always the newest `backlog` bytes, and for the sake of readers that are
-//! behind as much more as each of them is allowed. A reader that falls further behind finds a
-//! [`Gap`]. Only what the append-only file has not got is kept without a bound, as whoever lets it
-//! fall behind has to refuse writes.
+//! Retention is bounded. The log always keeps the newest `backlog` bytes, plus as many more as each
+//! lagging reader is allowed. A reader that falls further behind gets a [`Gap`]. Only the bytes
+//! that the AOF lacks are kept without a bound; the server refuses writes when the AOF falls too
+//! far behind.
 //!
-//! A replica's log is what its primary sent and nothing else. What it does of its own is kept
-//! [aside](super::aside), for the append-only file.
+//! A replica's log holds only its primary's stream. [Replica-local writes](super::aside) are
+//! buffered separately, for the AOF.
 
-mod kept;
 mod readers;
+mod retained;
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
@@ -23,39 +23,39 @@ use std::time::Duration;
 use bytes::BytesMut;
 use parking_lot::{Condvar, Mutex};
 
-use self::kept::Kept;
 pub use self::readers::{Gap, LogReader};
+use self::retained::Retained;
 use super::aside::{Piece, Reach};
 use super::journal::{Commands, Journal, SHARED_MIN, encode};
 
-/// Bytes of a block; what is appended at once is never split, so one may be larger.
+/// Nominal size of a block. One append is never split, so a block may be larger.
 const BLOCK_BYTES: usize = 64 * 1024;
 /// Blocks by which the log outgrows its bound before it is trimmed.
 const TRIM_EVERY_BLOCKS: usize = 4;
 
-/// What becomes of the effects of commands.
+/// Where propagated commands go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Logging {
-    /// Nobody wants them.
+    /// Nowhere: they have no consumer.
     #[default]
     Off,
-    /// They are appended to the log.
+    /// Into the replication log.
     On,
-    /// The log is another node's; what is brought about here is kept aside.
+    /// Into the replica-local writes, because the log holds the primary's stream.
     Aside,
 }
 
-/// See the module's head.
+/// The replication log, shared by all threads that append to it or read it.
 #[derive(Debug, Default)]
 pub struct Log {
     /// A [`Logging`].
     logging: AtomicU8,
     end: AtomicU64,
-    /// [`Reach::aside`] of what is kept aside.
+    /// The end of the replica-local writes, as in [`Reach::aside`].
     aside_end: AtomicU64,
-    inner: Mutex<Kept>,
-    /// Tasks to be woken by the next bytes.
+    inner: Mutex<Retained>,
+    /// Tasks to wake at the next append.
     wakers: Mutex<Vec<Waker>>,
     has_wakers: AtomicBool,
     arrived: Condvar,
@@ -64,49 +64,50 @@ pub struct Log {
 }
 
 impl Log {
-    /// Whether somebody wants effects. One load; ask under the locks of what may change.
+    /// Whether commands must be propagated. This is one atomic load. Call it under the locks of the
+    /// keys that may change.
     #[inline]
     #[must_use]
     pub fn wants_effects(&self) -> bool {
         self.logging.load(Ordering::Acquire) != Logging::Off as u8
     }
 
-    /// Whether effects are appended to the log.
+    /// Whether propagated commands are appended to the log.
     #[inline]
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.logging.load(Ordering::Acquire) == Logging::On as u8
     }
 
-    /// Whether effects are kept aside.
+    /// Whether propagated commands are buffered as replica-local writes.
     #[inline]
     #[must_use]
     pub fn is_aside(&self) -> bool {
         self.logging.load(Ordering::Acquire) == Logging::Aside as u8
     }
 
-    /// Says what becomes of effects from now on. Call it under the exclusive gate, so that it holds
-    /// for whole batches.
+    /// Sets where propagated commands go. Call it under the exclusive keyspace lock, so that the
+    /// mode does not change within a batch.
     pub fn set_logging(&self, logging: Logging) {
         let _inner = self.inner.lock();
         self.logging.store(logging as u8, Ordering::Release);
     }
 
-    /// Sets how many bytes are always kept.
+    /// Sets the backlog size: the number of bytes that are always retained.
     pub fn set_backlog(&self, backlog: u64) {
         let mut inner = self.inner.lock();
         inner.backlog = backlog;
         inner.trim();
     }
 
-    /// Bytes that are kept for readers alone.
+    /// Bytes retained beyond the backlog, for lagging readers.
     #[must_use]
     pub fn beyond_backlog(&self) -> u64 {
         self.inner.lock().excess()
     }
 
-    /// Begins another history at `offset`: nothing before it can be read. Who waits for more of the
-    /// old one is woken.
+    /// Discards the log and starts a new stream at `offset`. Wakes the readers that wait for more
+    /// of the old stream.
     pub fn restart(&self, offset: u64) {
         {
             let mut inner = self.inner.lock();
@@ -114,27 +115,28 @@ impl Log {
             inner.tail = Vec::new();
             (inner.first, inner.tail_start, inner.db) = (offset, offset, None);
             inner.restarts += 1;
-            // It happened to what is gone.
+            // The replica-local writes applied to the discarded dataset.
             inner.aside.forget(u64::MAX);
             self.end.store(offset, Ordering::SeqCst);
         }
         self.wake();
     }
 
-    /// Bytes written since the history began.
+    /// The end offset: the number of bytes since the start of the stream.
     #[inline]
     #[must_use]
     pub fn end(&self) -> u64 {
         self.end.load(Ordering::Acquire)
     }
 
-    /// The offset before the first byte that can be read: a reader must have had this many.
+    /// The lowest offset from which a reader can start.
     #[must_use]
     pub fn first(&self) -> u64 {
         self.inner.lock().first
     }
 
-    /// How often another history was begun: offsets of another count mean nothing.
+    /// How often the log has been restarted. Offsets from before a restart are meaningless after
+    /// it.
     #[must_use]
     pub fn restarts(&self) -> u64 {
         self.inner.lock().restarts
@@ -146,20 +148,21 @@ impl Log {
         self.inner.lock().db
     }
 
-    /// Has the next command preceded by SELECT: a new reader does not know the database.
+    /// Makes the next command start with SELECT, because a new reader does not know the database.
     pub fn forget_db(&self) {
         self.inner.lock().db = None;
     }
 
-    /// As after a SELECT that a stream taken over ends in.
+    /// Sets the selected database, for continuing a stream that had selected `db`.
     pub fn set_db(&self, db: Option<u8>) {
         self.inner.lock().db = db;
     }
 
-    /// Appends what a batch brought about, or keeps it aside; how far that goes.
+    /// Appends a batch's journal to the log, or to the replica-local writes. Returns the position
+    /// after it.
     pub fn append(&self, journal: &Journal) -> Reach {
         if self.is_aside() {
-            return self.keep_aside(journal.commands());
+            return self.append_local(journal.commands());
         }
         Reach::in_log(self.write(|inner| {
             for (db, commands) in journal.commands() {
@@ -172,12 +175,12 @@ impl Log {
         }))
     }
 
-    /// As [`Log::append`], one command that works on `db`.
+    /// Like [`Log::append`], for one command on `db`.
     pub fn append_command(&self, db: u8, args: &[&[u8]]) -> Reach {
         if self.is_aside() {
             let mut command = Vec::new();
             encode(&mut command, args.iter().copied());
-            return self.keep_aside(std::iter::once((db, Commands::Copied(&command))));
+            return self.append_local(std::iter::once((db, Commands::Copied(&command))));
         }
         Reach::in_log(self.write(|inner| {
             inner.select(db);
@@ -185,8 +188,8 @@ impl Log {
         }))
     }
 
-    /// Appends what a replica got from its primary, whole commands that leave `db` selected. Call
-    /// it under the locks of what they changed.
+    /// Appends complete commands from the primary's stream, which leave `db` selected. Call it
+    /// under the locks of the keys that they changed.
     pub fn append_stream(&self, bytes: BytesMut, db: u8) -> u64 {
         self.write(|inner| {
             match bytes.len() < SHARED_MIN {
@@ -197,8 +200,8 @@ impl Log {
         })
     }
 
-    /// Appends a command that works on no database, for who is in no gate: nothing if effects are
-    /// not appended any more. The offset after it.
+    /// Appends a command that needs no database, unless logging has been turned off. This is for
+    /// callers that do not hold the keyspace lock. Returns the end offset.
     pub fn append_if_active(&self, bytes: &[u8]) -> u64 {
         self.write(|inner| {
             if self.is_active() {
@@ -207,7 +210,7 @@ impl Log {
         })
     }
 
-    fn write(&self, append: impl FnOnce(&mut Kept)) -> u64 {
+    fn write(&self, append: impl FnOnce(&mut Retained)) -> u64 {
         let end = {
             let mut inner = self.inner.lock();
             let before = inner.tail_start;
@@ -227,9 +230,9 @@ impl Log {
         end
     }
 
-    /// Keeps commands aside that belong here.
+    /// Buffers replica-local writes at the log's current end.
     #[cold]
-    fn keep_aside<'a>(&self, commands: impl Iterator<Item = (u8, Commands<'a>)>) -> Reach {
+    fn append_local<'a>(&self, commands: impl Iterator<Item = (u8, Commands<'a>)>) -> Reach {
         let aside = {
             let mut inner = self.inner.lock();
             let place = (inner.end(), inner.db);
@@ -241,7 +244,7 @@ impl Log {
         Reach { offset: 0, aside }
     }
 
-    /// Wakes who waits.
+    /// Wakes all waiting tasks and threads.
     fn wake(&self) {
         if self.has_wakers.swap(false, Ordering::SeqCst) {
             std::mem::take(&mut *self.wakers.lock()).into_iter().for_each(Waker::wake);
@@ -256,14 +259,14 @@ impl Log {
         }
     }
 
-    /// Has `waker` woken when there is more than `offset`, or another history; whether there is
-    /// more already.
+    /// Registers `waker` to be woken by the next append or restart. Returns whether the log already
+    /// extends beyond `offset`.
     pub fn poll_beyond(&self, offset: u64, waker: &Waker) -> bool {
         if self.end() > offset {
             return true;
         }
         {
-            // A task that looks again before anything came is woken once all the same.
+            // A task that polls again before the next append is registered only once.
             let mut wakers = self.wakers.lock();
             if !wakers.iter().any(|known| known.will_wake(waker)) {
                 wakers.push(waker.clone());
@@ -273,8 +276,9 @@ impl Log {
         self.end.load(Ordering::SeqCst) > offset
     }
 
-    /// Waits for more than `reach`, up to `patience`; whether there is.
-    pub fn wait_beyond(&self, reach: Reach, patience: Duration) -> bool {
+    /// Blocks until there are writes beyond `reach`, for at most `timeout`. Returns whether there
+    /// are.
+    pub fn wait_beyond(&self, reach: Reach, timeout: Duration) -> bool {
         let is_more = || {
             self.end.load(Ordering::SeqCst) > reach.offset
                 || self.aside_end.load(Ordering::SeqCst) > reach.aside
@@ -282,36 +286,36 @@ impl Log {
         let mut sleeping = self.sleeping.lock();
         self.sleepers.fetch_add(1, Ordering::SeqCst);
         if !is_more() {
-            self.arrived.wait_for(&mut sleeping, patience);
+            self.arrived.wait_for(&mut sleeping, timeout);
         }
         self.sleepers.fetch_sub(1, Ordering::SeqCst);
         is_more()
     }
 }
 
-/// What is kept aside, and how far all of it goes.
+/// Access to the replica-local writes.
 impl Log {
-    /// How far the log goes, and what is aside of it. What comes later is no part of what can be
-    /// [taken](Log::take_aside) up to there.
+    /// The current write position. It closes the last piece of local writes, so later writes are
+    /// not part of the pieces [taken](Log::take_aside) up to this position.
     #[must_use]
     pub fn reach(&self) -> Reach {
         let mut inner = self.inner.lock();
         Reach { offset: inner.end(), aside: inner.aside.close() }
     }
 
-    /// The offset at which the first of what is kept aside happened.
+    /// The log offset of the oldest piece of replica-local writes.
     #[must_use]
     pub fn first_aside(&self) -> Option<u64> {
         self.inner.lock().aside.first_at()
     }
 
-    /// Takes the first of what is kept aside.
+    /// Removes and returns the oldest piece of replica-local writes.
     #[must_use]
     pub fn take_aside(&self) -> Option<Piece> {
         self.inner.lock().aside.take_first()
     }
 
-    /// Drops what is kept aside up to `end` of [`Reach::aside`].
+    /// Drops the replica-local writes up to `end`, a value of [`Reach::aside`].
     pub fn forget_aside(&self, end: u64) {
         self.inner.lock().aside.forget(end);
     }

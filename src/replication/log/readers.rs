@@ -1,4 +1,4 @@
-//! Readers of the log, each at an offset of its own.
+//! Readers of the replication log, each at its own offset.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,90 +7,92 @@ use bytes::Bytes;
 
 use super::Log;
 
-/// What a reader asked for is not there.
+/// The error for an offset that the log does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
-    /// Older than what is kept.
+    /// The offset is older than the retained bytes.
     Evicted,
-    /// Not written yet: the reader followed another history.
+    /// The offset is beyond the log's end: it belongs to another stream.
     Future,
 }
 
-/// Where a reader is, and how many bytes beyond the backlog are kept for it.
+/// A reader's offset, and the number of bytes beyond the backlog that may be retained for it.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ReaderPosition {
     at: AtomicU64,
-    room: AtomicU64,
+    allowance: AtomicU64,
 }
 
-impl Place {
-    pub(super) fn new(offset: u64) -> Arc<Place> {
-        Arc::new(Place { at: AtomicU64::new(offset), room: AtomicU64::new(u64::MAX) })
+impl ReaderPosition {
+    pub(super) fn new(offset: u64) -> Arc<ReaderPosition> {
+        Arc::new(ReaderPosition { at: AtomicU64::new(offset), allowance: AtomicU64::new(u64::MAX) })
     }
 
-    /// Bytes its reader has had.
+    /// The number of bytes that the reader has consumed.
     pub(super) fn offset(&self) -> u64 {
         self.at.load(Ordering::Acquire)
     }
 
-    /// From where on the log, which ends at `end`, is kept for it.
+    /// The offset from which the log must be retained for this reader, if the log ends at `end`.
     pub(super) fn needed_from(&self, end: u64, backlog: u64) -> u64 {
-        let room = self.room.load(Ordering::Acquire).saturating_add(backlog);
-        self.offset().max(end.saturating_sub(room))
+        let allowance = self.allowance.load(Ordering::Acquire).saturating_add(backlog);
+        self.offset().max(end.saturating_sub(allowance))
     }
 }
 
-/// A place in the log that keeps what comes after it as long as any copy of it is there; without a
-/// bound until it is given one.
+/// A position in the log. The log retains the bytes after it while any clone of the reader exists,
+/// without a bound until [`LogReader::allow`] sets one.
 #[derive(Clone, Debug)]
 pub struct LogReader {
-    place: Arc<Place>,
+    place: Arc<ReaderPosition>,
 }
 
 impl LogReader {
-    /// Bytes it has had.
+    /// The number of bytes that the reader has consumed.
     #[must_use]
     pub fn offset(&self) -> u64 {
         self.place.offset()
     }
 
-    /// Everything before `offset` is no longer needed.
+    /// Releases the bytes before `offset`.
     pub fn advance_to(&self, offset: u64) {
         self.place.at.store(offset, Ordering::Release);
     }
 
-    /// So many bytes beyond the backlog are kept for it at most.
+    /// Limits the bytes that are retained for this reader beyond the backlog.
     pub fn allow(&self, bytes: u64) {
-        self.place.room.store(bytes, Ordering::Release);
+        self.place.allowance.store(bytes, Ordering::Release);
     }
 }
 
 impl Log {
-    /// A reader that has had everything up to `offset`.
+    /// Creates a reader at `offset`.
     ///
     /// # Errors
-    /// If what follows is not kept, or not written.
+    /// If `offset` is before the retained bytes or beyond the log's end.
     pub fn reader(&self, offset: u64) -> Result<LogReader, Gap> {
         let mut inner = self.inner.lock();
         inner.check(offset)?;
-        let place = Place::new(offset);
+        let place = ReaderPosition::new(offset);
         inner.readers.push(Arc::downgrade(&place));
         Ok(LogReader { place })
     }
 
-    /// As [`Log::reader`], for the one reader that must get everything however late it is.
+    /// Like [`Log::reader`], for the append-only file: the one reader that must get every byte,
+    /// however far it lags.
     ///
     /// # Errors
     /// As [`Log::reader`].
     pub fn patient_reader(&self, offset: u64) -> Result<LogReader, Gap> {
         let mut inner = self.inner.lock();
         inner.check(offset)?;
-        let place = Place::new(offset);
-        inner.patient = Arc::downgrade(&place);
+        let place = ReaderPosition::new(offset);
+        inner.aof_reader = Arc::downgrade(&place);
         Ok(LogReader { place })
     }
 
-    /// What follows `offset`, about `max` bytes of it, as shared pieces; none if there is nothing.
+    /// Returns about `max` bytes after `offset`, as shared slices. The result is empty at the log's
+    /// end.
     ///
     /// # Errors
     /// As [`Log::reader`].

@@ -10,7 +10,7 @@ fn text(pieces: &[Bytes]) -> Vec<u8> {
 }
 
 #[test]
-fn a_change_of_database_is_told_once() {
+fn select_is_written_once_per_change_of_database() {
     let log = Log::default();
     log.append_command(0, &[b"A"]);
     log.append_command(0, &[b"B"]);
@@ -29,7 +29,7 @@ fn a_change_of_database_is_told_once() {
 }
 
 #[test]
-fn what_nobody_needs_is_dropped_and_what_a_reader_needs_is_not() {
+fn log_is_trimmed_except_for_bytes_that_readers_need() {
     let log = Log::default();
     let block = vec![b'x'; BLOCK_BYTES];
     let fill = |blocks: usize| {
@@ -49,23 +49,23 @@ fn what_nobody_needs_is_dropped_and_what_a_reader_needs_is_not() {
     assert_eq!(log.read(log.end() + 1, 1), Err(Gap::Future));
     let lost = log.reader(log.end()).expect("the end");
     lost.allow(20 * BLOCK_BYTES as u64);
-    let kept = lost.clone();
+    let retained = lost.clone();
     fill(40);
     assert_eq!(log.read(lost.offset(), 1), Err(Gap::Evicted), "it was too slow");
     lost.advance_to(log.end());
     drop(lost);
     fill(10);
-    assert!(log.read(kept.offset(), 1).is_ok(), "a copy of it keeps what it kept");
+    assert!(log.read(retained.offset(), 1).is_ok(), "a clone retains the same bytes");
     let patient = log.patient_reader(log.end()).expect("the end");
     fill(60);
-    assert!(log.read(patient.offset(), 1).is_ok(), "it gets everything");
+    assert!(log.read(patient.offset(), 1).is_ok(), "the AOF reader has no bound");
     drop(patient);
     fill(60);
     assert!(log.first() > log.end() - 40 * BLOCK_BYTES as u64);
 }
 
 #[test]
-fn who_waits_is_woken_when_another_history_begins() {
+fn restart_wakes_waiting_readers() {
     struct Woken(AtomicBool);
     impl std::task::Wake for Woken {
         fn wake(self: Arc<Self>) {

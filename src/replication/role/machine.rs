@@ -1,69 +1,74 @@
-//! How the role changes: [`Role::step`] takes an [`Input`] and appends the [`Action`]s that go with
-//! it. Both happen while no command runs, so a batch runs as a whole on a primary or on a replica.
+//! The role state machine: [`Role::step`] handles an [`Input`] and appends the resulting
+//! [`Action`]s.
+//!
+//! The step and its actions happen while no command runs, so a batch runs entirely on a primary or
+//! entirely on a replica.
 
 use super::{Failover, Role, Upstream};
 use crate::base::{Millis, ReplId};
 use crate::keyspace::Expiry;
 use crate::replication::Identity;
 
-/// What changes the role. `end` is how many bytes the history has at that moment.
+/// An event that changes the role. `end` is the log's end offset at that moment, and `name` is a
+/// new replication ID.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// This primary is to be followed.
+    /// Become a replica of this primary.
     Follow { host: String, port: u16, end: u64 },
-    /// Nobody is to be followed any more; the history goes on under this name.
+    /// Become a primary, under a new replication ID.
     Lead { name: ReplId, end: u64 },
-    /// This primary leads another term of its shard: the history goes on under this name.
+    /// This primary starts a new term of its shard, under a new replication ID.
     BeginTerm { name: ReplId, end: u64 },
-    /// The role is to be handed to a replica as soon as one has everything.
+    /// Start a coordinated failover: pause writes until a replica has caught up.
     HandOver,
-    /// This one is asked to take over, and followed.
+    /// Ask this replica to become the primary, and replicate from it.
     HandTo { host: String, port: u16, end: u64 },
-    /// It has taken over.
+    /// The replica has become the primary.
     HandedOver,
-    /// No replica takes over: this node is what it was.
+    /// The failover is aborted, and this node stays the primary.
     KeepRole,
-    /// The primary's stream goes on where this node's history ends, under this name if it says one.
+    /// The primary has accepted a partial resync, under a new replication ID if it named one.
     Resumed { id: Option<ReplId>, end: u64 },
-    /// The dataset is about to be dropped, and with it whatever could be gone on from.
+    /// The dataset is about to be flushed, so no partial resync is possible any more.
     Dropped,
-    /// A full copy is the dataset now. A history that the primary has not named is shared with
-    /// nobody.
+    /// A full sync has replaced the dataset. `is_shared` is false if the primary sent no
+    /// replication ID, so that no other node has `id`.
     Copied { id: ReplId, is_shared: bool, offset: u64 },
-    /// A snapshot was loaded before anybody was served. What a primary did after it is lost, so its
-    /// history goes on under another name, but former replicas that have no more than the snapshot
-    /// may go on.
+    /// A snapshot was loaded at startup. A primary has lost the writes after the snapshot, so it
+    /// takes a new replication ID. Replicas that are not ahead of the snapshot can still do a
+    /// partial resync.
     Restored { id: ReplId, offset: u64, new_name: ReplId },
-    /// Replicas may want to go on from here: what follows is kept. The history of a primary gets
-    /// this name, since what was written before is in nobody's log.
+    /// Start the backlog at `end`. A primary takes a new replication ID, because its earlier writes
+    /// are in no log.
     KeepBacklog { name: ReplId, end: u64 },
-    /// A primary has had no replica for long. What it writes from now on is in nobody's log.
+    /// Drop the backlog, because the primary has had no replica for a long time. Its further writes
+    /// are in no log.
     DropBacklog { name: ReplId },
-    /// The history is another one, whatever others believe.
+    /// Change the replication ID and forget the old one, which rules out partial resyncs.
     Rename { name: ReplId },
 }
 
-/// What follows from a change, to be done in order.
+/// An effect of a role change. The driver performs them in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The settings are to name this primary, or none.
+    /// Set or clear the `replicaof` setting.
     NamePrimary(Option<(String, u16)>),
-    /// Who gets what is written here may have changed, see [`Role::logging`].
+    /// Recompute where propagated commands go; see [`Role::logging`].
     Relog,
-    /// What becomes of expired keys.
+    /// Set how expired keys are treated.
     Expire(Expiry),
-    /// What was kept for the sake of a primary's stream is worth nothing any more.
+    /// Discard the state that was kept for the primary's stream.
     LeaveStream,
-    /// Clients that wait for what only a primary does are to hear that this is none.
+    /// Unblock the clients that wait for something that only a primary provides.
     Demote,
-    /// These replicas are cut off: they come back and hear of the history's new name.
+    /// Disconnect these replicas, so that they reconnect and learn the new replication ID.
     Disconnect(Vec<u64>),
     HoldWrites,
     ReleaseWrites,
 }
 
 impl Role {
-    /// Takes one input and appends what follows from it.
+    /// Handles one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
         match input {
             Input::Follow { host, port, end } => self.follow(now, host, port, end, out),
@@ -100,7 +105,9 @@ impl Role {
                 (self.has_history, self.backlog_after) = (false, None);
                 self.disconnect_all(out);
             }
-            Input::Copied { id, is_shared, offset } => self.take_copy(id, is_shared, offset, out),
+            Input::Copied { id, is_shared, offset } => {
+                self.finish_full_sync(id, is_shared, offset, out)
+            }
             Input::Restored { id, offset, new_name } => self.restore(id, offset, new_name, out),
             Input::KeepBacklog { name, end } if self.backlog_after.is_none() => {
                 if !self.is_replica() {
@@ -116,7 +123,7 @@ impl Role {
 
     fn follow(&mut self, now: Millis, host: String, port: u16, end: u64, out: &mut Vec<Action>) {
         let was_primary = !self.is_replica();
-        // A primary's own history may be what the new one goes on with.
+        // The new primary may continue this primary's stream, which allows a partial resync.
         self.has_history |= was_primary && self.backlog_after.is_some();
         self.alone_since = None;
         out.push(Action::NamePrimary(Some((host.clone(), port))));
@@ -127,7 +134,7 @@ impl Role {
         }
     }
 
-    /// Whether that changes anything.
+    /// Makes this node a primary. Returns false if it already is one.
     fn lead(&mut self, now: Millis, out: &mut Vec<Action>) -> bool {
         if self.upstream.take().is_none() {
             return false;
@@ -151,7 +158,13 @@ impl Role {
         }
     }
 
-    fn take_copy(&mut self, id: ReplId, is_shared: bool, offset: u64, out: &mut Vec<Action>) {
+    fn finish_full_sync(
+        &mut self,
+        id: ReplId,
+        is_shared: bool,
+        offset: u64,
+        out: &mut Vec<Action>,
+    ) {
         self.parted.clear();
         self.identity = Identity::of_primary(id);
         self.has_history = is_shared;

@@ -1,7 +1,7 @@
-//! A node's part in replication: which history it has, whom it follows and who follows it.
+//! A node's replication role: its replication IDs, its primary and its replicas.
 //!
-//! What changes it, and what follows from a change, is in [`machine`]. What is only noted, such as
-//! how far a replica is, has methods here, and nothing follows from it.
+//! Role changes and their effects are in [`machine`]. The methods here only record state that
+//! triggers no action, such as a replica's progress.
 
 mod machine;
 mod upstream;
@@ -13,19 +13,19 @@ pub use self::upstream::{LinkStatus, Transfer, Upstream};
 use super::{Identity, LogReader, Logging, Phase, Replica};
 use crate::base::{Millis, ReplId};
 
-/// A primary's attempt to hand its role to a replica.
+/// The state of a coordinated failover (FAILOVER) on the old primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Failover {
     #[default]
     None,
-    /// Writes wait for a replica to catch up.
+    /// Writes are paused until a replica has caught up.
     WaitingForSync,
-    /// The replica is asked to take over.
+    /// The replica has been asked to become the primary.
     InProgress,
 }
 
 impl Failover {
-    /// As INFO shows it.
+    /// The name that INFO shows.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -36,40 +36,41 @@ impl Failover {
     }
 }
 
-/// A replica that was cut off because it was too far behind. It may come back and go on.
+/// A replica that was disconnected because it lagged too far. It may reconnect with a partial
+/// resync.
 #[derive(Debug)]
 pub struct Parted {
     pub ip: String,
     pub port: u16,
-    /// Keeps in the log what it has not got.
+    /// Retains the part of the log that the replica lacks.
     pub place: LogReader,
     pub since: Millis,
 }
 
-/// See the module's head.
+/// A node's replication state, as a primary or as a replica.
 #[derive(Debug)]
 pub struct Role {
     pub identity: Identity,
-    /// Bytes of the history before those that are kept; `None` if none are.
+    /// The offset at which the backlog started. `None` if there is no backlog.
     pub backlog_after: Option<u64>,
     /// `None` on a primary.
     pub upstream: Option<Upstream>,
-    /// Whether what is here is part of a history that a primary may be asked to continue.
+    /// Whether this node can request a partial resync with its replication ID and offset.
     pub has_history: bool,
-    /// By the ids of their connections.
+    /// The connected replicas, by client ID.
     pub replicas: BTreeMap<u64, Replica>,
     pub parted: Vec<Parted>,
     pub failover: Failover,
-    /// The latest command of the primary, or of the append-only file, without which the dataset is
-    /// not what it should be, and which could not be run. Whoever runs them takes it and sees to
-    /// that.
+    /// The latest command from the primary or the append-only file that could not be run, so that
+    /// the dataset has diverged. The thread that applies the commands takes this value and handles
+    /// the failure.
     pub unrunnable: Option<String>,
-    /// Since when a primary has no replica.
+    /// Since when this primary has had no replica.
     pub alone_since: Option<Millis>,
 }
 
 impl Role {
-    /// A primary with a history of its own.
+    /// A primary with this replication ID.
     #[must_use]
     pub fn new(name: ReplId) -> Role {
         Role {
@@ -90,13 +91,13 @@ impl Role {
         self.upstream.is_some()
     }
 
-    /// Whether the link to the primary, if this is a replica, is up.
+    /// Whether the link to the primary is up. Always true on a primary.
     #[must_use]
     pub fn is_linked(&self) -> bool {
         self.upstream.as_ref().is_none_or(|upstream| upstream.link == LinkStatus::Connected)
     }
 
-    /// Replicas that are online and were heard of in the last `max_lag` seconds.
+    /// The number of online replicas that have sent something in the last `max_lag` seconds.
     #[must_use]
     pub fn good_replicas(&self, now: Millis, max_lag: u64) -> usize {
         let is_good =
@@ -104,9 +105,10 @@ impl Role {
         self.replicas.values().filter(is_good).count()
     }
 
-    /// Who gets what is written here. A primary's log is for its replicas and its append-only file,
-    /// if `has_file`; also where writes wait for replicas, if `is_awaited`: an offset is what they
-    /// wait for, even while there is no replica. What a replica does of its own only its file gets.
+    /// Where this node's propagated commands go. A primary logs them if it has a backlog or an
+    /// append-only file (`has_file`). It also logs them if writes wait for replicas (`is_awaited`),
+    /// because they wait for an offset even while there is no replica. A replica's local writes go
+    /// only to its append-only file.
     #[must_use]
     pub fn logging(&self, has_file: bool, is_awaited: bool) -> Logging {
         match self.is_replica() {
@@ -116,21 +118,22 @@ impl Role {
         }
     }
 
-    /// Notes where the link to the primary stands.
+    /// Records the status of the link to the primary.
     pub fn set_link(&mut self, link: LinkStatus, now: Millis) {
         if let Some(upstream) = &mut self.upstream {
             upstream.set_link(link, now);
         }
     }
 
-    /// A replica is served from now on, and so has a place of its own in the log.
+    /// Adds a replica. It has its own log reader now, so the one kept from an earlier disconnection
+    /// is dropped.
     pub fn enter(&mut self, id: u64, replica: Replica) {
         self.parted.retain(|one| (&one.ip, one.port) != (&replica.ip, replica.port));
         self.replicas.insert(id, replica);
         self.alone_since = None;
     }
 
-    /// A replica is served no more.
+    /// Removes a replica.
     pub fn leave(&mut self, id: u64, now: Millis) {
         self.replicas.remove(&id);
         if self.replicas.is_empty() && !self.is_replica() {

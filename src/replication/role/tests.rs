@@ -8,7 +8,7 @@ fn name(seed: u64) -> ReplId {
     ReplId::random(&mut Rng::from_seed(seed))
 }
 
-/// What follows from an input.
+/// Steps the role and returns the actions.
 fn step(role: &mut Role, input: Input) -> Vec<Action> {
     let mut actions = Vec::new();
     role.step(NOW, input, &mut actions);
@@ -23,7 +23,7 @@ fn named() -> Action {
     Action::NamePrimary(Some(("primary".to_owned(), 1)))
 }
 
-/// A primary with the name 1 and one replica, number 7.
+/// A primary with replication ID 1 and one replica, whose client ID is 7.
 fn primary() -> Role {
     let mut role = Role::new(name(1));
     step(&mut role, Input::KeepBacklog { name: name(1), end: 0 });
@@ -32,22 +32,22 @@ fn primary() -> Role {
 }
 
 #[test]
-fn a_primary_that_follows_another_may_go_on_with_what_it_has() {
+fn demoted_primary_can_request_a_partial_resync() {
     let mut role = primary();
     let actions = step(&mut role, follow(100));
     assert_eq!(actions, [named(), Action::Relog, Action::Expire(Expiry::Hide), Action::Demote]);
     assert!(role.is_replica() && !role.is_linked() && role.has_history);
     assert_eq!(role.upstream.as_ref().map(|upstream| upstream.received), Some(100));
     let actions = step(&mut role, follow(100));
-    assert_eq!(actions.last(), Some(&Action::Expire(Expiry::Hide)), "nobody has to hear it twice");
+    assert_eq!(actions.last(), Some(&Action::Expire(Expiry::Hide)), "no second demotion");
 
     let mut fresh = Role::new(name(1));
     step(&mut fresh, follow(0));
-    assert!(!fresh.has_history, "nobody else has heard of that history");
+    assert!(!fresh.has_history, "no other node knows its replication ID");
 }
 
 #[test]
-fn a_promoted_replica_goes_on_under_a_new_name() {
+fn promoted_replica_takes_a_new_replication_id() {
     let mut role = primary();
     step(&mut role, follow(100));
     let actions = step(&mut role, Input::Lead { name: name(2), end: 150 });
@@ -61,12 +61,12 @@ fn a_promoted_replica_goes_on_under_a_new_name() {
     assert_eq!(actions, back);
     assert_eq!(role.identity.id, name(2));
     assert!(role.identity.shares(name(1), 151) && !role.identity.shares(name(1), 152));
-    assert_eq!(step(&mut role, Input::Lead { name: name(3), end: 150 }), [], "it leads already");
+    assert_eq!(step(&mut role, Input::Lead { name: name(3), end: 150 }), [], "already a primary");
     assert_eq!(role.identity.id, name(2));
 }
 
 #[test]
-fn replicas_may_go_on_with_a_winner_that_gets_its_shards_words_later() {
+fn replicas_can_resume_from_a_primary_that_wins_its_shard_votes_later() {
     let mut role = primary();
     step(&mut role, follow(100));
     step(&mut role, Input::Lead { name: name(2), end: 150 });
@@ -78,10 +78,10 @@ fn replicas_may_go_on_with_a_winner_that_gets_its_shards_words_later() {
 }
 
 #[test]
-fn a_role_that_nobody_takes_stays_with_its_history() {
+fn aborted_failover_keeps_the_role_and_replication_id() {
     let mut role = primary();
     assert_eq!(step(&mut role, Input::HandOver), [Action::HoldWrites]);
-    assert_eq!(step(&mut role, Input::KeepRole), [Action::ReleaseWrites], "nobody caught up");
+    assert_eq!(step(&mut role, Input::KeepRole), [Action::ReleaseWrites], "none caught up");
     assert_eq!(role.failover, Failover::None);
 
     step(&mut role, Input::HandOver);
@@ -91,11 +91,11 @@ fn a_role_that_nobody_takes_stays_with_its_history() {
     assert_eq!(actions.first(), Some(&Action::NamePrimary(None)));
     assert_eq!(actions.last(), Some(&Action::ReleaseWrites), "not before this is a primary again");
     assert!(!role.is_replica());
-    assert_eq!(role.identity.id, name(1), "its replicas need not be told anything");
+    assert_eq!(role.identity.id, name(1), "its replicas need no new ID");
 }
 
 #[test]
-fn writes_go_on_when_the_role_is_handed_over() {
+fn completed_failover_releases_paused_writes() {
     let mut role = primary();
     step(&mut role, Input::HandTo { host: "primary".to_owned(), port: 1, end: 9 });
     assert_eq!(step(&mut role, Input::HandedOver), [Action::ReleaseWrites]);
@@ -103,7 +103,7 @@ fn writes_go_on_when_the_role_is_handed_over() {
 }
 
 #[test]
-fn a_stream_that_goes_on_may_have_another_name() {
+fn partial_resync_may_change_the_replication_id() {
     let mut role = primary();
     step(&mut role, follow(100));
     assert_eq!(step(&mut role, Input::Resumed { id: None, end: 100 }), []);
@@ -123,7 +123,7 @@ fn a_stream_that_goes_on_may_have_another_name() {
 }
 
 #[test]
-fn a_copy_brings_its_history() {
+fn full_sync_adopts_the_replication_id_of_the_primary() {
     let mut role = primary();
     step(&mut role, follow(100));
     assert_eq!(step(&mut role, Input::Dropped), [Action::Disconnect(vec![7])]);
@@ -132,11 +132,11 @@ fn a_copy_brings_its_history() {
     assert!(role.has_history);
     assert_eq!((role.identity.id, role.backlog_after), (name(2), Some(900)));
     step(&mut role, Input::Copied { id: name(3), is_shared: false, offset: 900 });
-    assert!(!role.has_history, "the primary has not said which it is");
+    assert!(!role.has_history, "the primary sent no replication ID");
 }
 
 #[test]
-fn a_primary_that_was_restarted_goes_on_under_a_new_name() {
+fn restarted_primary_takes_a_new_replication_id() {
     let mut role = Role::new(name(1));
     let restored = Input::Restored { id: name(2), offset: 50, new_name: name(3) };
     assert_eq!(step(&mut role, restored), [Action::Relog]);
@@ -145,16 +145,16 @@ fn a_primary_that_was_restarted_goes_on_under_a_new_name() {
 }
 
 #[test]
-fn a_history_gets_its_name_when_it_is_first_kept_and_loses_it_with_the_last_replica() {
+fn replication_id_changes_when_the_backlog_is_created_or_dropped() {
     let mut role = Role::new(name(1));
     let keep = |seed| Input::KeepBacklog { name: name(seed), end: 30 };
     assert_eq!(step(&mut role, keep(2)), [Action::Relog]);
     assert_eq!((role.identity.id, role.backlog_after), (name(2), Some(30)));
-    assert_eq!(step(&mut role, keep(3)), [], "there is one");
+    assert_eq!(step(&mut role, keep(3)), [], "the backlog exists already");
     assert_eq!(role.identity.id, name(2));
 
     role.enter(7, Replica::of_test(7));
-    assert_eq!(step(&mut role, Input::DropBacklog { name: name(4) }), [], "somebody needs it");
+    assert_eq!(step(&mut role, Input::DropBacklog { name: name(4) }), [], "a replica needs it");
     role.leave(7, NOW);
     assert_eq!(role.alone_since, Some(NOW));
     assert_eq!(step(&mut role, Input::DropBacklog { name: name(4) }), [Action::Relog]);
@@ -162,7 +162,7 @@ fn a_history_gets_its_name_when_it_is_first_kept_and_loses_it_with_the_last_repl
 }
 
 #[test]
-fn the_log_gets_what_somebody_wants() {
+fn commands_are_logged_only_when_they_have_a_consumer() {
     let mut role = Role::new(name(1));
     assert_eq!(role.logging(false, false), Logging::Off);
     assert_eq!(role.logging(true, false), Logging::On);

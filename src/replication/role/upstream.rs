@@ -1,22 +1,22 @@
-//! The primary that a replica follows, as the replica sees it.
+//! A replica's view of its primary.
 
 use crate::base::Millis;
 
-/// Where a replica's link to its primary stands.
+/// The status of a replica's link to its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LinkStatus {
-    /// To be opened.
+    /// The link has yet to be opened.
     #[default]
     Connect,
     Connecting,
     Handshake,
-    /// Receives or loads a full copy.
+    /// The replica is receiving or loading the snapshot of a full sync.
     Sync,
     Connected,
 }
 
 impl LinkStatus {
-    /// As ROLE shows it.
+    /// The name that ROLE shows.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -29,10 +29,10 @@ impl LinkStatus {
     }
 }
 
-/// A full copy that is being received.
+/// The progress of a full sync that is being received.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Transfer {
-    /// Unknown if it ends with a mark.
+    /// The snapshot's size. `None` if it ends with an EOF mark.
     pub total: Option<u64>,
     pub received: u64,
     pub heard: Millis,
@@ -44,12 +44,12 @@ pub struct Upstream {
     pub host: String,
     pub port: u16,
     pub link: LinkStatus,
-    /// When the primary was last heard of.
+    /// When the replica last received something from the primary.
     pub heard: Millis,
-    /// Since when the link is down; `None` if it never was up, or is.
+    /// When the link went down. `None` if it is up or has never been up.
     pub down_since: Option<Millis>,
     pub transfer: Option<Transfer>,
-    /// Bytes received of the history, applied or not.
+    /// The offset up to which the stream has been received, whether applied or not.
     pub received: u64,
 }
 
@@ -66,7 +66,7 @@ impl Upstream {
         }
     }
 
-    /// Notes where the link stands.
+    /// Records the link's status.
     pub(super) fn set_link(&mut self, link: LinkStatus, now: Millis) {
         if link == LinkStatus::Connected {
             self.down_since = None;
@@ -79,7 +79,7 @@ impl Upstream {
         (self.link, self.heard) = (link, now);
     }
 
-    /// How long ago what is here was what the primary had, as far as is known.
+    /// The time since this replica's data was last known to match the primary's.
     #[must_use]
     pub fn data_age(&self, now: Millis) -> Millis {
         let is_up = self.link == LinkStatus::Connected;
