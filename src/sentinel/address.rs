@@ -1,4 +1,4 @@
-//! Where instances are, and which names mean the same address.
+//! Instance addresses and the cache of resolved host names.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,16 +6,16 @@ use std::net::IpAddr;
 use super::options::is_plain;
 use crate::base::Millis;
 
-/// Names remembered; what is looked up beyond that replaces others.
+/// Maximum number of cached names. Further names replace existing ones.
 const NAMES_MAX: usize = 32 * 1024;
-/// Addresses remembered for one name.
+/// Maximum number of IP addresses cached for one name.
 const IPS_MAX: usize = 16;
 /// The longest name that DNS allows.
 const HOST_LEN_MAX: usize = 255;
 /// How long a name without an open connection is used before it is looked up again.
 const REFRESH: Millis = Millis::from_secs(5);
 
-/// A host as it was given, which may be a name, and a port.
+/// A host (a name or an IP address, as it was given) and a port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
     pub host: String,
@@ -113,7 +113,7 @@ impl Names {
         }
     }
 
-    /// Whether it is an address, or a name that has been looked up.
+    /// Whether `host` is an IP address or a name that has been resolved.
     pub fn knows(&self, host: &str) -> bool {
         is_ip(host) || self.0.contains_key(host)
     }
@@ -124,19 +124,20 @@ impl Names {
         !is_ip(host) && self.0.get(host).is_none_or(is_old)
     }
 
-    /// The address of a host; its text while that is not known.
+    /// The IP address of a host, or the host itself if it has not been resolved.
     pub fn ip<'a>(&'a self, host: &'a str) -> &'a str {
         self.0.get(host).map_or(host, |entry| &entry.ips[0])
     }
 
-    /// Whether both lead to the same place. A name that no longer resolves equals only itself.
+    /// Whether both addresses resolve to the same endpoint. A name that no longer resolves equals
+    /// only itself.
     pub fn is_same(&self, one: &Address, other: &Address) -> bool {
         let resolves = |host: &str| self.0.get(host).is_none_or(|entry| entry.failed.is_none());
         one.is_spelled_like(other)
             || (self.was_same(one, other) && resolves(&one.host) && resolves(&other.host))
     }
 
-    /// Whether both led to the same place when their names last resolved.
+    /// Whether both addresses had the same endpoint when their names last resolved.
     pub fn was_same(&self, one: &Address, other: &Address) -> bool {
         let is_shared =
             |ip: &String| self.ips(other).iter().any(|other| other.eq_ignore_ascii_case(ip));
@@ -149,7 +150,7 @@ impl Names {
     }
 }
 
-/// A replica's name: the port behind the ip, which is in brackets if it has colons itself.
+/// A replica's name, `ip:port`. An IPv6 address is put in brackets.
 pub(super) fn joined(ip: &str, port: u16) -> String {
     if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") }
 }
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_and_its_address_are_the_same_place() {
+    fn a_name_and_its_address_are_the_same_endpoint() {
         let mut names = Names::default();
         let (name, ip) = (at("db-1"), at("10.0.0.1"));
         assert!(!names.is_same(&name, &ip) && !names.knows("db-1") && names.knows("10.0.0.1"));

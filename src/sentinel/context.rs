@@ -1,4 +1,4 @@
-//! What all groups of a sentinel share: its identity, clocks, connections, and what it has to do.
+//! The state that all groups of a sentinel share: its ID, epoch, clock, links and pending actions.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::conf::SentinelId;
 use super::event::{Event, Level};
 use super::exchange::{Action, ConnectionId};
 use super::instance::{Instance, InstanceId, Kind};
-use super::links::{Channel, LinkId, Links, Owner, Question};
+use super::links::{Channel, LinkId, Links, Owner, ReplyKind};
 use super::options::Globals;
 use super::saves::Saves;
 use super::scripts::Scripts;
@@ -22,20 +22,20 @@ pub(super) const HELLO_CHANNEL: &str = "__sentinel__:hello";
 /// The highest valid epoch, in messages and in the file. Replies carry epochs as signed integers.
 pub(super) const EPOCH_MAX: Epoch = Epoch(3 << 61);
 
-/// Names looked up at the same time.
+/// Maximum number of concurrent name lookups.
 const LOOKUPS_MAX: usize = 64;
 
-/// What a sentinel knows about the process that runs it.
+/// The properties of the process that runs the sentinel.
 #[derive(Clone, Debug)]
 pub struct Environment {
     pub port: u16,
-    /// `requirepass`, which other sentinels are taken to have as well.
+    /// `requirepass`, which the other sentinels are assumed to share.
     pub own_password: Option<Vec<u8>>,
-    /// Whether a path is that of a program which can be run.
+    /// Whether a path names an executable program.
     pub is_executable: fn(&str) -> bool,
 }
 
-/// A crash that an operator wants to see.
+/// A crash requested with SENTINEL SIMULATE-FAILURE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SimulatedCrash {
     AfterElection,
@@ -44,7 +44,7 @@ pub(super) enum SimulatedCrash {
 
 #[derive(Clone, Debug)]
 pub(super) struct Context {
-    /// Time that has passed for this sentinel. It never goes back, whatever the clock does.
+    /// The sentinel's monotonic time. It never goes back, whatever the system clock does.
     pub now: Millis,
     pub timing: Timing,
     pub globals: Globals,
@@ -58,14 +58,14 @@ pub(super) struct Context {
     pub links: Links,
     pub scripts: Scripts,
     pub crashes: Vec<SimulatedCrash>,
-    /// Since when this sentinel judges nothing, having slept.
+    /// When the sentinel entered TILT mode, in which it makes no decisions.
     pub tilt_since: Option<Millis>,
     /// How long this process recently stalled. Replies may have waited unread for that long.
     pub stall: Millis,
     /// The state is saved before the actions of this step are performed.
     pub must_save: bool,
     pub saves: Saves,
-    /// The latest save failed: nothing may rely on it.
+    /// The latest save failed, so nothing that depends on it may be sent.
     pub is_unsaved: bool,
     pub out: Vec<Action>,
     last_instance: u64,
@@ -100,7 +100,7 @@ impl Context {
         self.out.push(Action::Event(Event { level, name, text }));
     }
 
-    /// The host as others are told of it.
+    /// The host as it is announced to clients and other sentinels.
     pub fn shown(&self, address: &Address) -> String {
         match self.globals.announce_hostnames {
             true => address.host.clone(),
@@ -108,8 +108,8 @@ impl Context {
         }
     }
 
-    /// Whether a host that others have named can be told from others. A name has to be looked up
-    /// first, and is then heard of again.
+    /// Whether a host that a peer has named can be compared with other hosts. An unknown name
+    /// starts a lookup, and can be used when the peer names it again.
     pub fn can_use(&mut self, host: &str) -> bool {
         if self.names.needs_lookup(host, self.now) {
             self.look_up(host);
@@ -117,7 +117,7 @@ impl Context {
         self.names.knows(host)
     }
 
-    /// Has a name looked up, if names are allowed; whether the answer will come.
+    /// Starts a lookup, if `resolve-hostnames` allows it. Returns whether a result will follow.
     pub fn look_up(&mut self, name: &str) -> bool {
         if !self.globals.resolve_hostnames || !is_valid_host(name) || is_ip(name) {
             return false;
@@ -160,24 +160,24 @@ impl Context {
         self.close(open);
     }
 
-    /// Asks something of the process behind a link; false if it cannot be asked now.
-    pub fn ask(&mut self, link: LinkId, question: Question, command: &[&[u8]]) -> bool {
-        self.send(link, question, command, false)
+    /// Sends a command on a link. Returns false if it cannot be sent now.
+    pub fn ask(&mut self, link: LinkId, reply_kind: ReplyKind, command: &[&[u8]]) -> bool {
+        self.send(link, reply_kind, command, false)
     }
 
-    /// The same for a command that says what has to be on the disk by then.
-    pub fn say(&mut self, link: LinkId, question: Question, command: &[&[u8]]) -> bool {
-        self.send(link, question, command, true)
+    /// Like [`Context::ask`], for a command whose contents must have been saved first.
+    pub fn say(&mut self, link: LinkId, reply_kind: ReplyKind, command: &[&[u8]]) -> bool {
+        self.send(link, reply_kind, command, true)
     }
 
-    fn send(&mut self, link: LinkId, about: Question, command: &[&[u8]], relies: bool) -> bool {
+    fn send(&mut self, link: LinkId, about: ReplyKind, command: &[&[u8]], relies: bool) -> bool {
         let Some(connection) = self.links.ask(link, about, self.now) else { return false };
-        let command = command.iter().map(|word| word.to_vec()).collect();
+        let command = command.iter().map(|arg| arg.to_vec()).collect();
         self.out.push(Action::Send { connection, command, relies_on_save: relies });
         true
     }
 
-    /// The first commands on a new connection: who this is, and what it is for.
+    /// Sends the initial commands on a new connection: AUTH, CLIENT SETNAME, and SUBSCRIBE or PING.
     pub fn introduce(
         &mut self,
         link: LinkId,
@@ -198,24 +198,25 @@ impl Context {
             }
             Channel::Commands => {
                 for command in &commands {
-                    let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                    self.ask(link, Question::Other, &words);
+                    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                    self.ask(link, ReplyKind::Other, &args);
                 }
                 if self.links.get(link).is_to_sentinel() {
-                    self.ask(link, Question::Identity, &[b"SENTINEL", b"myid"]);
+                    self.ask(link, ReplyKind::Identity, &[b"SENTINEL", b"myid"]);
                 }
-                self.ask(link, Question::Ping, &[&name_of("PING")]);
+                self.ask(link, ReplyKind::Ping, &[&name_of("PING")]);
             }
         }
     }
 
-    /// A new server of a group, with a link of its own.
+    /// Creates the instance for a server of a group, with its own link.
     pub fn new_instance(&mut self, kind: Kind, group: &str, address: Address) -> Instance {
         let link = self.links.add(Owner::Node { group: group.to_owned() }, self.now);
         self.new_instance_on(kind, address, link)
     }
 
-    /// Another sentinel as a member of one group. All groups share one link to it.
+    /// Creates one group's instance for another sentinel. All groups share one link to that
+    /// sentinel.
     pub fn new_sentinel(&mut self, id: &str, address: Address) -> Instance {
         let link = self.links.share(id, self.now);
         let mut sentinel = self.new_instance_on(Kind::Sentinel, address, link);
@@ -228,7 +229,7 @@ impl Context {
         Instance::new(InstanceId(self.last_instance), kind, address, link, self.now)
     }
 
-    /// The instance is no longer known.
+    /// Releases the link of an instance that has been removed.
     pub fn forget(&mut self, instance: &Instance) {
         let closed = self.links.release(instance.link);
         self.close(closed);
@@ -241,7 +242,7 @@ impl Context {
     }
 }
 
-/// The payload of a message on the channel of hellos.
+/// The payload of a pub/sub message on the hello channel.
 pub(super) fn hello_of(message: &crate::resp::Value) -> Option<Bytes> {
     let [kind, channel, payload] = message.items()? else { return None };
     let is_hello = kind.text()? == b"message" && channel.text()? == HELLO_CHANNEL.as_bytes();

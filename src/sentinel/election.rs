@@ -1,11 +1,12 @@
-//! Which sentinel replaces a primary: the one that most of them voted for, once in each epoch.
+//! Leader election: the sentinels choose the one that performs a failover, by a majority of votes
+//! in one epoch.
 //!
 //! All groups share one current epoch, but votes are per group, as terms are in Raft. A sentinel
 //! therefore grants a vote even if elections in other groups have moved the current epoch on.
 //! `redis-sentinel` refuses such a request; the candidate then tries again in a new epoch.
 //!
-//! A candidate repeats its request every ask period until its failover ends. The others treat
-//! these requests as its heartbeat, and start no election of their own while they arrive.
+//! A candidate repeats its request every ask period until its failover ends. The others treat these
+//! requests as its heartbeat, and start no election of their own while they arrive.
 
 use std::collections::BTreeMap;
 
@@ -14,17 +15,17 @@ use super::context::{Context, EPOCH_MAX};
 use super::event::Level;
 use super::group::Group;
 use super::instance::{Instance, InstanceId, Kind};
-use super::links::Question;
+use super::links::ReplyKind;
 use super::machine::Machine;
 use crate::base::id::ID_TEXT_LEN;
 use crate::base::{Epoch, Millis};
 use crate::resp::Value;
 
-/// Attempts begin at different times, so that few of them get in each other's way.
+/// Maximum random delay before an election, in milliseconds. It makes split votes rare.
 const DESYNC_MAX: u64 = 1000;
 
-/// Opinions are forgotten after so many periods in which they are asked for.
-const OPINION_PERIODS: u64 = 5;
+/// Another sentinel's report expires after this many ask periods.
+const REPORT_PERIODS: u64 = 5;
 /// Ask periods without a request or a reply after which another sentinel counts as silent.
 const SILENT_PERIODS: u64 = 3;
 /// Lost elections that are retried at once. After these, the pause doubles each time.
@@ -87,14 +88,14 @@ impl Group {
         epoch > self.leader_epoch.max(self.config_epoch)
     }
 
-    /// Gives this sentinel's vote in an epoch that is later than that of its previous vote.
+    /// Casts this sentinel's vote. `epoch` must be later than that of its previous vote.
     pub fn vote(&mut self, cx: &mut Context, candidate: &str, epoch: Epoch) {
         (self.leader, self.leader_epoch) = (Some(candidate.to_owned()), epoch);
         cx.save_epoch(epoch);
         self.tell_text(cx, Level::Warning, "+vote-for-leader", format!("{candidate} {epoch}"));
         if candidate != cx.my_id.to_string() {
             self.step_down(cx);
-            self.put_off(cx);
+            self.postpone_failover(cx);
         }
     }
 
@@ -109,22 +110,24 @@ impl Group {
         epoch <= cx.epoch
     }
 
-    /// Somebody tries to replace the primary now: this sentinel's next attempt waits.
-    pub fn put_off(&mut self, cx: &mut Context) {
+    /// Delays this sentinel's next attempt by two failover timeouts, because an attempt is in
+    /// progress.
+    pub fn postpone_failover(&mut self, cx: &mut Context) {
         self.try_after(cx, Millis(self.options.failover_timeout.0.saturating_mul(2)));
     }
 
-    /// Tries to replace the primary after a pause, and some time at random.
+    /// Allows the next attempt after `pause` plus a random delay.
     pub fn try_after(&mut self, cx: &mut Context, pause: Millis) {
         self.not_before = Some(cx.now + pause + Millis(cx.rng.below(DESYNC_MAX)));
     }
 
-    /// What is known of an epoch's votes: for whom they are, and how many.
+    /// The known votes of an epoch, counted by candidate.
     fn votes_in(&self, epoch: Epoch) -> BTreeMap<&str, usize> {
         let mut votes = BTreeMap::new();
         let own = (self.leader.as_deref(), self.leader_epoch);
-        let others = self.of_kind(Kind::Sentinel).map(|other| &other.opinion);
-        let others = others.map(|opinion| (opinion.leader.as_deref(), opinion.leader_epoch));
+        let others = self.of_kind(Kind::Sentinel).map(|other| &other.down_report);
+        let others =
+            others.map(|down_report| (down_report.leader.as_deref(), down_report.leader_epoch));
         for (leader, voted_in) in others.chain([own]) {
             if let Some(leader) = leader.filter(|_| voted_in == epoch) {
                 *votes.entry(leader).or_default() += 1;
@@ -137,7 +140,7 @@ impl Group {
         self.majority().max(self.quorum as usize)
     }
 
-    /// Who has the votes of most sentinels in an epoch, and not fewer than the quorum.
+    /// The winner of an epoch: the sentinel whose votes reach both a majority and the quorum.
     pub fn leader_of(&self, epoch: Epoch) -> Option<&str> {
         let mut votes = self.votes_in(epoch).into_iter();
         votes.find(|(_, votes)| *votes >= self.votes_needed()).map(|(leader, _)| leader)
@@ -145,9 +148,9 @@ impl Group {
 
     /// Whether another sentinel has not voted in an epoch, and is expected to.
     fn is_undecided(cx: &Context, other: &Instance, epoch: Epoch) -> bool {
-        let opinion = &other.opinion;
+        let down_report = &other.down_report;
         let is_there = cx.links.get(other.link).is_open() && !other.is_down();
-        is_there && opinion.leader_epoch < epoch && opinion.answered_election < epoch
+        is_there && down_report.leader_epoch < epoch && down_report.answered_election < epoch
     }
 
     fn undecided(&self, cx: &Context, epoch: Epoch) -> usize {
@@ -158,14 +161,14 @@ impl Group {
     pub fn has_lost(&self, cx: &Context, epoch: Epoch) -> bool {
         let own = self.votes_in(epoch).get(&*cx.my_id.to_string()).copied().unwrap_or(0);
         let others = self.of_kind(Kind::Sentinel);
-        let answers = others.filter(|other| other.opinion.answered_election >= epoch).count();
+        let answers = others.filter(|other| other.down_report.answered_election >= epoch).count();
         let needed = self.votes_needed();
         1 + answers >= needed && own + self.undecided(cx, epoch) < needed
     }
 
     /// The latest epoch in which any sentinel is known to have voted for this group.
     fn latest_election(&self) -> Epoch {
-        let others = self.of_kind(Kind::Sentinel).map(|other| other.opinion.leader_epoch);
+        let others = self.of_kind(Kind::Sentinel).map(|other| other.down_report.leader_epoch);
         others.fold(self.leader_epoch, Epoch::max)
     }
 
@@ -179,7 +182,7 @@ impl Group {
         let has_unseen_vote = |candidate: &str| {
             let rival = self.sentinel(candidate).map(|id| self.get(id));
             rival.is_some_and(|it| {
-                it.opinion.leader_epoch < epoch && !Group::is_undecided(cx, it, epoch)
+                it.down_report.leader_epoch < epoch && !Group::is_undecided(cx, it, epoch)
             })
         };
         votes.into_iter().any(|(candidate, votes)| {
@@ -199,7 +202,7 @@ impl Group {
         self.lost_elections = self.lost_elections.saturating_add(1);
         self.rival_seen = self.can_rival_win(cx).then_some(cx.now);
         if self.rival_seen.is_some() {
-            return self.put_off(cx);
+            return self.postpone_failover(cx);
         }
         let backoff = match self.lost_elections.checked_sub(QUICK_RETRIES) {
             Some(doublings) => Millis::from_secs(1 << doublings.min(5)),
@@ -212,16 +215,17 @@ impl Group {
     /// that has lost or has gone silent.
     pub fn may_campaign(&mut self, cx: &mut Context) -> bool {
         if let Some(seen) = self.rival_seen {
-            // Without a replica to promote, the sentinels would only take turns at giving up.
+            // Without a replica to promote, each sentinel in turn would win an election and abort.
             let is_gone = cx.now.since(seen) > silence_limit(cx)
-                && (self.agreed_down.is_none() || self.select_replica(cx).is_some());
+                && (self.odown_since.is_none() || self.select_replica(cx).is_some());
             if is_gone || self.is_split(cx) {
                 let soon = cx.now + Millis(cx.rng.below(DESYNC_MAX));
                 (self.rival_seen, self.not_before) = (None, self.not_before.min(Some(soon)));
             }
         }
-        // A minority does not retry. When its partition ends, it first has to look at the primary.
-        if self.lost_elections > 0 && self.agreed_down.is_some() && !self.has_voters(cx) {
+        // A minority does not retry. When its partition ends, it must first check the primary
+        // again.
+        if self.lost_elections > 0 && self.odown_since.is_some() && !self.has_voters(cx) {
             self.not_before = self.not_before.max(Some(cx.now + silence_limit(cx)));
         }
         self.not_before.is_none_or(|at| cx.now >= at)
@@ -230,45 +234,52 @@ impl Group {
     /// Whether enough sentinels for an election reply, and watch the same primary.
     fn has_voters(&self, cx: &Context) -> bool {
         let is_voter = |other: &&Instance| {
-            let replies = other.opinion.at.is_some_and(|at| cx.now.since(at) <= silence_limit(cx));
+            let replies =
+                other.down_report.at.is_some_and(|at| cx.now.since(at) <= silence_limit(cx));
             replies && !self.disagrees(cx, other)
         };
         1 + self.of_kind(Kind::Sentinel).filter(is_voter).count() >= self.votes_needed()
     }
 
-    /// More than half of all sentinels that are known, this one and those that are down included.
+    /// A majority of all known sentinels, including this one and those that are down.
     pub fn majority(&self) -> usize {
         let all = self.of_kind(Kind::Sentinel).count() + 1;
         all / 2 + 1
     }
 
-    /// Asks the other sentinels what they think of the primary, and, if this one wants to replace
-    /// it, for their votes.
+    /// Asks the other sentinels whether the primary is down. During this sentinel's failover, the
+    /// same request asks for their votes.
     pub fn ask_others(&mut self, cx: &mut Context, at_once: bool) {
         let (now, period) = (cx.now, cx.timing.ask_period);
-        let lifetime = Millis(period.0.saturating_mul(OPINION_PERIODS));
+        let lifetime = Millis(period.0.saturating_mul(REPORT_PERIODS));
         let election = self.failover.as_ref().map(|failover| failover.epoch);
         let is_wanted = self.primary().is_down() || self.is_campaigning();
         for id in self.ids(Kind::Sentinel) {
             let other = self.get_mut(id);
-            let (link, opinion) = (other.link, &mut other.opinion);
-            let age = opinion.at.map(|at| now.since(at));
+            let (link, down_report) = (other.link, &mut other.down_report);
+            let age = down_report.at.map(|at| now.since(at));
             if age.is_some_and(|age| age > lifetime) {
-                opinion.is_down = false;
-                opinion.leader = None;
+                down_report.is_down = false;
+                down_report.leader = None;
             }
             if !is_wanted {
                 continue;
             }
             let connection = cx.links.get(link).connection();
-            let is_asked = opinion.pending_on == connection || age.is_some_and(|age| age < period);
-            if (at_once || !is_asked) && self.ask_opinion(cx, id, election) {
-                self.get_mut(id).opinion.pending_on = connection;
+            let is_asked =
+                down_report.pending_on == connection || age.is_some_and(|age| age < period);
+            if (at_once || !is_asked) && self.request_down_report(cx, id, election) {
+                self.get_mut(id).down_report.pending_on = connection;
             }
         }
     }
 
-    fn ask_opinion(&self, cx: &mut Context, id: InstanceId, election: Option<Epoch>) -> bool {
+    fn request_down_report(
+        &self,
+        cx: &mut Context,
+        id: InstanceId,
+        election: Option<Epoch>,
+    ) -> bool {
         let (epoch, candidate) = match election {
             Some(epoch) => (epoch, cx.my_id.to_string()),
             // No vote is ever given in epoch 0: this request only reads the latest vote.
@@ -279,12 +290,12 @@ impl Group {
         let (host, port, epoch) = (cx.shown(primary), primary.port.to_string(), epoch.to_string());
         let command = ["SENTINEL", "is-master-down-by-addr", &host, &port, &epoch, &candidate];
         let group = self.name.clone();
-        let question = Question::Opinion { group, primary: self.primary, election };
-        cx.say(self.get(id).link, question, &command.map(str::as_bytes))
+        let reply_kind = ReplyKind::DownReport { group, primary: self.primary, election };
+        cx.say(self.get(id).link, reply_kind, &command.map(str::as_bytes))
     }
 
     /// Handles another sentinel's reply about the primary, and to the vote request in `election`.
-    pub fn heard_opinion(
+    pub fn on_down_report(
         &mut self,
         cx: &mut Context,
         id: InstanceId,
@@ -296,13 +307,13 @@ impl Group {
         let Some(leader) = leader.and_then(|text| std::str::from_utf8(text).ok()) else { return };
         let epoch = Epoch(u64::try_from(*epoch).unwrap_or(0));
         let is_plausible = self.adopt(cx, epoch);
-        let opinion = &mut self.get_mut(id).opinion;
-        opinion.at = Some(cx.now);
-        opinion.is_down = *is_down == 1;
-        opinion.answered_election = election.unwrap_or(opinion.answered_election);
+        let down_report = &mut self.get_mut(id).down_report;
+        down_report.at = Some(cx.now);
+        down_report.is_down = *is_down == 1;
+        down_report.answered_election = election.unwrap_or(down_report.answered_election);
         if leader != "*" && is_plausible {
-            (opinion.leader, opinion.leader_epoch) = (Some(leader.to_owned()), epoch);
+            (down_report.leader, down_report.leader_epoch) = (Some(leader.to_owned()), epoch);
         }
-        self.go_on(cx);
+        self.advance(cx);
     }
 }

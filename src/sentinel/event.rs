@@ -1,17 +1,17 @@
-//! What a sentinel tells: to its log, to those who subscribe to it, and to scripts.
+//! Sentinel events, which go to the server log, to subscribers and to notification scripts.
 
-/// How much an event matters.
+/// The severity of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// For the log alone.
+    /// The event is only logged.
     Debug,
     Verbose,
     Notice,
-    /// The group's notification script hears of it as well.
+    /// The event is also passed to the group's notification script.
     Warning,
 }
 
-/// Something happened. It is published on the channel of its name.
+/// An event such as `+sdown`. It is published on the channel with its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub level: Level,

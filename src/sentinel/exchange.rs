@@ -1,5 +1,5 @@
-//! What a sentinel is told and what it asks for: see [`super::machine`] for the rules that whoever
-//! drives it keeps.
+//! The inputs and actions of the sentinel state machine. [`super::machine`] has the rules for its
+//! driver.
 
 use bytes::Bytes;
 
@@ -7,44 +7,44 @@ use super::event::Event;
 use super::scripts::{JobId, ScriptEnd};
 use crate::resp::Value;
 
-/// A connection that the machine asked for. None is named twice.
+/// The ID of a connection that the machine has requested. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);
 
-/// Who waits for an answer; the shell's own number.
+/// The driver's ID for a client that is waiting for a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Asker(pub u64);
 
-/// What a client wants.
+/// A client's command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// SENTINEL, from the subcommand's name on.
+    /// SENTINEL, with its arguments starting at the subcommand.
     Sentinel(Vec<Vec<u8>>),
-    /// Another sentinel's hello, by PUBLISH.
+    /// Another sentinel's hello, received by PUBLISH.
     Hello(Bytes),
-    /// INFO: its other sections, which the answer begins with.
+    /// INFO. `before` holds the other sections, with which the reply starts.
     Info {
         before: Bytes,
     },
     Role,
 }
 
-/// What happened.
+/// An event for the sentinel state machine.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time passed.
+    /// The deadline for a tick has passed.
     Tick,
-    /// A connection is open.
+    /// A connection has been established.
     Connected {
         connection: ConnectionId,
         local_ip: String,
         peer_ip: String,
     },
-    /// A connection is gone, or could not be opened.
+    /// A connection has closed, or could not be established.
     Closed {
         connection: ConnectionId,
     },
-    /// An answer, or a message to a subscriber.
+    /// A reply or a pub/sub message has arrived.
     Received {
         connection: ConnectionId,
         reply: Value,
@@ -68,10 +68,10 @@ pub enum Input {
     },
 }
 
-/// What is to be done, in order.
+/// An effect that the driver performs, in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// These are the lines of the configuration file that begin with `sentinel`, from now on.
+    /// Save the state: these lines replace the `sentinel` lines of the configuration file.
     Persist {
         lines: Vec<String>,
     },
@@ -86,7 +86,7 @@ pub enum Action {
     Send {
         connection: ConnectionId,
         command: Vec<Vec<u8>>,
-        /// It says what the latest `Persist` has put on the disk.
+        /// The command reports state that the latest `Persist` has saved.
         relies_on_save: bool,
     },
     Resolve {
@@ -95,7 +95,7 @@ pub enum Action {
     Answer {
         to: Asker,
         reply: Value,
-        /// What is said instead if the latest `Persist` has failed.
+        /// The reply to send instead if the latest `Persist` has failed.
         unless_saved: Option<Value>,
     },
     Event(Event),
@@ -106,6 +106,6 @@ pub enum Action {
     KillScript {
         job: JobId,
     },
-    /// The process ends at once: a crash that an operator wanted to see.
+    /// Exit at once, for SENTINEL SIMULATE-FAILURE.
     Crash,
 }

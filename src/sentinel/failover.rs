@@ -1,19 +1,19 @@
-//! Replacing a primary, from the first attempt to the last replica that follows the new one.
+//! The failover state machine, from the election to the reconfiguration of the last replica.
 
 use super::context::{Context, EPOCH_MAX, SimulatedCrash};
 use super::event::Level;
 use super::group::Group;
-use super::instance::{Instance, InstanceId, Kind, Move};
-use super::links::Question;
-use super::words::Candidate;
+use super::instance::{Instance, InstanceId, Kind, Reconf};
+use super::links::ReplyKind;
+use super::shard_votes::Candidate;
 use crate::base::{Epoch, Millis};
 
-/// How long replicas may take to say how much data they have.
-const REPORT_PATIENCE: Millis = Millis::from_secs(1);
-/// After which it is told what servers lack to agree on one of them, and after which they are asked
-/// anew if they have not.
-const WORDS_PATIENCE: Millis = Millis::from_secs(1);
-const WORDS_AGAIN: Millis = Millis::from_secs(1);
+/// How long replica selection waits for fresh INFO from the replicas.
+const REPORT_TIMEOUT: Millis = Millis::from_secs(1);
+/// How long a failover waits for shard votes before it logs what is missing, and the pause before a
+/// failover that got none is retried.
+const SHARD_VOTES_WARN_AFTER: Millis = Millis::from_secs(1);
+const SHARD_VOTES_RETRY_AFTER: Millis = Millis::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -22,20 +22,20 @@ pub(super) enum State {
     SelectReplica,
     SendPromotion,
     WaitPromotion,
-    /// The others are told to follow it.
-    MoveReplicas,
+    /// The other replicas are being pointed to the promoted one.
+    ReconfReplicas,
     UpdateConfig,
 }
 
 impl State {
-    /// As SENTINEL MASTER shows it.
+    /// The name that SENTINEL MASTER shows.
     pub fn text(self) -> &'static str {
         match self {
             State::WaitStart => "wait_start",
             State::SelectReplica => "select_slave",
             State::SendPromotion => "send_slaveof_noone",
             State::WaitPromotion => "wait_promotion",
-            State::MoveReplicas => "reconf_slaves",
+            State::ReconfReplicas => "reconf_slaves",
             State::UpdateConfig => "update_config",
         }
     }
@@ -55,25 +55,25 @@ enum Cause {
 pub(super) struct Failover {
     cause: Cause,
     pub state: State,
-    /// Since when it is in this state.
+    /// When the failover entered its current state.
     since: Millis,
     pub begun: Millis,
     pub epoch: Epoch,
-    /// An operator wants it: nobody is asked.
+    /// An operator ordered the failover, so it needs no votes from other sentinels.
     pub is_forced: bool,
     pub chosen: Option<InstanceId>,
-    /// Who is to get the words of the group's members.
+    /// The server that is campaigning for the shard votes.
     pub candidate: Option<Candidate>,
-    /// It was told what is missing for that.
-    has_complained: bool,
-    /// The members had a say when it began.
-    needed_words: bool,
+    /// `+failover-waits` has been logged.
+    is_wait_logged: bool,
+    /// The group required shard votes when the failover started.
+    needed_shard_votes: bool,
 }
 
 impl Failover {
-    /// The new primary, once it is one.
+    /// The new primary, once its promotion is confirmed.
     pub fn promoted(&self) -> Option<InstanceId> {
-        self.chosen.filter(|_| matches!(self.state, State::MoveReplicas | State::UpdateConfig))
+        self.chosen.filter(|_| matches!(self.state, State::ReconfReplicas | State::UpdateConfig))
     }
 }
 
@@ -83,7 +83,7 @@ impl Group {
         if self.failover.is_some() || cx.is_unsaved {
             return;
         }
-        let cause = match self.agreed_down {
+        let cause = match self.odown_since {
             Some(_) => Cause::PrimaryDown,
             None if self.should_break_tie(cx) => Cause::Tie,
             None => {
@@ -101,7 +101,7 @@ impl Group {
         self.start(cx, Cause::Operator);
     }
 
-    /// Begins an attempt in an epoch of its own, and votes for itself.
+    /// Starts a failover in a new epoch, in which this sentinel votes for itself.
     fn start(&mut self, cx: &mut Context, cause: Cause) {
         if cx.epoch >= EPOCH_MAX {
             return;
@@ -112,7 +112,7 @@ impl Group {
         self.tell(cx, Level::Warning, name, self.primary);
         self.rival_seen = None;
         self.forced_epoch = is_forced.then_some(epoch).or(self.forced_epoch);
-        self.put_off(cx);
+        self.postpone_failover(cx);
         let (state, since, begun) = (State::WaitStart, cx.now, cx.now);
         self.failover = Some(Failover {
             cause,
@@ -123,18 +123,18 @@ impl Group {
             is_forced,
             chosen: None,
             candidate: None,
-            has_complained: false,
-            needed_words: self.needs_words,
+            is_wait_logged: false,
+            needed_shard_votes: self.needs_words,
         });
         let me = cx.my_id.to_string();
         self.vote(cx, &me, epoch);
         self.ask_others(cx, true);
         for id in self.ids(Kind::Replica) {
-            self.tend(cx, id); // whoever is chosen, it should be by what they have now
+            self.run_periodic_tasks(cx, id); // selection needs their current offsets
         }
     }
 
-    /// Goes as far as possible.
+    /// Advances the failover until it has to wait.
     pub fn proceed(&mut self, cx: &mut Context) {
         while let Some(state) = self.failover.as_ref().map(|failover| failover.state) {
             match state {
@@ -142,7 +142,7 @@ impl Group {
                 State::SelectReplica => self.choose(cx),
                 State::SendPromotion => self.send_promotion(cx),
                 State::WaitPromotion => self.wait_for_promotion(cx),
-                State::MoveReplicas => self.move_replicas(cx),
+                State::ReconfReplicas => self.reconfigure_replicas(cx),
                 State::UpdateConfig => self.end_failover(cx),
             }
             if self.failover.as_ref().is_none_or(|failover| failover.state == state) {
@@ -212,7 +212,7 @@ impl Group {
         if cause == Cause::Tie {
             (self.config_epoch, self.failover, self.not_before) = (epoch, None, None);
             cx.save_config();
-            return self.greet_all(cx);
+            return self.broadcast_hello(cx);
         }
         cx.crash_if_wanted(SimulatedCrash::AfterElection);
         self.enter(cx, State::SelectReplica);
@@ -220,37 +220,39 @@ impl Group {
     }
 
     fn choose(&mut self, cx: &mut Context) {
-        if self.waits_for_reports(cx) && !self.has_waited(cx, REPORT_PATIENCE) {
+        if self.waits_for_reports(cx) && !self.has_waited(cx, REPORT_TIMEOUT) {
             return;
         }
         let failover = self.failover();
         let is_back = !self.seems_down(cx, self.primary());
-        if failover.needed_words && !failover.is_forced && is_back {
+        if failover.needed_shard_votes && !failover.is_forced && is_back {
             return self.abort(cx, "-failover-abort-no-good-slave");
         }
-        let found = if self.needs_words { self.find_agreed(cx) } else { self.select_replica(cx) };
+        let found = if self.needs_words { self.find_elected(cx) } else { self.select_replica(cx) };
         let Some(chosen) = found.filter(|found| *found != self.primary) else {
-            return self.go_without(cx, found.is_some());
+            return self.on_no_replica(cx, found.is_some());
         };
         self.tell(cx, Level::Warning, "+selected-slave", chosen);
-        self.failover.as_mut().expect("it is under way").chosen = Some(chosen);
+        self.failover.as_mut().expect("a failover is under way").chosen = Some(chosen);
         self.enter(cx, State::SendPromotion);
         self.tell(cx, Level::Notice, "+failover-state-send-slaveof-noone", chosen);
     }
 
-    /// There is nobody to promote. `has_primary`: the old one may go on.
-    fn go_without(&mut self, cx: &mut Context, has_primary: bool) {
+    /// Handles the case that no replica can be promoted. `has_primary` is set if the old primary
+    /// has won the shard votes.
+    fn on_no_replica(&mut self, cx: &mut Context, has_primary: bool) {
         let waits = self.needs_words && !self.has_waited(cx, self.options.failover_timeout);
         if !waits || has_primary {
             self.abort(cx, "-failover-abort-no-good-slave");
             if self.needs_words {
-                self.try_after(cx, WORDS_AGAIN);
+                self.try_after(cx, SHARD_VOTES_RETRY_AFTER);
             }
             return;
         }
-        let is_stuck = self.has_waited(cx, WORDS_PATIENCE) && !self.failover().has_complained;
-        if let Some(lacks) = self.lacks_words().filter(|_| is_stuck) {
-            self.failover.as_mut().expect("it is under way").has_complained = true;
+        let is_stuck =
+            self.has_waited(cx, SHARD_VOTES_WARN_AFTER) && !self.failover().is_wait_logged;
+        if let Some(lacks) = self.missing_shard_votes().filter(|_| is_stuck) {
+            self.failover.as_mut().expect("a failover is under way").is_wait_logged = true;
             self.tell_more(cx, Level::Warning, "+failover-waits", self.primary, &lacks);
         }
     }
@@ -261,7 +263,7 @@ impl Group {
 
     fn send_promotion(&mut self, cx: &mut Context) {
         let chosen = self.chosen();
-        if !self.tell_to_follow(cx, chosen, None) {
+        if !self.send_replicaof(cx, chosen, None) {
             if self.has_waited(cx, self.options.failover_timeout) {
                 self.abort(cx, "-failover-abort-slave-timeout");
             }
@@ -277,66 +279,69 @@ impl Group {
         }
     }
 
-    /// The chosen replica says that it is a primary: from now on it is the group's.
+    /// Handles the chosen replica reporting the primary role. From now on it is the group's
+    /// primary.
     pub fn promoted(&mut self, cx: &mut Context, id: InstanceId) {
         self.config_epoch = self.failover().epoch;
         cx.save_config();
-        self.enter(cx, State::MoveReplicas);
+        self.enter(cx, State::ReconfReplicas);
         self.tell(cx, Level::Warning, "+promoted-slave", id);
         cx.crash_if_wanted(SimulatedCrash::AfterPromotion);
         self.tell(cx, Level::Warning, "+failover-state-reconf-slaves", self.primary);
         let from = self.primary().address.clone();
         self.call_client_script(cx, true, &from);
-        self.greet_all(cx);
-        // If it lives it still takes writes, which are lost.
-        if self.tell_to_follow(cx, self.primary, Some(id)) {
+        self.broadcast_hello(cx);
+        // If the old primary is alive, it still accepts writes, which would be lost.
+        if self.send_replicaof(cx, self.primary, Some(id)) {
             self.tell(cx, Level::Notice, "+convert-to-slave", self.primary);
         }
     }
 
-    /// Has the replicas follow the new primary, a few at a time.
-    fn move_replicas(&mut self, cx: &mut Context) {
+    /// Points the other replicas to the new primary, `parallel-syncs` at a time.
+    fn reconfigure_replicas(&mut self, cx: &mut Context) {
         let promoted = self.chosen();
         let others: Vec<InstanceId> =
             self.ids(Kind::Replica).into_iter().filter(|id| *id != promoted).collect();
         for id in &others {
-            if let Move::Told(at) = self.get(*id).moving
+            if let Reconf::Sent(at) = self.get(*id).reconf
                 && cx.now.since(at) > cx.timing.replica_reconf_timeout
             {
                 self.tell(cx, Level::Notice, "-slave-reconf-sent-timeout", *id);
-                self.get_mut(*id).moving = Move::Done;
+                self.get_mut(*id).reconf = Reconf::Done;
             }
             if self.veto(cx, self.get(*id), self.get(promoted)).is_some() {
-                self.get_mut(*id).moving = Move::Done;
+                self.get_mut(*id).reconf = Reconf::Done;
             }
         }
-        self.end_if_all_follow(cx, &others);
-        if self.failover().state != State::MoveReplicas {
+        self.end_if_reconfigured(cx, &others);
+        if self.failover().state != State::ReconfReplicas {
             return;
         }
-        let is_under_way =
-            |id: &&InstanceId| matches!(self.get(**id).moving, Move::Told(_) | Move::Begun);
+        let is_under_way = |id: &&InstanceId| {
+            matches!(self.get(**id).reconf, Reconf::Sent(_) | Reconf::InProgress)
+        };
         let mut under_way = others.iter().filter(is_under_way).count();
         for id in others {
             if under_way >= self.options.parallel_syncs as usize {
                 return;
             }
-            if self.get(id).moving == Move::None && self.tell_to_follow(cx, id, Some(promoted)) {
+            if self.get(id).reconf == Reconf::None && self.send_replicaof(cx, id, Some(promoted)) {
                 under_way += 1;
-                self.get_mut(id).moving = Move::Told(cx.now);
+                self.get_mut(id).reconf = Reconf::Sent(cx.now);
                 self.tell(cx, Level::Notice, "+slave-reconf-sent", id);
             }
         }
     }
 
-    fn end_if_all_follow(&mut self, cx: &mut Context, others: &[InstanceId]) {
+    fn end_if_reconfigured(&mut self, cx: &mut Context, others: &[InstanceId]) {
         let promoted = self.chosen();
         let is_missing = |id: &InstanceId| {
             let replica = self.get(*id);
-            replica.moving != Move::Done && !replica.is_down()
+            replica.reconf != Reconf::Done && !replica.is_down()
         };
         let is_late = self.has_waited(cx, self.options.failover_timeout);
-        // One that goes down again is the group's primary nevertheless: it is replaced as such.
+        // If the promoted replica goes down, it still becomes the group's primary. A new failover
+        // then replaces it.
         let is_lost = self.get(promoted).is_down();
         if !is_late && !is_lost && others.iter().any(is_missing) {
             return;
@@ -347,7 +352,8 @@ impl Group {
         self.tell(cx, Level::Warning, "+failover-end", self.primary);
         self.enter(cx, State::UpdateConfig);
         for id in others.iter().filter(|_| is_late) {
-            if self.get(*id).moving == Move::None && self.tell_to_follow(cx, *id, Some(promoted)) {
+            if self.get(*id).reconf == Reconf::None && self.send_replicaof(cx, *id, Some(promoted))
+            {
                 self.tell(cx, Level::Notice, "+slave-reconf-sent-be", *id);
             }
         }
@@ -357,12 +363,13 @@ impl Group {
         self.switch(cx, self.chosen(), true);
     }
 
-    /// Has a server follow another, or none, keep to that after a restart, and send its clients
-    /// away to ask where they should be. False if it cannot be told now.
+    /// Sends REPLICAOF (NO ONE if `primary` is `None`) with CONFIG REWRITE, and disconnects the
+    /// server's clients so that they ask for the primary again. Returns false if the commands
+    /// cannot be sent now.
     ///
     /// Every REPLICAOF is sent here, and only if both servers have identified themselves on their
     /// current connections as two different processes.
-    pub fn tell_to_follow(
+    pub fn send_replicaof(
         &mut self,
         cx: &mut Context,
         id: InstanceId,
@@ -385,14 +392,14 @@ impl Group {
         if !cx.links.get(link).has_room() {
             return false;
         }
-        cx.ask(link, Question::Other, &[&name_of("MULTI")]);
+        cx.ask(link, ReplyKind::Other, &[&name_of("MULTI")]);
         let (follow, config) = (name_of("SLAVEOF"), name_of("CONFIG"));
-        cx.ask(link, Question::Other, &[&follow, host.as_bytes(), port.as_bytes()]);
-        cx.ask(link, Question::Other, &[&config, b"REWRITE"]);
-        cx.ask(link, Question::Other, &[&client, kill, b"TYPE", b"normal"]);
-        cx.ask(link, Question::Other, &[&client, kill, b"TYPE", b"pubsub"]);
-        cx.ask(link, Question::Other, &[&name_of("EXEC")]);
-        cx.ask(link, Question::Info, &[&name_of("INFO")]);
+        cx.ask(link, ReplyKind::Other, &[&follow, host.as_bytes(), port.as_bytes()]);
+        cx.ask(link, ReplyKind::Other, &[&config, b"REWRITE"]);
+        cx.ask(link, ReplyKind::Other, &[&client, kill, b"TYPE", b"normal"]);
+        cx.ask(link, ReplyKind::Other, &[&client, kill, b"TYPE", b"pubsub"]);
+        cx.ask(link, ReplyKind::Other, &[&name_of("EXEC")]);
+        cx.ask(link, ReplyKind::Info, &[&name_of("INFO")]);
         true
     }
 }

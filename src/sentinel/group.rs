@@ -1,5 +1,4 @@
-//! A group: a primary under the name that clients ask for, its replicas, and the other sentinels
-//! that watch it.
+//! A monitored group: a named primary, its replicas, and the other sentinels that monitor it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,25 +11,26 @@ use super::instance::{Instance, InstanceId, Kind};
 use super::options::Options;
 use crate::base::{Epoch, Millis};
 
-/// Replicas, and other sentinels, that one group may have; further ones are not taken in.
+/// Maximum number of replicas, and of other sentinels, in one group. Further ones are ignored.
 pub(super) const MEMBERS_MAX: usize = 1000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub name: String,
-    /// How many sentinels have to hold the primary for down before it is replaced.
+    /// The number of sentinels that must report the primary as down for ODOWN.
     pub quorum: u32,
     pub options: Options,
     pub members: BTreeMap<InstanceId, Instance>,
     pub primary: InstanceId,
-    /// The failover that made the primary one: a later one counts for more.
+    /// The epoch of the failover that promoted the primary. The configuration with the higher epoch
+    /// wins.
     pub config_epoch: Epoch,
-    /// Whom this sentinel voted for in its latest vote; not known after a restart.
+    /// The candidate of this sentinel's latest vote. Unknown after a restart.
     pub leader: Option<String>,
-    /// When it voted. There is one vote for each epoch.
+    /// The epoch of that vote. A sentinel votes once in each epoch.
     pub leader_epoch: Epoch,
-    /// Since when enough sentinels hold the primary for down.
-    pub agreed_down: Option<Millis>,
+    /// Since when the primary has been ODOWN.
+    pub odown_since: Option<Millis>,
     pub failover: Option<Failover>,
     /// When this sentinel may try to replace the primary again.
     pub not_before: Option<Millis>,
@@ -44,7 +44,8 @@ pub(super) struct Group {
     pub other_names: BTreeSet<String>,
     /// The primary's latest INFO lists a replica whose name has not been resolved yet.
     pub awaits_names: bool,
-    /// Its servers keep answered writes: nobody is promoted unless they agree.
+    /// The group's durability guarantee is on: a replica is promoted only after it has won the
+    /// shard votes.
     pub needs_words: bool,
 }
 
@@ -60,7 +61,7 @@ impl Group {
             config_epoch: Epoch(0),
             leader: None,
             leader_epoch: Epoch(0),
-            agreed_down: None,
+            odown_since: None,
             failover: None,
             not_before: None,
             rival_seen: None,
@@ -73,11 +74,11 @@ impl Group {
     }
 
     pub fn get(&self, id: InstanceId) -> &Instance {
-        self.members.get(&id).expect("members are named while they are in the group")
+        self.members.get(&id).expect("an instance ID is used only within its group")
     }
 
     pub fn get_mut(&mut self, id: InstanceId) -> &mut Instance {
-        self.members.get_mut(&id).expect("members are named while they are in the group")
+        self.members.get_mut(&id).expect("an instance ID is used only within its group")
     }
 
     pub fn primary(&self) -> &Instance {
@@ -104,7 +105,7 @@ impl Group {
         }
     }
 
-    /// Another sentinel, by its id.
+    /// Another sentinel, by its ID.
     pub fn sentinel(&self, id: &str) -> Option<InstanceId> {
         let mut others = self.of_kind(Kind::Sentinel);
         others.find(|other| other.run_id.as_deref() == Some(id)).map(|found| found.id)
@@ -121,13 +122,14 @@ impl Group {
         there.min_by_key(rank).map(|found| found.id)
     }
 
-    /// Where clients find the primary: the new one as soon as it is one.
+    /// The address that clients are given. During a failover it changes as soon as the promotion is
+    /// confirmed.
     pub fn address(&self) -> &Address {
         let promoted = self.failover.as_ref().and_then(Failover::promoted);
         &self.get(promoted.unwrap_or(self.primary)).address
     }
 
-    /// An instance as events name it.
+    /// The description of an instance in the text of an event.
     pub fn describe(&self, cx: &Context, id: InstanceId) -> String {
         let place =
             |member: &Instance| format!("{} {}", cx.shown(&member.address), member.address.port);
@@ -142,7 +144,8 @@ impl Group {
         }
     }
 
-    /// What an instance is called: a replica by its address, a sentinel by its id.
+    /// An instance's name: the group's name for the primary, the address for a replica, the ID for
+    /// a sentinel.
     pub fn name_of(&self, cx: &Context, member: &Instance) -> String {
         match member.kind {
             Kind::Primary => self.name.clone(),
@@ -151,12 +154,12 @@ impl Group {
         }
     }
 
-    /// Something happened to one instance.
+    /// Emits an event about one instance.
     pub fn tell(&self, cx: &mut Context, level: Level, name: &'static str, id: InstanceId) {
         self.tell_more(cx, level, name, id, "");
     }
 
-    /// The same with further words.
+    /// Emits an event about one instance, with `more` appended to the text.
     pub fn tell_more(
         &self,
         cx: &mut Context,
@@ -170,17 +173,17 @@ impl Group {
         self.tell_text(cx, level, name, text);
     }
 
-    /// Something happened to the group. What matters most, its script hears of, too.
+    /// Emits an event about the group. A warning also runs the notification script.
     pub fn tell_text(&self, cx: &mut Context, level: Level, name: &'static str, text: String) {
         let script = String::from_utf8_lossy(&self.options.notification_script);
         if level == Level::Warning && !script.is_empty() {
-            let words = vec![script.into_owned(), name.to_owned(), text.clone()];
-            cx.scripts.schedule(words, cx.now);
+            let argv = vec![script.into_owned(), name.to_owned(), text.clone()];
+            cx.scripts.schedule(argv, cx.now);
         }
         cx.event(level, name, text);
     }
 
-    /// Has the script for clients run: where they went from and to.
+    /// Schedules the `client-reconfig-script` with the old and new addresses of the primary.
     pub fn call_client_script(&self, cx: &mut Context, is_leader: bool, from: &Address) {
         let script = String::from_utf8_lossy(&self.options.client_reconfig_script);
         if script.is_empty() {
@@ -190,8 +193,8 @@ impl Group {
         let to = self.address();
         let (from_ip, to_ip) = (cx.shown(from), cx.shown(to));
         let (from_port, to_port) = (from.port.to_string(), to.port.to_string());
-        let words = [&*script, &self.name, role, "start", &from_ip, &from_port, &to_ip, &to_port];
-        cx.scripts.schedule(words.map(str::to_owned).to_vec(), cx.now);
+        let argv = [&*script, &self.name, role, "start", &from_ip, &from_port, &to_ip, &to_port];
+        cx.scripts.schedule(argv.map(str::to_owned).to_vec(), cx.now);
     }
 
     /// Whether the primary is down or being replaced.
@@ -199,33 +202,33 @@ impl Group {
         self.failover.is_some() || self.primary().is_down()
     }
 
-    /// Everything that is due by the clock.
+    /// The group's periodic work.
     pub fn tick(&mut self, cx: &mut Context) {
         let ids: Vec<InstanceId> = self.members.keys().copied().collect();
         for id in &ids {
-            self.tend(cx, *id);
+            self.run_periodic_tasks(cx, *id);
         }
         if cx.tilt_since.is_some() {
             return;
         }
         for id in ids {
-            self.judge(cx, id);
+            self.check_sdown(cx, id);
         }
-        self.go_on(cx);
+        self.advance(cx);
         self.ask_others(cx, false);
     }
 
-    /// Everything that may follow from what was just heard.
-    pub fn go_on(&mut self, cx: &mut Context) {
+    /// Updates ODOWN, and starts or advances a failover, after the state has changed.
+    pub fn advance(&mut self, cx: &mut Context) {
         if cx.tilt_since.is_none() {
-            self.judge_together(cx);
+            self.check_odown(cx);
             self.start_if_needed(cx);
             self.proceed(cx);
         }
     }
 
-    /// An instance said how it is.
-    pub fn informed(&mut self, cx: &mut Context, id: InstanceId, text: &bytes::Bytes) {
+    /// Handles an instance's INFO reply.
+    pub fn on_info(&mut self, cx: &mut Context, id: InstanceId, text: &bytes::Bytes) {
         let info = Info::read(text);
         let now = cx.now;
         self.note_process(cx, id, info.run_id.as_deref());
@@ -242,10 +245,11 @@ impl Group {
         if let Some(primary) = &primary {
             cx.can_use(&primary.host);
         }
-        // A replica that has just been promoted keeps its rank, in case another leader chooses.
+        // A replica that has just been promoted keeps its offset, in case another leader selects a
+        // replica.
         let stream = self.primary().report.dataset.replid;
         let promoted_at = info.dataset.promoted_at.filter(|_| info.dataset.replid2 == stream);
-        let replicates = info.is_in_step == Some(true) && info.dataset.replid == stream;
+        let replicates = info.is_link_up == Some(true) && info.dataset.replid == stream;
         let member = self.get_mut(id);
         member.is_claimed &= !replicates;
         let report = &mut member.report;
@@ -254,10 +258,10 @@ impl Group {
         report.dataset = info.dataset;
         report.at = Some(now);
         report.link_down_for = info.link_down_for;
-        report.is_in_step = info.is_in_step.unwrap_or(false);
+        report.is_link_up = info.is_link_up.unwrap_or(false);
         report.priority = info.priority.unwrap_or(report.priority);
         report.offset = info.offset.or(promoted_at).unwrap_or(report.offset);
-        report.promises = info.promises;
+        report.has_guarantee = info.has_guarantee;
         report.is_announced = info.is_announced.unwrap_or(report.is_announced);
         if has_moved {
             (report.primary, report.primary_since) = (primary, now);
@@ -272,7 +276,7 @@ impl Group {
             self.tell_more(cx, Level::Verbose, name, id, &more);
         }
         if cx.tilt_since.is_none() && kind == Kind::Replica && !self.forget_if_unrelated(cx, id) {
-            self.look_at_replica(cx, id);
+            self.on_replica_info(cx, id);
         }
     }
 
@@ -310,7 +314,7 @@ impl Group {
         })
     }
 
-    /// Clients are sent to another primary from now on. What is known of the instances stays.
+    /// Makes `new` the group's primary (`+switch-master`). The instances and their state are kept.
     pub fn switch(&mut self, cx: &mut Context, new: InstanceId, is_leader: bool) {
         let (from, to) = (&self.primary().address, &self.get(new).address);
         let (old_ip, new_ip) = (cx.shown(from), cx.shown(to));
@@ -323,26 +327,26 @@ impl Group {
             member.is_replaced = is_leader && member.id == old;
         }
         self.get_mut(new).becomes(Kind::Primary, now);
-        self.start_over();
+        self.clear_failover_state();
         for id in self.ids(Kind::Replica) {
             self.tell(cx, Level::Notice, "+slave", id);
         }
         cx.save_config();
     }
 
-    /// Forgets what was going on. The primary may be replaced again at once.
-    fn start_over(&mut self) {
-        (self.failover, self.not_before, self.agreed_down) = (None, None, None);
+    /// Clears the failover and election state, so that a new failover may start at once.
+    fn clear_failover_state(&mut self) {
+        (self.failover, self.not_before, self.odown_since) = (None, None, None);
         (self.leader, self.rival_seen, self.lost_elections) = (None, None, 0);
         for member in self.members.values_mut() {
-            member.moving = super::instance::Move::None;
-            member.opinion.is_down = false;
+            member.reconf = super::instance::Reconf::None;
+            member.down_report.is_down = false;
         }
     }
 
-    /// SENTINEL RESET: only the primary's address is still known.
+    /// SENTINEL RESET: forgets everything about the instances except the primary's address.
     pub fn reset(&mut self, cx: &mut Context) {
-        self.start_over();
+        self.clear_failover_state();
         self.needs_words = false;
         for id in [self.ids(Kind::Replica), self.ids(Kind::Sentinel)].concat() {
             self.remove(cx, id);

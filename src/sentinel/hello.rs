@@ -1,5 +1,5 @@
-//! How sentinels find each other and agree on where a primary is: by messages on a channel of the
-//! servers that they watch.
+//! Hello messages, by which sentinels discover each other and spread a group's configuration. They
+//! are published on a channel of the monitored servers.
 
 use super::address::Address;
 use super::conf::SentinelId;
@@ -12,7 +12,7 @@ use super::links::{LinkId, Owner};
 use super::machine::Machine;
 use crate::base::Epoch;
 
-/// What one sentinel says of itself and of one group.
+/// A hello: a sentinel's address, ID and current epoch, and its configuration of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Hello {
     sentinel: Address,
@@ -44,16 +44,15 @@ impl Hello {
 }
 
 impl Machine {
-    /// Learns from a hello. What makes no sense, or is of a group nobody here knows, is passed
-    /// over.
-    pub(super) fn hear(&mut self, payload: &[u8]) {
+    /// Handles a hello. A malformed one, or one for an unknown group, is ignored.
+    pub(super) fn on_hello(&mut self, payload: &[u8]) {
         if let Some(hello) = Hello::read(payload) {
-            self.learn(hello);
+            self.apply_hello(hello);
         }
     }
 
     /// Handles a hello that was published on the server behind `link`.
-    pub(super) fn hear_on(&mut self, link: LinkId, payload: &[u8]) {
+    pub(super) fn on_hello_from_server(&mut self, link: LinkId, payload: &[u8]) {
         let Some(hello) = Hello::read(payload) else { return };
         if let Owner::Node { group } = &self.cx.links.get(link).owner
             && *group != hello.group
@@ -64,10 +63,10 @@ impl Machine {
             self.cx.can_use(&hello.primary.host);
             group.note_claim(&self.cx, server, &hello.group, &hello.primary);
         }
-        self.learn(hello);
+        self.apply_hello(hello);
     }
 
-    fn learn(&mut self, hello: Hello) {
+    fn apply_hello(&mut self, hello: Hello) {
         if hello.id == self.cx.my_id || !self.groups.contains_key(&hello.group) {
             return;
         }
@@ -75,7 +74,7 @@ impl Machine {
         if !self.cx.can_use(&hello.sentinel.host) {
             return;
         }
-        let Some(from) = self.meet(&hello) else { return };
+        let Some(from) = self.find_or_add_sender(&hello) else { return };
         let cx = &mut self.cx;
         let Some(group) = self.groups.get_mut(&hello.group) else { return };
         group.get_mut(from).heard = cx.now;
@@ -87,13 +86,14 @@ impl Machine {
             return;
         }
         if hello.config_epoch > group.config_epoch {
-            group.follow_news(cx, from, &hello.primary, hello.config_epoch);
+            group.adopt_config(cx, from, &hello.primary, hello.config_epoch);
         }
         group.note_view(cx, from, hello.primary, hello.config_epoch);
     }
 
-    /// The sentinel that says hello, taken in if it is new or has moved.
-    fn meet(&mut self, hello: &Hello) -> Option<InstanceId> {
+    /// The instance for a hello's sender. A new sentinel is added, and a changed address is
+    /// updated.
+    fn find_or_add_sender(&mut self, hello: &Hello) -> Option<InstanceId> {
         let id = hello.id.to_string();
         let group = &self.groups[&hello.group];
         if let Some(known) = group.sentinel(&id) {
@@ -108,10 +108,10 @@ impl Machine {
             group.tell(&mut self.cx, Level::Notice, "+sentinel-invalid-addr", replaced);
             self.forget_sentinel(&run_id.unwrap_or_default());
         }
-        self.take_in(&id, hello)
+        self.add_sentinel(&id, hello)
     }
 
-    fn take_in(&mut self, id: &str, hello: &Hello) -> Option<InstanceId> {
+    fn add_sentinel(&mut self, id: &str, hello: &Hello) -> Option<InstanceId> {
         let group = self.groups.get_mut(&hello.group)?;
         if group.of_kind(Kind::Sentinel).count() >= MEMBERS_MAX {
             return None;
@@ -122,7 +122,7 @@ impl Machine {
         Some(new)
     }
 
-    /// A sentinel is found elsewhere: in all groups that know it.
+    /// Updates a sentinel's address in all groups that know it.
     fn relocate(&mut self, id: &str, hello: &Hello) {
         let (host, port) = (&hello.sentinel.host, hello.sentinel.port);
         for group in self.groups.values_mut() {
@@ -150,7 +150,7 @@ impl Machine {
 
 impl Group {
     /// Adopts a configuration with a higher config epoch.
-    fn follow_news(&mut self, cx: &mut Context, from: InstanceId, to: &Address, epoch: Epoch) {
+    fn adopt_config(&mut self, cx: &mut Context, from: InstanceId, to: &Address, epoch: Epoch) {
         self.config_epoch = epoch;
         cx.save_config();
         let named = self.of_kind(Kind::Replica).find(|it| it.address.is_spelled_like(to));
@@ -179,11 +179,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hello_has_eight_fields_that_make_sense() {
+    fn hello_needs_eight_valid_fields() {
         let id = "0e6396c7d6514c2af93504905764e8891d8f69a8";
         let read = |text: &str| Hello::read(text.as_bytes());
         let hello = read(&format!("127.0.0.1,26379,{id},1,mymaster,10.0.0.1,6379,3"));
-        let hello = hello.expect("as sentinels say it");
+        let hello = hello.expect("a valid hello");
         assert_eq!((hello.epoch, hello.config_epoch), (Epoch(1), Epoch(3)));
         assert_eq!(hello.primary, Address::new("10.0.0.1", 6379));
         for wrong in [

@@ -1,10 +1,10 @@
-//! What an instance says about itself in INFO.
+//! The parser for a monitored server's INFO reply.
 
 use super::address::{Address, is_valid_host};
 use super::group::MEMBERS_MAX;
 use crate::base::{Millis, ReplId};
 
-/// The part that an instance plays.
+/// The role that a server reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Primary,
@@ -12,7 +12,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    /// As it is called in INFO and in events.
+    /// The role's name in INFO and in events.
     pub fn text(self) -> &'static str {
         match self {
             Role::Primary => "master",
@@ -50,22 +50,23 @@ impl Dataset {
     }
 }
 
-/// What could be read. What is missing is as it would be on a primary without replicas.
+/// The fields of INFO that a sentinel uses. A missing field has the value for a primary without
+/// replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Info {
     pub run_id: Option<String>,
     pub role: Option<Role>,
-    /// The replicas that a primary has.
+    /// The replicas that the server lists.
     pub replicas: Vec<Address>,
     primary_host: Option<String>,
     primary_port: Option<u16>,
-    pub is_in_step: Option<bool>,
+    pub is_link_up: Option<bool>,
     pub link_down_for: Millis,
     pub priority: Option<u32>,
     pub offset: Option<u64>,
     pub is_announced: Option<bool>,
-    /// It may promise that no failover loses an answered write.
-    pub promises: bool,
+    /// INFO has `shard_promise`: the durability guarantee is configured or on.
+    pub has_guarantee: bool,
     pub dataset: Dataset,
 }
 
@@ -77,12 +78,12 @@ impl Info {
             replicas: Vec::new(),
             primary_host: None,
             primary_port: None,
-            is_in_step: None,
+            is_link_up: None,
             link_down_for: Millis::ZERO,
             priority: None,
             offset: None,
             is_announced: None,
-            promises: false,
+            has_guarantee: false,
             dataset: Dataset::default(),
         };
         for line in text.split(|byte| *byte == b'\n') {
@@ -105,13 +106,13 @@ impl Info {
             }
             "master_host" if is_valid_host(value) => self.primary_host = Some(value.to_owned()),
             "master_port" => self.primary_port = value.parse().ok(),
-            "master_link_status" => self.is_in_step = Some(value == "up"),
+            "master_link_status" => self.is_link_up = Some(value == "up"),
             "master_link_down_since_seconds" => {
                 self.link_down_for = Millis(value.parse::<u64>().unwrap_or(0).saturating_mul(1000));
             }
             "slave_priority" => self.priority = value.parse().ok(),
             "slave_repl_offset" => self.offset = value.parse().ok(),
-            "shard_promise" => self.promises = true,
+            "shard_promise" => self.has_guarantee = true,
             "replica_announced" => self.is_announced = Some(value != "0"),
             "master_replid" => self.dataset.replid = replid(value),
             "master_replid2" => self.dataset.replid2 = replid(value),
@@ -129,7 +130,7 @@ impl Info {
         }
     }
 
-    /// Whom a replica follows.
+    /// The primary that a replica reports.
     pub fn primary(&self) -> Option<Address> {
         Some(Address::new(self.primary_host.clone()?, self.primary_port?))
     }
@@ -146,7 +147,7 @@ fn replid(value: &str) -> Option<ReplId> {
     value.parse().ok().filter(|_| value.bytes().any(|byte| byte != b'0'))
 }
 
-/// `ip=…,port=…,…`, or `ip,port,state` as old servers have it.
+/// Parses a replica's line: `ip=…,port=…,…`, or `ip,port,state` from old servers.
 fn replica(value: &str) -> Option<Address> {
     let field = |name: &str| value.split(',').find_map(|part| part.strip_prefix(name));
     let (host, port) = match field("ip=") {
@@ -183,7 +184,7 @@ mod tests {
               replica_announced:0\n",
         );
         assert_eq!(info.primary(), Some(Address::new("::1", 6379)));
-        assert_eq!((info.is_in_step, info.link_down_for), (Some(false), Millis(7000)));
+        assert_eq!((info.is_link_up, info.link_down_for), (Some(false), Millis(7000)));
         assert_eq!((info.priority, info.offset), (Some(25), Some(99)));
         assert_eq!(info.is_announced, Some(false));
         let nonsense = Info::read(b"role:king\nmaster_port:99999\nslave_priority:-1\n\xff:\n:\n");

@@ -1,4 +1,4 @@
-//! One process that a group knows: its primary, a replica or another sentinel.
+//! A monitored instance: a group's primary, one of its replicas, or another sentinel.
 
 use bytes::Bytes;
 
@@ -7,10 +7,10 @@ use super::agreement::View;
 use super::exchange::ConnectionId;
 use super::info::{Dataset, Role};
 use super::links::LinkId;
-use super::words::Member;
+use super::shard_votes::Member;
 use crate::base::{Epoch, Millis};
 
-/// How the latest INFO is kept for SENTINEL INFO-CACHE.
+/// Maximum number of bytes of an INFO reply that are kept for SENTINEL INFO-CACHE.
 const INFO_KEPT_MAX: usize = 64 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// As events and flags call it.
+    /// The kind's name in events and flags.
     pub fn text(self) -> &'static str {
         match self {
             Kind::Primary => "master",
@@ -43,19 +43,19 @@ impl Kind {
     }
 }
 
-/// How far a replica is with following the new primary.
+/// The progress of pointing a replica to the new primary during a failover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Move {
+pub(super) enum Reconf {
     #[default]
     None,
-    /// It was told to, then.
-    Told(Millis),
-    /// It says that it does, and is not in step yet.
-    Begun,
+    /// REPLICAOF was sent at this time.
+    Sent(Millis),
+    /// The replica reports the new primary, but its link is not up yet.
+    InProgress,
     Done,
 }
 
-/// What a server last said about itself.
+/// The state from a server's latest INFO reply.
 #[derive(Clone, Debug)]
 pub(super) struct Report {
     pub at: Option<Millis>,
@@ -64,17 +64,17 @@ pub(super) struct Report {
     pub dataset: Dataset,
     pub text: Bytes,
     pub role: Role,
-    /// Since when it says so.
+    /// Since when the server has reported that role.
     pub role_since: Millis,
-    /// Whom a replica follows, and since when that is so.
+    /// The primary that a replica reports. `primary_since` is when that last changed.
     pub primary: Option<Address>,
     pub primary_since: Millis,
-    pub is_in_step: bool,
+    pub is_link_up: bool,
     pub link_down_for: Millis,
     pub priority: u32,
     pub offset: u64,
     pub is_announced: bool,
-    pub promises: bool,
+    pub has_guarantee: bool,
 }
 
 impl Report {
@@ -88,32 +88,32 @@ impl Report {
             role_since: now,
             primary: None,
             primary_since: now,
-            is_in_step: false,
+            is_link_up: false,
             link_down_for: Millis::ZERO,
             priority: 100,
             offset: 0,
             is_announced: true,
-            promises: false,
+            has_guarantee: false,
         }
     }
 
-    /// Keeps the text, its beginning if it is long.
+    /// Caches the INFO text, truncated if it is long.
     pub fn keep(&mut self, text: &Bytes) {
         self.text = Bytes::copy_from_slice(&text[..text.len().min(INFO_KEPT_MAX)]);
     }
 }
 
-/// What another sentinel last said about the group's primary.
+/// Another sentinel's latest reply to IS-MASTER-DOWN-BY-ADDR about the group's primary.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Opinion {
+pub(super) struct DownReport {
     pub at: Option<Millis>,
     pub is_down: bool,
-    /// Whom it voted for, and when.
+    /// The candidate of its latest vote. `leader_epoch` is that vote's epoch.
     pub leader: Option<String>,
     pub leader_epoch: Epoch,
     /// The latest epoch for which it has answered this sentinel's vote request.
     pub answered_election: Epoch,
-    /// The connection on which a question is pending.
+    /// The connection on which a request is pending.
     pub pending_on: Option<ConnectionId>,
 }
 
@@ -124,25 +124,26 @@ pub(super) struct Instance {
     pub address: Address,
     pub run_id: Option<String>,
     pub link: LinkId,
-    /// This sentinel holds it for down.
+    /// Since when the instance has been SDOWN.
     pub down_since: Option<Millis>,
-    /// When it last went down, be it back or not.
+    /// When the instance last became SDOWN, even if it has recovered since.
     pub went_down: Option<Millis>,
-    /// When it was last told who this sentinel is.
-    pub greeted: Option<Millis>,
-    /// A script that keeps it busy was told to end, once in this time of being down.
+    /// When this sentinel last sent it a hello.
+    pub hello_sent_at: Option<Millis>,
+    /// SCRIPT KILL has been sent during the current SDOWN period.
     pub script_killed: bool,
-    /// It came back as another process, then: what it had may be gone.
+    /// When the primary was seen with a new run ID. It may have lost its data.
     pub rebooted: Option<Millis>,
-    /// This sentinel has put another primary in its place.
+    /// This server was the primary until this sentinel's failover replaced it.
     pub is_replaced: bool,
-    pub moving: Move,
+    pub reconf: Reconf,
     pub report: Report,
-    pub opinion: Opinion,
-    /// Of a server that may promise something, and when it was last looked after.
+    pub down_report: DownReport,
+    /// The server's status as a shard member, if it is one. `polled_at` is the time of the last
+    /// poll.
     pub member: Option<Member>,
-    pub visited: Option<Millis>,
-    /// The latest hello of a sentinel.
+    pub polled_at: Option<Millis>,
+    /// When the latest hello from this sentinel arrived.
     pub heard: Millis,
     /// The configuration in that hello.
     pub view: Option<View>,
@@ -170,15 +171,15 @@ impl Instance {
             link,
             down_since: None,
             went_down: None,
-            greeted: None,
+            hello_sent_at: None,
             script_killed: false,
             rebooted: None,
             is_replaced: false,
-            moving: Move::None,
+            reconf: Reconf::None,
             report: Report::new(kind.role().unwrap_or(Role::Primary), now),
-            opinion: Opinion::default(),
+            down_report: DownReport::default(),
             member: None,
-            visited: None,
+            polled_at: None,
             heard: now,
             view: None,
             is_claimed: false,
@@ -191,16 +192,16 @@ impl Instance {
         self.down_since.is_some()
     }
 
-    /// Plays another part in its group from now on.
+    /// Changes the instance's kind, after a failover.
     pub fn becomes(&mut self, kind: Kind, now: Millis) {
         self.kind = kind;
-        self.moving = Move::None;
+        self.reconf = Reconf::None;
         self.rebooted = None;
         self.down_since = None;
         self.script_killed = false;
         self.is_refusal_logged = false;
         self.is_unproven &= kind == Kind::Replica;
-        let role = kind.role().expect("a server's");
+        let role = kind.role().expect("only servers change their kind");
         if std::mem::replace(&mut self.report.role, role) != role {
             self.report.connection = None; // the role is assumed until the next INFO
         }

@@ -1,7 +1,7 @@
-//! Connections to instances: what was asked on them, and how long they have been silent.
+//! Links to instances: their connections, pending replies and ping times.
 //!
-//! A link is what a sentinel has to one process: a connection for commands and, to a server, one
-//! that hears messages. Groups that know the same other sentinel share its link.
+//! A link leads to one process. It has a connection for commands and, if the process is a server, a
+//! pub/sub connection. Groups that know the same other sentinel share the link to it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,41 +10,41 @@ use super::instance::InstanceId;
 use super::timing::Timing;
 use crate::base::{Epoch, Millis};
 
-/// Questions without an answer on one connection, for each group that uses it.
-const QUESTIONS_MAX: usize = 100;
+/// Maximum number of pending replies on one connection, for each group that uses it.
+const PENDING_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LinkId(pub u64);
 
-/// What the next answer is about: answers are told apart by their order.
+/// The kind of a pending reply. Replies are matched to commands by their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum ReplyKind {
     Ping,
     Info,
-    /// Whether the primary of that group is down, and who leads its failover.
-    Opinion {
+    /// IS-MASTER-DOWN-BY-ADDR: whether the group's primary is down, and the sentinel's vote.
+    DownReport {
         group: String,
-        /// The primary in question: the reply may arrive after the group has got another.
+        /// The primary that was asked about. The group may have another one when the reply arrives.
         primary: InstanceId,
         /// The epoch of the vote that was requested, if any.
         election: Option<Epoch>,
     },
-    /// The id of the sentinel at the other end.
+    /// SENTINEL MYID: the ID of the sentinel at the other end.
     Identity,
-    /// What a server has to say as a member of its group.
-    Errand,
-    /// Whether another sentinel asks members whom they let lead.
-    Manners,
-    /// Nobody reads the answer.
+    /// `REPLCONF shard-errand`: a server's status as a shard member.
+    MemberStatus,
+    /// `INFO sentinel`: whether another sentinel requires shard votes for a promotion.
+    Capabilities,
+    /// The reply is ignored.
     Other,
 }
 
-/// Who a link leads to.
+/// The process at the other end of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     /// A primary or a replica of that group.
     Node { group: String },
-    /// The sentinel with that id, in all groups.
+    /// The sentinel with that ID, shared by all groups.
     Sentinel { id: String },
 }
 
@@ -59,45 +59,45 @@ pub(super) struct Connection {
     pub id: ConnectionId,
     pub is_open: bool,
     begun: Millis,
-    /// When something last came.
+    /// When something was last received.
     pub heard: Millis,
-    asked: VecDeque<Question>,
+    pending: VecDeque<ReplyKind>,
 }
 
 impl Connection {
     fn new(id: ConnectionId, now: Millis) -> Connection {
-        Connection { id, is_open: false, begun: now, heard: now, asked: VecDeque::new() }
+        Connection { id, is_open: false, begun: now, heard: now, pending: VecDeque::new() }
     }
 
-    /// Takes the question that an answer which has come now is for.
-    pub fn answered(&mut self, now: Millis) -> Option<Question> {
+    /// Records that a reply has arrived, and returns its kind.
+    pub fn answered(&mut self, now: Millis) -> Option<ReplyKind> {
         self.heard = now;
-        self.asked.pop_front()
+        self.pending.pop_front()
     }
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Link {
     pub owner: Owner,
-    /// How many instances it serves: the same sentinel is one in each group.
+    /// The number of instances that share the link. Another sentinel is an instance in each group.
     pub users: usize,
     pub commands: Option<Connection>,
     pub messages: Option<Connection>,
-    /// This end's address, which is where others find this sentinel.
+    /// The local IP address, at which other sentinels can reach this one.
     pub local_ip: String,
     /// The host that was last dialled, and the address at which it answered.
     pub host: String,
     pub peer_ip: String,
     /// A ping has been answered, and the latest was not refused for lack of a valid login.
     pub is_accepted: bool,
-    /// Of another sentinel: it promotes nobody whom the group's members do not let lead.
-    pub asks_members: Option<bool>,
+    /// For another sentinel: whether it promotes a replica only after that has won the shard votes.
+    pub requires_shard_votes: Option<bool>,
     /// The latest attempt to connect.
     tried: Option<Millis>,
-    /// The first ping without an answer, or when the connection was lost.
+    /// When the oldest unanswered ping was sent, or the connection was lost.
     pub unanswered: Option<Millis>,
     pinged: Option<Millis>,
-    /// The latest answer to a ping, and the latest that says all is well.
+    /// The time of the latest reply to a ping. `available` is that of the latest valid reply.
     pub answered: Millis,
     pub available: Millis,
 }
@@ -113,7 +113,7 @@ impl Link {
             host: String::new(),
             peer_ip: String::new(),
             is_accepted: false,
-            asks_members: None,
+            requires_shard_votes: None,
             tried: None,
             unanswered: None,
             pinged: None,
@@ -144,23 +144,23 @@ impl Link {
         self.commands.as_ref().is_some_and(|connection| connection.is_open)
     }
 
-    /// Whether it takes several commands that belong together.
+    /// Whether the connection can take all the commands of one reconfiguration.
     pub fn has_room(&self) -> bool {
         const TOGETHER: usize = 10;
-        self.is_open() && self.questions() + TOGETHER <= QUESTIONS_MAX
+        self.is_open() && self.pending_replies() + TOGETHER <= PENDING_MAX
     }
 
-    pub fn questions(&self) -> usize {
-        self.commands.as_ref().map_or(0, |connection| connection.asked.len())
+    pub fn pending_replies(&self) -> usize {
+        self.commands.as_ref().map_or(0, |connection| connection.pending.len())
     }
 
-    /// Whether an answer to such a question is still to come.
-    pub fn is_asked(&self, question: &Question) -> bool {
+    /// Whether a reply of this kind is pending.
+    pub fn is_asked(&self, reply_kind: &ReplyKind) -> bool {
         let commands = self.commands.as_ref();
-        commands.is_some_and(|connection| connection.asked.contains(question))
+        commands.is_some_and(|connection| connection.pending.contains(reply_kind))
     }
 
-    /// How long nothing has said that all is well although something should have.
+    /// How long a valid reply to a ping has been outstanding.
     pub fn silence(&self, now: Millis) -> Millis {
         match self.unanswered {
             Some(since) => now.since(since),
@@ -169,10 +169,10 @@ impl Link {
         }
     }
 
-    /// The process answered a ping; whether it is well.
-    pub fn ponged(&mut self, now: Millis, is_well: bool) {
+    /// Records a reply to a ping. `is_valid` says whether it shows the instance as available.
+    pub fn on_ping_reply(&mut self, now: Millis, is_valid: bool) {
         self.answered = now;
-        if is_well {
+        if is_valid {
             self.available = now;
             self.unanswered = None;
         }
@@ -184,12 +184,12 @@ impl Link {
             && self.pinged.is_none_or(|pinged| now.since(pinged) > Millis(period.0 / 2))
     }
 
-    /// Whether it may be tried to connect.
+    /// Whether enough time has passed since the last attempt to connect.
     pub fn may_connect(&self, now: Millis, timing: &Timing) -> bool {
         self.tried.is_none_or(|tried| now.since(tried) >= timing.ping_period)
     }
 
-    /// Which of its connections are open and look dead.
+    /// The connections that have been silent for so long that they should be reopened.
     pub fn dead(&self, now: Millis, down_after: Millis, timing: &Timing) -> Vec<ConnectionId> {
         let half = Millis(down_after.0 / 2);
         let is_old = |connection: &&Connection| {
@@ -198,9 +198,9 @@ impl Link {
         let is_silent = self.unanswered.is_some_and(|since| now.since(since) > half)
             && now.since(self.answered) > half;
         let commands = self.commands.as_ref().filter(is_old).filter(|_| is_silent);
-        let patience = Millis(timing.publish_period.0.saturating_mul(3));
+        let timeout = Millis(timing.publish_period.0.saturating_mul(3));
         let messages = self.messages.as_ref().filter(is_old);
-        let messages = messages.filter(|connection| now.since(connection.heard) > patience);
+        let messages = messages.filter(|connection| now.since(connection.heard) > timeout);
         commands.into_iter().chain(messages).map(|connection| connection.id).collect()
     }
 }
@@ -210,7 +210,7 @@ impl Link {
 pub(super) struct Links {
     links: BTreeMap<LinkId, Link>,
     by_connection: BTreeMap<ConnectionId, (LinkId, Channel)>,
-    /// The links to other sentinels, by their ids.
+    /// The links to other sentinels, by sentinel ID.
     sentinels: BTreeMap<String, LinkId>,
     next: u64,
 }
@@ -234,20 +234,21 @@ impl Links {
         id
     }
 
-    /// The link that an instance has.
+    /// An instance's link.
     pub fn get(&self, id: LinkId) -> &Link {
-        self.links.get(&id).expect("an instance has its link for life")
+        self.links.get(&id).expect("a link outlives its instances")
     }
 
     pub fn get_mut(&mut self, id: LinkId) -> &mut Link {
-        self.links.get_mut(&id).expect("an instance has its link for life")
+        self.links.get_mut(&id).expect("a link outlives its instances")
     }
 
     pub fn find(&self, connection: ConnectionId) -> Option<(LinkId, Channel)> {
         self.by_connection.get(&connection).copied()
     }
 
-    /// An instance no longer uses it. Returns the connections to close.
+    /// Removes a user from a link, and the link with its last user. Returns the connections to
+    /// close.
     pub fn release(&mut self, id: LinkId) -> Vec<ConnectionId> {
         let link = self.get_mut(id);
         link.users -= 1;
@@ -261,7 +262,7 @@ impl Links {
         closed
     }
 
-    /// Forgets the connections of a link, which are to be closed.
+    /// Removes a link's connections, and returns them for the caller to close.
     pub fn disconnect(&mut self, id: LinkId) -> Vec<ConnectionId> {
         let link = self.get_mut(id);
         let open = [link.commands.as_ref(), link.messages.as_ref()];
@@ -273,9 +274,9 @@ impl Links {
         open
     }
 
-    /// Names the connections that a link lacks and that are to be opened now.
+    /// Creates the connections that a link lacks, and returns them for the caller to open.
     pub fn connect(&mut self, id: LinkId, host: &str, now: Millis) -> Vec<ConnectionId> {
-        let link = self.links.get_mut(&id).expect("an instance has its link for life");
+        let link = self.links.get_mut(&id).expect("a link outlives its instances");
         let mut missing = Vec::new();
         if link.commands.is_none() {
             missing.push(Channel::Commands);
@@ -303,7 +304,7 @@ impl Links {
         opened
     }
 
-    /// A connection is gone. With it went what was asked on it.
+    /// Removes a closed connection, together with its pending replies.
     pub fn lost(&mut self, connection: ConnectionId, now: Option<Millis>) {
         let Some((id, channel)) = self.by_connection.remove(&connection) else { return };
         let Some(link) = self.links.get_mut(&id) else { return };
@@ -319,18 +320,19 @@ impl Links {
         }
     }
 
-    /// Notes a question; the connection that it goes to, unless there is none or it has too many.
-    pub fn ask(&mut self, id: LinkId, question: Question, now: Millis) -> Option<ConnectionId> {
+    /// Registers a pending reply. Returns the connection on which to send the command, unless none
+    /// is open or it has too many pending replies.
+    pub fn ask(&mut self, id: LinkId, reply_kind: ReplyKind, now: Millis) -> Option<ConnectionId> {
         let link = self.links.get_mut(&id)?;
         let connection = link.commands.as_mut().filter(|connection| connection.is_open)?;
-        if connection.asked.len() >= QUESTIONS_MAX * link.users {
+        if connection.pending.len() >= PENDING_MAX * link.users {
             return None;
         }
-        if question == Question::Ping {
+        if reply_kind == ReplyKind::Ping {
             link.pinged = Some(now);
             link.unanswered.get_or_insert(now);
         }
-        connection.asked.push_back(question);
+        connection.pending.push_back(reply_kind);
         Some(connection.id)
     }
 }

@@ -1,6 +1,6 @@
-//! A sentinel without sockets, clock or disk.
+//! The sentinel state machine, without sockets, clock or disk.
 //!
-//! # How a shell drives it
+//! # Driving the machine
 //!
 //! ```text
 //! machine = Machine::load(the lines of the file that begin with `sentinel`, …)
@@ -11,18 +11,19 @@
 //! }
 //! ```
 //!
-//! - Actions are performed in order, and a `Persist` is on the disk before the next one starts: no
-//!   vote leaves before it is remembered. If it fails, the actions after it go through
-//!   [`Machine::not_saved`], which changes what relied on it.
-//! - Every `Connect` is answered by one `Connected` or `Closed`, within seconds. A connection that
-//!   ended, whoever ended it, may be reported by `Closed` more than once.
-//! - Answers on a connection come in the order of what was sent on it.
-//! - `now` is one clock for all calls. If it jumps, or nobody called for long, nothing is judged
-//!   for a while ("tilt"): what was heard before may no longer be so.
+//! - The driver performs actions in order, and completes a `Persist` before it starts the next
+//!   action, so that no vote is sent before it is saved. If the save fails, the driver passes the
+//!   remaining actions through [`Machine::not_saved`], which replaces those that depend on it.
+//! - The driver answers every `Connect` with one `Connected` or `Closed`, within seconds. It may
+//!   report `Closed` more than once for a connection, whichever side closed it.
+//! - Replies on a connection arrive in the order of the commands.
+//! - `now` comes from the same clock in all calls. If that clock jumps, or no call is made for a
+//!   long time, the sentinel enters TILT mode. It then makes no decisions for a while, because its
+//!   information may be stale.
 //!
 //! # Invariants
-//! - One vote for each group and epoch, and no epoch goes back, over restarts as well.
-//! - A primary is replaced only by who has most votes of an epoch, or by an operator.
+//! - A sentinel votes once for each group and epoch, and no epoch decreases, even across restarts.
+//! - Only the winner of an epoch's election, or an operator, starts replacing a primary.
 //! - A group's primary changes only for a higher config epoch or an operator's command.
 //! - No server is reconfigured on the strength of its address alone.
 
@@ -30,15 +31,15 @@ use std::collections::BTreeMap;
 
 use super::conf::SentinelId;
 use super::context::{Context, hello_of};
-use super::down::is_well;
+use super::down::is_valid_ping_reply;
 use super::event::Level;
 use super::exchange::{Action, Asker, ConnectionId, Input, Request};
 use super::group::Group;
-use super::links::{Channel, LinkId, Owner, Question};
+use super::links::{Channel, LinkId, Owner, ReplyKind};
 use crate::base::{Epoch, Millis};
 use crate::resp::Value;
 
-/// The clock is looked at 10 to 19 times a second, at random, so that sentinels do not act in step.
+/// The machine ticks 10 to 19 times a second, at random, so that sentinels do not act in lockstep.
 const TICKS_PER_SECOND: (u64, u64) = (10, 10);
 
 /// One tick handles every busy group, and about this many of the others in turn. Each group is
@@ -50,18 +51,18 @@ const STALL_MIN: Millis = Millis(300);
 /// When a tick overruns its period by this much, inputs get as much time before the next one.
 const OVERRUN_MIN: Millis = Millis(20);
 
-/// How often a save that failed is tried again.
+/// The interval at which a failed save is retried.
 const SAVE_AGAIN: Millis = Millis::from_secs(1);
 
-/// What INFO of a sentinel says that promotes nobody whom the members of a group do not let lead.
-pub(super) const MANNERS: &str = "sentinel_asks_members:1";
+/// The INFO line by which a sentinel announces that it requires shard votes for a promotion.
+pub(super) const SHARD_VOTES_FIELD: &str = "sentinel_asks_members:1";
 
-/// See the head of this file.
+/// The state of one sentinel, with all the groups that it monitors.
 #[derive(Clone, Debug)]
 pub struct Machine {
     pub(super) cx: Context,
     pub(super) groups: BTreeMap<String, Group>,
-    /// What the clock said last.
+    /// The driver's time at the latest step.
     clock: Millis,
     went_back: bool,
     last_tick: Millis,
@@ -73,7 +74,7 @@ pub struct Machine {
     stall_until: Millis,
     /// When a failed save is tried again.
     save_again: Millis,
-    /// Requests that wait for what a name means.
+    /// Requests that are waiting for a name lookup.
     pub(super) waiting: Vec<(String, Asker, Request)>,
 }
 
@@ -95,7 +96,7 @@ impl Machine {
         }
     }
 
-    /// Takes one input and appends what is to be done about it.
+    /// Handles one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
         self.went_back |= now < self.clock;
         self.cx.now = self.cx.now + now.since(self.clock);
@@ -109,15 +110,15 @@ impl Machine {
             Input::Closed { connection } => self.closed(connection),
             Input::Received { connection, reply } => self.received(connection, &reply),
             Input::Resolved { name, ips } => self.resolved(&name, ips),
-            Input::Asked { by, request } => self.asked(by, request),
+            Input::Asked { by, request } => self.on_request(by, request),
             Input::ScriptStarted { job, pid } => {
-                let told = self.cx.scripts.started(job, pid);
-                self.tell_of_scripts(told.into_iter().collect());
+                let events = self.cx.scripts.started(job, pid);
+                self.emit_script_events(events.into_iter().collect());
             }
             Input::ScriptEnded { job, end } => {
                 let (now, timing) = (self.cx.now, self.cx.timing.clone());
-                let told = self.cx.scripts.ended(job, end, now, &timing);
-                self.tell_of_scripts(told);
+                let events = self.cx.scripts.ended(job, end, now, &timing);
+                self.emit_script_events(events);
             }
         }
         self.finish(out);
@@ -161,11 +162,11 @@ impl Machine {
             }
         }
         let (now, timing) = (self.cx.now, self.cx.timing.clone());
-        let told = self.cx.scripts.tick(now, &timing, &mut self.cx.out);
-        self.tell_of_scripts(told);
+        let events = self.cx.scripts.tick(now, &timing, &mut self.cx.out);
+        self.emit_script_events(events);
     }
 
-    /// Notices that this process slept, or that the clock was set.
+    /// Detects a stall of this process or a clock change, and enters or leaves TILT mode.
     fn watch_clock(&mut self) {
         let now = self.cx.now;
         let gap = now.since(std::mem::replace(&mut self.last_tick, now));
@@ -184,8 +185,8 @@ impl Machine {
         }
     }
 
-    fn tell_of_scripts(&mut self, told: Vec<super::scripts::Told>) {
-        told.into_iter().for_each(|(level, name, text)| self.cx.event(level, name, text));
+    fn emit_script_events(&mut self, events: Vec<super::scripts::ScriptEvent>) {
+        events.into_iter().for_each(|(level, name, text)| self.cx.event(level, name, text));
     }
 
     fn connected(&mut self, connection: ConnectionId, local_ip: String, peer_ip: String) {
@@ -221,7 +222,7 @@ impl Machine {
                 let login = self.login_to_sentinels();
                 let same = |command: &str| command.as_bytes().to_vec();
                 self.cx.introduce(id, connection, channel, login, same);
-                self.cx.ask(id, Question::Manners, &[b"INFO", b"sentinel"]);
+                self.cx.ask(id, ReplyKind::Capabilities, &[b"INFO", b"sentinel"]);
             }
         }
     }
@@ -238,7 +239,8 @@ impl Machine {
         cx.links.lost(connection, Some(cx.now));
     }
 
-    /// The credentials set for that, or else this sentinel's own password.
+    /// The AUTH command for other sentinels: with `sentinel-user` and `sentinel-pass` if set, and
+    /// otherwise with this sentinel's own password.
     fn login_to_sentinels(&self) -> Option<Vec<Vec<u8>>> {
         let globals = &self.cx.globals;
         let own = self.cx.environment.own_password.as_deref().unwrap_or_default();
@@ -246,7 +248,7 @@ impl Machine {
             false => (&*globals.sentinel_user, &*globals.sentinel_pass),
             true => (&[][..], own),
         };
-        super::cadence::login(b"AUTH".to_vec(), user, password)
+        super::periodic::login(b"AUTH".to_vec(), user, password)
     }
 
     fn received(&mut self, connection: ConnectionId, reply: &Value) {
@@ -259,22 +261,22 @@ impl Machine {
                     messages.heard = now;
                 }
                 if let Some(hello) = hello_of(reply) {
-                    self.hear_on(id, &hello);
+                    self.on_hello_from_server(id, &hello);
                 }
             }
             Channel::Commands => {
-                let question = link.commands.as_mut().and_then(|commands| commands.answered(now));
-                if let Some(question) = question {
-                    self.answered(id, &question, reply);
+                let reply_kind = link.commands.as_mut().and_then(|commands| commands.answered(now));
+                if let Some(reply_kind) = reply_kind {
+                    self.answered(id, &reply_kind, reply);
                 }
             }
         }
     }
 
-    fn ponged(&mut self, id: LinkId, reply: &Value) {
+    fn on_ping_reply(&mut self, id: LinkId, reply: &Value) {
         let cx = &mut self.cx;
         let link = cx.links.get_mut(id);
-        link.ponged(cx.now, is_well(reply));
+        link.on_ping_reply(cx.now, is_valid_ping_reply(reply));
         link.is_accepted = !reply.error().is_some_and(|text| text.starts_with(b"NOAUTH"));
         cx.names.connected(&link.host, &link.peer_ip, cx.now);
         if !link.is_accepted {
@@ -293,25 +295,28 @@ impl Machine {
         }
     }
 
-    fn answered(&mut self, link: LinkId, question: &Question, reply: &Value) {
-        match question {
-            Question::Ping => self.ponged(link, reply),
-            Question::Identity => self.identified(link, reply),
-            // In a mass failure, a ping waits behind one such question for each group.
-            Question::Opinion { .. } if reply.items().is_some() => {
+    fn answered(&mut self, link: LinkId, reply_kind: &ReplyKind, reply: &Value) {
+        match reply_kind {
+            ReplyKind::Ping => self.on_ping_reply(link, reply),
+            ReplyKind::Identity => self.identified(link, reply),
+            // In a mass failure, a ping waits behind one such request for each group, so their
+            // replies count as ping replies.
+            ReplyKind::DownReport { .. } if reply.items().is_some() => {
                 let link = self.cx.links.get_mut(link);
-                link.ponged(self.cx.now, true);
+                link.on_ping_reply(self.cx.now, true);
             }
             _ => {}
         }
-        if *question == Question::Manners
+        if *reply_kind == ReplyKind::Capabilities
             && let Value::Bulk(text) | Value::Verbatim { text, .. } = reply
         {
-            let asks = text.windows(MANNERS.len()).any(|words| words == MANNERS.as_bytes());
-            self.cx.links.get_mut(link).asks_members = Some(asks);
+            let asks = text
+                .windows(SHARD_VOTES_FIELD.len())
+                .any(|window| window == SHARD_VOTES_FIELD.as_bytes());
+            self.cx.links.get_mut(link).requires_shard_votes = Some(asks);
         }
-        let group = match (question, &self.cx.links.get(link).owner) {
-            (Question::Opinion { group, .. }, _) | (_, Owner::Node { group }) => group,
+        let group = match (reply_kind, &self.cx.links.get(link).owner) {
+            (ReplyKind::DownReport { group, .. }, _) | (_, Owner::Node { group }) => group,
             (_, Owner::Sentinel { .. }) => return,
         };
         let Some(group) = self.groups.get_mut(group) else { return };
@@ -319,21 +324,21 @@ impl Machine {
             return;
         };
         let id = member.id;
-        match question {
-            Question::Ping => group.ponged(&mut self.cx, id, reply),
-            Question::Info => {
+        match reply_kind {
+            ReplyKind::Ping => group.on_ping_reply(&mut self.cx, id, reply),
+            ReplyKind::Info => {
                 if let Value::Bulk(text) | Value::Verbatim { text, .. } = reply {
-                    group.informed(&mut self.cx, id, text);
+                    group.on_info(&mut self.cx, id, text);
                 }
             }
-            Question::Opinion { primary, election, .. } => {
-                group.get_mut(id).opinion.pending_on = None;
+            ReplyKind::DownReport { primary, election, .. } => {
+                group.get_mut(id).down_report.pending_on = None;
                 if *primary == group.primary {
-                    group.heard_opinion(&mut self.cx, id, *election, reply);
+                    group.on_down_report(&mut self.cx, id, *election, reply);
                 }
             }
-            Question::Errand => group.heard_member(&mut self.cx, id, reply),
-            Question::Identity | Question::Manners | Question::Other => {}
+            ReplyKind::MemberStatus => group.on_member_reply(&mut self.cx, id, reply),
+            ReplyKind::Identity | ReplyKind::Capabilities | ReplyKind::Other => {}
         }
     }
 
@@ -348,7 +353,7 @@ impl Machine {
         }
     }
 
-    /// Saves what changed, before anybody hears of it.
+    /// Emits the step's actions, preceded by a save if one is due.
     fn finish(&mut self, out: &mut Vec<Action>) {
         let is_due = match self.cx.is_unsaved {
             true => self.cx.now >= self.save_again,
@@ -367,8 +372,9 @@ impl Machine {
         }
     }
 
-    /// The latest `Persist` failed: returns what is to be done of the actions after it. Until a
-    /// save succeeds, nothing is said that a restart could forget.
+    /// Handles the failure of the latest `Persist`, and returns the actions to perform instead of
+    /// `rest`. Until a save succeeds, the sentinel sends nothing that a restart would make it
+    /// forget.
     #[must_use]
     pub fn not_saved(&mut self, rest: Vec<Action>) -> Vec<Action> {
         self.cx.is_unsaved = true;
@@ -377,10 +383,10 @@ impl Machine {
     }
 }
 
-/// What is done instead of an action while the disk does not have what it relies on.
+/// The replacement for an action while the state that it depends on is not saved.
 fn without_save(action: Action) -> Action {
     match action {
-        // Answers are told apart by their order, so something has to be asked.
+        // Replies are matched by their order, so some command has to be sent.
         Action::Send { connection, relies_on_save: true, .. } => {
             let command = vec![b"PING".to_vec()];
             Action::Send { connection, command, relies_on_save: false }

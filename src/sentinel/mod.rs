@@ -1,16 +1,19 @@
-//! L4: the sentinel, which watches groups of a primary and its replicas, and replaces a primary
-//! that is gone. Speaks and decides as `redis-sentinel` does, with which it can share a quorum.
+//! L4: the sentinel, which monitors groups of a primary and its replicas, and fails over when a
+//! primary is down. It uses the protocol and rules of `redis-sentinel`, so both kinds can form one
+//! quorum.
 //!
-//! [`machine`] has the whole and its rules; [`exchange`] what goes in and comes out. A group's life
-//! is in `cadence` (what is asked and told all the time), `down`, `election`, `selection`,
-//! `failover` and `repair`; `hello` is how sentinels meet and agree. `identity` and `agreement`
-//! decide whether a server may be reconfigured. `conf` reads and writes what has to survive,
-//! `saves` decides when, and `admin` answers operators and clients.
+//! - [`machine`] is the state machine, and [`exchange`] has its inputs and actions.
+//! - `periodic` sends PING, INFO and hellos, and `hello` handles the hellos of other sentinels.
+//! - `down`, `election`, `selection` and `failover` are the stages of a failover. `shard_votes`
+//!   adds the shard protocol to them.
+//! - `repair` reconfigures misconfigured replicas. `identity` and `agreement` decide whether a
+//!   server may be reconfigured.
+//! - `conf` reads and writes the persistent state, and `saves` decides when to save.
+//! - `admin` implements the commands.
 
 mod address;
 mod admin;
 mod agreement;
-mod cadence;
 pub mod conf;
 mod context;
 mod down;
@@ -26,12 +29,13 @@ mod instance;
 mod links;
 pub mod machine;
 mod options;
+mod periodic;
 mod repair;
 mod saves;
 pub mod scripts;
 mod selection;
+mod shard_votes;
 mod timing;
-mod words;
 
 pub use context::Environment;
 pub use event::{Event, Level};

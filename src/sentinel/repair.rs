@@ -1,25 +1,25 @@
-//! Replicas that are not what they should be: those that a failover waits for, and those that have
-//! gone astray and are brought back.
+//! Reconfiguration of replicas: tracking their progress during a failover, and correcting those
+//! with the wrong role or primary.
 
 use super::address::Address;
-use super::cadence::CLOSER_LOOK;
 use super::context::Context;
 use super::event::Level;
 use super::failover::State;
 use super::group::Group;
 use super::info::Role;
-use super::instance::{Instance, InstanceId, Kind, Move};
+use super::instance::{Instance, InstanceId, Kind, Reconf};
+use super::periodic::FAST_INFO_PERIOD;
 use crate::base::{Epoch, Millis};
 
-/// A server that was a primary is left alone for so many periods of hellos: there may be news that
-/// make it one again.
-const NEWS_PERIODS: u64 = 4;
+/// A replica that reports the primary role is left alone for this many hello periods, because a
+/// newer configuration may arrive that makes it the primary.
+const DEMOTION_DELAY_PERIODS: u64 = 4;
 /// The primary's INFO must be this recent before a server is made its replica.
-const REPORT_AGE_MAX: Millis = Millis(2 * CLOSER_LOOK.0);
+const REPORT_AGE_MAX: Millis = Millis(2 * FAST_INFO_PERIOD.0);
 
 impl Group {
-    /// A replica has just said what it does.
-    pub fn look_at_replica(&mut self, cx: &mut Context, id: InstanceId) {
+    /// Acts on a replica's new INFO.
+    pub fn on_replica_info(&mut self, cx: &mut Context, id: InstanceId) {
         let is_chosen = self.failover.as_ref().is_some_and(|failover| failover.chosen == Some(id));
         let state = self.failover.as_ref().map(|failover| failover.state);
         match self.get(id).report.role {
@@ -30,33 +30,35 @@ impl Group {
             Role::Primary => self.demote(cx, id),
             Role::Replica => {
                 self.get_mut(id).is_replaced = false;
-                self.follow_move(cx, id);
+                self.track_reconf(cx, id);
                 self.redirect(cx, id);
             }
         }
-        self.go_on(cx);
+        self.advance(cx);
     }
 
-    /// A former primary is back: it follows the new one.
+    /// Converts a server that wrongly reports the primary role, such as a former primary, to a
+    /// replica.
     fn demote(&mut self, cx: &mut Context, id: InstanceId) {
-        let news = Millis(cx.timing.publish_period.0.saturating_mul(NEWS_PERIODS));
+        let delay = Millis(cx.timing.publish_period.0.saturating_mul(DEMOTION_DELAY_PERIODS));
         let replica = self.get(id);
-        // Whoever has replaced it knows that there is nothing newer.
+        // The sentinel that replaced this server knows that no newer configuration exists.
         let is_settled = replica.is_replaced
-            || (self.was_up_for(cx, id, news) && cx.now.since(replica.report.role_since) > news);
-        if is_settled && self.lead_home(cx, id) {
+            || (self.was_up_for(cx, id, delay) && cx.now.since(replica.report.role_since) > delay);
+        if is_settled && self.reconfigure(cx, id) {
             self.get_mut(id).is_replaced = false;
             self.tell(cx, Level::Notice, "+convert-to-slave", id);
         }
     }
 
-    /// A replica that follows somebody else for long is told whom to follow.
+    /// Reconfigures a replica that has reported the wrong primary for longer than the failover
+    /// timeout.
     fn redirect(&mut self, cx: &mut Context, id: InstanceId) {
         let replica = self.get(id);
-        let patience = self.options.failover_timeout;
-        let is_settled = self.was_up_for(cx, id, patience)
-            && cx.now.since(replica.report.primary_since) > patience;
-        if self.needs_repair(cx, replica) && is_settled && self.lead_home(cx, id) {
+        let timeout = self.options.failover_timeout;
+        let is_settled = self.was_up_for(cx, id, timeout)
+            && cx.now.since(replica.report.primary_since) > timeout;
+        if self.needs_repair(cx, replica) && is_settled && self.reconfigure(cx, id) {
             self.tell(cx, Level::Notice, "+fix-slave-config", id);
         }
     }
@@ -65,14 +67,14 @@ impl Group {
     pub fn needs_repair(&self, cx: &Context, replica: &Instance) -> bool {
         let report = &replica.report;
         let is_elsewhere = |from: &Address| !cx.names.is_same(from, self.address());
-        let is_astray =
+        let is_misconfigured =
             report.role == Role::Primary || report.primary.as_ref().is_some_and(is_elsewhere);
-        is_astray && replica.is_identified(cx)
+        is_misconfigured && replica.is_identified(cx)
     }
 
     /// Makes a server a replica of the primary, if that is safe. A full sync discards the server's
     /// data, so one sentinel's configuration, which may be stale or wrong, is not reason enough.
-    fn lead_home(&mut self, cx: &mut Context, id: InstanceId) -> bool {
+    fn reconfigure(&mut self, cx: &mut Context, id: InstanceId) -> bool {
         if self.failover.is_some() || !self.is_primary_sane(cx) {
             return false;
         }
@@ -99,7 +101,7 @@ impl Group {
         };
         let was_logged =
             std::mem::replace(&mut self.get_mut(id).is_refusal_logged, refusal.is_some());
-        let Some(reason) = refusal else { return self.tell_to_follow(cx, id, Some(self.primary)) };
+        let Some(reason) = refusal else { return self.send_replicaof(cx, id, Some(self.primary)) };
         if !was_logged {
             self.tell_more(cx, Level::Warning, "-slave-reconf-refused", id, &format!("#{reason}"));
         }
@@ -110,15 +112,15 @@ impl Group {
     fn is_primary_sane(&self, cx: &Context) -> bool {
         let primary = self.primary();
         let report = &primary.report;
-        let is_heard = report.at.is_some_and(|at| cx.now.since(at) < REPORT_AGE_MAX);
-        is_heard && self.is_primary_up(cx)
+        let is_fresh = report.at.is_some_and(|at| cx.now.since(at) < REPORT_AGE_MAX);
+        is_fresh && self.is_primary_up(cx)
     }
 
-    /// The same by the latest report, however old it is.
+    /// Whether the primary serves as one according to its latest INFO, however old that is.
     pub fn is_primary_up(&self, cx: &Context) -> bool {
         let primary = self.primary();
         let serves = primary.report.role == Role::Primary && !primary.report.dataset.is_loading;
-        serves && primary.is_identified(cx) && !primary.is_down() && self.agreed_down.is_none()
+        serves && primary.is_identified(cx) && !primary.is_down() && self.odown_since.is_none()
     }
 
     fn was_up_for(&self, cx: &Context, id: InstanceId, span: Millis) -> bool {
@@ -126,21 +128,21 @@ impl Group {
         !member.is_down() && member.went_down.is_none_or(|at| cx.now.since(at) > span)
     }
 
-    /// How far a replica is that was told to follow the new primary.
-    fn follow_move(&mut self, cx: &mut Context, id: InstanceId) {
+    /// Updates the progress of a replica that was pointed to the new primary.
+    fn track_reconf(&mut self, cx: &mut Context, id: InstanceId) {
         let Some(promoted) = self.failover.as_ref().and_then(|failover| failover.promoted()) else {
             return;
         };
         let replica = self.get(id);
-        let (moving, is_in_step) = (replica.moving, replica.report.is_in_step);
+        let (reconf, is_link_up) = (replica.reconf, replica.report.is_link_up);
         let follows = replica.report.primary.as_ref();
         let is_there = follows.is_some_and(|to| cx.names.is_same(to, &self.get(promoted).address));
-        if matches!(moving, Move::Told(_)) && is_there {
-            self.get_mut(id).moving = Move::Begun;
+        if matches!(reconf, Reconf::Sent(_)) && is_there {
+            self.get_mut(id).reconf = Reconf::InProgress;
             self.tell(cx, Level::Notice, "+slave-reconf-inprog", id);
         }
-        if self.get(id).moving == Move::Begun && is_in_step {
-            self.get_mut(id).moving = Move::Done;
+        if self.get(id).reconf == Reconf::InProgress && is_link_up {
+            self.get_mut(id).reconf = Reconf::Done;
             self.tell(cx, Level::Notice, "+slave-reconf-done", id);
         }
     }

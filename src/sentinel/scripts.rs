@@ -1,5 +1,5 @@
-//! The programs that operators have run on events: one after the other, few at once, never for
-//! long.
+//! The queue of notification and client-reconfig scripts. Scripts start in order, with limits on
+//! their concurrency and run time.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ pub struct JobId(pub u64);
 pub enum ScriptEnd {
     Code(i32),
     Signal(i32),
-    /// It could not be started.
+    /// The script could not be started.
     Failed,
 }
 
@@ -28,12 +28,12 @@ pub enum ScriptEnd {
 pub(super) struct Job {
     id: JobId,
     pub words: Vec<String>,
-    /// When it was started, or is to be.
+    /// When the script was started, or is due to start.
     pub at: Millis,
     pub is_running: bool,
     is_killed: bool,
     pub pid: u32,
-    /// How often it was started.
+    /// How often the script has been started.
     pub runs: u32,
 }
 
@@ -43,11 +43,12 @@ pub(super) struct Scripts {
     next: u64,
 }
 
-/// What an event about a script says: its level, name and text.
-pub(super) type Told = (Level, &'static str, String);
+/// An event about a script: its level, name and text.
+pub(super) type ScriptEvent = (Level, &'static str, String);
 
 impl Scripts {
-    /// Has a program run with its arguments. When too many wait, the oldest is given up.
+    /// Queues a program with its arguments. If the queue is full, the oldest waiting job is
+    /// dropped.
     pub fn schedule(&mut self, words: Vec<String>, now: Millis) {
         if self.jobs.len() >= QUEUE_MAX
             && let Some(oldest) = self.jobs.iter().position(|job| !job.is_running)
@@ -64,9 +65,14 @@ impl Scripts {
         self.jobs.iter().filter(|job| job.is_running).count()
     }
 
-    /// Starts what is due, and ends what takes too long.
-    pub fn tick(&mut self, now: Millis, timing: &Timing, out: &mut Vec<Action>) -> Vec<Told> {
-        let mut told = Vec::new();
+    /// Starts the scripts that are due, and kills those that have run too long.
+    pub fn tick(
+        &mut self,
+        now: Millis,
+        timing: &Timing,
+        out: &mut Vec<Action>,
+    ) -> Vec<ScriptEvent> {
+        let mut events = Vec::new();
         let mut free = RUNNING_MAX.saturating_sub(self.running());
         for job in &mut self.jobs {
             if job.is_running {
@@ -74,7 +80,7 @@ impl Scripts {
                     job.is_killed = true;
                     out.push(Action::KillScript { job: job.id });
                     let text = format!("{} {}", job.words[0], job.pid);
-                    told.push((Level::Warning, "-script-timeout", text));
+                    events.push((Level::Warning, "-script-timeout", text));
                 }
             } else if free > 0 && job.at <= now {
                 free -= 1;
@@ -83,17 +89,24 @@ impl Scripts {
                 out.push(Action::RunScript { job: job.id, words: job.words.clone() });
             }
         }
-        told
+        events
     }
 
-    pub fn started(&mut self, id: JobId, pid: u32) -> Option<Told> {
+    pub fn started(&mut self, id: JobId, pid: u32) -> Option<ScriptEvent> {
         let job = self.jobs.iter_mut().find(|job| job.id == id)?;
         job.pid = pid;
         Some((Level::Debug, "+script-child", pid.to_string()))
     }
 
-    /// One that failed in a way that may pass is run again, later each time.
-    pub fn ended(&mut self, id: JobId, end: ScriptEnd, now: Millis, timing: &Timing) -> Vec<Told> {
+    /// Handles the end of a script. After exit code 1 or a signal, it is retried with exponential
+    /// backoff.
+    pub fn ended(
+        &mut self,
+        id: JobId,
+        end: ScriptEnd,
+        now: Millis,
+        timing: &Timing,
+    ) -> Vec<ScriptEvent> {
         let Some(at) = self.jobs.iter().position(|job| job.id == id) else { return Vec::new() };
         let (signal, code) = match end {
             ScriptEnd::Code(code) => (0, code),
@@ -101,20 +114,20 @@ impl Scripts {
             ScriptEnd::Failed => (99, 0),
         };
         let job = &mut self.jobs[at];
-        let mut told =
+        let mut events =
             vec![(Level::Debug, "-script-child", format!("{} {code} {signal}", job.pid))];
-        let may_pass = end == ScriptEnd::Code(1) || matches!(end, ScriptEnd::Signal(_));
-        if may_pass && job.runs < RUNS_MAX {
+        let is_retryable = end == ScriptEnd::Code(1) || matches!(end, ScriptEnd::Signal(_));
+        if is_retryable && job.runs < RUNS_MAX {
             let delay = timing.script_retry_delay.0.saturating_mul(1 << (job.runs - 1));
             (job.is_running, job.pid, job.at) = (false, 0, now + Millis(delay));
-            return told;
+            return events;
         }
         if end != ScriptEnd::Code(0) {
             let text = format!("{} {signal} {code}", job.words[0]);
-            told.push((Level::Warning, "-script-error", text));
+            events.push((Level::Warning, "-script-error", text));
         }
         self.jobs.remove(at);
-        told
+        events
     }
 }
 
@@ -131,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn few_run_at_once_and_the_oldest_makes_room() {
+    fn concurrency_is_limited_and_a_full_queue_drops_the_oldest_job() {
         let (mut scripts, mut out) = (scripts(QUEUE_MAX + 3), Vec::new());
         assert_eq!((scripts.jobs.len(), &*scripts.jobs[0].words[0]), (QUEUE_MAX, "/s3"));
         scripts.tick(Millis(1), &Timing::default(), &mut out);
@@ -142,15 +155,15 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_that_may_pass_is_tried_again_with_growing_patience() {
+    fn retryable_failure_is_retried_with_exponential_backoff() {
         let (timing, mut now) = (Timing::default(), Millis(0));
         let mut scripts = scripts(1);
         for run in 1..=RUNS_MAX {
             let mut out = Vec::new();
             scripts.tick(now, &timing, &mut out);
             let [Action::RunScript { job, .. }] = out[..] else { panic!("run {run}: {out:?}") };
-            let told = scripts.ended(job, ScriptEnd::Code(1), now, &timing);
-            assert_eq!(told.len() == 2, run == RUNS_MAX, "an error in the end");
+            let events = scripts.ended(job, ScriptEnd::Code(1), now, &timing);
+            assert_eq!(events.len() == 2, run == RUNS_MAX, "an error in the end");
             let delay = Millis(30_000 << (run - 1));
             scripts.tick(now + Millis(delay.0 - 1), &timing, &mut out);
             assert_eq!(out.len(), 1, "not yet");
@@ -160,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_too_long_is_ended_once() {
+    fn script_that_runs_too_long_is_killed_once() {
         let (timing, mut out) = (Timing::default(), Vec::new());
         let mut scripts = scripts(1);
         scripts.tick(Millis(0), &timing, &mut out);
@@ -172,8 +185,8 @@ mod tests {
         };
         scripts.ended(job, ScriptEnd::Signal(9), Millis(60_102), &timing);
         assert_eq!(scripts.jobs.len(), 1, "it is tried again");
-        let told = scripts.ended(job, ScriptEnd::Code(2), Millis(60_102), &timing);
-        assert_eq!(told[1].2, "/s0 0 2");
+        let events = scripts.ended(job, ScriptEnd::Code(2), Millis(60_102), &timing);
+        assert_eq!(events[1].2, "/s0 0 2");
         assert!(scripts.jobs.is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Which replica is to be the new primary.
+//! Selection of the replica to promote.
 
 use std::cmp::Reverse;
 
@@ -8,21 +8,21 @@ use super::info::Role;
 use super::instance::{Instance, InstanceId, Kind};
 use crate::base::Millis;
 
-/// What was said within so many periods of INFO, or of pings, still holds.
+/// A replica's INFO, and its reply to a ping, stay valid for this many of their periods.
 const INFO_PERIODS: u64 = 3;
 const PING_PERIODS: u64 = 5;
-/// How long a replica may have been without its primary, as many times the time after which an
-/// instance is held for down. Where answered writes are kept, the servers themselves know who has
-/// too little.
+/// A replica is not promoted if its link has been down for more than this many times
+/// `down-after-milliseconds`. The limit does not apply with the durability guarantee, where the
+/// shard votes exclude replicas that lack data.
 const LINK_DOWN_PERIODS: u64 = 10;
 
 impl Group {
-    /// The best of the replicas that can be promoted: by priority, then by how much data it has.
+    /// The best replica to promote: by priority, then by replication offset.
     pub fn select_replica(&self, cx: &Context) -> Option<InstanceId> {
         self.fit_replicas(cx).first().copied()
     }
 
-    /// Those that can be promoted, the best first.
+    /// The replicas that can be promoted, best first.
     pub fn fit_replicas(&self, cx: &Context) -> Vec<InstanceId> {
         let fit = self.of_kind(Kind::Replica).filter(|replica| self.is_fit(cx, replica));
         let mut fit: Vec<&Instance> = fit.collect();
@@ -69,8 +69,8 @@ impl Group {
             && (self.needs_words || report.link_down_for <= link_down_max)
     }
 
-    /// Since when the primary has been none. One that says that it is a replica is held for down
-    /// only after a while, in which its replicas had nobody to follow.
+    /// Since when the primary has not served as one. A primary that reports the replica role
+    /// becomes SDOWN only after a delay, during which its replicas already had no primary.
     fn primary_gone_since(&self) -> Option<Millis> {
         let primary = self.primary();
         let role_since =
@@ -78,7 +78,7 @@ impl Group {
         primary.down_since.map(|down| role_since.map_or(down, |since| since.min(down)))
     }
 
-    /// Whether a replica could still say how much it has: what it said is old.
+    /// Whether selection should wait, because a reachable replica's INFO is outdated.
     pub fn waits_for_reports(&self, cx: &Context) -> bool {
         self.of_kind(Kind::Replica).any(|replica| {
             let is_there = cx.links.get(replica.link).is_open() && !replica.is_down();

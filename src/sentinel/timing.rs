@@ -1,11 +1,11 @@
-//! The periods and limits that a sentinel works by, which SENTINEL DEBUG shows and changes.
+//! The sentinel's periods and timeouts, which SENTINEL DEBUG shows and changes.
 
 use crate::base::Millis;
 
-/// Declares the struct, its defaults and the names that operators know them by.
+/// Declares the struct, its defaults and the names that SENTINEL DEBUG uses.
 macro_rules! timing {
     ($($(#[$doc:meta])* $field:ident = $name:literal, $default:literal;)*) => {
-        /// See the head of this file.
+        /// The current values of the sentinel's periods and timeouts.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Timing {
             $($(#[$doc])* pub $field: Millis,)*
@@ -18,13 +18,13 @@ macro_rules! timing {
         }
 
         impl Timing {
-            /// Every name with its value, in the order in which they are shown.
+            /// Every name with its value, in the order of SENTINEL DEBUG's reply.
             #[must_use]
             pub fn all(&self) -> Vec<(&'static str, Millis)> {
                 vec![$(($name, self.$field)),*]
             }
 
-            /// The value that is called so, in any case.
+            /// The value with this name, compared case-insensitively.
             pub fn find(&mut self, name: &str) -> Option<&mut Millis> {
                 $(if name.eq_ignore_ascii_case($name) {
                     return Some(&mut self.$field);
@@ -36,22 +36,23 @@ macro_rules! timing {
 }
 
 timing! {
-    /// How old INFO of an instance gets; a second where something is going on.
+    /// The interval between INFO requests. It drops to a second or less while a group needs
+    /// attention.
     info_period = "INFO-PERIOD", 10_000;
     ping_period = "PING-PERIOD", 1_000;
-    /// How often others are asked whether they hold a primary for down, too.
+    /// The interval at which other sentinels are asked whether a primary is down.
     ask_period = "ASK-PERIOD", 1_000;
-    /// How often a sentinel says who it is and what it knows.
+    /// The interval between hello messages.
     publish_period = "PUBLISH-PERIOD", 2_000;
     default_down_after = "DEFAULT-DOWN-AFTER", 30_000;
     default_failover_timeout = "DEFAULT-FAILOVER-TIMEOUT", 180_000;
-    /// A step later than this after the one before means that this process slept.
+    /// A longer gap between two ticks starts TILT mode.
     tilt_trigger = "TILT-TRIGGER", 2_000;
-    /// How long nothing is judged after that.
+    /// The duration of TILT mode.
     tilt_period = "TILT-PERIOD", 30_000;
-    /// How long a replica may take to follow another primary.
+    /// How long a replica may take to report the new primary after REPLICAOF.
     replica_reconf_timeout = "SLAVE-RECONF-TIMEOUT", 10_000;
-    /// How long a connection lasts at least before it may be held for dead.
+    /// The minimum age of a connection before it is reopened for being silent.
     min_link_reconnect_period = "MIN-LINK-RECONNECT-PERIOD", 15_000;
     election_timeout = "ELECTION-TIMEOUT", 10_000;
     script_max_runtime = "SCRIPT-MAX-RUNTIME", 60_000;

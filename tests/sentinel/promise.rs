@@ -141,7 +141,7 @@ fn nobody_is_promoted_who_may_lack_an_answered_write() {
         group.sentinels.iter().map(log).collect::<String>()
     };
     eventually("a sentinel says what it waits for", || log(&group).contains("+failover-waits"));
-    eventually("so does CKQUORUM", || check(&group).contains("every answered write"));
+    eventually("so does CKQUORUM", || check(&group).contains("every acknowledged write"));
     assert_eq!(info(&group.servers[1], "role"), "slave");
     group.servers[2].resume();
     let replicas = &group.servers[1..];

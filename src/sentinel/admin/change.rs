@@ -1,4 +1,4 @@
-//! Subcommands that change which groups are watched, or what becomes of them.
+//! SENTINEL MONITOR, REMOVE, RESET, FAILOVER, CKQUORUM and SIMULATE-FAILURE.
 
 use super::super::address::Address;
 use super::super::conf::{name_bytes, name_text, new_group};
@@ -10,7 +10,7 @@ use super::{Answer, integer, saved, text, wrong};
 use crate::base::glob;
 use crate::resp::Value;
 
-/// Groups that one sentinel can be told to watch.
+/// Maximum number of groups for SENTINEL MONITOR.
 const GROUPS_MAX: usize = 10_000;
 
 /// The crashes that can be simulated, by name.
@@ -81,11 +81,11 @@ impl Machine {
         }
         let group = self.groups.get_mut(&name_text(name)).expect("looked up above");
         group.force_failover(&mut self.cx);
-        group.go_on(&mut self.cx);
+        group.advance(&mut self.cx);
         Ok(Value::ok().into())
     }
 
-    /// Whether there are enough sentinels to replace the primary, should it go down.
+    /// SENTINEL CKQUORUM: whether a failover could be authorized if the primary went down.
     pub(super) fn check_quorum(&self, name: &[u8]) -> Answer {
         let group = self.group(name)?;
         let usable = 1 + group.of_kind(Kind::Sentinel).filter(|other| !other.is_down()).count();
@@ -100,8 +100,8 @@ impl Machine {
                 "Not enough available Sentinels to reach the majority and authorize a failover",
             );
         }
-        let lacks_words = group.lacks_words();
-        missing.extend(lacks_words.as_deref());
+        let missing_shard_votes = group.missing_shard_votes();
+        missing.extend(missing_shard_votes.as_deref());
         if missing.is_empty() {
             let text = format!(
                 "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"

@@ -1,7 +1,7 @@
-//! What operators, clients and other sentinels ask: SENTINEL and its kin, with the answers of a
+//! The sentinel's commands (SENTINEL, INFO, ROLE and PUBLISH), with the replies of
 //! `redis-sentinel`.
 //!
-//! Whoever drives the machine has checked the number of arguments, as commands declare it.
+//! The driver has already checked each command's arity against its declaration.
 
 mod change;
 mod report;
@@ -20,10 +20,10 @@ use crate::base::Epoch;
 use crate::base::number::parse_i64;
 use crate::resp::Value;
 
-/// What is answered.
+/// The reply to a command.
 pub(super) struct Reply {
     pub value: Value,
-    /// Instead of it, if it relies on a save that fails.
+    /// The reply to send instead, if `value` depends on a save that fails.
     pub unless_saved: Option<Value>,
 }
 
@@ -33,31 +33,31 @@ impl From<Value> for Reply {
     }
 }
 
-/// A refusal, its code first.
-pub(super) type Refusal = String;
-pub(super) type Answer = Result<Reply, Refusal>;
+/// The text of an error reply, starting with its error code.
+pub(super) type ErrorText = String;
+pub(super) type Answer = Result<Reply, ErrorText>;
 
-/// OK, for a change that has to be on the disk.
+/// A reply that turns into an error if the configuration file cannot be saved.
 pub(super) fn saved(value: Value) -> Answer {
     let failure = "ERR Failed to save config file. Check server logs.";
     Ok(Reply { value, unless_saved: Some(Value::Error(failure.into())) })
 }
 
-/// Texts of refusals.
-pub(super) fn wrong(text: impl std::fmt::Display) -> Refusal {
+/// An error reply with the code `ERR`.
+pub(super) fn wrong(text: impl std::fmt::Display) -> ErrorText {
     format!("ERR {text}")
 }
 
-pub(super) fn text(word: &[u8]) -> String {
-    String::from_utf8_lossy(word).into_owned()
+pub(super) fn text(arg: &[u8]) -> String {
+    String::from_utf8_lossy(arg).into_owned()
 }
 
-pub(super) fn integer(word: &[u8]) -> Result<i64, Refusal> {
-    parse_i64(word).ok_or_else(|| wrong("value is not an integer or out of range"))
+pub(super) fn integer(arg: &[u8]) -> Result<i64, ErrorText> {
+    parse_i64(arg).ok_or_else(|| wrong("value is not an integer or out of range"))
 }
 
 impl Machine {
-    pub(super) fn asked(&mut self, by: Asker, request: Request) {
+    pub(super) fn on_request(&mut self, by: Asker, request: Request) {
         if let Some(name) = self.name_to_look_up(&request)
             && self.cx.look_up(&name)
         {
@@ -69,12 +69,12 @@ impl Machine {
 
     pub(super) fn answer(&mut self, by: Asker, request: &Request) {
         let answer = match request {
-            Request::Sentinel(words) => {
-                let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-                self.sentinel(&words)
+            Request::Sentinel(args) => {
+                let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                self.sentinel(&args)
             }
             Request::Hello(payload) => {
-                self.hear(payload);
+                self.on_hello(payload);
                 Ok(Value::Int(1).into())
             }
             Request::Info { before } => {
@@ -87,23 +87,23 @@ impl Machine {
                 Ok(Value::Array(vec![Value::bulk(b"sentinel"), Value::Array(names)]).into())
             }
         };
-        let refused = |refusal: Refusal| Value::Error(refusal.into()).into();
+        let refused = |refusal: ErrorText| Value::Error(refusal.into()).into();
         let Reply { value: reply, unless_saved } = answer.unwrap_or_else(refused);
         self.cx.out.push(Action::Answer { to: by, reply, unless_saved });
     }
 
-    /// The host that MONITOR names, if it is not known what that means.
+    /// The host of a SENTINEL MONITOR request, if it has to be resolved first.
     fn name_to_look_up(&self, request: &Request) -> Option<String> {
-        let Request::Sentinel(words) = request else { return None };
-        let [command, _, host, ..] = &words[..] else { return None };
+        let Request::Sentinel(args) = request else { return None };
+        let [command, _, host, ..] = &args[..] else { return None };
         let host = text(host);
         let is_monitor = command.eq_ignore_ascii_case(b"monitor");
         (is_monitor && !self.cx.names.knows(&host)).then_some(host)
     }
 
-    fn sentinel(&mut self, words: &[&[u8]]) -> Answer {
-        let name = words.first().copied().unwrap_or_default().to_ascii_lowercase();
-        let arguments = words.get(1..).unwrap_or_default();
+    fn sentinel(&mut self, args: &[&[u8]]) -> Answer {
+        let name = args.first().copied().unwrap_or_default().to_ascii_lowercase();
+        let arguments = args.get(1..).unwrap_or_default();
         match (&*name, arguments) {
             (b"masters" | b"primaries", []) => Ok(self.report_groups().into()),
             (b"master" | b"primary", [name]) => Ok(self.report_primary(self.group(name)?).into()),
@@ -115,7 +115,7 @@ impl Machine {
             (
                 b"is-master-down-by-addr" | b"is-primary-down-by-addr",
                 [ip, port, epoch, candidate],
-            ) => self.opinion(ip, port, epoch, candidate),
+            ) => self.is_master_down_by_addr(ip, port, epoch, candidate),
             (b"myid", []) => Ok(Value::bulk(&self.cx.my_id.to_text()).into()),
             (b"ckquorum", [name]) => self.check_quorum(name),
             (b"info-cache", names) => Ok(self.report_info_cache(names).into()),
@@ -136,13 +136,20 @@ impl Machine {
         }
     }
 
-    pub(super) fn group(&self, name: &[u8]) -> Result<&Group, Refusal> {
+    pub(super) fn group(&self, name: &[u8]) -> Result<&Group, ErrorText> {
         let unknown = || wrong("No such master with that name");
         self.groups.get(&name_text(name)).ok_or_else(unknown)
     }
 
-    /// What this sentinel thinks of a primary, and its vote if it is asked for that.
-    fn opinion(&mut self, ip: &[u8], port: &[u8], epoch: &[u8], candidate: &[u8]) -> Answer {
+    /// SENTINEL IS-MASTER-DOWN-BY-ADDR: whether this sentinel sees the primary as down, and its
+    /// vote if one is requested.
+    fn is_master_down_by_addr(
+        &mut self,
+        ip: &[u8],
+        port: &[u8],
+        epoch: &[u8],
+        candidate: &[u8],
+    ) -> Answer {
         let (port, epoch) = (integer(port)?, integer(epoch)?);
         let address = Address::new(text(ip), u16::try_from(port).unwrap_or(0));
         let answer = |is_down: bool, leader: &str, epoch: Epoch| {
@@ -151,7 +158,8 @@ impl Machine {
             Value::Array(vec![Value::Int(is_down.into()), leader, Value::Int(epoch)])
         };
         let none = |is_down| answer(is_down, "*", Epoch(0));
-        // Ids have 40 characters; nobody makes this sentinel keep more.
+        // A sentinel ID has 40 characters. The limit keeps a client from making this sentinel store
+        // more.
         let is_id = candidate.len() <= crate::base::id::ID_TEXT_LEN && is_plain(candidate);
         let (candidate, epoch) = (text(candidate), Epoch(u64::try_from(epoch).unwrap_or(0)));
         let request = (is_id && candidate != "*").then_some((&*candidate, epoch));

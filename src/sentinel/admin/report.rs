@@ -1,14 +1,14 @@
-//! What a sentinel tells about the instances that it watches.
+//! Status replies: SENTINEL MASTER, REPLICAS, SENTINELS and related subcommands, and INFO.
 
 use super::super::conf::{name_bytes, name_text};
 use super::super::group::Group;
-use super::super::instance::{Instance, Kind, Move};
-use super::super::machine::{MANNERS, Machine};
+use super::super::instance::{Instance, Kind, Reconf};
+use super::super::machine::{Machine, SHARD_VOTES_FIELD};
 use super::text;
 use crate::base::Millis;
 use crate::resp::Value;
 
-/// Names and values, in the order in which they are told.
+/// The field names and values of a reply, in order.
 #[derive(Default)]
 struct Fields(Vec<(Value, Value)>);
 
@@ -54,7 +54,7 @@ impl Machine {
         fields.add("port", member.address.port);
         fields.add("runid", member.run_id.as_deref().unwrap_or_default());
         fields.add("flags", self.flags(group, member).join(","));
-        fields.add("link-pending-commands", link.questions());
+        fields.add("link-pending-commands", link.pending_replies());
         fields.add("link-refcount", link.users);
         if let Some(failover) = group.failover.as_ref().filter(|_| member.kind == Kind::Primary) {
             fields.add("failover-state", failover.state.text());
@@ -66,8 +66,8 @@ impl Machine {
         if member.is_down() {
             fields.add("s-down-time", age(member.down_since));
         }
-        if member.kind == Kind::Primary && group.agreed_down.is_some() {
-            fields.add("o-down-time", age(group.agreed_down));
+        if member.kind == Kind::Primary && group.odown_since.is_some() {
+            fields.add("o-down-time", age(group.odown_since));
         }
         fields.add("down-after-milliseconds", group.options.down_after);
         if member.kind != Kind::Sentinel {
@@ -79,10 +79,10 @@ impl Machine {
             Kind::Primary => add_group(&mut fields, group),
             Kind::Replica => add_replica(&mut fields, self, member),
             Kind::Sentinel => {
-                let opinion = &member.opinion;
+                let down_report = &member.down_report;
                 fields.add("last-hello-message", now.since(member.heard));
-                fields.add("voted-leader", opinion.leader.as_deref().unwrap_or("?"));
-                fields.add("voted-leader-epoch", opinion.leader_epoch);
+                fields.add("voted-leader", down_report.leader.as_deref().unwrap_or("?"));
+                fields.add("voted-leader-epoch", down_report.leader_epoch);
             }
         }
         Value::Map(fields.0)
@@ -91,18 +91,18 @@ impl Machine {
     fn flags(&self, group: &Group, member: &Instance) -> Vec<&'static str> {
         let is_primary = member.kind == Kind::Primary;
         let failover = group.failover.as_ref();
-        let has = |moving: fn(&Move) -> bool| moving(&member.moving);
+        let has = |reconf: fn(&Reconf) -> bool| reconf(&member.reconf);
         let flags = [
             (member.is_down(), "s_down"),
-            (is_primary && group.agreed_down.is_some(), "o_down"),
+            (is_primary && group.odown_since.is_some(), "o_down"),
             (true, member.kind.text()),
             (!self.cx.links.get(member.link).is_connected(), "disconnected"),
-            (member.opinion.is_down, "master_down"),
+            (member.down_report.is_down, "master_down"),
             (is_primary && failover.is_some(), "failover_in_progress"),
             (failover.is_some_and(|failover| failover.chosen == Some(member.id)), "promoted"),
-            (has(|moving| matches!(moving, Move::Told(_))), "reconf_sent"),
-            (has(|moving| *moving == Move::Begun), "reconf_inprog"),
-            (has(|moving| *moving == Move::Done), "reconf_done"),
+            (has(|reconf| matches!(reconf, Reconf::Sent(_))), "reconf_sent"),
+            (has(|reconf| *reconf == Reconf::InProgress), "reconf_inprog"),
+            (has(|reconf| *reconf == Reconf::Done), "reconf_done"),
             (is_primary && failover.is_some_and(|failover| failover.is_forced), "force_failover"),
             (member.script_killed, "script_kill_sent"),
             (is_primary && member.rebooted.is_some(), "master_reboot"),
@@ -110,7 +110,7 @@ impl Machine {
         flags.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).collect()
     }
 
-    /// The latest INFO of a group's servers, of all groups if none is named.
+    /// SENTINEL INFO-CACHE: the latest INFO of each server in the named groups, or in all groups.
     pub(super) fn report_info_cache(&self, names: &[&[u8]]) -> Value {
         let names: Vec<String> = names.iter().map(|name| name_text(name)).collect();
         let wanted = |group: &&Group| names.is_empty() || names.contains(&group.name);
@@ -149,7 +149,7 @@ impl Machine {
         Value::Array(jobs.collect())
     }
 
-    /// INFO's section about the sentinel.
+    /// The `Sentinel` section of INFO.
     pub(super) fn info_section(&self) -> String {
         let cx = &self.cx;
         let tilt = cx.tilt_since.map(|since| cx.now.since(since).as_secs().to_string());
@@ -161,10 +161,10 @@ impl Machine {
             format!("sentinel_running_scripts:{}", cx.scripts.running()),
             format!("sentinel_scripts_queue_length:{}", cx.scripts.jobs.len()),
             format!("sentinel_simulate_failure_flags:{}", cx.crashes.len()),
-            MANNERS.to_owned(),
+            SHARD_VOTES_FIELD.to_owned(),
         ];
         for (index, group) in self.groups.values().enumerate() {
-            let status = match (group.agreed_down.is_some(), group.primary().is_down()) {
+            let status = match (group.odown_since.is_some(), group.primary().is_down()) {
                 (true, _) => "odown",
                 (false, true) => "sdown",
                 (false, false) => "ok",
@@ -203,7 +203,7 @@ fn add_replica(fields: &mut Fields, machine: &Machine, replica: &Instance) {
     let report = &replica.report;
     let primary = report.primary.as_ref();
     fields.add("master-link-down-time", report.link_down_for);
-    fields.add("master-link-status", if report.is_in_step { "ok" } else { "err" });
+    fields.add("master-link-status", if report.is_link_up { "ok" } else { "err" });
     let host = primary.map(|primary| machine.cx.shown(primary));
     fields.add("master-host", host.as_deref().unwrap_or("?"));
     fields.add("master-port", primary.map_or(0, |primary| primary.port));

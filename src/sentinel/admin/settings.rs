@@ -6,7 +6,7 @@ use super::super::group::Group;
 use super::super::instance::Kind;
 use super::super::machine::Machine;
 use super::super::options::{GlobalOption, GroupOption, Sort, rename};
-use super::{Answer, Refusal, integer, saved, text, wrong};
+use super::{Answer, ErrorText, integer, saved, text, wrong};
 use crate::base::{Millis, glob};
 use crate::resp::Value;
 
@@ -14,26 +14,26 @@ const SCRIPTS_DENIED: &str = "Reconfiguration of scripts path is denied for secu
     Check the deny-scripts-reconfig configuration directive in your Sentinel configuration";
 
 impl Machine {
-    /// Options with their values, one after the other: those before a mistake stay as they are set.
-    pub(super) fn set(&mut self, name: &[u8], mut words: &[&[u8]]) -> Answer {
+    /// SENTINEL SET. Options are applied in order, and those before an invalid one stay applied.
+    pub(super) fn set(&mut self, name: &[u8], mut args: &[&[u8]]) -> Answer {
         self.group(name)?;
         let group = name_text(name);
-        while let Some((option, values)) = words.split_first() {
+        while let Some((option, values)) = args.split_first() {
             let used = self.set_one(&group, option, values)?;
-            words = &values[used..];
+            args = &values[used..];
         }
         saved(Value::ok())
     }
 
-    /// Sets one option; how many words its value took.
-    fn set_one(&mut self, name: &str, option: &[u8], values: &[&[u8]]) -> Result<usize, Refusal> {
+    /// Sets one option. Returns the number of arguments that its value used.
+    fn set_one(&mut self, name: &str, option: &[u8], values: &[&[u8]]) -> Result<usize, ErrorText> {
         let shown = text(option);
         let unknown = format!("Unknown option or number of arguments for SENTINEL SET '{shown}'");
         let invalid = |value: &[u8]| {
             wrong(format!("Invalid argument '{}' for SENTINEL SET '{shown}'", text(value)))
         };
         let group = self.groups.get_mut(name).expect("looked up before");
-        let (used, told) = match values {
+        let (used, logged) = match values {
             [command, called, ..] if option.eq_ignore_ascii_case(b"rename-command") => {
                 if command.is_empty() || called.is_empty() {
                     return Err(invalid(if command.is_empty() { command } else { called }));
@@ -61,21 +61,21 @@ impl Machine {
                 }
                 (option.read)(&mut group.options, value).ok_or_else(|| invalid(value))?;
                 if option.sort == Sort::Credential {
-                    log_in_again(group, &mut self.cx);
+                    reauthenticate(group, &mut self.cx);
                 }
                 (1, if option.name == "auth-pass" { "******".to_owned() } else { text(value) })
             }
             [] => return Err(wrong(unknown)),
         };
-        let more = format!("{shown} {told}");
+        let more = format!("{shown} {logged}");
         group.tell_more(&mut self.cx, Level::Warning, "+set", group.primary, &more);
         self.cx.must_save = true;
         Ok(used)
     }
 
     /// SENTINEL CONFIG GET and SET.
-    pub(super) fn config(&mut self, words: &[&[u8]]) -> Answer {
-        match words {
+    pub(super) fn config(&mut self, args: &[&[u8]]) -> Answer {
+        match args {
             [get, patterns @ ..] if get.eq_ignore_ascii_case(b"get") && !patterns.is_empty() => {
                 let is_wanted = |option: &&GlobalOption| {
                     patterns.iter().any(|it| glob::matches(it, option.name.as_bytes(), true))
@@ -128,15 +128,15 @@ impl Machine {
         saved(Value::ok())
     }
 
-    /// SENTINEL DEBUG: all periods, or new values for some.
-    pub(super) fn debug(&mut self, words: &[&[u8]]) -> Answer {
-        if words.is_empty() {
+    /// SENTINEL DEBUG: shows all periods, or sets some of them.
+    pub(super) fn debug(&mut self, args: &[&[u8]]) -> Answer {
+        if args.is_empty() {
             let shown = |(name, value): (&str, Millis)| {
                 (Value::bulk(name.as_bytes()), Value::bulk(value.to_string().as_bytes()))
             };
             return Ok(Value::Map(self.cx.timing.all().into_iter().map(shown).collect()).into());
         }
-        for pair in words.chunks(2) {
+        for pair in args.chunks(2) {
             let name = text(pair[0]);
             let place = self.cx.timing.find(&name);
             let ([_, value], Some(place)) = (pair, place) else {
@@ -154,8 +154,8 @@ impl Machine {
     }
 }
 
-/// Has the connections to the servers of a group made anew, with what is now set.
-fn log_in_again(group: &Group, cx: &mut super::super::context::Context) {
+/// Reconnects to a group's servers, so that the new credentials are used.
+fn reauthenticate(group: &Group, cx: &mut super::super::context::Context) {
     let servers = group.members.values().filter(|member| member.kind != Kind::Sentinel);
     servers.for_each(|server| cx.reconnect(server.link));
 }

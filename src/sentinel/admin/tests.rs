@@ -26,7 +26,7 @@ impl Sentinel {
         answer.expect("an answer in the same step")
     }
 
-    /// The answer as it goes to a client of RESP2, without line ends.
+    /// The reply in RESP2, without length prefixes and line endings.
     fn text(&mut self, line: &str) -> String {
         let mut encoder = Encoder::new(Proto::Resp2);
         encoder.value(&self.ask(line));
@@ -38,7 +38,7 @@ impl Sentinel {
 }
 
 #[test]
-fn answers_and_refusals_are_those_of_a_redis_sentinel() {
+fn replies_and_errors_match_redis_sentinel() {
     let mut sentinel = Sentinel::new("");
     for (line, answer) in [
         ("master x", "-ERR No such master with that name"),
@@ -123,9 +123,9 @@ fn scripts_are_changed_only_where_that_is_allowed() {
     assert_eq!(sentinel.text("set m notification-script /s"), "+OK");
 }
 
-/// Nothing that a restart would forget is said while the disk takes nothing.
+/// While saves fail, the sentinel sends nothing that a restart would make it forget.
 #[test]
-fn a_vote_that_is_not_on_the_disk_is_not_given() {
+fn vote_is_not_sent_until_it_is_saved() {
     let mut sentinel = Sentinel::new("");
     let ask = |sentinel: &mut Sentinel, epoch: &str, saves: bool| {
         let words = ["is-master-down-by-addr", "127.0.0.1", "6379", epoch, "foo"];

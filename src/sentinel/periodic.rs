@@ -1,17 +1,17 @@
-//! What a sentinel says and asks all the time: connections, PING, INFO and hellos.
+//! Periodic tasks for each instance: connecting, PING, INFO and hello messages.
 
 use super::context::{Context, HELLO_CHANNEL};
 use super::exchange::{Action, ConnectionId};
 use super::failover::State;
 use super::group::Group;
-use super::instance::{Instance, InstanceId, Kind, Move};
-use super::links::{Channel, Question};
+use super::instance::{Instance, InstanceId, Kind, Reconf};
+use super::links::{Channel, ReplyKind};
 use crate::base::Millis;
 
-/// How often an instance is asked for INFO that a failover waits for.
-const HURRY: Millis = Millis(100);
-/// The same for one with which something is going on.
-pub(super) const CLOSER_LOOK: Millis = Millis::from_secs(1);
+/// The INFO period for an instance that a failover is waiting for.
+const URGENT_INFO_PERIOD: Millis = Millis(100);
+/// The INFO period while the primary is down, a failover runs or a replica needs attention.
+pub(super) const FAST_INFO_PERIOD: Millis = Millis::from_secs(1);
 
 /// Hellos sent directly to another sentinel in one hello period, for all groups together, and the
 /// number of pending replies at which no further one is sent.
@@ -24,13 +24,14 @@ fn wants_hello(cx: &Context, member: &Instance) -> bool {
     let link = cx.links.get(member.link);
     let periods = link.users.div_ceil(DIRECT_HELLOS_MAX) as u64;
     let period = Millis(cx.timing.publish_period.0.saturating_mul(periods));
-    let is_congested = link.is_to_sentinel() && link.questions() >= BACKLOG_MAX;
-    !is_congested && member.greeted.is_none_or(|greeted| cx.now.since(greeted) > period)
+    let is_congested = link.is_to_sentinel() && link.pending_replies() >= BACKLOG_MAX;
+    !is_congested
+        && member.hello_sent_at.is_none_or(|hello_sent_at| cx.now.since(hello_sent_at) > period)
 }
 
 impl Group {
-    /// Keeps the connections to an instance, and asks and tells it what is due.
-    pub fn tend(&mut self, cx: &mut Context, id: InstanceId) {
+    /// Maintains the connections to an instance, and sends the commands that are due.
+    pub fn run_periodic_tasks(&mut self, cx: &mut Context, id: InstanceId) {
         let now = cx.now;
         let member = self.get(id);
         let (link, port) = (member.link, member.address.port);
@@ -48,19 +49,19 @@ impl Group {
             return;
         }
         if self.wants_info(cx, self.get(id)) {
-            cx.ask(link, Question::Info, &[&self.options.name_of("INFO")]);
+            cx.ask(link, ReplyKind::Info, &[&self.options.name_of("INFO")]);
         }
-        self.visit(cx, id);
+        self.poll_member(cx, id);
         let period = cx.timing.ping_period.min(self.options.down_after);
         if cx.links.get(link).wants_ping(now, period) {
-            cx.ask(link, Question::Ping, &[&self.call(self.get(id), "PING")]);
+            cx.ask(link, ReplyKind::Ping, &[&self.call(self.get(id), "PING")]);
         }
         if wants_hello(cx, self.get(id)) {
-            self.greet(cx, id);
+            self.send_hello(cx, id);
         }
     }
 
-    /// What an instance calls a command: other sentinels rename none.
+    /// The name of a command on an instance. `rename-command` applies to servers, not to sentinels.
     pub fn call(&self, member: &Instance, command: &str) -> Vec<u8> {
         match member.kind {
             Kind::Sentinel => command.as_bytes().to_vec(),
@@ -69,7 +70,7 @@ impl Group {
     }
 
     fn wants_info(&self, cx: &Context, member: &Instance) -> bool {
-        if member.kind == Kind::Sentinel || cx.links.get(member.link).is_asked(&Question::Info) {
+        if member.kind == Kind::Sentinel || cx.links.get(member.link).is_asked(&ReplyKind::Info) {
             return false;
         }
         let Some(at) = member.report.at else { return true };
@@ -78,8 +79,8 @@ impl Group {
             || cx.now.since(at) > self.info_period(cx, member)
     }
 
-    /// Whether what a replica said is from before its primary went down, or before a failover that
-    /// has to choose one.
+    /// Whether a replica's INFO predates the primary going down, or the start of a failover that
+    /// has yet to select a replica.
     pub fn is_outdated(&self, member: &Instance) -> bool {
         let chooses = |state| matches!(state, State::WaitStart | State::SelectReplica);
         let failover = self.failover.as_ref().filter(|failover| chooses(failover.state));
@@ -92,28 +93,28 @@ impl Group {
             // A repair relies on a recent report from the primary.
             let is_repairing = self.of_kind(Kind::Replica).any(|it| self.needs_repair(cx, it));
             return match is_repairing || self.awaits_names {
-                true => CLOSER_LOOK.min(cx.timing.info_period),
+                true => FAST_INFO_PERIOD.min(cx.timing.info_period),
                 false => cx.timing.info_period,
             };
         }
-        let is_moving = matches!(member.moving, Move::Told(_) | Move::Begun);
+        let is_moving = matches!(member.reconf, Reconf::Sent(_) | Reconf::InProgress);
         let is_promoted = self.failover.as_ref().is_some_and(|failover| {
             failover.state == State::WaitPromotion && failover.chosen == Some(member.id)
         });
         if is_moving || is_promoted || (member.is_replaced && !member.is_refusal_logged) {
-            return HURRY;
+            return URGENT_INFO_PERIOD;
         }
         let report = &member.report;
-        let is_astray = self.needs_repair(cx, member);
-        let is_busy = self.primary().is_down() || self.agreed_down.is_some();
-        match is_busy || self.failover.is_some() || is_astray || !report.is_in_step {
-            true => CLOSER_LOOK.min(cx.timing.info_period),
+        let is_misconfigured = self.needs_repair(cx, member);
+        let is_busy = self.primary().is_down() || self.odown_since.is_some();
+        match is_busy || self.failover.is_some() || is_misconfigured || !report.is_link_up {
+            true => FAST_INFO_PERIOD.min(cx.timing.info_period),
             false => cx.timing.info_period,
         }
     }
 
-    /// Says who this sentinel is, and where it takes the primary to be.
-    pub fn greet(&mut self, cx: &mut Context, id: InstanceId) {
+    /// Publishes a hello with this sentinel's address and its configuration of the group.
+    pub fn send_hello(&mut self, cx: &mut Context, id: InstanceId) {
         let link = self.get(id).link;
         let announced = String::from_utf8_lossy(&cx.globals.announce_ip).into_owned();
         let ip = match announced.is_empty() {
@@ -132,18 +133,18 @@ impl Group {
         );
         let publish = self.call(self.get(id), "PUBLISH");
         let command = [&publish, HELLO_CHANNEL.as_bytes(), hello.as_bytes()];
-        if cx.say(link, Question::Other, &command) {
-            self.get_mut(id).greeted = Some(cx.now);
+        if cx.say(link, ReplyKind::Other, &command) {
+            self.get_mut(id).hello_sent_at = Some(cx.now);
         }
     }
 
-    /// The same to everybody, now.
-    pub fn greet_all(&mut self, cx: &mut Context) {
+    /// Publishes a hello on every instance of the group at once.
+    pub fn broadcast_hello(&mut self, cx: &mut Context) {
         let ids: Vec<InstanceId> = self.members.keys().copied().collect();
-        ids.into_iter().for_each(|id| self.greet(cx, id));
+        ids.into_iter().for_each(|id| self.send_hello(cx, id));
     }
 
-    /// A connection to a server of the group is open.
+    /// Sends the initial commands on a new connection to a server of the group.
     pub fn connected(
         &self,
         cx: &mut Context,
@@ -158,7 +159,7 @@ impl Group {
     }
 }
 
-/// How to log in; `None` without a password.
+/// The AUTH command, or `None` if there is no password.
 pub(super) fn login(auth: Vec<u8>, user: &[u8], password: &[u8]) -> Option<Vec<Vec<u8>>> {
     if password.is_empty() {
         return None;
