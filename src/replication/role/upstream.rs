@@ -51,6 +51,8 @@ pub struct Upstream {
     pub transfer: Option<Transfer>,
     /// The offset up to which the stream has been received, whether applied or not.
     pub received: u64,
+    /// Why the latest connection attempt failed or the link broke. `None` while the link is up.
+    pub last_error: Option<String>,
 }
 
 impl Upstream {
@@ -63,6 +65,7 @@ impl Upstream {
             down_since: None,
             transfer: None,
             received,
+            last_error: None,
         }
     }
 
@@ -70,6 +73,7 @@ impl Upstream {
     pub(super) fn set_link(&mut self, link: LinkStatus, now: Millis) {
         if link == LinkStatus::Connected {
             self.down_since = None;
+            self.last_error = None;
         } else if self.link == LinkStatus::Connected {
             self.down_since = Some(now);
         }
