@@ -1,11 +1,13 @@
-//! Slots that somebody works on for long: a script that runs for seconds.
+//! Slot reservations ([`Claim`]) for long work, such as a script that runs for seconds.
 //!
-//! Threads that have more to do must not wait for the locks of such slots. So these are claimed
-//! before they are locked. Whoever looks for claims does so inside its gate lane and before it
-//! locks anything; who claims passes those lanes once when the claim can be seen. Then everybody
-//! who had not seen it has left, and all others see it and do something else.
+//! Threads that serve other clients must not block on the locks of such slots, so the slots are
+//! reserved before they are locked. A thread that checks for reservations does so while it holds
+//! its shard of the keyspace lock, before it takes any slot lock. The reserving thread publishes
+//! the reservation, then acquires and releases each of those shards once. After this barrier, every
+//! thread that missed the reservation has finished, and every later one sees it and backs off.
 //!
-//! Threads that do not look for claims wait for the locks, with none in their hands.
+//! A thread that does not check for reservations blocks on the slot's lock, and holds no other slot
+//! lock meanwhile.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,14 +17,15 @@ use parking_lot::{Condvar, Mutex};
 use super::keyspace::Place;
 use crate::base::Millis;
 
-/// How long a new claim leaves precedence to those whom the end of another has woken.
-const COURTESY: Duration = Duration::from_millis(5);
-/// So often it does so for threads that wait until there are no claims: these may wait for long.
-const COURTESIES_MAX: u32 = 50;
-/// How often a claim that cannot be had yet is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How long a new reservation yields to the waiters that the end of another one has woken.
+const YIELD_FOR: Duration = Duration::from_millis(5);
+/// How often it yields to threads that wait until there are no reservations, which could otherwise
+/// starve.
+const YIELDS_MAX: u32 = 50;
+/// The interval at which a blocked request checks whether to give up.
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 
-/// What is claimed.
+/// The scope of a reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Extent {
     Places(Vec<Place>),
@@ -39,7 +42,7 @@ impl Extent {
         }
     }
 
-    fn meets(&self, other: &Extent) -> bool {
+    fn overlaps(&self, other: &Extent) -> bool {
         match (self, other) {
             (Extent::Places(places), other) => places.iter().any(|&place| other.has(place)),
             (Extent::All, Extent::Places(places)) => !places.is_empty(),
@@ -48,54 +51,55 @@ impl Extent {
     }
 }
 
-/// What takes so long.
+/// The kind of work that holds a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     Scripts,
-    /// These have one interpreter, which is taken then.
+    /// Functions share one interpreter, which is in use for the duration.
     Functions,
-    /// Keys go to another node. That has a timeout of its own, so others wait for its end.
+    /// A transfer of keys to another node. It has its own timeout, so other requests wait for its
+    /// end.
     Transfer,
 }
 
-/// A claim, as those see it who meet it.
+/// A slot reservation, as other threads see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     id: u64,
-    /// When it began.
+    /// When the reservation began.
     pub since: Millis,
     pub work: Work,
 }
 
-/// What somebody wants to work on for long.
+/// A request for a reservation.
 pub struct Wish<'w> {
     pub extent: Extent,
     pub work: Work,
     pub now: &'w dyn Fn() -> Millis,
-    /// Whether it is not worth waiting for a claim that began then.
+    /// Whether to give up waiting for a conflicting reservation that began at the given time.
     pub is_too_long: &'w dyn Fn(Millis) -> bool,
 }
 
-type Word = Box<dyn FnOnce() + Send>;
+type Callback = Box<dyn FnOnce() + Send>;
 
 struct Entry {
     claim: Claim,
     extent: Extent,
-    /// Whom to tell of its end.
-    waiting: Vec<Word>,
+    /// The callbacks to run when the reservation ends.
+    waiting: Vec<Callback>,
 }
 
 #[derive(Default)]
 struct Inner {
     entries: Vec<Entry>,
     latest: u64,
-    /// Threads that wait until there are no claims.
-    patient: usize,
-    /// Those who were told of an end and have not come back yet.
+    /// The number of threads that wait until there are no reservations.
+    exclusive_waiters: usize,
+    /// The number of waiters that were notified of an end and have not retried yet.
     returning: usize,
 }
 
-/// See the module's head.
+/// The table of active slot reservations.
 #[derive(Default)]
 pub struct Claims {
     count: AtomicUsize,
@@ -104,14 +108,14 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// Whether there are any: one load.
+    /// Whether any reservation exists. This is one atomic load.
     #[inline]
     #[must_use]
     pub fn are_there(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
-    /// The claim that has one of these places.
+    /// A reservation that covers one of these slots.
     #[cold]
     #[must_use]
     pub fn on(&self, mut places: impl Iterator<Item = Place>) -> Option<Claim> {
@@ -120,23 +124,23 @@ impl Claims {
         places.find_map(has).map(|entry| entry.claim)
     }
 
-    /// Whether a place is claimed.
+    /// Whether a slot is reserved.
     #[inline]
     #[must_use]
     pub fn has(&self, place: Place) -> bool {
         self.are_there() && self.on(std::iter::once(place)).is_some()
     }
 
-    /// The first claim there is.
+    /// The oldest reservation.
     #[must_use]
     pub fn first(&self) -> Option<Claim> {
         self.find(|_, _| true)
     }
 
-    /// The claim of whoever has the interpreter of all functions.
+    /// The reservation whose holder may be using the interpreter of the functions.
     #[must_use]
     pub fn on_functions(&self) -> Option<Claim> {
-        // Who has everything may call them, too.
+        // A reservation of all slots may call functions too.
         self.find(|claim, extent| claim.work == Work::Functions || *extent == Extent::All)
     }
 
@@ -149,15 +153,15 @@ impl Claims {
         found.map(|entry| entry.claim)
     }
 
-    /// Has `word` called when a claim ends; false if it has ended.
+    /// Registers a callback for the end of a reservation. Returns false if it has already ended.
     #[must_use]
-    pub fn tell_of_end(&self, claim: &Claim, word: Word) -> bool {
+    pub fn tell_of_end(&self, claim: &Claim, callback: Callback) -> bool {
         let mut inner = self.inner.lock();
         let entry = inner.entries.iter_mut().find(|entry| entry.claim.id == claim.id);
-        entry.map(|entry| entry.waiting.push(word)).is_some()
+        entry.map(|entry| entry.waiting.push(callback)).is_some()
     }
 
-    /// Somebody who was told of an end has come back.
+    /// Records that a notified waiter has retried.
     pub fn note_return(&self) {
         let mut inner = self.inner.lock();
         inner.returning = inner.returning.saturating_sub(1);
@@ -166,25 +170,25 @@ impl Claims {
         }
     }
 
-    /// Waits until nobody else has any of these slots, and claims them.
+    /// Waits until no other reservation overlaps the requested slots, and reserves them.
     ///
     /// # Errors
-    /// If somebody has some of them for longer than the wish has patience.
+    /// The conflicting reservation, if it has lasted too long according to [`Wish::is_too_long`].
     pub(super) fn take(&self, wish: &Wish<'_>) -> Result<Claim, Claim> {
-        let (mut inner, mut courtesies) = (self.inner.lock(), 0);
+        let (mut inner, mut yields) = (self.inner.lock(), 0);
         loop {
-            let taken = inner.entries.iter().find(|entry| entry.extent.meets(&wish.extent));
+            let taken = inner.entries.iter().find(|entry| entry.extent.overlaps(&wish.extent));
             if let Some(claim) = taken.map(|entry| entry.claim) {
                 if claim.work != Work::Transfer && (wish.is_too_long)(claim.since) {
                     return Err(claim);
                 }
-                self.changed.wait_for(&mut inner, LOOK_EVERY);
-            } else if inner.patient > 0 && courtesies < COURTESIES_MAX {
-                self.changed.wait_for(&mut inner, COURTESY);
-                courtesies += 1;
+                self.changed.wait_for(&mut inner, POLL_PERIOD);
+            } else if inner.exclusive_waiters > 0 && yields < YIELDS_MAX {
+                self.changed.wait_for(&mut inner, YIELD_FOR);
+                yields += 1;
             } else if inner.returning > 0 {
-                if self.changed.wait_for(&mut inner, COURTESY).timed_out() {
-                    inner.returning = 0; // they had other things to do
+                if self.changed.wait_for(&mut inner, YIELD_FOR).timed_out() {
+                    inner.returning = 0; // the waiters did not retry in time
                 }
             } else {
                 break;
@@ -202,26 +206,26 @@ impl Claims {
     pub(super) fn give_up(&self, claim: &Claim) {
         let mut inner = self.inner.lock();
         let at = inner.entries.iter().position(|entry| entry.claim.id == claim.id);
-        let entry = inner.entries.remove(at.expect("a claim ends once"));
+        let entry = inner.entries.remove(at.expect("a reservation ends once"));
         self.count.store(inner.entries.len(), Ordering::Relaxed);
         inner.returning += entry.waiting.len();
         self.changed.notify_all();
         drop(inner);
-        entry.waiting.into_iter().for_each(|word| word());
+        entry.waiting.into_iter().for_each(|callback| callback());
     }
 
-    /// Keeps others from claiming anything for a while, as long as it is kept.
-    pub(super) fn keep_out(&self) -> Patience<'_> {
-        self.inner.lock().patient += 1;
-        Patience(self)
+    /// Makes new reservations yield for a bounded time, while the returned guard exists.
+    pub(super) fn keep_out(&self) -> ExclusiveWaiter<'_> {
+        self.inner.lock().exclusive_waiters += 1;
+        ExclusiveWaiter(self)
     }
 }
 
-/// See [`Claims::keep_out`].
-pub(super) struct Patience<'c>(&'c Claims);
+/// The guard of a thread that waits until there are no reservations; see [`Claims::keep_out`].
+pub(super) struct ExclusiveWaiter<'c>(&'c Claims);
 
-impl Patience<'_> {
-    /// Waits until there are no claims.
+impl ExclusiveWaiter<'_> {
+    /// Blocks until there are no reservations.
     pub(super) fn wait(&self) {
         let mut inner = self.0.inner.lock();
         while !inner.entries.is_empty() {
@@ -230,9 +234,9 @@ impl Patience<'_> {
     }
 }
 
-impl Drop for Patience<'_> {
+impl Drop for ExclusiveWaiter<'_> {
     fn drop(&mut self) {
-        self.0.inner.lock().patient -= 1;
+        self.0.inner.lock().exclusive_waiters -= 1;
         self.0.changed.notify_all();
     }
 }

@@ -1,18 +1,18 @@
-//! One numbered database: 16384 locked slots and its key counts.
+//! One numbered database: 16384 slots, each with its lock, and the key counts.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::agenda::Agenda;
 use super::occupancy::Occupancy;
+use super::schedule::ExpirySchedule;
 use super::slot_store::SlotStore;
 use crate::base::Slot;
 
-/// Counts are spread over so many lines, so that workers adding to them rarely meet.
+/// The key counts are sharded over this many cache lines, so that workers rarely contend.
 const SHARDS: usize = 16;
 
-/// A slot and its lock: exactly one line, so that neighbours never contend.
+/// A slot with its lock. It fills exactly one cache line, which avoids false sharing.
 #[repr(align(64))]
 #[derive(Default)]
 struct Cell(Mutex<SlotStore>);
@@ -26,14 +26,14 @@ struct Shard {
     expires: AtomicI64,
 }
 
-/// See the module's head.
+/// The slots of one database, with its key counts and expiry schedule.
 pub(super) struct Database {
     slots: Box<[Cell]>,
     shards: [Shard; SHARDS],
-    /// Slots with keys, and with keys that expire.
+    /// The slots that have keys. `expiring` is those that have keys with an expiry.
     occupied: Occupancy,
     expiring: Occupancy,
-    pub agenda: Agenda,
+    pub schedule: ExpirySchedule,
 }
 
 impl Default for Database {
@@ -43,7 +43,7 @@ impl Default for Database {
             shards: Default::default(),
             occupied: Occupancy::default(),
             expiring: Occupancy::default(),
-            agenda: Agenda::default(),
+            schedule: ExpirySchedule::default(),
         }
     }
 }
@@ -54,13 +54,13 @@ impl Database {
         &self.slots[slot.index()].0
     }
 
-    /// Notes whether a slot has keys, and keys that expire; the caller has it locked.
+    /// Records whether a slot has keys, and keys with an expiry. The caller holds the slot's lock.
     pub(super) fn occupy(&self, slot: Slot, keys: bool, expires: bool) {
         self.occupied.set(slot, keys);
         self.expiring.set(slot, expires);
     }
 
-    /// Slots that have keys, or keys that expire.
+    /// The slots that have keys or, with `expiring`, keys with an expiry.
     pub(super) fn occupancy(&self, expiring: bool) -> &Occupancy {
         if expiring { &self.expiring } else { &self.occupied }
     }
@@ -72,7 +72,7 @@ impl Database {
         shard.expires.fetch_add(expires, Ordering::Relaxed);
     }
 
-    /// (keys, keys with an expiry). Exact when nobody is writing.
+    /// (keys, keys with an expiry). Exact when no thread is writing.
     pub(super) fn counts(&self) -> (usize, usize) {
         let sum = |field: fn(&Shard) -> &AtomicI64| {
             let total: i64 = self.shards.iter().map(|s| field(s).load(Ordering::Relaxed)).sum();

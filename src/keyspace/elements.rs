@@ -1,10 +1,11 @@
-//! Whether anything has elements that expire: who writes the dataset in a form that has to name its
-//! version first asks beforehand.
+//! Detection of collections with expiring elements. A snapshot writer needs the answer before it
+//! writes the format version.
 //!
-//! Others write meanwhile, so the answer is of no moment. Whoever walks over the dataset asks when
-//! the walk has begun, and then the walk itself ([`Walk::lost_expiring_elements`]): what had such
-//! elements when it began has them still when its slot is looked at, or somebody has changed it
-//! before, under that slot's lock, and the walk was told.
+//! Other threads keep writing during the search, so its result is not that of one point in time.
+//! The caller therefore starts the snapshot, then searches, then asks the snapshot
+//! ([`Walk::lost_expiring_elements`]). A collection that had expiring elements when the snapshot
+//! began either still has them when its slot is searched, or was changed before that. The change
+//! was made under the slot's lock, and set the snapshot's flag.
 //!
 //! [`Walk::lost_expiring_elements`]: super::Walk::lost_expiring_elements
 
@@ -12,13 +13,13 @@ use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;
 use crate::base::{Millis, Slot};
 
-/// Buckets looked at under one lock.
+/// The number of buckets that are searched each time a slot is locked.
 const BUCKETS_PER_LOCK: usize = 64;
 
 impl Keyspace {
-    /// Whether some collection has elements that expire, while others go on writing. `lane` is the
-    /// calling thread's at the gate. O(slots), and O(keys) of slots that ever had such a
-    /// collection, up to the first.
+    /// Whether any collection has elements with an expiry. Other threads may write meanwhile.
+    /// `lane` is the calling thread's shard of the keyspace lock. O(slots), plus O(keys) of the
+    /// slots that ever had such a collection, up to the first match.
     #[must_use]
     pub fn has_expiring_elements(&self, lane: usize) -> bool {
         let databases = (0..self.databases()).map(|db| db as u8);
@@ -32,7 +33,7 @@ impl Keyspace {
         let mut next = Some(0);
         while let Some(position) = next {
             let _pass = self.gate().enter(lane, false);
-            let (is_found, rest) = self.with_slot(place, |store| look(store, position));
+            let (is_found, rest) = self.with_slot(place, |store| search_buckets(store, position));
             if is_found {
                 return true;
             }
@@ -42,8 +43,8 @@ impl Keyspace {
     }
 }
 
-/// Looks at some buckets from `position` on: whether something was found, and where to go on.
-fn look(store: &SlotStore, mut position: u64) -> (bool, Option<u64>) {
+/// Searches some buckets from `position`. Returns whether there was a match, and where to continue.
+fn search_buckets(store: &SlotStore, mut position: u64) -> (bool, Option<u64>) {
     if !store.elements_expire() {
         return (false, None);
     }
@@ -94,8 +95,9 @@ mod tests {
         assert!(hash.set_expiry(b"field 0", at));
     }
 
-    /// A hash of so many fields, of which one expires, and a walk that has not come to it.
-    fn walked(fields: usize, at: Option<Millis>) -> (Keyspace, Walk) {
+    /// A hash with `fields` fields, one with the expiry `at`, and a snapshot that has not reached
+    /// it.
+    fn hash_under_snapshot(fields: usize, at: Option<Millis>) -> (Keyspace, Walk) {
         let keyspace = Keyspace::new(2, KeyHasher::seeded(&mut Rng::from_seed(1)), 1);
         let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(2)));
         change(&keyspace, |held, key| {
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_had_expiring_elements_when_a_walk_began_is_known_whatever_became_of_it() {
+    fn snapshot_reports_expiring_elements_that_were_removed_after_its_start() {
         type Loss = fn(&Keyspace);
         let losses: [Loss; 3] = [
             |keyspace| change(keyspace, |held, key| expire_first(held, key, None)),
@@ -121,10 +123,10 @@ mod tests {
                 Held::whole(keyspace, 0, &mut [], NOW).flush(0);
             },
         ];
-        // Captured at once, and frozen.
+        // A small hash is encoded when it is captured, and a large one is cloned.
         for fields in [3, 500] {
             for loss in losses {
-                let (keyspace, walk) = walked(fields, Some(Millis(9000)));
+                let (keyspace, walk) = hash_under_snapshot(fields, Some(Millis(9000)));
                 assert!(keyspace.has_expiring_elements(0) && !walk.lost_expiring_elements());
                 loss(&keyspace);
                 assert!(!keyspace.has_expiring_elements(0) && walk.lost_expiring_elements());
@@ -133,8 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn what_gets_expiring_elements_after_a_walk_began_is_not_lost() {
-        let (keyspace, walk) = walked(3, None);
+    fn snapshot_does_not_report_expiring_elements_added_after_its_start() {
+        let (keyspace, walk) = hash_under_snapshot(3, None);
         change(&keyspace, |held, key| expire_first(held, key, Some(Millis(9000))));
         assert!(keyspace.has_expiring_elements(0) && !walk.lost_expiring_elements());
     }

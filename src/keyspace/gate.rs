@@ -1,46 +1,48 @@
-//! The exclusive gate: how work over the whole keyspace gets it to itself.
+//! The keyspace lock ([`Gate`]): a sharded reader-writer lock with one shard (*lane*) for each
+//! thread.
 //!
-//! A thread that touches slots holds its own gate lock while it does, which costs one uncontended
-//! lock on a line nobody else writes. The exclusive side takes all of them, in order, so that two
-//! exclusive threads cannot deadlock. A thread holds one pass at a time.
+//! A thread holds its own shard while it accesses slots. That costs one uncontended lock on a cache
+//! line that no other thread writes. The exclusive lock takes all shards, in order, so two
+//! exclusive threads cannot deadlock. A thread holds one guard ([`Pass`]) at a time.
 //!
-//! Who stays for long claims what it works on ([`super::claims`]), and the exclusive side waits
-//! until there are no claims, which it looks for when it has the first lane: whoever claims has to
-//! pass that.
+//! Long work reserves its slots ([`super::claims`]), and the exclusive lock waits until there are
+//! no reservations. It checks for them while it holds the first shard, which every reserving thread
+//! has to acquire once.
 
 use parking_lot::{Mutex, MutexGuard};
 
 use super::claims::{Claim, Claims, Extent, Wish};
 
-/// On its own pair of lines: the adjacent-line prefetcher would otherwise share them between cores.
+/// One thread's shard of the lock. It takes two cache lines, because the adjacent-line prefetcher
+/// would otherwise cause false sharing.
 #[repr(align(128))]
 #[derive(Default)]
-struct Lane(Mutex<()>);
+struct LockShard(Mutex<()>);
 
-/// See the module's head.
+/// The keyspace lock, together with the slot reservations.
 pub struct Gate {
-    lanes: Box<[Lane]>,
+    lanes: Box<[LockShard]>,
     claims: Claims,
 }
 
-/// Permission to touch slots, for as long as it lives.
+/// A guard of the keyspace lock. A thread may access slots while it holds one.
 pub enum Pass<'g> {
-    /// Alongside the other threads, under the slots' locks.
+    /// Shared access, concurrent with other threads and under the slots' locks.
     Shared(MutexGuard<'g, ()>),
-    /// Nobody else touches any slot.
+    /// Exclusive access: no other thread accesses any slot.
     Exclusive(Vec<MutexGuard<'g, ()>>),
-    /// For long: nobody else touches the slots that are claimed.
-    Long(Stay<'g>),
+    /// Access for long work: no other thread accesses the reserved slots.
+    Long(LongGuard<'g>),
 }
 
-/// What somebody has who stays for long.
-pub struct Stay<'g> {
+/// The guard of long work: its reservation and the lock shards that it holds.
+pub struct LongGuard<'g> {
     lanes: Vec<MutexGuard<'g, ()>>,
     claims: &'g Claims,
     claim: Claim,
 }
 
-impl Drop for Stay<'_> {
+impl Drop for LongGuard<'_> {
     fn drop(&mut self) {
         self.lanes.clear();
         self.claims.give_up(&self.claim);
@@ -48,40 +50,41 @@ impl Drop for Stay<'_> {
 }
 
 impl Gate {
-    /// For threads numbered from 0 to `threads - 1`.
+    /// Creates the lock for threads numbered from 0 to `threads - 1`.
     #[must_use]
     pub fn new(threads: usize) -> Gate {
-        let lanes = (0..threads.max(1)).map(|_| Lane::default()).collect();
+        let lanes = (0..threads.max(1)).map(|_| LockShard::default()).collect();
         Gate { lanes, claims: Claims::default() }
     }
 
-    /// What somebody works on for long.
+    /// The slot reservations.
     #[inline]
     #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.claims
     }
 
-    /// Number of lanes.
+    /// The number of lock shards.
     #[must_use]
     pub fn threads(&self) -> usize {
         self.lanes.len()
     }
 
-    /// Lets thread number `thread` in, waiting while another is exclusive: about 17 ns otherwise.
-    /// With `exclusive` it waits until every thread has left and keeps them out.
+    /// Locks the shard of `thread`. That takes about 17 ns unless another thread holds the
+    /// exclusive lock. With `exclusive`, takes the exclusive lock instead.
     #[inline]
     pub fn enter(&self, thread: usize, exclusive: bool) -> Pass<'_> {
         if exclusive { self.exclusive() } else { Pass::Shared(self.lanes[thread].0.lock()) }
     }
 
-    /// For threads without a number, which cannot be let in otherwise.
+    /// Takes the exclusive lock, after all reservations have ended. A thread without its own shard
+    /// can access slots only this way.
     #[cold]
     pub fn exclusive(&self) -> Pass<'_> {
         self.exclusive_unless_claimed().unwrap_or_else(|_| {
-            let patience = self.claims.keep_out();
+            let waiter = self.claims.keep_out();
             loop {
-                patience.wait();
+                waiter.wait();
                 if let Ok(pass) = self.exclusive_unless_claimed() {
                     return pass;
                 }
@@ -89,13 +92,13 @@ impl Gate {
         })
     }
 
-    /// The same for those who cannot wait until who stays for long has left.
+    /// Like [`Gate::exclusive`], for callers that cannot wait for reservations to end.
     ///
     /// # Errors
-    /// If somebody does.
+    /// A reservation, if there is one.
     #[cold]
     pub fn exclusive_unless_claimed(&self) -> Result<Pass<'_>, Claim> {
-        let (first, others) = self.lanes.split_first().expect("there is a lane");
+        let (first, others) = self.lanes.split_first().expect("the lock has at least one shard");
         let first = first.0.lock();
         if let Some(claim) = self.claims.first() {
             return Err(claim);
@@ -104,26 +107,27 @@ impl Gate {
         Ok(Pass::Exclusive(std::iter::once(first).chain(others).collect()))
     }
 
-    /// Lets thread number `thread` in for long, when nobody else works on what it wants. The first
-    /// `looking` threads look for claims when they have entered, and before they lock anything; the
-    /// others are kept out if it wants everything.
+    /// Reserves the requested slots for long work on `thread`, once no other reservation overlaps
+    /// them. The first `checking` threads check for reservations after they have locked their shard
+    /// and before they lock a slot. If all slots are requested, the shards of the remaining threads
+    /// stay locked.
     ///
     /// # Errors
-    /// If somebody works on it for too long.
+    /// The conflicting reservation, if it has lasted too long.
     #[cold]
     pub fn enter_for_long(
         &self,
-        (thread, looking): (usize, usize),
+        (thread, checking): (usize, usize),
         wish: &Wish<'_>,
     ) -> Result<Pass<'_>, Claim> {
-        debug_assert!(thread >= looking, "it would wait for itself");
+        debug_assert!(thread >= checking, "the barrier would wait for this thread");
         let is_all = wish.extent == Extent::All;
         let claim = self.claims.take(wish)?;
-        // Who has not seen the claim leaves.
-        self.lanes[..looking].iter().for_each(|lane| drop(lane.0.lock()));
-        let kept = if is_all { looking..self.lanes.len() } else { thread..thread + 1 };
+        // The barrier: wait for the threads that have not seen the reservation.
+        self.lanes[..checking].iter().for_each(|lane| drop(lane.0.lock()));
+        let kept = if is_all { checking..self.lanes.len() } else { thread..thread + 1 };
         let lanes = self.lanes[kept].iter().map(|lane| lane.0.lock()).collect();
-        Ok(Pass::Long(Stay { lanes, claims: &self.claims, claim }))
+        Ok(Pass::Long(LongGuard { lanes, claims: &self.claims, claim }))
     }
 }
 
@@ -136,7 +140,7 @@ mod tests {
     #[test]
     fn exclusive_work_never_overlaps_any_other() {
         let gate = Gate::new(4);
-        // Threads inside; an exclusive one counts as a thousand.
+        // The number of threads that hold the lock. An exclusive one counts as a thousand.
         let inside = AtomicI64::new(0);
         std::thread::scope(|scope| {
             for thread in 0..4 {

@@ -14,8 +14,8 @@ use crate::base::{Slot, SlotSet};
 pub(super) struct HiddenSlots {
     slots: Occupancy,
     is_any: AtomicBool,
-    /// By slot: its keys in the upper half, those with an expiry in the lower half, as last
-    /// recorded. Allocated when the first slot is hidden.
+    /// For each slot, the last recorded counts: keys in the upper half, keys with an expiry in the
+    /// lower. Allocated when the first slot is hidden.
     counts: OnceLock<Box<[AtomicU64]>>,
 }
 

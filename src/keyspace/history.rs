@@ -1,37 +1,38 @@
-//! An entry's access history, the 24 bits that Redis calls `lru`: when it was last used, or how
-//! often.
+//! LRU/LFU metadata: the 24 bits of an entry that Redis calls `lru`.
 //!
-//! Under LRU they are seconds modulo 2^24. Under LFU they are 16 bits of minutes, when the counter
-//! was last looked at, and 8 bits of a counter that grows ever more slowly and decays with time.
-//! Under S3-FIFO they are a ticket and two bits of a counter (see [`Tally`]).
+//! Under LRU they hold the time of the last access, in seconds modulo 2^24. Under LFU they hold 16
+//! bits for the minute of the last update, and an 8-bit logarithmic counter that decays with time.
+//! Under S3-FIFO they hold a ticket and a two-bit counter (see [`Tally`]).
 
 use super::entry::LRU_BITS;
 use crate::base::Millis;
 
-/// The counter of a new entry, so that it is not evicted before it had a chance.
+/// The LFU counter of a new entry. It is above zero so that the entry is not evicted before it can
+/// be used.
 const COUNTER_NEW: u32 = 5;
 const COUNTER_MAX: u32 = 255;
 
-/// What the history records; follows from `maxmemory-policy` and the `lfu-*` settings.
+/// The mode of the LRU/LFU metadata. It follows from `maxmemory-policy` and the `lfu-*` settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Recording {
     #[default]
     LastUse,
     Frequency {
         log_factor: u32,
-        /// Minutes for the counter to lose one; 0 never does.
+        /// The number of minutes in which the counter decays by one. With 0 it never decays.
         decay_minutes: u32,
     },
-    /// For the queues of S3-FIFO: see [`Tally`].
+    /// The metadata for S3-FIFO; see [`Tally`].
     Uses,
 }
 
-/// The history of an entry under S3-FIFO.
+/// An entry's metadata under S3-FIFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tally {
-    /// Of its item in a queue; below [`Tally::TICKETS`].
+    /// The ticket of the entry's queue item. It is below [`Tally::TICKETS`].
     pub ticket: u32,
-    /// Since the queue was last asked what becomes of it; up to [`Tally::USES_MAX`].
+    /// The use counter, which saturates at [`Tally::USES_MAX`]. It is lowered when the entry
+    /// reaches the end of its queue.
     pub uses: u32,
 }
 
@@ -48,7 +49,7 @@ impl Tally {
     }
 }
 
-/// The present, in the form that histories are kept in. Made once per batch.
+/// The current time in the units of the LRU/LFU metadata. It is computed once per batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     recording: Recording,
@@ -67,7 +68,7 @@ impl Clock {
         }
     }
 
-    /// The history of a new entry.
+    /// The metadata of a new entry.
     #[inline]
     #[must_use]
     pub fn fresh(&self) -> u32 {
@@ -78,7 +79,7 @@ impl Clock {
         }
     }
 
-    /// The history after one more use; `random` decides whether the counter grows.
+    /// The metadata after one more access. `random` decides whether the LFU counter grows.
     #[inline]
     #[must_use]
     pub fn used(&self, lru: u32, random: u64) -> u32 {
@@ -98,13 +99,13 @@ impl Clock {
         }
     }
 
-    /// Seconds since the last use, if the history records it.
+    /// Seconds since the last access. Meaningful only under LRU.
     #[must_use]
     pub fn idle_secs(&self, lru: u32) -> u64 {
         u64::from(self.seconds.wrapping_sub(lru) & LRU_BITS)
     }
 
-    /// The counter, decayed to the present.
+    /// The access counter, after decay.
     #[must_use]
     pub fn frequency(&self, lru: u32) -> u8 {
         if self.recording == Recording::Uses {
@@ -120,13 +121,13 @@ impl Clock {
         counter.saturating_sub(decay) as u8
     }
 
-    /// The history of an entry that was last used so long ago (RESTORE, RDB).
+    /// The metadata of an entry that has been idle for `seconds` (RESTORE, RDB).
     #[must_use]
     pub fn from_idle(&self, seconds: u64) -> u32 {
         self.seconds.wrapping_sub(seconds.min(u64::from(LRU_BITS)) as u32) & LRU_BITS
     }
 
-    /// The history of an entry with such a counter (RESTORE, RDB).
+    /// The metadata of an entry with this LFU counter (RESTORE, RDB).
     #[must_use]
     pub fn from_frequency(&self, counter: u8) -> u32 {
         self.minutes << 8 | u32::from(counter)

@@ -1,8 +1,7 @@
-//! All databases of a process.
+//! The keyspace: all databases of a process.
 //!
-//! Databases are allocated at first use. SWAPDB exchanges two indexes, which needs the exclusive
-//! gate, as does nothing else here: everything besides is done under the locks of the slots
-//! concerned.
+//! Databases are allocated on first use. SWAPDB swaps two indexes, and is the only operation here
+//! that needs the exclusive keyspace lock. All others run under the locks of the slots concerned.
 //!
 //! The methods that wait for a slot's lock are private to this module tree. Other code locks slots
 //! through [`super::Held`], which knows what its thread has locked already and so cannot deadlock.
@@ -26,23 +25,24 @@ use super::snapshot::Snapshots;
 use super::table::Table;
 use crate::base::{KeyHasher, Millis, Rng, Slot, SlotSet};
 
-/// A slot of a database. Locks are taken in the order of places.
+/// A slot of one database. Slot locks are taken in the order of this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     pub db: u8,
     pub slot: Slot,
 }
 
-/// Stale items are looked for among so many per slot whose keys would be taken in.
+/// The number of queue items that [`Keyspace::tend_queues`] checks for staleness, for each slot of
+/// its budget.
 const ITEMS_PER_SLOT: usize = 64;
 
-/// [`Recording::Uses`], packed: frequencies have bit 32.
+/// The packed form of [`Recording::Uses`]. That of [`Recording::Frequency`] has bit 32 set.
 const USES: u64 = 2;
 
-/// See the module's head.
+/// All databases, with the keyspace lock and the state for expiry, eviction and snapshots.
 pub struct Keyspace {
     databases: Box<[OnceLock<Box<Database>>]>,
-    /// Which of `databases` a number means.
+    /// Maps each database number to an index into `databases`.
     order: Box<[AtomicU8]>,
     hasher: KeyHasher,
     gate: Gate,
@@ -50,9 +50,9 @@ pub struct Keyspace {
     /// A [`Recording`], packed.
     recording: AtomicU64,
     meter: Meter,
-    /// Only while [`Recording::Uses`] is recorded and memory is limited.
+    /// The S3-FIFO queues. They exist only in mode [`Recording::Uses`] with a memory limit.
     queues: ArcSwapOption<Queues>,
-    /// Slots whose keys nobody is to see yet.
+    /// The slots whose keys clients must not see yet.
     hidden: HiddenSlots,
     pub(super) snapshots: Snapshots,
 }
@@ -64,7 +64,8 @@ impl fmt::Debug for Keyspace {
 }
 
 impl Keyspace {
-    /// `threads` is how many threads will touch slots; each has a number below it.
+    /// Creates an empty keyspace. `threads` is the number of threads that will access slots; each
+    /// has a number below it.
     ///
     /// # Panics
     /// Unless there are 1 to 256 databases.
@@ -117,7 +118,7 @@ impl Keyspace {
         &self.databases[self.index_of(db)]
     }
 
-    /// Which of the databases a number means now.
+    /// The index of the database that currently has this number.
     #[inline]
     pub(super) fn index_of(&self, db: u8) -> usize {
         usize::from(self.order[usize::from(db)].load(Ordering::Relaxed))
@@ -133,7 +134,7 @@ impl Keyspace {
         self.cell(db).get_or_init(Box::default)
     }
 
-    /// The slot with its lock. Changes to its number of keys have to be counted: prefer
+    /// A slot with its lock. Changes to its number of keys must be counted, so prefer
     /// [`Keyspace::with_slot`] or [`super::Held`].
     ///
     /// # Panics
@@ -144,14 +145,14 @@ impl Keyspace {
         self.database(place.db).slot(place.slot)
     }
 
-    /// Whether somebody works on a slot for long: who goes round the slots leaves it out.
+    /// Whether a slot is reserved for long work. Active expiry and eviction skip such slots.
     #[inline]
     #[must_use]
     pub fn is_claimed(&self, place: Place) -> bool {
         self.gate.claims().has(place)
     }
 
-    /// Locks one slot and works on it.
+    /// Runs `work` under one slot's lock, and updates the counts afterwards.
     pub(super) fn with_slot<R>(&self, place: Place, work: impl FnOnce(&mut SlotStore) -> R) -> R {
         let mut store = self.slot(place).lock();
         let before = (store.len(), store.expires());
@@ -168,8 +169,8 @@ impl Keyspace {
         result
     }
 
-    /// Notes which of a slot's counts (keys, keys that expire) became or ceased to be zero, and
-    /// when it needs the sweep. The caller is about to let go of it.
+    /// Updates the occupancy bitmaps, the counts of a hidden slot and the expiry schedule. `before`
+    /// is the slot's earlier (keys, keys with an expiry). Call it just before unlocking the slot.
     #[inline]
     pub(super) fn note_changes(&self, place: Place, before: (usize, usize), store: &SlotStore) {
         let has = (!store.is_empty(), store.expires() > 0);
@@ -181,16 +182,17 @@ impl Keyspace {
         }
         let due = store.sweep_due();
         if due < Millis::MAX {
-            self.database(place.db).agenda.note(place.slot, due);
+            self.database(place.db).schedule.note(place.slot, due);
         }
     }
 
-    /// A random slot that has keys, or keys that expire.
+    /// A random slot that has keys or, with `expiring`, keys with an expiry.
     pub(super) fn random_slot(&self, db: u8, expiring: bool, rng: &mut Rng) -> Option<Slot> {
         self.cell(db).get()?.occupancy(expiring).random(rng)
     }
 
-    /// The mean number of keys, or of keys that expire, of the slots that have any.
+    /// The mean number of keys (with `expiring`, of keys with an expiry) in the slots that have
+    /// any.
     pub(super) fn mean_of_slots(&self, db: u8, expiring: bool) -> usize {
         let (keys, expires) = self.counts(db);
         let all = if expiring { expires } else { keys };
@@ -202,8 +204,8 @@ impl Keyspace {
         self.cell(db).get().is_some_and(|database| !database.occupancy(false).is_empty())
     }
 
-    /// Whether evictions follow S3-FIFO; its queues are only there while they do. To be switched
-    /// on after [`Keyspace::set_recording`], so that whoever sees the queues records uses.
+    /// Creates or drops the S3-FIFO queues. Turn them on after [`Keyspace::set_recording`], so that
+    /// every batch that sees the queues also counts uses.
     pub fn set_queues(&self, on: bool) {
         if on != self.queues.load().is_some() {
             self.queues.store(on.then(|| Arc::new(Queues::new(self.databases()))));
@@ -214,55 +216,55 @@ impl Keyspace {
         self.queues.load()
     }
 
-    /// Begins with empty queues: what they hold is no longer true.
+    /// Empties the queues, after an operation that has made their items invalid.
     pub(super) fn reset_queues(&self) {
         if self.queues.load().is_some() {
             self.queues.store(Some(Arc::new(Queues::new(self.databases()))));
         }
     }
 
-    /// What the queues need now and then: takes in keys that were there before them, for so many
-    /// `slots`, and clears out what is no longer there. The caller holds a pass of the gate.
-    /// Whether there is more to take in.
+    /// Periodic maintenance of the S3-FIFO queues: adds the keys that predate the queues, for up to
+    /// `slots` slots, and removes stale items. The caller must hold the keyspace lock. Returns
+    /// whether work remains.
     pub fn tend_queues(&self, slots: usize) -> bool {
         let Some(queues) = &*self.queues.load() else { return false };
         let is_more = (0..slots).all(|_| queues.adopt(self));
         queues.clean(self, slots * ITEMS_PER_SLOT) || is_more
     }
 
-    /// How much memory is in use.
+    /// The memory accounting.
     #[must_use]
     pub fn meter(&self) -> &Meter {
         &self.meter
     }
 
-    /// Starts to fetch the line of a slot's lock and header.
+    /// Prefetches the cache line with a slot's lock and header.
     #[inline]
     pub fn prefetch_slot(&self, place: Place) {
         crate::types::compact::prefetch(self.slot(place));
     }
 
-    /// (keys, keys with an expiry) of a database. O(1); exact when nobody is writing.
+    /// (keys, keys with an expiry) of a database. O(1), and exact when no thread is writing.
     #[must_use]
     pub fn counts(&self, db: u8) -> (usize, usize) {
         self.cell(db).get().map_or((0, 0), |database| database.counts())
     }
 
-    /// Shows walks, counts, expiry and eviction nothing of these slots from now on, and all of the
-    /// others. Lookups are whoever routes them's to refuse.
+    /// Hides exactly these slots from scans, counts, active expiry and eviction. Lookups are not
+    /// affected; the routing layer must refuse them.
     pub fn hide(&self, slots: &SlotSet) {
         self.hidden.replace(slots);
     }
 
-    /// Whether the keys of a slot are there for nobody.
+    /// Whether a slot is hidden.
     #[inline]
     #[must_use]
     pub fn is_hidden(&self, slot: Slot) -> bool {
         self.hidden.contains(slot)
     }
 
-    /// [`Keyspace::counts`] of what is not hidden. It never waits for a slot's lock, so a command
-    /// may call it while it holds other locks, or that one.
+    /// [`Keyspace::counts`] without the hidden slots. It never waits for a slot's lock, so a
+    /// command may call it while it holds any slot locks.
     #[must_use]
     pub fn shown_counts(&self, db: u8) -> (usize, usize) {
         let (mut keys, mut expires) = self.counts(db);
@@ -276,29 +278,31 @@ impl Keyspace {
         (keys, expires)
     }
 
-    /// The slots of a database that have keys, without their locks: exact when nobody is writing.
+    /// The slots of a database that have keys. It takes no locks, and is exact when no thread is
+    /// writing.
     #[must_use]
     pub fn occupied_slots(&self, db: u8) -> SlotSet {
         let occupied = self.cell(db).get().map(|database| database.occupancy(false));
         occupied.into_iter().flat_map(|occupied| occupied.iter()).collect()
     }
 
-    /// Whether a database was ever used: walks skip those that were not.
+    /// Whether a database has ever been used. Iterations skip those that have not.
     #[must_use]
     pub fn is_allocated(&self, db: u8) -> bool {
         self.cell(db).get().is_some()
     }
 
-    /// Empties a slot; the table is the caller's to free, elsewhere if it is large.
+    /// Empties a slot and returns its table. The caller frees it, on another thread if it is large.
     pub(super) fn flush_slot(&self, place: Place) -> Table {
         self.with_slot(place, |store| self.empty_slot(place, store))
     }
 
-    /// Exchanges two databases; see [`super::Held::swap`].
+    /// Swaps two databases; see [`super::Held::swap`].
     pub(super) fn swap(&self, one: u8, other: u8) {
-        // A sweep that is in the midst of a block goes on in the other database.
+        // A sweeper in the middle of a block would continue in the other database and skip the rest
+        // of this one's block.
         for database in [one, other].into_iter().filter_map(|db| self.cell(db).get()) {
-            database.agenda.fill();
+            database.schedule.fill();
         }
         let (one, other) = (&self.order[usize::from(one)], &self.order[usize::from(other)]);
         let index = one.swap(other.load(Ordering::Relaxed), Ordering::Relaxed);
@@ -312,7 +316,7 @@ impl Keyspace {
         }
     }
 
-    /// What lookups do with expired keys, from the next batch on.
+    /// How lookups treat expired keys. Each batch reads this once.
     #[inline]
     #[must_use]
     pub fn expiry(&self) -> Expiry {
@@ -328,7 +332,7 @@ impl Keyspace {
         self.expiry.store(expiry as u8, Ordering::Relaxed);
     }
 
-    /// What access histories record.
+    /// The mode of the LRU/LFU metadata.
     #[inline]
     #[must_use]
     pub fn recording(&self) -> Recording {
@@ -345,7 +349,8 @@ impl Keyspace {
         }
     }
 
-    /// Follows `maxmemory-policy` and the `lfu-*` settings. Factors from 2^31 on count as 2^31 - 1.
+    /// Sets the mode from `maxmemory-policy` and the `lfu-*` settings. The log factor is capped at
+    /// 2^31 - 1.
     pub fn set_recording(&self, recording: Recording) {
         let packed = match recording {
             Recording::LastUse => 0,

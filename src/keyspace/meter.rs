@@ -1,12 +1,13 @@
-//! How much memory is in use, between two readings of the allocator.
+//! Memory accounting: an estimate of the used memory between two samples of the allocator.
 //!
-//! A reading is too expensive to be made for every batch, so batches add what their slots grew by
-//! to the latest one, and connections what their buffers grew by. The next reading corrects
-//! whatever that did not see, such as side tables.
+//! A sample is too expensive to take for every batch. So batches add the growth of their slots to
+//! the latest sample, and connections add the growth of their buffers. The next sample corrects for
+//! anything else, such as side tables.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-/// See the module's head. On its own lines: every batch that changes sizes writes to it.
+/// The running estimate of used memory. It has its own cache lines, because every batch that
+/// changes a size writes to it.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct Meter {
@@ -15,14 +16,16 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Whether batches measure how their slots grow: only while somebody asks for the sum.
+    /// Whether batches measure the growth of their slots. They do only while the estimate is
+    /// needed.
     #[inline]
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Relaxed)
     }
 
-    /// Batches that are running now may still go unmeasured: readings correct that.
+    /// Turns accounting on or off. Batches that are already running may go unmeasured; the next
+    /// sample corrects that.
     pub fn set_on(&self, on: bool) {
         self.on.store(on, Ordering::Relaxed);
     }
@@ -34,7 +37,7 @@ impl Meter {
         }
     }
 
-    /// Adds what something besides the keyspace grew by.
+    /// Adds the growth of memory outside the keyspace.
     #[inline]
     pub fn note(&self, grown: i64) {
         if self.is_on() {
@@ -42,23 +45,23 @@ impl Meter {
         }
     }
 
-    /// The latest reading and what has changed since.
+    /// The latest sample plus the changes since.
     #[inline]
     #[must_use]
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed).max(0) as u64
     }
 
-    /// As [`Meter::used`], not yet rounded up to zero: what a correction is measured against.
+    /// Like [`Meter::used`], but not clamped to zero. It is the baseline for [`Meter::correct`].
     #[must_use]
     pub fn believed(&self) -> i64 {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Takes `truth` for what was used when [`Meter::believed`] said `believed`.
-    pub fn correct(&self, believed: i64, truth: u64) {
-        let truth = i64::try_from(truth).unwrap_or(i64::MAX);
-        self.used.fetch_add(truth.saturating_sub(believed), Ordering::Relaxed);
+    /// Applies a sample: `actual` bytes were in use when [`Meter::believed`] returned `estimate`.
+    pub fn correct(&self, estimate: i64, actual: u64) {
+        let actual = i64::try_from(actual).unwrap_or(i64::MAX);
+        self.used.fetch_add(actual.saturating_sub(estimate), Ordering::Relaxed);
     }
 }
 
@@ -67,11 +70,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reading_replaces_what_was_believed_before_it() {
+    fn a_sample_replaces_the_earlier_estimate() {
         let meter = Meter::default();
         meter.add(100);
         let believed = meter.believed();
-        meter.add(5); // comes in while the allocator is asked
+        meter.add(5); // added while the allocator is being sampled
         meter.correct(believed, 1000);
         assert_eq!(meter.used(), 1005);
         meter.add(-2000);

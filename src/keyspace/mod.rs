@@ -1,11 +1,11 @@
-//! L3: the keys: where they are, who may touch them, when they go.
+//! L3: the keyspace: key storage, locking, expiry, eviction and snapshots.
 //!
-//! A database is 16384 slots, each a table behind its own lock. Commands see [`Held`]: the locked
-//! slots of their batch. It knows nothing of commands, clients, replication or clocks: time is an
-//! argument, and what has to be told to others (expired keys, garbage) is collected for the caller.
+//! A database has 16384 slots, each a hash table behind its own lock. Commands access keys through
+//! [`Held`], the locked slots of their batch. This module knows nothing of commands, clients,
+//! replication or clocks. Time is an argument, and results that others must handle (expired keys,
+//! garbage) are collected for the caller.
 
 pub mod access;
-mod agenda;
 pub mod claims;
 mod database;
 mod elements;
@@ -15,13 +15,14 @@ mod fifo;
 pub mod gate;
 mod hidden;
 pub mod history;
-#[expect(clippy::module_inception, reason = "the type the folder is named after")]
+#[expect(clippy::module_inception, reason = "the type the directory is named after")]
 pub mod keyspace;
 mod meter;
 mod occupancy;
 mod queues;
 mod replace;
 pub mod scan;
+mod schedule;
 mod shape;
 pub mod slot_store;
 pub mod snapshot;

@@ -1,15 +1,16 @@
-//! Which slots of a database have something in them: a bit per slot, so that a random one is found
-//! as quickly among few as among many.
+//! A bitmap of a database's non-empty slots, so that a random one is found quickly even if there
+//! are few.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::{Rng, Slot};
 
 const WORDS: usize = Slot::COUNT / 64;
-/// Random slots tried before the occupied ones are counted: enough if one in four is.
+/// The number of random slots that are tried before the occupied ones are counted. It is enough if
+/// one slot in four is occupied.
 const TRIES: usize = 8;
 
-/// A set of slots that threads change under the locks of the slots concerned.
+/// A set of slots. A thread changes a slot's bit only under that slot's lock.
 pub(super) struct Occupancy([AtomicU64; WORDS]);
 
 impl Default for Occupancy {
@@ -51,7 +52,7 @@ impl Occupancy {
         self.0.iter().all(|word| word.load(Ordering::Relaxed) == 0)
     }
 
-    /// One of the slots, all equally likely. O(1) if many are occupied, else 256 words are read.
+    /// A uniformly random slot of the set. O(1) if many are occupied; otherwise 256 words are read.
     pub(super) fn random(&self, rng: &mut Rng) -> Option<Slot> {
         for _ in 0..TRIES {
             let slot = Slot::new(rng.below(Slot::COUNT as u64) as u16)?;

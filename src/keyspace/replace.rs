@@ -1,4 +1,4 @@
-//! Taking over another keyspace's data at one moment: a copy that was loaded beside this one.
+//! Atomic replacement of the dataset with one that was loaded into a temporary keyspace.
 
 use super::access::Garbage;
 use super::gate::Pass;
@@ -6,8 +6,8 @@ use super::keyspace::{Keyspace, Place};
 use crate::base::Slot;
 
 impl Keyspace {
-    /// An empty keyspace whose data this one can take over: as many databases, the same hash. Its
-    /// gate is for nobody: only those who fill it may know of it.
+    /// Creates a temporary keyspace with the same number of databases and the same hash function.
+    /// Its keyspace lock is unused, so only the threads that fill it may access it.
     #[must_use]
     pub fn beside(&self) -> Keyspace {
         let other = Keyspace::new(self.databases(), self.hasher().clone(), 1);
@@ -15,14 +15,14 @@ impl Keyspace {
         other
     }
 
-    /// Replaces everything here by what is in `other`, which [`Keyspace::beside`] has made. What
-    /// was here is the caller's to free; a walk under way goes on with it.
+    /// Replaces all data with that of `other`, which [`Keyspace::beside`] created. Returns the old
+    /// tables for the caller to free. A snapshot in progress continues with the old data.
     ///
     /// # Panics
-    /// Unless the pass is an exclusive one.
+    /// Unless `pass` is exclusive.
     #[must_use]
     pub fn replace(&self, pass: &Pass<'_>, other: Keyspace) -> Vec<Garbage> {
-        assert!(matches!(pass, Pass::Exclusive(_)), "somebody would see half of it");
+        assert!(matches!(pass, Pass::Exclusive(_)), "the exclusive keyspace lock is required");
         let mut garbage = Vec::new();
         for db in 0..=(self.databases() - 1) as u8 {
             if !self.is_allocated(db) && !other.is_allocated(db) {
@@ -39,7 +39,7 @@ impl Keyspace {
                 }
                 if other.is_allocated(db) {
                     let new = std::mem::take(&mut *other.slot(place).lock());
-                    let walk = self.walk_epoch();
+                    let walk = self.snapshot_epoch();
                     self.with_slot(place, |store| store.replace(new, walk));
                 }
             }

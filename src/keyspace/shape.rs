@@ -1,8 +1,8 @@
-//! What an entry asks of the collection in its payload without knowing its type.
+//! Type-erased operations on the collection in an entry's payload.
 //!
-//! One record of functions per [`Kind`], registered when the first collection of that kind is
-//! stored. So the keyspace names no collection type; a type that claims a kind another one has is
-//! refused.
+//! There is one table of functions (a vtable) per [`Kind`], registered when the first collection of
+//! that kind is stored. So the keyspace names no collection type. Registering a second type for the
+//! same kind panics.
 
 use std::any::TypeId;
 use std::sync::OnceLock;
@@ -11,7 +11,7 @@ use super::entry::{Entry, EntryMut, EntryRef, Payload};
 use crate::base::Millis;
 use crate::types::{Collection, Kind};
 
-/// Removes so many elements that expire by a time, and tells which.
+/// Removes up to a number of elements that have expired by a time, and calls back for each.
 type Expire = fn(EntryMut<'_>, Millis, usize, &mut dyn FnMut(&[u8]));
 
 pub(super) struct Shape {
@@ -49,14 +49,14 @@ impl Shape {
         Shape::assert_is::<T>(T::KIND);
     }
 
-    /// The shape of a kind of which a collection exists.
+    /// The function table of a kind. A collection of that kind must have been stored.
     #[inline]
     pub(super) fn of(kind: Kind) -> &'static Shape {
         SHAPES[kind as usize].get().expect("a stored collection has registered its shape")
     }
 
     /// # Panics
-    /// Unless collections of this kind are `T`s: what makes reading a payload as `T` sound.
+    /// Unless collections of this kind are `T`s. This check makes reading a payload as `T` sound.
     #[inline]
     pub(super) fn assert_is<T: Collection>(kind: Kind) {
         assert!(Shape::of(kind).type_id == TypeId::of::<T>(), "one type per kind");

@@ -1,61 +1,61 @@
-//! One slot of one database: its table and the figures kept about it. With its lock it is one cache
+//! One slot of one database: its hash table and counters. Together with its lock it fills one cache
 //! line.
 //!
-//! Invariants, asserted by [`SlotStore::check`]: `expires` counts the keys with an expiry, `bytes`
-//! is what all entries cost, and no key expires before `next_expiry`.
+//! [`SlotStore::check`] asserts the invariants: `expires` counts the keys with an expiry, `bytes`
+//! is the memory of all entries, and no key expires before `next_expiry`.
 
 use super::entry::{Entry, EntryMut, EntryRef};
 use super::table::{STEP_BUCKETS, Spot, Table, Take};
 use crate::base::{KeyHasher, Millis};
 
-/// A walk over a slot in search of expired keys.
+/// The progress of active expiry within one slot.
 #[derive(Debug)]
-pub(super) struct SlotWalk {
+pub(super) struct SlotSweep {
     position: u64,
-    /// The earliest expiry seen of keys that stay.
+    /// The earliest expiry among the remaining keys seen so far.
     earliest: Millis,
 }
 
-impl Default for SlotWalk {
-    fn default() -> SlotWalk {
-        SlotWalk { position: 0, earliest: Millis::MAX }
+impl Default for SlotSweep {
+    fn default() -> SlotSweep {
+        SlotSweep { position: 0, earliest: Millis::MAX }
     }
 }
 
-impl SlotWalk {
+impl SlotSweep {
     pub(super) fn is_new(&self) -> bool {
         self.position == 0
     }
 
-    /// Where it has come to.
+    /// The position in hash order that the pass has reached.
     pub(super) fn position(&self) -> u64 {
         self.position
     }
 }
 
-/// See the module's head.
+/// The keys of one slot, with their count, size and earliest expiry.
 pub struct SlotStore {
     table: Table,
-    /// Nothing that the last complete sweep saw expires earlier.
+    /// A lower bound for the expiries that the last complete pass of active expiry saw.
     known_expiry: Millis,
     tally: Tally,
 }
 
-/// The figures that a change to an entry has to be settled in.
+/// The counters that must be updated whenever an entry changes.
 pub(super) struct Tally {
     pub bytes: u64,
-    /// Nothing that was given an expiry since the last complete sweep began expires earlier.
+    /// A lower bound for the expiries that were set since the latest pass of active expiry began.
     added_expiry: Millis,
     expires: u32,
-    /// Some collection here has had elements that expire.
+    /// Whether a collection in this slot has ever had elements with an expiry.
     elements_expire: bool,
-    /// The latest walk that has everything the slot held when it began; 0: none. Here for want of
-    /// room in the slot's line.
+    /// The epoch of the latest snapshot that has captured the whole slot, or 0. The field is in
+    /// this struct so that the slot fits its cache line.
     epoch: u16,
 }
 
 impl Tally {
-    /// Notes when the first element of a collection expires.
+    /// Records the earliest expiry of a collection's elements.
     #[inline]
     pub fn note_elements(&mut self, next: Millis) {
         if next < Millis::MAX {
@@ -107,20 +107,20 @@ impl SlotStore {
         self.tally.bytes + self.table.bytes() as u64
     }
 
-    /// No key and no element of one expires earlier; [`Millis::MAX`] if none does.
+    /// A lower bound for the expiry of any key or element. [`Millis::MAX`] if none expires.
     #[inline]
     #[must_use]
     pub fn next_expiry(&self) -> Millis {
         self.known_expiry.min(self.tally.added_expiry)
     }
 
-    /// The sweep finds nothing to do here before this time is over.
+    /// The time after which active expiry must visit this slot. A pending resize is due at once.
     #[inline]
     pub(super) fn sweep_due(&self) -> Millis {
         if self.table.has_steps_left() { Millis::ZERO } else { self.next_expiry() }
     }
 
-    /// For walks: scans, snapshots, samples.
+    /// The table, for scans, snapshots and sampling.
     #[inline]
     #[must_use]
     pub fn table(&self) -> &Table {
@@ -147,25 +147,27 @@ impl SlotStore {
         self.table.find(hash, key)
     }
 
-    /// For changes that leave size and expiry as they are (the access history).
+    /// Mutable access for changes that affect neither size nor expiry, such as the LRU/LFU
+    /// metadata.
     #[inline]
     pub(super) fn touch(&mut self, hash: u64, place: Spot) -> EntryMut<'_> {
         self.table.at_mut(hash, place)
     }
 
-    /// The entry with the figures that its changes have to be settled in.
+    /// Mutable access to an entry, with the counters that the caller must update.
     #[inline]
     pub(super) fn touch_counted(&mut self, hash: u64, place: Spot) -> (EntryMut<'_>, &mut Tally) {
         (self.table.at_mut(hash, place), &mut self.tally)
     }
 
-    /// Whether a lookup has to think of elements that have expired.
+    /// Whether lookups in this slot must check for expired elements.
     #[inline]
     pub(super) fn elements_expire(&self) -> bool {
         self.tally.elements_expire
     }
 
-    /// Removes up to `max` elements of a collection that expire by `now`; how many are left in it.
+    /// Removes up to `max` elements of a collection that have expired by `now`. Returns the number
+    /// of elements left.
     pub(super) fn expire_elements(
         &mut self,
         hash: u64,
@@ -178,7 +180,7 @@ impl SlotStore {
         self.table.at(hash, place).elements()
     }
 
-    /// Changes an entry and settles the figures.
+    /// Changes an entry and updates the counters.
     #[inline]
     pub(super) fn edit<R>(
         &mut self,
@@ -190,13 +192,13 @@ impl SlotStore {
         self.tally.bytes -= before.total_bytes() as u64;
         self.tally.expires -= u32::from(before.expiry().is_some());
         let result = change(self.table.at_mut(hash, place));
-        let after = Self::figures(self.table.at(hash, place));
+        let after = Self::footprint(self.table.at(hash, place));
         self.add(after);
         result
     }
 
     #[inline]
-    fn figures(entry: EntryRef<'_>) -> (u64, Option<Millis>, Millis) {
+    fn footprint(entry: EntryRef<'_>) -> (u64, Option<Millis>, Millis) {
         (entry.total_bytes() as u64, entry.expiry(), entry.next_element_expiry())
     }
 
@@ -211,13 +213,13 @@ impl SlotStore {
         tally.note_elements(elements);
     }
 
-    /// Adds an entry whose key is not there.
+    /// Adds an entry. Its key must not be present.
     pub fn insert(&mut self, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryMut<'_> {
-        self.add(Self::figures(entry.view()));
+        self.add(Self::footprint(entry.view()));
         self.table.insert(hash, entry, hasher)
     }
 
-    /// Makes room for so many keys in an empty slot.
+    /// Reserves room for `keys` keys in an empty slot.
     pub(super) fn reserve(&mut self, keys: usize) {
         self.table.reserve(keys);
     }
@@ -225,7 +227,7 @@ impl SlotStore {
     pub(super) fn remove_at(&mut self, hash: u64, place: Spot, hasher: &KeyHasher) -> Entry {
         let entry = self.table.remove_at(hash, place);
         self.subtract(entry.view());
-        self.table.give_room_back(hasher);
+        self.table.shrink_if_sparse(hasher);
         entry
     }
 
@@ -239,8 +241,8 @@ impl SlotStore {
         Some(self.remove_at(hash, place, hasher))
     }
 
-    /// Takes the whole table, to be freed elsewhere. Whether a walk has seen it is the caller's to
-    /// mind.
+    /// Takes the whole table, so that it can be freed elsewhere. The caller must take care of a
+    /// snapshot that has not captured it.
     pub(super) fn take(&mut self) -> Table {
         let epoch = self.tally.epoch;
         let old = std::mem::take(self);
@@ -248,14 +250,15 @@ impl SlotStore {
         old.table
     }
 
-    /// Becomes `other`; the walk under way, if there is one, has seen all it is to see here.
-    pub(super) fn replace(&mut self, other: SlotStore, walk: u16) {
-        let captured = if walk == 0 { self.tally.epoch } else { walk };
+    /// Replaces the contents with `other`, and marks the slot as captured by the snapshot with
+    /// epoch `snapshot`, unless that is 0.
+    pub(super) fn replace(&mut self, other: SlotStore, snapshot: u16) {
+        let captured = if snapshot == 0 { self.tally.epoch } else { snapshot };
         *self = other;
         self.tally.epoch = captured;
     }
 
-    /// Whether a walk has everything the slot held when it began.
+    /// Whether the snapshot with this epoch has captured the whole slot.
     #[inline]
     pub(super) fn is_captured(&self, epoch: u16) -> bool {
         self.tally.epoch == epoch
@@ -265,22 +268,23 @@ impl SlotStore {
         self.tally.epoch = epoch;
     }
 
-    /// Captures for a walk what a change of a key with this hash may touch.
+    /// Captures, for a snapshot, the entries that a change of a key with this hash may touch.
     pub(super) fn capture_change(&mut self, hash: u64, epoch: u16, take: &mut Take<'_>) {
         if self.table.capture_change(hash, epoch, take) {
             self.tally.epoch = epoch;
         }
     }
 
-    /// Captures for a walk what so many steps of a resize may touch.
+    /// Captures, for a snapshot, the entries that `count` resize steps may touch.
     pub(super) fn capture_steps(&mut self, count: usize, epoch: u16, take: &mut Take<'_>) {
-        // One more round of steps is made when room is given back.
+        // `shrink_if_sparse` performs another `STEP_BUCKETS` steps.
         if self.table.capture_steps(count + STEP_BUCKETS, epoch, take) {
             self.tally.epoch = epoch;
         }
     }
 
-    /// Captures the bucket around `position` for a walk; where the next one starts.
+    /// Captures the bucket that contains `position`, for a snapshot. Returns the start of the next
+    /// bucket.
     pub(super) fn capture_at(
         &mut self,
         position: u64,
@@ -290,23 +294,23 @@ impl SlotStore {
         self.table.capture_at(position, epoch, take)
     }
 
-    /// Forgets all walks.
+    /// Clears all snapshot epochs.
     pub(super) fn clear_epochs(&mut self) {
         self.table.clear_epochs();
         self.tally.epoch = 0;
     }
 
-    /// Deletes what has expired in the bucket that the walk has come to; whether the walk is over.
-    /// `due` gets the keys of collections with expired elements.
+    /// Deletes the expired keys in the pass's current bucket. Returns whether the pass has reached
+    /// the end of the slot. The keys of collections with expired elements are added to `due`.
     pub(super) fn sweep_bucket(
         &mut self,
-        walk: &mut SlotWalk,
+        walk: &mut SlotSweep,
         now: Millis,
         mut taken: impl FnMut(Entry),
         due: &mut Vec<Box<[u8]>>,
     ) -> bool {
         if walk.is_new() {
-            self.known_expiry = self.next_expiry(); // the walk may never end
+            self.known_expiry = self.next_expiry(); // the pass may never finish
             self.tally.added_expiry = Millis::MAX;
         }
         let SlotStore { table, tally, .. } = self;
@@ -337,9 +341,9 @@ impl SlotStore {
         next.is_none()
     }
 
-    /// Does some of the work of a resize in progress; whether more is left.
+    /// Advances a resize by `buckets` buckets. Returns whether work remains.
     pub fn step(&mut self, buckets: usize, hasher: &KeyHasher) -> bool {
-        self.table.give_room_back(hasher);
+        self.table.shrink_if_sparse(hasher);
         self.table.step(buckets, hasher)
     }
 

@@ -1,5 +1,4 @@
-//! String values on their way into and out of an entry: the forms a caller may hand in, and a
-//! borrowed view.
+//! String values: the forms in which callers pass them in, and a borrowed view of a stored one.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -8,11 +7,11 @@ use bytes::Bytes;
 
 use crate::base::number::parse_i64;
 
-/// Strings longer than this hang off their entry behind an `Arc`.
+/// Strings longer than this are stored behind an `Arc`.
 ///
-/// Below it a reply copies the value (16 KiB take about 1 µs), which costs less than the reference
-/// count, the two more cache misses and the own segment of a gathered write; above it the copy
-/// would dominate.
+/// Up to this length a reply copies the value (16 KiB take about 1 µs). That costs less than the
+/// reference count, two more cache misses and a separate segment in a vectored write. For longer
+/// values the copy would dominate.
 pub const INLINE_MAX: usize = 16 * 1024;
 
 /// Up to this length an unmodified string reports the encoding `embstr`.
@@ -22,7 +21,7 @@ pub(super) const EMBSTR_MAX: usize = 44;
 #[derive(Debug)]
 pub enum NewStr<'a> {
     Int(i64),
-    /// As SET stores it: an integer if it reads as one.
+    /// Stored as SET does: as an integer if it parses as one.
     Bytes(&'a [u8]),
     /// Never turned into an integer (INCRBYFLOAT's result).
     Text(&'a [u8]),
@@ -42,14 +41,14 @@ pub(super) enum Stored<'a> {
         bytes: &'a [u8],
         raw: bool,
     },
-    /// In a block of its own: chosen by the entry, which knows what else it holds.
-    Apart(&'a [u8]),
+    /// Stored out of line. The entry chooses this, because it depends on the key and the expiry.
+    OutOfLine(&'a [u8]),
     Big(Arc<Vec<u8>>),
 }
 
 impl<'a> NewStr<'a> {
-    /// Chooses the encoding and hands it to `store`; by continuation because short owned bytes are
-    /// only borrowed.
+    /// Chooses the encoding and passes the result to `store`. It takes a continuation because the
+    /// result may borrow from `self`.
     #[inline]
     pub(super) fn encode<R>(self, store: impl FnOnce(Stored<'_>) -> R) -> R {
         match self {
@@ -68,8 +67,8 @@ impl<'a> NewStr<'a> {
 impl<'a> Stored<'a> {
     #[inline]
     fn detect(bytes: &'a [u8]) -> Stored<'a> {
-        // The longest integer has 20 characters; the first byte settles almost all other short
-        // values.
+        // The longest integer has 20 characters, and the first byte rules out almost all other
+        // short values.
         if bytes.len() <= 20
             && bytes.first().is_some_and(|&b| b == b'-' || b.is_ascii_digit())
             && let Some(value) = parse_i64(bytes)
@@ -98,7 +97,7 @@ pub enum StrRef<'a> {
 }
 
 impl<'a> StrRef<'a> {
-    /// Length in bytes of its text.
+    /// The length of the string in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -113,7 +112,7 @@ impl<'a> StrRef<'a> {
         self.len() == 0
     }
 
-    /// Its integer value, if its text is one.
+    /// The string's integer value, if it parses as one.
     #[must_use]
     pub fn as_i64(&self) -> Option<i64> {
         match self {
@@ -123,7 +122,7 @@ impl<'a> StrRef<'a> {
         }
     }
 
-    /// Its text; `digits` holds it if it is stored as an integer.
+    /// The string's bytes. An integer is formatted into `digits`.
     #[inline]
     #[must_use]
     pub fn text<'b>(&self, digits: &'b mut itoa::Buffer) -> &'b [u8]
@@ -137,7 +136,7 @@ impl<'a> StrRef<'a> {
         }
     }
 
-    /// Its text, borrowed unless it is stored as an integer.
+    /// The string's bytes, borrowed unless it is stored as an integer.
     #[must_use]
     pub fn to_cow(&self) -> Cow<'a, [u8]> {
         match *self {
@@ -147,7 +146,7 @@ impl<'a> StrRef<'a> {
         }
     }
 
-    /// Its text on its own: a reference when it is big, a copy when not.
+    /// The string as an owned buffer: shared if it is big, and copied otherwise.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         match self {

@@ -1,26 +1,27 @@
-//! Deleting what has expired though nobody asks for it.
+//! Active expiry: deleting expired keys and elements that no command looks up.
 //!
-//! A sweeper goes round the slots of all databases, and leaves out those with nothing to do
-//! ([`super::agenda`]). A slot says when its first key may expire, so slots without expired keys
-//! cost one look; the others are walked bucket by bucket. The work per call is bounded by the
-//! caller, who decides how much CPU that may take. Only primaries sweep.
+//! A sweeper cycles through the slots of all databases, and skips those that the expiry schedule
+//! ([`super::schedule`]) shows as not due. Each slot has a lower bound for its expiries, so a slot
+//! without expired keys costs one check. The others are scanned bucket by bucket. The caller bounds
+//! the work per call, and so decides how much CPU it takes. Only primaries run active expiry.
 
 use super::access::Garbage;
-use super::agenda::BLOCK;
 use super::entry::Entry;
 use super::keyspace::{Keyspace, Place};
-use super::slot_store::{SlotStore, SlotWalk};
+use super::schedule::BLOCK;
+use super::slot_store::{SlotStore, SlotSweep};
 use crate::base::{Millis, Slot};
 
-/// Buckets moved of a table under resize, per visit, so that it ends even if nobody writes.
+/// The number of buckets by which each visit advances a resize, so that the resize ends even
+/// without writes.
 const STEP_BUCKETS: usize = 64;
 
-/// Expired elements removed from one collection per visit.
+/// Maximum number of expired elements removed from one collection per visit.
 const ELEMENTS_MAX: usize = 200;
-/// Removing so many takes as long as visiting a bucket.
+/// Removing this many elements takes about as long as visiting one bucket.
 const ELEMENTS_PER_VISIT: usize = 4;
 
-/// What the sweep has removed.
+/// A deletion by active expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removed<'a> {
     Key(&'a [u8]),
@@ -29,31 +30,31 @@ pub enum Removed<'a> {
         key: &'a [u8],
         elements: &'a [Box<[u8]>],
     },
-    /// The key, since the last element of its collection is gone.
+    /// A key whose last element has been removed.
     Emptied(&'a [u8]),
 }
 
-/// Where the sweep stands.
+/// The cursor of active expiry.
 #[derive(Debug)]
 pub struct Sweeper {
     db: u8,
-    /// Which database that number meant when the sweep last stopped.
+    /// The index of database `db` when the sweeper last stopped. SWAPDB changes it.
     index: usize,
     slot: Slot,
-    /// Whether the slots of this block are being visited.
+    /// Whether the current block of slots was due and is being visited.
     is_in_block: bool,
-    walk: SlotWalk,
+    walk: SlotSweep,
     /// Whether all buckets of the slot were visited.
     walk_ended: bool,
-    /// Collections of the slot with expired elements: they come before further buckets.
+    /// The slot's collections with expired elements. They are handled before further buckets.
     due: Vec<Box<[u8]>>,
 }
 
-/// What a call has done.
+/// The result of one call of [`Sweeper::run`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
     pub removed: usize,
-    /// Buckets walked and slots looked at.
+    /// The number of buckets and slots visited.
     pub visited: usize,
     /// The last slot of the last database was reached; the next call starts from the first.
     pub round_ended: bool,
@@ -66,7 +67,7 @@ impl Default for Sweeper {
             index: 0,
             slot: Slot::new(0).expect("slot 0"),
             is_in_block: false,
-            walk: SlotWalk::default(),
+            walk: SlotSweep::default(),
             walk_ended: false,
             due: Vec::new(),
         }
@@ -74,9 +75,9 @@ impl Default for Sweeper {
 }
 
 impl Sweeper {
-    /// Visits about `visits` buckets and slots. `removed` is told all that is deleted, under the
-    /// lock of its slot, so that whoever propagates deletions keeps their order. The caller holds a
-    /// pass of the gate.
+    /// Visits about `visits` buckets and slots. `removed` is called for each deletion under the
+    /// slot's lock, so that the caller propagates deletions in order. The caller must hold the
+    /// keyspace lock.
     pub fn run(
         &mut self,
         keyspace: &Keyspace,
@@ -86,26 +87,28 @@ impl Sweeper {
         mut removed: impl FnMut(Place, Removed<'_>),
     ) -> Swept {
         if keyspace.index_of(self.db) != self.index {
-            // SWAPDB: what it has seen of its slot says nothing of the one that is there now.
-            (self.walk, self.walk_ended) = (SlotWalk::default(), false);
+            // After SWAPDB, the progress within the slot belongs to another database.
+            (self.walk, self.walk_ended) = (SlotSweep::default(), false);
             self.due.clear();
         }
         let mut swept = Swept::default();
         while swept.visited < visits {
             let place = Place { db: self.db, slot: self.slot };
-            let agenda = keyspace.is_allocated(self.db).then(|| &keyspace.database(self.db).agenda);
-            let agenda = agenda.filter(|agenda| self.is_in_block || agenda.take(self.slot, now));
-            self.is_in_block = agenda.is_some();
+            let schedule =
+                keyspace.is_allocated(self.db).then(|| &keyspace.database(self.db).schedule);
+            let schedule =
+                schedule.filter(|schedule| self.is_in_block || schedule.take(self.slot, now));
+            self.is_in_block = schedule.is_some();
             let is_free = !keyspace.is_hidden(self.slot) && !keyspace.is_claimed(place);
             let ended = if self.is_in_block && is_free {
                 keyspace.with_slot(place, |store| {
                     let left = visits - swept.visited;
-                    let mut tell = |what: Removed<'_>| removed(place, what);
-                    self.visit(store, keyspace, now, left, garbage, &mut swept, &mut tell)
+                    let mut report = |what: Removed<'_>| removed(place, what);
+                    self.visit(store, keyspace, now, left, garbage, &mut swept, &mut report)
                 })
             } else {
-                // Who cannot be visited now is in the next round.
-                agenda.inspect(|agenda| agenda.note(self.slot, Millis::ZERO));
+                // A slot that cannot be visited now is scheduled for the next round.
+                schedule.inspect(|schedule| schedule.note(self.slot, Millis::ZERO));
                 true
             };
             swept.visited += 1;
@@ -118,7 +121,7 @@ impl Sweeper {
         swept
     }
 
-    /// Sweeps one slot as far as `visits` goes; whether its end was reached.
+    /// Sweeps one slot, for up to `visits` buckets. Returns whether the slot is finished.
     #[expect(
         clippy::too_many_arguments,
         reason = "what a visit reads, and the three it reports to"
@@ -131,14 +134,14 @@ impl Sweeper {
         visits: usize,
         garbage: &mut Vec<Garbage>,
         swept: &mut Swept,
-        tell: &mut impl FnMut(Removed<'_>),
+        report: &mut impl FnMut(Removed<'_>),
     ) -> bool {
         let place = Place { db: self.db, slot: self.slot };
         keyspace.before_steps(place, store, STEP_BUCKETS);
         store.step(STEP_BUCKETS, keyspace.hasher());
         if let Some(key) = self.due.last() {
             let (removed, is_more) =
-                expire_elements(store, (keyspace, place), key, now, garbage, tell);
+                expire_elements(store, (keyspace, place), key, now, garbage, report);
             swept.visited += removed / ELEMENTS_PER_VISIT;
             if !is_more {
                 self.due.pop();
@@ -152,7 +155,7 @@ impl Sweeper {
             swept.visited += 1;
             keyspace.before_sweep(place, store, self.walk.position());
             let taken = |entry: Entry| {
-                tell(Removed::Key(entry.view().key()));
+                report(Removed::Key(entry.view().key()));
                 swept.removed += 1;
                 garbage.extend(Garbage::if_heavy(entry));
             };
@@ -169,10 +172,10 @@ impl Sweeper {
         false
     }
 
-    /// Goes to the next slot of a block that is being visited, or to the next block; true if that
-    /// is the first of all.
+    /// Moves to the next slot of a due block, or to the next block. Returns whether that wrapped
+    /// around to the first database.
     fn advance(&mut self, keyspace: &Keyspace) -> bool {
-        (self.walk, self.walk_ended) = (SlotWalk::default(), false);
+        (self.walk, self.walk_ended) = (SlotSweep::default(), false);
         let next = self.slot.index() + 1;
         let next = if self.is_in_block { next } else { next.next_multiple_of(BLOCK) };
         self.is_in_block &= !next.is_multiple_of(BLOCK);
@@ -188,36 +191,36 @@ impl Sweeper {
     }
 }
 
-/// Removes expired elements of a collection, and the collection with the last: how many, and
-/// whether there are more.
+/// Removes expired elements of a collection, and the key if none remain. Returns the number
+/// removed, and whether more have expired.
 fn expire_elements(
     store: &mut SlotStore,
     (keyspace, place): (&Keyspace, Place),
     key: &[u8],
     now: Millis,
     garbage: &mut Vec<Garbage>,
-    tell: &mut impl FnMut(Removed<'_>),
+    report: &mut impl FnMut(Removed<'_>),
 ) -> (usize, bool) {
     let hash = keyspace.hash(key);
     let due = |store: &SlotStore| {
         let spot = store.locate(hash, key);
         spot.filter(|&spot| store.at(hash, spot).next_element_expiry().is_over(now))
     };
-    // Others may have been here since it was noted.
+    // Another thread may have changed the key since it was queued.
     let Some(spot) = due(store) else { return (0, false) };
     keyspace.before_change(place, store, hash);
     let mut elements: Vec<Box<[u8]>> = Vec::new();
     let mut gone = |element: &[u8]| elements.push(element.into());
     let left = store.expire_elements(hash, spot, now, ELEMENTS_MAX, &mut gone);
     if left == 0 && elements.is_empty() {
-        // All have expired, and are too many to be named: so has the key.
-        tell(Removed::Key(key));
+        // All elements have expired, and there are too many to list, so the whole key expires.
+        report(Removed::Key(key));
         garbage.push(Garbage::Entry(store.remove_at(hash, spot, keyspace.hasher())));
         return (0, false);
     }
-    tell(Removed::Elements { key, elements: &elements });
+    report(Removed::Elements { key, elements: &elements });
     if left == 0 {
-        tell(Removed::Emptied(key));
+        report(Removed::Emptied(key));
         drop(store.remove_at(hash, spot, keyspace.hasher()));
     }
     (elements.len(), due(store).is_some())

@@ -1,10 +1,11 @@
-//! What loading a dataset needs: keys that are new, in slots whose size is known beforehand.
+//! Bulk insertion for loading a dataset, where the keys are new and each slot's size is known in
+//! advance.
 
 use super::{Held, Key};
 use crate::keyspace::entry::Entry;
 
 impl Held<'_> {
-    /// Says how many keys the slot of a key is going to have: an empty one gets room for them.
+    /// Reserves room for `keys` keys in the slot of `key`, if that slot is empty.
     #[inline]
     pub fn expect(&mut self, key: &Key<'_>, keys: usize) {
         if self.store(key).is_empty() {
@@ -12,10 +13,10 @@ impl Held<'_> {
         }
     }
 
-    /// Stores an entry of this very key; false if there is one already, which stays.
+    /// Inserts an entry for `key`. Returns false, and keeps the existing entry, if the key exists.
     #[inline]
     pub fn put_new(&mut self, key: &Key<'_>, entry: Entry) -> bool {
-        debug_assert_eq!(entry.view().key(), key.bytes, "it is this key's");
+        debug_assert_eq!(entry.view().key(), key.bytes, "the entry belongs to this key");
         let is_new = self.store(key).locate(key.hash, key.bytes).is_none();
         if is_new {
             self.add(key, entry);

@@ -1,25 +1,26 @@
-//! What commands see of the keyspace: [`Held`], the locked slots of a batch.
+//! Key access for commands: [`Held`], the locked slots of a batch.
 //!
-//! Locks are taken here and nowhere else for more than one slot, in ascending order of [`Place`];
-//! the keys of a batch carry the index of their slot's guard. In whole mode, under the exclusive
-//! gate, slots are locked when first named and kept.
+//! This is the only module that locks more than one slot at a time, and it does so in ascending
+//! order of [`Place`]. Each key of a batch carries the index of its slot's guard. In *exclusive
+//! mode*, where the thread holds the exclusive keyspace lock, a slot is locked on first use and
+//! stays locked.
 //!
-//! A lookup never shows an expired key. On a primary it deletes it, too, and notes its name in
-//! [`Held::incidents`] for whoever propagates deletions. What is too large to be freed while slots
-//! are locked goes to [`Held::garbage`].
+//! A lookup never returns an expired key. On a primary it also deletes the key, and records it in
+//! [`Held::incidents`] so that the caller can propagate the deletion. Values that are too large to
+//! free while slots are locked go to [`Held::garbage`].
 //!
-//! Methods take `&mut self` if they may delete or leave a trace in the access history; `peek` and
-//! `view` do neither, so that several collections can be looked at side by side.
+//! A method takes `&mut self` if it may delete a key or update its LRU/LFU metadata. `peek` and
+//! `view` do neither, so several collections can be borrowed at once.
 
+mod exclusive;
 mod fill;
-mod hold;
+mod locking;
 mod removal;
 mod strings;
-mod whole;
 
 use std::ops::{Deref, DerefMut};
 
-pub use hold::{Held, Key};
+pub use locking::{Held, Key};
 
 use super::entry::{Entry, EntryMut, EntryRef};
 use super::keyspace::Place;
@@ -30,10 +31,10 @@ use crate::base::{Millis, same_bytes};
 use crate::spec::CmdError;
 use crate::types::{Collection, Kind};
 
-/// A collection with more elements is freed by the garbage's owner instead of in place.
+/// A collection with more elements than this is freed lazily, by the owner of the garbage list.
 const LIGHT_ELEMENTS_MAX: usize = 64;
 
-/// So many removed values of one script or transaction are always freed in the background.
+/// Up to this many values removed by one script or transaction are always freed in the background.
 const NESTED_GARBAGE_MAX: usize = 16;
 
 /// The key holds another kind of value.
@@ -46,21 +47,22 @@ impl From<WrongType> for CmdError {
     }
 }
 
-/// What lookups do with an expired key.
+/// How lookups treat an expired key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Expiry {
-    /// A primary deletes it.
+    /// The key is deleted. This is a primary's mode.
     #[default]
     Delete,
-    /// A replica answers as if it were gone; its primary will say so.
+    /// The key is treated as absent but kept. A replica does this until its primary sends the
+    /// deletion.
     Hide,
-    /// What a primary sends its replica is about the key as it is; loading a dump, too.
+    /// The key is treated as live. This applies to the primary's commands on a replica, and to
+    /// loading.
     Show,
 }
 
-/// Something that a lookup or an insertion brought about and that the command itself does not
-/// report.
+/// A side effect of a lookup or an insertion, which the command itself does not report.
 #[derive(Debug)]
 pub struct Incident {
     pub kind: IncidentKind,
@@ -75,23 +77,23 @@ pub enum IncidentKind {
     Expired,
     /// A lookup found these elements of its collection expired and removed them.
     ElementsExpired(Vec<Box<[u8]>>),
-    /// It went with the last of them.
+    /// The key was deleted because its last element had expired.
     Emptied,
-    /// It came to be. Told only if [`Held::tell_created`] says so.
+    /// The key was created. Recorded only if [`Held::tell_created`] is set.
     Created,
-    /// It was looked for to be read and is not there. Told only if [`Held::tell_missed`] says so.
+    /// A read did not find the key. Recorded only if [`Held::tell_missed`] is set.
     Missed,
 }
 
-/// Something large that was removed: to be dropped where nobody waits.
+/// A large removed value or table, to be freed where that delays no client (lazy free).
 pub enum Garbage {
     Entry(Entry),
-    /// With what its entries take.
+    /// A table, with the number of bytes that its entries use.
     Table(Table, u64),
 }
 
 impl Garbage {
-    /// What freeing it gives back.
+    /// The number of bytes that freeing it releases.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
@@ -100,7 +102,7 @@ impl Garbage {
         }
     }
 
-    /// Frees a light entry at once.
+    /// Wraps a large entry as garbage. A small one is freed at once.
     pub(super) fn if_heavy(entry: Entry) -> Option<Garbage> {
         let view = entry.view();
         let heavy = match view.string() {
@@ -111,7 +113,7 @@ impl Garbage {
     }
 }
 
-/// What happened during a batch.
+/// The keyspace statistics of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     pub hits: u64,
@@ -120,7 +122,7 @@ pub struct Counters {
     pub expired: u64,
 }
 
-/// What becomes of a key's expiry when its value is replaced.
+/// What happens to a key's expiry when its value is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
     Keep,
@@ -128,8 +130,8 @@ pub enum Lifetime {
     Until(Millis),
 }
 
-/// A collection that is being changed. Meanwhile the slot's byte count is without it. Two words: so
-/// it is returned in registers.
+/// A mutable borrow of a collection. The slot's byte count excludes the collection until the borrow
+/// ends. The struct is two machine words, so it is returned in registers.
 pub struct CollectionMut<'a, T: Collection> {
     value: &'a mut T,
     tally: &'a mut Tally,
@@ -197,10 +199,10 @@ impl Held<'_> {
         self.incidents.push(Incident { kind, place: self.place(key), key: key.bytes.into() });
     }
 
-    /// Takes an entry out and frees it, now or later.
+    /// Removes an entry and frees it, at once or lazily.
     fn discard(&mut self, key: &Key<'_>, spot: Spot) {
         let entry = self.take_at(key, spot);
-        self.bin(entry);
+        self.free_lazily(entry);
     }
 
     fn take_at(&mut self, key: &Key<'_>, spot: Spot) -> Entry {
@@ -208,13 +210,13 @@ impl Held<'_> {
         self.change(key).remove_at(key.hash, spot, hasher)
     }
 
-    fn bin(&mut self, entry: Entry) {
+    fn free_lazily(&mut self, entry: Entry) {
         self.garbage.extend(Garbage::if_heavy(entry));
     }
 
-    /// Frees the values that were removed since [`Held::garbage`] had `since` items, if several
-    /// wait already. The list is handed over only when the batch ends, so a script or a transaction
-    /// could fill it without bound.
+    /// Frees the values that were removed since [`Held::garbage`] had `since` items, if many are
+    /// queued already. The list is emptied only when the batch ends, so a script or a transaction
+    /// could otherwise fill it without bound.
     #[inline]
     pub fn limit_garbage(&mut self, since: usize) {
         while self.garbage.len() > since.max(NESTED_GARBAGE_MAX)
@@ -224,7 +226,7 @@ impl Held<'_> {
         }
     }
 
-    /// The entry, its use recorded.
+    /// Returns the entry after updating its LRU/LFU metadata.
     #[inline(always)]
     fn used(&mut self, key: &Key<'_>, spot: Spot) -> EntryMut<'_> {
         let (clock, random) = (self.clock, key.hash ^ self.draw());
@@ -234,7 +236,7 @@ impl Held<'_> {
         entry
     }
 
-    /// Looks a key up to read it: counts a hit or a miss and records the use.
+    /// Looks a key up for reading. Counts a hit or a miss, and updates the LRU/LFU metadata.
     #[inline]
     pub fn read(&mut self, key: &Key<'_>) -> Option<EntryRef<'_>> {
         let Some(spot) = self.live(key) else {
@@ -245,16 +247,16 @@ impl Held<'_> {
         Some(self.used(key, spot).into_view())
     }
 
-    /// Looks a key up to tell what it is: counts a hit or a miss, but no use; `told`: whether
-    /// a miss is an event, too.
+    /// Looks a key up for its properties. Counts a hit or a miss, but leaves the LRU/LFU metadata
+    /// alone. With `report_miss`, a miss is also recorded as an incident.
     #[inline]
-    pub fn inspect(&mut self, key: &Key<'_>, told: bool) -> Option<EntryRef<'_>> {
+    pub fn inspect(&mut self, key: &Key<'_>, report_miss: bool) -> Option<EntryRef<'_>> {
         match self.live(key) {
             Some(spot) => {
                 self.counters.hits += 1;
                 Some(self.store(key).at(key.hash, spot))
             }
-            None if told => {
+            None if report_miss => {
                 self.miss(key);
                 None
             }
@@ -273,7 +275,8 @@ impl Held<'_> {
         }
     }
 
-    /// Looks a key up and leaves no trace; an expired one is not shown, but stays.
+    /// Looks a key up without side effects. An expired key is not returned, but is not deleted
+    /// either.
     #[inline]
     #[must_use]
     pub fn peek(&self, key: &Key<'_>) -> Option<EntryRef<'_>> {
@@ -282,8 +285,8 @@ impl Held<'_> {
         (!past).then_some(entry)
     }
 
-    /// Looks a key up to change it; records the use. Changes that affect size or expiry must go
-    /// through the other methods, which settle the slot's figures.
+    /// Looks a key up for a write command, and updates its LRU/LFU metadata. Changes to size or
+    /// expiry must go through the other methods, which update the slot's counters.
     #[inline]
     pub fn write(&mut self, key: &Key<'_>) -> Option<EntryRef<'_>> {
         let spot = self.live(key)?;
@@ -300,7 +303,7 @@ impl Held<'_> {
         Some(self.store(key).at(key.hash, spot).kind())
     }
 
-    /// As [`Held::read`], for collections of one type.
+    /// Like [`Held::read`], for a collection of type `T`.
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -312,7 +315,7 @@ impl Held<'_> {
         }
     }
 
-    /// As [`Held::peek`], for collections of one type: several may be looked at side by side.
+    /// Like [`Held::peek`], for a collection of type `T`. Several may be borrowed at once.
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -324,7 +327,7 @@ impl Held<'_> {
         }
     }
 
-    /// The collection, to be changed.
+    /// Borrows a collection mutably.
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -337,8 +340,8 @@ impl Held<'_> {
         self.collection_at(key, spot, false).map(Some)
     }
 
-    /// The collection, to be changed; a new one if there is no such key. Whoever leaves it empty
-    /// calls [`Held::remove_if_empty`].
+    /// Borrows a collection mutably, and creates it if the key does not exist. A caller that leaves
+    /// it empty must call [`Held::remove_if_empty`].
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -364,7 +367,7 @@ impl Held<'_> {
         }
     }
 
-    /// As [`Held::add`]; nobody is told that the key came to be.
+    /// Like [`Held::add`], but records no incident for the creation.
     #[inline]
     fn add_quietly(&mut self, key: &Key<'_>, entry: Entry) {
         if self.expiry == Expiry::Hide
@@ -372,19 +375,19 @@ impl Held<'_> {
         {
             self.discard(key, hidden);
         }
-        let history = self
+        let lru = self
             .queues
             .as_ref()
             .and_then(|queues| queues.as_ref())
             .map(|queues| queues.admit(self.place(key), key.hash, self.store(key).is_empty()));
         let hasher = self.keyspace.hasher();
         let mut entry = self.change(key).insert(key.hash, entry, hasher);
-        if let Some(history) = history {
-            entry.set_lru(history);
+        if let Some(lru) = lru {
+            entry.set_lru(lru);
         }
     }
 
-    /// As [`Held::add`]; where it is now.
+    /// Like [`Held::add`], and returns the entry's position.
     fn insert(&mut self, key: &Key<'_>, entry: Entry) -> Spot {
         self.add(key, entry);
         self.store(key).locate(key.hash, key.bytes).expect("it was just inserted")
@@ -408,13 +411,13 @@ impl Held<'_> {
         Ok(CollectionMut { value, tally })
     }
 
-    /// Takes an entry out, to be put elsewhere.
+    /// Removes and returns an entry, so that it can be stored under another key.
     pub fn take(&mut self, key: &Key<'_>) -> Option<Entry> {
         let spot = self.live(key)?;
         Some(self.take_at(key, spot))
     }
 
-    /// Stores an entry under a key, in place of what was there. O(key + inline value).
+    /// Stores an entry under a key, replacing any existing one. O(key + inline value).
     pub fn put(&mut self, key: &Key<'_>, entry: Entry) {
         if let Some(spot) = self.store(key).locate(key.hash, key.bytes) {
             self.discard(key, spot);
@@ -427,8 +430,8 @@ impl Held<'_> {
         self.add(key, entry);
     }
 
-    /// Stores a collection under a key, in place of whatever was there and without an expiry; an
-    /// empty one only removes the key. What SUNIONSTORE and its kin do.
+    /// Stores a collection without an expiry, replacing any existing value. An empty collection
+    /// only removes the key. This is the behaviour of SUNIONSTORE and related commands.
     pub fn put_collection<T: Collection>(&mut self, key: &Key<'_>, value: T) {
         if value.is_empty() {
             self.remove(key);
@@ -438,8 +441,8 @@ impl Held<'_> {
         if self.remove(key) { self.add_quietly(key, entry) } else { self.add(key, entry) }
     }
 
-    /// A copy of what is stored under `from`, to be put under another key. Collections are copied
-    /// deeply, big strings shared. Its history begins now.
+    /// Copies the entry of `from` for the key `to`. Collections are copied deeply, and big strings
+    /// are shared. The copy gets fresh LRU/LFU metadata.
     #[must_use]
     pub fn copy_entry(&self, from: &Key<'_>, to: &Key<'_>) -> Option<Entry> {
         let mut copy = self.peek(from)?.duplicate(to.bytes);
@@ -447,20 +450,21 @@ impl Held<'_> {
         Some(copy)
     }
 
-    /// Sets or takes away a key's expiry; whether the key is there.
+    /// Sets or removes a key's expiry. Returns whether the key exists.
     pub fn set_expiry(&mut self, key: &Key<'_>, expiry: Option<Millis>) -> bool {
         let Some(spot) = self.live(key) else { return false };
         self.change(key).edit(key.hash, spot, |mut entry| entry.set_expiry(expiry));
         true
     }
 
-    /// Until when a key lives: `None` if there is no such key, `Some(None)` if it does not expire.
+    /// A key's expiry time: `None` if there is no such key, `Some(None)` if it does not expire.
     #[must_use]
     pub fn expiry(&self, key: &Key<'_>) -> Option<Option<Millis>> {
         Some(self.peek(key)?.expiry())
     }
 
-    /// Sets a key's access history (RESTORE, RDB); one that belongs to a queue stays.
+    /// Sets a key's LRU/LFU metadata (RESTORE, RDB). Does nothing under S3-FIFO, where those bits
+    /// link the key to its queue.
     pub fn set_history(&mut self, key: &Key<'_>, lru: u32) {
         if self.queues.is_none()
             && let Some(spot) = self.live(key)

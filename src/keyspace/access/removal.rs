@@ -1,21 +1,22 @@
-//! Keys that go.
+//! Removal of keys and of expired collection elements.
 
 use super::{Expiry, Garbage, Held, IncidentKind, Key, Spot};
 use crate::base::Millis;
 use crate::types::{Hash, Kind};
 
-/// Expired elements that one lookup removes; the others are hidden until their turn comes.
+/// Maximum number of expired elements that one lookup removes. The rest are hidden until they are
+/// removed later.
 const ELEMENTS_PER_LOOKUP: usize = 100;
 
 impl Held<'_> {
-    /// Hides the elements of a collection that have expired, and removes some of them; whether it
-    /// went with the last.
+    /// Hides a collection's expired elements and removes some of them. Returns whether that removed
+    /// the key.
     #[cold]
     pub(super) fn expire_elements(&mut self, key: &Key<'_>, spot: Spot) -> bool {
         let (now, entry) = (self.now, self.store(key).at(key.hash, spot));
         match self.expiry {
             Expiry::Delete if entry.next_element_expiry().is_over(now) => {}
-            // What its primary says is about all that there is.
+            // The primary's commands apply to all fields, so the hidden ones are shown again.
             Expiry::Show if entry.get::<Hash>().is_some_and(Hash::hides) => {
                 self.change(key).expire_elements(key.hash, spot, Millis(0), 0, &mut |_| ());
                 return false;
@@ -27,7 +28,7 @@ impl Held<'_> {
         let max = ELEMENTS_PER_LOOKUP;
         let left = self.change(key).expire_elements(key.hash, spot, now, max, &mut gone);
         if left == 0 && elements.is_empty() {
-            // All have expired, and are too many to be named: so has the key.
+            // All elements have expired, and there are too many to list, so the whole key expires.
             let entry = self.take_at(key, spot);
             self.garbage.push(Garbage::Entry(entry));
             self.note(IncidentKind::Expired, key);
@@ -41,8 +42,9 @@ impl Held<'_> {
         left == 0
     }
 
-    /// Removes fields of a hash that have expired before their turn comes: to be called before a
-    /// command that replicas run on what they have, and they have these fields until they are told.
+    /// Removes those of `fields` that have expired but are still only hidden. Call it before a
+    /// command that is propagated as it is, because replicas keep these fields until they receive
+    /// the deletion.
     #[inline]
     pub fn expire_fields(&mut self, key: &Key<'_>, fields: &[&[u8]]) {
         if self.store(key).elements_expire() {
@@ -65,14 +67,14 @@ impl Held<'_> {
         }
     }
 
-    /// Deletes a key; whether it was there.
+    /// Deletes a key. Returns whether it existed.
     pub fn remove(&mut self, key: &Key<'_>) -> bool {
         let Some(spot) = self.live(key) else { return false };
         self.discard(key, spot);
         true
     }
 
-    /// Deletes a collection without elements; whether there was one.
+    /// Deletes a collection if it is empty. Returns whether it did.
     pub fn remove_if_empty(&mut self, key: &Key<'_>) -> bool {
         let Some(spot) = self.live(key) else { return false };
         let entry = self.store(key).at(key.hash, spot);
@@ -83,8 +85,8 @@ impl Held<'_> {
         empty
     }
 
-    /// Deletes a key even if its time is over, which then nobody is told of; whether it was there.
-    /// That is what becomes of a destination for which there is nothing.
+    /// Deletes a key even if it has expired, without reporting the expiry. Returns whether there
+    /// was an entry. This is for the destination of a command whose result is empty.
     pub fn clear(&mut self, key: &Key<'_>) -> bool {
         let Some(spot) = self.store(key).locate(key.hash, key.bytes) else { return false };
         self.discard(key, spot);

@@ -1,4 +1,5 @@
-//! Strings: set, replaced in place where the block allows it, and edited with amortised growth.
+//! String operations: setting, replacing in place where the block allows it, and editing with
+//! amortised growth.
 
 use super::{Held, Key, Lifetime, WrongType};
 use crate::keyspace::entry::Entry;
@@ -6,7 +7,7 @@ use crate::keyspace::string::{NewStr, StrRef};
 use crate::keyspace::table::Spot;
 
 impl Held<'_> {
-    /// The string, as a read.
+    /// Looks a string up for reading, like [`Held::read`].
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -18,7 +19,7 @@ impl Held<'_> {
         }
     }
 
-    /// As [`Held::string`] without a trace: several may be looked at side by side.
+    /// Like [`Held::string`], without side effects. Several strings may be borrowed at once.
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -30,7 +31,7 @@ impl Held<'_> {
         }
     }
 
-    /// Stores a string in place of whatever was there. True if the key is new.
+    /// Stores a string, replacing any existing value. Returns whether the key is new.
     #[inline]
     pub fn set_string(&mut self, key: &Key<'_>, value: NewStr<'_>, lifetime: Lifetime) -> bool {
         let Some(spot) = self.live(key) else {
@@ -46,11 +47,11 @@ impl Held<'_> {
         false
     }
 
-    /// Replaces a string by what `next` makes of it (of `None`, if there is no such key), in one
-    /// lookup. Its lifetime stays.
+    /// Replaces a string with the result of `next`, in one lookup. `next` gets `None` if the key
+    /// does not exist. The expiry is kept.
     ///
     /// # Errors
-    /// If the key holds another kind, and whatever `next` refuses; then nothing has changed.
+    /// If the key holds another kind, or `next` fails. The key is then unchanged.
     #[inline]
     pub fn update_string<E: From<WrongType>>(
         &mut self,
@@ -81,12 +82,12 @@ impl Held<'_> {
             entry.set_string(value, expiry, lru)
         });
         if let Some(old) = replaced {
-            self.bin(old);
+            self.free_lazily(old);
         }
     }
 
-    /// Edits a string in place as bytes, at least `len_min` of them: it is extended with zeros, and
-    /// created if the key is missing. Amortised O(bytes added and edited).
+    /// Edits a string's bytes in place. The string is first created if it is missing, and padded
+    /// with zeros to `len_min` bytes. Amortised O(bytes added and edited).
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -111,7 +112,7 @@ impl Held<'_> {
         })
     }
 
-    /// Appends to a string, or sets it as SET would; its length afterwards.
+    /// Appends to a string, or creates it as SET would. Returns the new length.
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -126,7 +127,7 @@ impl Held<'_> {
         Ok(len)
     }
 
-    /// Overwrites a part of a string, padding with zeros in front of it; its length afterwards.
+    /// Overwrites a part of a string, padding with zeros up to `offset`. Returns the new length.
     ///
     /// # Errors
     /// If the key holds another kind.

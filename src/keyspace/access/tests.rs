@@ -102,7 +102,7 @@ fn an_expired_key_is_deleted_by_a_primary_and_hidden_by_a_replica() {
 }
 
 #[test]
-fn a_destination_is_cleared_even_if_its_time_is_over() {
+fn a_destination_is_cleared_even_if_it_has_expired() {
     let keyspace = keyspace();
     let past = Lifetime::Until(NOW - Millis(1));
     with_key(&keyspace, NOW, |held, key| held.set_string(key, NewStr::Bytes(b"old"), past));
@@ -127,7 +127,7 @@ fn a_replica_writes_over_a_key_it_hides() {
 }
 
 #[test]
-fn collections_are_typed_and_their_bytes_settled() {
+fn collections_are_typed_and_their_bytes_are_counted() {
     let (keyspace, limits) = (keyspace(), limits());
     with_key(&keyspace, NOW, |held, key| {
         assert!(matches!(held.get_mut::<Hash>(key), Ok(None)));
@@ -154,7 +154,7 @@ fn collections_are_typed_and_their_bytes_settled() {
 }
 
 #[test]
-fn the_whole_keyspace_is_reached_through_the_exclusive_gate() {
+fn exclusive_mode_reaches_the_whole_keyspace() {
     let keyspace = keyspace();
     let pass = keyspace.gate().exclusive();
     let mut held = Held::whole(&keyspace, 0, &mut [], NOW);
@@ -324,10 +324,10 @@ fn agree(held: &mut Held<'_>, keys: &[Key<'_>], model: &Model) {
 proptest! {
     #[test]
     fn held_agrees_with_a_sorted_map(
-        history in prop::collection::vec((0..NAMES.len(), op()), 0..80)
+        ops in prop::collection::vec((0..NAMES.len(), op()), 0..80)
     ) {
         let (keyspace, mut model, mut now) = (keyspace(), Model::new(), NOW);
-        for (at, op) in history {
+        for (at, op) in ops {
             if let Op::Wait(span) = op {
                 now = now + Millis(span);
             }
@@ -345,8 +345,8 @@ proptest! {
     }
 }
 
-/// Threads move units between counters whose slots they lock in clashing orders; a sum never
-/// changes.
+/// Threads transfer units between counters whose slots they name in conflicting orders. The sum
+/// must not change.
 #[test]
 fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
     let keyspace = keyspace();
@@ -398,7 +398,7 @@ fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
     assert!(exclusive.into_inner() > 0);
 }
 
-/// Fields go without anybody asking for them, and the hash with the last.
+/// Active expiry removes fields without any lookup, and the hash with its last field.
 #[test]
 fn a_sweep_removes_expired_fields() {
     let (keyspace, limits) = (keyspace(), limits());
@@ -447,7 +447,7 @@ fn fields_that_expire_later_are_swept_later() {
     held.set_string(&keys[1], NewStr::Bytes(b"v"), Lifetime::Until(NOW + Millis(5)));
     held.release();
     let (mut sweeper, mut garbage) = (Sweeper::default(), Vec::new());
-    // The first sweep goes through the slot for the string, and has to remember the field.
+    // The first pass visits the slot for the string, and must remember the field's expiry.
     for (after, left) in [(6, 1), (50, 1), (51, 0)] {
         let now = NOW + Millis(after);
         while !sweeper.run(&keyspace, now, 100, &mut garbage, |_, _| ()).round_ended {}
@@ -474,7 +474,8 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
     keyspace.hide(&[Slot::of(b"goes")].into_iter().collect());
     assert_eq!(run(6, 1000).removed, 0);
     keyspace.hide(&SlotSet::empty());
-    // Databases change places when the sweep has come to the key's block, and not to its slot.
+    // The databases are swapped after the sweeper has entered the key's block, but before it
+    // reaches the key's slot.
     assert_eq!(run(6, Slot::of(b"goes").index() / 64 + 1).removed, 0);
     keyspace.swap(0, 1);
     assert_eq!(run(6, 100_000).removed, 1);
@@ -495,7 +496,7 @@ fn a_lookup_removes_expired_fields_on_a_primary_only() {
     for expiry in [Expiry::Hide, Expiry::Show] {
         with_key(&keyspace, NOW + Millis(6), |held, key| {
             held.expiry = expiry;
-            assert_eq!(len(held, key), Some(1), "its primary will say so");
+            assert_eq!(len(held, key), Some(1), "the primary sends the deletion");
         });
     }
     with_key(&keyspace, NOW + Millis(6), |held, key| {
@@ -507,7 +508,7 @@ fn a_lookup_removes_expired_fields_on_a_primary_only() {
     assert_eq!(keyspace.counts(0), (0, 0));
 }
 
-/// More fields than one step removes expire together, all of a hash or half of one.
+/// More fields expire together than one step removes: all fields of a hash, or all but one.
 #[test]
 fn many_fields_that_expire_together_are_removed_in_steps() {
     const MANY: usize = 5000;
@@ -535,11 +536,11 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
         assert_eq!(len, (live > 0).then_some(live));
         let (mut sweeper, mut garbage, mut gone) = (Sweeper::default(), Vec::new(), 0);
         loop {
-            let told = |_, removed: Removed<'_>| {
+            let on_removed = |_, removed: Removed<'_>| {
                 let Removed::Elements { elements, .. } = removed else { panic!("{removed:?}") };
                 gone += elements.len();
             };
-            let swept = sweeper.run(&keyspace, NOW + Millis(6), 100, &mut garbage, told);
+            let swept = sweeper.run(&keyspace, NOW + Millis(6), 100, &mut garbage, on_removed);
             assert!(swept.visited < 200, "{swept:?}");
             if swept.round_ended {
                 break;
@@ -550,9 +551,9 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
     }
 }
 
-/// What its primary says is about all fields that it has not called expired.
+/// The primary's commands apply to all fields whose deletion it has not propagated.
 #[test]
-fn hidden_fields_come_back_for_those_who_follow_a_primary() {
+fn hidden_fields_are_visible_to_commands_from_the_primary() {
     let (keyspace, limits) = (keyspace(), limits());
     let many: Vec<String> = (0..500).map(|number| number.to_string()).collect();
     with_key(&keyspace, NOW, |held, key| {

@@ -1,24 +1,24 @@
-//! The layout of an entry's block, and the reads and writes of its fields.
+//! The memory layout of an entry's block, and the accessors for its fields.
 //!
 //! ```text
 //! inline string   head 4 | expiry 8? | key length 1 or 5 | key | value
 //! anything else   head 4 | key length 4 | payload 8 | expiry 8? | key
 //! ```
-//! A string is inline unless it is longer than `INLINE_MAX` or better off in a block of its own
-//! (`apart.rs`).
+//! A string is inline unless it is longer than `INLINE_MAX` or takes less memory out of line
+//! (`out_of_line.rs`).
 //!
-//! `head` is 5 bits of encoding, one that says whether there is an expiry, two spare, and the 24
-//! bits of access history that Redis calls `lru`. An inline value is 8 bytes of integer, or a
-//! length (1 or 5 bytes) and as many bytes. A payload is one machine word: an `Arc<Vec<u8>>`, an
-//! [`Apart`] or a collection. It is 8-aligned so that a reference to it can be handed out; the
-//! fields of inline strings are read unaligned, which keeps a 16-byte key with a 64-byte value and
-//! an expiry within 96 bytes.
+//! `head` has 5 bits of encoding, one bit that says whether there is an expiry, two spare bits, and
+//! the 24 bits of LRU/LFU metadata that Redis calls `lru`. An inline value is an 8-byte integer, or
+//! a length (1 or 5 bytes) followed by that many bytes. A payload is one machine word: an
+//! `Arc<Vec<u8>>`, an [`OutOfLine`] or a collection. It is 8-aligned so that it can be borrowed by
+//! reference. The fields of inline strings are read unaligned, which keeps a 16-byte key with a
+//! 64-byte value and an expiry within 96 bytes.
 //!
-//! A block's capacity is the size class of what it uses (`types/blocks`), so it is never stored:
-//! changes that stay within the class happen in place. From 512 bytes on classes grow
-//! geometrically, which makes appending byte by byte linear in total.
+//! A block's capacity is the size class of the bytes that it uses (`types/blocks`), so it is never
+//! stored. Changes that stay within the class happen in place. From 512 bytes on, classes grow
+//! geometrically, so appending byte by byte takes linear time in total.
 //!
-//! [`Block`] is trusted: whoever holds one vouches that it is live and well formed. The handles in
+//! [`Block`] is unchecked: its holder guarantees that it is live and well formed. The handles in
 //! the parent module tie it to a borrow.
 
 use std::ptr::{self, NonNull};
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use super::super::shape::Shape;
 use super::super::string::Stored;
 use super::Payload;
-use super::apart::Apart;
+use super::out_of_line::OutOfLine;
 use crate::base::Millis;
 use crate::types::Kind;
 use crate::types::blocks;
@@ -36,18 +36,18 @@ use crate::types::memory::allocated;
 const _: () = assert!(size_of::<usize>() == 8, "an entry's word packs a pointer and a tag");
 const _: () = assert!(size_of::<Arc<Vec<u8>>>() == 8);
 
-/// What a block holds. Collections follow: `COLLECTION + kind`.
+/// The encoding codes of a block. A collection's code is `COLLECTION + kind`.
 pub(super) const TEXT: u32 = 0;
 pub(super) const RAW: u32 = 1;
 pub(super) const INT: u32 = 2;
 pub(super) const BIG: u32 = 3;
-pub(super) const APART: u32 = 4;
+pub(super) const OUT_OF_LINE: u32 = 4;
 pub(super) const COLLECTION: u32 = 4;
 
 pub(super) const HAS_EXPIRY: u32 = 1 << 5;
 pub(super) const CODE_BITS: u32 = 0x1f;
 pub(super) const LRU_SHIFT: u32 = 8;
-/// The access history has 24 bits.
+/// The mask of the 24 bits of LRU/LFU metadata.
 pub const LRU_BITS: u32 = (1 << 24) - 1;
 
 pub(super) const EXPIRY_LEN: usize = 8;
@@ -85,7 +85,7 @@ impl Head {
         self.0 >> LRU_SHIFT
     }
 
-    /// Where the expiry stands, or would.
+    /// The offset of the expiry field, whether or not it is present.
     #[inline]
     pub(super) fn expiry_at(self) -> usize {
         if self.is_boxed() { BOXED_FIXED } else { INLINE_FIXED }
@@ -104,7 +104,7 @@ impl Head {
     }
 }
 
-/// Bytes that a length takes in front of what it counts.
+/// The size of the length prefix for `len` bytes.
 #[inline]
 pub(super) const fn prefix_len(len: usize) -> usize {
     if len < 255 { 1 } else { 5 }
@@ -115,18 +115,18 @@ pub(super) const fn prefix_len(len: usize) -> usize {
 pub(super) struct Block(pub(super) NonNull<u8>);
 
 impl Block {
-    /// A block for `used` bytes, none of them written.
+    /// Allocates an uninitialised block for `used` bytes.
     pub(super) fn allocate(used: usize) -> Block {
         Block(blocks::take(used))
     }
 
-    /// Gives the memory back without dropping a payload.
+    /// Frees the memory without dropping a payload.
     pub(super) fn free(self, used: usize) {
-        // SAFETY: a block's size is always that of what it uses (see the module's head).
+        // SAFETY: a block's size class is always that of the bytes it uses (see the module docs).
         unsafe { blocks::give(self.0, used) }
     }
 
-    /// Drops the payload, if any, and gives the memory back.
+    /// Drops the payload, if any, and frees the memory.
     pub(super) fn destroy(self) {
         let head = self.head();
         let used = self.used();
@@ -141,8 +141,8 @@ impl Block {
             // SAFETY: the payload of a BIG block is an initialised Arc; the block is not used
             // again.
             BIG => unsafe { self.at(PAYLOAD_AT).cast::<Arc<Vec<u8>>>().drop_in_place() },
-            // SAFETY: as above, for an Apart.
-            APART => unsafe { self.at(PAYLOAD_AT).cast::<Apart>().drop_in_place() },
+            // SAFETY: as above, for an `OutOfLine`.
+            OUT_OF_LINE => unsafe { self.at(PAYLOAD_AT).cast::<OutOfLine>().drop_in_place() },
             _ => (Shape::of(head.kind()).drop_payload)(Payload(self)),
         }
     }
@@ -190,7 +190,7 @@ impl Block {
         unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), self.at(offset), bytes.len()) }
     }
 
-    /// Writes a length; the offset after it.
+    /// Writes a length prefix. Returns the offset after it.
     #[inline]
     pub(super) fn write_prefix(self, offset: usize, len: usize) -> usize {
         if len < 255 {
@@ -203,7 +203,7 @@ impl Block {
         offset + 5
     }
 
-    /// Reads a length: (offset after it, length).
+    /// Reads a length prefix. Returns (offset after it, length).
     #[inline]
     pub(super) fn read_prefix(self, offset: usize) -> (usize, usize) {
         // SAFETY: the layout has a length there.
@@ -213,7 +213,7 @@ impl Block {
         }
     }
 
-    /// Where the key's bytes are: (offset, length).
+    /// The (offset, length) of the key's bytes.
     #[inline]
     pub(super) fn key_span(self) -> (usize, usize) {
         let head = self.head();
@@ -224,14 +224,14 @@ impl Block {
         }
     }
 
-    /// Where an inline value starts.
+    /// The offset of an inline value.
     #[inline]
     pub(super) fn value_at(self) -> usize {
         let (at, len) = self.key_span();
         at + len
     }
 
-    /// Bytes of the block that mean something.
+    /// The number of bytes of the block that are in use.
     pub(super) fn used(self) -> usize {
         let end = self.value_at();
         match self.head().code() {
@@ -250,7 +250,7 @@ impl Block {
         head.has_expiry().then(|| Millis(self.read_u64(head.expiry_at())))
     }
 
-    /// Bytes that a block takes for a key, an expiry and a string value.
+    /// The number of bytes that a block needs for a key, an expiry and a string value.
     #[inline]
     pub(super) fn needed(key_len: usize, has_expiry: bool, value: &Stored<'_>) -> usize {
         let expiry = if has_expiry { EXPIRY_LEN } else { 0 };
@@ -258,11 +258,11 @@ impl Block {
         match value {
             Stored::Int(_) => inline + 8,
             Stored::Inline { bytes, .. } => inline + prefix_len(bytes.len()) + bytes.len(),
-            Stored::Apart(_) | Stored::Big(_) => BOXED_FIXED + expiry + key_len,
+            Stored::OutOfLine(_) | Stored::Big(_) => BOXED_FIXED + expiry + key_len,
         }
     }
 
-    /// Writes the fields before an inline value; the offset of the value. The key is not written.
+    /// Writes an inline value at `offset`, or any other value into the payload word.
     #[inline]
     pub(super) fn write_value(self, offset: usize, value: Stored<'_>) {
         match value {
@@ -272,8 +272,8 @@ impl Block {
                 self.write(at, bytes);
             }
             // SAFETY: a boxed block has an aligned, uninitialised word there.
-            Stored::Apart(bytes) => unsafe {
-                self.at(PAYLOAD_AT).cast::<Apart>().write(Apart::new(bytes));
+            Stored::OutOfLine(bytes) => unsafe {
+                self.at(PAYLOAD_AT).cast::<OutOfLine>().write(OutOfLine::new(bytes));
             },
             // SAFETY: as above.
             Stored::Big(value) => unsafe {
@@ -308,7 +308,7 @@ impl Block {
     }
 }
 
-/// Two counts and the vector's three words, then the bytes.
+/// The memory of a big string: the `Arc`'s two counts and the vector's three words, plus the bytes.
 pub(super) fn big_bytes(bytes: &Arc<Vec<u8>>) -> usize {
     allocated(40) + allocated(bytes.capacity())
 }
@@ -318,7 +318,7 @@ pub(super) fn code_of(value: &Stored<'_>) -> u32 {
         Stored::Int(_) => INT,
         Stored::Inline { raw: false, .. } => TEXT,
         Stored::Inline { raw: true, .. } => RAW,
-        Stored::Apart(_) => APART,
+        Stored::OutOfLine(_) => OUT_OF_LINE,
         Stored::Big(_) => BIG,
     }
 }

@@ -1,13 +1,13 @@
-//! One key with its value: a single heap block behind a thin pointer.
+//! Entries: one key with its value, in a single heap block behind a thin pointer.
 //!
-//! `block.rs` has the layout, `apart.rs` values that are better off in a block of their own,
-//! `word.rs` the pointer with a tag that buckets are made of; here are the handles that everybody
-//! else uses: an owner, a shared view and an exclusive one. All unsafe code about blocks is in
-//! these files.
+//! `block.rs` has the layout, `out_of_line.rs` the strings with their own block, and `word.rs` the
+//! tagged pointer that buckets store. This file has the handles that all other code uses: an owner
+//! ([`Entry`]), a shared borrow ([`EntryRef`]) and a mutable one ([`EntryMut`]). All unsafe code
+//! about blocks is in these files.
 #![expect(unsafe_code, reason = "one block behind a thin pointer: 96 bytes instead of 160 per key")]
 
-mod apart;
 mod block;
+mod out_of_line;
 mod word;
 
 use std::marker::PhantomData;
@@ -15,9 +15,9 @@ use std::mem::ManuallyDrop;
 use std::ptr;
 use std::sync::Arc;
 
-use apart::{Apart, is_better_apart};
 pub use block::LRU_BITS;
 use block::*;
+use out_of_line::{OutOfLine, is_better_out_of_line};
 pub(super) use word::{Payload, Word};
 
 use super::shape::Shape;
@@ -26,7 +26,7 @@ use crate::base::Millis;
 use crate::types::blocks::rounded;
 use crate::types::{Collection, Kind};
 
-/// An entry outside of any table. Invariant: its word is not empty.
+/// An owned entry, outside any table. Invariant: its word is not empty.
 pub struct Entry(Word);
 
 impl Entry {
@@ -59,7 +59,8 @@ impl Entry {
         Entry(Word(block.0.as_ptr()))
     }
 
-    /// The same value, expiry and history under another key. O(key + inline value).
+    /// Moves the value, expiry and LRU/LFU metadata to an entry with another key. O(key + inline
+    /// value).
     #[must_use]
     pub fn with_key(mut self, key: &[u8]) -> Entry {
         let old = std::mem::replace(&mut self.0, Word::EMPTY);
@@ -122,13 +123,13 @@ impl<'a> EntryRef<'a> {
         self.0.head().kind()
     }
 
-    /// The 24 bits of access history; see [`super::history`].
+    /// The 24 bits of LRU/LFU metadata; see [`super::history`].
     #[must_use]
     pub fn lru(self) -> u32 {
         self.0.head().lru()
     }
 
-    /// As OBJECT ENCODING prints it.
+    /// The encoding that OBJECT ENCODING reports.
     #[must_use]
     pub fn encoding(self) -> &'static str {
         match self.string() {
@@ -156,15 +157,15 @@ impl<'a> EntryRef<'a> {
             INT => Some(StrRef::Int(self.0.read_u64(self.0.value_at()) as i64)),
             // SAFETY: the payload of a BIG block is an initialised, aligned Arc.
             BIG => Some(StrRef::Big(unsafe { &*self.0.at(PAYLOAD_AT).cast::<Arc<Vec<u8>>>() })),
-            APART => self.apart().map(|value| StrRef::Bytes(value.bytes())),
+            OUT_OF_LINE => self.out_of_line().map(|value| StrRef::Bytes(value.bytes())),
             _ => None,
         }
     }
 
-    fn apart(self) -> Option<&'a Apart> {
-        let is_apart = self.0.head().code() == APART;
-        // SAFETY: the payload of an APART block is an initialised, aligned Apart.
-        is_apart.then(|| unsafe { &*self.0.at(PAYLOAD_AT).cast::<Apart>() })
+    fn out_of_line(self) -> Option<&'a OutOfLine> {
+        let is_out_of_line = self.0.head().code() == OUT_OF_LINE;
+        // SAFETY: the payload of such a block is an initialised, aligned `OutOfLine`.
+        is_out_of_line.then(|| unsafe { &*self.0.at(PAYLOAD_AT).cast::<OutOfLine>() })
     }
 
     /// The value, if it is a `T`.
@@ -179,7 +180,7 @@ impl<'a> EntryRef<'a> {
         Some(unsafe { &*self.0.at(PAYLOAD_AT).cast::<T>() })
     }
 
-    /// Elements of a collection; 1 for a string.
+    /// The number of elements of a collection, or 1 for a string.
     #[must_use]
     pub fn elements(self) -> usize {
         match self.kind() {
@@ -193,13 +194,13 @@ impl<'a> EntryRef<'a> {
     #[must_use]
     pub fn next_element_expiry(self) -> Millis {
         match self.kind() {
-            // The one kind with such elements: all others are spared the call.
+            // Only hashes have expiring elements, so the other kinds skip the indirect call.
             Kind::Hash => (Shape::of(Kind::Hash).next_expiry)(self),
             _ => Millis::MAX,
         }
     }
 
-    /// Starts to fetch what finding elements of a collection will read; see
+    /// Prefetches the memory that lookups of the collection's elements will read; see
     /// [`Collection::prefetch`].
     #[inline]
     #[must_use]
@@ -208,14 +209,14 @@ impl<'a> EntryRef<'a> {
         kind != Kind::String && (Shape::of(kind).prefetch)(self, step, hashes)
     }
 
-    /// Bytes of the block, as they are rounded.
+    /// The size of the block, rounded up to its size class.
     #[inline]
     #[must_use]
     pub fn block_bytes(self) -> usize {
         rounded(self.0.used())
     }
 
-    /// Bytes behind the payload, as they are rounded.
+    /// The memory that the payload owns, rounded up to size classes.
     #[inline]
     #[must_use]
     pub fn heap_bytes(self) -> usize {
@@ -225,12 +226,12 @@ impl<'a> EntryRef<'a> {
     fn payload_bytes(self) -> usize {
         match (self.0.head().code(), self.string()) {
             (BIG, Some(StrRef::Big(bytes))) => big_bytes(bytes),
-            (APART, Some(StrRef::Bytes(bytes))) => rounded(bytes.len()),
+            (OUT_OF_LINE, Some(StrRef::Bytes(bytes))) => rounded(bytes.len()),
             _ => (Shape::of(self.kind()).heap_bytes)(self),
         }
     }
 
-    /// Everything the entry costs.
+    /// The entry's total memory.
     #[inline]
     #[must_use]
     pub fn total_bytes(self) -> usize {
@@ -257,7 +258,8 @@ impl<'a> EntryRef<'a> {
     }
 }
 
-/// An exclusive handle on an entry; changes that outgrow the block move it and repoint the word.
+/// A mutable borrow of an entry. A change that outgrows the block moves it and updates the word
+/// that points to it.
 pub struct EntryMut<'a>(&'a mut Word);
 
 impl<'a> EntryMut<'a> {
@@ -272,7 +274,7 @@ impl<'a> EntryMut<'a> {
         EntryRef(self.block(), PhantomData)
     }
 
-    /// The view for as long as the exclusive borrow would have lasted.
+    /// Converts this into a shared view with the same lifetime.
     #[inline]
     #[must_use]
     pub fn into_view(self) -> EntryRef<'a> {
@@ -301,7 +303,7 @@ impl<'a> EntryMut<'a> {
         Some(unsafe { &mut *block.at(PAYLOAD_AT).cast::<T>() })
     }
 
-    /// Removes up to `max` elements that are over by `now`, and tells which.
+    /// Removes up to `max` elements that have expired by `now`, and calls `gone` for each.
     pub fn expire_elements(self, now: Millis, max: usize, gone: &mut dyn FnMut(&[u8])) {
         let kind = self.view().kind();
         if kind != Kind::String {
@@ -326,16 +328,16 @@ impl<'a> EntryMut<'a> {
         }
     }
 
-    /// A copy of a string's bytes, if another place is better for them with or without an expiry.
-    /// They are so long that whether they are `raw` makes no difference.
+    /// A copy of the string's bytes, if adding or removing the expiry changes whether it should be
+    /// stored out of line. Such strings are so long that their encoding is `raw` in any case.
     fn misplaced(&self, has_expiry: bool) -> Option<Vec<u8>> {
         let view = self.view();
         let Some(StrRef::Bytes(bytes)) = view.string() else { return None };
-        let is_better = is_better_apart(view.key().len(), has_expiry, bytes.len());
-        (is_better != view.apart().is_some()).then(|| bytes.to_vec())
+        let is_better = is_better_out_of_line(view.key().len(), has_expiry, bytes.len());
+        (is_better != view.out_of_line().is_some()).then(|| bytes.to_vec())
     }
 
-    /// Opens or closes the eight bytes of the expiry.
+    /// Inserts or removes the eight bytes of the expiry field.
     fn shift_tail(&mut self, head: Head, open: bool) {
         let block = self.block();
         let (at, used) = (head.expiry_at(), block.used());
@@ -358,8 +360,8 @@ impl<'a> EntryMut<'a> {
         }
     }
 
-    /// Replaces value, expiry and history. What did not fit the block is handed back, to be dropped
-    /// now or later.
+    /// Replaces the value, expiry and LRU/LFU metadata. If that needs a new block, the old entry is
+    /// returned for the caller to free, at once or lazily.
     #[inline]
     pub fn set_string(
         &mut self,
@@ -377,17 +379,17 @@ impl<'a> EntryMut<'a> {
         let (key_at, key_len) = block.key_span();
         let value = value.placed(key_len, expiry.is_some());
         let head = Head::new(code_of(&value), expiry.is_some(), lru);
-        if old.code() == APART
-            && let Stored::Apart(bytes) = value
+        if old.code() == OUT_OF_LINE
+            && let Stored::OutOfLine(bytes) = value
             && old.has_expiry() == head.has_expiry()
         {
-            self.replace_apart(head, bytes, expiry);
+            self.replace_out_of_line(head, bytes, expiry);
             return None;
         }
         let needed = Block::needed(key_len, expiry.is_some(), &value);
         if old.is_boxed() || head.is_boxed() || rounded(needed) != rounded(block.used()) {
-            // SAFETY: the key's bytes live until the old block goes, which the caller holds after
-            // us.
+            // SAFETY: the key's bytes live as long as the old block, which is returned to the
+            // caller.
             let key = unsafe { std::slice::from_raw_parts(block.at(key_at), key_len) };
             let new = Block::string(key, value, expiry, lru);
             let old = self.0.replace(new);
@@ -406,25 +408,25 @@ impl<'a> EntryMut<'a> {
         None
     }
 
-    /// Replaces bytes in a block of their own by others.
-    fn replace_apart(&mut self, head: Head, bytes: &[u8], expiry: Option<Millis>) {
+    /// Replaces an out-of-line value with another out-of-line value.
+    fn replace_out_of_line(&mut self, head: Head, bytes: &[u8], expiry: Option<Millis>) {
         let block = self.block();
         block.set_head(head);
         if let Some(expiry) = expiry {
             block.write_u64(head.expiry_at(), expiry.0);
         }
-        self.apart_mut().expect("the value is such a one").set(bytes);
+        self.out_of_line_mut().expect("the value is out of line").set(bytes);
     }
 
-    fn apart_mut(&mut self) -> Option<&mut Apart> {
+    fn out_of_line_mut(&mut self) -> Option<&mut OutOfLine> {
         let block = self.block();
-        // SAFETY: as in `EntryRef::apart`; the borrow of the word is exclusive.
-        (block.head().code() == APART)
-            .then(|| unsafe { &mut *block.at(PAYLOAD_AT).cast::<Apart>() })
+        // SAFETY: as in `EntryRef::out_of_line`; the borrow of the word is exclusive.
+        (block.head().code() == OUT_OF_LINE)
+            .then(|| unsafe { &mut *block.at(PAYLOAD_AT).cast::<OutOfLine>() })
     }
 
-    /// The string's bytes to be changed in place, at least `len_min` of them (zeros are appended).
-    /// It is `raw` from then on. `None` if the value is no string. Amortised O(bytes added).
+    /// Borrows the string's bytes mutably, after padding them with zeros to `len_min`. The encoding
+    /// becomes `raw`. Returns `None` if the value is not a string. Amortised O(bytes added).
     #[must_use]
     pub fn string_mut(mut self, len_min: usize) -> Option<&'a mut [u8]> {
         if !matches!(self.view().string()?, StrRef::Big(_)) && !self.grow_in_place(len_min) {
@@ -451,18 +453,19 @@ impl<'a> EntryMut<'a> {
             }
             return Some(bytes);
         }
-        if block.head().code() == APART {
-            // SAFETY: as in `apart_mut`.
-            return Some(unsafe { &mut *block.at(PAYLOAD_AT).cast::<Apart>() }.bytes_mut());
+        if block.head().code() == OUT_OF_LINE {
+            // SAFETY: as in `out_of_line_mut`.
+            return Some(unsafe { &mut *block.at(PAYLOAD_AT).cast::<OutOfLine>() }.bytes_mut());
         }
         let (at, len) = block.read_prefix(block.value_at());
         // SAFETY: the value's bytes are initialised and exclusively borrowed with the word.
         Some(unsafe { std::slice::from_raw_parts_mut(block.at(at), len) })
     }
 
-    /// Makes a text `raw` and long enough where it is; false if it cannot.
+    /// Makes a string `raw` and at least `len_min` bytes long without moving the entry. Returns
+    /// false if that is not possible.
     fn grow_in_place(&mut self, len_min: usize) -> bool {
-        if let Some(value) = self.apart_mut() {
+        if let Some(value) = self.out_of_line_mut() {
             if len_min <= INLINE_MAX {
                 value.extend(len_min);
             }

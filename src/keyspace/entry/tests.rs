@@ -1,12 +1,12 @@
 use proptest::prelude::*;
 
-use super::apart::APART_MIN;
+use super::out_of_line::OUT_OF_LINE_MIN;
 use super::*;
 use crate::base::{KeyHasher, Rng};
 use crate::types::Limits;
 use crate::types::hash::Hash;
 
-/// What an entry should be.
+/// The expected state of an entry.
 #[derive(Clone, Debug)]
 struct Model {
     key: Vec<u8>,
@@ -30,8 +30,8 @@ enum Op {
 }
 
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
-    // Around every bound: lengths of one byte and of four, embstr, inline and big,
-    // and what is better off apart.
+    // Lengths around each threshold: the short and long length prefix, embstr, out-of-line and big
+    // strings.
     let len =
         prop_oneof![0..40usize, 40..50usize, 180..270usize, 1980..2060usize, 16_300..16_500usize];
     (len, any::<u8>()).prop_map(|(len, byte)| vec![byte; len])
@@ -131,8 +131,8 @@ impl Model {
         assert_eq!(text.len(), self.text.len());
         let is_elsewhere = entry.heap_bytes() > 0;
         match self.text.len() {
-            0..APART_MIN => assert!(!is_elsewhere),
-            APART_MIN..=INLINE_MAX => {}
+            0..OUT_OF_LINE_MIN => assert!(!is_elsewhere),
+            OUT_OF_LINE_MIN..=INLINE_MAX => {}
             _ => assert!(is_elsewhere),
         }
     }
@@ -142,11 +142,11 @@ proptest! {
     #[test]
     fn a_string_entry_agrees_with_its_model(
         key in bytes(),
-        history in prop::collection::vec(op(), 0..40),
+        ops in prop::collection::vec(op(), 0..40),
     ) {
         let mut entry = Entry::string(&key, NewStr::Bytes(b""), None, 7);
         let mut model = Model { key, text: vec![], encoding: "embstr", expiry: None, lru: 7 };
-        for op in history {
+        for op in ops {
             model.apply(&mut entry, op);
             model.check(entry.view());
         }
@@ -210,10 +210,10 @@ fn a_typical_entry_is_one_block_of_88_bytes() {
 }
 
 #[test]
-fn a_value_moves_to_where_it_takes_the_least() {
+fn a_value_moves_in_or_out_of_line_to_save_memory() {
     let mut entry = Entry::string(&[b'k'; 16], NewStr::Bytes(&[b'v'; 2016]), None, 3);
     assert_eq!((entry.view().block_bytes(), entry.view().heap_bytes()), (2048, 0));
-    // With eight bytes more, all of it would take 2560.
+    // With eight more bytes, a single block would take 2560.
     entry.edit().set_expiry(Some(Millis(9)));
     assert_eq!((entry.view().block_bytes(), entry.view().heap_bytes()), (40, 2016));
     assert_eq!((entry.view().expiry(), entry.view().lru()), (Some(Millis(9)), 3));

@@ -1,4 +1,5 @@
-//! The word that buckets are made of: a pointer to a block it owns, and 16 bits of the key's hash.
+//! The tagged pointer that buckets store: an owning pointer to an entry's block, and 16 bits of the
+//! key's hash.
 
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
@@ -13,11 +14,11 @@ const TAG_SHIFT: u32 = 48;
 /// User-space addresses of x86-64 and aarch64 fit 48 bits.
 const POINTER_BITS: usize = (1 << TAG_SHIFT) - 1;
 
-/// The word of a block that is being destroyed.
+/// The payload of a block that is being destroyed.
 pub(in super::super) struct Payload(pub(super) Block);
 
 impl Payload {
-    /// Drops the collection in the word.
+    /// Drops the collection in the payload.
     pub(in super::super) fn drop_as<T: Collection>(self) {
         Shape::assert_is::<T>(self.0.head().kind());
         // SAFETY: the shape check above says that the payload is a `T`; `destroy` is the only maker
@@ -26,8 +27,8 @@ impl Payload {
     }
 }
 
-/// An entry's word in a bucket: nothing, or a pointer to a block it owns with a 16-bit tag above
-/// it.
+/// An entry's machine word in a bucket: null, or an owning pointer to a block with a tag in the top
+/// 16 bits.
 #[repr(transparent)]
 pub(in super::super) struct Word(pub(super) *mut u8);
 
@@ -82,7 +83,7 @@ impl Word {
         (!self.is_empty()).then(|| Entry(std::mem::replace(self, Word::EMPTY)))
     }
 
-    /// Points the word at another block; the old one is the caller's.
+    /// Points the word at another block, and returns the old one, which the caller then owns.
     pub(super) fn replace(&mut self, block: Block) -> Block {
         let old = self.block().expect("only occupied words are replaced");
         let tag = usize::from(self.tag()) << TAG_SHIFT;
@@ -90,7 +91,7 @@ impl Word {
         old
     }
 
-    /// Asks the CPU for the first 96 bytes of the block, which hold the whole of a typical entry.
+    /// Prefetches the first 96 bytes of the block, which hold all of a typical entry.
     #[inline]
     pub(in super::super) fn prefetch(&self) {
         if let Some(block) = self.block() {

@@ -1,15 +1,16 @@
-//! Choosing keys to delete when memory runs out, by sampling.
+//! Eviction: choosing keys to delete when memory runs out, by sampling.
 //!
-//! A round takes some keys of every database: a random slot that has any, a random bucket of it and
-//! what follows until enough are seen. The best of all rounds are kept in a small pool and the very
-//! best is deleted, if it is still there and was not used meanwhile. One slot is locked at a time.
+//! A round samples keys of every database. It picks a random non-empty slot and a random bucket in
+//! it, and reads on until it has seen enough keys. The best candidates of all rounds are kept in a
+//! small pool. The best of them is deleted, if it still exists and has not been used since. Only
+//! one slot is locked at a time.
 //!
-//! Keys of a bucket have nothing in common but their hash, so a bucket is as good a sample as keys
-//! from anywhere, and costs one cache miss instead of one per key.
+//! The keys of a bucket have nothing in common but their hash, so a bucket is as good a sample as
+//! independent keys. It costs one cache miss instead of one per key.
 
-mod crowd;
+mod oversized;
 
-use crowd::Crowd;
+use oversized::OversizedSlots;
 
 use super::access::Garbage;
 use super::entry::EntryRef;
@@ -19,33 +20,34 @@ use super::slot_store::SlotStore;
 use super::table::POSITION_BITS;
 use crate::base::{Millis, Rng, Slot};
 
-/// Candidates that are kept between rounds.
+/// The size of the candidate pool, which is kept between rounds.
 const POOL_MAX: usize = 16;
-/// Buckets looked at in one slot before another is tried: keys that expire may be rare in it.
+/// Maximum number of buckets read in one slot before another is tried. Keys with an expiry may be
+/// rare in a slot.
 const BUCKETS_MAX: usize = 64;
-/// Rounds after which a search gives up for now.
+/// The number of rounds after which a search gives up for now.
 const ROUNDS_MAX: usize = 16;
-/// Draws that may meet a slot whose keys are hidden.
+/// How often a slot is drawn again if it is hidden.
 const HIDDEN_TRIES: usize = 32;
 
-/// Which keys go first.
+/// The order in which keys are evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     LeastRecent,
     LeastFrequent,
     SoonestExpiry,
     Random,
-    /// Whose turn it is in the queues of S3-FIFO; random without them.
+    /// The order of the S3-FIFO queues. Random if there are no queues.
     Queued,
 }
 
-/// What to look for.
+/// The parameters of an eviction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Criteria {
     pub order: Order,
-    /// Only keys that expire.
+    /// Only keys with an expiry may be evicted.
     pub volatile_only: bool,
-    /// Keys to look at per database and round.
+    /// The number of keys to sample per database and round.
     pub samples: usize,
 }
 
@@ -58,7 +60,7 @@ impl Criteria {
         !self.volatile_only || entry.expiry().is_some()
     }
 
-    /// Higher goes first.
+    /// A key's eviction score. Higher scores are evicted first.
     fn score(&self, entry: EntryRef<'_>, clock: &Clock) -> u64 {
         match self.order {
             Order::LeastRecent => clock.idle_secs(entry.lru()),
@@ -69,11 +71,11 @@ impl Criteria {
     }
 }
 
-/// How a search ended.
+/// The result of one attempt to evict a key.
 pub enum Eviction {
-    /// A key was deleted; if it was large, it is the caller's to free.
+    /// A key was deleted. If its value is large, the caller must free it.
     Done(Option<Garbage>),
-    /// None was found in the time a search may take; there may be some.
+    /// No key was found within the search's limit, but there may be one.
     NotFound,
     /// There is no key that may be evicted.
     NothingLeft,
@@ -85,24 +87,25 @@ struct Candidate {
     key: Vec<u8>,
 }
 
-/// What is remembered from search to search. Each thread has its own.
+/// The eviction state that is kept between searches. Each thread has its own.
 #[derive(Default)]
 pub struct Evictor {
     criteria: Option<Criteria>,
-    /// By score, the best last.
+    /// The candidates, sorted by score with the best last.
     pool: Vec<Candidate>,
-    /// Buffers of former candidates.
+    /// Key buffers of former candidates, for reuse.
     spare: Vec<Vec<u8>>,
-    /// Where random eviction goes on, so that all databases have their turn.
+    /// The next database for random eviction, which takes them in turn.
     next_db: u8,
-    /// A slot that has keys that expire, walked up to here without meeting one.
+    /// A slot that has keys with an expiry, and the position up to which it was searched without
+    /// finding one.
     unfinished: Option<(Place, u64)>,
-    crowd: Crowd,
+    oversized: OversizedSlots,
 }
 
 impl Evictor {
-    /// Deletes one key. `evicted` is told its name before it goes, under the lock of its slot, so
-    /// that whoever propagates deletions keeps their order. The caller holds a pass of the gate.
+    /// Evicts one key. `evicted` is called before the deletion, under the slot's lock, so that the
+    /// caller propagates deletions in order. The caller must hold the keyspace lock.
     pub fn evict(
         &mut self,
         keyspace: &Keyspace,
@@ -114,7 +117,7 @@ impl Evictor {
         if self.criteria != Some(criteria) {
             self.criteria = Some(criteria);
             self.unfinished = None;
-            self.crowd = Crowd::default();
+            self.oversized = OversizedSlots::default();
             self.clear_pool();
         }
         if criteria.order == Order::Queued
@@ -125,7 +128,7 @@ impl Evictor {
         let clock = Clock::new(now, keyspace.recording());
         let mut search = Search { keyspace, criteria, clock, rng };
         for _ in 0..ROUNDS_MAX {
-            self.crowd.look_on(keyspace, criteria.volatile_only);
+            self.oversized.check_next(keyspace, criteria.volatile_only);
             let any = if criteria.is_random() {
                 self.pick(&mut search)
             } else {
@@ -145,12 +148,13 @@ impl Evictor {
         Eviction::NotFound
     }
 
-    /// Puts the best of some keys of every database into the pool; false if there are none at all.
+    /// Samples every database into the pool. Returns false if there are no eligible keys.
     fn sample(&mut self, search: &mut Search<'_>) -> bool {
         let mut any = false;
         for db in search.keyspace.database_numbers() {
             let mut seen = 0;
-            // A slot has at least one key: so many suffice, unless others delete meanwhile.
+            // Each slot yields at least one key, so this many slots suffice unless other threads
+            // delete keys meanwhile.
             for _ in 0..search.criteria.samples {
                 let wanted = search.criteria.samples - seen;
                 let Some((place, start)) = self.next_slot(search, db) else { break };
@@ -164,7 +168,7 @@ impl Evictor {
         any
     }
 
-    /// Puts one random key into the pool, each time of another database.
+    /// Puts one random key into the pool, from each database in turn.
     fn pick(&mut self, search: &mut Search<'_>) -> bool {
         let databases = search.keyspace.databases();
         for _ in 0..databases {
@@ -179,14 +183,14 @@ impl Evictor {
         false
     }
 
-    /// A slot with eligible keys and where to begin in it.
+    /// Picks a slot with eligible keys, and a start position in it.
     fn next_slot(&mut self, search: &mut Search<'_>, db: u8) -> Option<(Place, u64)> {
         if let Some(unfinished) = self.unfinished.take_if(|(place, _)| place.db == db) {
             return Some(unfinished);
         }
         let volatile_only = search.criteria.volatile_only;
         let keyspace = search.keyspace;
-        let mut draw = || match self.crowd.draw(keyspace, db, volatile_only, search.rng) {
+        let mut draw = || match self.oversized.draw(keyspace, db, volatile_only, search.rng) {
             Some(slot) => Some(slot),
             None => keyspace.random_slot(db, volatile_only, search.rng),
         };
@@ -195,13 +199,14 @@ impl Evictor {
         Some((Place { db, slot }, search.rng.next_u64() >> (64 - POSITION_BITS)))
     }
 
-    /// Offers keys of a slot to the pool: whole buckets until `wanted` are seen. How many were.
+    /// Offers a slot's keys to the pool, in whole buckets, until `wanted` have been seen. Returns
+    /// the number seen.
     fn visit(&mut self, search: &mut Search<'_>, place: Place, start: u64, wanted: usize) -> usize {
         if search.keyspace.is_claimed(place) {
             return 0;
         }
         let store = search.keyspace.slot(place).lock();
-        // From a bucket's first position on, so that coming round to it is noticed.
+        // Start at a bucket boundary, so that wrapping around to the start is detected.
         let start = store.table().after(start).unwrap_or(0);
         let (mut seen, mut position, mut wrapped) = (0, start, false);
         for _ in 0..BUCKETS_MAX {
@@ -259,7 +264,7 @@ impl Evictor {
     }
 }
 
-/// What one search works with.
+/// The context of one search.
 struct Search<'a> {
     keyspace: &'a Keyspace,
     criteria: Criteria,

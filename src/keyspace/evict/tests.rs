@@ -37,7 +37,7 @@ fn criteria(order: Order, volatile_only: bool) -> Criteria {
     Criteria { order, volatile_only, samples: 5 }
 }
 
-/// Evicts until nothing is left; the names in order.
+/// Evicts until nothing is left, and returns the keys in order.
 fn evict_all(keyspace: &Keyspace, criteria: Criteria, now: Millis) -> Vec<(u8, String)> {
     let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(3));
     let mut names = Vec::new();
@@ -51,7 +51,7 @@ fn evict_all(keyspace: &Keyspace, criteria: Criteria, now: Millis) -> Vec<(u8, S
             Eviction::NotFound => misses += 1,
             Eviction::NothingLeft => break,
         }
-        assert!(misses < 1000, "what is there is found");
+        assert!(misses < 1000, "existing keys are found");
     }
     Slot::all().for_each(|slot| {
         keyspace.slot(Place { db: 0, slot }).lock().check(keyspace.hasher());
@@ -66,7 +66,7 @@ fn mean_rank(names: &[(u8, String)], first: usize) -> f64 {
 }
 
 #[test]
-fn the_least_recently_used_go_first() {
+fn least_recently_used_keys_are_evicted_first() {
     let keyspace = keyspace(1);
     for n in 0..2000 {
         set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, at(n));
@@ -74,12 +74,12 @@ fn the_least_recently_used_go_first() {
     let names = evict_all(&keyspace, criteria(Order::LeastRecent, false), at(3000));
     assert_eq!(names.len(), 2000);
     let mean = mean_rank(&names, 200);
-    assert!(mean < 250.0, "exact LRU would have 100, chance 1000: {mean}");
+    assert!(mean < 250.0, "exact LRU would have 100, random 1000: {mean}");
     assert_eq!(keyspace.counts(0), (0, 0));
 }
 
 #[test]
-fn the_least_frequently_used_go_first() {
+fn least_frequently_used_keys_are_evicted_first() {
     let keyspace = keyspace(1);
     keyspace.set_recording(Recording::Frequency { log_factor: 0, decay_minutes: 0 });
     for n in 0..1000_u32 {
@@ -92,11 +92,11 @@ fn the_least_frequently_used_go_first() {
     }
     let names = evict_all(&keyspace, criteria(Order::LeastFrequent, false), START);
     let mean = mean_rank(&names, 100);
-    assert!(mean < 150.0, "exact LFU would have 50, chance 500: {mean}");
+    assert!(mean < 150.0, "exact LFU would have 50, random 500: {mean}");
 }
 
 #[test]
-fn those_that_expire_soonest_go_first_and_others_never() {
+fn volatile_ttl_evicts_by_expiry_and_spares_other_keys() {
     let keyspace = keyspace(1);
     for n in 0..1000 {
         set(&keyspace, 0, &format!("k{n}"), Lifetime::Until(at(100 + n)), START);
@@ -124,7 +124,7 @@ fn one_volatile_key_among_many_is_found() {
 }
 
 #[test]
-fn chance_treats_keys_alike() {
+fn random_eviction_is_uniform() {
     let mut first = BTreeMap::new();
     for seed in 0..400 {
         let keyspace = keyspace(1);
@@ -191,13 +191,13 @@ fn a_key_that_does_not_expire_any_more_stays() {
         assert!(matches!(eviction, Eviction::Done(None)));
     };
     evict(b"k0");
-    // It is among those that were found with the first.
+    // This key entered the pool together with the first one.
     with(&keyspace, 0, "k1", at(100), |held, key| assert!(held.set_expiry(key, None)));
     evict(b"k2");
 }
 
 #[test]
-fn the_meter_follows_what_is_stored() {
+fn memory_accounting_tracks_insertions_and_evictions() {
     let keyspace = keyspace(2);
     keyspace.meter().set_on(true);
     let measured = || -> u64 {

@@ -1,33 +1,34 @@
-//! Fingerprints of keys that were evicted lately.
+//! The ghost queue of S3-FIFO: fingerprints of recently evicted keys.
 //!
-//! A table of small buckets; each fingerprint has the number of its entry, so that one is forgotten
-//! when as many as the capacity have followed, without a queue beside the table. Two keys may have
-//! the same fingerprint, one time in thousands; then one is taken for the other.
+//! It is a table of small buckets. Each fingerprint has a sequence number, and expires once
+//! `capacity` newer ones have been added, so no separate queue is needed. Rarely (one time in
+//! thousands) two keys have the same fingerprint, and one is then mistaken for the other.
 
-/// Fingerprints of a bucket.
+/// The number of fingerprints in a bucket.
 const WAYS: usize = 4;
-/// Fingerprints per bucket that the table is made for: a full bucket forgets its oldest early.
+/// The intended average number of fingerprints per bucket. A full bucket drops its oldest one
+/// early.
 const LOAD: usize = 2;
 const BUCKETS_MIN: usize = 16;
 
-/// A fingerprint and when it came; a number of zero is a free place.
+/// A fingerprint with its sequence number. Number zero marks a free entry.
 #[derive(Clone, Copy, Debug, Default)]
 struct Trace {
     fingerprint: u32,
     number: u32,
 }
 
-/// See the module's head.
+/// A bounded set of the fingerprints of recently evicted keys.
 #[derive(Debug, Default)]
 pub(super) struct Ghost {
-    /// A power of two of them, or none.
+    /// The number of buckets is zero or a power of two.
     buckets: Vec<[Trace; WAYS]>,
     latest: u32,
     capacity: u32,
 }
 
 impl Ghost {
-    /// Remembers a key until `capacity` others have followed.
+    /// Remembers a key until `capacity` others have been added.
     pub(super) fn add(&mut self, hash: u64, capacity: usize) {
         self.capacity = capacity.clamp(1, u32::MAX as usize / 4) as u32;
         self.fit();
@@ -40,7 +41,7 @@ impl Ghost {
         self.put(trace);
     }
 
-    /// Whether a key is remembered; it no longer is then.
+    /// Removes a key's fingerprint. Returns whether it was present.
     pub(super) fn take(&mut self, hash: u64) -> bool {
         if self.buckets.is_empty() {
             return false;
@@ -58,7 +59,8 @@ impl Ghost {
         true
     }
 
-    /// Replaces the oldest of its bucket: a free place is older than any.
+    /// Stores a fingerprint in place of the oldest in its bucket. A free entry counts as the
+    /// oldest.
     fn put(&mut self, trace: Trace) {
         let index = self.index(trace.fingerprint);
         let bucket = &mut self.buckets[index];
@@ -74,7 +76,7 @@ impl Ghost {
         spread as usize & (self.buckets.len() - 1)
     }
 
-    /// Follows the capacity by factors of two; what is remembered stays.
+    /// Resizes the table to a power of two that suits the capacity, keeping its contents.
     fn fit(&mut self) {
         let wanted = (self.capacity as usize / LOAD).next_power_of_two().max(BUCKETS_MIN);
         let now = self.buckets.len();

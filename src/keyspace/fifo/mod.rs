@@ -1,14 +1,16 @@
 //! S3-FIFO (Yang, Zhang, Qiu, Yue, Vigfusson: "FIFO queues are all you need for cache eviction",
-//! SOSP 2023): which keys to evict, decided by three queues instead of by order of use.
+//! SOSP 2023): an eviction policy with three FIFO queues instead of an LRU order.
 //!
-//! A new key enters a small queue, a tenth of all. If it was used twice when it comes to that
-//! queue's end it moves on to the main queue, else it is evicted and its fingerprint remembered for
-//! a while: should it come back in that time it enters the main queue at once. A key at the end of
-//! the main queue goes round again as often as it was used, three times at most. So keys that are
-//! used once, as in a scan, never push out those that are used.
+//! A new key enters the small queue, which holds a tenth of all keys. If the key has been used
+//! twice when it reaches the end of that queue, it moves to the main queue. Otherwise it is
+//! evicted, and its fingerprint stays in the ghost queue for a while. A key that returns within
+//! that time enters the main queue directly. A key at the end of the main queue is reinserted once
+//! for each use, up to three times. So keys that are used only once, as in a scan, never displace
+//! keys that are reused.
 //!
-//! A use only counts up two bits of the key's entry; queues change when keys come and go. An item
-//! may be stale: whoever pops it asks the keyspace whether the key is still there.
+//! A use only increments a two-bit counter in the key's entry. The queues change only when keys are
+//! added or evicted. An item may be stale, so the code that pops it checks that the key still
+//! exists.
 
 mod ghost;
 mod queue;
@@ -18,17 +20,18 @@ use queue::Fifo;
 
 use super::keyspace::Place;
 
-/// The small queue is evicted from while it has at least one in so many of all items.
+/// Eviction takes from the small queue while that has at least 1 / `SMALL_PART` of all items.
 const SMALL_PART: usize = 10;
-/// A key of the small queue that was used more often moves on.
-const USES_OF_PASSERS_BY: u32 = 1;
+/// A key in the small queue moves to the main queue if it was used more often than this.
+const PROMOTION_THRESHOLD: u32 = 1;
 
 /// A key in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Item {
     pub hash: u64,
     pub place: Place,
-    /// Tells the item from an earlier one of the same key; the entry has it, too.
+    /// Distinguishes this item from earlier ones for the same key. The entry stores the same
+    /// ticket.
     pub ticket: u32,
 }
 
@@ -39,15 +42,15 @@ pub(super) enum Queue {
     Main,
 }
 
-/// What becomes of a key at the end of its queue.
+/// The decision about a key at the end of its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Evict,
-    /// It is in the main queue again, with its uses counted down to this.
+    /// The key has been put into the main queue, and its use counter becomes this value.
     Keep(u32),
 }
 
-/// See the module's head.
+/// The small, main and ghost queues of S3-FIFO.
 #[derive(Debug, Default)]
 pub(super) struct S3Fifo {
     small: Fifo,
@@ -60,7 +63,7 @@ impl S3Fifo {
         self.small.len() + self.main.len()
     }
 
-    /// Takes a new key in.
+    /// Adds a new key.
     pub(super) fn admit(&mut self, item: Item) {
         if self.ghost.take(item.hash) {
             self.main.push(item);
@@ -69,12 +72,12 @@ impl S3Fifo {
         }
     }
 
-    /// Takes a key in that was there before anything was recorded.
+    /// Adds a key that existed before the queues did.
     pub(super) fn adopt(&mut self, item: Item) {
         self.main.push(item);
     }
 
-    /// Takes out the key whose turn it is; a [`S3Fifo::judge`] follows, unless the item is stale.
+    /// Pops the next candidate. The caller then calls [`S3Fifo::judge`], unless the item is stale.
     pub(super) fn next(&mut self) -> Option<(Item, Queue)> {
         let is_small_full = self.small.len() * SMALL_PART >= self.len();
         if is_small_full && let Some(item) = self.small.pop() {
@@ -84,15 +87,15 @@ impl S3Fifo {
         main.or_else(|| self.small.pop().map(|item| (item, Queue::Small)))
     }
 
-    /// Decides about a key that was used so often since it was last decided about.
+    /// Decides whether to evict a popped key, whose use counter is `uses`.
     pub(super) fn judge(&mut self, item: Item, queue: Queue, uses: u32) -> Verdict {
         match queue {
-            Queue::Small if uses > USES_OF_PASSERS_BY => {
+            Queue::Small if uses > PROMOTION_THRESHOLD => {
                 self.main.push(item);
                 Verdict::Keep(0)
             }
             Queue::Small => {
-                // As many as the main queue may have.
+                // The ghost queue is as long as the main queue may be.
                 let remembered = self.len() * (SMALL_PART - 1) / SMALL_PART;
                 self.ghost.add(item.hash, remembered);
                 Verdict::Evict
@@ -105,8 +108,8 @@ impl S3Fifo {
         }
     }
 
-    /// Takes out the oldest item of a queue, to be put back by [`S3Fifo::turn_back`] if it is not
-    /// stale.
+    /// Pops the oldest item of a queue. If it is not stale, the caller reinserts it with
+    /// [`S3Fifo::turn_back`].
     pub(super) fn turn(&mut self, queue: Queue) -> Option<Item> {
         self.queue(queue).pop()
     }

@@ -1,18 +1,19 @@
-//! A first-in-first-out queue in blocks, so that it neither doubles nor keeps what it once needed.
+//! A FIFO queue stored in blocks, so that it never doubles its memory and frees memory as it
+//! shrinks.
 
 use std::collections::VecDeque;
 
 use super::Item;
 
-/// Items of a block: 8 KiB.
+/// The number of items in a block (8 KiB).
 const BLOCK: usize = 512;
 
-/// See the module's head.
+/// A FIFO queue of S3-FIFO items.
 #[derive(Debug, Default)]
 pub(super) struct Fifo {
     blocks: VecDeque<Vec<Item>>,
-    /// Items of the first block that are gone.
-    gone: usize,
+    /// The number of items already popped from the first block.
+    popped: usize,
     len: usize,
 }
 
@@ -25,7 +26,8 @@ impl Fifo {
         match self.blocks.back_mut() {
             Some(block) if block.len() < BLOCK => block.push(item),
             _ => {
-                // The first block grows as it is needed: most queues of a small cache have one.
+                // The first block grows on demand, because most queues of a small cache never need
+                // a second.
                 let room = if self.blocks.is_empty() { 4 } else { BLOCK };
                 let mut block = Vec::with_capacity(room);
                 block.push(item);
@@ -36,12 +38,12 @@ impl Fifo {
     }
 
     pub(super) fn pop(&mut self) -> Option<Item> {
-        let item = *self.blocks.front()?.get(self.gone)?;
-        self.gone += 1;
+        let item = *self.blocks.front()?.get(self.popped)?;
+        self.popped += 1;
         self.len -= 1;
-        if self.gone == BLOCK || self.len == 0 {
+        if self.popped == BLOCK || self.len == 0 {
             self.blocks.pop_front();
-            self.gone = 0;
+            self.popped = 0;
         }
         Some(item)
     }

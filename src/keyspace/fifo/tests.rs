@@ -11,7 +11,7 @@ fn item(number: u64) -> Item {
     Item { hash, place: Place { db: 0, slot: Slot::new(0).unwrap() }, ticket: number as u32 }
 }
 
-/// A cache of so many keys around the queues: what the keyspace does with them.
+/// A cache that uses the queues as the keyspace does.
 #[derive(Default)]
 struct Cache {
     fifo: S3Fifo,
@@ -26,7 +26,7 @@ impl Cache {
         (cache, hits)
     }
 
-    /// Whether it was a hit.
+    /// Accesses a key. Returns whether it was a hit.
     fn access(&mut self, capacity: usize, key: u64) -> bool {
         if let Some(uses) = self.uses.get_mut(&key) {
             *uses = (*uses + 1).min(3);
@@ -66,12 +66,12 @@ impl Cache {
     }
 }
 
-/// The same with plain queues and an exact memory of what was evicted.
+/// A reference model with plain queues and an exact ghost queue.
 #[derive(Default)]
 struct Model {
     small: VecDeque<u64>,
     main: VecDeque<u64>,
-    /// All that were ever evicted from the small queue, and how many of them count.
+    /// Every key evicted from the small queue. Only the last `remembered` count.
     ghost: Vec<u64>,
     remembered: usize,
     uses: BTreeMap<u64, u32>,
@@ -130,7 +130,7 @@ impl Model {
 
 proptest! {
     #[test]
-    fn it_agrees_with_plain_queues(
+    fn s3_fifo_agrees_with_the_reference_model(
         capacity in 2..12_usize,
         keys in prop::collection::vec(0..24_u64, 0..400),
     ) {
@@ -157,7 +157,7 @@ proptest! {
     }
 
     #[test]
-    fn a_scan_pushes_out_nothing_that_is_used(scan in 100..5000_u64) {
+    fn a_scan_evicts_no_reused_key(scan in 100..5000_u64) {
         let (mut cache, _) = Cache::with(100, (0..50).chain(0..50).chain(0..50));
         for key in 0..scan {
             cache.access(100, 1000 + key);
@@ -168,14 +168,14 @@ proptest! {
 }
 
 #[test]
-fn passers_by_leave_in_the_order_they_came() {
+fn keys_used_once_are_evicted_in_insertion_order() {
     let (cache, hits) = Cache::with(10, 0..100);
     assert_eq!(hits, 0);
     assert_eq!(cache.evicted, (0..90).collect::<Vec<_>>());
 }
 
 #[test]
-fn who_comes_back_soon_stays_longer() {
+fn key_in_the_ghost_queue_returns_to_the_main_queue() {
     let (mut cache, _) = Cache::with(20, 0..21);
     assert_eq!(cache.evicted, [0]);
     cache.access(20, 0);
@@ -184,7 +184,7 @@ fn who_comes_back_soon_stays_longer() {
 }
 
 #[test]
-fn the_memory_of_the_evicted_is_bounded_and_follows_the_size() {
+fn ghost_queue_is_bounded_and_resizes_with_its_capacity() {
     let mut ghost = Ghost::default();
     (0..100_000).for_each(|n| ghost.add(item(n).hash, 10_000));
     assert!(ghost.bytes() <= 10_000 * 32, "{}", ghost.bytes());

@@ -1,10 +1,9 @@
-//! The S3-FIFO queues of a keyspace: shards by slot, so that threads rarely meet, and the way in
-//! for keys that were there before.
+//! The S3-FIFO queues of a keyspace, sharded by slot to reduce contention.
 //!
-//! An entry says in its access history how often it was used and which ticket its item has (see
-//! [`super::history`]); an item whose ticket its entry does not have is stale. Keys are queued when
-//! they are added to a slot that was adopted. Adopting a slot queues what it holds. A shard's lock
-//! is taken under a slot's, never the other way round.
+//! An entry's LRU/LFU bits hold its use counter and the ticket of its queue item (see
+//! [`super::history`]). An item is stale if its entry has another ticket. Keys that predate the
+//! queues are queued slot by slot, which is called *adopting* the slot. A new key is queued at once
+//! only if its slot has been adopted. Lock order: slot, then queue shard.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
@@ -20,16 +19,16 @@ use super::slot_store::SlotStore;
 use crate::base::{Rng, Slot};
 
 const SHARDS: usize = 16;
-/// Items looked at in one search.
+/// Maximum number of items that one search examines.
 const STEPS_MAX: usize = 256;
-/// Stale items are cleared out when there are more than twice the keys, and so many more.
+/// Stale items are purged when the queues have more items than twice the number of keys plus this.
 const STALE_MAX: usize = 1 << 14;
 
 #[repr(align(128))]
 #[derive(Default)]
 struct Shard {
     fifo: Mutex<S3Fifo>,
-    /// Its length when it was last changed, to be read without the lock.
+    /// The queues' length after their last change, which can be read without the lock.
     len: AtomicUsize,
     tickets: AtomicU32,
 }
@@ -43,22 +42,22 @@ impl Shard {
     }
 }
 
-/// See the module's head.
+/// The sharded S3-FIFO queues, and the progress of adopting slots.
 pub(super) struct Queues {
     shards: Box<[Shard]>,
     adopted: Box<[Occupancy]>,
-    /// The next slot to be adopted, counted through all databases.
+    /// The next slot to adopt, numbered across all databases.
     next: Mutex<usize>,
     is_adopted: AtomicBool,
     cleaning: Mutex<Cleaning>,
 }
 
-/// A walk through all queues in search of stale items.
+/// The progress of a pass over all queues that purges stale items.
 #[derive(Default)]
 struct Cleaning {
-    /// Two queues per shard; past the last when there is nothing to do.
+    /// The current queue, counting two per shard. It is past the last one while no pass runs.
     queue: usize,
-    /// Items of the queue still to be looked at.
+    /// The number of items of that queue still to check.
     left: usize,
 }
 
@@ -81,7 +80,8 @@ impl Queues {
         self.shards.iter().map(|shard| shard.len.load(Ordering::Relaxed)).sum()
     }
 
-    /// The history of a key that is being added to its slot, which the caller has locked.
+    /// Queues a key that is being added to its slot, and returns the entry's LRU/LFU bits. The
+    /// caller holds the slot's lock.
     pub(super) fn admit(&self, place: Place, hash: u64, is_first: bool) -> u32 {
         let adopted = &self.adopted[usize::from(place.db)];
         if is_first {
@@ -98,7 +98,8 @@ impl Queues {
         self.shard(slot).tickets.fetch_add(1, Ordering::Relaxed) % Tally::TICKETS
     }
 
-    /// Adopts the next slot; false if all are.
+    /// Adopts the next slot that has keys. Returns false if none is left, or if the next one is
+    /// reserved.
     pub(super) fn adopt(&self, keyspace: &Keyspace) -> bool {
         if self.is_adopted.load(Ordering::Relaxed) {
             return false;
@@ -107,7 +108,7 @@ impl Queues {
         while *next < self.adopted.len() * Slot::COUNT {
             let db = (*next / Slot::COUNT) as u8;
             if !keyspace.is_allocated(db) {
-                // Whoever adds its first key marks that slot; the others are looked at then.
+                // The thread that adds the first key to a slot marks that slot as adopted.
                 *next = (usize::from(db) + 1) * Slot::COUNT;
                 continue;
             }
@@ -127,7 +128,7 @@ impl Queues {
         false
     }
 
-    /// Queues all keys of a slot; whether there were any.
+    /// Queues all keys of a slot. Returns whether there were any.
     fn adopt_slot(&self, keyspace: &Keyspace, place: Place, store: &mut SlotStore) -> bool {
         let adopted = &self.adopted[usize::from(place.db)];
         if adopted.contains(place.slot) {
@@ -150,7 +151,7 @@ impl Queues {
         !hashes.is_empty()
     }
 
-    /// Begins to adopt from the first slot again: keys are there that are in no queue.
+    /// Restarts adoption at the first slot, because some keys are in no queue.
     fn start_again(&self) {
         self.adopted.iter().for_each(Occupancy::clear);
         let mut next = self.next.lock();
@@ -158,7 +159,7 @@ impl Queues {
         self.is_adopted.store(false, Ordering::Relaxed);
     }
 
-    /// Deletes the key whose turn it is; see [`super::Evictor::evict`].
+    /// Evicts the next key in S3-FIFO order; see [`super::Evictor::evict`].
     pub(super) fn evict(
         &self,
         keyspace: &Keyspace,
@@ -205,8 +206,8 @@ impl Queues {
         })
     }
 
-    /// Looks for stale items if there are too many, at so many `items` at most: keys that are
-    /// deleted leave theirs behind. Whether there is more to do.
+    /// Purges the stale items that deleted keys leave behind, if there are too many. Checks at most
+    /// `items` items, and returns whether work remains.
     pub(super) fn clean(&self, keyspace: &Keyspace, items: usize) -> bool {
         let mut at = self.cleaning.lock();
         if at.queue == 2 * SHARDS {
@@ -234,7 +235,7 @@ impl Queues {
         self.shards[queue / 2].with(|fifo| fifo.queue_len(QUEUES[queue % 2]))
     }
 
-    /// Takes the oldest item of a queue and puts it back as the newest, unless it is stale.
+    /// Moves the oldest item of a queue to its back, or drops it if it is stale.
     fn turn(&self, keyspace: &Keyspace, queue: usize) {
         let (shard, queue) = (&self.shards[queue / 2], QUEUES[queue % 2]);
         let Some(item) = shard.with(|fifo| fifo.turn(queue)) else { return };
@@ -256,7 +257,8 @@ fn is_current(keyspace: &Keyspace, store: &SlotStore, item: Item) -> bool {
     spot.is_some_and(|spot| Tally::of(store.at(item.hash, spot).lru()).ticket == item.ticket)
 }
 
-/// Evicts or keeps the key at the end of its queue; `None` if it stays, or is no longer there.
+/// Evicts or keeps the key at the end of its queue. Returns `None` if the key is kept or no longer
+/// exists.
 fn decide(
     keyspace: &Keyspace,
     shard: &Shard,

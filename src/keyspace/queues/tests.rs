@@ -30,7 +30,7 @@ fn get(keyspace: &Keyspace, name: &str) -> bool {
     with(keyspace, name, |held, key| held.read(key).is_some())
 }
 
-/// Evicts so many, or all; the names in order.
+/// Evicts up to `most` keys, and returns them in order.
 fn evict(keyspace: &Keyspace, most: usize, seed: u64) -> Vec<String> {
     let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(seed));
     let criteria = Criteria { order: Order::Queued, volatile_only: false, samples: 5 };
@@ -52,7 +52,7 @@ fn names(range: std::ops::Range<usize>) -> BTreeSet<String> {
 }
 
 #[test]
-fn what_was_used_outlives_a_scan() {
+fn reused_keys_survive_a_scan() {
     let keyspace = keyspace(true);
     names(0..500).iter().for_each(|name| set(&keyspace, name));
     for _ in 0..2 {
@@ -65,11 +65,11 @@ fn what_was_used_outlives_a_scan() {
         }
     }
     let kept = names(0..500).iter().filter(|name| get(&keyspace, name)).count();
-    assert!(kept > 450, "chance would leave 60: {kept}");
+    assert!(kept > 450, "random eviction would leave 60: {kept}");
 }
 
 #[test]
-fn keys_that_were_there_before_are_taken_in() {
+fn keys_that_predate_the_queues_are_adopted() {
     let keyspace = keyspace(false);
     names(0..3000).iter().for_each(|name| set(&keyspace, name));
     keyspace.set_queues(true);
@@ -81,7 +81,7 @@ fn keys_that_were_there_before_are_taken_in() {
 }
 
 #[test]
-fn switching_back_and_forth_loses_nothing() {
+fn switching_policies_leaves_every_key_evictable() {
     let keyspace = keyspace(true);
     for round in 0..4 {
         names(round * 500..(round + 1) * 500).iter().for_each(|name| set(&keyspace, name));
@@ -98,7 +98,7 @@ fn switching_back_and_forth_loses_nothing() {
 }
 
 #[test]
-fn keys_that_go_and_come_leave_no_more_than_a_bounded_trace() {
+fn stale_items_of_deleted_keys_are_purged() {
     let keyspace = keyspace(true);
     for _ in 0..3 * STALE_MAX {
         set(&keyspace, "k1");
@@ -112,7 +112,7 @@ fn keys_that_go_and_come_leave_no_more_than_a_bounded_trace() {
 }
 
 #[test]
-fn emptied_and_exchanged_databases_start_afresh() {
+fn flush_and_swap_reset_the_queues() {
     let keyspace = keyspace(true);
     names(0..100).iter().for_each(|name| set(&keyspace, name));
     let mut held = Held::whole(&keyspace, 0, &mut [], NOW);

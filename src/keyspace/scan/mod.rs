@@ -1,12 +1,13 @@
-//! Walks over keys for commands: SCAN, KEYS, RANDOMKEY, the keys of a slot.
+//! Key iteration for commands: SCAN, KEYS, RANDOMKEY, and the keys of a slot.
 //!
-//! A cursor is a slot and a position in its table's hash order, so that Redis' guarantee for one
-//! table (see [`super::table`]) holds for the whole database: slots are visited in order, and no
-//! key changes its slot. Expired keys are not shown; SCAN and RANDOMKEY remove those that they meet
-//! where lookups would.
+//! A cursor is a slot and a position in its table's hash order. Slots are visited in order and no
+//! key changes its slot, so Redis' guarantee for one table (see [`super::table`]) holds for the
+//! whole database. Expired keys are not returned. SCAN and RANDOMKEY delete those that they find,
+//! if a lookup would.
 //!
-//! Walks lock one slot at a time, in any order. That is free of deadlocks only for a thread that
-//! holds no other slot or has the keyspace to itself, so all of them are methods of [`AllSlots`].
+//! An iteration locks one slot at a time, in any order. That is free of deadlocks only for a thread
+//! that holds no other slot or holds the exclusive keyspace lock, so all iterations are methods of
+//! [`AllSlots`].
 
 use std::ops::{Deref, DerefMut};
 
@@ -18,14 +19,15 @@ use super::table::{POSITION_BITS, Table};
 use crate::base::{Millis, Rng, Slot};
 use crate::spec::{CmdError, Plan};
 
-/// Slots that one call looks into before it returns with what it has: all, at about 30 ns each when
-/// empty, since clients expect a small database in one piece.
+/// Maximum number of slots that one call visits. It is all of them, at about 30 ns for an empty
+/// slot, because clients expect a small database in one reply.
 const SLOTS_PER_CALL_MAX: usize = Slot::COUNT;
-/// Buckets that one call visits per key asked for, as Redis bounds it.
+/// Maximum number of buckets that one call visits per requested key, as in Redis.
 const BUCKETS_PER_KEY_MAX: usize = 10;
-/// Random slots tried before RANDOMKEY falls back to walking; finds one of 100 keys 19 times in 20.
+/// The number of random slots that RANDOMKEY tries before it falls back to a linear search. With
+/// 100 keys, this many tries succeed 19 times in 20.
 const RANDOM_TRIES: usize = 512;
-/// Draws that may meet an expired key.
+/// How often RANDOMKEY may draw an expired key that it cannot delete.
 const LIVE_TRIES: usize = 100;
 
 const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
@@ -40,14 +42,14 @@ pub struct AllSlots<'h, 'k>(&'h mut Held<'k>);
 impl<'k> Held<'k> {
     /// Gives access to all slots to a command that is declared with `plan`.
     ///
-    /// The engine runs such a command without any key's lock, or with the keyspace to itself, also
-    /// inside a transaction or script. A handler that lacks the declaration fails in every context,
-    /// so its first test shows the mistake.
+    /// The engine runs such a command without any slot lock, or under the exclusive keyspace lock,
+    /// also inside a transaction or script. A handler that lacks the declaration fails in every
+    /// context, so its first test shows the mistake.
     ///
     /// # Errors
     /// If `plan` does not allow it, or if the batch holds some slots while other threads run.
     pub fn all_slots(&mut self, plan: Plan) -> Result<AllSlots<'_, 'k>, CmdError> {
-        match plan.visits_all_slots() && self.may_roam() {
+        match plan.visits_all_slots() && self.may_lock_more() {
             true => Ok(AllSlots(self)),
             false => Err(UNDECLARED),
         }
@@ -78,11 +80,11 @@ impl<'k> DerefMut for AllSlots<'_, 'k> {
 }
 
 impl AllSlots<'_, '_> {
-    /// Calls `each` for about `count` keys, or for none, from `cursor` on; where to go on, 0 at the
-    /// end.
+    /// Calls `each` for about `count` keys, possibly none, starting at `cursor`. Returns the next
+    /// cursor, or 0 at the end.
     ///
-    /// A cursor that nobody returned is as good as any: it names a place, whatever is there. `gone`
-    /// is told of expired keys that were removed, see [`AllSlots::remove_expired`].
+    /// Any number is a valid cursor, because every number names some position. `gone` is called for
+    /// the expired keys that were deleted; see [`AllSlots::remove_expired`].
     pub fn scan(
         &mut self,
         cursor: u64,
@@ -95,8 +97,8 @@ impl AllSlots<'_, '_> {
             .map_or(0, |(slot, position)| pack(slot, position))
     }
 
-    /// As [`AllSlots::scan`], from a slot and a position in it on, not beyond the slot `last`;
-    /// where to go on, if not all of them have been seen.
+    /// Like [`AllSlots::scan`], from a slot and a position up to and including the slot `last`.
+    /// Returns where to continue, or `None` at the end.
     pub fn scan_slots(
         &mut self,
         from: (Slot, u64),
@@ -111,8 +113,8 @@ impl AllSlots<'_, '_> {
         next
     }
 
-    /// What [`AllSlots::scan_slots`] does, but for the names of expired keys, which it leaves to
-    /// `expired`.
+    /// The iteration of [`AllSlots::scan_slots`]. It collects the names of expired keys in
+    /// `expired` instead of deleting them.
     fn walk(
         &self,
         (mut slot, position): (Slot, u64),
@@ -230,7 +232,7 @@ impl AllSlots<'_, '_> {
         }
     }
 
-    /// Some key, all of them about equally likely; `gone` as in [`AllSlots::scan`].
+    /// A random key, with roughly uniform probability. `gone` is as in [`AllSlots::scan`].
     pub fn random_key(
         &mut self,
         rng: &mut Rng,
@@ -249,14 +251,16 @@ impl AllSlots<'_, '_> {
             if found.is_some() {
                 return found;
             }
-            // What is removed is not met again, so only what stays counts.
+            // A deleted key cannot be drawn again, so only a draw that deleted nothing counts as a
+            // try.
             tries += usize::from(self.remove_expired(expired, &mut gone) == 0);
         }
         None
     }
 
-    /// Removes keys that a walk has found expired, if lookups would; how many. In whole mode these
-    /// are incidents as any other; otherwise `gone` is told of each under the lock of its slot.
+    /// Deletes the expired keys that an iteration has found, if a lookup would, and returns their
+    /// number. In exclusive mode they are recorded as incidents. Otherwise `gone` is called for
+    /// each, under its slot's lock.
     fn remove_expired(
         &mut self,
         names: Vec<Box<[u8]>>,
@@ -275,7 +279,7 @@ impl AllSlots<'_, '_> {
             }
             let (place, hash) = (Place { db, slot: Slot::of(&name) }, keyspace.hash(&name));
             let entry = keyspace.with_slot(place, |store| {
-                // It may have been written since.
+                // The key may have been overwritten since the iteration saw it.
                 let spot = store.locate(hash, &name)?;
                 store.at(hash, spot).expiry().filter(|at| at.is_over(now))?;
                 keyspace.before_change(place, store, hash);
@@ -294,8 +298,9 @@ impl AllSlots<'_, '_> {
 
     /// A slot with keys, chosen with a probability that is proportional to their number.
     fn random_slot(&self, rng: &mut Rng) -> Option<Slot> {
-        // A slot of n keys is accepted n times in `bound`; slots more crowded than that come a
-        // little short, which only matters when keys are crammed into a few slots.
+        // Rejection sampling: a slot with n keys is accepted with probability n / `bound`. Fuller
+        // slots are underrepresented, which matters only if the keys are concentrated in a few
+        // slots.
         let mean = self.keyspace.counts(self.db()).0 / Slot::COUNT;
         let bound = 2 * mean as u64 + 4;
         for _ in 0..RANDOM_TRIES {
@@ -326,7 +331,7 @@ impl AllSlots<'_, '_> {
         self.look_at(Place { db: self.db(), slot }, work)
     }
 
-    /// Looks at a slot through the batch's guard if it has one.
+    /// Runs `work` on a slot, using the batch's guard if it has one and locking the slot otherwise.
     fn look_at<R>(&self, place: Place, work: impl FnOnce(&SlotStore) -> R) -> R {
         match self.held(place) {
             Some(store) => work(store),
@@ -339,7 +344,7 @@ fn pack(slot: Slot, position: u64) -> u64 {
     u64::from(slot.number()) << POSITION_BITS | position
 }
 
-/// What no call returned is taken modulo the largest there is.
+/// Splits a cursor. One that is out of range wraps around.
 fn unpack(cursor: u64) -> (Slot, u64) {
     let slot = (cursor >> POSITION_BITS) as usize % Slot::COUNT;
     (Slot::new(slot as u16).expect("below the count"), cursor & POSITION_MASK)

@@ -7,7 +7,7 @@ use crate::base::{KeyHasher, Millis, Rng};
 use crate::keyspace::{Key, Keyspace, Lifetime, NewStr};
 
 const NOW: Millis = Millis(1_000_000);
-/// What clients keep in a double without loss.
+/// The largest cursor that clients can store in a double without loss.
 const CURSOR_MAX: u64 = 1 << 53;
 
 fn keyspace() -> Keyspace {
@@ -31,7 +31,7 @@ fn name(entry: EntryRef<'_>) -> String {
     String::from_utf8(entry.key().to_vec()).expect("text")
 }
 
-/// Keys whose time is over beside others that stay.
+/// A keyspace in which every fourth key expires right after `NOW`.
 fn with_expired(count: u32) -> Keyspace {
     let keyspace = keyspace();
     for number in 0..count {
@@ -44,7 +44,7 @@ fn with_expired(count: u32) -> Keyspace {
     keyspace
 }
 
-/// All that a scan shows, and the names of what it removed.
+/// Scans to the end. Returns the keys seen, the keys deleted, and the number of calls.
 fn scan_all(held: &mut Held<'_>, count: usize) -> (BTreeSet<String>, BTreeSet<String>, usize) {
     let (mut seen, mut gone, mut cursor, mut calls) = (BTreeSet::new(), BTreeSet::new(), 0, 0);
     loop {
@@ -95,12 +95,12 @@ fn a_scan_removes_the_expired_keys_it_meets() {
 }
 
 #[test]
-fn in_whole_mode_they_are_removed_as_lookups_do() {
+fn scan_in_exclusive_mode_records_expired_keys_as_incidents() {
     let keyspace = with_expired(1000);
     let pass = keyspace.gate().exclusive();
     let mut held = Held::whole(&keyspace, 0, &mut [], NOW + Millis(2));
-    let told = |_: Place, _: &[u8]| panic!("they are incidents");
-    AllSlots(&mut held).scan(0, 1000, |_| (), told);
+    let on_expired = |_: Place, _: &[u8]| panic!("they are incidents");
+    AllSlots(&mut held).scan(0, 1000, |_| (), on_expired);
     assert_eq!(held.incidents.len(), 250);
     held.release();
     assert_eq!(keyspace.counts(0), (750, 0));
@@ -137,7 +137,7 @@ fn a_lone_key_is_scanned_and_drawn() {
 }
 
 #[test]
-fn all_slots_needs_the_declaration_and_no_locks_beside_other_threads() {
+fn all_slots_needs_the_declaration_and_no_slot_locks() {
     let keyspace = keyspace();
     let mut held = Held::lock(&keyspace, 0, &mut [], NOW);
     assert!(held.all_slots(Plan::Alone).is_err());
@@ -159,7 +159,7 @@ fn hidden_keys_are_not_counted_while_their_slot_is_locked() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 4))]
 
-    /// Half of the keys share a slot, whose table goes through every form.
+    /// Half of the keys share a slot, so that its table goes through every representation.
     #[test]
     fn keys_that_stay_are_shown_whatever_is_resized_meanwhile(
         kept in 1..300u32,
@@ -178,14 +178,14 @@ proptest! {
             let show = |entry: EntryRef<'_>| {
                 seen.insert(name(entry));
             };
-            // As a client that keeps it in a double hands it back.
+            // Round-trip the cursor through a double, as some clients do.
             cursor = AllSlots(&mut held).scan(cursor, count, show, |_, _| ()) as f64 as u64;
             held.release();
             if cursor == 0 {
                 break;
             }
             for _ in 0..burst {
-                // Bounded, or the end would recede faster than the scan comes on.
+                // Growth is bounded, or the scan would never reach the end.
                 if grow && others < kept + 2000 {
                     set(&keyspace, &of(others), Lifetime::Forever);
                     others += 1;

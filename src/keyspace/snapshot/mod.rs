@@ -1,34 +1,37 @@
-//! The dataset as it was at one moment, walked while others change it: no fork, no second copy.
+//! Fork-less snapshots: a point-in-time iteration ([`Walk`]) over a dataset that other threads keep
+//! changing, by copy-on-write.
 //!
 //! # Use
 //! ```text
-//! let pass = keyspace.gate().exclusive();          // the moment: nobody is inside
-//! let walk = keyspace.begin_snapshot(&pass, None, new_encoder)?;  // None: one is under way
-//! let offset = log.end();                          // what else belongs to this moment
+//! let pass = keyspace.gate().exclusive();          // the point in time: no batch is running
+//! let walk = keyspace.begin_snapshot(&pass, None, new_encoder)?;  // None: one is in progress
+//! let offset = log.end();                          // other state of the same point in time
 //! drop(pass);                                      // held for microseconds
 //! while walk.advance(keyspace, Some(lane), &mut |chunk| send(chunk))? {}
 //! ```
-//! [`Walk::advance`] does a bounded amount of work under the gate lane given and one slot's lock at
-//! a time, then hands out what came of it with neither held: a `send` that blocks stops nobody but
-//! the walk. With `None` for a lane the caller holds the exclusive gate all the while. A
-//! [`Chunk`] is key records of one database; a record of a large value may be cut into several
-//! chunks that follow each other directly. Every key of that moment comes exactly once, in no
-//! order; databases may recur. [`Walk::counts`] says beforehand how many there are. A walk may be
-//! of some slots only: the others are then as if they were empty.
+//! [`Walk::advance`] does a bounded amount of work under the given shard of the keyspace lock and
+//! one slot lock at a time. It then emits the output with neither lock held, so a `send` that
+//! blocks delays only the snapshot. If the shard is `None`, the caller holds the exclusive lock
+//! throughout.
 //!
-//! Whoever gives up calls [`Walk::stop`]; there is one walk at a time. Whoever cannot wait for
-//! another's ends it with [`Keyspace::preempt_walk`]: that one's `advance` then fails.
+//! A [`Chunk`] holds key records of one database. The record of a large value may be split over
+//! consecutive chunks. Every key of that point in time is emitted exactly once, in no particular
+//! order, and a database may recur. [`Walk::counts`] gives the number of keys in advance. A
+//! snapshot may be limited to some slots; the others then count as empty.
 //!
-//! # How it stays exact
-//! A walk has a number. A slot's store notes the latest walk that has all of it, and so does every
-//! bucket; whoever is about to change a slot that the walk does not have captures first what the
-//! change may touch (see [`super::table`]). Captured small values are written as records at once,
-//! under the slot's lock; large ones are frozen by a clone that shares its nodes, to be written by
-//! the walk. What a flush takes away goes to the walk as whole tables. When no walk is under
-//! way a change tests one number in its [`super::Held`].
+//! Only one snapshot runs at a time. Its owner cancels it with [`Walk::stop`]. A caller that cannot
+//! wait for it to finish ends it with [`Keyspace::preempt_walk`], after which its `advance` fails.
 //!
-//! The walk holds what writers captured until `advance` is called again: at worst the dataset as
-//! records, if the receiver is slow and everything is rewritten meanwhile.
+//! # Consistency
+//! Each snapshot has a number, its *epoch*. Each slot and each bucket records the epoch of the
+//! latest snapshot that has captured all of it. Before a writer changes a slot that the snapshot
+//! does not have, it captures the entries that the change may touch (see [`super::table`]). Small
+//! values are encoded at once, under the slot's lock. Large ones are *frozen*: cloned with
+//! structural sharing, and encoded later by the snapshot's thread. A flush passes whole tables to
+//! the snapshot. When no snapshot runs, a change costs one comparison in its [`super::Held`].
+//!
+//! Captured data stays in memory until the next `advance`. In the worst case that is the whole
+//! dataset as records, if the receiver is slow and every key is overwritten meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
@@ -45,39 +48,40 @@ use super::string::StrRef;
 use super::table::Table;
 use crate::base::{Millis, Slot, SlotSet};
 
-/// Walks are numbered up to this; then all marks are cleared and numbers start again.
+/// The highest epoch. After it, all marks are cleared and the epochs start again.
 const EPOCH_MAX: u16 = if cfg!(test) { 3 } else { u16::MAX - 1 };
-/// Captures meet in so many places, so that writers rarely wait for each other.
+/// The number of capture buffers, which keeps contention between writers low.
 const LANES: usize = 8;
-/// Values of more bytes or elements are frozen instead of written at once.
+/// A value with more bytes or elements than this is frozen rather than encoded at once.
 const LIGHT_BYTES_MAX: usize = 4096;
 const LIGHT_ELEMENTS_MAX: usize = 64;
-/// A chunk is handed out when it has grown to this.
+/// A chunk is emitted when it has reached this size.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Buckets and slots visited in one call.
+/// The number of buckets and slots visited in one call of `advance`.
 const VISITS: usize = 128;
-/// Buckets captured while a slot is locked: some 200 keys, 20 microseconds.
+/// The number of buckets captured each time a slot is locked: about 200 keys, or 20 microseconds.
 const VISITS_PER_LOCK: usize = if cfg!(test) { 2 } else { 32 };
 
-/// Makes records of entries.
+/// An encoder of entries into snapshot records.
 pub trait Encode: Send {
-    /// Appends a key's record. `pause` may take output away whenever it has grown long.
+    /// Appends a key's record. The encoder calls `pause` when its output has grown long, and
+    /// `pause` may take that output.
     fn encode(&mut self, entry: EntryRef<'_>, pause: &mut dyn FnMut(&mut Vec<u8>));
 
-    /// What was written and not taken.
+    /// The output that has not been taken yet.
     fn out(&mut self) -> &mut Vec<u8>;
 }
 
-/// Records of one database.
+/// Encoded records of one database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     pub db: u8,
     pub bytes: Bytes,
-    /// Records that begin here.
+    /// The number of records that start in this chunk.
     pub keys: u64,
 }
 
-/// How many keys a database had when a walk began.
+/// The key counts of a database at the start of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Count {
     pub db: u8,
@@ -85,37 +89,37 @@ pub struct Count {
     pub expires: u64,
 }
 
-/// The walk was ended for another that could not wait: what came of it is worthless.
+/// The error for a snapshot that was ended in favour of another. Its output must be discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("given up for another snapshot")]
+#[error("snapshot preempted by another snapshot")]
 pub struct Preempted;
 
-/// What a keyspace knows of walks.
+/// The snapshot state of a keyspace.
 #[derive(Default)]
 pub(super) struct Snapshots {
-    /// Held by who begins or ends a walk.
+    /// Held while a snapshot is started or ended.
     changing: Mutex<()>,
-    /// The number of the walk under way; 0: none.
+    /// The epoch of the snapshot in progress, or 0 if there is none.
     current: AtomicU16,
-    /// The number of the latest.
+    /// The epoch of the latest snapshot.
     latest: AtomicU16,
     active: ArcSwapOption<Active>,
 }
 
-/// What writers and the walk share.
+/// The state that writers share with the snapshot in progress.
 struct Active {
     epoch: u16,
-    /// The slots that are walked; `None`: all.
+    /// The slots that the snapshot covers. `None` means all.
     slots: Option<SlotSet>,
-    /// By a database's index: its number when the walk began, if it was in use.
+    /// For each database index: its number at the start of the snapshot, if it had keys.
     numbers: Box<[Option<u8>]>,
     lanes: Box<[Mutex<Captured>]>,
-    /// Tables that were flushed before the walk had come to them.
+    /// Tables that were flushed before the snapshot had reached them.
     flushed: Mutex<Vec<(u8, Table)>>,
-    /// Bytes of records that writers captured.
+    /// The bytes of the records that writers have captured.
     captured_bytes: AtomicU64,
-    /// Whether writers captured something with elements that expire, or took away slots that may
-    /// have had such.
+    /// Whether writers have captured a collection with expiring elements, or flushed a slot that
+    /// may have had one.
     elements_expire: AtomicBool,
 }
 
@@ -125,10 +129,10 @@ impl Active {
     }
 }
 
-/// What writers captured and the walk has not collected.
+/// A buffer of captured entries that the snapshot has not collected yet.
 struct Captured {
     encoder: Box<dyn Encode>,
-    /// The database of what the encoder holds, and how many records that is.
+    /// The database of the records in the encoder. `keys` is their number.
     db: u8,
     keys: u64,
     ready: Vec<(u8, Vec<u8>, u64)>,
@@ -140,7 +144,7 @@ impl Captured {
         Captured { encoder, db: 0, keys: 0, ready: Vec::new(), frozen: Vec::new() }
     }
 
-    /// Takes down an entry that is about to change.
+    /// Captures an entry, by encoding or freezing it.
     fn take(&mut self, db: u8, entry: EntryRef<'_>) {
         if !is_light(entry) {
             self.frozen.push((db, entry.duplicate(entry.key())));
@@ -154,7 +158,7 @@ impl Captured {
         self.keys += 1;
     }
 
-    /// Puts what the encoder holds among what is ready.
+    /// Moves the encoder's output to `ready`.
     fn close(&mut self) {
         let bytes = std::mem::take(self.encoder.out());
         let keys = std::mem::take(&mut self.keys);
@@ -164,7 +168,7 @@ impl Captured {
     }
 }
 
-/// Whether an entry may be written while its slot is locked.
+/// Whether an entry is small enough to be encoded while its slot is locked.
 fn is_light(entry: EntryRef<'_>) -> bool {
     match entry.string() {
         Some(StrRef::Int(_)) => true,
@@ -174,15 +178,16 @@ fn is_light(entry: EntryRef<'_>) -> bool {
     }
 }
 
-/// What whoever changes a slot does first. All are called with the slot locked and the gate passed.
+/// The copy-on-write hooks that run before a slot changes. The caller holds the keyspace lock and
+/// the slot's lock.
 impl Keyspace {
-    /// The number of the walk under way; 0: none.
+    /// The epoch of the snapshot in progress, or 0 if there is none.
     #[inline]
-    pub(super) fn walk_epoch(&self) -> u16 {
+    pub(super) fn snapshot_epoch(&self) -> u16 {
         self.snapshots.current.load(Ordering::Relaxed)
     }
 
-    /// Before a key of this hash is added, changed or removed.
+    /// Call before a key with this hash is added, changed or removed.
     #[inline]
     pub(super) fn before_change(&self, place: Place, store: &mut SlotStore, hash: u64) {
         if self.is_due(store) {
@@ -192,7 +197,7 @@ impl Keyspace {
         }
     }
 
-    /// Before so many steps of a resize are made.
+    /// Call before `count` resize steps.
     #[inline]
     pub(super) fn before_steps(&self, place: Place, store: &mut SlotStore, count: usize) {
         if self.is_due(store) {
@@ -202,7 +207,7 @@ impl Keyspace {
         }
     }
 
-    /// Before keys of the bucket around `position` are removed.
+    /// Call before keys are removed from the bucket that contains `position`.
     #[inline]
     pub(super) fn before_sweep(&self, place: Place, store: &mut SlotStore, position: u64) {
         if self.is_due(store) {
@@ -212,8 +217,8 @@ impl Keyspace {
         }
     }
 
-    /// Empties a slot. The table is the caller's, unless a walk has yet to see it: then the walk
-    /// has it and the caller gets an empty one.
+    /// Empties a slot and returns its table. If a snapshot has not captured the slot, the snapshot
+    /// takes the table, and the caller gets an empty one.
     pub(super) fn empty_slot(&self, place: Place, store: &mut SlotStore) -> Table {
         if self.is_due(store)
             && !store.is_empty()
@@ -232,10 +237,10 @@ impl Keyspace {
         store.take()
     }
 
-    /// Whether a walk is under way that does not have all of a slot.
+    /// Whether a snapshot is in progress that has not captured all of this slot.
     #[inline]
     fn is_due(&self, store: &SlotStore) -> bool {
-        let epoch = self.walk_epoch();
+        let epoch = self.snapshot_epoch();
         epoch != 0 && !store.is_captured(epoch)
     }
 
@@ -247,12 +252,12 @@ impl Keyspace {
         work: impl FnOnce(&mut SlotStore, u16, &mut super::table::Take<'_>),
     ) {
         let active = self.snapshots.active.load();
-        // A walk that was just given up is not there any more.
+        // The snapshot may have just been cancelled.
         let Some(active) = &*active else { return };
         let is_wanted = !store.is_empty() && active.covers(place.slot);
         let db = active.numbers[self.index_of(place.db)].filter(|_| is_wanted);
         let Some(db) = db else {
-            // Nothing was here when it began, or nothing that is walked.
+            // The slot was empty at the start of the snapshot, or is not part of it.
             store.set_captured(active.epoch);
             return;
         };
@@ -270,18 +275,18 @@ impl Keyspace {
 }
 
 impl Keyspace {
-    /// Begins a walk over the dataset as it is now, or over these slots of it; `None` if one is
-    /// under way. `encoder` is called a few times. See the module's head.
+    /// Starts a snapshot of the dataset, or of `slots`. Returns `None` if one is in progress.
+    /// `encoder` is called several times. See the module docs.
     ///
     /// # Panics
-    /// Unless the pass is an exclusive one.
+    /// Unless `pass` is exclusive.
     pub fn begin_snapshot(
         &self,
         pass: &Pass<'_>,
         slots: Option<SlotSet>,
         mut encoder: impl FnMut() -> Box<dyn Encode>,
     ) -> Option<Walk> {
-        assert!(matches!(pass, Pass::Exclusive(_)), "a moment is when nobody is inside");
+        assert!(matches!(pass, Pass::Exclusive(_)), "the exclusive keyspace lock is required");
         let _changing = self.snapshots.changing.lock();
         if self.snapshots.active.load().is_some() {
             return None;
@@ -319,7 +324,7 @@ impl Keyspace {
         Some(Walk::new(active, Captured::new(encoder()), counts, todo))
     }
 
-    /// How many keys some slots of a database have, and how many of them expire.
+    /// (keys, keys with an expiry) in some slots of a database.
     fn counts_of(&self, db: u8, slots: &SlotSet) -> (usize, usize) {
         if !self.is_allocated(db) {
             return (0, 0);
@@ -330,36 +335,37 @@ impl Keyspace {
         })
     }
 
-    /// Whether a walk is under way.
+    /// Whether a snapshot is in progress.
     #[must_use]
     pub fn is_walked(&self) -> bool {
         self.snapshots.active.load().is_some()
     }
 
-    /// Makes the numbers of all walks new again. O(buckets), once in 65,534 walks.
+    /// Clears all epoch marks, so that the epochs can be reused. O(buckets), once in 65,534
+    /// snapshots.
     fn clear_epochs(&self) {
         for database in (0..self.databases()).filter_map(|index| self.by_index(index)) {
             Slot::all().for_each(|slot| database.slot(slot).lock().clear_epochs());
         }
     }
 
-    /// Ends the walk under way, whoever makes it, so that another can begin.
+    /// Ends the snapshot in progress, whichever thread owns it, so that another can start.
     ///
     /// # Panics
-    /// Unless the pass is an exclusive one: nobody captures for it meanwhile.
+    /// Unless `pass` is exclusive, which ensures that no writer is capturing for the snapshot.
     pub fn preempt_walk(&self, pass: &Pass<'_>) {
-        assert!(matches!(pass, Pass::Exclusive(_)), "somebody captures for it");
+        assert!(matches!(pass, Pass::Exclusive(_)), "the exclusive keyspace lock is required");
         if let Some(active) = self.snapshots.active.load_full() {
             self.end_snapshot(&active);
         }
     }
 
-    /// Whether this is the walk under way.
+    /// Whether this is the snapshot in progress.
     fn is_current(&self, walk: &Arc<Active>) -> bool {
         self.snapshots.active.load().as_ref().is_some_and(|active| Arc::ptr_eq(active, walk))
     }
 
-    /// Ends a walk, unless that was done.
+    /// Ends a snapshot, unless it has already ended.
     fn end_snapshot(&self, walk: &Arc<Active>) {
         let _changing = self.snapshots.changing.lock();
         if self.is_current(walk) {

@@ -13,7 +13,7 @@ use crate::types::{Hash, Limits};
 const NOW: Millis = Millis(1_000_000);
 const DATABASES: u8 = 3;
 
-/// What a key holds: a text, or fields.
+/// A key's value: a string, or the fields of a hash.
 type Content = (Vec<u8>, BTreeSet<Vec<u8>>);
 type Dataset = BTreeMap<(u8, Vec<u8>), Content>;
 
@@ -25,8 +25,8 @@ fn limits() -> Limits {
     Limits::new(KeyHasher::seeded(&mut Rng::from_seed(2)))
 }
 
-/// Writes records that are easy to read: key, text and fields, each with its length; the number of
-/// fields before them.
+/// A simple encoder: the key, the string, the number of fields and the fields, each with a length
+/// prefix.
 #[derive(Default)]
 struct Plain(Vec<u8>);
 
@@ -58,7 +58,7 @@ impl Encode for Plain {
     }
 }
 
-/// Puts chunks together and reads them.
+/// Concatenates chunks and decodes them.
 #[derive(Default)]
 struct Reader {
     streams: BTreeMap<u8, Vec<u8>>,
@@ -168,7 +168,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..120)
 }
 
-/// A keyspace, what is in it, and a walk with what it has to yield.
+/// A keyspace, a model of its contents, and a snapshot with its expected result.
 struct World {
     keyspace: Keyspace,
     now: Millis,
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// Works on some keys, as a batch does.
+    /// Runs `work` on some keys, as a batch does.
     fn batch<R>(
         &mut self,
         db: u8,
@@ -210,7 +210,7 @@ impl World {
         let mut keys: Vec<Key<'_>> =
             keys.map(|(name, (hash, slot))| Key::new(name, hash, slot)).collect();
         let mut held = Held::lock(&self.keyspace, db, &mut keys, self.now);
-        // What lookups remove on the way goes from the model first.
+        // Keys that the lookups expire are removed from the model first.
         for key in &keys {
             held.exists(key);
         }
@@ -231,7 +231,7 @@ impl World {
         });
     }
 
-    /// Everything is replaced by some keys of one database.
+    /// Replaces the whole dataset with `count` keys in one database.
     fn replace(&mut self, db: u8, count: u16) {
         let former = std::mem::replace(&mut self.keyspace, keyspace());
         let other = former.beside();
@@ -312,7 +312,7 @@ impl World {
         assert!(!matches!(eviction, Eviction::NotFound));
     }
 
-    /// Some walks are of some slots, or of none.
+    /// Some snapshots cover only some slots, or none.
     fn slots(&self) -> Option<SlotSet> {
         let crowded = Slot::of(&name(0));
         match self.walks % 5 {
@@ -407,7 +407,7 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 3))]
     #[test]
-    fn a_walk_yields_the_dataset_of_its_beginning(steps in steps()) {
+    fn snapshot_yields_the_dataset_at_its_start(steps in steps()) {
         let mut world = World::new();
         for step in steps {
             world.take(step);
@@ -424,7 +424,7 @@ proptest! {
 }
 
 #[test]
-fn large_values_leave_in_pieces() {
+fn large_values_are_split_into_chunks() {
     let mut world = World::new();
     (0..20).for_each(|_| world.add_fields(1, 7, 255));
     world.begin();
@@ -440,7 +440,7 @@ fn large_values_leave_in_pieces() {
 
 /// Pairs of counters that are only ever changed together are equal in every snapshot.
 #[test]
-fn threads_that_write_do_not_blur_the_picture() {
+fn snapshot_is_consistent_under_concurrent_writes() {
     let keyspace = keyspace();
     let done = AtomicBool::new(false);
     const PAIRS: u32 = 200;

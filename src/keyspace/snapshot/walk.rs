@@ -1,4 +1,4 @@
-//! The walk itself: slot after slot, and what writers captured.
+//! The snapshot iterator, which visits the slots in order and collects what writers have captured.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,16 +9,16 @@ use crate::keyspace::entry::Entry;
 use crate::keyspace::keyspace::Keyspace;
 use crate::keyspace::table::Table;
 
-/// Where chunks go.
+/// The receiver of a snapshot's chunks.
 type Sink<'a> = dyn FnMut(Chunk) + 'a;
 
-/// A walk under way. See [`super`].
+/// A snapshot in progress. See [`super`].
 pub struct Walk {
     active: Arc<Active>,
-    /// What the walk itself has taken down and not handed out.
+    /// The entries that the iterator has captured itself and not emitted yet.
     own: Captured,
     counts: Vec<Count>,
-    /// Databases to come, by number and index, the next one last.
+    /// The remaining databases, as (number, index), with the next one last.
     todo: Vec<(u8, usize)>,
     slot: Slot,
     position: u64,
@@ -36,39 +36,42 @@ impl Walk {
         Walk { active, own, counts, todo, slot, position: 0, keys_done: 0 }
     }
 
-    /// What the dataset held when the walk began, by database in ascending order; those without
-    /// keys are left out.
+    /// The key counts at the start of the snapshot, by database in ascending order. Empty databases
+    /// are omitted.
     #[must_use]
     pub fn counts(&self) -> &[Count] {
         &self.counts
     }
 
-    /// Keys of the dataset that were handed out so far.
+    /// The number of keys emitted so far.
     #[must_use]
     pub fn keys_done(&self) -> u64 {
         self.keys_done
     }
 
-    /// Bytes of records that writers captured so far: what would be copied pages after a fork.
+    /// The bytes of the records that writers have captured so far. This corresponds to the copied
+    /// pages after a fork.
     #[must_use]
     pub fn captured_bytes(&self) -> u64 {
         self.active.captured_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether what the walk is of had elements that expire, as far as it cannot be seen in the
-    /// keyspace any more: somebody who has looked for such there since the walk began, and found
-    /// none, knows now. May be true in vain.
+    /// Whether the snapshot may have expiring elements that are no longer in the keyspace. If a
+    /// search of the keyspace since the start of the snapshot found none, and this is false, the
+    /// snapshot has none. False positives are possible.
     #[must_use]
     pub fn lost_expiring_elements(&self) -> bool {
         self.active.elements_expire.load(Ordering::Relaxed)
     }
 
-    /// Goes on a little; false when everything has been handed out and the walk is over.
+    /// Does a bounded amount of work. Returns false once everything has been emitted, which ends
+    /// the snapshot.
     ///
-    /// `lane` is the calling thread's number at the gate; `None` if it holds the exclusive gate.
+    /// `lane` is the calling thread's shard of the keyspace lock, or `None` if it holds the
+    /// exclusive lock.
     ///
     /// # Errors
-    /// If the walk was ended by somebody else.
+    /// If the snapshot was preempted.
     pub fn advance(
         &mut self,
         keyspace: &Keyspace,
@@ -83,26 +86,26 @@ impl Walk {
         drop(pass);
         self.collect(sink);
         if !is_more {
-            self.hand_out(sink);
+            self.emit(sink);
             keyspace.end_snapshot(&self.active);
         }
         Ok(is_more)
     }
 
-    /// Gives up.
+    /// Cancels the snapshot.
     pub fn stop(&self, keyspace: &Keyspace) {
         keyspace.end_snapshot(&self.active);
     }
 
-    /// Captures some slots; false if there are no more.
+    /// Captures the next few slots. Returns false if none remain.
     fn visit(&mut self, keyspace: &Keyspace) -> bool {
         let mut visits = VISITS;
         while visits > 0 && self.own.encoder.out().len() < CHUNK_BYTES {
             let Some(&(db, index)) = self.todo.last() else { return false };
             let database = keyspace.by_index(index).expect("it was in use");
             if !self.active.covers(self.slot) || !database.occupancy(false).contains(self.slot) {
-                // What was here when the walk began was captured before it went.
-                self.turn_to_next_slot();
+                // If the slot had keys at the start, they were captured before they were removed.
+                self.next_slot();
                 continue;
             }
             let mut store = database.slot(self.slot).lock();
@@ -120,12 +123,12 @@ impl Walk {
             }
             store.set_captured(epoch);
             drop(store);
-            self.turn_to_next_slot();
+            self.next_slot();
         }
         !self.todo.is_empty()
     }
 
-    fn turn_to_next_slot(&mut self) {
+    fn next_slot(&mut self) {
         self.position = 0;
         self.slot = Slot::new(self.slot.number() + 1).unwrap_or_else(|| {
             self.todo.pop();
@@ -133,9 +136,9 @@ impl Walk {
         });
     }
 
-    /// Takes over what writers captured and hands out what is enough for a chunk.
+    /// Collects what writers have captured, and emits the full chunks.
     fn collect(&mut self, sink: &mut Sink<'_>) {
-        self.settle(sink);
+        self.drain_own(sink);
         let active = Arc::clone(&self.active);
         for lane in &active.lanes {
             let (ready, frozen) = {
@@ -154,28 +157,28 @@ impl Walk {
         }
     }
 
-    /// Writes the large values that the walk has frozen, and what came before them.
-    fn settle(&mut self, sink: &mut Sink<'_>) {
-        // More than one database in one visit: rare, and each is a chunk.
+    /// Emits the iterator's own finished records, and encodes the large values that it has frozen.
+    fn drain_own(&mut self, sink: &mut Sink<'_>) {
+        // One visit rarely spans several databases. When it does, each gets its own chunk.
         for (db, bytes, keys) in std::mem::take(&mut self.own.ready) {
             self.keys_done += keys;
             sink(Chunk { db, bytes: bytes.into(), keys });
         }
         let frozen = std::mem::take(&mut self.own.frozen);
         self.write_frozen(frozen, sink);
-        self.hand_out_if_long(sink);
+        self.emit_if_full(sink);
     }
 
     fn append(&mut self, db: u8, bytes: &[u8], keys: u64, sink: &mut Sink<'_>) {
-        self.turn_to(db, sink);
+        self.switch_db(db, sink);
         self.own.encoder.out().extend_from_slice(bytes);
         self.own.keys += keys;
-        self.hand_out_if_long(sink);
+        self.emit_if_full(sink);
     }
 
     fn write_frozen(&mut self, frozen: Vec<(u8, Entry)>, sink: &mut Sink<'_>) {
         for (db, entry) in frozen {
-            self.turn_to(db, sink);
+            self.switch_db(db, sink);
             self.own.keys += 1;
             let (done, keys) = (&mut self.keys_done, &mut self.own.keys);
             self.own.encoder.encode(entry.view(), &mut |out| {
@@ -183,37 +186,37 @@ impl Walk {
                 *done += std::mem::take(keys);
                 sink(chunk);
             });
-            self.hand_out_if_long(sink);
+            self.emit_if_full(sink);
         }
     }
 
-    /// Writes what is left of a table that nobody else has any more, and frees it.
+    /// Encodes the uncaptured entries of a flushed table, and frees the table.
     fn write_table(&mut self, db: u8, mut table: Table, sink: &mut Sink<'_>) {
-        self.turn_to(db, sink);
+        self.switch_db(db, sink);
         let mut position = Some(0);
         while let Some(at) = position {
             let own = &mut self.own;
             let epoch = self.active.epoch;
             position = table.capture_at(at, epoch, &mut |entry| own.take(db, entry));
-            self.settle(sink);
+            self.drain_own(sink);
         }
     }
 
-    /// Makes sure that what is written next stands among records of its own database.
-    fn turn_to(&mut self, db: u8, sink: &mut Sink<'_>) {
+    /// Switches the output to `db`, first emitting any records of another database.
+    fn switch_db(&mut self, db: u8, sink: &mut Sink<'_>) {
         if self.own.db != db {
-            self.hand_out(sink);
+            self.emit(sink);
             self.own.db = db;
         }
     }
 
-    fn hand_out_if_long(&mut self, sink: &mut Sink<'_>) {
+    fn emit_if_full(&mut self, sink: &mut Sink<'_>) {
         if self.own.encoder.out().len() >= CHUNK_BYTES {
-            self.hand_out(sink);
+            self.emit(sink);
         }
     }
 
-    fn hand_out(&mut self, sink: &mut Sink<'_>) {
+    fn emit(&mut self, sink: &mut Sink<'_>) {
         let bytes = std::mem::take(self.own.encoder.out());
         let keys = std::mem::take(&mut self.own.keys);
         if !bytes.is_empty() {

@@ -1,8 +1,9 @@
-//! The buckets of a table too big to be resized at once.
+//! The buckets of a table that is too big to resize at once, and its incremental resize.
 //!
-//! While it is resized, `moved` buckets of `old` are empty and what they held is in `new`: keys
-//! below the start of `old`'s bucket number `moved` are in `new`, the others in `old`. Segments of
-//! `new` are allocated when the frontier reaches them, those of `old` freed when it has passed.
+//! During a resize, the first `moved` buckets of `old` are empty, and their entries are in `new`.
+//! The start of bucket `moved` of `old` is the *frontier*: keys that hash below it are in `new`,
+//! and the others in `old`. A segment of `new` is allocated when the frontier reaches it, and a
+//! segment of `old` is freed when the frontier has passed it.
 
 use super::bucket::Bucket;
 use super::{FINE, SMALL_MAX, Word, buckets, hash_at};
@@ -12,7 +13,7 @@ use crate::types::memory::allocated;
 /// Buckets per segment.
 const SEGMENT: usize = SMALL_MAX;
 
-/// An array of buckets in pieces, of which some may be missing.
+/// An array of buckets in segments, some of which may be unallocated.
 #[derive(Default)]
 struct Segments {
     pieces: Vec<Box<[Bucket]>>,
@@ -36,7 +37,7 @@ impl Segments {
         &mut self.pieces[index / SEGMENT][index % SEGMENT]
     }
 
-    /// Allocates the segments up to and including the one of a bucket.
+    /// Allocates the segments up to and including that of bucket `index`.
     fn reach(&mut self, index: usize) {
         while self.pieces.len() <= index / SEGMENT {
             let before = self.pieces.len() * SEGMENT;
@@ -55,11 +56,11 @@ impl Segments {
     }
 }
 
-/// See the module's head.
+/// The buckets of a big table, in two arrays while a resize is in progress.
 #[derive(Default)]
 pub(super) struct Big {
     old: Segments,
-    /// Empty (`count` 0) unless a resize is going on.
+    /// Empty (`count` is 0) unless a resize is in progress.
     new: Segments,
     moved: usize,
 }
@@ -79,7 +80,7 @@ impl Big {
             + (self.old.present + self.new.present) * size_of::<Bucket>()
     }
 
-    /// The number of buckets there are, or will be when the resize has ended.
+    /// The number of buckets, or the number after the resize in progress.
     #[inline]
     pub(super) fn target(&self) -> usize {
         if self.is_moving() { self.new.count } else { self.old.count }
@@ -109,7 +110,8 @@ impl Big {
         self.old.at_mut(index)
     }
 
-    /// Where the part of the bucket around `position` that lies on its side of the frontier ends.
+    /// The position after the bucket that contains `position`. If the bucket straddles the
+    /// frontier, this is the end of the part on the side of `position`.
     pub(super) fn after(&self, position: u64) -> Option<u64> {
         let hash = hash_at(position);
         let index = self.old.index(hash);
@@ -118,7 +120,7 @@ impl Big {
         if index >= self.moved {
             return old_end(index + 1);
         }
-        // Keys of the same new bucket may still wait beyond the frontier.
+        // Other keys of the same new bucket may still be in `old`, beyond the frontier.
         let next = self.new.index(hash) + 1;
         let new_end = (next < self.new.count).then(|| FINE.start(next, self.new.count));
         let frontier = old_end(self.moved);
@@ -128,8 +130,8 @@ impl Big {
         }
     }
 
-    /// Starts a resize, unless one is going on: two at a time would need a second frontier, and the
-    /// steps that writes make end one long before the next is due.
+    /// Starts a resize, unless one is in progress. Two at a time would need a second frontier, and
+    /// the steps that writes perform finish one long before the next is due.
     pub(super) fn begin(&mut self, count: usize) {
         if !self.is_moving() && count != self.old.count {
             self.new = Segments { pieces: Vec::new(), count, present: 0 };
@@ -148,8 +150,8 @@ impl Big {
         self.new.index(first)..=self.new.index(last)
     }
 
-    /// Calls `each` for the buckets that the next `count` steps of a resize touch, and for those
-    /// that they would if one began now.
+    /// Calls `each` for the buckets that the next `count` resize steps touch, or would touch if a
+    /// resize began now.
     pub(super) fn each_moving(&mut self, count: usize, mut each: impl FnMut(&mut Bucket)) {
         for index in self.moved..self.old.count.min(self.moved + count) {
             each(self.old.at_mut(index));
@@ -157,7 +159,7 @@ impl Big {
                 continue;
             }
             for target in self.targets(index) {
-                // Segments that are not there yet will be empty.
+                // Segments that are not allocated yet will be empty.
                 if target / SEGMENT < self.new.pieces.len() {
                     each(self.new.at_mut(target));
                 }
@@ -165,7 +167,7 @@ impl Big {
         }
     }
 
-    /// Moves one bucket's entries across; the numbers of chained buckets freed and added.
+    /// Moves one bucket's entries to `new`. Returns the numbers of tails freed and added.
     pub(super) fn move_bucket(&mut self, hasher: &KeyHasher) -> (u32, u32) {
         if !self.is_moving() {
             return (0, 0);
@@ -175,7 +177,7 @@ impl Big {
         if *moved + 1 < old.count {
             old.at(*moved + 1).prefetch_all();
         }
-        // All that will be looked up in the new segments after this step.
+        // Allocate every bucket of `new` that a lookup can reach after this step.
         new.reach(*targets.end());
         let (mut added, epoch) = (0, old.at(*moved).epoch());
         targets.for_each(|target| new.at_mut(target).set_epoch(epoch));
@@ -194,13 +196,13 @@ impl Big {
         (u32::try_from(freed).expect("a chain is short"), added)
     }
 
-    /// The buckets as one array, if no resize is going on and they are few enough.
+    /// Takes the buckets as one array, if no resize is in progress and they fit one segment.
     pub(super) fn take_small(&mut self) -> Option<Box<[Bucket]>> {
         let shrunk = !self.is_moving() && self.old.count <= SEGMENT;
         if shrunk { self.old.pieces.pop() } else { None }
     }
 
-    /// As [`Big::each_bucket`], to change them.
+    /// Like [`Big::each_bucket`], with mutable access.
     pub(super) fn each_bucket_mut(&mut self, mut each: impl FnMut(&mut Bucket)) {
         let pieces = self.old.pieces.iter_mut().chain(self.new.pieces.iter_mut());
         pieces.flat_map(|piece| piece.iter_mut()).for_each(&mut each);

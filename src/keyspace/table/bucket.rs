@@ -1,9 +1,10 @@
-//! One cache line of a table: seven entry words and a link to the rest of the chain.
+//! Hash table buckets: one cache line with seven entry words and a link to the rest of the chain.
 //!
-//! What does not fit goes into tails of half a line: mostly one to three words are too many.
+//! Further entries go into overflow nodes (*tails*) of half a cache line, because a bucket usually
+//! overflows by only one to three entries.
 //!
-//! Invariant of a chain: words are packed to the front, so only the last part has free ones, and no
-//! tail is empty.
+//! Invariant of a chain: its words are packed to the front, so only the last node has free ones,
+//! and no tail is empty.
 
 use std::{iter, ptr};
 
@@ -16,8 +17,7 @@ const TAIL_WORDS: usize = 3;
 const EPOCH_SHIFT: u32 = 48;
 const POINTER_BITS: usize = (1 << EPOCH_SHIFT) - 1;
 
-/// An owned pointer to the next tail of the chain; the 16 bits above it are kept for the epoch of
-/// a snapshot walk.
+/// An owning pointer to the next tail of the chain. Its top 16 bits hold a snapshot epoch.
 struct Link(*mut Tail);
 
 // SAFETY: a link owns the tail behind it, and tails are `Send` because words are.
@@ -46,7 +46,8 @@ impl Link {
     fn take(&mut self) -> Option<Box<Tail>> {
         let pointer = self.pointer();
         self.0 = self.0.map_addr(|bits| bits & !POINTER_BITS);
-        // SAFETY: null or made by `Box::into_raw` in `set`; the link has just forgotten it.
+        // SAFETY: the pointer is null or came from `Box::into_raw` in `set`, and the link has just
+        // given it up.
         (!pointer.is_null()).then(|| unsafe { Box::from_raw(pointer) })
     }
 
@@ -64,7 +65,7 @@ impl Drop for Link {
     }
 }
 
-/// See the module's head.
+/// The head of a chain of entries. It fills one cache line.
 #[repr(C, align(64))]
 pub(super) struct Bucket {
     words: [Word; WORDS],
@@ -73,7 +74,7 @@ pub(super) struct Bucket {
 
 const _: () = assert!(size_of::<Bucket>() == 64);
 
-/// More words of a full bucket.
+/// An overflow node of a full bucket.
 #[repr(C, align(32))]
 struct Tail {
     words: [Word; TAIL_WORDS],
@@ -82,7 +83,7 @@ struct Tail {
 
 pub(super) const TAIL_BYTES: usize = size_of::<Tail>();
 
-/// A place in a chain: how many tails down, and which word.
+/// A position in a chain: the node (0 for the bucket, then its tails) and the word in it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in super::super) struct Spot {
     pub(in super::super) depth: usize,
@@ -90,7 +91,7 @@ pub(in super::super) struct Spot {
 }
 
 impl Spot {
-    /// The place of a chain's word with this index.
+    /// The position of the chain's word with this index.
     #[inline]
     pub(super) fn nth(index: usize) -> Spot {
         match index.checked_sub(WORDS) {
@@ -100,8 +101,8 @@ impl Spot {
     }
 }
 
-/// A bit for each word with this tag. All are compared: no CPU guesses at which one a loop would
-/// end, and a wrong guess stops it from fetching for the keys that come next.
+/// A bitmask of the words with this tag. All words are compared, because a loop with an early exit
+/// would be mispredicted, and that would stop the CPU from fetching ahead for the next keys.
 #[inline(always)]
 fn matches<const N: usize>(words: &[Word; N], tag: u16) -> u32 {
     (0..N).fold(0, |bits, at| bits | u32::from(words[at].tag() == tag) << at)
@@ -143,7 +144,7 @@ fn drain(words: &mut [Word], each: &mut impl FnMut(u16, Entry)) {
 }
 
 impl Bucket {
-    /// The walk that has everything this chain held when it began; see [`super::capture`].
+    /// The epoch of the latest snapshot that has captured this chain; see [`super::capture`].
     #[inline]
     pub(super) fn epoch(&self) -> u16 {
         (self.link.0.addr() >> EPOCH_SHIFT) as u16
@@ -162,7 +163,7 @@ impl Bucket {
         iter::successors(self.link.get(), |tail| tail.link.get())
     }
 
-    /// How many tails hang off this bucket.
+    /// The number of tails in this chain.
     pub(super) fn tail_count(&self) -> usize {
         self.tails().count()
     }
@@ -172,7 +173,7 @@ impl Bucket {
         self.words.iter().chain(self.tails().flat_map(|tail| &tail.words))
     }
 
-    /// Where a key is in this bucket's chain, and its entry.
+    /// Finds a key in this chain, and returns its position and entry.
     #[inline(always)]
     pub(super) fn locate(&self, tag: u16, key: &[u8]) -> Option<(Spot, EntryRef<'_>)> {
         if let Some((word, entry)) = search(&self.words, tag, key) {
@@ -184,7 +185,7 @@ impl Bucket {
         })
     }
 
-    /// Where the first entry is that has this tag and is `wanted`.
+    /// The position of the first entry that has this tag and satisfies `wanted`.
     pub(super) fn locate_entry(
         &self,
         tag: u16,
@@ -199,14 +200,14 @@ impl Bucket {
         self.locate(tag, key).map(|(_, entry)| entry)
     }
 
-    /// Fetches the first entry in this line whose tag matches, or else the first tail; whether it
-    /// was the tail.
+    /// Prefetches the bucket's first entry with this tag, or else the first tail. Returns whether
+    /// it was the tail.
     #[inline]
     pub(super) fn prefetch_entry(&self, tag: u16) -> bool {
         !prefetch_match(&self.words, tag) && self.link.get().map(|tail| prefetch(tail)).is_some()
     }
 
-    /// Fetches the first entry in the first tail whose tag matches.
+    /// Prefetches the first tail's first entry with this tag.
     #[inline]
     pub(super) fn prefetch_below(&self, tag: u16) {
         if let Some(tail) = self.link.get() {
@@ -214,39 +215,39 @@ impl Bucket {
         }
     }
 
-    /// The link to the tail below so many others.
+    /// The link that follows `depth` tails.
     fn link_mut(&mut self, depth: usize) -> &mut Link {
         let mut link = &mut self.link;
         for _ in 0..depth {
-            link = &mut link.get_mut().expect("a place lies within its chain").link;
+            link = &mut link.get_mut().expect("a position lies within its chain").link;
         }
         link
     }
 
     #[inline]
-    fn word_mut(&mut self, place: Spot) -> &mut Word {
-        if place.depth == 0 {
-            return &mut self.words[place.word];
+    fn word_mut(&mut self, spot: Spot) -> &mut Word {
+        if spot.depth == 0 {
+            return &mut self.words[spot.word];
         }
-        let tail = self.link_mut(place.depth - 1).get_mut();
-        &mut tail.expect("a place lies within its chain").words[place.word]
+        let tail = self.link_mut(spot.depth - 1).get_mut();
+        &mut tail.expect("a position lies within its chain").words[spot.word]
     }
 
     #[inline]
-    pub(super) fn entry(&self, place: Spot) -> EntryRef<'_> {
-        let word = match place.depth {
-            0 => Some(&self.words[place.word]),
-            depth => self.tails().nth(depth - 1).map(|tail| &tail.words[place.word]),
+    pub(super) fn entry(&self, spot: Spot) -> EntryRef<'_> {
+        let word = match spot.depth {
+            0 => Some(&self.words[spot.word]),
+            depth => self.tails().nth(depth - 1).map(|tail| &tail.words[spot.word]),
         };
-        word.and_then(Word::entry).expect("a place names an occupied word")
+        word.and_then(Word::entry).expect("a position names an occupied word")
     }
 
     #[inline]
-    pub(super) fn entry_mut(&mut self, place: Spot) -> EntryMut<'_> {
-        self.word_mut(place).entry_mut().expect("a place names an occupied word")
+    pub(super) fn entry_mut(&mut self, spot: Spot) -> EntryMut<'_> {
+        self.word_mut(spot).entry_mut().expect("a position names an occupied word")
     }
 
-    /// Adds a word at the chain's end; whether that took another tail.
+    /// Appends a word to the chain. Returns its position, and whether a tail was allocated.
     #[inline]
     pub(super) fn push(&mut self, word: Word) -> (Spot, bool) {
         if let Some(free) = self.words.iter().position(Word::is_empty) {
@@ -274,25 +275,26 @@ impl Bucket {
         (Spot { depth, word: 0 }, true)
     }
 
-    /// Takes the chain's last word; whether its tail went with it.
+    /// Removes the chain's last word. Also returns whether that freed a tail.
     fn pop(&mut self) -> (Spot, Word, bool) {
         let last = self.count().checked_sub(1).expect("only occupied chains are popped");
-        let place = Spot::nth(last);
-        let word = std::mem::replace(self.word_mut(place), Word::EMPTY);
-        let freed = place.word == 0 && place.depth > 0;
+        let spot = Spot::nth(last);
+        let word = std::mem::replace(self.word_mut(spot), Word::EMPTY);
+        let freed = spot.word == 0 && spot.depth > 0;
         if freed {
-            self.link_mut(place.depth - 1).take();
+            self.link_mut(spot.depth - 1).take();
         }
-        (place, word, freed)
+        (spot, word, freed)
     }
 
-    /// Takes one entry out and fills the hole with the last; whether that freed a tail.
-    pub(super) fn remove(&mut self, place: Spot) -> (Entry, bool) {
+    /// Removes an entry and moves the last one into its place. Also returns whether that freed a
+    /// tail.
+    pub(super) fn remove(&mut self, spot: Spot) -> (Entry, bool) {
         let (last, mut word, freed) = self.pop();
-        if last != place {
-            word = std::mem::replace(self.word_mut(place), word);
+        if last != spot {
+            word = std::mem::replace(self.word_mut(spot), word);
         }
-        (word.take().expect("a place names an occupied word"), freed)
+        (word.take().expect("a position names an occupied word"), freed)
     }
 
     /// Number of entries in the chain.
@@ -310,7 +312,7 @@ impl Bucket {
         self.words().nth(index)?.entry()
     }
 
-    /// Moves every entry out; how many tails that freed.
+    /// Moves every entry out. Returns the number of tails freed.
     pub(super) fn drain(&mut self, mut each: impl FnMut(u16, Entry)) -> usize {
         #[cfg(test)]
         DRAINED.set(DRAINED.get() + 1);
@@ -325,7 +327,7 @@ impl Bucket {
         freed
     }
 
-    /// Fetches the entries of this line, before their keys are hashed again.
+    /// Prefetches the bucket's entries, without those of its tails.
     pub(super) fn prefetch_all(&self) {
         self.words.iter().for_each(Word::prefetch);
     }
@@ -344,7 +346,7 @@ thread_local! {
     static DRAINED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// Chains that this thread has emptied: how much work resizes were.
+/// The number of chains that this thread has drained, as a measure of resize work.
 #[cfg(test)]
 pub(super) fn drained() -> usize {
     DRAINED.get()

@@ -1,20 +1,21 @@
-//! What a snapshot walk takes down of a table, bucket by bucket, while others change it.
+//! Copy-on-write capture of a table's buckets for a snapshot, while other threads change the table.
 //!
-//! A chain's first bucket carries the number of the walk that has everything it held when that walk
-//! began. Whoever changes a table during a walk captures first what the change may touch: the
-//! key's bucket, the buckets that a resize moves meanwhile, and those they are moved to. So a
-//! bucket's entries are either all captured or newer, or none of them is.
+//! Each bucket carries the epoch of the latest snapshot that has captured its chain. During a
+//! snapshot, a writer first captures everything that its change may touch: the key's bucket, the
+//! buckets that a resize moves meanwhile, and the buckets that they move to. So in each bucket,
+//! either no entry has been captured, or every entry has been captured or is newer than the
+//! snapshot.
 
 use super::bucket::Bucket;
 use super::{COARSE_MAX, LOAD_MAX, Repr, STEP_BUCKETS, Table, hash_at};
 use crate::keyspace::entry::EntryRef;
 
-/// Tables of so many buckets are captured as a whole.
+/// Tables with up to this many buckets are captured at once.
 const WHOLE_MAX: usize = if cfg!(test) { 1 } else { 4 };
 
 const _: () = assert!(WHOLE_MAX <= COARSE_MAX);
 
-/// Who takes down what is captured.
+/// The callback that receives captured entries.
 pub(in super::super) type Take<'a> = dyn FnMut(EntryRef<'_>) + 'a;
 
 fn capture(bucket: &mut Bucket, epoch: u16, take: &mut Take<'_>) {
@@ -26,8 +27,8 @@ fn capture(bucket: &mut Bucket, epoch: u16, take: &mut Take<'_>) {
 }
 
 impl Table {
-    /// Captures what adding, changing or removing a key of this hash may touch; whether that is the
-    /// whole table.
+    /// Captures what adding, changing or removing a key with this hash may touch. Returns whether
+    /// that was the whole table.
     pub(in super::super) fn capture_change(
         &mut self,
         hash: u64,
@@ -36,7 +37,7 @@ impl Table {
     ) -> bool {
         if let Repr::Small(array) = &self.repr {
             let (keys, full) = (self.keys as usize, array.len() * LOAD_MAX);
-            // A small table is resized at once, so before that all of it is captured.
+            // A small table is resized at once, so all of it is captured before a resize.
             if array.len() <= WHOLE_MAX || keys >= full || keys <= full / 3 + 1 {
                 self.capture_all(epoch, take);
                 return true;
@@ -48,7 +49,7 @@ impl Table {
         self.capture_steps(STEP_BUCKETS, epoch, take)
     }
 
-    /// Captures what so many steps of a resize may touch; whether that is the whole table.
+    /// Captures what `count` resize steps may touch. Returns whether that was the whole table.
     pub(in super::super) fn capture_steps(
         &mut self,
         count: usize,
@@ -70,7 +71,8 @@ impl Table {
         }
     }
 
-    /// Captures the bucket around `position`; where the next one starts, or `None` after the last.
+    /// Captures the bucket that contains `position`. Returns the start of the next bucket, or
+    /// `None` after the last.
     pub(in super::super) fn capture_at(
         &mut self,
         position: u64,
@@ -90,7 +92,7 @@ impl Table {
         }
     }
 
-    /// Forgets all walks, so that their numbers may be used again. O(buckets).
+    /// Clears all epoch marks, so that the epochs can be reused. O(buckets).
     pub(in super::super) fn clear_epochs(&mut self) {
         match &mut self.repr {
             Repr::Small(array) => array.iter_mut().for_each(|bucket| bucket.set_epoch(0)),

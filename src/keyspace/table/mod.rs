@@ -1,20 +1,21 @@
 //! The hash table of one slot: cache-line buckets in the order of the keys' hashes.
 //!
-//! A key's bucket is its hash, seen as a fraction, times the number of buckets. So any number of
-//! buckets will do (tables grow by a quarter, which keeps them full), bucket order is hash order
-//! whatever the number, and a resize is one linear pass that never needs to look back:
-//! - a small table is one array and is resized at once;
-//! - a big one is a list of segments; while it is resized, the keys below a frontier in hash space
-//!   live in the new list, the others in the old one, every write moves the frontier a little, and
-//!   memory moves with it segment by segment: there are never two full tables;
-//! - a scan's cursor is a position in hash space. It emits the whole bucket around the position and
-//!   goes on at the bucket's end, so a key that stays is returned whatever resizes happen in
-//!   between.
+//! A key's bucket is its hash, taken as a fraction of one, times the number of buckets. So any
+//! number of buckets works, and tables grow by only a quarter, which keeps them well filled. Bucket
+//! order is hash order at every size, so a resize is one linear pass.
 //!
-//! Positions have [`POSITION_BITS`] bits: all that a table uses of a hash, so every bucket boundary
-//! is one. Up to [`COARSE_MAX`] buckets a table uses 16 bits for both position and tag: its words
-//! then tell where they belong, and a resize needs no look at the entries. Beyond that the tag is
-//! the hash's low bits.
+//! - A small table is one array, and is resized at once.
+//! - A big table is a list of segments, and is resized incrementally. Keys below a frontier in hash
+//!   space are in the new list, and the others in the old one. Every write advances the frontier a
+//!   little. Segments are allocated and freed as it moves, so there are never two full tables.
+//! - A scan's cursor is a position in hash space. The scan emits the whole bucket that contains the
+//!   position and continues at that bucket's end. A key that stays in the table is therefore
+//!   returned, whatever resizes happen in between.
+//!
+//! A position has [`POSITION_BITS`] bits. The table uses no further bits of a hash to choose a
+//! bucket, so every bucket boundary is a position. Up to [`COARSE_MAX`] buckets, the same 16 bits
+//! serve as position and tag. A word's tag then determines its bucket, and a resize need not read
+//! the entries. In larger tables the tag is the hash's low bits.
 #![expect(
     unsafe_code,
     reason = "a bucket's seven words and its link fit one line only as tagged words"
@@ -34,26 +35,27 @@ use crate::base::KeyHasher;
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 
-/// Bits of a hash that decide the order of keys. With the 14 of a slot they make a cursor, which
-/// stays below 2^53: clients keep it in a double. The largest table there can be still has 500
-/// positions per bucket.
+/// The number of hash bits that determine the order of keys. With the 14 bits of a slot they form a
+/// cursor, which must stay below 2^53 because clients store it in a double. The largest possible
+/// table still has 500 positions per bucket.
 pub const POSITION_BITS: u32 = 39;
-/// Up to so many buckets (fewer in tests, which should see every form), 16 bits of hash serve as
-/// position and tag. At 256 buckets of six keys, one lookup in forty meets a wrong key with the
-/// right tag.
+/// Up to this many buckets, 16 bits of the hash serve as both position and tag. At 256 buckets of
+/// six keys, one lookup in forty finds another key with the same tag. Tests use a lower limit so
+/// that they cover every representation.
 const COARSE_MAX: usize = if cfg!(test) { 4 } else { 256 };
 /// Tables up to this size are resized at once (6,000 keys: 0.1 ms). Also the size of a segment.
 const SMALL_MAX: usize = if cfg!(test) { 8 } else { 1024 };
-/// Keys per bucket above which a table grows. On average 6.3 of seven words are used, and one key
-/// in ten is in a tail: 11.8 bytes per key, and 13.8 if tables grew at six.
+/// The average number of keys per bucket above which a table grows. On average 6.3 of seven words
+/// are used, and one key in ten is in a tail. That costs 11.8 bytes per key; growing at six would
+/// cost 13.8.
 const LOAD_MAX: usize = bucket::WORDS;
-/// Places that a random draw looks at in a chain: one in a thousand is longer.
+/// A random draw picks one of this many positions in a chain. One chain in a thousand is longer.
 const DRAWN_MAX: usize = 16;
-/// Buckets that a write moves while a big table is resized. Growing by a quarter leaves room for
-/// 1.75 inserts per bucket, so one would do; two end it in half the time.
+/// The number of buckets that each write moves during the resize of a big table. Growing by a
+/// quarter leaves room for 1.75 inserts per bucket, so one would suffice; two halve the duration.
 pub(super) const STEP_BUCKETS: usize = 2;
 
-/// How a table of some size uses a hash.
+/// The bits of a hash that a table of a given size uses for position and tag.
 #[derive(Clone, Copy)]
 struct Scheme {
     position_mask: u64,
@@ -93,17 +95,18 @@ fn hash_at(position: u64) -> u64 {
     position << (64 - POSITION_BITS)
 }
 
-/// The next larger number of buckets: a size class of the allocator, so that no line is wasted.
+/// The next larger number of buckets. It fills a size class of the allocator, so no memory is
+/// wasted.
 fn grown(buckets: usize) -> usize {
     allocated((buckets + 1) * size_of::<Bucket>()) / size_of::<Bucket>()
 }
 
-/// The number of buckets for so many keys, with some room to grow.
+/// The number of buckets for `keys` keys, with some room to grow.
 fn fitting(keys: usize) -> usize {
     if keys == 0 { 0 } else { grown((keys + keys / 8) / LOAD_MAX) }
 }
 
-/// Whether a table is to shrink.
+/// Whether a table should shrink.
 fn is_sparse(keys: usize, buckets: usize) -> bool {
     keys < buckets * LOAD_MAX / 3
 }
@@ -119,11 +122,11 @@ enum Repr {
     Big(Box<Big>),
 }
 
-/// See the module's head.
+/// The hash table that holds the entries of one slot.
 pub struct Table {
     repr: Repr,
     keys: u32,
-    /// Tails that hang off buckets.
+    /// The total number of tails.
     chained: u32,
 }
 
@@ -189,45 +192,46 @@ impl Table {
         bucket.find(tag, key)
     }
 
-    /// Where a key stands until the table is changed, for [`Table::at`] and [`Table::at_mut`].
+    /// A key's position, for [`Table::at`] and [`Table::at_mut`]. It is valid until the table
+    /// changes.
     #[inline]
     pub(super) fn locate(&self, hash: u64, key: &[u8]) -> Option<Spot> {
         self.search(hash, key).map(|(spot, _)| spot)
     }
 
-    /// The same, with its entry.
+    /// Like [`Table::locate`], and also returns the entry.
     #[inline(always)]
     pub(super) fn search(&self, hash: u64, key: &[u8]) -> Option<(Spot, EntryRef<'_>)> {
         let (bucket, tag) = self.head(hash)?;
         bucket.locate(tag, key)
     }
 
-    /// As [`Table::locate`], by the hash alone.
+    /// Like [`Table::locate`], by the hash alone.
     pub(super) fn locate_hash(&self, hash: u64, hasher: &KeyHasher) -> Option<Spot> {
         let (bucket, tag) = self.head(hash)?;
         bucket.locate_entry(tag, |entry| hasher.hash(entry.key()) == hash)
     }
 
     #[inline]
-    pub(super) fn at(&self, hash: u64, place: Spot) -> EntryRef<'_> {
-        let (bucket, _) = self.head(hash).expect("the place was found there");
-        bucket.entry(place)
+    pub(super) fn at(&self, hash: u64, spot: Spot) -> EntryRef<'_> {
+        let (bucket, _) = self.head(hash).expect("the position came from this table");
+        bucket.entry(spot)
     }
 
     #[inline(always)]
-    pub(super) fn at_mut(&mut self, hash: u64, place: Spot) -> EntryMut<'_> {
-        let (bucket, _) = self.head_mut(hash).expect("the place was found there");
-        bucket.entry_mut(place)
+    pub(super) fn at_mut(&mut self, hash: u64, spot: Spot) -> EntryMut<'_> {
+        let (bucket, _) = self.head_mut(hash).expect("the position came from this table");
+        bucket.entry_mut(spot)
     }
 
     #[inline]
     pub fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<EntryMut<'_>> {
         let (bucket, tag) = self.head_mut(hash)?;
-        let (place, _) = bucket.locate(tag, key)?;
-        Some(bucket.entry_mut(place))
+        let (spot, _) = bucket.locate(tag, key)?;
+        Some(bucket.entry_mut(spot))
     }
 
-    /// Starts to fetch the line that [`Table::find`] will look at first.
+    /// Prefetches the bucket that [`Table::find`] will read first.
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
         if let Some((bucket, _)) = self.head(hash) {
@@ -235,14 +239,14 @@ impl Table {
         }
     }
 
-    /// Starts to fetch the entry that [`Table::find`] will look at; reads the bucket. True if
-    /// that takes one more step: [`Table::prefetch_below`].
+    /// Reads the bucket and prefetches the entry that [`Table::find`] will read. Returns true if
+    /// the entry may be in a tail, which needs [`Table::prefetch_below`] as a further step.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) -> bool {
         self.head(hash).is_some_and(|(bucket, tag)| bucket.prefetch_entry(tag))
     }
 
-    /// Starts to fetch an entry for which its bucket's line had no room.
+    /// Prefetches an entry that is in its bucket's first tail.
     #[inline]
     pub fn prefetch_below(&self, hash: u64) {
         if let Some((bucket, tag)) = self.head(hash) {
@@ -253,7 +257,7 @@ impl Table {
     /// Adds an entry whose key is not in the table. Amortised O(1); no single call moves more than
     /// [`SMALL_MAX`] buckets.
     pub fn insert(&mut self, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryMut<'_> {
-        self.make_room(hasher);
+        self.grow_if_full(hasher);
         self.keys += 1;
         let (bucket, tag) = match &mut self.repr {
             Repr::Small(array) => {
@@ -262,29 +266,29 @@ impl Table {
             }
             Repr::Big(big) => (big.bucket_mut(hash), FINE.tag(hash)),
         };
-        let (place, chained) = bucket.push(Word::new(entry, tag));
+        let (spot, chained) = bucket.push(Word::new(entry, tag));
         self.chained += u32::from(chained);
-        bucket.entry_mut(place)
+        bucket.entry_mut(spot)
     }
 
-    /// Takes an entry out. Amortised O(1), bounded as [`Table::insert`].
+    /// Removes an entry. Amortised O(1), with the same bound as [`Table::insert`].
     pub fn remove(&mut self, hash: u64, key: &[u8], hasher: &KeyHasher) -> Option<Entry> {
-        let place = self.locate(hash, key)?;
-        let entry = self.remove_at(hash, place);
-        self.give_room_back(hasher);
+        let spot = self.locate(hash, key)?;
+        let entry = self.remove_at(hash, spot);
+        self.shrink_if_sparse(hasher);
         Some(entry)
     }
 
-    pub(super) fn remove_at(&mut self, hash: u64, place: Spot) -> Entry {
-        let (bucket, _) = self.head_mut(hash).expect("the place was found there");
-        let (entry, freed) = bucket.remove(place);
+    pub(super) fn remove_at(&mut self, hash: u64, spot: Spot) -> Entry {
+        let (bucket, _) = self.head_mut(hash).expect("the position came from this table");
+        let (entry, freed) = bucket.remove(spot);
         self.keys -= 1;
         self.chained -= u32::from(freed);
         entry
     }
 
-    /// Calls `each` for every entry of the bucket around `position`; where the next bucket starts,
-    /// or `None` after the last.
+    /// Calls `each` for every entry of the bucket that contains `position`. Returns the start of
+    /// the next bucket, or `None` after the last.
     pub fn scan(&self, position: u64, mut each: impl FnMut(EntryRef<'_>)) -> Option<u64> {
         if let Some((bucket, _)) = self.head(hash_at(position)) {
             bucket.prefetch_all();
@@ -293,7 +297,7 @@ impl Table {
         self.after(position)
     }
 
-    /// Where the bucket after the one around `position` starts.
+    /// The start of the bucket after the one that contains `position`.
     pub(super) fn after(&self, position: u64) -> Option<u64> {
         match &self.repr {
             Repr::Small(array) => {
@@ -305,8 +309,9 @@ impl Table {
         }
     }
 
-    /// As [`Table::scan`], taking out the entries that `gone` is true for. Does not resize, so that
-    /// a walk over the table ends; call [`Table::give_room_back`] after it.
+    /// Like [`Table::scan`], and removes the entries for which `gone` returns true. It does not
+    /// resize, so that a pass over the table terminates; call [`Table::shrink_if_sparse`]
+    /// afterwards.
     pub fn sweep(
         &mut self,
         position: u64,
@@ -322,8 +327,8 @@ impl Table {
             && let Some(entry) = bucket.nth_entry(index)
         {
             if gone(entry) {
-                let place = Spot::nth(index);
-                taken(self.remove_at(hash, place)); // the last entry now stands at `index`
+                let spot = Spot::nth(index);
+                taken(self.remove_at(hash, spot)); // the last entry now stands at `index`
             } else {
                 index += 1;
             }
@@ -331,13 +336,14 @@ impl Table {
         self.after(position)
     }
 
-    /// Some entry, all of them about equally likely; `draw` yields random numbers. Expected O(1).
+    /// A random entry, with roughly uniform probability. `draw` yields random numbers. Expected
+    /// O(1).
     pub fn random(&self, mut draw: impl FnMut() -> u64) -> Option<EntryRef<'_>> {
         if self.is_empty() {
             return None;
         }
-        // An entry is taken with probability 1 / (buckets × DRAWN_MAX) per try wherever it stands,
-        // unless its chain is longer than that, which a good hash makes rare.
+        // Each try picks any given entry with probability 1 / (buckets × DRAWN_MAX), unless its
+        // chain is longer than DRAWN_MAX, which a good hash makes rare.
         for _ in 0..200 {
             let (bucket, _) = self.head(draw())?;
             let index = (draw() >> 32) as usize % DRAWN_MAX;
@@ -345,7 +351,7 @@ impl Table {
                 return Some(entry);
             }
         }
-        // Nearly empty: the first one after a random position.
+        // The table is nearly empty, so use the first non-empty bucket after a random position.
         let mut position = draw() >> (64 - POSITION_BITS);
         loop {
             let (bucket, _) = self.head(hash_at(position))?;
@@ -357,7 +363,7 @@ impl Table {
         }
     }
 
-    /// Makes room for so many keys, but no more than a small table has, if there are none.
+    /// Reserves room for `keys` keys in an empty table, up to the size of a small table.
     pub(super) fn reserve(&mut self, keys: usize) {
         let count = fitting(keys.min(SMALL_MAX * LOAD_MAX)).min(SMALL_MAX);
         match &mut self.repr {
@@ -366,9 +372,9 @@ impl Table {
         }
     }
 
-    /// Grows if one more key would be too many; moves a resize on.
+    /// Grows the table if it has no room for one more key, and advances a resize in progress.
     #[inline]
-    fn make_room(&mut self, hasher: &KeyHasher) {
+    fn grow_if_full(&mut self, hasher: &KeyHasher) {
         match &mut self.repr {
             Repr::Small(array) if self.keys as usize >= array.len() * LOAD_MAX => {
                 let count = grown(array.len());
@@ -384,8 +390,8 @@ impl Table {
         }
     }
 
-    /// Shrinks if the table is sparse; moves a resize on.
-    pub fn give_room_back(&mut self, hasher: &KeyHasher) {
+    /// Shrinks the table if it is sparse, and advances a resize in progress.
+    pub fn shrink_if_sparse(&mut self, hasher: &KeyHasher) {
         let keys = self.keys as usize;
         match &mut self.repr {
             Repr::Small(array) => {
@@ -396,7 +402,7 @@ impl Table {
             }
             Repr::Big(big) => {
                 if is_sparse(keys, big.target()) {
-                    // From this size on it is one array again, which shrinks at once.
+                    // At this size the table becomes one array again, which then shrinks at once.
                     big.begin(fitting(keys).max(COARSE_MAX + 1));
                 }
                 self.step(STEP_BUCKETS, hasher);
@@ -404,7 +410,7 @@ impl Table {
         }
     }
 
-    /// Whether a resize of a big table is under way, or is to begin.
+    /// Whether a resize of a big table is in progress or due.
     #[inline]
     #[must_use]
     pub fn has_steps_left(&self) -> bool {
@@ -412,7 +418,7 @@ impl Table {
         big.is_moving() || is_sparse(self.len(), big.target())
     }
 
-    /// Moves an ongoing resize of a big table on by some buckets; whether more is to do.
+    /// Advances the resize of a big table by `count` buckets. Returns whether work remains.
     pub fn step(&mut self, count: usize, hasher: &KeyHasher) -> bool {
         let Repr::Big(big) = &mut self.repr else { return false };
         for _ in 0..count {
@@ -463,7 +469,7 @@ impl Table {
             for (tag, entry) in bucket.entries() {
                 let hash = hasher.hash(entry.key());
                 assert_eq!(tag, scheme.tag(hash), "a word's tag is its key's");
-                assert!(home(hash), "a key stands in the bucket that is looked up");
+                assert!(home(hash), "a key is in the bucket that is looked up");
                 keys += 1;
             }
         };

@@ -26,12 +26,12 @@ fn number(entry: EntryRef<'_>) -> u32 {
     u32::from_be_bytes(entry.key().try_into().expect("four bytes"))
 }
 
-/// A table and what should be in it.
+/// A table with a model of its contents.
 struct Pair {
     table: Table,
     model: BTreeMap<u32, i64>,
     hasher: KeyHasher,
-    /// Most buckets that one insertion or removal emptied.
+    /// The largest number of buckets that one insertion or removal has drained.
     most_moved: usize,
 }
 
@@ -71,7 +71,7 @@ impl Pair {
             let keep = |entry: EntryRef<'_>| gone(number(entry));
             next = self.table.sweep(at, keep, |entry| taken.push(number(entry.view())));
         }
-        self.table.give_room_back(&self.hasher);
+        self.table.shrink_if_sparse(&self.hasher);
         for key in taken {
             assert!(gone(key));
             assert!(self.model.remove(&key).is_some(), "taken once");
@@ -122,9 +122,9 @@ fn op() -> impl Strategy<Value = Op> {
 
 proptest! {
     #[test]
-    fn a_table_agrees_with_a_sorted_map(history in prop::collection::vec(op(), 0..120)) {
+    fn a_table_agrees_with_a_sorted_map(ops in prop::collection::vec(op(), 0..120)) {
         let mut pair = Pair::new();
-        for op in history {
+        for op in ops {
             match op {
                 Op::Set(key, value) => pair.set(key, value),
                 Op::Remove(key) => pair.remove(key),
@@ -156,7 +156,7 @@ proptest! {
             });
             let (grow, count) = bursts.next().expect("a cycle");
             for _ in 0..count {
-                // Bounded, or the end would recede faster than the scan comes on.
+                // Growth is bounded, or the scan would never reach the end.
                 if grow && others < kept + 2000 {
                     pair.set(others, 0);
                     others += 1;
@@ -212,7 +212,7 @@ fn a_resize_ends_without_writes() {
 fn every_entry_is_drawn_about_equally_often() {
     let mut pair = Pair::new();
     (0..100).for_each(|key| pair.set(key, 0));
-    // Where a resize has come to, a bucket has a part of its place only.
+    // A bucket at the frontier of a resize covers only a part of its hash range.
     while pair.table.step(1, &pair.hasher) {}
     let mut rng = Rng::from_seed(5);
     let mut drawn = [0u32; 100];

@@ -1,4 +1,4 @@
-//! Taking the locks of a batch, prefetching what it will touch, and letting go.
+//! Locking and unlocking the slots of a batch, and prefetching the memory that it will touch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::keyspace::keyspace::{Keyspace, Place};
 use crate::keyspace::queues::Queues;
 use crate::keyspace::slot_store::SlotStore;
 
-/// The index of a key that has not been given a guard.
+/// The guard index of a key that has not been bound to a slot guard.
 const UNBOUND: u32 = u32::MAX;
 
-/// Slots of a batch up to which nothing is allocated. [`Held`] is moved a few times per batch: more
-/// room costs every batch, less only the long ones.
-const HOLDS_INLINE: usize = 16;
+/// The number of slot guards that are stored inline. [`Held`] is moved a few times per batch, so a
+/// larger number slows every batch, while a smaller one slows only long batches.
+const GUARDS_INLINE: usize = 16;
 
-/// Elements of a batch that are fetched ahead without allocating.
+/// The number of elements that a batch can prefetch without allocating.
 const ELEMENTS_INLINE: usize = 64;
 
 /// A key of a request: hashed once, and bound to its slot's guard.
@@ -43,20 +43,20 @@ impl<'a> Key<'a> {
     }
 }
 
-/// A locked slot, and its counts when it was locked.
-struct Hold<'k> {
+/// A locked slot, with its key counts at the time of locking.
+struct SlotGuard<'k> {
     place: Place,
     keys: u32,
     expires: u32,
     store: MutexGuard<'k, SlotStore>,
 }
 
-/// See [`super`].
+/// The locked slots of a batch, through which commands read and change keys. See [`super`].
 pub struct Held<'k> {
     pub(in crate::keyspace) keyspace: &'k Keyspace,
     db: u8,
-    holds: SmallVec<[Hold<'k>; HOLDS_INLINE]>,
-    /// In whole mode: which hold a place has.
+    guards: SmallVec<[SlotGuard<'k>; GUARDS_INLINE]>,
+    /// In exclusive mode: the index of the guard of each locked slot.
     pub(super) index: Option<BTreeMap<Place, u32>>,
     pub now: Millis,
     pub clock: Clock,
@@ -64,38 +64,39 @@ pub struct Held<'k> {
     /// Whether lookups delete expired keys although [`Held::expiry`] would hide them.
     pub removes_expired: bool,
     draws: u64,
-    /// The snapshot walk under way; 0: none.
-    walk: u16,
-    /// Whether the slots' growth is measured, and how much it is so far.
+    /// The epoch of the snapshot in progress, or 0 if there is none.
+    snapshot_epoch: u16,
+    /// Whether memory accounting is on. `grown` accumulates the slots' growth in bytes.
     metered: bool,
     pub(super) queues: Option<Guard<Option<Arc<Queues>>>>,
     grown: i64,
     pub counters: Counters,
-    /// What lookups and insertions brought about on the way, in order.
+    /// The side effects of lookups and insertions, in order.
     pub incidents: Vec<Incident>,
-    /// Whether somebody wants to hear of keys that come to be.
+    /// Whether to record the creation of a key in [`Held::incidents`].
     pub tell_created: bool,
-    /// Whether somebody wants to hear of reads that find nothing.
+    /// Whether to record a read miss in [`Held::incidents`].
     pub tell_missed: bool,
     pub garbage: Vec<Garbage>,
 }
 
 impl<'k> Held<'k> {
-    /// Access to no slot yet. It is large: made where it stays, and filled there.
+    /// Creates a `Held` without any locked slot. The struct is large, so callers create it in its
+    /// final place and lock the slots there.
     #[inline(always)]
     #[must_use]
     pub fn new(keyspace: &'k Keyspace, db: u8, now: Millis) -> Held<'k> {
         Held {
             keyspace,
             db,
-            holds: SmallVec::new(),
+            guards: SmallVec::new(),
             index: None,
             now,
             clock: Clock::new(now, keyspace.recording()),
             expiry: keyspace.expiry(),
             removes_expired: false,
             draws: now.0,
-            walk: keyspace.walk_epoch(),
+            snapshot_epoch: keyspace.snapshot_epoch(),
             metered: keyspace.meter().is_on(),
             queues: None,
             grown: 0,
@@ -107,17 +108,16 @@ impl<'k> Held<'k> {
         }
     }
 
-    /// Locks the slots of the keys, in ascending order, and starts to fetch what lookups will
-    /// touch.
+    /// Locks the keys' slots in ascending order, and prefetches what the lookups will touch.
     pub fn lock(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> Held<'k> {
         let mut held = Held::new(keyspace, db, now);
         held.take_keys(keys);
         held
     }
 
-    /// As [`Held::lock`], for one that is new.
+    /// Like [`Held::lock`], on the result of [`Held::new`].
     pub fn take_keys(&mut self, keys: &mut [Key<'_>]) {
-        assert!(self.holds.is_empty(), "locks are taken all at once");
+        assert!(self.guards.is_empty(), "locks are taken all at once");
         if let [first, others @ ..] = keys
             && others.iter().all(|key| key.slot == first.slot)
         {
@@ -127,23 +127,24 @@ impl<'k> Held<'k> {
             self.take_locks(keys);
         }
         self.look_up_queues();
-        // A prefetch waits for its page's translation: only several together save time.
+        // A prefetch stalls on its page's address translation, so it saves time only if several
+        // overlap.
         if keys.len() > 1 {
             self.prefetch_entries(keys);
         }
     }
 
-    /// Takes the locks of several slots, in ascending order.
+    /// Locks several slots in ascending order.
     fn take_locks(&mut self, keys: &mut [Key<'_>]) {
         let db = self.db;
         for key in keys.iter() {
             self.keyspace.prefetch_slot(Place { db, slot: key.slot });
         }
-        // Slot and index in one number sort in half the time of a pair.
+        // Packing slot and index into one integer halves the time to sort them.
         let number = |(index, key): (u64, &Key<'_>)| u64::from(key.slot.number()) << 32 | index;
         let mut order: SmallVec<[u64; ELEMENTS_INLINE]> = SmallVec::new();
         order.extend((0..).zip(keys.iter()).map(number));
-        self.holds.reserve(keys.len().min(Slot::COUNT));
+        self.guards.reserve(keys.len().min(Slot::COUNT));
         order.sort_unstable();
         let mut latest = None;
         for number in &order {
@@ -152,19 +153,20 @@ impl<'k> Held<'k> {
                 latest = Some(key.slot);
                 self.take_lock(Place { db, slot: key.slot });
             }
-            key.lock = self.holds.len() as u32 - 1;
+            key.lock = self.guards.len() as u32 - 1;
         }
     }
 
-    /// Starts to fetch what lookups will touch. A key that comes several times in a row counts
+    /// Prefetches the keys' buckets and entries. Consecutive repetitions of a key are prefetched
     /// once.
     fn prefetch_entries(&self, keys: &[Key<'_>]) {
         let runs = || keys.chunk_by(|one, next| one.hash == next.hash).map(|run| &run[0]);
         for key in runs() {
             self.store(key).table().prefetch_bucket(key.hash);
         }
-        // One key in ten is in a tail: its miss, taken alone, would cost as much as the other nine.
-        let mut below: SmallVec<[&Key<'_>; HOLDS_INLINE]> = SmallVec::new();
+        // One key in ten is in a bucket's tail. Without this pass, its cache miss would cost as
+        // much as the other nine together.
+        let mut below: SmallVec<[&Key<'_>; GUARDS_INLINE]> = SmallVec::new();
         for key in runs() {
             if self.store(key).table().prefetch_entry(key.hash) {
                 below.push(key);
@@ -175,11 +177,12 @@ impl<'k> Held<'k> {
         }
     }
 
-    /// Starts to fetch what finding elements of collections will read: each is a key with the hash
-    /// of an element of it. A batch's misses then overlap, as those of its keys do.
+    /// Prefetches the memory that lookups of collection elements will read. Each item is a key and
+    /// the hash of one of its elements. The batch's cache misses on elements then overlap, like
+    /// those on keys.
     pub fn prefetch_elements<'a>(&self, elements: impl Iterator<Item = (&'a Key<'a>, u64)>) {
         let mut hashes: SmallVec<[u64; ELEMENTS_INLINE]> = SmallVec::new();
-        // Each collection, with where its elements' hashes begin.
+        // Each collection, with the index of its first element in `hashes`.
         let mut wanted: SmallVec<[(EntryRef<'_>, usize); ELEMENTS_INLINE]> = SmallVec::new();
         let mut latest: Option<&Key<'_>> = None;
         for (key, hash) in elements {
@@ -206,14 +209,15 @@ impl<'k> Held<'k> {
         }
     }
 
-    /// Access to every slot, for a thread that holds the exclusive gate.
+    /// Creates a `Held` in exclusive mode, with access to every slot. The thread must hold the
+    /// exclusive keyspace lock.
     pub fn whole(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> Held<'k> {
         let mut held = Held::new(keyspace, db, now);
         held.take_all(keys);
         held
     }
 
-    /// As [`Held::whole`], for one that is new.
+    /// Like [`Held::whole`], on the result of [`Held::new`].
     pub fn take_all(&mut self, keys: &mut [Key<'_>]) {
         self.index = Some(BTreeMap::new());
         self.look_up_queues();
@@ -222,16 +226,17 @@ impl<'k> Held<'k> {
         }
     }
 
-    /// Makes `db` the database that [`Held::key`] means; only where any slot may be named.
+    /// Selects the database that [`Held::key`] refers to.
     ///
     /// # Panics
-    /// Outside whole mode.
+    /// If this changes the database outside exclusive mode.
     pub fn select(&mut self, db: u8) {
         assert!(self.is_whole() || db == self.db, "a batch works on one database");
         self.db = db;
     }
 
-    /// Under the locks: a slot that was adopted before it was locked is then known to be.
+    /// Loads the S3-FIFO queues. This must happen under the slot locks, so that the batch knows of
+    /// every slot that the queues adopted before it was locked.
     #[inline]
     fn look_up_queues(&mut self) {
         let recording = self.keyspace.recording();
@@ -252,31 +257,31 @@ impl<'k> Held<'k> {
         self.keyspace
     }
 
-    /// Whether every slot may be named (the exclusive gate is held).
+    /// Whether this is exclusive mode, in which any slot may be accessed.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.index.is_some()
     }
 
-    /// A key by its name, in the batch's database.
+    /// Binds a key of the batch's database by its name.
     ///
     /// # Panics
-    /// If its slot is not locked and may not be now.
+    /// If the key's slot is not locked, outside exclusive mode.
     pub fn key<'a>(&mut self, bytes: &'a [u8]) -> Key<'a> {
         self.key_in(self.db, bytes)
     }
 
-    /// A key of any database; another one than the batch's needs whole mode.
+    /// Binds a key of any database. A database other than the batch's requires exclusive mode.
     ///
     /// # Panics
-    /// If its slot is not locked and may not be now.
+    /// If the key's slot is not locked, outside exclusive mode.
     pub fn key_in<'a>(&mut self, db: u8, bytes: &'a [u8]) -> Key<'a> {
         let mut key = Key::new(bytes, self.keyspace.hash(bytes), Slot::of(bytes));
         self.bind(db, &mut key);
         key
     }
 
-    /// As [`Held::key_in`]; `None` if the key's slot is not locked and may not be now.
+    /// Like [`Held::key_in`], but returns `None` instead of panicking.
     #[inline]
     pub fn key_if_locked<'a>(&mut self, db: u8, bytes: &'a [u8]) -> Option<Key<'a>> {
         let slot = Slot::of(bytes);
@@ -289,10 +294,10 @@ impl<'k> Held<'k> {
         Some(key)
     }
 
-    /// Gives a key its guard.
+    /// Binds a key to its slot's guard. In exclusive mode, this locks the slot if necessary.
     ///
     /// # Panics
-    /// If its slot is not locked and may not be now.
+    /// If the key's slot is not locked, outside exclusive mode.
     pub fn bind(&mut self, db: u8, key: &mut Key<'_>) {
         let place = Place { db, slot: key.slot };
         key.lock = match &self.index {
@@ -304,129 +309,133 @@ impl<'k> Held<'k> {
         };
     }
 
-    /// Whether a key's slot is locked: commands whose keys depend on data ask before they bind.
+    /// Whether the batch may access a key. Commands whose keys depend on the data check this before
+    /// they bind a key.
     #[must_use]
     pub fn may_touch(&self, db: u8, bytes: &[u8]) -> bool {
         self.is_whole() || self.lock_of(Place { db, slot: Slot::of(bytes) }).is_some()
     }
 
     fn lock_of(&self, place: Place) -> Option<u32> {
-        let found = self.holds.binary_search_by_key(&place, |hold| hold.place);
+        let found = self.guards.binary_search_by_key(&place, |guard| guard.place);
         found.ok().map(|lock| lock as u32)
     }
 
     #[inline(always)]
     fn take_lock(&mut self, place: Place) -> u32 {
         let store = self.keyspace.slot(place).lock();
-        let lock = self.holds.len() as u32;
+        let lock = self.guards.len() as u32;
         let (keys, expires) = (store.len() as u32, store.expires() as u32);
         if self.metered {
             self.grown -= store.bytes() as i64;
         }
-        self.holds.push(Hold { place, keys, expires, store });
+        self.guards.push(SlotGuard { place, keys, expires, store });
         if let Some(index) = &mut self.index {
             index.insert(place, lock);
         }
         lock
     }
 
-    /// The slot at a place, if the batch has locked it.
+    /// The slot at `place`, if the batch has locked it.
     pub(in crate::keyspace) fn held(&self, place: Place) -> Option<&SlotStore> {
         let lock = match &self.index {
             Some(index) => index.get(&place).copied(),
             None => self.lock_of(place),
         };
-        Some(&self.holds[lock? as usize].store)
+        Some(&self.guards[lock? as usize].store)
     }
 
-    /// Whether other slots may be locked now: nobody waits for ours while we wait for theirs.
-    pub(in crate::keyspace) fn may_roam(&self) -> bool {
-        self.is_whole() || self.holds.is_empty()
+    /// Whether further slots can be locked without risk of deadlock: no other thread runs, or the
+    /// batch holds no slot.
+    pub(in crate::keyspace) fn may_lock_more(&self) -> bool {
+        self.is_whole() || self.guards.is_empty()
     }
 
     #[inline]
     pub(super) fn store(&self, key: &Key<'_>) -> &SlotStore {
-        &self.holds[key.lock as usize].store
+        &self.guards[key.lock as usize].store
     }
 
-    /// For what no snapshot has to know of; see [`Held::change`].
+    /// Mutable access for changes that a snapshot need not see. For all others, use
+    /// [`Held::change`].
     #[inline]
     pub(super) fn store_mut(&mut self, key: &Key<'_>) -> &mut SlotStore {
-        &mut self.holds[key.lock as usize].store
+        &mut self.guards[key.lock as usize].store
     }
 
-    /// The slot of a key that is about to change, expire or go: a walk that has not seen it yet
-    /// takes it down first.
+    /// Mutable access to the slot of a key that is about to be changed or removed. If a snapshot
+    /// has not reached the key yet, its old state is captured first (copy-on-write).
     #[inline]
     pub(super) fn change(&mut self, key: &Key<'_>) -> &mut SlotStore {
-        let hold = &mut self.holds[key.lock as usize];
-        if self.walk != 0 && !hold.store.is_captured(self.walk) {
-            self.keyspace.before_change(hold.place, &mut hold.store, key.hash);
+        let guard = &mut self.guards[key.lock as usize];
+        if self.snapshot_epoch != 0 && !guard.store.is_captured(self.snapshot_epoch) {
+            self.keyspace.before_change(guard.place, &mut guard.store, key.hash);
         }
-        &mut hold.store
+        &mut guard.store
     }
 
-    /// The slot of a key, for figures.
+    /// The slot of a key, for statistics.
     #[inline]
     #[must_use]
     pub fn slot(&self, key: &Key<'_>) -> &SlotStore {
         self.store(key)
     }
 
-    /// When a key expires, be that over or not.
+    /// A key's expiry time, even if it has passed.
     #[must_use]
     pub fn expiry_of(&self, key: &Key<'_>) -> Option<Millis> {
         self.store(key).find(key.hash, key.bytes)?.expiry()
     }
 
-    /// Where a bound key is.
+    /// The database and slot of a bound key.
     #[must_use]
     pub fn place(&self, key: &Key<'_>) -> Place {
-        self.holds[key.lock as usize].place
+        self.guards[key.lock as usize].place
     }
 
-    /// A number that differs from call to call: enough chance for a frequency counter.
+    /// A cheap pseudo-random number, good enough for the LFU counter.
     #[inline]
     pub(super) fn draw(&mut self) -> u64 {
         self.draws = self.draws.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
         self.draws >> 16
     }
 
-    /// How many keys a database has, those included that this batch has added so far.
+    /// The number of keys in a database, including this batch's changes so far.
     #[must_use]
     pub fn size(&self, db: u8) -> usize {
-        let grown = |hold: &Hold<'_>| hold.store.len() as i64 - i64::from(hold.keys);
-        let here = self.holds.iter().filter(|hold| hold.place.db == db);
+        let grown = |guard: &SlotGuard<'_>| guard.store.len() as i64 - i64::from(guard.keys);
+        let here = self.guards.iter().filter(|guard| guard.place.db == db);
         let keys = self.keyspace.shown_counts(db).0 as i64 + here.map(grown).sum::<i64>();
         usize::try_from(keys).unwrap_or(0)
     }
 
-    /// Lets go of all slots, when the batch's effects are in the log.
+    /// Unlocks all slots. Call it after the batch's commands have been appended to the replication
+    /// log.
     pub fn release(mut self) -> Counters {
         self.unlock()
     }
 
-    /// The slot at a place, if it is locked: for whole mode.
+    /// In exclusive mode: the slot at `place`, if it is locked.
     pub(in crate::keyspace) fn held_mut(&mut self, place: Place) -> Option<&mut SlotStore> {
         let lock = *self.index.as_ref()?.get(&place)?;
-        Some(&mut self.holds[lock as usize].store)
+        Some(&mut self.guards[lock as usize].store)
     }
 
-    /// As [`Held::release`], but in place: what is left has no key.
+    /// Like [`Held::release`], but in place. All keys must be bound again afterwards.
     pub fn unlock(&mut self) -> Counters {
         let (mut db, mut keys, mut expires) = (self.db, 0, 0);
-        for hold in self.holds.drain(..) {
-            if hold.place.db != db {
-                self.keyspace.count(db, hold.place.slot, keys, expires);
-                (db, keys, expires) = (hold.place.db, 0, 0);
+        for guard in self.guards.drain(..) {
+            if guard.place.db != db {
+                self.keyspace.count(db, guard.place.slot, keys, expires);
+                (db, keys, expires) = (guard.place.db, 0, 0);
             }
-            let before = (hold.keys as usize, hold.expires as usize);
-            let after = (hold.store.len(), hold.store.expires());
-            self.keyspace.note_changes(hold.place, before, &hold.store);
+            let before = (guard.keys as usize, guard.expires as usize);
+            let after = (guard.store.len(), guard.store.expires());
+            self.keyspace.note_changes(guard.place, before, &guard.store);
             keys += after.0 as i64 - before.0 as i64;
             expires += after.1 as i64 - before.1 as i64;
             if self.metered {
-                self.grown += hold.store.bytes() as i64;
+                self.grown += guard.store.bytes() as i64;
             }
         }
         self.keyspace.count(db, Slot::new(0).expect("slot 0"), keys, expires);
@@ -437,7 +446,7 @@ impl<'k> Held<'k> {
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
-        if !self.holds.is_empty() {
+        if !self.guards.is_empty() {
             self.unlock();
         }
     }

@@ -1,35 +1,36 @@
-//! Slots that hold far more keys than the others, because many keys share a hash tag.
+//! Oversized slots, which hold far more keys than the others because many keys share a hash tag.
 //!
-//! Slots are drawn evenly, which treats keys alike while slots hold about the same number. A slot
-//! with a thousand times as many would hardly ever be drawn, and the keys of all others be evicted
-//! first. So a look at a few slots per round goes through all of them in turn and remembers the
-//! crowded ones, which are drawn by their number of keys.
+//! Eviction samples slots uniformly, which is fair to keys only while the slots are about equally
+//! full. The keys of a slot with a thousand times as many would hardly ever be sampled, and all
+//! other keys would be evicted first. So each round also checks a few slots, cycling through all of
+//! them, and remembers the oversized ones. Those are sampled in proportion to their number of keys.
 
 use crate::base::{Rng, Slot};
 use crate::keyspace::keyspace::{Keyspace, Place};
 
-/// Slots looked at per round.
-const LOOKS: usize = 4;
-/// A slot is crowded if it holds more than so many times the mean, and so many more.
+/// The number of slots checked in each round.
+const CHECKS_PER_ROUND: usize = 4;
+/// A slot is oversized if it has more than `TIMES_MEAN` times the mean number of keys, plus
+/// `MORE_THAN`.
 const TIMES_MEAN: usize = 8;
 const MORE_THAN: usize = 64;
-/// Slots remembered.
+/// Maximum number of oversized slots that are remembered.
 const FOUND_MAX: usize = 256;
 
-/// See the module's head.
+/// The known oversized slots, and the position of the search for more.
 #[derive(Default)]
-pub(super) struct Crowd {
+pub(super) struct OversizedSlots {
     found: Vec<(Place, u64)>,
     db: u8,
     slot: u16,
-    /// Keys from which a slot of this database is crowded.
+    /// The number of keys above which a slot of this database is oversized.
     threshold: usize,
 }
 
-impl Crowd {
-    /// Goes on looking for crowded slots; `expiring` keys only, or all.
-    pub(super) fn look_on(&mut self, keyspace: &Keyspace, expiring: bool) {
-        for _ in 0..LOOKS {
+impl OversizedSlots {
+    /// Checks the next few slots. With `expiring`, only keys with an expiry count.
+    pub(super) fn check_next(&mut self, keyspace: &Keyspace, expiring: bool) {
+        for _ in 0..CHECKS_PER_ROUND {
             let slot = Slot::new(self.slot).filter(|_| keyspace.is_allocated(self.db));
             let Some(slot) = slot else {
                 self.slot = 0;
@@ -41,11 +42,11 @@ impl Crowd {
                 self.threshold = keyspace.mean_of_slots(self.db, expiring) * TIMES_MEAN + MORE_THAN;
             }
             self.slot += 1;
-            self.look_at(keyspace, Place { db: self.db, slot }, expiring);
+            self.check_slot(keyspace, Place { db: self.db, slot }, expiring);
         }
     }
 
-    fn look_at(&mut self, keyspace: &Keyspace, place: Place, expiring: bool) {
+    fn check_slot(&mut self, keyspace: &Keyspace, place: Place, expiring: bool) {
         if keyspace.is_claimed(place) {
             return;
         }
@@ -59,7 +60,8 @@ impl Crowd {
         }
     }
 
-    /// One of the crowded slots, as likely as its keys are many among all of the database.
+    /// Picks an oversized slot, each with its share of the database's keys as probability. `None`
+    /// means that the caller samples an ordinary slot.
     pub(super) fn draw(
         &self,
         keyspace: &Keyspace,
@@ -68,13 +70,13 @@ impl Crowd {
         rng: &mut Rng,
     ) -> Option<Slot> {
         let here = || self.found.iter().filter(|(place, _)| place.db == db);
-        let crowded: u64 = here().map(|(_, len)| len).sum();
-        if crowded == 0 {
+        let oversized: u64 = here().map(|(_, len)| len).sum();
+        if oversized == 0 {
             return None;
         }
         let (keys, expires) = keyspace.counts(db);
         let all = if expiring { expires } else { keys } as u64;
-        let mut point = rng.below(all.max(crowded));
+        let mut point = rng.below(all.max(oversized));
         let found = here().find(|(_, len)| {
             let is_it = point < *len;
             point = point.saturating_sub(*len);

@@ -1,4 +1,4 @@
-//! What only a thread that holds the exclusive gate can do: empty a database, exchange two.
+//! Operations that need the exclusive keyspace lock: flushing a database, and swapping two.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,13 @@ use crate::keyspace::keyspace::Place;
 use crate::keyspace::slot_store::SlotStore;
 
 impl Held<'_> {
-    /// Empties a database; its tables become garbage. Returns how many keys there were.
+    /// Empties a database and moves its tables to the garbage list. Returns the number of keys
+    /// removed.
     ///
     /// # Panics
-    /// Outside whole mode.
+    /// Outside exclusive mode.
     pub fn flush(&mut self, db: u8) -> usize {
-        assert!(self.is_whole(), "somebody would see half of it");
+        assert!(self.is_whole(), "the exclusive keyspace lock is required");
         if !self.keyspace.is_allocated(db) {
             return 0;
         }
@@ -37,12 +38,12 @@ impl Held<'_> {
         keys
     }
 
-    /// Exchanges two databases. Lets go of all slots: keys have to be bound again.
+    /// Swaps two databases. This unlocks all slots, so keys must be bound again.
     ///
     /// # Panics
-    /// Outside whole mode, or if there is no such database.
+    /// Outside exclusive mode, or if a database does not exist.
     pub fn swap(&mut self, one: u8, other: u8) {
-        assert!(self.is_whole(), "somebody would see half of it");
+        assert!(self.is_whole(), "the exclusive keyspace lock is required");
         self.unlock();
         self.index = Some(BTreeMap::new());
         self.keyspace.swap(one, other);

@@ -1,8 +1,9 @@
-//! A string's bytes in a block of their own: for values that would waste much of a common block.
+//! Out-of-line strings: values stored in their own block, where sharing the entry's block would
+//! waste memory.
 //!
-//! Large blocks are rounded up to the allocator's size classes, which are up to a quarter apart.
-//! Key and value together may just miss one: a key of 16 bytes and a value of 2040 take 2560 in one
-//! block, but 32 and 2048 in two.
+//! Large blocks are rounded up to the allocator's size classes, which are up to 25% apart. A key
+//! and its value together may just exceed a class. For example, a 16-byte key and a 2040-byte value
+//! take 2560 bytes in one block, but 32 + 2048 in two.
 
 use std::ptr::{self, NonNull};
 
@@ -10,29 +11,32 @@ use super::block::{BOXED_FIXED, EXPIRY_LEN, INLINE_FIXED, prefix_len};
 use crate::keyspace::string::{INLINE_MAX, Stored};
 use crate::types::blocks::{self, SMALL_MAX, rounded};
 
-/// Shorter values are never apart: there it is not noted whether they report the encoding `raw`.
-pub(super) const APART_MIN: usize = 192;
-/// What a second block has to save to be worth the cache miss: the least there is to save.
+/// Shorter values are never stored out of line, because that form does not record whether the
+/// encoding is `raw`.
+pub(super) const OUT_OF_LINE_MIN: usize = 192;
+/// The minimum saving, in bytes, for which a second block is worth its cache miss.
 const GAIN_MIN: usize = 16;
-/// The most that a common block has besides key and value.
+/// The maximum overhead of an inline block, besides key and value.
 const FIXED_MAX: usize = INLINE_FIXED + EXPIRY_LEN + 2 * prefix_len(usize::MAX);
 
-/// The address of the block, with the length of the bytes in the 16 bits above it.
+/// An owning pointer to the value's block, with the value's length in the top 16 bits.
 #[repr(transparent)]
-pub(super) struct Apart(*mut u8);
+pub(super) struct OutOfLine(*mut u8);
 
 const LEN_SHIFT: u32 = 48;
 const POINTER_BITS: usize = (1 << LEN_SHIFT) - 1;
 const _: () = assert!(INLINE_MAX < 1 << (usize::BITS - LEN_SHIFT));
 
-// SAFETY: the word owns its block alone.
-unsafe impl Send for Apart {}
+// SAFETY: the pointer is the only owner of its block.
+unsafe impl Send for OutOfLine {}
 
-/// Whether a value of so many bytes takes clearly less in a block of its own.
+/// Whether a value of `len` bytes takes clearly less memory out of line.
 #[inline]
-pub(super) fn is_better_apart(key_len: usize, has_expiry: bool, len: usize) -> bool {
-    // Small blocks are hardly rounded.
-    key_len + len > SMALL_MAX - FIXED_MAX && len >= APART_MIN && saves(key_len, has_expiry, len)
+pub(super) fn is_better_out_of_line(key_len: usize, has_expiry: bool, len: usize) -> bool {
+    // Small blocks lose little to rounding.
+    key_len + len > SMALL_MAX - FIXED_MAX
+        && len >= OUT_OF_LINE_MIN
+        && saves(key_len, has_expiry, len)
 }
 
 #[inline(never)]
@@ -43,31 +47,33 @@ fn saves(key_len: usize, has_expiry: bool, len: usize) -> bool {
 }
 
 impl<'a> Stored<'a> {
-    /// The value where it takes the least beside such a key.
+    /// Chooses inline or out-of-line storage, whichever is smaller with such a key.
     #[inline]
     pub(super) fn placed(self, key_len: usize, has_expiry: bool) -> Stored<'a> {
         match self {
-            Stored::Inline { bytes, .. } if is_better_apart(key_len, has_expiry, bytes.len()) => {
-                Stored::Apart(bytes)
+            Stored::Inline { bytes, .. }
+                if is_better_out_of_line(key_len, has_expiry, bytes.len()) =>
+            {
+                Stored::OutOfLine(bytes)
             }
             other => other,
         }
     }
 }
 
-impl Apart {
+impl OutOfLine {
     /// # Panics
     /// If there are no bytes, or more than [`INLINE_MAX`].
-    pub fn new(bytes: &[u8]) -> Apart {
-        assert!((1..=INLINE_MAX).contains(&bytes.len()), "longer values are shared ones");
+    pub fn new(bytes: &[u8]) -> OutOfLine {
+        assert!((1..=INLINE_MAX).contains(&bytes.len()), "longer values are stored in an Arc");
         let block = blocks::take(bytes.len()).as_ptr();
-        // SAFETY: the new block is at least as long as the bytes and no part of them.
+        // SAFETY: the new block is at least as long as `bytes` and does not overlap it.
         unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), block, bytes.len()) };
-        Apart::of(block, bytes.len())
+        OutOfLine::of(block, bytes.len())
     }
 
-    fn of(block: *mut u8, len: usize) -> Apart {
-        Apart(block.map_addr(|address| address | len << LEN_SHIFT))
+    fn of(block: *mut u8, len: usize) -> OutOfLine {
+        OutOfLine(block.map_addr(|address| address | len << LEN_SHIFT))
     }
 
     #[inline]
@@ -98,13 +104,13 @@ impl Apart {
     /// Replaces the bytes, in place if they take a block of the same size.
     pub fn set(&mut self, bytes: &[u8]) {
         if rounded(bytes.len()) != self.heap_bytes() {
-            *self = Apart::new(bytes);
+            *self = OutOfLine::new(bytes);
             return;
         }
-        // SAFETY: the block has room for the bytes, which are no part of it: it is borrowed
+        // SAFETY: the block has room for `bytes`. They cannot overlap it, because it is borrowed
         // exclusively.
         unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), self.block(), bytes.len()) };
-        self.0 = Apart::of(self.block(), bytes.len()).into_word();
+        self.0 = OutOfLine::of(self.block(), bytes.len()).into_word();
     }
 
     /// Appends zeros up to a length. Amortised O(bytes added): size classes grow geometrically.
@@ -116,7 +122,7 @@ impl Apart {
         if len <= old {
             return;
         }
-        assert!(len <= INLINE_MAX, "longer values are shared ones");
+        assert!(len <= INLINE_MAX, "longer values are stored in an Arc");
         let mut block = self.block();
         if rounded(len) != rounded(old) {
             block = blocks::take(len).as_ptr();
@@ -126,23 +132,23 @@ impl Apart {
         }
         // SAFETY: the block holds `len` bytes now.
         unsafe { block.add(old).write_bytes(0, len - old) };
-        self.0 = Apart::of(block, len).into_word();
+        self.0 = OutOfLine::of(block, len).into_word();
     }
 
-    /// Gives the block back; the word is not to be used again.
+    /// Frees the block. The pointer must not be used afterwards.
     fn free(&mut self) {
         let block = NonNull::new(self.block()).expect("a block's address is not zero");
-        // SAFETY: a block's size is always that of its length.
+        // SAFETY: a block's size class is always that of the value's length.
         unsafe { blocks::give(block, self.len()) }
     }
 
-    /// The word without its owner.
+    /// Returns the raw pointer without freeing the block.
     fn into_word(self) -> *mut u8 {
         std::mem::ManuallyDrop::new(self).0
     }
 }
 
-impl Drop for Apart {
+impl Drop for OutOfLine {
     fn drop(&mut self) {
         self.free();
     }
@@ -152,10 +158,10 @@ impl Drop for Apart {
 mod tests {
     use super::*;
 
-    /// What an entry with a 16-byte key takes.
+    /// The memory that an entry with a 16-byte key takes.
     fn taken(has_expiry: bool, len: usize) -> usize {
         let front = 16 + if has_expiry { 8 } else { 0 };
-        match is_better_apart(16, has_expiry, len) {
+        match is_better_out_of_line(16, has_expiry, len) {
             true => rounded(BOXED_FIXED + front) + rounded(len),
             false => rounded(INLINE_FIXED + 1 + front + prefix_len(len) + len),
         }
@@ -170,24 +176,35 @@ mod tests {
                 assert!(taken < bound, "{len}: {taken}");
             }
         }
-        assert!(is_better_apart(16, false, 2040) && !is_better_apart(16, false, 2020));
-        assert!(is_better_apart(1500, false, 600) && !is_better_apart(1500, false, 500));
+        assert!(is_better_out_of_line(16, false, 2040) && !is_better_out_of_line(16, false, 2020));
+        assert!(
+            is_better_out_of_line(1500, false, 600) && !is_better_out_of_line(1500, false, 500)
+        );
     }
 
     #[test]
     fn bytes_are_kept_through_every_change() {
-        let mut apart = Apart::new(&[1; 500]);
-        assert_eq!((apart.len(), apart.heap_bytes()), (500, 504));
-        let before = apart.bytes().as_ptr();
-        apart.extend(504);
-        assert_eq!((apart.bytes().as_ptr(), &apart.bytes()[499..502]), (before, &[1, 0, 0][..]));
-        apart.extend(513);
-        assert_eq!((apart.len(), apart.heap_bytes(), apart.bytes()[512]), (513, 528, 0));
-        assert_eq!((apart.bytes()[499], apart.bytes()[500]), (1, 0));
-        apart.set(&[2; 520]);
-        apart.bytes_mut()[519] = 3;
-        assert_eq!((apart.len(), apart.bytes()[518], apart.bytes()[519]), (520, 2, 3));
-        apart.set(&[4; 10]);
-        assert_eq!((apart.heap_bytes(), apart.bytes()), (16, &[4; 10][..]));
+        let mut out_of_line = OutOfLine::new(&[1; 500]);
+        assert_eq!((out_of_line.len(), out_of_line.heap_bytes()), (500, 504));
+        let before = out_of_line.bytes().as_ptr();
+        out_of_line.extend(504);
+        assert_eq!(
+            (out_of_line.bytes().as_ptr(), &out_of_line.bytes()[499..502]),
+            (before, &[1, 0, 0][..])
+        );
+        out_of_line.extend(513);
+        assert_eq!(
+            (out_of_line.len(), out_of_line.heap_bytes(), out_of_line.bytes()[512]),
+            (513, 528, 0)
+        );
+        assert_eq!((out_of_line.bytes()[499], out_of_line.bytes()[500]), (1, 0));
+        out_of_line.set(&[2; 520]);
+        out_of_line.bytes_mut()[519] = 3;
+        assert_eq!(
+            (out_of_line.len(), out_of_line.bytes()[518], out_of_line.bytes()[519]),
+            (520, 2, 3)
+        );
+        out_of_line.set(&[4; 10]);
+        assert_eq!((out_of_line.heap_bytes(), out_of_line.bytes()), (16, &[4; 10][..]));
     }
 }
