@@ -89,7 +89,7 @@ impl Group {
         Visit {
             sentinel: cx.my_id.to_node_id(),
             sentinels: others.len() + 1,
-            all_ask: is_known && !others.contains(&Some(false)),
+            all_require_votes: is_known && !others.contains(&Some(false)),
             word: terms.max().filter(|_| self.needs_words),
             members: known.collect(),
         }

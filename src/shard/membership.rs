@@ -74,7 +74,7 @@ pub struct Lists {
 impl Lists {
     /// Whether the durability guarantee is off.
     #[must_use]
-    pub fn are_off(&self) -> bool {
+    pub fn is_off(&self) -> bool {
         self.now.members.is_empty() && self.next.is_none()
     }
 
@@ -103,7 +103,7 @@ impl Lists {
     /// Whether `voters` is an election quorum in every list. A candidate with these votes has every
     /// acknowledged write.
     #[must_use]
-    pub fn have_words(&self, voters: &BTreeSet<NodeId>) -> bool {
+    pub fn has_quorum(&self, voters: &BTreeSet<NodeId>) -> bool {
         self.all().all(|list| list.has_quorum(voters))
     }
 

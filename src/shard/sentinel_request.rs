@@ -33,7 +33,7 @@ pub struct Visit {
     /// The number of sentinels that monitor the group, including the sender.
     pub sentinels: usize,
     /// Whether all of these sentinels promote a replica only after it has won the shard votes.
-    pub all_ask: bool,
+    pub all_require_votes: bool,
     /// The highest term that the sentinel has seen, if the durability guarantee is on.
     pub word: Option<Term>,
     /// The members that the sentinel knows.
@@ -43,9 +43,13 @@ pub struct Visit {
 impl fmt::Display for Errand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Errand::Visit(Visit { sentinel, sentinels, all_ask, word, members }) => {
-                let all_ask = u8::from(*all_ask);
-                write!(f, "visit {sentinel} {sentinels} {all_ask} {} ", format_optional(*word))?;
+            Errand::Visit(Visit { sentinel, sentinels, all_require_votes, word, members }) => {
+                let all_require_votes = u8::from(*all_require_votes);
+                write!(
+                    f,
+                    "visit {sentinel} {sentinels} {all_require_votes} {} ",
+                    format_optional(*word)
+                )?;
                 let failed = |peer: &Peer| if peer.has_failed { "!" } else { "" };
                 let names = members.iter().map(|peer| format!("{}{}", peer.id, failed(peer)));
                 f.write_str(&names.collect::<Vec<_>>().join(","))
@@ -68,7 +72,7 @@ impl FromStr for Errand {
             }
             "visit" => {
                 let tokens: Vec<&str> = rest.split(' ').take(6).collect();
-                let [sentinel, sentinels, all_ask, word, members] = tokens[..] else {
+                let [sentinel, sentinels, all_require_votes, word, members] = tokens[..] else {
                     return Err(ParseError);
                 };
                 let names = members.split(',').filter(|name| !name.is_empty()).take(NAMES_MAX);
@@ -79,7 +83,7 @@ impl FromStr for Errand {
                 Ok(Errand::Visit(Visit {
                     sentinel: id(sentinel)?,
                     sentinels: sentinels.parse().map_err(|_| ParseError)?,
-                    all_ask: flag(all_ask)?,
+                    all_require_votes: flag(all_require_votes)?,
                     word: parse_optional(word)?,
                     members: names.map(peer).collect::<Result<_, ParseError>>()?,
                 }))

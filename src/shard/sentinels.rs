@@ -73,9 +73,9 @@ impl Sentinels {
     /// stays on until a sentinel reports that not all of them will honour it.
     #[must_use]
     pub fn arbiters(&self, now: Millis, notes: &Notes) -> Arbiters {
-        let all_ask = self.recent(now).all(|seen| seen.visit.all_ask);
+        let all_require_votes = self.recent(now).all(|seen| seen.visit.all_require_votes);
         let may_begin = self.have_all_polled(now) && !self.know_better(notes);
-        if !all_ask || !notes.is_bound && !may_begin {
+        if !all_require_votes || !notes.is_bound && !may_begin {
             return Arbiters::Ignore;
         }
         if self.may_be_unaware { Arbiters::Learn } else { Arbiters::Ask }
@@ -103,11 +103,11 @@ mod tests {
         format!("{number:040x}").parse().expect("an id")
     }
 
-    fn visit(sentinel: u8, all_ask: bool, members: &[(u8, bool)]) -> Visit {
+    fn visit(sentinel: u8, all_require_votes: bool, members: &[(u8, bool)]) -> Visit {
         let peer =
             |(member, has_failed): &(u8, bool)| Peer { id: id(*member), has_failed: *has_failed };
         let members = members.iter().map(peer).collect();
-        Visit { sentinel: id(sentinel), sentinels: 2, all_ask, word: None, members }
+        Visit { sentinel: id(sentinel), sentinels: 2, all_require_votes, word: None, members }
     }
 
     #[test]

@@ -87,11 +87,11 @@ pub enum Failure {
     #[error("the primary has not won its shard's election")]
     NotLeading,
     #[error("the primary is currently unable to PSYNC: {0}")]
-    NotNow(String),
+    TryLater(String),
     #[error("the failover target rejected PSYNC FAILOVER: {0}")]
     Refused(String),
     #[error("timeout waiting for the primary's reply")]
-    Silence,
+    Timeout,
 }
 
 /// The reply that the handshake is waiting for. ROLE and INFO show all stages as `handshake`.
@@ -150,7 +150,7 @@ impl Handshake {
                     _ => self.greeting.timeout.min(REPLY_LIMIT),
                 };
                 if self.stage != Stage::Done && now.since(self.last_received) > limit {
-                    self.fail(Failure::Silence, out);
+                    self.fail(Failure::Timeout, out);
                 }
             }
             Input::Line(line) => {
@@ -257,7 +257,7 @@ impl Handshake {
             out.push(Action::Resume { id });
         } else if temporary.iter().any(|prefix| line.starts_with(prefix)) {
             let text = String::from_utf8_lossy(line).into_owned();
-            self.fail(Failure::NotNow(text), out);
+            self.fail(Failure::TryLater(text), out);
         } else if self.greeting.is_failover {
             self.fail(Failure::Refused(String::from_utf8_lossy(line).into_owned()), out);
         } else {

@@ -112,7 +112,7 @@ fn temporary_error_is_retried_and_unknown_psync_falls_back_to_sync() {
     for text in ["-NOMASTERLINK Can't SYNC", "-LOADING Redis is"] {
         let (mut stage, _) = start(Greeting::default());
         stage.until_psync();
-        assert_eq!(stage.line(text), [Action::Fail(Failure::NotNow(text.into()))]);
+        assert_eq!(stage.line(text), [Action::Fail(Failure::TryLater(text.into()))]);
     }
     let (mut stage, _) = start(Greeting::default());
     stage.until_psync();
@@ -128,14 +128,14 @@ fn temporary_error_is_retried_and_unknown_psync_falls_back_to_sync() {
 fn timeout_is_shorter_before_psync_than_after() {
     let (mut stage, _) = start(Greeting::default());
     assert_eq!(stage.after(5_000), []);
-    assert_eq!(stage.after(1), [Action::Fail(Failure::Silence)]);
+    assert_eq!(stage.after(1), [Action::Fail(Failure::Timeout)]);
     assert_eq!(stage.after(100_000), [], "it fails once");
     let (mut stage, _) = start(Greeting::default());
     stage.until_psync();
     assert_eq!(stage.after(60_000), []);
     stage.line("");
     assert_eq!(stage.after(60_000), []);
-    assert_eq!(stage.after(1), [Action::Fail(Failure::Silence)]);
+    assert_eq!(stage.after(1), [Action::Fail(Failure::Timeout)]);
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Candidacy {
     /// node that was just removed from the list may have the most up-to-date log, and then no other
     /// node could get its vote.
     pub fn has_enough(&self) -> bool {
-        let by_votes = |lists: &Lists| lists.are_off() || lists.have_words(&self.votes);
+        let by_votes = |lists: &Lists| lists.is_off() || lists.has_quorum(&self.votes);
         self.lists.as_ref().is_some_and(|lists| self.needs_no_votes || by_votes(lists))
     }
 }
@@ -100,7 +100,7 @@ impl Member {
         }
         // If the saved state requires a quorum but the last membership entry in the log turned the
         // guarantee off, this node has missed the entry that turned it on again.
-        let is_past = |lists: &Lists| lists.are_off() && self.notes.is_bound;
+        let is_past = |lists: &Lists| lists.is_off() && self.notes.is_bound;
         let lists = self.record.as_ref().map(|it| it.lists.clone()).filter(|it| !is_past(it));
         self.become_candidate(now, lists, false, out);
         if let State::Candidate(candidacy) = &mut self.state {

@@ -88,7 +88,7 @@ impl Member {
         // A replica that catches up also receives entries of earlier terms that turned the
         // guarantee off.
         let is_past = matches!(self.state, State::Follower { term, .. } if record.term < term);
-        if record.lists.are_off() && !is_past {
+        if record.lists.is_off() && !is_past {
             self.notes.is_bound = false;
         }
         self.record = Some(record);
@@ -108,7 +108,7 @@ impl Member {
         let State::Follower { term, .. } = self.state else {
             // When the primary turns the guarantee on, the replica must reconnect to learn its
             // term.
-            let is_off = |record: &Record| record.lists.are_off();
+            let is_off = |record: &Record| record.lists.is_off();
             return !self.notes.is_bound && self.record.as_ref().is_none_or(is_off);
         };
         // Entries of a later term are acknowledged only on a link that was opened in that term.

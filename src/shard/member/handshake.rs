@@ -76,7 +76,7 @@ impl Member {
                 }
                 // The guarantee was ended here, which holds whichever replica campaigned meanwhile.
                 // A node that has only lost its saved state lacks that entry, and is not trusted.
-                if self.record.as_ref().is_some_and(|record| record.lists.are_off()) {
+                if self.record.as_ref().is_some_and(|record| record.lists.is_off()) {
                     self.notes.word = self.notes.word.max(credible);
                 }
                 None

@@ -86,7 +86,7 @@ impl Member {
         let State::Leader(leadership) = &mut self.state else { return };
         leadership.begins.get_or_insert(end);
         leadership.listed = Some(end);
-        if self.record.as_ref().is_some_and(|record| record.lists.are_off()) {
+        if self.record.as_ref().is_some_and(|record| record.lists.is_off()) {
             // From now on, the node that the cluster elects needs no shard votes.
             self.notes.is_bound = false;
             self.state = State::Idle;

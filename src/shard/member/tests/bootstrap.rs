@@ -88,7 +88,7 @@ fn replica_that_replays_an_old_off_entry_still_needs_a_quorum() {
     let write = world.write(P);
     world.pull(A, ALL);
     assert!(world.answered.contains_key(&write) && world.link(B, P));
-    while !world.nodes[B].member.record.as_ref().is_some_and(|it| it.lists.are_off()) {
+    while !world.nodes[B].member.record.as_ref().is_some_and(|it| it.lists.is_off()) {
         world.pull(B, 1);
     }
     assert_eq!(world.nodes[B].member.consent(), Consent::Missing);

@@ -37,7 +37,7 @@ fn sentinel_requests_and_replies_round_trip() {
     let visit = |members: &[Peer], word| Visit {
         sentinel: id(1),
         sentinels: 3,
-        all_ask: true,
+        all_require_votes: true,
         word,
         members: members.to_vec(),
     };
