@@ -1,4 +1,4 @@
-//! What is written down after a group has run: calls and times of its commands.
+//! Command statistics: call counts, durations and per-slot traffic, recorded after each batch.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -13,8 +13,7 @@ use crate::spec::Flags;
 use crate::state::ClientShared;
 use crate::state::transaction::Execution;
 
-/// A command that asks something of the control plane: how long it takes is known when that has
-/// answered.
+/// A command that waits for the control plane. Its duration is recorded when the reply arrives.
 #[derive(Debug)]
 pub(super) struct Question {
     request: OwnedRequest,
@@ -23,27 +22,27 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// The last of a group's requests, if that is what the connection waits for.
+    /// Captures the last request of a batch, whose reply the connection is waiting for.
     pub(super) fn of(step: &Step<'_>, begun: Instant) -> Option<Box<Question>> {
         let (request, command) = (step.request.into(), step.command?);
         Some(Box::new(Question { request, command, begun }))
     }
 
-    /// Writes it down: the answer has come.
+    /// Records the command's statistics, now that its reply has arrived.
     pub(super) fn answered(&self, worker: &mut Worker, client: &ClientShared) {
         let took = worker.clock.read() - self.begun;
         worker.account(client).command(self.command, self.request.as_raw(), took);
     }
 }
 
-/// Bytes that came from a client, and bytes that it was answered.
+/// Bytes received from a client, and bytes sent to it in reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Traffic {
     bytes_in: u64,
     bytes_out: u64,
 }
 
-/// What a transaction took before EXEC: MULTI, what was queued, and the answers to these.
+/// The traffic of a transaction before EXEC: MULTI, the queued commands and their replies.
 fn of_transaction(execution: &Execution) -> Traffic {
     const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
     let mut traffic = Traffic { bytes_in: MULTI.len() as u64, bytes_out: b"+OK\r\n".len() as u64 };
@@ -57,7 +56,7 @@ fn of_transaction(execution: &Execution) -> Traffic {
     traffic
 }
 
-/// Writes down what was done with the keys of which slots, if this is a node of a cluster.
+/// Records per-slot execution time and traffic. Does nothing outside cluster mode.
 #[inline]
 pub(super) fn write_down_slots(
     account: &Account<'_>,
@@ -81,8 +80,8 @@ pub(super) fn write_down_slots(
     }
 }
 
-/// Writes down what a group ran, and in which time; not the time of a command that is answered
-/// later, which is known then.
+/// Records the calls of a batch and their duration. The duration of a command whose reply is
+/// deferred is recorded later, when it is known.
 pub(super) fn write_down(
     account: &Account<'_>,
     steps: &[Step<'_>],

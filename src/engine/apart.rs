@@ -1,4 +1,4 @@
-//! Long scripts: run on threads of their own, where nobody but their clients waits for their end.
+//! Long-script threads. They run slow scripts so that the workers can keep serving other clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::replication::journal::encode;
 use crate::resp::Limits;
 use crate::state::{LongCall, Mail, Server};
 
-/// How often a call looks whether a pause that holds it back is over.
+/// How often a paused call checks whether the pause has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// Runs what comes until nothing more will, on the thread that has this lane of the gate.
+/// Runs queued calls until the queue is closed. `lane` is this thread's shard of the keyspace lock.
 pub fn run_long_scripts(lane: usize, server: &Arc<Server>) {
     let mut worker = Worker::new(lane, Arc::clone(server), Rng::from_entropy());
     while let Some(call) = server.long_scripts.take() {

@@ -1,4 +1,4 @@
-//! Keeping to `maxmemory-clients`: the connections that take the most are closed first.
+//! Client eviction for `maxmemory-clients`. The clients that use the most memory are closed first.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,10 +6,11 @@ use std::sync::atomic::Ordering;
 use crate::config::Settings;
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
-/// No limit is lower: one would lock everybody out, whoever could raise it included.
+/// The lowest effective limit. A lower one would disconnect every client, including an operator who
+/// tries to raise it.
 const LIMIT_MIN: u64 = 128 * 1024;
 
-/// Closes connections until the others take less than `maxmemory-clients`. Cheap while they do.
+/// Closes connections until the rest use less than `maxmemory-clients`. Cheap below the limit.
 #[inline]
 pub fn evict_clients(server: &Server, settings: &Settings) {
     let Some(limit) = settings.maxmemory_clients.limit(settings.maxmemory) else {
@@ -23,7 +24,7 @@ pub fn evict_clients(server: &Server, settings: &Settings) {
 #[cold]
 fn close_largest(server: &Server, limit: u64) {
     let Some(_alone) = server.clients.lock_evictions() else {
-        return; // somebody is at it
+        return; // another thread is already evicting
     };
     let exempt = ClientFlags::NO_EVICT.union(ClientFlags::REPLICA).union(ClientFlags::PRIMARY);
     let may_go = |client: &Arc<ClientShared>| !client.flags().intersects(exempt);
@@ -31,8 +32,8 @@ fn close_largest(server: &Server, limit: u64) {
     clients.sort_by_key(|client| client.memory());
     while server.clients.memory() >= limit {
         let Some(largest) = clients.pop() else {
-            tracing::warn!("over maxmemory-clients, and nobody else may be disconnected");
-            // Until the next tick.
+            tracing::warn!("maxmemory-clients exceeded, but no more clients can be evicted");
+            // Eviction is suspended until the next tick.
             server.clients.give_up_evictions();
             return;
         };
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_go_first_and_protected_ones_never() {
+    fn largest_clients_are_evicted_first_and_protected_ones_never() {
         let local = Local::default();
         let server = &local.server;
         let limit = ClientsMemory::Bytes(1 << 20);
@@ -73,7 +74,8 @@ mod tests {
         evict_clients(server, &settings);
         assert_eq!(evicted(), 1);
         assert!(server.clients.memory() < 700_000);
-        // It is no longer counted, whatever it still publishes before it ends.
+        // An evicted client is no longer counted, even if it reports its size again before it
+        // closes.
         server.clients.weigh(&clients[0]);
         assert!(server.clients.memory() < 700_000);
         let protected = client(server, 800_000, ClientFlags::NO_EVICT);

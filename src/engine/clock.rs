@@ -6,7 +6,7 @@ use crate::base::Millis;
 
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Derives Unix time from the monotonic clock between two looks at the real one.
+/// A clock that derives Unix time from the monotonic clock between readings of the system clock.
 #[derive(Debug)]
 pub struct Clock {
     base: Instant,
@@ -21,14 +21,14 @@ impl Clock {
         clock
     }
 
-    /// One that stands at this time until [`Clock::resync`]: no test depends on how fast it runs.
+    /// A clock frozen at `at` until [`Clock::resync`], so that tests do not depend on their speed.
     #[must_use]
     pub(super) fn standing(at: Duration) -> Clock {
-        // No reading is later than its base.
+        // The base is in the future, so the elapsed time always saturates to zero.
         Clock { base: now() + CENTURY, unix_at_base: at }
     }
 
-    /// Looks at the system's clock again, so that its adjustments arrive here within a tick.
+    /// Reads the system clock again, so that its adjustments take effect within one tick.
     pub fn resync(&mut self) {
         self.base = now();
         self.unix_at_base = unix_time();
@@ -76,7 +76,7 @@ pub fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// The same in milliseconds.
+/// Unix time now, straight from the system, in milliseconds.
 #[must_use]
 pub fn unix_millis() -> Millis {
     Millis(unix_time().as_millis() as u64)
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_standing_clock_stands() {
+    fn frozen_clock_does_not_advance() {
         let clock = Clock::standing(Duration::from_micros(5_001_000));
         let begun = now();
         while begun.elapsed() < Duration::from_millis(2) {}

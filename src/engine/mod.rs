@@ -1,5 +1,5 @@
-//! L7: runs requests: sessions, batches, what waits and what is woken. No sockets: a session is fed
-//! bytes and hands bytes back, so that the whole engine runs in-process under test.
+//! The execution engine (layer 7): sessions, batches, blocking and eviction. It uses no sockets. A
+//! session takes bytes and returns bytes, so tests can run the whole engine in-process.
 
 mod account;
 mod apart;

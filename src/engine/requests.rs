@@ -1,8 +1,8 @@
-//! The requests of a connection: received, parsed, and run one after the other.
+//! A connection's request queue: requests are received, parsed and then run in order.
 
 use crate::resp::{Batch, Limits, Parser, ProtocolError, RawRequest, Spares};
 
-/// What a connection has sent and what of it has not run.
+/// The input of a connection that has not run yet.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     pub parser: Parser,
@@ -24,7 +24,7 @@ impl Requests {
         self.batch.request(self.parser.input(), self.next)
     }
 
-    /// Those that were parsed and have not run.
+    /// The requests that were parsed and have not run.
     #[inline]
     pub fn left(&self) -> impl ExactSizeIterator<Item = RawRequest<'_>> {
         let input = self.parser.input();
@@ -42,21 +42,21 @@ impl Requests {
         self.batch.wire_len(self.next + index)
     }
 
-    /// So many more have run.
+    /// Marks `count` more requests as run.
     #[inline]
     pub fn advance(&mut self, count: usize) {
         self.next += count;
     }
 
-    /// All have run that were parsed.
+    /// Marks all parsed requests as run.
     pub fn advance_all(&mut self) {
         self.next = self.batch.len();
     }
 
-    /// Forgets what has run, and parses what was received behind it.
+    /// Discards the requests that have run and parses the input after them.
     ///
     /// # Errors
-    /// If the stream cannot be read on.
+    /// On a protocol error, after which the rest of the input is unusable.
     #[inline]
     pub fn parse(&mut self, limits: &Limits, max: usize) -> Result<(), ProtocolError> {
         self.forget_done();
@@ -77,13 +77,13 @@ impl Requests {
         self.next = 0;
     }
 
-    /// Takes what is needed to parse requests.
+    /// Borrows the buffers for parsing from the worker's pool.
     #[inline]
     pub fn borrow_buffers(&mut self, spares: &mut Spares) {
         self.batch.borrow(spares);
     }
 
-    /// Gives back what requests that have run no longer need.
+    /// Returns the buffers to the pool if all parsed requests have run.
     #[inline]
     pub fn give_buffers_back(&mut self, spares: &mut Spares) {
         if self.is_done() {

@@ -1,5 +1,5 @@
-//! Entering the keyspace: the gate, the locks of what is worked on, and what commands work with;
-//! then settling what they leave behind, and letting go.
+//! Locking for a batch: takes the keyspace lock and the slot locks, builds the command context, and
+//! afterwards applies the side effects and unlocks.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::state::{Client, ClientFlags, Lane, Mail, Server, WorkerStats};
 /// The cluster as a worker last saw it.
 pub(super) type View = Cache<Arc<ArcSwap<ClusterView>>, Arc<ClusterView>>;
 
-/// What a worker lends to the commands it runs.
+/// References to the worker's state that commands use.
 pub(super) struct Lent<'a> {
     pub lane: usize,
     pub server: &'a Server,
@@ -28,18 +28,18 @@ pub(super) struct Lent<'a> {
     pub view: Option<&'a mut View>,
     pub clock: &'a Clock,
     pub rng: &'a mut Rng,
-    /// What is the matter with the node that only this worker knows of.
+    /// Node conditions that only this worker has detected.
     pub conditions: Condition,
     pub stay: Stay,
 }
 
-/// For how long a thread may have slots locked.
+/// How long a thread may hold slot locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Stay {
-    /// Others wait for it.
+    /// Briefly: other threads block on the locks.
     #[default]
     Short,
-    /// As long as its script takes.
+    /// For the duration of a long script, under a slot reservation.
     Long { work: Work },
 }
 
@@ -49,20 +49,19 @@ pub(super) struct Caller<'a> {
     pub out: &'a mut Encoder,
     /// Its source of tickets.
     pub tickets: &'a mut u64,
-    /// What EXEC is to run.
+    /// The transaction that EXEC runs.
     pub execution: Option<&'a Execution>,
-    /// Filled with what the commands bring about. Lent, like all that is large: who hands it on
-    /// copies a kilobyte each time.
+    /// Collects the commands' side effects. It is borrowed because each move would copy a kilobyte.
     pub effects: &'a mut Effects,
 }
 
-/// What is locked: the slots of some keys, or all there are.
+/// The locks to take: the slots of some keys, or the whole keyspace.
 pub(super) struct Locks<'k, 'a> {
     pub keys: &'k mut [Key<'a>],
     pub exclusive: bool,
 }
 
-/// Passes the gate, unless somebody works for long on what is wanted.
+/// Takes the keyspace lock. Fails with the conflicting reservation if a needed slot is reserved.
 #[inline]
 fn pass_gate<'a>(lent: &Lent<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<Pass<'a>, Claim> {
     let gate = lent.server.keyspace.gate();
@@ -82,7 +81,8 @@ fn pass_gate<'a>(lent: &Lent<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<Pass<
     Ok(pass)
 }
 
-/// Waits until nobody else works on what is wanted, or has done so for too long.
+/// Reserves the needed slots. Waits for conflicting reservations until they end or exceed
+/// `busy-reply-threshold`.
 #[cold]
 fn claim<'a>(
     lent: &Lent<'a>,
@@ -103,10 +103,11 @@ fn claim<'a>(
     lent.server.keyspace.gate().enter_for_long((lent.lane, looking), &wish)
 }
 
-/// Has `work` done on keys that are locked, and bound to their locks, meanwhile.
+/// Locks the keys, binds them to their locks and runs `work`.
 ///
 /// # Errors
-/// If somebody works for long on some of it, unless this thread may wait for that.
+/// Returns the conflicting reservation if a needed slot is reserved and this thread cannot wait for
+/// it.
 #[inline]
 pub(super) fn enter<'a, 'b, R>(
     lent: Lent<'a>,
@@ -114,15 +115,15 @@ pub(super) fn enter<'a, 'b, R>(
     locks: Locks<'_, 'b>,
     work: impl FnOnce(&mut Ctx<'a>, &[Key<'b>]) -> R,
 ) -> Result<R, Claim> {
-    // Let go of last.
+    // Declared first, so that it is released last.
     let _pass = pass_gate(&lent, caller.client.db, &locks)?;
     let Lent { lane, server, table, settings, view, clock, rng, conditions, stay } = lent;
     let Caller { client, out, tickets, execution, effects } = caller;
     let Locks { keys, exclusive } = locks;
     let is_trusted = client.is_trusted();
-    // Roles change while nobody is inside: what is refused for it is known only now.
+    // Roles change under the exclusive lock, so conditions must be read after taking the lock.
     let conditions = server.conditions.load() | conditions;
-    // So is the cluster: see `routing` for why the view must not be older than the pass.
+    // The same holds for the cluster view. See `routing` for why it must not predate the lock.
     let view = view.filter(|_| !is_trusted).map(|view| view.load() as &Arc<ClusterView>);
     let began = clock.read();
     let unix_micros = clock.unix_micros(began);
@@ -164,7 +165,7 @@ pub(super) fn enter<'a, 'b, R>(
     Ok(result)
 }
 
-/// Who wants to hear of what a connection changes.
+/// The observers to notify of this connection's changes.
 #[inline]
 fn followers(
     server: &Server,
@@ -174,7 +175,7 @@ fn followers(
 ) -> Followers {
     let mut followers = Followers::of(server, settings);
     if is_trusted {
-        // It is in the log, or in the file, as it came.
+        // These commands are already in the replication log or the AOF, verbatim.
         followers.remove(Followers::LOGGED);
     } else if !settings.replica_read_only {
         followers.set(Followers::OWN_EXPIRY, conditions.contains(Condition::REPLICA));
@@ -182,7 +183,7 @@ fn followers(
     followers
 }
 
-/// What becomes of expired keys, if it is usually this: where nothing may change they stay.
+/// How to treat expired keys, given the `usual` mode. During a pause they are hidden, not deleted.
 #[inline]
 fn expiry(usual: Expiry, shows_all: bool, conditions: Condition) -> Expiry {
     match usual {
@@ -192,17 +193,18 @@ fn expiry(usual: Expiry, shows_all: bool, conditions: Condition) -> Expiry {
     }
 }
 
-/// Lets go of the locks, counts what happened, leaves garbage to the janitor and sends those who
-/// waited and were served their replies. What else was brought about is the caller's.
+/// Appends to the replication log, sends the replies of served clients and releases the slot locks.
+/// Then passes garbage to the background thread and updates the counters. The caller handles all
+/// other side effects.
 #[inline]
 fn close(cx: &mut Ctx<'_>) {
-    // Whoever looks for those who wait may find keys expired when no command follows to tell it.
+    // Serving blocked clients can expire keys, and no later command would report that.
     if !cx.db.incidents.is_empty() {
         cx.settle_incidents();
         cx.end_unit();
     }
     let Ctx { db, effects, server, stats, client, .. } = cx;
-    // Before the locks are let go, so that the order of the log is that of the changes.
+    // Append before unlocking, so that the log has the changes in the order in which they happened.
     if !effects.journal.is_empty() {
         effects.logged_to = Some(server.log.append(&effects.journal));
     }

@@ -1,5 +1,5 @@
-//! The engine in-process: workers and sessions, no sockets. For tests of commands and of the
-//! engine.
+//! An in-process test harness with workers and sessions but no sockets, for tests of commands and
+//! of the engine.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use crate::state::{
     Asks, Client, ClientFlags, ClientShared, Control, Identity, Lane, Mail, Server, Stats,
 };
 
-/// Workers there may be.
+/// The maximum number of workers.
 const THREADS: usize = 4;
 
-/// A server without sockets, and one connection to it with a worker of its own.
+/// A server without sockets, and one connection to it with its own worker.
 ///
-/// Its clock stands at the time at which it was made and goes on by [`Local::pass`] alone.
+/// Its clock is frozen at the time of creation. Only [`Local::pass`] advances it.
 pub struct Local {
     pub server: Arc<Server>,
-    /// What the connection asked of the control plane.
+    /// The queue of requests to the control plane.
     pub asks: Arc<Asks>,
     pub(super) worker: Worker,
     pub(super) session: Session,
@@ -43,7 +43,7 @@ impl Local {
         Local::with_table(settings, Table::get())
     }
 
-    /// One that can be asked what is in this table.
+    /// A standalone server with this command table.
     #[must_use]
     pub fn with_table(settings: Settings, table: &'static Table) -> Local {
         let mut rng = Rng::from_seed(1);
@@ -74,9 +74,9 @@ impl Local {
         Local::connect(server, table, asks, 0, unix_time())
     }
 
-    /// Another connection to the same server, with worker number `index`: each worker is used by
-    /// one thread. What it asks of the control plane goes to the first one's `asks`. Its clock
-    /// stands where the first one's does, and goes on by itself.
+    /// Opens another connection to the same server on worker `index`. Each worker must be used by
+    /// one thread only. The connection shares the first one's control request queue. Its clock
+    /// starts at the first one's time and is advanced separately.
     #[must_use]
     pub fn another(&self, index: usize) -> Local {
         let asks = Arc::clone(&self.asks);
@@ -114,7 +114,7 @@ impl Local {
         self.worker.clock = Clock::standing(self.time);
     }
 
-    /// Has this connection's clock go on by itself, from the real time.
+    /// Switches this connection to the real clock.
     pub fn let_time_pass(&mut self) {
         self.worker.clock = Clock::new();
     }
@@ -129,8 +129,8 @@ impl Local {
         reply
     }
 
-    /// Runs a script of lines `command => reply` and compares; words are split at blanks, `''` is
-    /// the empty one, and replies are written as [`show`] does.
+    /// Runs a script of `command => reply` lines and compares the replies. Arguments are split at
+    /// whitespace, and `''` is the empty argument. Replies are formatted by [`show`].
     ///
     /// # Panics
     /// If a reply differs.
@@ -159,7 +159,8 @@ impl Local {
         local.log()
     }
 
-    /// The commands in the replication log, a line each; the times of claims are written `T`.
+    /// The commands in the replication log, one per line. The TIME argument of XCLAIM appears as
+    /// `T`.
     ///
     /// # Panics
     /// If the log is malformed.
@@ -196,7 +197,7 @@ impl Local {
         self.go_on()
     }
 
-    /// Takes the mail that has come, runs what can be run now and returns the replies.
+    /// Delivers pending mailbox messages, runs what can run now and returns the replies.
     pub fn collect(&mut self) -> Vec<Value> {
         let mut mail = VecDeque::new();
         self.session.client.shared.collect(std::task::Waker::noop(), &mut mail);
@@ -212,7 +213,7 @@ impl Local {
         self.server.clients.withdraw(&self.session.client.shared);
     }
 
-    /// Whether replies are kept back.
+    /// Whether replies are being held.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.session.holds_output()
@@ -224,7 +225,7 @@ impl Local {
         self.session.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY)
     }
 
-    /// Sets `requirepass`, and takes back this connection's authentication.
+    /// Sets `requirepass` and deauthenticates this connection.
     pub fn require_password(&mut self, password: &[u8]) {
         let mut settings = Settings::clone(&self.server.settings.load());
         settings.requirepass = Some(password.to_vec());
@@ -235,13 +236,13 @@ impl Local {
         self.session.client.authenticated = false;
     }
 
-    /// What the connection knows of itself.
+    /// The connection's client state.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.session.client
     }
 
-    /// Runs what can be run now; the replies, as they are written whenever the session yields.
+    /// Runs what can run now and returns the replies. Collects them each time the session yields.
     fn go_on(&mut self) -> Vec<Value> {
         let mut replies = Vec::new();
         loop {
@@ -253,7 +254,7 @@ impl Local {
         }
     }
 
-    /// Has it bring slots, as their source does, and gives it one turn for these bytes.
+    /// Marks the connection as the source of a slot migration and runs one turn on these bytes.
     pub fn import(&mut self, bytes: &[u8]) -> Progress {
         self.session.client.set(ClientFlags::IMPORTS, true);
         self.session.parser().feed(bytes);
@@ -305,7 +306,7 @@ pub fn show(value: &Value) -> String {
 }
 
 impl Default for Local {
-    /// Without save points: nobody is there who would save after FLUSHALL.
+    /// Has no save points, because no control plane runs to save after FLUSHALL.
     fn default() -> Local {
         Local::with_settings(Settings { save: Vec::new(), ..Settings::default() })
     }

@@ -1,4 +1,4 @@
-//! What one thread of the data plane has to itself.
+//! Per-thread state of a worker.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use crate::config::Settings;
 use crate::state::conditions::Condition;
 use crate::state::{ClientShared, Server};
 
-/// One worker's view of the process. The shared parts are looked at once per batch.
+/// One worker's state. It reloads the shared settings and cluster view once per batch.
 pub struct Worker {
-    /// Its number: its gate, its counters.
+    /// The worker's number, which selects its shard of the keyspace lock and its counters.
     pub index: usize,
     pub server: Arc<Server>,
-    /// What it can be asked.
+    /// The command table.
     pub table: &'static Table,
     pub clock: Clock,
     pub rng: Rng,
@@ -29,7 +29,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// A worker that can be asked what this process can.
+    /// Creates a worker with this process's command table.
     #[must_use]
     pub fn new(index: usize, server: Arc<Server>, rng: Rng) -> Worker {
         Worker {
@@ -51,7 +51,7 @@ impl Worker {
         self.settings.load()
     }
 
-    /// What the commands of a group need, and who makes room for them.
+    /// Borrows the eviction driver and the state that a batch's commands need.
     #[inline]
     pub(super) fn lend(&mut self) -> (&mut Bailiff, Lent<'_>) {
         let lent = Lent {
@@ -68,20 +68,20 @@ impl Worker {
         (&mut self.bailiff, lent)
     }
 
-    /// Whether the cluster is another than `seen`.
+    /// Whether the current cluster view differs from `seen`.
     #[inline]
     pub(super) fn view_has_changed(&mut self, seen: *const ClusterView) -> bool {
         self.view.as_mut().is_some_and(|view| Arc::as_ptr(view.load()) != seen)
     }
 
-    /// The account of a connection's commands, as of now.
+    /// The statistics recorder for a connection's commands, at the current time.
     pub(super) fn account<'a>(&'a mut self, client: &'a ClientShared) -> Account<'a> {
         let now = self.clock.time().0;
         let (_, Lent { lane, server, settings, .. }) = self.lend();
         Account { server, settings, stats: server.stats.worker(lane), now, client }
     }
 
-    /// Counts what a connection takes by now, and closes some if that is too much for all.
+    /// Updates a connection's memory usage, and evicts clients if `maxmemory-clients` is exceeded.
     pub fn weigh(&mut self, client: &ClientShared) {
         let grown = self.server.clients.weigh(client);
         self.server.keyspace.meter().note(grown);

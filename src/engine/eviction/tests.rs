@@ -11,7 +11,7 @@ fn local(policy: MaxmemoryPolicy) -> Local {
     Local::with_settings(settings)
 }
 
-/// Sets keys of a kilobyte until twice the limit was written; the refusals.
+/// Writes 1 KB values until they total twice the limit. Returns the number of refused writes.
 fn overfill(local: &mut Local, extra: &[&str]) -> usize {
     let value = "v".repeat(1000);
     let mut refused = 0;
@@ -68,15 +68,15 @@ fn without_eviction_writes_are_refused_until_there_is_room() {
     let mut local = local(MaxmemoryPolicy::NoEviction);
     assert!(overfill(&mut local, &[]) > 0);
     assert_eq!(evicted(&local), 0);
-    // One batch: what a deletion frees is there for the next write.
+    // Within one batch, the memory freed by a deletion is available to the next write.
     let replies = local.feed(b"SET a 1\r\nDEL k0 k1 k2\r\nSET a 1\r\n");
     let replies: Vec<String> = replies.iter().map(show).collect();
     assert_eq!(replies, [OOM, ":3", "+OK"]);
 }
 
-/// A reading counts what is about to be thrown away, if it is made at that moment.
+/// A memory sample taken during a flush includes memory that is about to be freed.
 #[test]
-fn nobody_is_refused_because_of_a_reading_that_is_no_longer_true() {
+fn stale_memory_sample_does_not_cause_oom() {
     for policy in [MaxmemoryPolicy::AllkeysRandom, MaxmemoryPolicy::NoEviction] {
         let mut local = local(policy);
         local.server.memory.ask(|| 1000);
@@ -84,7 +84,7 @@ fn nobody_is_refused_because_of_a_reading_that_is_no_longer_true() {
         let Server { memory, keyspace, garbage, log, .. } = &*local.server;
         let now = unix_millis();
         memory.update(now, keyspace, (garbage, log), wrong);
-        // A long time for a reading: it would be another hundred seconds before the next one.
+        // With so slow a sample, the next regular one would be due only after a hundred seconds.
         memory.note_cost(Duration::from_secs(1));
         local.pass(Millis::from_secs(50));
         local.check("SET k v => +OK");
@@ -92,7 +92,7 @@ fn nobody_is_refused_because_of_a_reading_that_is_no_longer_true() {
 }
 
 #[test]
-fn what_object_says_of_a_key_follows_the_policy() {
+fn object_freq_and_idletime_depend_on_the_policy() {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, AllkeysS3fifo};
     for policy in [AllkeysLru, AllkeysLfu, AllkeysS3fifo] {
         let mut local = local(policy);
@@ -135,7 +135,7 @@ fn a_pipeline_of_large_values_stays_within_the_limit() {
 }
 
 #[test]
-fn the_janitor_goes_on_when_the_limit_was_lowered() {
+fn background_thread_evicts_after_the_limit_is_lowered() {
     let mut local = local(MaxmemoryPolicy::AllkeysRandom);
     overfill(&mut local, &[]);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
@@ -151,7 +151,8 @@ fn the_janitor_goes_on_when_the_limit_was_lowered() {
     assert!(used <= LIMIT / 8 && used > LIMIT / 10, "{used}");
 }
 
-/// What goes meanwhile is in no log: replicas, and the file that is being read, would keep it.
+/// Deletions during loading are not propagated, so replicas and the loaded file would keep the
+/// keys.
 #[test]
 fn nothing_is_evicted_while_the_dataset_is_loaded() {
     let mut local = local(MaxmemoryPolicy::AllkeysRandom);

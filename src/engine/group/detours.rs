@@ -1,5 +1,5 @@
-//! What becomes of a request that cannot run as it is: it waits for slots that somebody works on
-//! for long, is told that they are busy, or goes to a thread for long scripts.
+//! Handling of requests that cannot run now. Such a request waits for reserved slots, gets a BUSY
+//! error, or moves to a long-script thread.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::keyspace::{Claim, Work};
 use crate::spec::{CmdError, Flags};
 use crate::state::{ClientFlags, LongCall, Mail, Server};
 
-/// What others are told whose keys a script has for long.
+/// The error for clients whose keys a long script has reserved.
 const BUSY_SCRIPT: CmdError = CmdError::text(
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
 );
@@ -20,8 +20,8 @@ const BUSY_FUNCTION: CmdError = CmdError::text(
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.",
 );
 
-/// The next request wants what is claimed: what it is told, or `None` if the connection waits, or
-/// may try again.
+/// Handles a next request that needs reserved slots. Returns the BUSY error to reply with, or
+/// `None` if the connection now waits or may retry.
 #[cold]
 pub(super) fn wait(session: &mut Session, worker: &mut Worker, claim: &Claim) -> Option<CmdError> {
     let threshold = worker.settings().busy_reply_threshold;
@@ -49,7 +49,7 @@ fn wait_for_end(session: &mut Session, server: &Server, claim: &Claim, until: Op
     }
 }
 
-/// Gives the next request to a thread for long scripts. The connection waits for the answer.
+/// Offloads the next request to a long-script thread. The connection waits for the reply.
 #[cold]
 pub(super) fn leave(session: &mut Session, server: &Server, work: Work) {
     let request = session.requests.first().into();

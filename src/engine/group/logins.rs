@@ -1,4 +1,4 @@
-//! What may be sent before a login: little, by who reads the replies.
+//! Limits for unauthenticated clients: requests must be small, and replies must be read.
 
 use std::sync::atomic::Ordering;
 
@@ -8,8 +8,9 @@ use crate::engine::worker::Worker;
 use crate::resp::{ProtocolError, RawRequest};
 use crate::state::{ClientFlags, Mail};
 
-/// Whether the next request of a connection that has not logged in may run. It may have been parsed
-/// when the connection still was, so its size is looked at again. Otherwise the connection ends.
+/// Whether the next request of an unauthenticated connection may run. If not, the connection is
+/// closed. The size is checked again here, because the request may have been parsed while the
+/// connection was still authenticated.
 #[cold]
 pub(super) fn may_go_on(session: &mut Session, worker: &mut Worker) -> bool {
     let Session { client, requests, out, .. } = session;
@@ -18,9 +19,9 @@ pub(super) fn may_go_on(session: &mut Session, worker: &mut Worker) -> bool {
     let shared = &client.shared;
     let unread = shared.output_bytes.load(Ordering::Relaxed);
     if unread > settings.unauthenticated_max_bulk_len {
-        tracing::warn!(client = shared.id, unread, "client closed: reads nothing before a login");
+        tracing::warn!(client = shared.id, unread, "client closed: unread replies before AUTH");
         stats.client_output_buffer_limit_disconnections.fetch_add(1, Ordering::Relaxed);
-        // At once: what is pending would never be taken.
+        // Close at once, because the client would never read the pending output.
         shared.post(Mail::Kill);
     } else if let Err(error) = check(requests.first(), settings) {
         tracing::debug!(client = shared.id, %error, "protocol error");
@@ -33,7 +34,7 @@ pub(super) fn may_go_on(session: &mut Session, worker: &mut Worker) -> bool {
     false
 }
 
-/// Whether a request is as small as it has to be before a login.
+/// Checks a request against the size limits for unauthenticated clients.
 fn check(request: RawRequest<'_>, settings: &Settings) -> Result<(), ProtocolError> {
     if request.len() > settings.unauthenticated_max_multibulk_len as usize {
         return Err(ProtocolError::UnauthenticatedMultibulkLength);

@@ -1,10 +1,14 @@
-//! A group: consecutive requests of one connection that run under one set of locks.
+//! Batch execution. A batch is a run of consecutive requests of one connection that execute under
+//! one set of locks.
 //!
-//! Planning ([`super::plan`]) looks up commands and keys and stops before anything that must run
-//! alone. Entering ([`super::stage`]) takes the locks of all slots in ascending order and
-//! prefetches. The steps run in the client's order ([`steps`]). Settling writes down what ran, and
-//! what the connection waits for now. So the order is the client's, whatever is grouped, and a
-//! group costs one gate, one lock per slot and two clock readings however many requests it has.
+//! 1. Planning ([`super::plan`]) looks up commands and keys. It stops before a request that must
+//!    run alone.
+//! 2. Locking ([`super::stage`]) takes the slot locks in ascending order and prefetches.
+//! 3. The requests run in the client's order ([`steps`]).
+//! 4. The engine records statistics and sets what the connection waits for next.
+//!
+//! Batching never reorders requests. Whatever its size, a batch costs one acquisition of the
+//! keyspace lock, one lock per slot and two clock readings.
 
 mod detours;
 mod logins;
@@ -24,7 +28,7 @@ use crate::spec::CmdError;
 use crate::state::transaction::Execution;
 use crate::state::{Client, ClientFlags, Server};
 
-/// Runs the next group of the session's parsed requests; returns how many it took.
+/// Runs the next batch of the session's parsed requests. Returns the number of requests consumed.
 pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
     if !session.client.is_let_in() && !logins::may_go_on(session, worker) {
         return 0;
@@ -38,7 +42,7 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
                 detours::leave(session, &worker.server, work);
                 return 1;
             }
-            // Perhaps only a later request wants what is claimed.
+            // Retry with the first request only: perhaps only a later one needs the reserved slots.
             Err(Anew::After(_)) if !terms.one_by_one => terms.one_by_one = true,
             Err(Anew::After(claim)) => {
                 let refusal = detours::wait(session, worker, &claim);
@@ -51,14 +55,14 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
     }
 }
 
-/// On what terms a group runs, if it could not before.
+/// Options for retrying a batch that could not run.
 #[derive(Default)]
 struct Terms {
-    /// It has the keyspace to itself.
+    /// Take the keyspace lock exclusively.
     alone: bool,
-    /// It is the first request alone.
+    /// Run only the first request.
     one_by_one: bool,
-    /// What that is told instead.
+    /// Reply to the first request with this error instead of running it.
     refusal: Option<CmdError>,
 }
 
@@ -75,11 +79,12 @@ impl Terms {
     }
 }
 
-/// As [`run`], on these terms. The group is filled in place, and dropped there: moving one copies
-/// ten kilobytes.
+/// Makes one attempt for [`run`] with the given options. The batch is built and dropped in place,
+/// because moving it would copy ten kilobytes.
 ///
 /// # Errors
-/// If the first request cannot run so. Then nothing has come of it.
+/// Returns how to retry if the first request cannot run with these options. The attempt has then
+/// had no effect.
 fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result<usize, Anew> {
     let Session { client, requests, out, tickets, feed, question, .. } = session;
     let execution = take_execution(client, requests, worker.table);
@@ -141,7 +146,8 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
     }
 }
 
-/// Notes what has run, and serves those who waited for it; how many requests that were.
+/// Finishes a batch and serves the blocked clients whose keys it made ready. Returns the number of
+/// requests consumed.
 #[inline]
 fn conclude(
     session: &mut Session,
@@ -151,7 +157,7 @@ fn conclude(
     effects: &mut Effects,
 ) -> usize {
     let (taken, view) = (ran.taken, ran.view);
-    // Messages and late answers are checked when they are sent.
+    // Pushes and deferred replies are checked against the limit when they are sent.
     session.out.set_limit(usize::MAX);
     if session.out.is_over_limit() {
         reply_limit::record_excess(&worker.server, &session.client.shared);
@@ -167,8 +173,8 @@ fn conclude(
     taken
 }
 
-/// Notes what has run, and what the connection waits for now; the keys that somebody waits for and
-/// who could not be served under the group's locks.
+/// Advances the session past the executed requests and sets what it waits for next. Returns the
+/// ready keys whose blocked clients could not be served under the batch's locks.
 #[inline]
 fn settle(
     session: &mut Session,
@@ -201,7 +207,7 @@ fn settle(
     std::mem::take(&mut effects.ready)
 }
 
-/// Closes a connection that is no client's.
+/// Closes a connection that sent an HTTP request, which suggests a cross-protocol attack.
 #[cold]
 fn close_hostile(client: &mut Client) {
     let id = client.shared.id;
@@ -209,7 +215,7 @@ fn close_hostile(client: &mut Client) {
     client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
 }
 
-/// Has the connection wait until its next command may run, and puts back what EXEC was to run.
+/// Postpones the connection's next command until the pause ends, and restores its transaction.
 #[cold]
 fn hold_back(
     session: &mut Session,
@@ -225,7 +231,7 @@ fn hold_back(
     session.wait_for(Wait::Pause);
 }
 
-/// What EXEC was to run is still to be run.
+/// Returns a transaction to the connection after EXEC could not run it.
 #[cold]
 fn put_back(client: &mut Client, execution: Option<Execution>) {
     if let Some(Execution { transaction, watching }) = execution {

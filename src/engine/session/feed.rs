@@ -1,10 +1,11 @@
-//! The stream of this node's primary, as its replica runs it.
+//! Execution of the replication stream on a replica.
 //!
-//! A session whose client is the primary runs the commands of the stream like any client's, but
-//! refuses nothing, answers nothing and sees expired keys as the primary does. What has run is
-//! appended to the own log byte for byte, so the log's end is how far this node is, and its own
-//! replicas and append-only file read what the primary wrote. A transaction counts when it is
-//! complete: a link that breaks inside one asks for it again from its start.
+//! The session of the primary link runs the stream's commands like any client's. However, it
+//! refuses none, sends no replies, and sees expired keys as the primary does. Executed commands are
+//! appended to this node's replication log byte for byte. The log's end is therefore this node's
+//! offset, and its own replicas and AOF get exactly what the primary wrote. A transaction is
+//! appended only when it is complete. If the link breaks inside one, the replica requests it again
+//! from its start.
 
 use bytes::BytesMut;
 
@@ -12,10 +13,10 @@ use super::Session;
 use crate::resp::{Limits, RawRequest};
 use crate::state::{Client, ClientFlags, Server};
 
-/// Requests of a replica parsed at a time.
+/// The maximum number of requests from a replica that are parsed at a time.
 const TAKEN_MAX: usize = 64;
 
-/// The bytes of the stream that are not in the log yet.
+/// Received bytes of the replication stream that are not in the replication log yet.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Feed {
     raw: BytesMut,
@@ -24,8 +25,8 @@ pub(in crate::engine) struct Feed {
 }
 
 impl Feed {
-    /// Commands of so many bytes have run. Call it under the locks of what they changed: whoever
-    /// changes it after them comes after them, too, in the append-only file.
+    /// Records that `bytes` more bytes of commands have run. Call it while their keys are locked,
+    /// so that later changes to those keys also come later in the AOF.
     pub(in crate::engine) fn advance(&mut self, bytes: u64, server: &Server, client: &Client) {
         self.run += bytes as usize;
         if !client.flags.contains(ClientFlags::MULTI) {
@@ -60,10 +61,10 @@ impl Session {
     }
 }
 
-/// A connection that has asked for the stream itself.
+/// The session of a replica's connection, after PSYNC or SYNC.
 impl Session {
-    /// Hands every complete request that was received to `each` instead of running it; false when
-    /// the stream cannot be read on.
+    /// Passes each complete request to `each` instead of running it. Returns false on a protocol
+    /// error.
     pub fn take_requests(&mut self, mut each: impl FnMut(RawRequest<'_>)) -> bool {
         loop {
             self.requests.left().for_each(&mut each);

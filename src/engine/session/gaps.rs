@@ -1,5 +1,5 @@
-//! Replies with holes: what a transaction asked of the control plane is answered later, and the
-//! rest of its reply waits behind.
+//! Deferred replies inside a transaction's reply. The control plane replies later, and the output
+//! that follows such a reply is held until then.
 
 use std::collections::VecDeque;
 
@@ -7,21 +7,21 @@ use crate::commands::Gap;
 use crate::resp::{Encoder, Value};
 use crate::spec::CmdResult;
 
-/// The answers that are missing, in the order of the output.
+/// The outstanding deferred replies, in output order.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Gaps(VecDeque<Missing>);
 
-/// An answer that is missing, or that has come before its turn.
+/// A deferred reply that is outstanding, or that arrived ahead of an earlier one.
 #[derive(Debug)]
 struct Missing {
     ticket: u64,
     early: Option<CmdResult<Value>>,
-    /// What follows it in the output.
+    /// The output that follows this reply.
     rest: Encoder,
 }
 
 impl Gaps {
-    /// Cuts the output at the places where answers are missing.
+    /// Splits the output at the positions of the deferred replies.
     pub(in crate::engine) fn open(&mut self, missing: &[Gap], out: &mut Encoder) {
         for gap in missing.iter().rev() {
             let rest = out.split_off(gap.place);
@@ -34,7 +34,7 @@ impl Gaps {
         !self.0.is_empty()
     }
 
-    /// Where what follows the reply goes: behind the last answer that is missing.
+    /// The encoder for new output: the one after the last deferred reply.
     pub(in crate::engine) fn end<'a>(&'a mut self, out: &'a mut Encoder) -> &'a mut Encoder {
         match self.0.back_mut() {
             Some(missing) => &mut missing.rest,
@@ -42,20 +42,20 @@ impl Gaps {
         }
     }
 
-    /// The ticket of the answer that is missing first.
+    /// The ticket of the first outstanding reply.
     pub(in crate::engine) fn first(&self) -> Option<u64> {
         self.0.front().map(|missing| missing.ticket)
     }
 
-    /// Keeps an answer whose turn has not come: different threads give them. False if nobody waits
-    /// for it.
+    /// Stores a reply that arrived out of order, which happens because different threads produce
+    /// them. Returns false if no deferred reply has this ticket.
     pub(in crate::engine) fn keep(&mut self, ticket: u64, answer: CmdResult<Value>) -> bool {
         let missing = self.0.iter_mut().find(|missing| missing.ticket == ticket);
         missing.map(|missing| missing.early = Some(answer)).is_some()
     }
 
-    /// The first missing answer was written: writes what follows it, up to the next that is
-    /// missing. That one's ticket, and the answer if it is here already.
+    /// After the first deferred reply has been written, writes the output up to the next one.
+    /// Returns that one's ticket, and its reply if it has already arrived.
     pub(in crate::engine) fn close(
         &mut self,
         out: &mut Encoder,

@@ -1,4 +1,5 @@
-//! Messages for a connection, which others post and its own thread delivers between requests.
+//! Delivery of mailbox messages. Other threads post them, and the connection's own thread handles
+//! them between requests.
 
 use super::Session;
 use crate::commands::pubsub::write_change;
@@ -18,7 +19,7 @@ impl Session {
             }
             Mail::Answer { ticket, answer } => {
                 if !self.gaps.keep(ticket, answer) {
-                    tracing::debug!(ticket, "answer came after the connection stopped waiting");
+                    tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
                 }
             }
             Mail::Served { ticket, reply, logged_to }
@@ -41,7 +42,7 @@ impl Session {
             Mail::Durable { ticket }
             | Mail::Served { ticket, .. }
             | Mail::Unblock { ticket, .. } => {
-                tracing::debug!(ticket, "answer came after the connection stopped waiting");
+                tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
             }
             Mail::Push(value) => self.gaps.end(&mut self.out).value(&value),
             Mail::Free => self.nudge(Nudge::Free),
@@ -50,7 +51,7 @@ impl Session {
                     self.stop_waiting();
                 }
             }
-            // Looked at when the session runs.
+            // `Session::run` checks the user's version.
             Mail::UserChanged => {}
             Mail::ShardChannelGone(channel) => self.lose_shard_channel(&channel),
             Mail::Kill => self.killed = true,
@@ -59,7 +60,7 @@ impl Session {
         }
     }
 
-    /// Writes the answer that was waited for, and those behind it that have come before.
+    /// Writes the awaited reply, and any following replies that arrived early.
     fn write_answer(&mut self, mut answer: CmdResult<Value>) {
         loop {
             let mark = self.out.mark();
@@ -80,7 +81,8 @@ impl Session {
         self.nudge = self.nudge.max(Some(nudge));
     }
 
-    /// Somebody may have been missed when the change of the cluster was told.
+    /// Rechecks blocked keys and shard channels after the cluster view changed during a batch. The
+    /// notification of that change may have missed this connection.
     #[cold]
     pub(in crate::engine) fn view_changed(&mut self, server: &Server) {
         if matches!(self.wait, Some(Wait::Keys(_))) {

@@ -1,6 +1,6 @@
-//! One connection's conversation: what it has sent, what it is to be sent, what it waits for.
+//! Sessions: the protocol state of one connection.
 //!
-//! What becomes of its requests is [`super::turn`]'s.
+//! [`super::turn`] runs a session's requests.
 
 mod feed;
 mod gaps;
@@ -22,24 +22,24 @@ use crate::state::{Client, ClientFlags, Server};
 const SOURCE_GONE: &str = "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the \
                            source node for more information.";
 
-/// See the module's head.
+/// The protocol state of one connection: its pending requests, its output and what it waits for.
 pub struct Session {
     pub client: Client,
     pub(super) requests: Requests,
     pub(super) out: Encoder,
     pub(super) tickets: u64,
     pub(super) wait: Option<Wait>,
-    /// Answers that the output written so far still lacks.
+    /// Deferred replies that are still missing from the output.
     pub(super) gaps: Gaps,
-    /// Replies that may have to be kept back.
+    /// Replies that may have to wait until their writes are durable.
     pub(super) owed: Option<Owed>,
-    /// What the control plane was asked, to be written down when it has answered.
+    /// The command that waits for the control plane. Its statistics are recorded when it completes.
     pub(super) question: Option<Box<Question>>,
-    /// What is answered later is not wanted.
+    /// CLIENT REPLY suppresses the deferred reply.
     pub(super) muted: bool,
     pub(super) nudge: Option<Nudge>,
     pub(super) killed: bool,
-    /// Only of the link to this node's primary.
+    /// The pending replication stream. Set only for the link to this node's primary.
     pub(super) feed: Option<Box<Feed>>,
 }
 
@@ -69,20 +69,20 @@ impl Session {
         &mut self.requests.parser
     }
 
-    /// What is to be sent.
+    /// The output that has not been sent yet.
     #[inline]
     pub fn out(&mut self) -> &mut Encoder {
         &mut self.out
     }
 
-    /// Takes what is needed to run requests: a session has buffers only while it needs them.
+    /// Borrows buffers from the worker's pool. A session holds buffers only while it needs them.
     #[inline]
     pub fn borrow_buffers(&mut self, spares: &mut Spares) {
         self.requests.borrow_buffers(spares);
         self.out.borrow(spares);
     }
 
-    /// Gives back what the requests that have run no longer need.
+    /// Returns unused buffers to the worker's pool.
     #[inline]
     pub fn give_buffers_back(&mut self, spares: &mut Spares) {
         self.requests.give_buffers_back(spares);
@@ -95,7 +95,7 @@ impl Session {
         self.wait = Some(wait);
     }
 
-    /// The next request has to wait for writes to be safe.
+    /// Blocks the next request until the writes are durable.
     pub(super) fn wait_for_safety(
         &mut self,
         server: &Server,
@@ -114,21 +114,21 @@ impl Session {
         self.client.set(ClientFlags::BLOCKED.union(ClientFlags::UNBLOCKABLE), false);
     }
 
-    /// Whether output is kept back: until writes are safe, or a reply is whole.
+    /// Whether output is held, either until writes are durable or until a reply is complete.
     #[must_use]
     pub fn holds_output(&self) -> bool {
         let unsafe_yet = matches!(&self.wait, Some(Wait::Safety(wait)) if wait.holds_output());
         unsafe_yet || self.gaps.are_open()
     }
 
-    /// Whether the wait is for what this node does by itself, and will be answered soon: also to
-    /// those who send no more.
+    /// Whether the session waits for work that this node completes by itself. The reply is then
+    /// sent even to a client that has closed its sending side.
     #[must_use]
     pub fn is_owed(&self) -> bool {
         matches!(self.wait, Some(Wait::Answer(_) | Wait::Claim(_))) || self.holds_output()
     }
 
-    /// When the wait ends whatever happens.
+    /// The time at which the current wait times out.
     #[must_use]
     pub fn deadline(&self) -> Option<Millis> {
         self.wait.as_ref().and_then(Wait::deadline)
@@ -142,13 +142,13 @@ impl Session {
         }
     }
 
-    /// Whether the connection was told to close without writing what is pending.
+    /// Whether the connection must close without sending its pending output.
     #[must_use]
     pub fn is_killed(&self) -> bool {
         self.killed
     }
 
-    /// Hands buffer sizes to those who list connections.
+    /// Publishes the buffer sizes for CLIENT LIST.
     pub fn publish_sizes(&self, output_bytes: usize, output_chunks: usize) {
         let (shared, parser) = (&self.client.shared, &self.requests.parser);
         shared.query_bytes.store(parser.buffered() as u64, Ordering::Relaxed);
@@ -157,7 +157,7 @@ impl Session {
         shared.output_chunks.store(output_chunks as u64, Ordering::Relaxed);
     }
 
-    /// Takes the connection out of everything that knows of it. Nothing runs any more.
+    /// Removes the connection from all registries. No more requests run.
     pub fn end(&mut self, server: &Server) {
         if let Some(wait) = self.wait.take() {
             wait.abandon(&self.client, server);

@@ -1,5 +1,5 @@
-//! Every command with arguments that make little sense, alone and in a transaction: a panic would
-//! end the process.
+//! Fuzzing of every command with random arguments, alone and in a transaction. A panic would abort
+//! the server.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ fn filled() -> Local {
     local
 }
 
-/// Runs a request; whether the connection can go on.
+/// Runs a request. Returns whether the connection is still open.
 fn run(local: &mut Local, request: &[String]) -> bool {
     local.feed(&encode_command(request));
     for _ in 0..3 {
@@ -73,7 +73,7 @@ fn run(local: &mut Local, request: &[String]) -> bool {
 }
 
 #[test]
-fn no_arguments_bring_the_process_down() {
+fn random_arguments_never_panic() {
     seeds(1).for_each(run_all);
 }
 
@@ -98,9 +98,9 @@ fn run_all(seed: u64) {
     }
 }
 
-/// What a file or this node's primary says is refused by nobody.
+/// Commands from the AOF or the primary bypass the admission checks.
 #[test]
-fn nothing_that_is_replayed_brings_the_process_down() {
+fn replayed_commands_never_panic() {
     seeds(1).for_each(replay_all);
 }
 

@@ -1,24 +1,24 @@
-//! What is refused while something is the matter with the node, and what goes on.
+//! Tests of the admission checks under each node condition.
 
 use crate::engine::testing::{Local, show};
 use crate::state::conditions::Condition;
 
-const GOES_ON: &str = "goes on";
+const ADMITTED: &str = "admitted";
 
-/// What SET, GET, PING and DBSIZE are told under each condition, by the error's code.
+/// Checks the error codes of SET, GET, PING and DBSIZE under each condition.
 #[test]
-fn each_condition_refuses_what_it_is_about() {
+fn each_condition_refuses_the_affected_commands() {
     for (condition, expected) in [
-        (Condition::empty(), [GOES_ON; 4]),
+        (Condition::empty(), [ADMITTED; 4]),
         (Condition::LOADING, ["LOADING", "LOADING", "LOADING", "LOADING"]),
-        (Condition::ASYNC_LOADING, [GOES_ON; 4]),
-        (Condition::OUT_OF_MEMORY, ["OOM", GOES_ON, GOES_ON, GOES_ON]),
-        (Condition::SAVE_FAILED, ["MISCONF", GOES_ON, "MISCONF", GOES_ON]),
-        (Condition::AOF_FAILS, ["MISCONF", GOES_ON, "MISCONF", GOES_ON]),
-        (Condition::AOF_BEHIND, ["MISCONF", GOES_ON, "MISCONF", GOES_ON]),
-        (Condition::FEW_REPLICAS, ["NOREPLICAS", GOES_ON, GOES_ON, GOES_ON]),
-        (Condition::READ_ONLY, ["READONLY", GOES_ON, GOES_ON, GOES_ON]),
-        (Condition::LEADERLESS, ["LOADING", "LOADING", GOES_ON, "LOADING"]),
+        (Condition::ASYNC_LOADING, [ADMITTED; 4]),
+        (Condition::OUT_OF_MEMORY, ["OOM", ADMITTED, ADMITTED, ADMITTED]),
+        (Condition::SAVE_FAILED, ["MISCONF", ADMITTED, "MISCONF", ADMITTED]),
+        (Condition::AOF_FAILS, ["MISCONF", ADMITTED, "MISCONF", ADMITTED]),
+        (Condition::AOF_BEHIND, ["MISCONF", ADMITTED, "MISCONF", ADMITTED]),
+        (Condition::FEW_REPLICAS, ["NOREPLICAS", ADMITTED, ADMITTED, ADMITTED]),
+        (Condition::READ_ONLY, ["READONLY", ADMITTED, ADMITTED, ADMITTED]),
+        (Condition::LEADERLESS, ["LOADING", "LOADING", ADMITTED, "LOADING"]),
         (Condition::STALE, ["MASTERDOWN", "MASTERDOWN", "MASTERDOWN", "MASTERDOWN"]),
     ] {
         let mut local = Local::default();
@@ -27,7 +27,7 @@ fn each_condition_refuses_what_it_is_about() {
         let told = requests.map(|request| {
             let reply = show(&local.run(request));
             let error = reply.strip_prefix('-').and_then(|error| error.split(' ').next());
-            error.map_or(GOES_ON.to_owned(), str::to_owned)
+            error.map_or(ADMITTED.to_owned(), str::to_owned)
         });
         assert_eq!(told, expected, "{condition:?}");
     }

@@ -1,4 +1,4 @@
-//! Commands that another one runs: what it may ask, what it is told, what is propagated.
+//! Tests of nested commands: admission, replies and propagation.
 
 use crate::commands::{
     Args, Command, Ctx, Family, Gates, Inner, Reply, Table, Within, acl, connection, generic, hash,
@@ -24,7 +24,7 @@ const RUN: Command = Command::new(
     run,
 );
 
-/// As [`RUN`], with the keyspace to itself.
+/// Like [`RUN`], but under the exclusive lock.
 const RUN_ALONE: Command =
     Command::new(CommandSpec { name: "runalone", plan: Plan::Exclusive, ..RUN.spec }, run);
 
@@ -89,7 +89,7 @@ fn replies_are_read_in_the_protocol_of_choice_and_errors_are_values() {
 }
 
 #[test]
-fn what_takes_other_locks_runs_only_with_the_keyspace_to_itself() {
+fn nested_command_on_undeclared_keys_needs_the_exclusive_lock() {
     let mut local = local();
     local.check(
         r#"
@@ -101,7 +101,7 @@ fn what_takes_other_locks_runs_only_with_the_keyspace_to_itself() {
 }
 
 #[test]
-fn what_is_changed_inside_is_one_unit_and_the_command_around_it_none() {
+fn nested_writes_propagate_as_one_block_without_the_outer_command() {
     let mut local = local();
     local.check(
         r#"
@@ -118,7 +118,7 @@ fn what_is_changed_inside_is_one_unit_and_the_command_around_it_none() {
 }
 
 #[test]
-fn the_state_of_the_node_refuses_what_is_called_inside() {
+fn node_conditions_apply_to_nested_commands() {
     let mut local = local();
     local.server.conditions.set(Condition::OUT_OF_MEMORY, true);
     local.check(
@@ -136,7 +136,7 @@ fn the_state_of_the_node_refuses_what_is_called_inside() {
 }
 
 #[test]
-fn rights_are_asked_for_again_inside() {
+fn permissions_apply_to_nested_commands() {
     let mut local = local();
     let new = local.server.acl.new_users(&local.server.settings());
     let rules = ["on", "nopass", "~k", "+run", "+get", "+runalone"];
@@ -151,9 +151,9 @@ fn rights_are_asked_for_again_inside() {
     );
 }
 
-/// The control plane answers later, and a script cannot go on without the answer.
+/// The control plane replies later, and a script cannot continue without the reply.
 #[test]
-fn what_the_control_plane_answers_is_not_for_scripts() {
+fn scripts_cannot_call_control_plane_commands() {
     let mut local = local();
     local.check("RUN k MEMORY PURGE => [-ERR This Redis command is not allowed from script]");
     assert!(local.asks.take().is_none(), "nothing was asked");
@@ -161,7 +161,7 @@ fn what_the_control_plane_answers_is_not_for_scripts() {
 
 /// Each call counts, and so does the command around it.
 #[test]
-fn what_runs_inside_is_accounted_for() {
+fn nested_commands_are_counted_in_commandstats() {
     let mut local = local();
     local.check(r#"RUN k GET k ; GET k => ["_\r\n" "_\r\n"]"#);
     let told = show(&local.run(&["INFO", "commandstats"]));

@@ -1,5 +1,5 @@
-//! What may be sent before a login: that is decided when a request's turn comes, however many came
-//! in one read.
+//! Tests of the limits for unauthenticated clients. They apply when a request runs, however many
+//! requests arrived in one read.
 
 use std::sync::atomic::Ordering;
 
@@ -27,7 +27,7 @@ fn sent(local: &mut Local, lines: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn what_follows_a_login_may_be_large() {
+fn large_requests_are_accepted_after_auth() {
     let many = format!("MSET {}", "a b ".repeat(20).trim_end());
     assert_eq!(sent(&mut local(), &["AUTH pw", "SET k L", &many]), ["+OK", "+OK", "+OK"]);
     let replies = sent(&mut local(), &["PING", "HELLO 3 AUTH default pw", &many, "SET k L"]);
@@ -35,7 +35,7 @@ fn what_follows_a_login_may_be_large() {
 }
 
 #[test]
-fn what_follows_the_end_of_a_login_may_not() {
+fn large_requests_are_refused_after_reset() {
     for (request, refusal) in [
         ("SET k L", "-ERR Protocol error: unauthenticated bulk length"),
         ("MGET a a a a a a a a a a", "-ERR Protocol error: unauthenticated multibulk length"),
@@ -51,7 +51,7 @@ fn what_follows_the_end_of_a_login_may_not() {
 }
 
 #[test]
-fn who_reads_no_replies_before_a_login_is_closed() {
+fn unauthenticated_client_that_reads_no_replies_is_closed() {
     let mut local = local();
     local.client().shared.output_bytes.store(1 << 20, Ordering::Relaxed);
     assert!(sent(&mut local, &["PING"]).is_empty());

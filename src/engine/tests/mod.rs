@@ -1,4 +1,4 @@
-//! Sessions in-process: order, refusals, waiting, dropped replies.
+//! In-process tests of sessions: ordering, rejections, waiting and suppressed replies.
 
 mod fuzz;
 mod gates;
@@ -77,7 +77,7 @@ fn a_pipeline_is_answered_in_order_whatever_is_grouped() {
 }
 
 #[test]
-fn the_source_of_slots_lets_others_in_after_a_few_hundred_elements() {
+fn migration_source_yields_after_a_few_hundred_elements() {
     let mut source = Local::default();
     let request = format!("RPUSH list{}\r\n", " element".repeat(100));
     assert_eq!(source.import(request.repeat(30).as_bytes()), super::Progress::Yielded);
@@ -85,7 +85,7 @@ fn the_source_of_slots_lets_others_in_after_a_few_hundred_elements() {
 }
 
 #[test]
-fn what_was_sent_before_a_protocol_error_still_runs_and_nothing_after_it_does() {
+fn requests_run_up_to_a_protocol_error_and_not_after_it() {
     let mut local = Local::default();
     let replies = local.feed(b"SET a 1\r\n*1\r\n!boo\r\nSET a 2\r\n");
     assert_eq!(replies, [Value::ok(), error("ERR Protocol error: expected '$', got '!'")]);
@@ -93,7 +93,7 @@ fn what_was_sent_before_a_protocol_error_still_runs_and_nothing_after_it_does() 
 }
 
 #[test]
-fn a_request_for_the_control_plane_holds_back_what_follows_it() {
+fn control_request_blocks_the_following_requests() {
     let mut local = Local::default();
     assert_eq!(local.feed(b"SET a 1\r\nCONFIG SET timeout 7\r\nGET a\r\n"), [Value::ok()]);
     let ask = local.asks.take().expect("posted");
@@ -114,7 +114,7 @@ fn a_pause_of_writes_holds_back_writes_until_it_ends() {
     assert_eq!(local.deliver(Mail::Wake), [Value::ok(), Value::bulk(b"1")]);
 }
 
-/// A handover compares offsets, and a snapshot at the end is to be the end of the history.
+/// A manual failover compares offsets, and the shutdown snapshot must match the end of the log.
 #[test]
 fn nothing_expires_or_is_evicted_while_writes_wait() {
     for condition in [Condition::PAUSE_WRITES, Condition::HANDOVER, Condition::SHUTTING_DOWN] {
@@ -167,7 +167,7 @@ fn a_browser_is_not_answered() {
 }
 
 #[test]
-fn without_the_password_nothing_but_greeting_is_served() {
+fn commands_are_refused_until_auth_succeeds() {
     let mut local = Local::default();
     local.require_password(b"secret");
     let replies = local.feed(b"GET a\r\nAUTH wrong\r\nAUTH secret\r\nGET a\r\n");
@@ -183,7 +183,7 @@ fn without_the_password_nothing_but_greeting_is_served() {
 }
 
 #[test]
-fn memory_that_is_used_up_refuses_what_needs_more() {
+fn oom_refuses_only_commands_that_allocate() {
     let mut local = Local::default();
     assert_eq!(local.run(&["SET", "a", "1"]), Value::ok());
     local.server.conditions.set(Condition::OUT_OF_MEMORY, true);
@@ -193,9 +193,9 @@ fn memory_that_is_used_up_refuses_what_needs_more() {
     assert_eq!(local.run(&["DEL", "a"]), Value::Int(1));
 }
 
-/// A walk over all keys may lock any slot, also inside a transaction that holds some.
+/// A scan of all keys may lock any slot, even inside a transaction that already holds some.
 #[test]
-fn a_transaction_may_walk_over_all_keys() {
+fn a_transaction_may_scan_all_keys() {
     Local::default().check(
         "
         SET k v => +OK
@@ -209,8 +209,8 @@ fn a_transaction_may_walk_over_all_keys() {
     );
 }
 
-/// WAIT answers how many replicas have the connection's writes, when there are enough or time is
-/// up.
+/// WAIT returns the number of replicas that have the connection's writes, once there are enough or
+/// the timeout expires.
 #[test]
 fn wait_tells_how_many_replicas_acknowledged() {
     let mut local = Local::default();
@@ -225,8 +225,8 @@ fn wait_tells_how_many_replicas_acknowledged() {
     local.check("WAITAOF 0 0 1 => [:0 :0]");
 }
 
-/// With `min-replicas-to-ack` a write's reply is kept back until a replica has it, and nothing of
-/// the connection runs meanwhile.
+/// With `min-replicas-to-ack`, a write's reply is held until a replica has the write. The
+/// connection runs no other request meanwhile.
 #[test]
 fn a_write_is_answered_when_replicas_have_it() {
     let settings = Settings { min_replicas_to_ack: 1, ..Settings::default() };
@@ -241,7 +241,8 @@ fn a_write_is_answered_when_replicas_have_it() {
     assert!(!local.is_held());
 }
 
-/// What was not acknowledged in time is an error; reads in between are answered.
+/// A write that replicas do not acknowledge in time gets an error. Reads around it get their
+/// replies.
 #[test]
 fn a_write_that_is_not_acknowledged_in_time_is_an_error() {
     let settings = Settings {
@@ -260,9 +261,9 @@ fn a_write_that_is_not_acknowledged_in_time_is_an_error() {
     assert_eq!(shown, ["nil", refused, "\"v\""]);
 }
 
-/// What is known of a copy is told from the moment it is asked for.
+/// INFO reports the progress of a full sync from the moment it is requested.
 #[test]
-fn a_copy_that_has_not_come_yet_is_of_unknown_length() {
+fn pending_full_sync_has_unknown_length() {
     let mut local = Local::default();
     let nowhere = Input::Follow { host: "nowhere".to_owned(), port: 1, end: 0 };
     let mut role = local.server.replication.lock();

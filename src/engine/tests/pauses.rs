@@ -1,4 +1,4 @@
-//! Who waits while commands are held back, and what is refused all the same.
+//! Tests of pauses: which commands wait, and which are still rejected at once.
 
 use crate::base::Millis;
 use crate::config::Settings;
@@ -18,7 +18,7 @@ fn set(local: &Local, condition: Condition, on: bool) {
 }
 
 #[test]
-fn what_would_be_refused_anyway_is_refused_during_a_pause() {
+fn invalid_commands_are_rejected_during_a_pause() {
     let mut local = Local::default();
     set(&local, Condition::PAUSE_WRITES, true);
     local.check(
@@ -31,7 +31,7 @@ fn what_would_be_refused_anyway_is_refused_during_a_pause() {
     set(&local, Condition::READ_ONLY, true);
     local.check("SET k v => -READONLY You can't write against a read only replica.");
     set(&local, Condition::READ_ONLY, false);
-    // Nothing is evicted now: whether there is room will be known later.
+    // Eviction is paused too, so the memory check happens after the pause.
     set(&local, Condition::OUT_OF_MEMORY, true);
     assert!(local.feed(b"SET k v\r\n").is_empty());
     set(&local, Condition::OUT_OF_MEMORY, false);
@@ -39,9 +39,9 @@ fn what_would_be_refused_anyway_is_refused_during_a_pause() {
     assert_eq!(shown(&local.deliver(Mail::Wake)), ["+OK"]);
 }
 
-/// Whichever thread of a process that was stopped runs first: nobody has to tell it.
+/// After a process has been suspended, each worker detects the expired lease by itself.
 #[test]
-fn writes_wait_once_no_other_node_was_heard_for_too_long() {
+fn writes_wait_once_the_lease_has_expired() {
     let mut local = Local::default();
     let minute = Millis::from_secs(60);
     let now = unix_millis();
@@ -57,7 +57,7 @@ fn writes_wait_once_no_other_node_was_heard_for_too_long() {
 }
 
 #[test]
-fn what_replicas_may_hear_of_waits_where_writes_wait() {
+fn commands_that_may_propagate_wait_during_a_write_pause() {
     for waits in [Condition::PAUSE_WRITES, Condition::HANDOVER] {
         for request in ["PUBLISH c m", "SPUBLISH c m", "PFCOUNT k"] {
             let mut local = Local::default();
@@ -92,10 +92,10 @@ fn a_transaction_that_writes_waits_with_all_that_was_queued() {
     assert!(local.server.watches.is_empty());
 }
 
-/// What was decided when a command was queued is asked again: its node may have become a replica,
-/// or lost its primary.
+/// EXEC repeats the admission checks, because the node may have become a replica or lost its
+/// primary since the commands were queued.
 #[test]
-fn exec_asks_again_whether_old_data_may_be_served() {
+fn exec_rechecks_whether_stale_data_may_be_served() {
     for (condition, refusal) in [
         (
             Condition::STALE,
@@ -118,7 +118,7 @@ fn exec_asks_again_whether_old_data_may_be_served() {
 }
 
 #[test]
-fn an_element_that_expired_within_a_transaction_wakes_nobody() {
+fn key_that_expires_within_a_transaction_unblocks_no_client() {
     let settings = Settings { enable_debug_command: EnableFor::Everybody, ..Settings::default() };
     let mut local = Local::with_settings(settings);
     let mut worker = local.another(1);
@@ -139,7 +139,7 @@ fn an_element_that_expired_within_a_transaction_wakes_nobody() {
 }
 
 #[test]
-fn replies_that_are_wanted_again_begin_with_that_of_the_wish() {
+fn client_reply_on_gets_its_own_reply() {
     for unwanted in ["SKIP", "OFF"] {
         let mut local = Local::default();
         let sent = format!("CLIENT REPLY {unwanted}\r\nCLIENT REPLY ON\r\nPING\r\n");

@@ -1,4 +1,4 @@
-//! Scripts in an engine: what they lock, what is propagated, what others see.
+//! Tests of scripts in the engine: locking, propagation and visibility to other clients.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,7 +16,7 @@ fn eval(local: &mut Local, script: &str, keys: &[&str], args: &[&str]) -> String
     show(&local.run(&words))
 }
 
-/// What the log has since it was last looked at, a line per command.
+/// The commands appended to the replication log since `from`, one per line. Advances `from`.
 fn logged(local: &Local, from: &mut u64) -> Vec<String> {
     let bytes = local.server.log.read(*from, usize::MAX).expect("all is kept").concat();
     *from += bytes.len() as u64;
@@ -27,7 +27,7 @@ fn logged(local: &Local, from: &mut u64) -> Vec<String> {
 }
 
 #[test]
-fn what_a_script_changes_is_one_unit() {
+fn script_writes_propagate_as_one_block() {
     let (mut local, mut at) = (Local::default(), 0);
     local.server.log.set_logging(Logging::On);
     eval(&mut local, "redis.call('set', KEYS[1], 1)", &["a"], &[]);
@@ -49,7 +49,7 @@ fn what_a_script_changes_is_one_unit() {
 }
 
 #[test]
-fn what_a_script_keeps_from_replicas_goes_with_its_slot() {
+fn repl_none_writes_propagate_during_a_slot_migration() {
     let (mut local, mut at) = (Local::default(), 0);
     local.server.log.set_logging(Logging::On);
     let script = "redis.set_repl(redis[ARGV[1]]) redis.call('set', KEYS[1], ARGV[1])";
@@ -63,7 +63,7 @@ fn what_a_script_keeps_from_replicas_goes_with_its_slot() {
 }
 
 #[test]
-fn a_script_that_wants_other_keys_starts_anew() {
+fn script_restarts_when_it_accesses_undeclared_keys() {
     let (mut local, mut at) = (Local::default(), 0);
     local.server.log.set_logging(Logging::On);
     local.run(&["RPUSH", "list", "1", "2"]);
@@ -84,13 +84,13 @@ fn a_script_that_wants_other_keys_starts_anew() {
         lines[restored + 1..],
         ["MULTI", "incr count", "del list", "set fresh new", "rpush other 2", "EXEC"]
     );
-    // From now on it has the keyspace to itself from the start.
+    // From now on the script takes the exclusive lock from the start.
     assert_eq!(eval(&mut local, script, &keys, &[]), "[:3 :2 :1]");
     assert_eq!(logged(&local, &mut at).len(), 5);
 }
 
 #[test]
-fn what_holds_for_one_command_holds_for_a_script_that_starts_anew() {
+fn client_reply_skip_applies_to_a_restarted_script() {
     let mut local = Local::default();
     let requests = [
         encode_command(&["CLIENT", "REPLY", "SKIP"]),
@@ -102,7 +102,7 @@ fn what_holds_for_one_command_holds_for_a_script_that_starts_anew() {
 }
 
 #[test]
-fn what_a_script_tells_is_heard_once() {
+fn restarted_script_emits_each_notification_once() {
     let settings = Settings {
         notify_keyspace_events: EventClass::KEYEVENT | EventClass::STRING | EventClass::EXPIRED,
         save: Vec::new(),
@@ -134,7 +134,7 @@ fn what_a_script_tells_is_heard_once() {
     let published = |lines: &[String]| lines.iter().filter(|it| it.starts_with("publish")).count();
     assert_eq!(published(&logged(&local, &mut at)), 2);
 
-    // Beside others, messages come when all is done.
+    // Without the exclusive lock, messages are published when the script has finished.
     let script = script.replace("return", "return 1 +");
     assert_eq!(eval(&mut local, &script, &["k", "old"], &[]), ":2");
     assert_eq!(heard(&mut listener), ["k", "one", "two"]);
@@ -163,7 +163,7 @@ fn scripts_run_inside_transactions() {
 }
 
 #[test]
-fn the_database_is_the_clients_again_when_a_script_has_ended() {
+fn select_in_a_script_does_not_affect_the_client() {
     let mut local = Local::default();
     let script = "redis.call('select', 3) redis.call('set', KEYS[1], 'three')";
     eval(&mut local, script, &["a"], &[]);
@@ -214,7 +214,7 @@ fn scripts_end_when_their_time_is_over() {
     let endless = "while true do pcall(function() while true do end end) end";
     let error = eval(&mut local, endless, &[], &[]);
     assert!(error.starts_with("-ERR Script killed by user with SCRIPT KILL..."), "{error}");
-    // Who has written comes to the end.
+    // A script that has written runs to completion.
     let script = "redis.call('set', KEYS[1], 1) local n = 0 for i = 1, 2e7 do n = i end return n";
     assert_eq!(eval(&mut local, script, &["a"], &[]), ":20000000");
 }
@@ -229,9 +229,10 @@ fn scripts_cannot_take_more_memory_than_they_may() {
     assert_eq!(eval(&mut local, "return 1", &[], &[]), ":1");
 }
 
-/// One that turns out to need other keys begins the next group, and is alone from then on.
+/// A script that turns out to need undeclared keys starts the next batch, and runs alone from then
+/// on.
 #[test]
-fn quick_scripts_share_a_group_until_one_needs_more() {
+fn quick_scripts_share_a_batch_until_one_needs_undeclared_keys() {
     const SCRIPT: &str = "if ARGV[1] == 'roam' then redis.call('incr', KEYS[1])
         return redis.call('incr', 'other') end return redis.call('incr', KEYS[1])";
     let mut local = Local::default();

@@ -1,11 +1,11 @@
-//! A process whose table is its own: it can be asked little, and keeps no keys.
+//! Test of a process with a reduced command table and no keys, such as a sentinel.
 
 use crate::commands::{Table, acl, connection, pubsub};
 use crate::config::Settings;
 use crate::engine::testing::{Local, show};
 
 #[test]
-fn a_process_without_keys_speaks_to_its_clients_all_the_same() {
+fn process_without_a_keyspace_serves_clients() {
     let families = [connection::COMMANDS, acl::COMMANDS, pubsub::COMMANDS];
     let table: &'static Table = Box::leak(Box::new(Table::of(&families)));
     let mut local = Local::with_table(Settings::default(), table);
@@ -20,7 +20,7 @@ fn a_process_without_keys_speaks_to_its_clients_all_the_same() {
     );
     let unknown = "-ERR unknown command 'GET', with args beginning with: 'k' ";
     assert_eq!(show(&local.run(&["GET", "k"])), unknown);
-    // What users may do is told by the numbers that commands have in this table.
+    // ACL permissions use the command indices of this table.
     let new = local.server.acl.new_users(&local.server.settings());
     let rules = ["on", "nopass", "&*", "+subscribe", "+publish"];
     let users = local.server.acl.users().with_rules(b"u", &rules, new).expect("they make sense");

@@ -1,4 +1,4 @@
-//! What comes while a connection waits, and what is done with its replies then.
+//! Tests of events that arrive while a connection waits, and of their effect on its replies.
 
 use crate::base::Millis;
 use crate::config::Settings;
@@ -12,7 +12,7 @@ fn shown(replies: &[Value]) -> Vec<String> {
     replies.iter().map(show).collect()
 }
 
-/// A server where writes are answered when a replica has them.
+/// A server that acknowledges a write only once a replica has it.
 fn careful() -> Local {
     let local = Local::with_settings(Settings { min_replicas_to_ack: 1, ..Settings::default() });
     local.server.log.set_logging(Logging::On);
@@ -23,7 +23,7 @@ fn acknowledge(local: &Local) {
     local.server.durability.acknowledged(1, local.server.log.end(), 0);
 }
 
-/// Answers what the connection asked of the control plane.
+/// Completes the connection's pending control request.
 fn answer(local: &mut Local) -> Vec<String> {
     let ask = local.asks.take().expect("posted");
     assert!(matches!(ask.request, Request::Config(ConfigRequest::Set { .. })));
@@ -47,7 +47,8 @@ fn skip_and_off_hold_for_replies_that_come_later() {
     assert_eq!(shown(&local.feed(b"CLIENT REPLY ON\r\nPING\r\n")), ["+OK", "+PONG"]);
 }
 
-/// A role and a file are changed by different threads, and a sentinel has both changed at once.
+/// Different threads change the role and rewrite the config file, and a sentinel requests both in
+/// one transaction.
 #[test]
 fn answers_of_a_transaction_may_come_in_any_order() {
     for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [2, 0, 1]] {
@@ -67,7 +68,7 @@ fn answers_of_a_transaction_may_come_in_any_order() {
 }
 
 #[test]
-fn a_transaction_with_missing_answers_may_be_unwanted() {
+fn reply_off_applies_to_deferred_replies_in_a_transaction() {
     let mut local = Local::default();
     let transaction = b"MULTI\r\nCONFIG SET timeout 7\r\nPING\r\nEXEC\r\n";
     assert!(local.feed(&[&b"CLIENT REPLY OFF\r\n"[..], transaction].concat()).is_empty());
@@ -97,7 +98,7 @@ fn no_message_follows_the_end_of_its_subscription() {
     for end in ["UNSUBSCRIBE\r\n", "RESET\r\n"] {
         local.feed(b"SUBSCRIBE c\r\n");
         other.check("PUBLISH c m => :1");
-        // The message waits in the box when the request runs.
+        // The message is in the mailbox when the request runs.
         let replies = shown(&local.feed(format!("{end}ECHO end\r\n").as_bytes()));
         assert_eq!(replies[0], "[\"message\" \"c\" \"m\"]");
         assert_eq!(replies.len(), 3, "{replies:?}");
@@ -106,7 +107,7 @@ fn no_message_follows_the_end_of_its_subscription() {
 }
 
 #[test]
-fn subscribers_hear_of_channels_whatever_replies_they_want() {
+fn subscribers_get_pushes_under_client_reply_off() {
     let mut local = Local::default();
     let mut other = local.another(1);
     let replies = local.feed(b"HELLO 3\r\nCLIENT REPLY OFF\r\nSUBSCRIBE c\r\nPUBLISH c m\r\n");
@@ -118,14 +119,14 @@ fn subscribers_hear_of_channels_whatever_replies_they_want() {
 }
 
 #[test]
-fn who_leaves_is_answered_when_its_writes_are_safe() {
+fn quitting_client_gets_its_reply_when_the_write_is_durable() {
     let mut local = careful();
     local.feed(b"SET k v\r\n");
     acknowledge(&local);
     assert_eq!(shown(&local.collect()), ["+OK"]);
     let id = local.client().shared.id;
     let mut other = local.another(1);
-    // Nobody else can end the wait, nor make it forget that it is over.
+    // Another client can neither end this wait nor mask its completion.
     local.feed(b"SET k w\r\nQUIT\r\n");
     assert!(local.is_held());
     other.check(&format!("CLIENT UNBLOCK {id} => :0"));
@@ -138,7 +139,7 @@ fn who_leaves_is_answered_when_its_writes_are_safe() {
 }
 
 #[test]
-fn a_leaving_writer_is_answered_even_in_one_group() {
+fn writer_that_kills_itself_in_the_same_batch_gets_its_reply() {
     let mut local = careful();
     local.feed(b"MULTI\r\nSET k v\r\nCLIENT KILL ID 1 SKIPME no\r\nEXEC\r\n");
     assert!(local.is_held());
@@ -148,7 +149,7 @@ fn a_leaving_writer_is_answered_even_in_one_group() {
 }
 
 #[test]
-fn unwanted_replies_of_writes_stay_away_when_they_are_not_acknowledged() {
+fn reply_off_suppresses_noack_errors() {
     let settings = Settings {
         min_replicas_to_ack: 1,
         min_replicas_ack_timeout: crate::base::Millis(1),
@@ -164,7 +165,7 @@ fn unwanted_replies_of_writes_stay_away_when_they_are_not_acknowledged() {
 }
 
 #[test]
-fn who_is_served_is_answered_when_that_is_safe() {
+fn unblocked_client_gets_its_reply_when_the_pop_is_durable() {
     let mut local = careful();
     let mut other = local.another(1);
     local.feed(b"BLPOP l 0\r\n");
@@ -176,7 +177,7 @@ fn who_is_served_is_answered_when_that_is_safe() {
 }
 
 #[test]
-fn a_transaction_with_missing_answers_is_answered_when_it_is_safe() {
+fn transaction_with_deferred_replies_waits_for_durability() {
     let mut local = careful();
     local.feed(b"MULTI\r\nSET k v\r\nCONFIG SET timeout 7\r\nEXEC\r\n");
     assert!(answer(&mut local).is_empty() && local.is_held());
@@ -186,7 +187,7 @@ fn a_transaction_with_missing_answers_is_answered_when_it_is_safe() {
 }
 
 #[test]
-fn what_was_queued_is_no_longer_counted_once_it_ran() {
+fn queued_commands_stop_counting_as_client_memory() {
     let mut local = Local::default();
     for end in ["EXEC\r\n", "DISCARD\r\n", "RESET\r\n"] {
         let before = local.client().shared.memory();
@@ -214,7 +215,7 @@ fn monitoring_ends_for_one_and_goes_on_for_the_other() {
 }
 
 #[test]
-fn what_was_not_run_is_not_counted_as_a_call() {
+fn rejected_command_is_not_counted_as_a_call() {
     let mut local = Local::default();
     local.server.conditions.set(crate::state::conditions::Condition::OUT_OF_MEMORY, true);
     local.feed(b"SET k v\r\n");
@@ -226,18 +227,18 @@ fn what_was_not_run_is_not_counted_as_a_call() {
 }
 
 #[test]
-fn who_has_just_been_served_can_no_longer_be_unblocked() {
+fn served_client_can_no_longer_be_unblocked() {
     let mut local = Local::default();
     let mut other = local.another(1);
     let id = local.client().shared.id;
     local.feed(b"BLPOP l 0\r\n");
-    // It has not read its mail yet.
+    // The served client has not read its mailbox yet.
     other.check(&format!("RPUSH l a => :1\nCLIENT UNBLOCK {id} => :0"));
     assert_eq!(shown(&local.collect()), ["[\"l\" \"a\"]"]);
 }
 
 #[test]
-fn who_was_unblocked_is_not_served_any_more() {
+fn unblocked_client_is_no_longer_served() {
     let mut local = Local::default();
     let mut other = local.another(1);
     let id = local.client().shared.id;
@@ -258,7 +259,7 @@ fn who_was_unblocked_is_not_served_any_more() {
 }
 
 #[test]
-fn what_a_transaction_ran_is_in_the_slow_log_each_by_itself() {
+fn slow_log_lists_each_command_of_a_transaction() {
     let settings = Settings { slowlog_log_slower_than: 0, ..Settings::default() };
     let mut local = Local::with_settings(settings);
     local.feed(b"MULTI\r\nSET k v\r\nLPUSH k a\r\nAUTH x secret\r\nEXEC\r\n");
@@ -288,7 +289,7 @@ fn a_command_that_waits_is_slow_when_it_is_served_and_not_before() {
     assert!(info.contains("cmdstat_blpop:calls=1,"), "{info}");
 }
 
-/// `+` is the last entry there is; who finds none waits for the next.
+/// `+` means the last entry. If the stream is empty, the client blocks for the next one.
 #[test]
 fn a_reader_of_the_last_entry_waits_for_one() {
     let mut local = Local::default();
@@ -302,9 +303,9 @@ fn a_reader_of_the_last_entry_waits_for_one() {
     local.check(&format!("XREAD BLOCK 0 STREAMS x + => {latest}"));
 }
 
-/// A client that sends one write after the other gets each reply when that write is safe.
+/// A client that sends consecutive writes gets each reply as soon as that write is durable.
 #[test]
-fn what_was_let_go_is_not_kept_back_for_the_next_write() {
+fn released_reply_is_not_held_for_the_next_write() {
     let mut local = careful();
     assert!(local.feed(b"SET a 1\r\n").is_empty());
     for _ in 0..3 {
@@ -318,7 +319,7 @@ fn what_was_let_go_is_not_kept_back_for_the_next_write() {
     assert!(!local.is_held());
 }
 
-/// Who looks for somebody that waits may find that the key's time is over: it is gone for all.
+/// Serving blocked clients may find a key expired. Its deletion must be propagated.
 #[test]
 fn a_key_that_has_expired_when_a_waiter_looks_at_it_is_gone_in_the_log_too() {
     let mut local = Local::default();
@@ -335,7 +336,7 @@ fn a_key_that_has_expired_when_a_waiter_looks_at_it_is_gone_in_the_log_too() {
     local.check("SELECT 1 => +OK\nDBSIZE => :0");
 }
 
-/// Without a replica nobody has the write: it is not answered as if one had.
+/// A write must not be acknowledged while there is no replica at all.
 #[test]
 fn a_write_waits_for_the_first_replica() {
     let mut local =
@@ -351,7 +352,7 @@ const NOT_ACKNOWLEDGED: &str =
     "-NOACK The write was applied here, but not acknowledged by enough replicas in time";
 
 #[test]
-fn who_waits_for_safety_is_told_that_the_node_has_become_a_replica() {
+fn demotion_ends_durability_waits_with_an_error() {
     let demoted = "-UNBLOCKED force unblock from blocking operation, instance state changed \
         (master -> replica?)";
     for (wait, told) in
@@ -370,7 +371,7 @@ fn who_waits_for_safety_is_told_that_the_node_has_become_a_replica() {
 }
 
 #[test]
-fn what_the_settings_ask_for_no_longer_is_waited_for_no_longer() {
+fn relaxing_the_settings_releases_held_replies() {
     let always = crate::config::table::Fsync::Always;
     let settings = Settings {
         min_replicas_to_ack: 2,
@@ -394,7 +395,7 @@ fn what_the_settings_ask_for_no_longer_is_waited_for_no_longer() {
 }
 
 #[test]
-fn the_file_is_no_longer_waited_for_when_there_is_none() {
+fn waitaof_fails_when_the_aof_is_turned_off() {
     let on = Settings { appendonly: true, ..Settings::default() };
     let mut local = Local::with_settings(on);
     local.server.log_if_wanted();

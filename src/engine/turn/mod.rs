@@ -1,5 +1,5 @@
-//! A session's turn: its requests are parsed and run, group by group, until it has to wait, nothing
-//! is left, or it is the turn of others.
+//! The session's run loop. A turn parses and runs requests, batch by batch, until the session must
+//! wait, has no more input, or yields to other connections.
 
 mod waits;
 
@@ -18,18 +18,18 @@ const PARSED_MAX: usize = 256;
 /// Requests run before other connections of the worker get their turn.
 const TURN_MAX: usize = 1024;
 
-/// Where a session stands when it gives the thread back.
+/// The reason why a session's turn ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// Everything received was run.
     NeedsInput,
-    /// There is more to run, but it is the others' turn.
+    /// More requests are pending, but the session yields to other connections.
     Yielded,
     /// The next request has to wait for a message (see [`Session::deliver`]).
     Waiting,
-    /// Write what is pending, then close.
+    /// The caller must write the pending output, then close the connection.
     Closing,
-    /// Write what is pending; then the connection gets the replication stream.
+    /// The caller must write the pending output, then start sending the replication stream.
     Leaving,
 }
 
@@ -63,13 +63,13 @@ impl Session {
                 return Progress::Waiting;
             }
             if held && !self.holds_output() && self.requests.has_more() {
-                // The next write would keep back what has just been let go.
+                // Yield, or the next write would hold the replies that were just released.
                 return Progress::Yielded;
             }
             if self.requests.is_done() && !self.parse(worker) {
                 return self.settle();
             }
-            // The source of slots always has more, and nobody waits for it.
+            // The source of a slot migration always has more input and is not latency-sensitive.
             let imports = self.client.flags.contains(ClientFlags::IMPORTS);
             if turn >= TURN_MAX || (imports && turn > 0) {
                 return Progress::Yielded;
@@ -78,8 +78,8 @@ impl Session {
         }
     }
 
-    /// Looks what has become of the connection's user. Whose user is gone, or may no longer listen
-    /// to what it listens to, is disconnected, but not before it has the answer it waits for.
+    /// Reloads the connection's user after an ACL change. Disconnects the client if its user was
+    /// deleted or lost access to a subscribed channel, but only after any pending reply.
     #[cold]
     fn look_up_user(&mut self, worker: &Worker, version: u64) {
         if matches!(self.wait, Some(Wait::Answer(_))) {
@@ -93,7 +93,10 @@ impl Session {
             None => return self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true),
         }
         if !self.client.may_listen_on() {
-            tracing::debug!(client = self.client.shared.id, "client closed: channels lost");
+            tracing::debug!(
+                client = self.client.shared.id,
+                "client closed: channel access revoked"
+            );
             self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
         }
     }
@@ -115,7 +118,8 @@ impl Session {
                 ..Limits::default()
             }
         };
-        // What comes before a login decides what may come after it.
+        // Before authentication, parse one request at a time: it may change the limits for the
+        // next.
         let max = if limits.authenticated { PARSED_MAX } else { 1 };
         match self.requests.parse(&limits, max) {
             Ok(()) => !self.requests.is_done(),
@@ -126,7 +130,7 @@ impl Session {
         }
     }
 
-    /// The stream cannot be read on: say why, then close.
+    /// Handles a protocol error: reports it, then closes the connection.
     fn refuse_stream(&mut self, worker: &Worker, error: ProtocolError) {
         let (client, stats) = (self.client.shared.id, &worker.server.stats);
         match error.reply() {
@@ -143,8 +147,8 @@ impl Session {
         self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
     }
 
-    /// Writes down what the control plane was asked, once it has answered, under the settings that
-    /// hold by now.
+    /// Records the statistics of a control plane command once it has completed, using the current
+    /// settings.
     #[cold]
     fn account_for_answer(&mut self, worker: &mut Worker) {
         if !matches!(self.wait, Some(Wait::Answer(_)))

@@ -1,9 +1,9 @@
-//! Waiting for writes to be safe: on disk, or on other nodes.
+//! Waiting for writes to become durable, on disk or on replicas.
 //!
-//! WAIT and WAITAOF wait and then tell how safe they are. With `appendfsync always` and
-//! `min-replicas-to-ack` every write waits: its reply is kept back, and nothing else of the
-//! connection runs meanwhile, until the gate opens or its time is over. Other connections' writes
-//! become safe by the same sync and the same acknowledgements.
+//! WAIT and WAITAOF wait, then report how many nodes have the writes. With `appendfsync always` or
+//! `min-replicas-to-ack`, every write waits. Its reply is held, and the connection runs no other
+//! request, until the write is durable or the wait times out. One fsync or acknowledgement covers
+//! the writes of many connections.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -19,14 +19,14 @@ use crate::state::Server;
 use crate::state::aof::Phase;
 use crate::state::durability::{Durability, Need};
 
-/// What a write whose time is over is answered.
+/// The reply to a write that was not acknowledged in time.
 const NOT_ACKNOWLEDGED: &str =
     "NOACK The write was applied here, but not acknowledged by enough replicas in time";
-/// What a client is told instead of where its keys have gone, if its time is over first.
+/// The reply that replaces a redirect if the key's migration was not acknowledged in time.
 const NOT_KNOWN_TO_HAVE_LEFT: &str =
     "TRYAGAIN The key has been moved, which not enough replicas have acknowledged in time";
 
-/// A connection's wait for writes to be safe.
+/// A connection's wait for its writes to become durable.
 #[derive(Debug)]
 pub(in crate::engine) struct SafetyWait {
     pub ticket: u64,
@@ -38,37 +38,37 @@ pub(in crate::engine) struct SafetyWait {
 /// What happens when the wait is over.
 #[derive(Debug)]
 pub(in crate::engine) enum Outcome {
-    /// WAIT and WAITAOF: tells how safe the writes are.
+    /// WAIT and WAITAOF: report how many nodes have the writes.
     Report(Report),
-    /// The replies that were kept back are sent.
+    /// Send the held replies.
     Release(Replies),
 }
 
 /// How a wait ends.
 pub(in crate::engine) enum End {
-    /// Everything is safe.
+    /// The durability requirement is met.
     Met,
-    /// Nobody waits any longer, safe or not.
+    /// The wait timed out or was cancelled before the requirement was met.
     Late,
     Failed(CmdError),
 }
 
-/// What becomes of a wait when something has changed.
+/// The next state of a wait after an event.
 pub(in crate::engine) enum Next {
-    /// Nothing: it goes on.
+    /// The wait continues unchanged.
     Waits,
-    /// It goes on, for this.
+    /// The wait continues with this new requirement.
     Needs(Need),
     Ends(End),
 }
 
 impl SafetyWait {
-    /// Whether output is kept back meanwhile.
+    /// Whether output is held during the wait.
     pub fn holds_output(&self) -> bool {
         matches!(self.outcome, Outcome::Release(_))
     }
 
-    /// What becomes of the wait after `nudge`, at a time.
+    /// Decides the next state of the wait, given the wake-up reason and the current time.
     pub fn next(
         &self,
         nudge: Option<Nudge>,
@@ -89,8 +89,8 @@ impl SafetyWait {
         }
     }
 
-    /// This node is a replica from now on. No replica of its own will acknowledge what it wrote;
-    /// what waits for the disk alone is written there still.
+    /// Handles this node becoming a replica. No replica will acknowledge its writes any more, but
+    /// writes that wait only for the disk will still be fsynced.
     fn demoted(&self) -> Next {
         match self.outcome {
             Outcome::Report(_) => Next::Ends(End::Failed(DEMOTED)),
@@ -99,7 +99,7 @@ impl SafetyWait {
         }
     }
 
-    /// The settings may be others: what they ask for no longer is waited for no longer.
+    /// Handles a change of settings: drops the requirements that they no longer impose.
     fn look_again(&self, settings: &Settings, gate: &Durability) -> Next {
         let mut need = self.need;
         match self.outcome {
@@ -120,7 +120,7 @@ impl SafetyWait {
         }
     }
 
-    /// Writes what is sent when the wait is over.
+    /// Writes the replies at the end of the wait.
     pub fn finish(self, end: End, gate: &Durability, out: &mut Encoder) {
         match (self.outcome, end) {
             (Outcome::Report(_), End::Failed(error)) => out.error(error.wire()),
@@ -131,21 +131,21 @@ impl SafetyWait {
     }
 }
 
-/// Replies that are not to be sent before the log is safe up to some point.
+/// Replies that are deferred until the replication log is durable up to a position.
 #[derive(Debug)]
 pub(in crate::engine) struct Owed {
     pub reach: Reach,
     pub replies: Replies,
 }
 
-/// Where a reply begins in the output, and what is sent instead if it may not be sent in time.
+/// The start of a reply in the output, and the error that replaces the reply on timeout.
 #[derive(Debug)]
 struct Start {
     at: Mark,
     otherwise: Option<&'static str>,
 }
 
-/// The replies of a group.
+/// The positions of a batch's replies in the output.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Replies {
     starts: SmallVec<[Start; 1]>,
@@ -158,7 +158,7 @@ impl Replies {
         Replies { starts: smallvec![Start { at, otherwise: Some(NOT_ACKNOWLEDGED) }], end: None }
     }
 
-    /// The last one ends where the output does, unless its end is known already.
+    /// Ends the last reply at the end of the output, unless its end is already set.
     pub fn up_to(mut self, out: &Encoder) -> Replies {
         self.end.get_or_insert(out.mark());
         self
@@ -169,21 +169,21 @@ impl Replies {
         self.starts.push(Start { at: out.mark(), otherwise: None });
     }
 
-    /// The command that began last has written.
+    /// Marks the current command as a write.
     pub fn wrote(&mut self) {
         if let Some(start) = self.starts.last_mut() {
             start.otherwise = Some(NOT_ACKNOWLEDGED);
         }
     }
 
-    /// The client of the command that began last is sent after keys that have left.
+    /// Marks the current reply as a redirect for keys that have been migrated.
     pub fn sends_after_keys(&mut self) {
         if let Some(start) = self.starts.last_mut() {
             start.otherwise = Some(NOT_KNOWN_TO_HAVE_LEFT);
         }
     }
 
-    /// Replaces the replies that may not be sent by errors.
+    /// Replaces the replies that depend on durability with their errors.
     fn refuse(self, out: &mut Encoder) {
         let rest = self.end.map(|end| out.split_off(end));
         let mut parts: Vec<(Encoder, Option<&str>)> = Vec::new();
@@ -202,8 +202,8 @@ impl Replies {
     }
 }
 
-/// What every write of this node needs before it is answered; `None` if nothing. `is_logged`:
-/// whether somebody wants what they bring about.
+/// The durability requirement of every write on this node, or `None` if there is none. `is_logged`
+/// is whether writes are propagated at all.
 #[inline]
 pub(in crate::engine) fn need_of_writes(
     is_logged: bool,
@@ -211,7 +211,7 @@ pub(in crate::engine) fn need_of_writes(
     settings: &Settings,
 ) -> Option<Need> {
     let need = Need {
-        // While the first base is being written nothing can be made safe.
+        // No write can be made durable on disk until the first AOF base is complete.
         on_disk: server.aof.phase() == Phase::On && settings.appendfsync == Fsync::Always,
         replicas: settings.min_replicas_to_ack as usize,
         is_kept: settings.min_replicas_to_ack > 0,
@@ -220,7 +220,7 @@ pub(in crate::engine) fn need_of_writes(
     if !is_logged || need == Need::default() {
         return None;
     }
-    // No replica gets what is kept aside.
+    // Replica-local writes never reach other replicas.
     let replicas = if server.log.is_aside() { 0 } else { need.replicas };
     let need = Need { replicas, is_kept: replicas > 0, ..need };
     (need != Need::default()).then_some(need)
@@ -246,9 +246,9 @@ mod tests {
         SafetyWait { ticket: 1, deadline: Some(Millis(50)), need, outcome }
     }
 
-    /// What becomes of waits before their time is over: of WAIT, and of a reply that is kept back.
+    /// Compares the wait of WAIT with that of a held reply, before and at the deadline.
     #[test]
-    fn others_can_end_a_wait_that_reports_but_not_send_what_is_not_safe() {
+    fn client_unblock_ends_wait_but_never_releases_held_replies() {
         let (settings, gate) = (Settings::default(), Durability::new(0));
         let [reports, releases] =
             [Outcome::Report(Report::Replicas), Outcome::Release(Replies::default())].map(wait);
@@ -258,7 +258,7 @@ mod tests {
             (Some(Nudge::Unblock(false)), "late", "waits"),
             (Some(Nudge::Unblock(true)), "failed", "waits"),
             (Some(Nudge::Demoted), "failed", "late"),
-            // The settings ask for nothing any more.
+            // The settings no longer require durability.
             (Some(Nudge::Recheck), "failed", "met"),
         ] {
             let named = |wait: &SafetyWait, now| match wait.next(nudge, now, &settings, &gate) {
