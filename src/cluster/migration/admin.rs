@@ -224,7 +224,8 @@ impl Command {
     pub fn migrate(words: &[&[u8]]) -> Result<Command, AdminError> {
         let (mut blocks, mut rest) = (Vec::new(), words);
         while let Some((first, more)) = rest.split_first() {
-            if !first.eq_ignore_ascii_case(b"slotsrange") {
+            // valkey-cli 9.1 sends this keyword with its terminating zero byte.
+            if !first.strip_suffix(b"\0").unwrap_or(first).eq_ignore_ascii_case(b"slotsrange") {
                 return Err(AdminError::Syntax);
             }
             let (ranges, used) = read_ranges(more)?;

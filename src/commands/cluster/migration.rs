@@ -17,6 +17,7 @@ use crate::commands::{Args, Command, Ctx, Followers, Reply, Report, follow};
 use crate::config::table::Fsync;
 use crate::replication::Reach;
 use crate::replication::journal::encode;
+use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
@@ -333,7 +334,7 @@ fn request(wanted: Wanted) -> Request {
 }
 
 impl Ctx<'_> {
-    /// What a source has sent could not be run: what has come of its slots is worth nothing.
+    /// Fails the import, because a command from its source has failed.
     #[cold]
     pub fn import_failed(&mut self, error: &CmdError) {
         tracing::warn!(client = self.client.shared.id, %error, "slot migration: a command failed");
@@ -341,6 +342,17 @@ impl Ctx<'_> {
             CmdError::OutOfMemory => "Ran out of memory (OOM) during slot import",
             _ => "Failed to process command during slot migration. Check logs for more information",
         };
+        // Replies are off, and the connection closes before the cluster machine can send its
+        // refusal. Send the same error line from here, so that the source learns the cause.
+        let flags = self.client.flags;
+        if flags.contains(ClientFlags::REPLY_OFF) && !flags.contains(ClientFlags::CLOSE_AFTER_REPLY)
+        {
+            let line = match error {
+                CmdError::OutOfMemory => format!("ERR {reason}"),
+                _ => format!("ERR Failed to process command during slot migration: {error}"),
+            };
+            self.effects.pushes.push(Arc::new(Value::Error(line.into())));
+        }
         self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
         self.server.source_is_gone(self.client.shared.id, reason);
     }
