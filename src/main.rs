@@ -58,7 +58,7 @@ enum Command {
         #[command(subcommand)]
         action: redpoll::tools::local::Action,
     },
-    Cluster(redpoll::tools::cluster::Arguments),
+    Cluster(Box<redpoll::tools::cluster::Arguments>),
     /// Print completions for a shell.
     Completions {
         shell: clap_complete::Shell,
@@ -92,7 +92,10 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mode = |is_sentinel| Mode { is_sentinel, may_daemonize: product != "redpoll" };
-    let command = Arguments::parse_from(arguments).command;
+    let Arguments { command } = match arguments.get(1) {
+        Some(tool) if tool == "cluster" => redpoll::tools::cluster::parse(arguments),
+        _ => Arguments::parse_from(arguments),
+    };
     if !matches!(command, Command::Server { .. } | Command::Sentinel { .. } | Command::Cluster(_)) {
         // A tool ends quietly when its reader, such as `head`, has gone. The cluster tool must not
         // be killed in the middle of a change, so it handles EPIPE itself.
@@ -104,7 +107,7 @@ fn main() -> ExitCode {
         Command::CheckAof { arguments } => redpoll::tools::check_aof::run(&arguments),
         Command::CheckRdb { file } => redpoll::tools::check_rdb::run(&file),
         Command::Local { action } => redpoll::tools::local::run(action),
-        Command::Cluster(arguments) => redpoll::tools::cluster::run(arguments),
+        Command::Cluster(arguments) => redpoll::tools::cluster::run(*arguments),
         Command::Completions { shell } => {
             redpoll::tools::manual::completions(Arguments::command(), shell)
         }

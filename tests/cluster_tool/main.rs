@@ -3,10 +3,13 @@
 
 mod application;
 mod backups;
+mod command_line;
 mod copies;
 mod manual;
 mod members;
+mod move_failures;
 mod moves;
+mod rebalance;
 mod repair;
 
 use std::process::{Command, Stdio};

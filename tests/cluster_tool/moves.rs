@@ -1,17 +1,17 @@
 //! Slots move while applications use them, and the tool is killed on the way.
 
 use std::io::Read;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 
-use support::Kind::{Redis, Redpoll};
+use support::Kind::{Redis, Redpoll, Valkey91};
 use support::{Kind, Stop, TestCluster, TestServer, Value, eventually, suspect_after};
 
 use crate::application::Application;
 use crate::{address, command, done, has_redis, run};
 
 /// How many slots a node owns.
-fn slots_of(node: &TestServer) -> usize {
+pub fn slots_of(node: &TestServer) -> usize {
     let lines = node.client().run("CLUSTER NODES").text();
     let own = lines.lines().find(|line| line.contains("myself")).expect("its own line");
     let slots = own.split(' ').skip(8).filter(|slots| !slots.starts_with('['));
@@ -28,7 +28,7 @@ fn fill(cluster: &TestCluster) {
     }
 }
 
-fn nobody_notices_a_reshard(kind: Kind) {
+fn reshard_under_load(kind: Kind) {
     let cluster = TestCluster::of(&[kind; 3]);
     fill(&cluster);
     let (from, to) = (&cluster.nodes[0], &cluster.nodes[2]);
@@ -71,24 +71,24 @@ fn nobody_notices_a_reshard(kind: Kind) {
     assert_eq!(keys, 4 * 500 + 4 * 3);
 }
 
-fn slot(tag: &str) -> u16 {
+pub fn slot(tag: &str) -> u16 {
     redpoll::base::Slot::of(tag.as_bytes()).number()
 }
 
 #[test]
-fn nobody_notices_a_reshard_of_redpoll() {
-    nobody_notices_a_reshard(Redpoll);
+fn clients_see_no_error_during_a_reshard_of_redpoll() {
+    reshard_under_load(Redpoll);
 }
 
 #[test]
-fn nobody_notices_a_reshard_of_redis() {
+fn clients_see_no_error_during_a_reshard_of_redis() {
     if has_redis() {
-        nobody_notices_a_reshard(Redis);
+        reshard_under_load(Redis);
     }
 }
 
 #[test]
-fn a_reshard_goes_on_with_who_takes_a_lost_nodes_place() {
+fn reshard_continues_with_the_promoted_replica() {
     for source_dies in [true, false] {
         let mut cluster = TestCluster::start(3);
         let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
@@ -114,55 +114,7 @@ fn a_reshard_goes_on_with_who_takes_a_lost_nodes_place() {
 }
 
 #[test]
-fn a_rebalance_follows_weights_and_goes_on_with_its_plan() {
-    let cluster = TestCluster::start(3);
-    let nodes = cluster.addresses();
-    let level = done(&["rebalance", &nodes[0]]);
-    assert!(level.contains("nothing to move"), "{level}");
-
-    let folder = tempfile::tempdir().expect("a folder");
-    let plan = folder.path().join("plan.json").to_string_lossy().into_owned();
-    // 16384 parts of which the first node gives up 61.
-    let weight = format!("{}={}", nodes[0], 5400.0 / 5492.0);
-    let mut rebalance = vec!["rebalance", &nodes[1], "--weight", &weight, "--threshold", "0.1"];
-    rebalance.extend(["--plan", &plan]);
-    let dry = done(&[&rebalance[..], &["--dry-run"]].concat());
-    assert!(dry.contains("more than its share"), "{dry}");
-    assert_eq!(slots_of(&cluster.nodes[0]), 5461, "nothing has moved");
-    let text = std::fs::read_to_string(&plan).expect("the plan was kept");
-    assert!(text.contains("\"reason\": \"balance\""), "{text}");
-
-    // Whatever is asked for now, the plan comes first.
-    let kept = done(&["rebalance", &nodes[1], "--plan", &plan, "--yes", "--json"]);
-    assert!(kept.contains("\"moved\":true"), "{kept}");
-    assert_eq!(slots_of(&cluster.nodes[0]), 5400);
-    assert!(!std::path::Path::new(&plan).exists(), "it is carried out");
-}
-
-#[test]
-fn a_rebalance_spreads_bytes_and_load() {
-    for by in ["bytes", "load"] {
-        let cluster = TestCluster::start(3);
-        let first = &cluster.nodes[0];
-        let tags = (0..).map(|n| format!("t{n}")).filter(|tag| slot(tag) < 5000).take(60);
-        let mut all: Vec<Application> =
-            tags.map(|tag| Application::new(tag, first.port())).collect();
-        all.iter_mut().for_each(Application::round);
-        let mut tool = command(&["rebalance", &address(first), "--by", by, "--yes"]);
-        let mut tool = tool.spawn().expect("the program");
-        while tool.try_wait().expect("our own child").is_none() {
-            all.iter_mut().for_each(Application::round);
-        }
-        assert!(tool.wait().expect("our own child").success(), "{by}");
-        eventually("each node has a part of what one had", || {
-            let keys = cluster.nodes.iter().map(|node| node.client().run("DBSIZE").int());
-            keys.clone().all(|keys| keys > 0) && keys.sum::<i64>() == 4 * 60
-        });
-    }
-}
-
-#[test]
-fn whole_slots_on_their_way_are_held_and_called_back() {
+fn atomic_migration_is_paused_resumed_and_cancelled() {
     let cluster = TestCluster::start(3);
     let nodes = cluster.addresses();
     let mut client = cluster.nodes[0].client();
@@ -170,7 +122,7 @@ fn whole_slots_on_their_way_are_held_and_called_back() {
     for key in 0..100 {
         assert!(client.run(&format!("SET {{b}}{key} {value}")).is_ok());
     }
-    // Ten seconds, if nobody stops it.
+    // Ten seconds, unless it is cancelled.
     assert!(client.run("CONFIG SET cluster-migration-max-rate 100kb").is_ok());
     let reshard = ["reshard", &nodes[0], "--to", &nodes[1], "--range", "3300", "--yes"];
     let mut tool = command(&reshard).stderr(Stdio::piped()).spawn().expect("the program");
@@ -192,12 +144,76 @@ fn whole_slots_on_their_way_are_held_and_called_back() {
     assert_eq!(client.run("DBSIZE"), Value::Int(100), "nor does it go key by key");
 }
 
+/// A cluster with one node for each kind and its extra settings.
+pub fn cluster_with(nodes: &[(Kind, &[&str])], login: &[&str]) -> Vec<TestServer> {
+    let start = |(kind, extra): &(Kind, &[&str])| {
+        TestServer::start_kind(*kind, &[&["--cluster-enabled", "yes"], *extra].concat())
+    };
+    let nodes: Vec<TestServer> = nodes.iter().map(start).collect();
+    let addresses: Vec<String> = nodes.iter().map(address).collect();
+    let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
+    done(&[&["create", "--yes"], login, &addresses].concat());
+    nodes
+}
+
 #[test]
-fn a_declined_plan_is_not_kept_for_a_later_call() {
+fn keys_of_all_databases_move_with_their_slot() {
+    if !Valkey91.is_installed() {
+        return;
+    }
+    let (three, two) = (["--cluster-databases", "3"], ["--cluster-databases", "2"]);
+    let nodes = cluster_with(&[(Valkey91, &three), (Valkey91, &three), (Valkey91, &two)], &[]);
+    let owner = nodes.iter().position(|node| node.client().run("SET {b}0 zero").is_ok());
+    let (first, second) = match owner {
+        Some(0) => (&nodes[0], &nodes[1]),
+        _ => panic!("the first node owns slot 3300, not {owner:?}"),
+    };
+    let mut client = first.client();
+    for command in ["SELECT 1", "SET {b}1 one", "SELECT 2", "SET {b}2 two"] {
+        assert!(client.run(command).is_ok());
+    }
+    let values = |node: &TestServer| {
+        let mut client = node.client();
+        [0, 1, 2].map(|database| {
+            assert!(client.run(&format!("SELECT {database}")).is_ok());
+            client.run(&format!("GET {{b}}{database}")).text()
+        })
+    };
+    let entry = address(first);
+    let reshard = |to: &TestServer| {
+        let to = address(to);
+        run(&["reshard", &entry, "--to", &to, "--range", "3300", "--protocol", "classic", "-y"])
+    };
+
+    let refused = reshard(&nodes[2]);
+    assert!(refused.code == 1 && refused.err.contains("database 2"), "{refused:?}");
+    assert!(!first.client().run("CLUSTER NODES").text().contains('['), "no slot is open");
+
+    assert_eq!(reshard(second).code, 0);
+    assert_eq!(values(second), ["zero", "one", "two"]);
+
+    // `fix` finishes a move that another tool has only opened.
+    let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
+    assert!(first.client().run(&format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(second))).is_ok());
+    assert!(second.client().run(&format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(first))).is_ok());
+    done(&["fix", &entry, "--yes"]);
+    assert_eq!(values(first), ["zero", "one", "two"]);
+}
+
+#[test]
+fn atomic_reshard_of_valkey_cli_moves_slots() {
+    if !Valkey91.is_installed() {
+        return;
+    }
     let cluster = TestCluster::start(2);
-    let (nodes, directory) = (cluster.addresses(), tempfile::tempdir().expect("a directory"));
-    let (plan, weight) = (directory.path().join("plan.json"), format!("{}=0", nodes[1]));
-    let declined =
-        run(&["rebalance", &nodes[0], "--weight", &weight, "--plan", &plan.to_string_lossy()]);
-    assert!(declined.code == 4 && !plan.exists(), "{declined:?}");
+    assert!(cluster.nodes[0].client().run("SET {06S} in-slot-0").is_ok());
+    let [from, to] = [0, 1].map(|at| cluster.nodes[at].client().run("CLUSTER MYID").text());
+    let output = Command::new(Valkey91.program("cli"))
+        .args(["--cluster", "reshard", &address(&cluster.nodes[0]), "--cluster-slots", "100"])
+        .args(["--cluster-from", &from, "--cluster-to", &to, "--cluster-yes"])
+        .arg("--cluster-use-atomic-slot-migration")
+        .output()
+        .expect("valkey-cli");
+    assert_eq!(slots_of(&cluster.nodes[1]), 8192 + 100, "{output:?}");
+    assert_eq!(cluster.nodes[1].client().run("GET {06S}").text(), "in-slot-0");
 }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use super::link::Login;
 
-const DEFAULT_PORT: u16 = 6379;
+pub(super) const DEFAULT_PORT: u16 = 6379;
 
 /// The host and port on which a node accepts clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,6 +34,10 @@ impl FromStr for Address {
 
     /// Reads `host:port`; an IPv6 address may be in brackets.
     fn from_str(text: &str) -> Result<Address, String> {
+        if text.contains("://") {
+            // A URL that is valid here has been replaced by its address, so say what is wrong.
+            text.parse::<Url>()?;
+        }
         let wrong = || format!("{:?} is not host:port, such as 127.0.0.1:7001", redacted(text));
         let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -123,7 +127,7 @@ fn percent_decode(text: &str) -> Result<String, &'static str> {
 }
 
 /// A word of the command line for a message, without anything that may be credentials.
-pub(super) fn redacted(word: &str) -> String {
+fn redacted(word: &str) -> String {
     match word.rsplit_once('@') {
         Some((_, server)) => format!("***@{server}"),
         None if word.contains("://") => "***".to_owned(),

@@ -1,89 +1,118 @@
-//! `call`: one command, sent to all nodes.
+//! `call`: sends one command to all nodes.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 
 use serde_json::{Value as Json, json};
 
 use super::address::Address;
 use super::error::ToolError;
+use super::member::Member;
 use super::{Session, show};
 use crate::base::error::with_causes;
 use crate::resp::Value;
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// Ask primaries only.
-    #[arg(long, alias = "cluster-only-masters")]
+    /// Send the command to primaries only.
+    #[arg(long, aliases = ["cluster-only-masters", "cluster-only-primaries"])]
     only_primaries: bool,
-    /// Ask replicas only.
+    /// Send the command to replicas only.
     #[arg(long, alias = "cluster-only-replicas", conflicts_with = "only_primaries")]
     only_replicas: bool,
-    /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then the command.
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-    #[arg(value_name = "NODE COMMAND")]
-    words: Vec<String>,
+    /// Any node as HOST:PORT, unless -h, -p or -u names it; then the command. Options may follow
+    /// it. Every word after `--` belongs to the command.
+    #[arg(required = true, value_name = "NODE COMMAND")]
+    words: Vec<OsString>,
 }
 
-/// Sends the command to each node in turn, and shows what each answers.
+impl Options {
+    fn includes(&self, node: &Member) -> bool {
+        if node.is_primary() { !self.only_replicas } else { !self.only_primaries }
+    }
+}
+
+/// Sends the command to each node in turn, and shows the replies.
 ///
 /// # Errors
-/// If one answers with an error, or not at all; the others are asked all the same.
+/// If a node replies with an error or not at all. The other nodes still get the command.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let (entry, command) = match options.words.split_first() {
         Some((first, rest)) if !session.common.has_entry() => {
-            (Some(first.parse::<Address>().map_err(ToolError::Usage)?), rest)
+            (Some(first.to_string_lossy().parse::<Address>().map_err(ToolError::Usage)?), rest)
         }
         _ => (None, options.words.as_slice()),
     };
-    if command.is_empty() {
-        return Err(ToolError::Usage("which command? call HOST:PORT COMMAND".to_owned()));
+    let command: Vec<&[u8]> = command.iter().map(|word| word.as_encoded_bytes()).collect();
+    if command.first().is_none_or(|name| name.starts_with(b"-")) {
+        let what = "expected a known option or a command after the node: call HOST:PORT COMMAND";
+        return Err(ToolError::Usage(what.to_owned()));
     }
     let picture = session.survey(entry.as_ref())?;
-    let (mut answers, mut failures) = (Vec::new(), 0);
-    for me in picture.nodes.iter().map(|node| &node.me) {
-        if options.only_primaries && !me.is_primary() || options.only_replicas && me.is_primary() {
-            continue;
+    let (mut answers, mut failed) = (Vec::new(), Vec::new());
+    let mut report = |node: &Address, reply: Value| {
+        if reply.error().is_some() {
+            failed.push(node.to_string());
         }
-        let reply = session.link(&me.address).and_then(|mut link| link.call(command));
-        let reply = reply.unwrap_or_else(|error| Value::Error(with_causes(&error).into()));
-        failures += usize::from(reply.error().is_some());
-        session.show.say(format!("{}: {}", show::heading(&me.address.to_string()), text(&reply)));
-        answers.push(json!({ "node": me.address.to_string(), "answer": machine(&reply) }));
+        let mut line = format!("{}: ", show::heading(&node.to_string())).into_bytes();
+        render(&reply, io::stdout().is_terminal(), &mut line);
+        session.show.say_raw(&line);
+        answers.push(json!({ "node": node.to_string(), "answer": to_json(&reply) }));
+    };
+    for me in picture.nodes.iter().map(|node| &node.me).filter(|me| options.includes(me)) {
+        let reply = session.link(&me.address).and_then(|mut link| link.call(&command));
+        report(&me.address, reply.unwrap_or_else(|error| Value::Error(with_causes(&error).into())));
     }
-    for silent in &picture.silent {
-        failures += 1;
-        let (node, why) = (silent.seen.address.to_string(), &silent.why);
-        session.show.say(format!("{}: {why}", show::heading(&node)));
-        answers.push(json!({ "node": node, "answer": { "error": why } }));
+    for silent in picture.silent.iter().filter(|silent| options.includes(&silent.seen)) {
+        report(&silent.seen.address, Value::Error(silent.why.clone().into()));
     }
     session.show.result(&answers)?;
-    match failures {
-        0 => Ok(()),
-        count => {
-            let all = answers.len();
-            Err(ToolError::Failed(format!("{count} of {all} nodes did not do it")))
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let (count, all, failed) = (failed.len(), answers.len(), failed.join(", "));
+    Err(ToolError::Failed(format!("the command failed on {count} of {all} nodes: {failed}")))
+}
+
+/// Appends a reply, with each element on its own line: escaped for a terminal, otherwise raw.
+fn render(reply: &Value, is_terminal: bool, out: &mut Vec<u8>) {
+    match reply.error().or(reply.text()) {
+        // A reply such as that of INFO keeps its lines. Only line breaks are special in it.
+        Some(text) if is_terminal => {
+            let lines = text.trim_ascii_end().split(|byte| *byte == b'\n');
+            let lines = lines.map(|line| show::escaped(line.strip_suffix(b"\r").unwrap_or(line)));
+            out.extend(lines.collect::<Vec<_>>().join("\n").bytes());
         }
+        _ => render_element(reply, is_terminal, out),
     }
 }
 
-/// An answer as people read it: text as it is, elements on lines of their own.
-fn text(value: &Value) -> String {
+fn render_element(value: &Value, is_terminal: bool, out: &mut Vec<u8>) {
     match value {
-        Value::Null | Value::NullArray => "(nil)".to_owned(),
-        Value::Int(number) => number.to_string(),
-        Value::Double(number) => number.to_string(),
-        Value::Bool(truth) => truth.to_string(),
+        Value::Null | Value::NullArray => out.extend(b"(nil)"),
+        Value::Int(number) => out.extend(number.to_string().bytes()),
+        Value::Double(number) => out.extend(number.to_string().bytes()),
+        Value::Bool(truth) => out.extend(truth.to_string().bytes()),
         Value::Map(pairs) => {
-            let lines =
-                pairs.iter().map(|(key, value)| format!("\n{}: {}", text(key), text(value)));
-            lines.collect()
+            for (key, value) in pairs {
+                out.push(b'\n');
+                render_element(key, is_terminal, out);
+                out.extend(b": ");
+                render_element(value, is_terminal, out);
+            }
         }
-        other => match (other.items(), other.error().or(other.text())) {
-            (Some(items), _) => items.iter().map(|item| format!("\n{}", text(item))).collect(),
-            (_, text) => String::from_utf8_lossy(text.unwrap_or_default()).trim_end().to_owned(),
+        other => match (other.items(), other.error().or(other.text()).unwrap_or_default()) {
+            (Some(items), _) => items.iter().for_each(|item| {
+                out.push(b'\n');
+                render_element(item, is_terminal, out);
+            }),
+            (None, text) if is_terminal => out.extend(show::escaped(text).bytes()),
+            (None, text) => out.extend(text.trim_ascii_end()),
         },
     }
 }
 
-fn machine(value: &Value) -> Json {
+fn to_json(value: &Value) -> Json {
     match value {
         Value::Null | Value::NullArray => Json::Null,
         Value::Int(number) => json!(number),
@@ -91,12 +120,16 @@ fn machine(value: &Value) -> Json {
         Value::Bool(truth) => json!(truth),
         Value::Error(text) => json!({ "error": String::from_utf8_lossy(text) }),
         Value::Map(pairs) => {
-            let pairs = pairs.iter().map(|(key, value)| (text(key), machine(value)));
-            Json::Object(pairs.collect())
+            let name = |key: &Value| {
+                let mut name = Vec::new();
+                render_element(key, true, &mut name);
+                String::from_utf8_lossy(&name).into_owned()
+            };
+            Json::Object(pairs.iter().map(|(key, value)| (name(key), to_json(value))).collect())
         }
         other => match other.items() {
-            Some(items) => Json::Array(items.iter().map(machine).collect()),
-            None => json!(String::from_utf8_lossy(other.text().unwrap_or_default())),
+            Some(items) => Json::Array(items.iter().map(to_json).collect()),
+            None => show::json_bytes(other.text().unwrap_or_default()),
         },
     }
 }

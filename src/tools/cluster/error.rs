@@ -1,10 +1,11 @@
-//! What can go wrong, in words that name the node, and the exit code of each.
+//! The tool's errors and exit codes.
 
 use std::io;
 
 use super::address::Address;
+use crate::base::error::with_causes;
 
-/// Why a command of the tool did not do what it was asked for.
+/// Why a command of the tool failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ToolError {
     #[error("{node} cannot be reached")]
@@ -15,7 +16,7 @@ pub(super) enum ToolError {
     },
     #[error("{node} refused {command}: {answer}")]
     Refused { node: Address, command: String, answer: String },
-    #[error("{node} answered {command} with what no Redis node answers")]
+    #[error("{node} sent an unexpected reply to {command}")]
     Strange { node: Address, command: String },
     #[error("{node}: the migration {}", outcome(.state, .why))]
     Migration { node: Address, state: String, why: String },
@@ -39,6 +40,9 @@ pub(super) enum ToolError {
     Declined,
     #[error("stopped: {0}")]
     Interrupted(String),
+    /// A failure after some changes were made; see [`ToolError::after`].
+    #[error("{}; {changes}", with_causes(.error.as_ref()).trim_end_matches('.'))]
+    Partial { error: Box<ToolError>, changes: String },
 }
 
 /// The exit codes, which `redpoll cluster --help` lists.
@@ -46,12 +50,12 @@ pub(super) const EXIT_CODES: &str = "\
 Exit codes:
   0    done, or nothing to do
   1    a node refused something or could not be reached
-  2    the command line makes no sense
-  3    the cluster is not sound: `check` found troubles, or they are in the way
+  2    the command line is invalid
+  3    the cluster is unhealthy: `check` found problems, or they block the command
   4    a question was not answered with yes
   130  stopped by Ctrl-C";
 
-/// What has become of a migration, in a sentence.
+/// The end of a sentence about a migration that did not succeed.
 fn outcome(state: &str, why: &str) -> String {
     let state = if state == CANCELLED { "was cancelled" } else { state };
     if why.is_empty() { state.to_owned() } else { format!("{state}: {why}") }
@@ -60,7 +64,21 @@ fn outcome(state: &str, why: &str) -> String {
 const CANCELLED: &str = "cancelled";
 
 impl ToolError {
-    /// Whether somebody has stopped a migration on purpose.
+    /// Adds what the command had changed before it failed, and how to continue.
+    pub(super) fn after(self, changes: impl Into<String>) -> ToolError {
+        ToolError::Partial { error: Box::new(self), changes: changes.into() }
+    }
+
+    /// Whether a node has reached its `maxmemory`.
+    pub(super) fn is_out_of_memory(&self) -> bool {
+        matches!(
+            self,
+            ToolError::Refused { answer: text, .. } | ToolError::Migration { why: text, .. }
+                if text.contains("OOM")
+        )
+    }
+
+    /// Whether an operator has cancelled a migration.
     pub(super) fn is_cancelled(&self) -> bool {
         matches!(self, ToolError::Migration { state, .. } if state == CANCELLED)
     }
@@ -71,23 +89,25 @@ impl ToolError {
             ToolError::Unsound(_) => 3,
             ToolError::Declined => 4,
             ToolError::Interrupted(_) => 130,
+            ToolError::Partial { error, .. } => error.exit_code(),
             _ => 1,
         }
     }
 
-    /// What helps, where that is not plain.
+    /// Advice for errors whose remedy is not obvious.
     pub(super) fn hint(&self) -> Option<&'static str> {
         match self {
             ToolError::Refused { answer, .. } if answer.starts_with("NOAUTH") => {
-                Some("-a gives the password, or the variable REDISCLI_AUTH")
+                Some("give the password with -a, --askpass or the variable REDISCLI_AUTH")
             }
+            ToolError::Partial { error, .. } => error.hint(),
             _ => None,
         }
     }
 
-    /// Whether the node may have gone, or be someone else by now: asking again may help.
+    /// Whether the error is transient, as during a failover, so that a retry may succeed.
     pub(super) fn may_pass(&self) -> bool {
-        /// What nodes say while roles change, or a replica is slow.
+        /// Replies during a role change, or while a replica is slow.
         const PASSING: [&str; 10] = [
             "LOADING",
             "CLUSTERDOWN",
@@ -103,7 +123,7 @@ impl ToolError {
         match self {
             ToolError::Unreachable { .. } => true,
             ToolError::Refused { answer, .. } => PASSING.iter().any(|known| answer.contains(known)),
-            // One end has a successor, or was started again: it can be begun anew.
+            // One end has failed over or restarted, so the migration can be started again.
             ToolError::Migration { why, .. } => {
                 let why = why.to_lowercase();
                 ["failover", "connection lost", "no longer owned", "restarted", "unable to connect"]

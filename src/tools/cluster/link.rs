@@ -1,4 +1,4 @@
-//! Connections to nodes: one command and its reply, or many at once.
+//! Connections to nodes: single commands, pipelines and replication streams.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -8,17 +8,17 @@ use bytes::BytesMut;
 
 use super::address::Address;
 use super::error::ToolError;
+use super::wait::{Poll, wait_for};
 use crate::resp::Value;
 use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::server::net::Socket;
 
-/// A node that is there takes no longer to accept a connection.
+/// How long a node may take to accept a connection.
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
-/// How long a node that loads its data is asked again.
+/// How long a node that is loading its dataset may report no progress.
 const LOADING_LIMIT: Duration = Duration::from_secs(600);
-const ASK_AGAIN_EVERY: Duration = Duration::from_millis(100);
 
-/// A command: its words.
+/// A command and its arguments.
 pub(super) type Words = Vec<Vec<u8>>;
 
 /// The words of a command that is written as one line.
@@ -26,8 +26,8 @@ pub(super) fn words(line: &str) -> Words {
     line.split_ascii_whitespace().map(|word| word.as_bytes().to_vec()).collect()
 }
 
-/// Who the nodes are told we are.
-#[derive(Clone, Debug, Default)]
+/// The credentials for AUTH.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Login {
     pub user: Option<String>,
     pub password: Option<String>,
@@ -49,23 +49,39 @@ pub(super) struct Link {
     stream: Socket,
     decoder: ReplyDecoder,
     received: BytesMut,
+    /// The database of the last [`Link::select`].
+    database: u32,
+    /// The name of the command whose reply is being read, for error messages.
+    awaited: Option<String>,
 }
 
 impl Link {
     /// Connects and logs in; a reply may take as long as `limit`.
     ///
     /// # Errors
-    /// If nobody is there, or the password is refused.
+    /// If the node cannot be reached, or the password is refused.
     pub(super) fn open(
         address: &Address,
         login: &Login,
         limit: Duration,
     ) -> Result<Link, ToolError> {
         let unreachable = |cause| ToolError::Unreachable { node: address.clone(), cause };
-        let stream = Socket::dial(&address.host, address.port, DIAL_LIMIT).map_err(unreachable)?;
+        let stream = Socket::dial(&address.host, address.port, DIAL_LIMIT);
+        let stream = stream.map_err(|error| match error.kind() {
+            ErrorKind::TimedOut => timed_out("it to accept the connection", DIAL_LIMIT),
+            _ => error,
+        });
+        let stream = stream.map_err(unreachable)?;
         stream.limit_waits(Some(limit)).map_err(unreachable)?;
         let (decoder, received) = (ReplyDecoder::new(), BytesMut::new());
-        let mut link = Link { address: address.clone(), stream, decoder, received };
+        let mut link = Link {
+            address: address.clone(),
+            stream,
+            decoder,
+            received,
+            database: 0,
+            awaited: None,
+        };
         if let Some(auth) = login.command() {
             link.ask(&auth)?;
         }
@@ -75,55 +91,97 @@ impl Link {
     /// How long each read and write may take from now on.
     ///
     /// # Errors
-    /// If the system does not take it.
+    /// If the socket rejects the limit.
     pub(super) fn limit_waits(&self, limit: Duration) -> Result<(), ToolError> {
         self.stream.limit_waits(Some(limit)).map_err(|cause| self.broken(cause))
     }
 
-    /// Sends a command and returns whatever it answers, an error too.
+    /// Sends a command and returns its reply, which may be an error.
     ///
     /// # Errors
     /// If the connection breaks.
     pub(super) fn call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
         self.send(&encode_command(command))?;
-        self.read()
+        self.read_reply_to(command)
     }
 
-    /// Sends commands together; their replies in order, errors among them.
+    fn read_reply_to<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
+        if let Some(reply) = self.decode()? {
+            return Ok(reply);
+        }
+        self.awaited = Some(name(command));
+        let reply = self.read();
+        self.awaited = None;
+        reply
+    }
+
+    /// Selects a database, unless the previous call selected it. A new link is in database 0.
+    ///
+    /// # Errors
+    /// As [`Link::ask`].
+    pub(super) fn select(&mut self, database: u32) -> Result<(), ToolError> {
+        if database != self.database {
+            self.ask(&["SELECT", &database.to_string()])?;
+            self.database = database;
+        }
+        Ok(())
+    }
+
+    /// Pipelines commands and returns their replies, which may be errors.
     ///
     /// # Errors
     /// If the connection breaks.
     pub(super) fn call_all(&mut self, commands: &[Words]) -> Result<Vec<Value>, ToolError> {
-        /// So many replies fit into the buffers between us, so that neither side waits for the
-        /// other to read.
+        /// This many replies fit into the socket buffers, so neither side blocks the other.
         const TOGETHER: usize = 1024;
         let mut replies = Vec::with_capacity(commands.len());
         for part in commands.chunks(TOGETHER) {
             let bytes: Vec<u8> = part.iter().flat_map(|command| encode_command(command)).collect();
             self.send(&bytes)?;
-            for _ in part {
-                replies.push(self.read()?);
+            for command in part {
+                replies.push(self.read_reply_to(command)?);
             }
         }
         Ok(replies)
     }
 
-    /// The reply to a command that must succeed. A node that loads its data is asked again.
+    /// Pipelines commands that must all succeed.
+    ///
+    /// # Errors
+    /// If the connection breaks, or the node refuses a command.
+    pub(super) fn ask_all(&mut self, commands: &[Words]) -> Result<Vec<Value>, ToolError> {
+        let replies = self.call_all(commands)?;
+        let mut pairs = commands.iter().zip(&replies);
+        let refusal =
+            pairs.find_map(|(command, reply)| Some(self.refusal(command, reply.error()?)));
+        refusal.map_or(Ok(replies), Err)
+    }
+
+    /// The reply to a command that must succeed. Waits for a node that is loading its dataset.
     ///
     /// # Errors
     /// If the connection breaks, or the node refuses.
     pub(super) fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ToolError> {
-        let until = Instant::now() + LOADING_LIMIT;
-        loop {
+        let what = format!("{} to load its dataset", self.address);
+        wait_for(&what, LOADING_LIMIT, || {
             let reply = self.call(command)?;
             match reply.error() {
-                None => return Ok(reply),
-                Some(text) if text.starts_with(b"LOADING ") && Instant::now() < until => {
-                    std::thread::sleep(ASK_AGAIN_EVERY);
+                None => Ok(Poll::Done(reply)),
+                Some(text) if text.starts_with(b"LOADING ") => {
+                    let progress = self.loaded_bytes()?;
+                    Ok(Poll::Pending { progress, reason: format!("it has read {progress} bytes") })
                 }
-                Some(text) => return Err(self.refusal(command, text)),
+                Some(text) => Err(self.refusal(command, text)),
             }
-        }
+        })
+    }
+
+    /// How much of its dataset a loading node has read; 0 if it does not report that.
+    fn loaded_bytes(&mut self) -> Result<u64, ToolError> {
+        let reply = self.call(&["INFO", "persistence"])?;
+        let info = String::from_utf8_lossy(reply.text().unwrap_or_default());
+        let field = info.lines().find_map(|line| line.strip_prefix("loading_loaded_bytes:"));
+        Ok(field.and_then(|bytes| bytes.parse().ok()).unwrap_or(0))
     }
 
     /// [`Link::ask`] for a command whose answer is text.
@@ -148,12 +206,15 @@ impl Link {
         number.ok_or_else(|| self.strange(line))
     }
 
-    /// That this node refused a command.
+    /// The error for a command that this node refused.
     pub(super) fn refusal<A: AsRef<[u8]>>(&self, command: &[A], answer: &[u8]) -> ToolError {
+        // A node that does not know AUTH or MIGRATE repeats the arguments, with the password.
+        let answer = String::from_utf8_lossy(answer);
+        let answer = answer.split(", with args beginning with").next().unwrap_or_default();
         ToolError::Refused {
             node: self.address.clone(),
             command: name(command),
-            answer: String::from_utf8_lossy(answer).into_owned(),
+            answer: answer.to_owned(),
         }
     }
 
@@ -162,12 +223,16 @@ impl Link {
         ToolError::Strange { node: self.address.clone(), command }
     }
 
-    /// Sends bytes that are commands already.
+    /// Sends encoded commands.
     ///
     /// # Errors
     /// If the connection breaks.
     pub(super) fn send(&mut self, bytes: &[u8]) -> Result<(), ToolError> {
-        self.stream.write_all(bytes).map_err(|cause| self.broken(cause))
+        let started = Instant::now();
+        self.stream.write_all(bytes).map_err(|cause| match cause.kind() {
+            ErrorKind::WouldBlock => self.broken(timed_out("it to read", started.elapsed())),
+            _ => self.broken(cause),
+        })
     }
 
     /// The next reply.
@@ -176,15 +241,19 @@ impl Link {
     /// If the connection breaks, or none comes within its limit.
     pub(super) fn read(&mut self) -> Result<Value, ToolError> {
         loop {
-            let decoded = self.decoder.decode(&mut self.received).map_err(io::Error::other);
-            if let Some(reply) = decoded.map_err(|cause| self.broken(cause))? {
+            if let Some(reply) = self.decode()? {
                 return Ok(reply);
             }
             self.receive()?;
         }
     }
 
-    /// What has come that is no reply: a stream that the node was asked for. Waits for something.
+    fn decode(&mut self) -> Result<Option<Value>, ToolError> {
+        let decoded = self.decoder.decode(&mut self.received);
+        decoded.map_err(|error| self.broken(io::Error::other(error)))
+    }
+
+    /// The next bytes of a raw stream, such as a snapshot. Waits for at least one.
     ///
     /// # Errors
     /// As [`Link::read`].
@@ -200,7 +269,7 @@ impl Link {
         self.received = rest;
     }
 
-    /// The next line of a stream. Empty ones say that the node is still at work, and are skipped.
+    /// The next line of a stream. Empty lines are keepalives, and are skipped.
     ///
     /// # Errors
     /// As [`Link::read`].
@@ -218,15 +287,19 @@ impl Link {
 
     fn receive(&mut self) -> Result<(), ToolError> {
         let mut chunk = [0; 16 * 1024];
+        let started = Instant::now();
         let count = loop {
             match self.stream.read(&mut chunk) {
-                // Ctrl-C is looked at elsewhere.
+                // `Interrupt` handles Ctrl-C.
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                // What the system calls a read that took too long says nothing to people.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    break Err(ErrorKind::TimedOut.into());
+                    break Err(timed_out(&self.awaited(), started.elapsed()));
                 }
-                Ok(0) => break Err(ErrorKind::UnexpectedEof.into()),
+                Ok(0) => {
+                    let what =
+                        format!("it closed the connection before sending {}", self.awaited());
+                    break Err(io::Error::new(ErrorKind::UnexpectedEof, what));
+                }
                 read => break read,
             }
         };
@@ -235,12 +308,21 @@ impl Link {
         Ok(())
     }
 
+    fn awaited(&self) -> String {
+        self.awaited.as_ref().map_or("more data".to_owned(), |name| format!("the reply to {name}"))
+    }
+
     fn broken(&self, cause: io::Error) -> ToolError {
         ToolError::Unreachable { node: self.address.clone(), cause }
     }
 }
 
-/// A command as it is named in messages: without values, among which passwords may be.
+fn timed_out(what: &str, after: Duration) -> io::Error {
+    let message = format!("timed out after {:.0} seconds waiting for {what}", after.as_secs_f64());
+    io::Error::new(ErrorKind::TimedOut, message)
+}
+
+/// A command's name for messages. Its arguments are left out: they may be passwords.
 fn name<A: AsRef<[u8]>>(command: &[A]) -> String {
     /// Commands that are named by their first two words, or three.
     const CONTAINERS: [(&str, usize); 4] =
@@ -276,7 +358,7 @@ impl Links {
         Ok(self.open.get_mut(address).expect("it is open"))
     }
 
-    /// Gives up all connections: one is broken, or a reply is still to come on it.
+    /// Closes all connections, because one is broken or has an unread reply.
     pub(super) fn forget(&mut self) {
         self.open.clear();
     }

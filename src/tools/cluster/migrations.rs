@@ -1,4 +1,4 @@
-//! `migrations`: whole slots on their way, which can wait, go on or be given up.
+//! `migrations`: lists, pauses, resumes and cancels atomic slot migrations.
 
 use std::time::Duration;
 
@@ -15,16 +15,16 @@ use super::{Session, show};
 pub(super) struct Options {
     /// Any node of the cluster, as HOST:PORT.
     node: Option<Address>,
-    /// What to do with those that run.
+    /// What to do with the running migrations.
     #[arg(long = "do", value_enum, value_name = "WHAT")]
     action: Option<Action>,
-    /// Which, by name or its beginning; all if none is named.
+    /// The migration to act on, by a prefix of its name. The default is all.
     #[arg(long, value_name = "NAME", requires = "action")]
     name: Vec<String>,
-    /// Show them until all have ended.
+    /// Repeat the list until all migrations have ended.
     #[arg(long, short)]
     watch: bool,
-    /// Those that have ended, too.
+    /// Also list migrations that have ended.
     #[arg(long)]
     all: bool,
 }
@@ -45,9 +45,9 @@ struct Line {
     slots: String,
     state: String,
     message: String,
-    /// Whether it waits until it is resumed.
+    /// Whether it is waiting to be resumed.
     paused: bool,
-    /// What only redpoll tells: `null` of others.
+    /// Only redpoll reports the following fields; they are `null` for other servers.
     keys_done: Option<u64>,
     keys_total: Option<u64>,
     bytes_done: Option<u64>,
@@ -75,7 +75,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let lines = list(session, &picture, options.all)?;
         let is_over = lines.iter().all(|line| line.is_over);
         if lines.is_empty() {
-            session.show.say("no slots are on their way");
+            session.show.say("no migrations are running");
         } else {
             let row = |line: &Line| {
                 let name = line.name.chars().take(8).collect();
@@ -90,14 +90,14 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
             let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
             session.show.say(show::table(&["name", "from", "to", "state", "slots"], &rows));
         }
-        if !options.watch || is_over {
+        if !options.watch || is_over || show::is_output_closed() {
             return session.show.result(&lines);
         }
         std::thread::sleep(Duration::from_secs(1));
     }
 }
 
-/// Those that the sources tell of; a node that knows no such thing has none.
+/// The migrations that their sources report. A node without the command has none.
 fn list(session: &Session, picture: &Picture, all: bool) -> Result<Vec<Line>, ToolError> {
     let mut lines = Vec::new();
     for primary in picture.primaries() {
@@ -152,19 +152,25 @@ fn act(
             return Err(ToolError::Usage(format!("no migration {name} is running")));
         }
     }
-    let is_meant = |line: &&Line| {
+    let is_selected = |line: &&Line| {
         names.is_empty() || names.iter().any(|name| line.name.starts_with(name.as_str()))
     };
     let mut sources: Vec<&Address> =
-        running.iter().filter(is_meant).map(|line| &line.source).collect();
+        running.iter().filter(is_selected).map(|line| &line.source).collect();
     sources.dedup();
-    for source in sources {
-        let own = running.iter().filter(is_meant).filter(|line| line.source == *source);
+    for (done, source) in sources.into_iter().enumerate() {
+        let own = running.iter().filter(is_selected).filter(|line| line.source == *source);
         let mut words = vec!["CLUSTER", command];
         if !names.is_empty() {
             words.extend(own.map(|line| line.name.as_str()));
         }
-        session.link(source)?.ask(&words)?;
+        session.link(source).and_then(|mut link| link.ask(&words)).map_err(|error| match done {
+            0 => error,
+            _ => error.after(format!(
+                "{done} other nodes have accepted {command}; `redpoll cluster migrations` shows \
+                 the current state"
+            )),
+        })?;
     }
     Ok(())
 }

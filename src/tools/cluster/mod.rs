@@ -1,17 +1,17 @@
-//! `redpoll cluster`: makes clusters, looks after them, and moves slots between their nodes. It
-//! drives clusters of Redis 7 and Valkey as well.
+//! `redpoll cluster`: creates and administers clusters of redpoll, Redis 7 or later, and Valkey.
 //!
-//! Each command is a file that looks ([`survey`]) and acts; what is to be done is decided in
-//! between by pure functions from a [`picture`] of the cluster to a plan (`layout`, `balance`,
-//! `health`).
+//! Each command fetches the topology ([`survey`]), derives a plan from that [`picture`] with pure
+//! functions (`layout`, `balance`, `health`), and performs it.
 
-#[allow(dead_code)]
 mod address;
+mod arguments;
 mod backup;
 mod balance;
 mod call;
 mod check;
+mod connection;
 mod create;
+mod databases;
 mod deliver;
 mod error;
 mod failover;
@@ -19,7 +19,6 @@ mod fix;
 mod functions;
 mod health;
 mod import;
-#[allow(dead_code)]
 mod interrupt;
 mod join;
 mod layout;
@@ -31,14 +30,13 @@ mod mover;
 mod picture;
 mod plan;
 mod ranges;
+mod rebalance;
 mod reshard;
-#[allow(dead_code)]
 mod show;
 mod sizes;
 mod slots;
 mod snapshot;
 mod survey;
-#[allow(dead_code)]
 mod wait;
 
 use std::process::ExitCode;
@@ -46,16 +44,18 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 
-use self::address::Address;
+use self::address::{Address, DEFAULT_PORT};
+pub use self::arguments::parse;
+use self::connection::ConnectionOptions;
 use self::error::{EXIT_CODES, ToolError};
 use self::link::{Link, Links, Login};
 use self::picture::Picture;
 use self::show::Show;
 use crate::base::error::with_causes;
 
-/// Make a cluster, look after it, and move slots between its nodes.
+/// Create and administer a cluster, and move slots between its nodes.
 ///
-/// Any node of a cluster speaks for all: name one as HOST:PORT, or with -h and -p.
+/// Name any one node of the cluster: as HOST:PORT, as a redis:// URL, or with -h and -p.
 #[derive(Args)]
 #[command(disable_help_flag = true, after_help = EXIT_CODES)]
 pub struct Arguments {
@@ -65,22 +65,11 @@ pub struct Arguments {
     action: Action,
 }
 
-/// What all commands take.
+/// The options of all commands.
 #[derive(Args)]
 struct Common {
-    /// A node of the cluster, if it is not named as HOST:PORT.
-    #[arg(short = 'h', long, global = true, help_heading = "Connection")]
-    host: Option<String>,
-    /// Its port.
-    #[arg(short, long, global = true, help_heading = "Connection")]
-    port: Option<u16>,
-    /// The password of all nodes; better given in the environment, where others do not see it.
-    #[arg(short = 'a', long = "pass", alias = "password", global = true, env = "REDISCLI_AUTH")]
-    #[arg(hide_env_values = true, help_heading = "Connection")]
-    password: Option<String>,
-    /// The user, if it is not the default one.
-    #[arg(long, global = true, requires = "password", help_heading = "Connection")]
-    user: Option<String>,
+    #[command(flatten)]
+    connection: ConnectionOptions,
     /// Print one JSON value, and nothing else.
     #[arg(long, global = true)]
     json: bool,
@@ -95,35 +84,35 @@ struct Common {
 impl Common {
     /// Whether a node of the cluster is named by options.
     fn has_entry(&self) -> bool {
-        self.host.is_some() || self.port.is_some()
+        self.connection.entry().is_some()
     }
 }
 
 #[derive(Subcommand)]
 enum Action {
-    /// Make a cluster of empty nodes.
+    /// Create a cluster from empty nodes.
     Create(create::Options),
-    /// Show shards, nodes and what they hold.
+    /// Show the shards and nodes with their keys and memory.
     Info(check::Options),
-    /// Say what is wrong, and what would mend it.
+    /// Report problems, and how to repair them.
     Check(check::Options),
-    /// Mend what `check` finds; it shows what it would do, and asks.
+    /// Repair the problems that `check` finds, after showing the steps and asking.
     Fix(fix::Options),
     /// Move slots to a node.
-    Reshard(reshard::ReshardOptions),
+    Reshard(reshard::Options),
     /// Give each node its share of slots, keys, bytes or load.
-    Rebalance(reshard::RebalanceOptions),
-    /// Take a new node into the cluster, as a primary without slots or as a replica.
+    Rebalance(rebalance::Options),
+    /// Add a node to the cluster, as a primary without slots or as a replica.
     AddNode(join::Options),
-    /// Move a node's slots to the others, and take it out of the cluster.
+    /// Move a node's slots to the others, and remove it from the cluster.
     DelNode(leave::Options),
-    /// Have a replica take its primary's place.
+    /// Promote a replica in place of its primary.
     Failover(failover::Options),
-    /// Show who owns which slots, and the heaviest ones.
+    /// Show the owners of the slots, and the heaviest slots.
     Slots(slots::Options),
-    /// Show whole slots on their way; pause, resume or cancel them.
+    /// List, pause, resume or cancel atomic slot migrations.
     Migrations(migrations::Options),
-    /// Save a snapshot of each primary into a folder.
+    /// Save a snapshot of each primary into a directory.
     Backup(backup::BackupOptions),
     /// Put the keys of a backup, or of any snapshot, into the cluster.
     Restore(backup::restore::Options),
@@ -135,7 +124,7 @@ enum Action {
     Call(call::Options),
 }
 
-/// What every command works with.
+/// The context of a command.
 struct Session {
     common: Common,
     show: Show,
@@ -146,15 +135,25 @@ struct Session {
 pub fn run(arguments: Arguments) -> ExitCode {
     let Arguments { common, action } = arguments;
     let show = Show::new(common.json, common.yes);
-    let login = Login { user: common.user.clone(), password: common.password.clone() };
-    let session = Session { common, show, login };
-    let done = match action {
+    let login = common.connection.login();
+    let done = login.and_then(|login| dispatch(Session { common, show, login }, action));
+    match done.and_then(|()| show::output_result()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            show::failure(&error);
+            ExitCode::from(error.exit_code())
+        }
+    }
+}
+
+fn dispatch(session: Session, action: Action) -> Result<(), ToolError> {
+    match action {
         Action::Create(options) => create::run(&session, &options),
         Action::Info(options) => check::info(&session, &options),
         Action::Check(options) => check::check(&session, &options),
         Action::Fix(options) => fix::run(&session, &options),
         Action::Reshard(options) => reshard::reshard(&session, &options),
-        Action::Rebalance(options) => reshard::rebalance(&session, &options),
+        Action::Rebalance(options) => rebalance::run(&session, &options),
         Action::AddNode(options) => join::run(&session, &options),
         Action::DelNode(options) => leave::run(&session, &options),
         Action::Failover(options) => failover::run(&session, &options),
@@ -165,25 +164,18 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Action::VerifyBackup(options) => backup::verify::run(&session, &options),
         Action::Import(options) => import::run(&session, &options),
         Action::Call(options) => call::run(&session, &options),
-    };
-    match done.and_then(|()| show::output_result()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            show::failure(&error);
-            ExitCode::from(error.exit_code())
-        }
     }
 }
 
 impl Session {
     /// The node to ask first.
     fn entry(&self, named: Option<&Address>) -> Address {
-        let host = self.common.host.as_deref().unwrap_or("127.0.0.1");
-        named.cloned().unwrap_or_else(|| Address::new(host, self.common.port.unwrap_or(6379)))
+        let entry = named.cloned().or_else(|| self.common.connection.entry());
+        entry.unwrap_or_else(|| Address::new("127.0.0.1", DEFAULT_PORT))
     }
 
-    /// The cluster, and the node of it that a command is about: any node and then that one, which
-    /// will do alone if it is an address.
+    /// The topology, and the name of the node that a command is about. `words` are the entry node
+    /// and that node; a single address serves as both.
     fn survey_for(&self, words: &[String]) -> Result<(Picture, String), ToolError> {
         let (entry, name) = match words {
             [entry, name, ..] => (Some(entry), name),
@@ -204,8 +196,7 @@ impl Session {
         Ok((picture, name.clone()))
     }
 
-    /// The node and the other word of a command line that has both, or the other word alone if the
-    /// node is named by options.
+    /// Splits `words` into the entry node, unless options name it, and one other argument.
     fn entry_and(&self, words: &[String]) -> Result<(Option<Address>, String), ToolError> {
         match words {
             [entry, other] => Ok((Some(entry.parse().map_err(ToolError::Usage)?), other.clone())),
@@ -223,15 +214,15 @@ impl Session {
         Links::new(self.login.clone(), REPLY_LIMIT)
     }
 
-    /// Those on which one command may take so many milliseconds, and a little more.
+    /// Connections for commands that have their own timeout of `millis`.
     fn links_for(&self, millis: u64) -> Links {
         Links::new(self.login.clone(), REPLY_LIMIT + 2 * Duration::from_millis(millis))
     }
 
     /// The connection to a node that may have been started a moment ago.
     fn link_soon(&self, address: &Address) -> Result<Link, ToolError> {
-        const PATIENCE: Duration = Duration::from_secs(5);
-        let until = Instant::now() + PATIENCE;
+        const LIMIT: Duration = Duration::from_secs(5);
+        let until = Instant::now() + LIMIT;
         loop {
             match self.link(address) {
                 Err(ToolError::Unreachable { .. }) if Instant::now() < until => {
@@ -247,5 +238,5 @@ impl Session {
     }
 }
 
-/// Nodes may be busy; one that is silent for longer is not there.
+/// How long a busy node may take to reply before it counts as unreachable.
 const REPLY_LIMIT: Duration = Duration::from_secs(60);

@@ -1,8 +1,9 @@
-//! Moves as people read them, and as a file that goes on after an interruption.
+//! A plan of slot moves: as a table, and as a file from which a rebalance resumes.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -11,9 +12,9 @@ use super::balance::{Move, Reason, by_pair};
 use super::error::ToolError;
 use super::picture::Picture;
 use super::{ranges, show};
-use crate::base::NodeId;
+use crate::base::{NodeId, SlotSet};
 
-/// Slots that go from one node to another.
+/// Slots that move from one node to another.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Line {
     pub from: String,
@@ -23,21 +24,32 @@ pub(super) struct Line {
     /// Keys, bytes or whatever is balanced; slots otherwise.
     pub size: u64,
     pub reason: Reason,
-    /// For people; the ids are what counts.
+    /// Only for display; the ids identify the nodes.
     #[serde(default)]
     pub addresses: [String; 2],
 }
 
-/// The file.
+/// The options of `rebalance` that determine a plan.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Request {
+    pub by: String,
+    /// The weights other than one, by node id. Numbers are text, so that they compare exactly.
+    pub weights: BTreeMap<String, String>,
+    pub threshold: String,
+}
+
+/// The contents of a plan file.
 #[derive(Debug, Serialize, Deserialize)]
-struct File {
+pub(super) struct File {
     version: u32,
+    /// Files of older versions of the tool lack this.
+    pub request: Option<Request>,
     moves: Vec<Line>,
 }
 
 const VERSION: u32 = 1;
 
-/// The moves by the nodes between which slots go.
+/// Groups the moves by reason, source and target.
 pub(super) fn lines(picture: &Picture, moves: &[Move]) -> Vec<Line> {
     let mut reasons: Vec<Reason> = moves.iter().map(|one| one.reason).collect();
     reasons.sort_unstable();
@@ -51,7 +63,7 @@ pub(super) fn lines(picture: &Picture, moves: &[Move]) -> Vec<Line> {
 
 fn lines_for(picture: &Picture, moves: &[Move], reason: Reason) -> Vec<Line> {
     let pairs = by_pair(moves).into_iter();
-    let line = |(from, to, slots): (NodeId, NodeId, crate::base::SlotSet)| {
+    let line = |(from, to, slots): (NodeId, NodeId, SlotSet)| {
         let own = moves.iter().filter(|one| (one.from, one.to) == (from, to));
         let size = own.map(|one| one.size).sum();
         Line {
@@ -67,16 +79,16 @@ fn lines_for(picture: &Picture, moves: &[Move], reason: Reason) -> Vec<Line> {
     pairs.map(line).collect()
 }
 
-/// Shows what is to move; `what` the sizes are.
+/// Prints the moves as a table. `what` is the unit of their sizes.
 pub(super) fn tell(session: &Session, picture: &Picture, moves: &[Move], what: &str) {
     let lines = lines(picture, moves);
     let row = |line: &Line| {
         let [from, to] = line.addresses.clone();
         let slots = ranges::parse(&line.slots).unwrap_or_default();
         let reason = match line.reason {
-            Reason::Begun | Reason::Travels => "was on its way",
+            Reason::Begun | Reason::Travels => "already started",
             Reason::Asked => "as asked",
-            Reason::Drain => "the node is to have none",
+            Reason::Drain => "the node is being emptied",
             Reason::Balance => "more than its share",
         };
         let count = line.count.to_string();
@@ -92,25 +104,32 @@ pub(super) fn tell(session: &Session, picture: &Picture, moves: &[Move], what: &
     session.show.say(show::table(&head, &rows));
 }
 
-/// Writes a plan, whole or not at all.
+/// Writes a plan file atomically.
 ///
 /// # Errors
-/// What the system says.
-pub(super) fn write(path: &Path, picture: &Picture, moves: &[Move]) -> Result<(), ToolError> {
-    let file = File { version: VERSION, moves: lines(picture, moves) };
-    let beside = path.with_extension("new");
-    let text = serde_json::to_string_pretty(&file).map_err(io::Error::other);
-    let written = text
-        .and_then(|text| fs::write(&beside, text + "\n"))
-        .and_then(|()| fs::rename(&beside, path));
+/// If the file cannot be written.
+pub(super) fn write(
+    path: &Path,
+    picture: &Picture,
+    request: &Request,
+    moves: &[Move],
+) -> Result<(), ToolError> {
+    let file =
+        File { version: VERSION, request: Some(request.clone()), moves: lines(picture, moves) };
+    let temporary = with_suffix(path, ".new");
+    let written = fs::File::create(&temporary).and_then(|mut out| {
+        out.write_all((serde_json::to_string_pretty(&file)? + "\n").as_bytes())?;
+        out.sync_all()?;
+        fs::rename(&temporary, path)
+    });
     written.map_err(|cause| failed("write", path, cause))
 }
 
-/// What is left to do of a plan; `None` if there is no such file.
+/// Reads a plan file; `None` if it does not exist.
 ///
 /// # Errors
-/// If it cannot be read, or names nodes that the cluster has not.
-pub(super) fn read(path: &Path, picture: &Picture) -> Result<Option<Vec<Move>>, ToolError> {
+/// If it cannot be read, or is not a plan of a known version.
+pub(super) fn read(path: &Path) -> Result<Option<File>, ToolError> {
     let text = match fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -118,36 +137,69 @@ pub(super) fn read(path: &Path, picture: &Picture) -> Result<Option<Vec<Move>>, 
     };
     let parsed: Result<File, _> = serde_json::from_str(&text);
     let file = parsed.map_err(|error| failed("read", path, io::Error::other(error)))?;
-    let wrong = |what: String| ToolError::Usage(format!("{}: {what}", path.display()));
     if file.version != VERSION {
-        return Err(wrong(format!("version {} is not known here", file.version)));
+        let (path, version) = (path.display(), file.version);
+        return Err(ToolError::Usage(format!("{path}: plan version {version} is not supported")));
     }
-    let owners = picture.owners();
-    let mut moves = Vec::new();
-    // What was on its way when the plan was made may have been given up.
-    let reason = |line: &Line| match line.reason {
-        Reason::Begun | Reason::Travels => Reason::Balance,
-        reason => reason,
-    };
-    for line in &file.moves {
-        let to: NodeId = line.to.parse().map_err(|_| wrong(format!("{} is no id", line.to)))?;
-        let to = picture.primary_of(to).ok_or_else(|| wrong(format!("{to} is gone")))?.id;
-        let slots = ranges::parse(&line.slots).map_err(wrong)?;
-        // Who has the slot by now gives it away: its owner may have a successor.
-        moves.extend(slots.iter().filter_map(|slot| {
-            let from = owners[slot.index()].filter(|from| *from != to)?;
-            Some(Move { slot, from, to, size: 1, reason: reason(line) })
-        }));
-    }
-    Ok(Some(moves))
+    Ok(Some(file))
 }
 
-/// Takes the file away: all is done.
+impl File {
+    /// The moves that are still to be done.
+    ///
+    /// # Errors
+    /// If the plan is invalid, or has a target that is not in the cluster.
+    pub(super) fn remaining(&self, path: &Path, picture: &Picture) -> Result<Vec<Move>, ToolError> {
+        let invalid = |what: String| {
+            ToolError::Usage(format!("{}: {what}; delete the file to plan again", path.display()))
+        };
+        let owners = picture.owners();
+        let (mut moves, mut seen) = (Vec::new(), SlotSet::empty());
+        for line in &self.moves {
+            let to: NodeId =
+                line.to.parse().map_err(|_| invalid(format!("{} is not a node id", line.to)))?;
+            let primary = picture.primary_of(to);
+            let to = primary.ok_or_else(|| invalid(format!("{to} is not in the cluster")))?.id;
+            // A move that had started when the plan was made may have been cancelled since.
+            let reason = if line.reason < Reason::Asked { Reason::Balance } else { line.reason };
+            for slot in ranges::parse(&line.slots).map_err(invalid)?.iter() {
+                if seen.contains(slot) {
+                    return Err(invalid(format!("slot {slot} is listed twice")));
+                }
+                seen.insert(slot);
+                // The source is the current owner, which may have changed by a failover.
+                let from = owners[slot.index()].filter(|from| *from != to);
+                moves.extend(from.map(|from| Move { slot, from, to, size: 1, reason }));
+            }
+        }
+        Ok(moves)
+    }
+}
+
+/// Deletes a plan file, if it exists.
 ///
 /// # Errors
-/// What the system says.
+/// If it cannot be deleted.
 pub(super) fn remove(path: &Path) -> Result<(), ToolError> {
-    fs::remove_file(path).map_err(|cause| failed("delete", path, cause))
+    match fs::remove_file(path) {
+        Err(cause) if cause.kind() != ErrorKind::NotFound => Err(failed("delete", path, cause)),
+        _ => Ok(()),
+    }
+}
+
+/// Renames a saved plan that the user has declined, so that no later call resumes it.
+///
+/// # Errors
+/// If it cannot be renamed.
+pub(super) fn set_aside(path: &Path) -> Result<(), ToolError> {
+    let declined = with_suffix(path, ".declined");
+    fs::rename(path, &declined).map_err(|cause| failed("rename", path, cause))?;
+    show::notice(&format!("The declined plan was renamed to {}.", declined.display()));
+    Ok(())
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    [path.as_os_str(), suffix.as_ref()].join("".as_ref()).into()
 }
 
 fn failed(what: &str, path: &Path, cause: io::Error) -> ToolError {

@@ -1,9 +1,9 @@
-//! Slots as people write them: `0-5460,5463`.
+//! Slot ranges as text: `0-5460,5463`.
 
 use crate::base::{Slot, SlotSet};
 use crate::cluster::nodes_conf;
 
-/// The runs of a set, as text; `none` if it is empty.
+/// The ranges of a set, as text; `none` if it is empty.
 pub(super) fn show(slots: &SlotSet) -> String {
     let runs = nodes_conf::ranges(slots);
     let shown = runs.iter().map(|(first, last)| match first == last {
@@ -14,9 +14,9 @@ pub(super) fn show(slots: &SlotSet) -> String {
     if shown.is_empty() { "none".to_owned() } else { shown }
 }
 
-/// [`show`] for a line: what is too long for one is counted.
+/// [`show`] for one line: the slots that do not fit are only counted.
 pub(super) fn show_short(slots: &SlotSet) -> String {
-    /// Runs that fit into a line.
+    /// Ranges that fit into a line.
     const RUNS: usize = 6;
     let runs = nodes_conf::ranges(slots);
     if runs.len() <= RUNS {
@@ -29,7 +29,7 @@ pub(super) fn show_short(slots: &SlotSet) -> String {
 
 /// Reads what [`show`] writes.
 pub(super) fn parse(text: &str) -> Result<SlotSet, String> {
-    let wrong = |part: &str| format!("{part:?} is no slot or range of slots from 0 to 16383");
+    let wrong = |part: &str| format!("{part:?} is not a slot or range of slots from 0 to 16383");
     let mut slots = SlotSet::empty();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -44,7 +44,7 @@ pub(super) fn parse(text: &str) -> Result<SlotSet, String> {
     Ok(slots)
 }
 
-/// The runs as words of a command: first and last slot of each.
+/// The ranges as command arguments: the first and last slot of each.
 pub(super) fn words(slots: &SlotSet) -> Vec<Vec<u8>> {
     let runs = nodes_conf::ranges(slots).into_iter();
     runs.flat_map(|(first, last)| [first, last]).map(|slot| slot.to_string().into_bytes()).collect()

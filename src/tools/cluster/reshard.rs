@@ -1,12 +1,11 @@
-//! `reshard` and `rebalance`: slots go to other nodes.
+//! `reshard`, and the steps that all commands which move slots have in common.
 
-use std::path::PathBuf;
 use std::time::Instant;
 
 use serde::Serialize;
 
 use super::address::Address;
-use super::balance::{self, Move, Owned, Precision, Reason, Share};
+use super::balance::{self, Move, Owned, Reason};
 use super::error::ToolError;
 use super::health;
 use super::mover::{MoveOptions, carry_out, travelling};
@@ -17,13 +16,13 @@ use super::{Session, plan, ranges, show};
 use crate::base::{NodeId, SlotSet};
 
 #[derive(clap::Args)]
-pub(super) struct ReshardOptions {
+pub(super) struct Options {
     /// Any node of the cluster, as HOST:PORT.
     node: Option<Address>,
-    /// Who gives slots away: ids or addresses, separated by commas, or `all`.
+    /// The source nodes: ids or addresses, separated by commas, or `all`.
     #[arg(long, alias = "cluster-from", default_value = "all", value_delimiter = ',')]
     from: Vec<String>,
-    /// Who gets them: an id, its beginning, or an address.
+    /// The target node: an id, a prefix of one, or an address.
     #[arg(long, alias = "cluster-to")]
     to: String,
     /// How many slots.
@@ -40,52 +39,52 @@ pub(super) struct ReshardOptions {
     moving: MoveOptions,
 }
 
-#[derive(clap::Args)]
-pub(super) struct RebalanceOptions {
-    /// Any node of the cluster, as HOST:PORT.
-    node: Option<Address>,
-    /// What each node is to have its share of.
-    #[arg(long, value_enum, default_value_t = Measure::Slots)]
-    by: Measure,
-    /// Shares other than one: NODE=WEIGHT; zero takes all slots from a node.
-    #[arg(long, alias = "cluster-weight", value_name = "NODE=WEIGHT", num_args = 1..)]
-    weight: Vec<String>,
-    /// Move nothing while all are within so many percent of their shares.
-    #[arg(long, alias = "cluster-threshold", value_name = "PERCENT", default_value_t = 2.0)]
-    threshold: f64,
-    /// Only show what would move.
-    #[arg(long, alias = "cluster-simulate")]
-    dry_run: bool,
-    /// Keep the plan in this file until it is carried out; if there is one already, go on with it.
-    #[arg(long, value_name = "FILE")]
-    plan: Option<PathBuf>,
-    /// Nodes without slots always take part; a weight of zero keeps one out.
-    #[arg(long, alias = "cluster-use-empty-masters", hide = true)]
-    use_empty: bool,
-    #[command(flatten)]
-    moving: MoveOptions,
-}
-
-/// What machines are told.
+/// The JSON result.
 #[derive(Serialize)]
-struct Outcome {
+pub(super) struct Outcome {
     moved: bool,
     slots: usize,
-    /// Those that went one by one; whole slots are not counted.
+    /// The keys that were moved one by one. Atomic migrations are not counted.
     keys: usize,
     seconds: f64,
     moves: Vec<plan::Line>,
 }
 
+impl Outcome {
+    pub(super) fn new(picture: &Picture, moves: &[Move]) -> Outcome {
+        let lines = plan::lines(picture, moves);
+        Outcome { moved: false, slots: moves.len(), keys: 0, seconds: 0.0, moves: lines }
+    }
+
+    /// Performs the moves, and records the result.
+    ///
+    /// # Errors
+    /// As [`carry_out`].
+    pub(super) fn perform(
+        &mut self,
+        session: &Session,
+        picture: &Picture,
+        moves: &[Move],
+        moving: &MoveOptions,
+    ) -> Result<(), ToolError> {
+        let started = Instant::now();
+        self.keys = carry_out(session, picture, moves, moving)?;
+        self.moved = true;
+        self.seconds = (started.elapsed().as_secs_f64() * 1000.0).round() / 1000.0;
+        session.show.say(show::good(&format!("{} slots moved in {} s", self.slots, self.seconds)));
+        Ok(())
+    }
+}
+
 /// Moves slots to one node.
 ///
 /// # Errors
-/// If the cluster is not sound, or a node refuses.
-pub(super) fn reshard(session: &Session, options: &ReshardOptions) -> Result<(), ToolError> {
+/// If the cluster is unhealthy, or a node refuses.
+pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolError> {
     let picture = sound(session, options.node.as_ref())?;
     let target = picture.find(&options.to)?;
     if !target.is_primary() {
-        let what = format!("{} is a replica; slots go to primaries", target.address);
+        let what = format!("{} is a replica; only primaries own slots", target.address);
         return Err(ToolError::Usage(what));
     }
     let slots = measure(session, &picture, Measure::Slots)?;
@@ -103,7 +102,11 @@ pub(super) fn reshard(session: &Session, options: &ReshardOptions) -> Result<(),
         }
     };
     moves.extend(asked);
-    finish(session, &picture, &moves, Measure::Slots, options.dry_run, &options.moving)
+    let mut outcome = Outcome::new(&picture, &moves);
+    if propose(session, &picture, &moves, Measure::Slots, options.dry_run)? {
+        outcome.perform(session, &picture, &moves, &options.moving)?;
+    }
+    session.show.result(&outcome)
 }
 
 fn moved(owned: &Owned, to: NodeId) -> Move {
@@ -117,78 +120,10 @@ fn sources(picture: &Picture, names: &[String]) -> Result<Vec<NodeId>, ToolError
     names.iter().map(|name| Ok(picture.find(name)?.id)).collect()
 }
 
-/// Gives each node its share.
-///
-/// # Errors
-/// As [`reshard`].
-pub(super) fn rebalance(session: &Session, options: &RebalanceOptions) -> Result<(), ToolError> {
-    let picture = sound(session, options.node.as_ref())?;
-    let kept = match &options.plan {
-        Some(path) => plan::read(path, &picture)?,
-        None => None,
-    };
-    let was_kept = kept.is_some();
-    let mut moves = begun(session, &picture)?;
-    let new = match kept {
-        Some(moves) => {
-            session.show.say("going on with the plan that was kept");
-            moves
-        }
-        None => shares_out(session, &picture, &moves, options)?,
-    };
-    let on_its_way: SlotSet = moves.iter().map(|one| one.slot).collect();
-    moves.extend(new.into_iter().filter(|one| !on_its_way.contains(one.slot)));
-    let new_file = options.plan.as_ref().filter(|_| !was_kept && !moves.is_empty());
-    if let Some(path) = new_file {
-        plan::write(path, &picture, &moves)?;
-    }
-    let outcome = finish(session, &picture, &moves, options.by, options.dry_run, &options.moving);
-    // A later call would carry the declined plan out, whatever its own options say.
-    if let (Err(ToolError::Declined), Some(path)) = (&outcome, new_file) {
-        plan::remove(path)?;
-    }
-    outcome?;
-    match &options.plan {
-        Some(path) if !options.dry_run && path.exists() => plan::remove(path),
-        _ => Ok(()),
-    }
-}
-
-fn shares_out(
-    session: &Session,
-    picture: &Picture,
-    begun: &[Move],
-    options: &RebalanceOptions,
-) -> Result<Vec<Move>, ToolError> {
-    let mut shares: Vec<Share> =
-        picture.primaries().map(|primary| Share { node: primary.id, weight: 1.0 }).collect();
-    for text in &options.weight {
-        let wrong = || ToolError::Usage(format!("{text:?} is not NODE=WEIGHT, such as a1b2=0.5"));
-        let (node, weight) = text.rsplit_once('=').ok_or_else(wrong)?;
-        let weight: f64 = weight.parse().map_err(|_| wrong())?;
-        let node = picture.find(node)?;
-        let share = shares.iter_mut().find(|share| share.node == node.id);
-        let share = share.filter(|_| weight >= 0.0 && weight.is_finite()).ok_or_else(wrong)?;
-        share.weight = weight;
-    }
-    if shares.iter().all(|share| share.weight == 0.0) {
-        return Err(ToolError::Usage("some node must have a weight above zero".to_owned()));
-    }
-    let mut slots = measure(session, picture, options.by)?;
-    for one in begun {
-        // It counts where it will be.
-        let arriving = slots.iter_mut().filter(|owned| owned.slot == one.slot);
-        arriving.for_each(|owned| owned.owner = one.to);
-    }
-    let target = if options.by == Measure::Slots { 0.0 } else { options.threshold / 2.0 };
-    let precision = Precision { threshold: options.threshold, target };
-    Ok(balance::balance(&slots, &shares, precision))
-}
-
 /// The cluster, if slots can be moved in it.
 ///
 /// # Errors
-/// [`ToolError::Unsound`] with what is in the way.
+/// [`ToolError::Unsound`] with the problems that prevent it.
 pub(super) fn sound(session: &Session, entry: Option<&Address>) -> Result<Picture, ToolError> {
     let is_sound = |picture: &Picture| !health::examine(picture).iter().any(|one| one.in_the_way);
     let picture = settled(&session.entry(entry), &session.login, is_sound)?;
@@ -198,11 +133,11 @@ pub(super) fn sound(session: &Session, entry: Option<&Address>) -> Result<Pictur
     if in_the_way.is_empty() {
         return Ok(picture);
     }
-    let troubles = in_the_way.join("; ");
-    Err(ToolError::Unsound(format!("{troubles}; `redpoll cluster check` says what mends it")))
+    let problems = in_the_way.join("; ");
+    Err(ToolError::Unsound(format!("{problems}; `redpoll cluster check` shows how to repair this")))
 }
 
-/// What is on its way, or was left there.
+/// The moves that are running or were left unfinished.
 ///
 /// # Errors
 /// If a node does not answer.
@@ -225,40 +160,26 @@ fn without(slots: &[Owned], moves: &[Move]) -> Vec<Owned> {
     slots.iter().filter(|owned| !moving.contains(owned.slot)).copied().collect()
 }
 
-/// Shows the moves, asks, and carries them out.
+/// Shows the moves and asks for confirmation. Returns whether there is anything to perform.
 ///
 /// # Errors
-/// If nobody agrees, or a node refuses.
-pub(super) fn finish(
+/// If the user declines.
+pub(super) fn propose(
     session: &Session,
     picture: &Picture,
     moves: &[Move],
     by: Measure,
     dry_run: bool,
-    moving: &MoveOptions,
-) -> Result<(), ToolError> {
-    let mut outcome = Outcome {
-        moved: false,
-        slots: moves.len(),
-        keys: 0,
-        seconds: 0.0,
-        moves: plan::lines(picture, moves),
-    };
+) -> Result<bool, ToolError> {
     if moves.is_empty() {
         session.show.say(show::good("nothing to move"));
-        return session.show.result(&outcome);
+        return Ok(false);
     }
     plan::tell(session, picture, moves, by.name());
     if dry_run {
         session.show.say(format!("{} slots would move", moves.len()));
-        return session.show.result(&outcome);
+        return Ok(false);
     }
     session.show.confirm(&format!("Move {} slots?", moves.len()))?;
-    let begun = Instant::now();
-    outcome.keys = carry_out(session, picture, moves, moving)?;
-    outcome.moved = true;
-    outcome.seconds = (begun.elapsed().as_secs_f64() * 1000.0).round() / 1000.0;
-    let (slots, seconds) = (moves.len(), outcome.seconds);
-    session.show.say(show::good(&format!("{slots} slots moved in {seconds} s")));
-    session.show.result(&outcome)
+    Ok(true)
 }

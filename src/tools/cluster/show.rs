@@ -27,6 +27,8 @@ const STYLES: [&str; 5] = ["\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[3
 static JSON_PENDING: AtomicBool = AtomicBool::new(false);
 /// The progress bars created so far, newest last.
 static BARS: Mutex<Vec<WeakProgressBar>> = Mutex::new(Vec::new());
+/// The parts of the command line that errors must not repeat.
+static CREDENTIALS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 /// The first failed write to the standard output.
 static OUTPUT_ERROR: Mutex<Option<io::Error>> = Mutex::new(None);
 
@@ -48,7 +50,14 @@ impl Show {
     /// Prints a line, unless the output is JSON.
     pub(super) fn say(self, line: impl AsRef<str>) {
         if !self.json {
-            print_line(&printable(line.as_ref(), console::colors_enabled()));
+            print_line(printable(line.as_ref(), console::colors_enabled()).as_bytes());
+        }
+    }
+
+    /// [`Show::say`] without escaping. The caller escapes the line if it goes to a terminal.
+    pub(super) fn say_raw(self, line: &[u8]) {
+        if !self.json {
+            print_line(line);
         }
     }
 
@@ -112,9 +121,22 @@ pub(super) fn notice(line: &str) {
     let _ = above_bar(|| writeln!(io::stderr(), "{line}"));
 }
 
+/// Registers text that [`failure`] must not print.
+pub(super) fn hide(credentials: impl Iterator<Item = String>) {
+    CREDENTIALS.lock().extend(credentials);
+}
+
+/// The message without the text given to [`hide`], whether it is quoted plainly or by `{:?}`.
+pub(super) fn without_credentials(message: &str) -> String {
+    CREDENTIALS.lock().iter().fold(message.to_owned(), |message, secret| {
+        let mask = if secret.ends_with('@') { "***@" } else { "***" };
+        message.replace(secret, mask).replace(format!("{secret:?}").trim_matches('"'), mask)
+    })
+}
+
 /// Reports an error, also as the JSON value if none has been printed.
 pub(super) fn failure(error: &ToolError) {
-    let message = with_causes(error);
+    let message = without_credentials(&with_causes(error));
     notice(&format!("redpoll cluster: {message}"));
     if let Some(hint) = error.hint() {
         notice(hint);
@@ -139,8 +161,8 @@ pub(super) fn output_result() -> Result<(), ToolError> {
     error.map_or(Ok(()), |cause| Err(ToolError::File { what, cause }))
 }
 
-fn print_line(line: &str) {
-    if let Err(error) = above_bar(|| writeln!(io::stdout(), "{line}")) {
+fn print_line(line: &[u8]) {
+    if let Err(error) = above_bar(|| io::stdout().write_all(&[line, b"\n"].concat())) {
         OUTPUT_ERROR.lock().get_or_insert(error);
     }
 }
@@ -156,7 +178,7 @@ fn print_json(text: &str) {
             line.push(character);
         }
     }
-    print_line(&line);
+    print_line(line.as_bytes());
 }
 
 /// Runs `print` with the current progress bar hidden.

@@ -1,15 +1,15 @@
-//! What slots weigh: by number, keys, bytes or load.
+//! The sizes of slots: by count, keys, bytes or load.
 
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
 
-use super::Session;
 use super::balance::Owned;
 use super::error::ToolError;
-use super::link::{Link, Words, words};
+use super::link::{Link, words};
 use super::member::Member;
 use super::picture::Picture;
+use super::{Session, databases};
 use crate::base::Slot;
 
 /// What is balanced, or ranked.
@@ -19,7 +19,7 @@ pub(super) enum Measure {
     Slots,
     /// Keys in the slot.
     Keys,
-    /// Memory that the slot's keys take; Redis 8 and redpoll know.
+    /// Memory that the slot's keys take; Redis 8 and redpoll report it.
     Bytes,
     /// Processor time that the slot's commands took since the node started or statistics were
     /// reset.
@@ -49,7 +49,7 @@ impl Measure {
 /// Every slot that has an owner, and its size.
 ///
 /// # Errors
-/// If a primary does not answer, or cannot tell.
+/// If a primary does not answer, or does not report the measure.
 pub(super) fn measure(
     session: &Session,
     picture: &Picture,
@@ -77,11 +77,7 @@ pub(super) fn measure(
 
 fn count_keys(link: &mut Link, primary: &Member) -> Result<Vec<(Slot, u64)>, ToolError> {
     let slots: Vec<Slot> = primary.slots.iter().collect();
-    let count = |slot: &Slot| words(&format!("CLUSTER COUNTKEYSINSLOT {slot}"));
-    let commands: Vec<Words> = slots.iter().map(count).collect();
-    let replies = link.call_all(&commands)?;
-    let counts =
-        replies.iter().map(|reply| u64::try_from(reply.as_int().unwrap_or(0)).unwrap_or(0));
+    let counts = databases::count_keys(link, &slots)?;
     Ok(slots.into_iter().zip(counts).collect())
 }
 
@@ -106,7 +102,7 @@ fn ask(link: &mut Link, measure: Measure) -> Result<Vec<(Slot, u64)>, ToolError>
     Ok(sizes)
 }
 
-/// A number by its name, in a map or in what a map is in RESP2.
+/// A number by its name, in a map or its RESP2 form.
 fn field(fields: &crate::resp::Value, name: &str) -> Option<u64> {
     let pairs = fields.items()?.chunks_exact(2);
     let mut found = pairs.filter(|pair| pair[0].text() == Some(name.as_bytes()));

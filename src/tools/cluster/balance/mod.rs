@@ -1,14 +1,16 @@
-//! Which slots move where, so that each node has its share. Pure.
+//! Plans the moves that give each node its share, without I/O.
 //!
 //! A slot has a size: one, its keys, its bytes or its load, whatever is to be balanced.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod level;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::{NodeId, Slot, SlotSet};
 
-/// A slot, its owner, and what it weighs.
+/// A slot with its owner and size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Owned {
     pub slot: Slot,
@@ -16,24 +18,24 @@ pub(super) struct Owned {
     pub size: u64,
 }
 
-/// How much of the whole a node is to have, beside the others' weights.
+/// A node's weight. Its share of the total is proportional to it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Share {
     pub node: NodeId,
     pub weight: f64,
 }
 
-/// Why a slot moves; those that are on their way come first.
+/// Why a slot moves. Moves that have already started sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Reason {
-    /// It was on its way already, and its keys go one by one.
+    /// A key-by-key move of it is unfinished.
     Begun,
-    /// It is on its way with others, all at once.
+    /// An atomic migration of it is running.
     Travels,
-    /// Somebody said so.
+    /// The user asked for it.
     Asked,
-    /// Its owner is to have none.
+    /// Its owner has a weight of zero.
     Drain,
     /// Its owner has more than its share.
     Balance,
@@ -52,10 +54,10 @@ pub(super) struct Move {
 /// How exact the result is to be.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Precision {
-    /// Nothing moves while no node is so many percent off its share.
+    /// Nothing moves while every node is within this many percent of its share.
     pub threshold: f64,
-    /// What is moved then ends within so many percent: a little less than the threshold, so that
-    /// the next write does not begin it anew, and no slot moves for a trifle.
+    /// Once slots move, the percentage to reach. It is below the threshold, so that the next few
+    /// writes do not call for another rebalance.
     pub target: f64,
 }
 
@@ -65,11 +67,11 @@ struct Account {
     weight: f64,
     has: f64,
     wants: f64,
-    /// By size, so that one that fits is found at once.
-    slots: BTreeSet<(u64, Slot)>,
+    /// The size of each slot.
+    slots: BTreeMap<Slot, u64>,
 }
 
-/// The moves after which each node has its share of the sizes; few, and none that is undone.
+/// The moves that bring each node as close to its share as the slot sizes allow.
 ///
 /// Slots of nodes without a share stay where they are; a weight of zero takes all slots away.
 pub(super) fn balance(slots: &[Owned], shares: &[Share], precision: Precision) -> Vec<Move> {
@@ -78,13 +80,32 @@ pub(super) fn balance(slots: &[Owned], shares: &[Share], precision: Precision) -
         return Vec::new();
     }
     drain(&mut accounts);
-    if accounts.iter().any(|account| account.is_off_by(precision.threshold)) {
-        level(&mut accounts, precision.target);
-    }
+    level::level(&mut accounts, precision);
     difference(slots, &accounts)
 }
 
-/// The moves after which the nodes of weight zero have no slots, and nothing else has changed.
+/// The slots that, after the moves, alone exceed their owner's share by more than `percent`.
+pub(super) fn oversized(
+    slots: &[Owned],
+    shares: &[Share],
+    moves: &[Move],
+    percent: f64,
+) -> Vec<Owned> {
+    let targets: BTreeMap<Slot, NodeId> = moves.iter().map(|one| (one.slot, one.to)).collect();
+    let wants: BTreeMap<NodeId, f64> =
+        accounts(slots, shares).iter().map(|account| (account.node, account.wants)).collect();
+    let moved = |owned: &Owned| Owned {
+        owner: *targets.get(&owned.slot).unwrap_or(&owned.owner),
+        ..*owned
+    };
+    let is_oversized = |owned: &Owned| {
+        let limit = wants.get(&owned.owner).map(|wants| wants * (1.0 + percent / 100.0));
+        limit.is_some_and(|limit| owned.size as f64 > limit.max(1.0))
+    };
+    slots.iter().map(moved).filter(is_oversized).collect()
+}
+
+/// The moves that empty the nodes of weight zero, and change nothing else.
 pub(super) fn evacuate(slots: &[Owned], shares: &[Share]) -> Vec<Move> {
     let mut accounts = accounts(slots, shares);
     if accounts.iter().any(|account| account.weight > 0.0) {
@@ -93,7 +114,7 @@ pub(super) fn evacuate(slots: &[Owned], shares: &[Share]) -> Vec<Move> {
     difference(slots, &accounts)
 }
 
-/// So many slots from `sources` to `target`, of each in proportion to what it has.
+/// Moves `count` slots to `target`, from each source in proportion to the slots that it has.
 pub(super) fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: usize) -> Vec<Move> {
     let is_source = |owned: &&Owned| owned.owner != target && sources.contains(&owned.owner);
     let mut by_source: BTreeMap<NodeId, Vec<Owned>> = BTreeMap::new();
@@ -102,7 +123,7 @@ pub(super) fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: u
     }
     let total: usize = by_source.values().map(Vec::len).sum();
     let count = count.min(total);
-    // Rounding up as the sum grows, each has its part, and all parts together are the whole.
+    // Rounding the running sum makes the parts add up to `count` exactly.
     let (mut seen, mut taken) = (0, 0);
     let mut moves = Vec::with_capacity(count);
     for (from, owned) in by_source {
@@ -120,7 +141,7 @@ pub(super) fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: u
     moves
 }
 
-/// The slots of moves by the nodes between which they go, in the order of the moves.
+/// Groups the slots by source and target, in the order of the moves.
 pub(super) fn by_pair(moves: &[Move]) -> Vec<(NodeId, NodeId, SlotSet)> {
     let mut pairs: Vec<(NodeId, NodeId, SlotSet)> = Vec::new();
     for one in moves {
@@ -151,13 +172,13 @@ fn accounts(slots: &[Owned], shares: &[Share]) -> Vec<Account> {
             weight: share.weight,
             has: 0.0,
             wants: 0.0,
-            slots: BTreeSet::new(),
+            slots: BTreeMap::new(),
         })
         .collect();
     for owned in slots {
         if let Some(account) = accounts.iter_mut().find(|account| account.node == owned.owner) {
             account.has += owned.size as f64;
-            account.slots.insert((owned.size, owned.slot));
+            account.slots.insert(owned.slot, owned.size);
         }
     }
     let total: f64 = accounts.iter().map(|account| account.has).sum();
@@ -168,13 +189,12 @@ fn accounts(slots: &[Owned], shares: &[Share]) -> Vec<Account> {
     accounts
 }
 
-/// Empties the nodes of weight zero: each slot goes to whoever lacks most. Who has been given one
-/// gets the next as well until it has its share, so that runs of slots stay together.
+/// Empties the nodes of weight zero: the node that lacks most gets consecutive slots until it has
+/// its share, so that ranges stay contiguous.
 fn drain(accounts: &mut [Account]) {
     let mut leaving: Vec<(Slot, u64)> = Vec::new();
     for account in accounts.iter_mut().filter(|account| account.weight <= 0.0) {
-        let slots = std::mem::take(&mut account.slots);
-        leaving.extend(slots.into_iter().map(|(size, slot)| (slot, size)));
+        leaving.extend(std::mem::take(&mut account.slots));
         account.has = 0.0;
     }
     leaving.sort_unstable();
@@ -184,65 +204,19 @@ fn drain(accounts: &mut [Account]) {
         let index = taker.filter(lacks).unwrap_or_else(|| {
             let stays = (0..accounts.len()).filter(|index| accounts[*index].weight > 0.0);
             let key = |index: &usize| accounts[*index].surplus();
-            stays.min_by(|a, b| key(a).total_cmp(&key(b))).expect("somebody stays")
+            stays.min_by(|a, b| key(a).total_cmp(&key(b))).expect("a node has a weight")
         });
         accounts[index].has += size as f64;
-        accounts[index].slots.insert((size, slot));
+        accounts[index].slots.insert(slot, size);
         taker = Some(index);
     }
 }
 
-/// Moves slots from who has most too much to who lacks most, until all are within `percent`.
-///
-/// Each step brings the sum of what nodes are off their shares down, so this ends.
-fn level(accounts: &mut [Account], percent: f64) {
-    loop {
-        let surplus = |index: &usize| accounts[*index].surplus();
-        let order = |a: &usize, b: &usize| surplus(a).total_cmp(&surplus(b));
-        let (Some(giver), Some(taker)) =
-            ((0..accounts.len()).max_by(order), (0..accounts.len()).min_by(order))
-        else {
-            return;
-        };
-        if !accounts[giver].is_off_by(percent) && !accounts[taker].is_off_by(percent) {
-            return;
-        }
-        let mut moved = false;
-        while let Some((size, slot)) = fitting(&accounts[giver], &accounts[taker]) {
-            accounts[giver].slots.remove(&(size, slot));
-            accounts[giver].has -= size as f64;
-            accounts[taker].slots.insert((size, slot));
-            accounts[taker].has += size as f64;
-            moved = true;
-        }
-        if !moved {
-            return;
-        }
-    }
-}
-
-/// The largest slot that neither leaves the giver short nor the taker with too much; else the
-/// smallest, if that still makes them more equal than they are.
-fn fitting(giver: &Account, taker: &Account) -> Option<(u64, Slot)> {
-    let (surplus, lack) = (giver.surplus(), -taker.surplus());
-    if surplus <= 0.0 || lack <= 0.0 {
-        return None;
-    }
-    let (first, last) = (Slot::all().next()?, Slot::all().next_back()?);
-    let most = surplus.min(lack) as u64;
-    let fits = (most > 0).then(|| giver.slots.range((1, first)..=(most, last)).next_back());
-    let fits = fits.flatten().copied();
-    fits.or_else(|| {
-        let (size, slot) = *giver.slots.range((1, first)..).next()?;
-        ((size as f64) < surplus + lack - 1e-6).then_some((size, slot))
-    })
-}
-
-/// What has to move from who has the slots to who is to have them.
+/// The moves from the current owners to those in `accounts`.
 fn difference(slots: &[Owned], accounts: &[Account]) -> Vec<Move> {
     let mut goes_to: Vec<Option<NodeId>> = vec![None; Slot::COUNT];
     for account in accounts {
-        account.slots.iter().for_each(|(_, slot)| goes_to[slot.index()] = Some(account.node));
+        account.slots.keys().for_each(|slot| goes_to[slot.index()] = Some(account.node));
     }
     let is_drained = |node| {
         accounts.iter().any(|account: &Account| account.node == node && account.weight <= 0.0)

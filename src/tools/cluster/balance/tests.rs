@@ -88,6 +88,55 @@ fn slots_are_taken_in_proportion() {
     assert_eq!(take(&slots, &[], node(2), 5), []);
 }
 
+/// The number of ranges that all nodes have after the moves.
+fn ranges_after(slots: &[Owned], moves: &[Move]) -> usize {
+    let mut owners: Vec<NodeId> = slots.iter().map(|owned| owned.owner).collect();
+    moves.iter().for_each(|one| owners[one.slot.index()] = one.to);
+    owners.chunk_by(|a, b| a == b).count()
+}
+
+#[test]
+fn other_nodes_are_balanced_beside_heavy_slots() {
+    let precision = Precision { threshold: 2.0, target: 1.0 };
+    // The first node has the heavy slots and 100 light ones, the second 300 light ones.
+    for (heavy, expected) in [(1, [600, 200, 200]), (2, [600, 400, 600])] {
+        let mut slots = owned(&[100 + heavy, 300, 0]);
+        slots[50..50 + heavy].iter_mut().for_each(|owned| owned.size = 600);
+        let moves = balance(&slots, &shares(&[1.0; 3]), precision);
+        assert_eq!(after(&slots, &moves, 3), expected);
+        assert_eq!(oversized(&slots, &shares(&[1.0; 3]), &moves, 2.0).len(), heavy);
+        moves.iter().for_each(|one| slots[one.slot.index()].owner = one.to);
+        assert_eq!(balance(&slots, &shares(&[1.0; 3]), precision), [], "the result is stable");
+    }
+}
+
+#[test]
+fn heavy_slot_moves_to_a_node_whose_share_holds_it() {
+    let mut slots = owned(&[101, 300]);
+    slots[0].size = 600;
+    let moves = balance(&slots, &shares(&[1.0, 9.0]), EXACT);
+    assert_eq!(after(&slots, &moves, 2), [100, 900]);
+}
+
+#[test]
+fn slots_of_varying_size_move_as_ranges() {
+    let mut slots = owned(&[5461, 5462, 5461, 0]);
+    let mut random = fastrand::Rng::with_seed(1);
+    slots.iter_mut().for_each(|owned| owned.size = random.u64(0..100));
+    let moves = balance(&slots, &shares(&[1.0; 4]), Precision { threshold: 2.0, target: 1.0 });
+    assert!(ranges_after(&slots, &moves) <= 6, "{:?}", by_pair(&moves));
+    let has = after(&slots, &moves, 4);
+    let share = has.iter().sum::<u64>() / 4;
+    assert!(has.iter().all(|has| has.abs_diff(share) <= share / 100), "{has:?}");
+}
+
+#[test]
+fn few_used_slots_do_not_drag_thousands_of_empty_ones_along() {
+    let mut slots = owned(&[8192, 8192]);
+    slots.iter_mut().for_each(|it| it.size = u64::from((4000..4010).contains(&it.slot.index())));
+    assert_eq!(balance(&slots, &shares(&[1.0; 2]), EXACT).len(), 5);
+}
+
 proptest! {
     #[test]
     fn all_are_within_the_threshold_or_as_near_as_slots_allow(

@@ -1,10 +1,10 @@
-//! Slots move at once: the source is told which slots go where, and the nodes do the rest, as
-//! Valkey 9 and redpoll do.
+//! Atomic slot migration, as in Valkey 9 and redpoll: the tool starts it on the source and then
+//! only watches. There is no time limit while the source reports it as running.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::Progress;
-use super::scene::Scene;
+use super::endpoints::Endpoints;
+use super::progress::StepProgress;
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::resp::Value;
 use crate::tools::cluster::address::Address;
@@ -12,20 +12,23 @@ use crate::tools::cluster::balance::{Move, Reason};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, Links, words};
 use crate::tools::cluster::picture::Picture;
-use crate::tools::cluster::{Session, ranges, survey};
+use crate::tools::cluster::wait::{Poll, wait_for};
+use crate::tools::cluster::{Session, ranges, show, survey};
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A job that is over is believed to have failed when its slots have not changed hands for so long.
-const HEARSAY_LIMIT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long after the end of a migration the target may take to report the slots as its own.
+const OWNERSHIP_LIMIT: Duration = Duration::from_secs(15);
+/// How long the target may take to record why a migration has failed.
+const CAUSE_LIMIT: Duration = Duration::from_secs(2);
 
-/// A migration, as a node tells of it: names of fields and their values.
+/// The fields of a migration in CLUSTER GETSLOTMIGRATIONS.
 pub(in crate::tools::cluster) struct Job(Vec<(String, Value)>);
 
 impl Job {
     /// All jobs that a node remembers, newest first.
     ///
     /// # Errors
-    /// If it does not answer, or knows no such thing.
+    /// If it does not answer, or lacks the command.
     pub(in crate::tools::cluster) fn list(link: &mut Link) -> Result<Vec<Job>, ToolError> {
         let reply = link.ask(&["CLUSTER", "GETSLOTMIGRATIONS"])?;
         let jobs = reply.items().unwrap_or_default().iter();
@@ -51,7 +54,7 @@ impl Job {
         String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
     }
 
-    /// `None` where a version does not tell.
+    /// `None` if the server does not report the field.
     pub(in crate::tools::cluster) fn number(&self, field: &str) -> Option<u64> {
         let value = &self.0.iter().find(|(name, _)| name == field)?.1;
         u64::try_from(value.as_int()?).ok()
@@ -79,16 +82,16 @@ impl Job {
     }
 }
 
-/// Whether a node can do this.
+/// Whether a node supports atomic slot migration.
 ///
 /// # Errors
 /// If it does not answer.
-pub(super) fn is_known(link: &mut Link) -> Result<bool, ToolError> {
+pub(super) fn is_supported(link: &mut Link) -> Result<bool, ToolError> {
     let reply = link.call(&["COMMAND", "INFO", "cluster|migrateslots"])?;
     Ok(reply.items().and_then(|found| found.first()?.items()).is_some_and(|info| !info.is_empty()))
 }
 
-/// Slots that are on their way at once, whoever has sent them.
+/// The slots of all running atomic migrations, including those that other clients have started.
 ///
 /// # Errors
 /// If a node does not answer.
@@ -99,7 +102,7 @@ pub(in crate::tools::cluster) fn travelling(
     let mut moves = Vec::new();
     for primary in picture.primaries().filter(|primary| !primary.slots.is_empty()) {
         let jobs = match Job::list(&mut session.link(&primary.address)?) {
-            // It knows no such thing.
+            // The node lacks the command.
             Err(ToolError::Refused { .. }) => continue,
             jobs => jobs?,
         };
@@ -114,61 +117,81 @@ pub(in crate::tools::cluster) fn travelling(
     Ok(moves)
 }
 
-/// Moves the slots of a scene, and returns when the target has them; `false` if they were on their
-/// way already, maybe elsewhere, and it is time for another look.
+/// Moves the slots, and returns `true` when the target owns them. Returns `false` if a migration
+/// that was already running has taken them elsewhere, so that the caller must look again.
 ///
 /// # Errors
-/// If a node refuses or is gone, or the migration fails.
-pub(super) fn carry(
+/// If a node refuses or does not answer, or the migration fails.
+pub(super) fn migrate(
     links: &mut Links,
-    scene: &Scene,
-    progress: &Progress,
+    from: &Address,
+    ends: &Endpoints,
+    progress: &StepProgress<'_>,
 ) -> Result<bool, ToolError> {
-    let Some(from) = &scene.from else { return Ok(true) };
-    let slots: SlotSet = scene.slots.iter().copied().collect();
-    let running = running(links, &from.address, &scene.slots)?;
-    // Somebody, maybe this tool before it was stopped, has them on their way.
-    let joined = running.is_some();
+    let slots: SlotSet = ends.slots.iter().copied().collect();
+    // Another client, or an earlier run of this tool, may have started it.
+    let joined = running(links, from, &ends.slots)?.is_some();
     if !joined {
         let mut command = words("CLUSTER MIGRATESLOTS SLOTSRANGE");
         command.extend(ranges::words(&slots));
-        command.extend(words(&format!("NODE {}", scene.to.id)));
-        links.to(&from.address)?.ask(&command)?;
+        command.extend(words(&format!("NODE {}", ends.to.id)));
+        links.to(from)?.ask(&command)?;
     }
-    let mut over_since = None;
-    let mut keys = 0;
-    loop {
-        // What counts is who owns the slots. A source that has given all away forgets its jobs.
-        if owns(links, &scene.to.address, scene.to.id, &slots)? {
-            return Ok(true);
+    let what = format!("{} to own slots {}", ends.to.address, ranges::show_short(&slots));
+    let mut polls_while_running = 0;
+    wait_for(&what, OWNERSHIP_LIMIT, || {
+        // Ownership decides, because a source that has lost its last slot forgets its jobs.
+        if owns(links, &ends.to.address, ends.to.id, &slots)? {
+            return Ok(Poll::Done(true));
         }
-        let jobs = Job::list(links.to(&from.address)?)?;
-        let job = jobs.iter().find(|job| job.is_export() && job.has_any(&scene.slots));
-        match job {
+        let jobs = Job::list(links.to(from)?)?;
+        match jobs.iter().find(|job| job.is_export() && job.has_any(&ends.slots)) {
             Some(job) if !job.is_over() => {
-                over_since = None;
-                let done = job.number("keys_done").unwrap_or(0);
-                progress.keys(done.saturating_sub(keys) as usize);
-                keys = keys.max(done);
-                progress.state(&describe(job));
-            }
-            Some(job) if job.text("state") == "success" && joined => {
-                std::thread::sleep(LOOK_EVERY);
-                return Ok(false);
+                polls_while_running += 1;
+                let number = |field| job.number(field).unwrap_or(0);
+                progress.update(number("bytes_done"), number("bytes_total"), &describe(job));
             }
             Some(job) if job.text("state") != "success" => {
-                let (node, state, why) =
-                    (from.address.clone(), job.text("state"), job.text("message"));
-                return Err(ToolError::Migration { node, state, why });
+                let why = cause(links, job, &ends.to.address);
+                return Err(ToolError::Migration {
+                    node: from.clone(),
+                    state: job.text("state"),
+                    why,
+                });
             }
-            _ if over_since.get_or_insert_with(Instant::now).elapsed() > HEARSAY_LIMIT => {
-                let (to, slots) = (&scene.to.address, ranges::show_short(&slots));
-                return Err(ToolError::Failed(format!("{to} was not given the slots {slots}")));
+            Some(_) if joined => {
+                std::thread::sleep(POLL_INTERVAL);
+                return Ok(Poll::Done(false));
             }
             _ => {}
         }
-        std::thread::sleep(LOOK_EVERY);
+        let reason = format!("{from} no longer migrates them, but the target does not claim them");
+        Ok(Poll::Pending { progress: polls_while_running, reason })
+    })
+}
+
+/// Why a job failed. Valkey and older redpoll targets close the connection without telling the
+/// source why, but they record the cause in their own list of jobs.
+fn cause(links: &mut Links, job: &Job, target: &Address) -> String {
+    let mut why = job.text("message");
+    if why.starts_with("Connection lost") {
+        let recorded = wait_for("the target to record the cause", CAUSE_LIMIT, || {
+            let jobs = Job::list(links.to(target)?)?;
+            Ok(match jobs.iter().find(|theirs| theirs.text("name") == job.text("name")) {
+                Some(theirs) if !theirs.is_over() => {
+                    Poll::Pending { progress: 0, reason: theirs.text("state") }
+                }
+                theirs => Poll::Done(theirs.map(|theirs| theirs.text("message"))),
+            })
+        });
+        if let Some(message) = recorded.ok().flatten().filter(|message| !message.is_empty()) {
+            why = format!("the target {target} reports: {message}");
+        }
     }
+    if why.contains("OOM") {
+        why = format!("{why}; raise maxmemory on {target}, or move fewer slots to it");
+    }
+    why
 }
 
 /// A migration of some of these slots that has not ended.
@@ -182,9 +205,9 @@ fn owns(links: &mut Links, at: &Address, id: NodeId, slots: &SlotSet) -> Result<
     Ok(node.me.id == id && slots.iter().all(|slot| node.me.slots.contains(slot)))
 }
 
-/// How far a migration is, in a few words.
+/// The state and progress of a migration, in a few words.
 pub(in crate::tools::cluster) fn describe(job: &Job) -> String {
-    let mut text = job.text("state");
+    let mut text = show::escaped(job.text("state").as_bytes());
     if job.is_paused() {
         text = "paused".to_owned();
     }
@@ -192,7 +215,7 @@ pub(in crate::tools::cluster) fn describe(job: &Job) -> String {
         text = format!("{text}, {done} of {all} keys");
     }
     if let Some(rate) = job.number("bytes_per_second").filter(|rate| *rate > 0) {
-        text = format!("{text}, {}/s", super::super::show::bytes(rate));
+        text = format!("{text}, {}/s", show::bytes(rate));
     }
     if let Some(left) = job.number("seconds_left").filter(|left| *left > 0) {
         text = format!("{text}, {left} s left");

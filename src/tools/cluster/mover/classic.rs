@@ -1,69 +1,100 @@
-//! Slots move key by key, as every version can: the slots are opened on both sides, their keys sent
-//! with MIGRATE, and everybody told of the new owner. Each step can be repeated, so a move that was
-//! left in the middle is begun again from the start.
+//! Key-by-key slot moves, which every version supports: the tool opens the slots on both nodes,
+//! sends their keys with MIGRATE, and announces the new owner. Each command is idempotent, so an
+//! unfinished move is simply started again.
 
 use std::time::Instant;
 
+use super::MoveOptions;
+use super::endpoints::{End, Endpoints};
 use super::pace::Pace;
-use super::scene::{End, Scene};
-use super::{MoveOptions, Progress};
-use crate::base::{Slot, SlotSet};
+use super::progress::StepProgress;
+use crate::base::{NodeId, Slot};
 use crate::resp::Value;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Links, Words, words};
-use crate::tools::cluster::member::Member;
+use crate::tools::cluster::{databases, show};
 
 /// Names of keys.
 type Keys = Vec<Vec<u8>>;
 
-/// What one thread moves slots with.
-pub(super) struct Carrier<'a> {
+/// Moves keys for one thread. After an error the links may be in any database.
+pub(super) struct KeyMover<'a> {
     pub links: &'a mut Links,
     pub options: &'a MoveOptions,
-    pub progress: &'a Progress,
+    pub progress: &'a StepProgress<'a>,
     pub pace: &'a mut Pace,
 }
 
-impl Carrier<'_> {
-    /// Moves the slots of a scene.
+/// The keys of one database on their way between two nodes.
+#[derive(Clone, Copy)]
+struct Route<'a> {
+    from: &'a Address,
+    to: &'a Address,
+    database: u32,
+    /// The target's id, if the source owns the slots and must keep them MIGRATING.
+    migrating_to: Option<NodeId>,
+}
+
+fn setslot(slots: &[Slot], state: &str, node: NodeId) -> Vec<Words> {
+    slots.iter().map(|slot| words(&format!("CLUSTER SETSLOT {slot} {state} {node}"))).collect()
+}
+
+impl KeyMover<'_> {
+    /// Moves slots with their keys in all databases.
     ///
     /// # Errors
-    /// If a node refuses or is gone.
-    pub(super) fn carry(&mut self, scene: &Scene) -> Result<(), ToolError> {
-        let Some(from) = &scene.from else { return Ok(()) };
-        let set =
-            |slot: &Slot, what: &str, id| words(&format!("CLUSTER SETSLOT {slot} {what} {id}"));
-        let open = scene.slots.iter().map(|slot| set(slot, "IMPORTING", from.id));
-        // Who heard of the new owner before the tool was stopped has no need to import.
-        self.tell(&scene.to.address, open.collect(), &["ERR I'm already the owner"])?;
-        self.bring_keys(scene)?;
-        // The target first: if we end here, the slots have an owner with all keys. The source and
-        // the others are told so that clients are sent to the right place at once.
-        let own: Vec<Words> =
-            scene.slots.iter().map(|slot| set(slot, "NODE", scene.to.id)).collect();
-        self.tell(&scene.to.address, own.clone(), &[])?;
-        // A source without slots has become somebody's replica.
+    /// If a node refuses or does not answer.
+    pub(super) fn move_slots(&mut self, from: &End, ends: &Endpoints) -> Result<(), ToolError> {
+        let (to, slots) = (&ends.to, &ends.slots);
+        // The target may have become the owner just before an earlier run was stopped.
+        let is_owner = ["ERR I'm already the owner"];
+        self.send(&to.address, &setslot(slots, "IMPORTING", from.id), &is_owner)?;
+        // From here on the source creates no keys in the slots, so no database is missed.
+        self.send(&from.address, &setslot(slots, "MIGRATING", to.id), &[])?;
+        self.move_keys(&from.address, &to.address, slots, Some(to.id))?;
+        // The target comes first: if the tool stops here, the owner of the slots has all keys.
+        // The other nodes are notified so that they redirect clients correctly at once.
+        let assign = setslot(slots, "NODE", to.id);
+        self.send(&to.address, &assign, &[])?;
+        // A source that has lost its last slot becomes a replica.
         let emptied = ["ERR Please use SETSLOT only with masters", "UNBLOCKED", "NOREPLICAS"];
-        self.tell(&from.address, own.clone(), &emptied)?;
-        for witness in &scene.witnesses {
-            if self.tell(witness, own.clone(), &emptied).is_err() {
-                // It will hear of it from the target.
+        self.send(&from.address, &assign, &emptied)?;
+        for primary in &ends.other_primaries {
+            if self.send(primary, &assign, &emptied).is_err() {
+                // That node learns the new owner from gossip.
                 self.links.forget();
             }
         }
         Ok(())
     }
 
-    /// Sends commands together; each must succeed, or fail in an expected way.
-    fn tell(
+    /// Moves the keys that `from` has in a slot of `owner`. The slot is set to IMPORTING meanwhile,
+    /// because `from` would otherwise redirect MIGRATE.
+    ///
+    /// # Errors
+    /// If a node refuses, or a key has different values on both.
+    pub(super) fn return_to_owner(
         &mut self,
-        address: &Address,
-        commands: Vec<Words>,
+        from: &Address,
+        owner: &Address,
+        owner_id: NodeId,
+        slot: Slot,
+    ) -> Result<(), ToolError> {
+        self.send(from, &setslot(&[slot], "IMPORTING", owner_id), &[])?;
+        self.move_keys(from, owner, &[slot], None)?;
+        self.send(from, &[words(&format!("CLUSTER SETSLOT {slot} STABLE"))], &[])
+    }
+
+    /// Pipelines commands. Each must succeed, or fail with one of the expected errors.
+    fn send(
+        &mut self,
+        to: &Address,
+        commands: &[Words],
         expected: &[&str],
     ) -> Result<(), ToolError> {
-        let link = self.links.to(address)?;
-        let replies = link.call_all(&commands)?;
+        let link = self.links.to(to)?;
+        let replies = link.call_all(commands)?;
         for (command, reply) in commands.iter().zip(&replies) {
             match reply.error() {
                 Some(text) if !expected.iter().any(|known| text.starts_with(known.as_bytes())) => {
@@ -75,153 +106,121 @@ impl Carrier<'_> {
         Ok(())
     }
 
-    /// Sends the keys of all slots, a few slots at a time, until the source has none.
-    fn bring_keys(&mut self, scene: &Scene) -> Result<(), ToolError> {
-        let mut left = scene.slots.clone();
-        while !left.is_empty() {
-            let found = self.keys_of(scene, &left)?;
-            left.retain(|slot| found.iter().any(|(with, _)| with == slot));
-            let mut room = self.pace.keys();
-            let (mut sent, begun) = (0, Instant::now());
-            let mut batches = Vec::new();
-            for (_, keys) in found {
-                let count = keys.len().min(room);
-                if count > 0 {
-                    batches.push(keys[..count].to_vec());
-                    room -= count;
-                    sent += count;
-                }
-            }
-            self.send_keys(scene, &batches)?;
-            self.pace.learn(sent, begun.elapsed());
-            self.progress.keys(sent);
+    /// Sends the keys of the slots until the source has none in any database.
+    fn move_keys(
+        &mut self,
+        from: &Address,
+        to: &Address,
+        slots: &[Slot],
+        migrating_to: Option<NodeId>,
+    ) -> Result<(), ToolError> {
+        for database in databases::in_use(self.links.to(from)?)? {
+            self.links.to(from)?.select(database)?;
+            self.move_database(Route { from, to, database, migrating_to }, slots.to_vec())?;
         }
-        Ok(())
+        self.links.to(from)?.select(0)?;
+        self.links.to(to)?.select(0)
     }
 
-    /// Some keys of each slot that has any. The slots are opened anew each time: a source whose
-    /// place was taken by a replica would otherwise take new keys in them, which nobody would see.
-    fn keys_of(&mut self, scene: &Scene, slots: &[Slot]) -> Result<Vec<(Slot, Keys)>, ToolError> {
-        let from = scene.from.as_ref().expect("there is something to move");
-        let count = self.pace.keys();
-        let ask = |slot: &Slot| {
-            [
-                words(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", scene.to.id)),
-                words(&format!("CLUSTER GETKEYSINSLOT {slot} {count}")),
-            ]
-        };
-        let commands: Vec<Words> = slots.iter().flat_map(ask).collect();
-        let link = self.links.to(&from.address)?;
-        let replies = link.call_all(&commands)?;
-        if let Some(at) = replies.iter().position(|reply| reply.error().is_some()) {
-            let text = replies[at].error().unwrap_or_default();
-            return Err(link.refusal(&commands[at], text));
+    fn move_database(&mut self, route: Route<'_>, mut left: Vec<Slot>) -> Result<(), ToolError> {
+        loop {
+            let found = self.list_keys(route, &left)?;
+            if found.is_empty() {
+                return Ok(());
+            }
+            left = found.iter().map(|(slot, _)| *slot).collect();
+            // If the target lacks the database, MIGRATE would put the keys into another one.
+            self.links.to(route.to)?.select(route.database)?;
+            let (mut sent, started) = (0, Instant::now());
+            let mut batches = Vec::new();
+            for (_, mut keys) in found {
+                keys.truncate(self.pace.keys() - sent);
+                sent += keys.len();
+                batches.extend(Some(keys).filter(|keys| !keys.is_empty()));
+            }
+            self.send_keys(route, &batches)?;
+            self.pace.learn(sent, started.elapsed());
+            self.progress.add_keys(sent);
         }
-        let keys = replies.chunks(2).map(|pair| pair[1].items().unwrap_or_default());
+    }
+
+    /// Some keys of each slot that has any. The slots are set to MIGRATING again each time: a
+    /// source that has restarted would otherwise accept new keys in them, which would be lost.
+    fn list_keys(
+        &mut self,
+        route: Route<'_>,
+        slots: &[Slot],
+    ) -> Result<Vec<(Slot, Keys)>, ToolError> {
+        let mut commands =
+            route.migrating_to.map_or(Vec::new(), |to| setslot(slots, "MIGRATING", to));
+        let (skipped, count) = (commands.len(), self.pace.keys());
+        let list = |slot: &Slot| words(&format!("CLUSTER GETKEYSINSLOT {slot} {count}"));
+        commands.extend(slots.iter().map(list));
+        let replies = self.links.to(route.from)?.ask_all(&commands)?;
+        let keys = replies[skipped..].iter().map(|reply| reply.items().unwrap_or_default());
         let keys = keys.map(|keys| keys.iter().filter_map(|key| Some(key.text()?.to_vec())));
         let found = slots.iter().copied().zip(keys.map(Iterator::collect::<Keys>));
         Ok(found.filter(|(_, keys)| !keys.is_empty()).collect())
     }
 
-    /// Sends keys, those of a slot by one command.
-    fn send_keys(&mut self, scene: &Scene, batches: &[Keys]) -> Result<(), ToolError> {
-        let from = scene.from.as_ref().expect("there is something to move");
-        let commands: Vec<Words> = batches
-            .iter()
-            .map(|keys| self.migrate(&scene.to.address, keys, self.options.replace))
-            .collect();
-        let replies = self.links.to(&from.address)?.call_all(&commands)?;
+    /// Sends each batch, whose keys are in one slot, with one MIGRATE.
+    fn send_keys(&mut self, route: Route<'_>, batches: &[Keys]) -> Result<(), ToolError> {
+        let commands: Vec<Words> =
+            batches.iter().map(|keys| self.migrate(route, keys, self.options.replace)).collect();
+        let replies = self.links.to(route.from)?.call_all(&commands)?;
         for (keys, reply) in batches.iter().zip(replies) {
-            match reply.error() {
-                None => {}
-                Some(text) if text.windows(7).any(|word| word == b"BUSYKEY") => {
-                    self.send_twins(scene, keys)?;
-                }
-                Some(text) => {
-                    return Err(self.links.to(&from.address)?.refusal(&["MIGRATE"], text));
-                }
+            let Some(text) = reply.error() else { continue };
+            if text.windows(7).any(|word| word == b"BUSYKEY") {
+                self.send_duplicates(route, keys)?;
+                continue;
             }
+            let error = self.links.to(route.from)?.refusal(&["MIGRATE"], text);
+            if error.is_out_of_memory() {
+                return Err(error.after(format!("raise maxmemory on {}", route.to)));
+            }
+            return Err(error);
         }
         Ok(())
     }
 
-    fn migrate(&self, to: &Address, keys: &[Vec<u8>], replace: bool) -> Words {
-        let timeout = self.options.timeout_ms;
-        let mut command: Words = ["MIGRATE", &to.host, &to.port.to_string(), "", "0"]
-            .map(|word| word.as_bytes().to_vec())
-            .to_vec();
-        command.push(timeout.to_string().into_bytes());
+    fn migrate(&self, route: Route<'_>, keys: &[Vec<u8>], replace: bool) -> Words {
+        let (port, database) = (route.to.port.to_string(), route.database.to_string());
+        let timeout = self.options.timeout_ms.to_string();
+        let mut command = vec!["MIGRATE", &route.to.host, &port, "", &database, &timeout];
         if replace {
-            command.push(b"REPLACE".to_vec());
+            command.push("REPLACE");
         }
         let login = &self.links.login;
-        if let Some(password) = &login.password {
-            match &login.user {
-                Some(user) => command.extend([b"AUTH2".to_vec(), user.clone().into_bytes()]),
-                None => command.push(b"AUTH".to_vec()),
-            }
-            command.push(password.clone().into_bytes());
+        match (login.user.as_deref(), login.password.as_deref()) {
+            (Some(user), Some(password)) => command.extend(["AUTH2", user, password]),
+            (None, Some(password)) => command.extend(["AUTH", password]),
+            (_, None) => {}
         }
-        command.push(b"KEYS".to_vec());
-        command.extend(keys.iter().cloned());
-        command
+        command.push("KEYS");
+        command.iter().map(|word| word.as_bytes().to_vec()).chain(keys.iter().cloned()).collect()
     }
 
-    /// Sends keys some of which the target has already: one that was sent when a node ended, before
-    /// it was deleted here. Equal values are one; of different ones neither is thrown away.
-    fn send_twins(&mut self, scene: &Scene, keys: &[Vec<u8>]) -> Result<(), ToolError> {
-        let from = scene.from.as_ref().expect("there is something to move");
-        let (here, there) = (from.address.clone(), scene.to.address.clone());
+    /// Sends keys of which the target already has some, as after a MIGRATE that was interrupted
+    /// before the source deleted them. Equal values are merged; different values stop the move.
+    fn send_duplicates(&mut self, route: Route<'_>, keys: &[Vec<u8>]) -> Result<(), ToolError> {
+        let Route { from, to, database, .. } = route;
         for key in keys {
-            let dump: Words = vec![b"DUMP".to_vec(), key.clone()];
-            let ours = self.links.to(&here)?.call_all(std::slice::from_ref(&dump))?.pop();
-            let theirs = self.links.to(&there)?.call_all(&[words("ASKING"), dump])?.pop();
-            let (ours, theirs) = (ours.unwrap_or(Value::Null), theirs.unwrap_or(Value::Null));
-            if ours.text().is_some() && theirs.text().is_some() && ours != theirs {
+            // The slot is IMPORTING on the target, or on a node that returns stray keys.
+            let dump = [words("ASKING"), vec![b"DUMP".to_vec(), key.clone()]];
+            let ours = self.links.to(from)?.call_all(&dump)?.pop().unwrap_or(Value::Null);
+            let theirs = self.links.to(to)?.call_all(&dump)?.pop().unwrap_or(Value::Null);
+            let is_duplicate = ours.text().is_some() && theirs.text().is_some();
+            if is_duplicate && ours != theirs {
+                let place =
+                    if database == 0 { String::new() } else { format!(" in database {database}") };
                 return Err(ToolError::Failed(format!(
-                    "{here} and {there} both have the key {:?}, with different values: delete one, \
-                     or have the copy on {here} win with --replace",
-                    String::from_utf8_lossy(key)
+                    "{from} and {to} both have the key \"{}\"{place}, with different values: \
+                     delete one, or keep the value of {from} with --replace",
+                    show::escaped(key)
                 )));
             }
-            let command = self.migrate(&there, std::slice::from_ref(key), theirs.text().is_some());
-            let link = self.links.to(&here)?;
-            link.ask(&command)?;
-        }
-        Ok(())
-    }
-}
-
-/// Brings keys that a node has in slots of others to their owner. The node is told that it imports
-/// the slots, since it would send even MIGRATE elsewhere.
-impl Carrier<'_> {
-    /// # Errors
-    /// If a node refuses, or a key has different values on both.
-    pub(super) fn bring_home(
-        &mut self,
-        from: &Address,
-        owner: &Member,
-        slots: &SlotSet,
-    ) -> Result<(), ToolError> {
-        let to = End { id: owner.id, address: owner.address.clone() };
-        let holder = End { id: owner.id, address: from.clone() };
-        let scene = Scene { from: Some(holder), to, slots: Vec::new(), witnesses: Vec::new() };
-        for slot in slots.iter() {
-            let import = words(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", owner.id));
-            self.tell(from, vec![import], &[])?;
-            loop {
-                let ask = format!("CLUSTER GETKEYSINSLOT {slot} {}", self.pace.keys());
-                let found = self.links.to(from)?.ask(&words(&ask))?;
-                let keys = found.items().unwrap_or_default();
-                let keys: Vec<_> =
-                    keys.iter().filter_map(|key| Some(key.text()?.to_vec())).collect();
-                if keys.is_empty() {
-                    break;
-                }
-                self.progress.keys(keys.len());
-                self.send_keys(&scene, &[keys])?;
-            }
-            self.tell(from, vec![words(&format!("CLUSTER SETSLOT {slot} STABLE"))], &[])?;
+            let command = self.migrate(route, std::slice::from_ref(key), is_duplicate);
+            self.links.to(from)?.ask(&command)?;
         }
         Ok(())
     }

@@ -1,14 +1,14 @@
-//! How many keys go at a time: many, since each call takes a way there and back; not too many,
-//! since a node of Redis serves nobody meanwhile.
+//! The batch size of key-by-key moves: large enough to amortize round trips, and small enough
+//! that a Redis node, which blocks during MIGRATE, stays responsive.
 
 use std::time::Duration;
 
-/// A call that takes so long is hardly noticed by other clients.
+/// Other clients hardly notice a batch of this duration.
 const AIM: Duration = Duration::from_millis(10);
 const FIRST: usize = 64;
 const MOST: usize = 4096;
 
-/// Finds the number of keys that takes as long as is wanted.
+/// Adapts the batch size to [`AIM`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     keys: usize,
@@ -25,14 +25,14 @@ impl Pace {
         self.keys
     }
 
-    /// Learns that so many keys took so long.
+    /// Records the duration of a batch.
     pub(super) fn learn(&mut self, keys: usize, took: Duration) {
         if self.is_fixed || keys == 0 {
             return;
         }
         let took = took.max(Duration::from_micros(100));
         let fitting = keys as f64 * AIM.as_secs_f64() / took.as_secs_f64();
-        // One slow call says little; a huge key says that the next may be one as well.
+        // One measurement is noisy, so the size changes gradually: faster down than up.
         self.keys = (fitting as usize).clamp(self.keys / 4, self.keys * 2).clamp(1, MOST);
     }
 }

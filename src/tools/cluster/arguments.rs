@@ -1,0 +1,226 @@
+//! Command-line conventions of redis-cli that clap does not have: a URL in place of a node,
+//! options after the command of `call`, and usage errors without passwords.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command, Parser};
+
+use super::address::Url;
+use super::error::ToolError;
+use super::show::{self, Show};
+
+/// Parses `redpoll cluster ...` as [`Parser::parse_from`] does, and exits on a usage error.
+pub fn parse<P: Parser>(mut words: Vec<OsString>) -> P {
+    show::hide(words.iter().filter_map(|word| credentials(&word.to_string_lossy())));
+    let mut root = P::command();
+    root.build();
+    if let Some(cluster) = root.find_subcommand("cluster") {
+        let rest = words.split_off(words.len().min(2));
+        words.extend(normalize(cluster, rest));
+    }
+    P::try_parse_from(&words).unwrap_or_else(|error| {
+        let text = error.to_string();
+        let is_json = words.iter().take_while(|word| *word != "--").any(|word| word == "--json");
+        if !error.use_stderr() || !is_json && show::without_credentials(&text) == text {
+            error.exit();
+        }
+        Show::new(is_json, false);
+        let text = text.strip_prefix("error: ").unwrap_or(&text);
+        let error = ToolError::Usage(text.trim_end().to_owned());
+        show::failure(&error);
+        std::process::exit(error.exit_code().into())
+    })
+}
+
+/// The part of a word that may contain a password, with enough context to recognize it.
+fn credentials(word: &str) -> Option<String> {
+    let assigned = word.split_once('=').filter(|(name, _)| name.starts_with("--"));
+    if let Some((_, value)) = assigned.filter(|(name, _)| name.contains("askpass")) {
+        return Some(format!("'{value}'"));
+    }
+    let word = assigned.map_or(word, |(_, value)| value);
+    let in_url = word.split_once("://").map(|(_, rest)| rest);
+    match in_url.unwrap_or(word).rsplit_once('@') {
+        Some((login, _)) if in_url.is_some() || login.contains(':') => Some(format!("{login}@")),
+        Some(_) => None,
+        // The host may be missing, as in `redis://user:password`.
+        None => {
+            in_url.filter(|it| it.contains(':') && word.parse::<Url>().is_err()).map(Into::into)
+        }
+    }
+}
+
+/// Rewrites the words after `redpoll cluster` into a form that clap parses.
+fn normalize(cluster: &Command, words: Vec<OsString>) -> Vec<OsString> {
+    let mut line = Line { command: cluster, rewritten: Vec::new(), call: Vec::new() };
+    let mut words = words.into_iter().peekable();
+    while let Some(word) = words.next() {
+        let text = word.to_str().unwrap_or_default();
+        if text == "--" {
+            if !line.is_call() {
+                line.rewritten.push(word);
+            }
+            line.call.extend(words.by_ref());
+            break;
+        }
+        let option = find_option(line.command, text);
+        let takes_next = option.is_some_and(|(arg, spelling)| {
+            let is_required = arg.get_num_args().is_some_and(|count| count.min_values() > 0);
+            is_required && spelling != Spelling::WithValue && spelling != Spelling::ShortWithValue
+        });
+        // Within the command, only a complete option in its plain spelling is the tool's.
+        let is_plain = option.is_some_and(|(_, spelling)| {
+            matches!(spelling, Spelling::Plain | Spelling::WithValue)
+                && (!takes_next || words.peek().is_some())
+        });
+        match option {
+            _ if !line.call.is_empty() && !is_plain => line.call.push(word),
+            Some((arg, _)) if takes_next => line.option(arg, word, words.next()),
+            _ if text.starts_with('-') => line.rewritten.push(word),
+            _ => line.positional(word),
+        }
+    }
+    line.finish()
+}
+
+/// A command line that is being rewritten.
+struct Line<'a> {
+    /// `cluster`, or its subcommand once that has been read.
+    command: &'a Command,
+    rewritten: Vec<OsString>,
+    /// The words that go last: the node and the command of `call`, and everything after `--`.
+    call: Vec<OsString>,
+}
+
+impl Line<'_> {
+    fn is_call(&self) -> bool {
+        self.command.get_name() == "call"
+    }
+
+    fn option(&mut self, arg: &Arg, name: OsString, value: Option<OsString>) {
+        let long = arg.get_long().unwrap_or_default();
+        match value {
+            // Joined, so that a password that starts with `-` is not reported as an option.
+            Some(value) if long.contains("pass") => {
+                self.rewritten.push([name, value].join("=".as_ref()));
+            }
+            // These take a URL themselves. The source of an import has its own login.
+            value if long == "url" || self.command.get_name() == "import" => {
+                self.rewritten.extend([name].into_iter().chain(value));
+            }
+            value => {
+                let value = value.map(|value| self.node(value));
+                self.rewritten.extend([name].into_iter().chain(value));
+            }
+        }
+    }
+
+    fn positional(&mut self, word: OsString) {
+        if let Some(subcommand) = self.command.find_subcommand(&word) {
+            self.command = subcommand;
+            self.rewritten.push(word);
+        } else {
+            let word = self.node(word);
+            if self.is_call() { self.call.push(word) } else { self.rewritten.push(word) }
+        }
+    }
+
+    /// Replaces a URL by its `HOST:PORT`, and passes the URL on for its login.
+    fn node(&mut self, word: OsString) -> OsString {
+        let text = word.to_str().filter(|text| text.contains("://")).unwrap_or_default();
+        let Ok(url) = text.parse::<Url>() else { return word };
+        self.rewritten.insert(0, format!("--node-url={text}").into());
+        url.address.to_string().into()
+    }
+
+    fn finish(mut self) -> Vec<OsString> {
+        if self.is_call() {
+            self.rewritten.push("--".into());
+        }
+        self.rewritten.append(&mut self.call);
+        self.rewritten
+    }
+}
+
+/// How an option is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spelling {
+    /// `--port` or `-p`.
+    Plain,
+    /// `--port=7001`.
+    WithValue,
+    /// `-yp`.
+    Grouped,
+    /// `-p7001`.
+    ShortWithValue,
+}
+
+/// The option of `command` that a word names; of grouped short options, the last.
+fn find_option<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, Spelling)> {
+    if let Some(long) = word.strip_prefix("--") {
+        let (name, spelling) = match long.split_once('=') {
+            Some((name, _)) => (name, Spelling::WithValue),
+            None => (long, Spelling::Plain),
+        };
+        let is_named = |arg: &&Arg| {
+            arg.get_long() == Some(name)
+                || arg.get_all_aliases().is_some_and(|it| it.contains(&name))
+        };
+        return Some((command.get_arguments().find(is_named)?, spelling));
+    }
+    let mut letters = word.strip_prefix('-')?.chars().peekable();
+    loop {
+        let letter = letters.next()?;
+        let arg = command.get_arguments().find(|arg| arg.get_short() == Some(letter))?;
+        match letters.peek() {
+            None if word.len() == 2 => return Some((arg, Spelling::Plain)),
+            None => return Some((arg, Spelling::Grouped)),
+            Some(_) if arg.get_action().takes_values() => {
+                return Some((arg, Spelling::ShortWithValue));
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args;
+
+    use super::*;
+    use crate::tools::cluster::Arguments;
+
+    fn normalized(line: &str) -> String {
+        let mut cluster = Arguments::augment_args(Command::new("cluster"));
+        cluster.build();
+        let words = normalize(&cluster, line.split(' ').map(OsString::from).collect());
+        words.join(" ".as_ref()).into_string().unwrap()
+    }
+
+    #[test]
+    fn options_are_separated_from_the_command_of_call() {
+        let cases = [
+            ("call h:1 PING --cluster-only-masters", "call --cluster-only-masters -- h:1 PING"),
+            ("-a call call h:1 -y PING -p 7", "-a=call call -y -p 7 -- h:1 PING"),
+            ("call -yp 7 PING --user=u", "call -yp 7 --user=u -- PING"),
+            ("call h:1 X -1 -inf -yes --x - -a", "call -- h:1 X -1 -inf -yes --x - -a"),
+            ("call h:1 --json -- SET --json --", "call --json -- h:1 SET --json --"),
+        ];
+        for (line, expected) in cases {
+            assert_eq!(normalized(line), expected);
+        }
+    }
+
+    #[test]
+    fn urls_are_replaced_only_where_they_name_a_node_of_the_cluster() {
+        let cases = [
+            ("info redis://p@h", "--node-url=redis://p@h info h:6379"),
+            ("reshard --to redis://h:1", "--node-url=redis://h:1 reshard --to h:1"),
+            ("call -u redis://h SET k redis://i", "call -u redis://h -- SET k redis://i"),
+            ("import h:1 --from redis://p@i", "import h:1 --from redis://p@i"),
+        ];
+        for (line, expected) in cases {
+            assert_eq!(normalized(line), expected);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The databases of a cluster node. Valkey 9 can have several (`cluster-databases`): a node owns a
+//! slot in all of them, but the commands that list or count its keys see only the selected one.
+
+use super::error::ToolError;
+use super::link::{Link, Words, words};
+use crate::base::Slot;
+
+/// Database 0, and the others in which the node has keys.
+///
+/// # Errors
+/// If the node does not answer, or has several databases and refuses INFO.
+pub(super) fn in_use(link: &mut Link) -> Result<Vec<u32>, ToolError> {
+    let info = match link.text("INFO keyspace") {
+        Err(refusal @ ToolError::Refused { .. }) => {
+            return if exists(link, 1)? { Err(refusal) } else { Ok(vec![0]) };
+        }
+        info => info?,
+    };
+    let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse::<u32>().ok();
+    let others = info.lines().filter_map(number).filter(|database| *database != 0);
+    Ok([0].into_iter().chain(others).collect())
+}
+
+/// Whether the node has a database. The link is left in database 0.
+///
+/// # Errors
+/// If the node does not answer.
+pub(super) fn exists(link: &mut Link, database: u32) -> Result<bool, ToolError> {
+    match link.select(database) {
+        Err(ToolError::Refused { .. }) => Ok(false),
+        selected => selected.and_then(|()| link.select(0)).map(|()| true),
+    }
+}
+
+/// The number of keys in each slot, over all databases. The link is left in database 0.
+///
+/// # Errors
+/// If the node refuses or does not answer.
+pub(super) fn count_keys(link: &mut Link, slots: &[Slot]) -> Result<Vec<u64>, ToolError> {
+    let mut totals = vec![0_u64; slots.len()];
+    for database in in_use(link)? {
+        let counts = count_keys_in(link, database, slots)?;
+        totals.iter_mut().zip(counts).for_each(|(sum, count)| *sum = sum.saturating_add(count));
+    }
+    Ok(totals)
+}
+
+/// The number of keys in each slot of one database. The link is left in database 0.
+///
+/// # Errors
+/// If the node refuses or does not answer.
+pub(super) fn count_keys_in(
+    link: &mut Link,
+    database: u32,
+    slots: &[Slot],
+) -> Result<Vec<u64>, ToolError> {
+    let count = |slot: &Slot| words(&format!("CLUSTER COUNTKEYSINSLOT {slot}"));
+    let commands: Vec<Words> = slots.iter().map(count).collect();
+    link.select(database)?;
+    let replies = link.ask_all(&commands)?;
+    link.select(0)?;
+    let counts: Option<Vec<u64>> =
+        replies.iter().map(|reply| u64::try_from(reply.as_int()?).ok()).collect();
+    counts.ok_or_else(|| link.strange("CLUSTER COUNTKEYSINSLOT"))
+}

@@ -1,0 +1,114 @@
+//! The result of slot moves according to the nodes: verifies a success, describes a failure.
+
+use std::time::Duration;
+
+use super::atomic::travelling;
+use super::endpoints::Replicas;
+use crate::base::{NodeId, SlotSet};
+use crate::tools::cluster::address::Address;
+use crate::tools::cluster::balance::{Move, by_pair};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::member::Member;
+use crate::tools::cluster::picture::{Node, Picture};
+use crate::tools::cluster::wait::{Poll, wait_for};
+use crate::tools::cluster::{Session, ranges};
+
+/// How long gossip may bring no news to the primaries. It needs a second or two.
+const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
+
+/// The moves, and the cluster as it was before them.
+pub(super) struct Outcome<'a> {
+    pub session: &'a Session,
+    pub addresses: &'a [Address],
+    pub replicas: &'a Replicas,
+    pub moves: &'a [Move],
+}
+
+impl Outcome<'_> {
+    /// Waits until every primary reports the new owners.
+    ///
+    /// # Errors
+    /// If no node answers, or a primary keeps reporting an old owner.
+    pub(super) fn verify(&self) -> Result<(), ToolError> {
+        wait_for("all primaries to see the new owners of the slots", AGREEMENT_LIMIT, || {
+            let picture = self.survey()?;
+            let wanted = self.wanted(&picture);
+            let unseen = |node: &Node| -> SlotSet {
+                let claims = node.claims();
+                let lacking = wanted.iter().map(|(to, slots)| match claims.get(to) {
+                    Some(claimed) => slots.without(claimed),
+                    None => slots.clone(),
+                });
+                lacking.flat_map(|slots| slots.iter().collect::<Vec<_>>()).collect()
+            };
+            let primaries = picture.nodes.iter().filter(|node| node.me.is_primary());
+            let behind = primaries.map(|node| (&node.me.address, unseen(node)));
+            let behind: Vec<_> = behind.filter(|(_, slots)| !slots.is_empty()).collect();
+            Ok(behind.first().map_or(Poll::Done(()), |(node, slots)| Poll::Pending {
+                progress: behind.iter().map(|(_, slots)| slots.len() as u64).sum(),
+                reason: format!(
+                    "{node} reports another owner of slots {}; check its cluster bus links",
+                    ranges::show_short(slots)
+                ),
+            }))
+        })
+    }
+
+    /// What has moved, what is unfinished, and how to continue.
+    pub(super) fn describe(&self) -> String {
+        let Ok(picture) = self.survey() else {
+            return "no node answers, so some slots may be partly moved; run `redpoll cluster \
+                    check` when the nodes are back"
+                .to_owned();
+        };
+        let owners = picture.owners();
+        let arrived = |(to, slots): &(NodeId, SlotSet)| {
+            slots.iter().filter(|slot| owners[slot.index()] == Some(*to)).count()
+        };
+        let moved: usize = self.wanted(&picture).iter().map(arrived).sum();
+        let mut parts = vec![format!("{moved} of {} slots have moved", self.moves.len())];
+        let open = picture.primaries().flat_map(|primary| &primary.open);
+        let open: SlotSet = open.map(|open| open.slot).collect();
+        if !open.is_empty() {
+            parts.push(format!(
+                "slots {} are partly moved, and `redpoll cluster fix` finishes them",
+                ranges::show_short(&open)
+            ));
+        }
+        let running = travelling(self.session, &picture).unwrap_or_default();
+        let running: SlotSet = running.iter().map(|one| one.slot).collect();
+        if !running.is_empty() {
+            parts.push(still_running(&running));
+        }
+        let silent = picture.silent.iter().filter(|silent| silent.seen.is_primary());
+        parts.extend(silent.map(|silent| {
+            format!("the state of {} is unknown: it does not answer", silent.seen.address)
+        }));
+        if parts.len() == 1 {
+            parts.push("none is partly moved, and no migration is running".to_owned());
+        }
+        parts.join("; ")
+    }
+
+    /// The slots by the primary that should own them now: the target, or its promoted replica.
+    fn wanted(&self, picture: &Picture) -> Vec<(NodeId, SlotSet)> {
+        let all: Vec<&Member> = picture.everybody().collect();
+        let current = |to| self.replicas.primary(to, &all).map_or(to, |primary| primary.id);
+        by_pair(self.moves).into_iter().map(|(_, to, slots)| (current(to), slots)).collect()
+    }
+
+    fn survey(&self) -> Result<Picture, ToolError> {
+        let mut pictures = self.addresses.iter().map(|node| self.session.survey(Some(node)));
+        let picture = pictures.find_map(Result::ok);
+        picture.ok_or_else(|| ToolError::Failed("no node answers any more".to_owned()))
+    }
+}
+
+/// The sentence about atomic migrations that outlive the tool.
+pub(super) fn still_running(slots: &SlotSet) -> String {
+    format!(
+        "the migration of slots {} is still running on the nodes, and `redpoll cluster \
+         migrations` shows or cancels it",
+        ranges::show_short(slots)
+    )
+}

@@ -1,0 +1,132 @@
+//! Slot moves that fail or are interrupted: the tool names the cause and what is left to do.
+
+use std::io::{BufRead, BufReader, Read};
+use std::process::{Child, Command, Stdio};
+
+use support::Kind::{Redpoll, Valkey91};
+use support::{Kind, TestCluster, TestServer, eventually};
+
+use crate::command_line::on_terminal;
+use crate::moves::slots_of;
+use crate::{command, done, run};
+
+/// Puts values of 10 KB into slot 3300, which the first node owns.
+fn fill(cluster: &TestCluster, keys: usize) {
+    let (mut client, value) = (cluster.nodes[0].client(), "v".repeat(10_000));
+    for key in 0..keys {
+        assert!(client.run(&format!("SET {{b}}{key} {value}")).is_ok());
+    }
+}
+
+fn set(node: &TestServer, setting: &str) {
+    assert!(node.client().run(&format!("CONFIG SET {setting}")).is_ok());
+}
+
+fn move_into_a_full_node(target: Kind) {
+    let cluster = TestCluster::of(&[Redpoll, target]);
+    let nodes = cluster.addresses();
+    fill(&cluster, 100);
+    set(&cluster.nodes[1], "maxmemory 1 maxmemory-policy noeviction");
+    let reshard = ["reshard", &nodes[0], "--to", &nodes[1], "--range", "3300", "--yes"];
+
+    let failed = run(&reshard);
+    assert_eq!(failed.code, 1, "{failed:?}");
+    for part in [&format!("raise maxmemory on {}", nodes[1]), "0 of 1 slots", "none is partly"] {
+        assert!(failed.err.contains(part), "{failed:?}");
+    }
+    let jobs = cluster.nodes[0].client().run("CLUSTER GETSLOTMIGRATIONS").items();
+    assert_eq!(jobs.len(), 1, "the tool did not try again");
+    if target == Redpoll {
+        let fields = jobs[0].items();
+        assert!(fields[19].text().contains("out of memory"), "the source knows why: {fields:?}");
+    }
+
+    let failed = run(&[&reshard[..], &["--protocol", "classic"]].concat());
+    assert!(failed.code == 1 && failed.err.contains("raise maxmemory"), "{failed:?}");
+    assert!(failed.err.contains("slots 3300 are partly moved"), "{failed:?}");
+    set(&cluster.nodes[1], "maxmemory 0");
+    done(&["fix", &nodes[0], "--yes"]);
+    assert_eq!(cluster.nodes[1].client().run("DBSIZE").int(), 100);
+}
+
+#[test]
+fn move_into_a_full_redpoll_node_fails_with_the_cause() {
+    move_into_a_full_node(Redpoll);
+}
+
+#[test]
+fn move_into_a_full_valkey_node_fails_with_the_cause() {
+    if Valkey91.is_installed() {
+        move_into_a_full_node(Valkey91);
+    }
+}
+
+fn interrupt(tool: &Child) {
+    let status = Command::new("kill").args(["-INT", &tool.id().to_string()]).status();
+    assert!(status.expect("kill").success());
+}
+
+#[test]
+fn interrupt_says_what_it_waits_for_and_what_is_still_running() {
+    for is_repeated in [true, false] {
+        let cluster = TestCluster::start(2);
+        let nodes = cluster.addresses();
+        fill(&cluster, 100);
+        set(&cluster.nodes[0], "cluster-migration-max-rate 10kb");
+        let mut tool = command(&["reshard", &nodes[0], "--to", &nodes[1], "--range", "3300"]);
+        let tool = tool.args(["--yes", "--json"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut tool = tool.spawn().expect("the program");
+        let mut source = cluster.nodes[0].client();
+        eventually("it has started", || {
+            !source.run("CLUSTER GETSLOTMIGRATIONS").items().is_empty()
+        });
+
+        interrupt(&tool);
+        let (mut stderr, mut said) = (BufReader::new(tool.stderr.take().unwrap()), String::new());
+        stderr.read_line(&mut said).expect("a line");
+        assert!(said.contains("waiting for the slots that are moving"), "{said}");
+        let expected = if is_repeated {
+            interrupt(&tool);
+            "slots 3300 is still running"
+        } else {
+            set(&cluster.nodes[0], "cluster-migration-max-rate 0");
+            "1 of 1 slots have moved"
+        };
+        stderr.read_to_string(&mut said).expect("text");
+        let output = tool.wait_with_output().expect("our own child");
+        assert_eq!(output.status.code(), Some(130), "{said}");
+        let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one value");
+        assert!(said.contains(expected) && json["error"].to_string().contains(expected), "{said}");
+    }
+}
+
+#[test]
+fn closed_output_does_not_stop_a_move() {
+    let cluster = TestCluster::start(2);
+    let nodes = cluster.addresses();
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let mut tool = command(&["reshard", &nodes[0], "--to", &nodes[1], "--slots", "10", "--yes"]);
+    let status = tool.stdout(writer.try_clone().expect("a pipe")).stderr(writer).status();
+    assert_eq!(status.expect("the program").code(), Some(0));
+    assert_eq!(slots_of(&cluster.nodes[1]), 8192 + 10);
+
+    let full = std::fs::File::create("/dev/full").expect("a device");
+    let output = command(&["slots", &nodes[0], "--json"]).stdout(full).output();
+    assert_eq!(output.expect("the program").status.code(), Some(1), "lost output is a failure");
+}
+
+#[test]
+fn progress_bar_advances_within_one_slot() {
+    let cluster = TestCluster::start(2);
+    let nodes = cluster.addresses();
+    fill(&cluster, 300);
+    set(&cluster.nodes[0], "cluster-migration-max-rate 1mb");
+    let shown = on_terminal(&format!("reshard {} --to {} --range 3300 -y", nodes[0], nodes[1]));
+    let is_between = |word: &str| {
+        word.strip_suffix('%')
+            .and_then(|it| it.parse().ok())
+            .is_some_and(|it| (1..100).contains(&it))
+    };
+    assert!(shown.split(' ').any(is_between) && shown.contains("1 slots moved"), "{shown}");
+}
