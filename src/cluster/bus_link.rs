@@ -1,7 +1,7 @@
-//! Bus connections as the machine sees them.
+//! Cluster bus links, as the state machine tracks them.
 //!
-//! Two per pair of nodes: each side opens one, sends its own frames on it and gets the answers to
-//! its PINGs on it.
+//! Each pair of nodes has two links. Each node opens one, sends its own frames on it, and receives
+//! the PONGs for its PINGs on it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::frame::Body;
 use super::machine::Machine;
 use crate::base::{Millis, NodeId};
 
-/// A connection's name, chosen by the shell and never used twice.
+/// A link's identifier. The driver assigns it and never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
@@ -22,7 +22,7 @@ pub enum Direction {
     Inbound,
 }
 
-/// What the shell knows about a link's buffers; CLUSTER LINKS shows it.
+/// A link's send buffer usage, as reported by the driver and shown by CLUSTER LINKS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkBuffers {
     pub send_allocated: u64,
@@ -33,10 +33,10 @@ pub struct LinkBuffers {
 #[derive(Clone, Debug)]
 pub struct Opened {
     pub link: LinkId,
-    /// Where it was to go. The ip may be a name.
+    /// The address that was dialled. The IP may be a host name.
     pub ip: String,
     pub bus_port: u16,
-    /// The ip of the peer's end, and of ours.
+    /// The IPs of the remote and the local end of the socket.
     pub peer_ip: String,
     pub local_ip: String,
 }
@@ -48,7 +48,7 @@ pub struct BusLink {
     pub node: Option<NodeId>,
     pub created: Millis,
     pub peer_ip: String,
-    /// The local end's ip: how the peer reaches this node.
+    /// The IP of the local end, at which the peer reaches this node.
     pub local_ip: String,
     pub buffers: LinkBuffers,
 }
@@ -56,20 +56,20 @@ pub struct BusLink {
 pub type Links = BTreeMap<LinkId, BusLink>;
 
 impl Machine {
-    /// A connection that this node wanted is there.
+    /// Handles a successful outbound connection attempt.
     pub(super) fn connected(&mut self, id: NodeId, opened: Opened) {
         if self.search_connected(id, &opened) {
             return;
         }
         let link = opened.link;
         let Some(node) = self.table.get_mut(id) else {
-            self.outbox.push(Action::CloseLink(link)); // forgotten while the connection was made
+            self.outbox.push(Action::CloseLink(link)); // the node was removed while connecting
             return;
         };
         node.connecting = false;
         let is_there = (&node.address.ip, node.address.bus_port) == (&opened.ip, opened.bus_port);
         if node.outbound.is_some() || !is_there {
-            self.outbox.push(Action::CloseLink(link)); // it was found elsewhere in the meantime
+            self.outbox.push(Action::CloseLink(link)); // the node has another link or address now
             return;
         }
         node.outbound = Some(link);
@@ -93,7 +93,7 @@ impl Machine {
         self.links.insert(link, BusLink { direction, node, created, peer_ip, local_ip, buffers });
     }
 
-    /// Forgets a link that is gone.
+    /// Removes a closed link from the state.
     pub(super) fn forget_link(&mut self, id: LinkId) {
         let Some(link) = self.links.remove(&id) else { return };
         self.searches.retain(|_, search| !search.is_on(id));

@@ -1,13 +1,14 @@
-//! How a replica of a failed primary stands for election.
+//! Failover election, candidate side: when and how a replica of a failed primary requests votes.
 //!
-//! Nobody waits without a reason. The best replica of a shard asks for votes as soon as its primary
-//! has failed, and tells every voter so on the link on which it then asks: none has yet to hear of
-//! it. Its siblings come later, by how much data they have.
+//! There is no fixed delay. The most up-to-date replica requests votes as soon as its primary is
+//! marked FAIL. It first sends each voter a FAIL message on the same link, so every voter knows of
+//! the failure when the request arrives. The other replicas wait according to their rank, which is
+//! the order of their replication offsets.
 //!
-//! A primary votes once in an epoch, so candidates of several shards that ask at the same time can
-//! all lose, the more so the fewer voters are left. Shards are therefore succeeded in the order of
-//! their primaries' names, each as soon as the one before has been. Whoever hears of a rival does
-//! not wait long for votes that may have gone there, and asks again in another epoch.
+//! A primary votes once per epoch, so simultaneous candidates from several shards can split the
+//! vote and all lose. That is more likely when few voters remain. Shards therefore fail over in the
+//! order of their primaries' IDs, each as soon as the previous one has finished. A candidate that
+//! sees a rival's request shortens its vote timeout, and retries in a new epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,29 +21,30 @@ use super::machine::Machine;
 use super::node::Node;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot};
 
-/// How long a replica gives each sibling that has more data, at most: the node timeout if that is
-/// shorter.
+/// The election delay per better-ranked replica of the same primary, capped at the node timeout.
 const RANK_DELAY: Millis = Millis(1000);
-/// How long it gives those that succeed a primary which comes first.
+/// The election delay per other failed primary whose shard is ahead in the failover order.
 const PLACE_DELAY: Millis = Millis(400);
-/// How long it waits to hear how much data its siblings have.
+/// How long a candidate waits for fresh replication offsets from the other replicas.
 const OFFSETS_DELAY: Millis = Millis(300);
-/// After its primary's last byte a sibling has run it, and says so in its next frames.
+/// The time after the primary's last byte by which the other replicas have applied it, so that
+/// their frames carry their final offsets.
 const OFFSETS_SETTLE: Millis = Millis(200);
-/// How long it waits for links to all who may vote. Others that were asked before vote for no
-/// replica of the same primary for a long time, in another epoch either.
+/// How long a candidate waits for links to all reachable voters. Starting without them is costly: a
+/// voter that has voted refuses other replicas of that primary for a long time, in any epoch.
 const LINKS_DELAY: Millis = Millis(500);
-/// After so long without a majority a candidate stands again; each time after twice as long: voters
-/// write their votes to a disk that may be slow.
+/// How long a candidate waits for a majority before it retries. The timeout doubles with each
+/// attempt, because voters persist their votes on disks that may be slow.
 const VOTES_PATIENCE: Millis = Millis(500);
-/// The same when a rival has asked, too.
+/// The remaining vote timeout once a rival has also requested votes.
 const RIVAL_PATIENCE: Millis = Millis(100);
-/// What keeps those apart that have lost to each other, doubled each time.
+/// The maximum random delay before a retry, in milliseconds. It separates candidates after a split
+/// vote, and doubles with each attempt.
 const JITTER: u64 = 50;
-/// Votes do not count for longer, if the node timeout is short.
+/// The minimum time for which votes stay valid, however short the node timeout is.
 const VOTES_LIFE_MIN: Millis = Millis(2000);
 
-/// A request for votes.
+/// One round of vote requests, and the votes received for it.
 #[derive(Clone, Debug)]
 struct Attempt {
     asked: Millis,
@@ -52,15 +54,15 @@ struct Attempt {
 /// This replica's attempts to be elected.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Candidacy {
-    /// Since when it wants to stand, or to stand again.
+    /// When the delay before the first or the next attempt began.
     since: Option<Millis>,
-    /// How much longer than others it waits, in milliseconds.
+    /// The random part of that delay, in milliseconds.
     jitter: u64,
-    /// When the votes it has asked for are given up.
+    /// When the latest attempt times out.
     patient_until: Option<Millis>,
-    /// Attempts in a row that have failed.
+    /// The number of consecutive failed attempts.
     failures: u32,
-    /// Votes may be late: they count for the epoch in which they were given.
+    /// The recent attempts by epoch. A late vote counts for the epoch in which it was granted.
     attempts: BTreeMap<Epoch, Attempt>,
 }
 
@@ -81,20 +83,20 @@ impl Candidacy {
     }
 }
 
-/// Whether another node, a replica, may take over from its primary.
+/// Whether `node` is another replica that is eligible for automatic failover.
 fn may_succeed(node: &Node) -> bool {
     !node.is_me() && !node.has(NodeFlags::NOFAILOVER | NodeFlags::FAILING)
 }
 
 impl Machine {
-    /// Takes the next step towards being elected, if there is a reason to.
+    /// Advances this replica's election, if its primary needs to be replaced.
     pub(super) fn run_candidate(&mut self) {
         let Some(primary) = self.primary_to_replace() else {
             self.candidacy = Candidacy::default();
             return;
         };
         let manual = is_manual(self);
-        // Words say more of the data than their age.
+        // If the durability guarantee is on, shard votes replace the check of the data's age.
         if !manual && self.is_led_by_vote() && self.is_data_too_old() {
             return;
         }
@@ -114,7 +116,7 @@ impl Machine {
         }
     }
 
-    /// The shard's words come before the votes.
+    /// Obtains the shard votes first, then requests failover votes or, for TAKEOVER, skips them.
     fn take_next_step(&mut self, primary: NodeId, manual: bool) {
         if !self.has_words(manual) {
             return;
@@ -126,13 +128,13 @@ impl Machine {
         }
     }
 
-    /// The primary that this node, its replica, is to replace now.
+    /// This replica's primary, if this replica should replace it now.
     fn primary_to_replace(&self) -> Option<NodeId> {
         let me = self.table.me();
         let primary = self.table.get(me.primary?)?;
         let forbidden = self.settings.replica_no_failover && !is_manual(self);
         let wanted = self.is_gone(primary) || is_manual(self);
-        // Without slots it may have been given keys of one that is on its way.
+        // A primary without slots may still hold keys of a slot that it is importing.
         let is_granted = self.table.arriving.values().any(|arrival| arrival.granted.is_some());
         let has_data = primary.slot_count > 0 || is_granted || !self.table.importing.is_empty();
         (wanted && !forbidden && has_data).then_some(primary.id)
@@ -141,20 +143,21 @@ impl Machine {
     fn is_data_too_old(&self) -> bool {
         let factor = u64::from(self.settings.replica_validity_factor);
         let timeout = self.settings.node_timeout.0;
-        // The time it took to notice that the primary is gone does not count.
+        // The time needed to detect the failure does not count towards the age.
         let age = self.data_age.0.saturating_sub(timeout);
         let limit = self.settings.repl_ping_replica_period + Millis(timeout.saturating_mul(factor));
         factor != 0 && age > limit.0 && !self.has_more_than_its_primary()
     }
 
-    /// Its primary has come back without data, and it has loaded some: no age is too old then.
+    /// Whether the primary restarted without data while this replica loaded some. The replica's
+    /// data is then better than nothing, however old it is.
     fn has_more_than_its_primary(&self) -> bool {
         let primary = self.table.me().primary.and_then(|id| self.table.get(id));
         self.has_loaded && primary.is_some_and(|primary| self.has_confessed(primary))
     }
 
-    /// For how long others should have been elected, as far as is known now: some may have been, or
-    /// have turned out to have more data.
+    /// The election delay, which gives other candidates priority. It is recomputed at each step,
+    /// because other shards may finish their failover and other replicas' offsets may change.
     fn yielding(&self, primary: NodeId) -> Millis {
         let times = |delay: Millis, count: usize| Millis(delay.0 * count as u64);
         let rank = times(RANK_DELAY.min(self.settings.node_timeout), self.rank(primary));
@@ -163,39 +166,40 @@ impl Machine {
         offsets.max(links).max(rank + times(PLACE_DELAY, self.place_among_failed(primary)))
     }
 
-    /// Whether all can be asked who may answer. A primary that has come back without data votes for
-    /// its own successor.
+    /// Whether this node has a link to every voter that can answer. That includes a primary that
+    /// restarted without data, which votes for its own replacement.
     fn reaches_voters(&self) -> bool {
         let may_answer = |node: &Node| !node.has(NodeFlags::FAILING) || self.has_confessed(node);
         let mut voters = self.table.iter().filter(|node| node.is_voter() && may_answer(node));
         voters.all(|node| node.outbound.is_some())
     }
 
-    /// Whether it has said lately that it came back without data.
+    /// Whether the primary recently announced its own FAIL, because it restarted without data.
     pub(super) fn has_confessed(&self, primary: &Node) -> bool {
         let patience = self.settings.twice_timeout();
         primary.confessed_at.is_some_and(|at| self.now.since(at) <= patience)
     }
 
-    /// The other replicas of the primary that may take over.
+    /// The primary's other replicas that are eligible for failover.
     fn siblings(&self, primary: NodeId) -> impl Iterator<Item = &Node> {
         self.table.replicas_of(primary).filter(|node| may_succeed(node))
     }
 
-    /// How many of them have more data, or come before this node otherwise.
+    /// This replica's rank: the number of siblings with a higher offset, or the same offset and a
+    /// lower ID.
     fn rank(&self, primary: NodeId) -> usize {
         let standing = |node: &Node| (node.replication_offset, std::cmp::Reverse(node.id));
         let mine = standing(self.table.me());
         self.siblings(primary).filter(|node| standing(node) > mine).count()
     }
 
-    /// Whether each of them has spoken since nothing has come from the primary.
+    /// Whether every sibling has reported its offset since the primary's stream stopped.
     fn knows_offsets(&self, primary: NodeId) -> bool {
         let ended = Millis(self.now.0.saturating_sub(self.data_age.0)) + OFFSETS_SETTLE;
         self.siblings(primary).all(|node| node.data_received >= ended)
     }
 
-    /// How many other primaries have failed that come first and have somebody to succeed them.
+    /// The number of recently failed primaries that have a lower ID and an eligible replica.
     fn place_among_failed(&self, primary: NodeId) -> usize {
         let patience = self.settings.twice_timeout();
         let is_recent =
@@ -208,7 +212,7 @@ impl Machine {
             return 0;
         }
         let all = failed.len();
-        // One look at the table, however many have failed.
+        // One pass over the table, however many primaries have failed.
         for primary in
             self.table.iter().filter(|node| may_succeed(node)).filter_map(|node| node.primary)
         {
@@ -225,12 +229,12 @@ impl Machine {
         self.candidacy.patient_until = Some(self.now + patience);
         let attempt = Attempt { asked: self.now, voters: BTreeSet::new() };
         self.candidacy.attempts.insert(epoch, attempt);
-        info!(epoch = epoch.0, manual, "asking for votes");
+        info!(%primary, epoch = epoch.0, manual, "starting a failover election");
         if !manual {
             self.send_to_all(Node::is_voter, Body::Fail(primary), MessageFlags::empty());
         }
         self.request_updates(primary);
-        // With the words of its shard a replica may always take over.
+        // A replica with a quorum of shard votes may safely take over even from a live primary.
         let is_forced = manual || !self.is_led_by_vote();
         let flags = if is_forced { MessageFlags::FORCE_ACK } else { MessageFlags::empty() };
         self.send_to_all(|_| true, Body::AuthRequest, flags);
@@ -271,13 +275,13 @@ impl Machine {
         }
     }
 
-    /// The latest attempt is taken for lost.
+    /// Abandons the latest attempt and schedules a retry.
     fn stand_again(&mut self) {
         let (now, life) = (self.now, self.votes_life());
         self.candidacy.attempts.retain(|_, attempt| now.since(attempt.asked) <= life);
         let jitter = self.rng.below(JITTER << self.candidacy.failures.min(5));
         self.candidacy.failures += 1;
-        info!(failures = self.candidacy.failures, "not elected: standing again");
+        info!(failures = self.candidacy.failures, "failover election timed out: retrying");
         self.candidacy.begin(now, jitter);
     }
 
@@ -285,7 +289,8 @@ impl Machine {
         self.settings.twice_timeout().max(VOTES_LIFE_MIN)
     }
 
-    /// Another replica asks for votes while this one may have: they may have parted them.
+    /// Shortens the vote timeout when a rival requests votes in the same or a later epoch, because
+    /// the vote may be split.
     pub(super) fn meet_rival(&mut self, header: &Header) {
         let latest = self.candidacy.attempts.last_key_value();
         let parts = latest.is_some_and(|(epoch, _)| header.current_epoch >= *epoch);
@@ -294,7 +299,7 @@ impl Machine {
         }
     }
 
-    /// A primary votes for this node. Each counts once.
+    /// Counts a vote for this node, once per voter and epoch, and takes over on a majority.
     pub(super) fn vote_granted(&mut self, voter: NodeId, header: &Header) {
         let counts = self.table.get(voter).is_some_and(Node::is_voter);
         let (epoch, life) = (header.current_epoch, self.votes_life());
@@ -311,7 +316,7 @@ impl Machine {
             && !is_late
             && let Some(primary) = self.primary_to_replace()
         {
-            info!(epoch = epoch.0, votes, "elected");
+            info!(%primary, epoch = epoch.0, votes, "failover election won");
             self.await_confirmation(primary);
             self.win(epoch.into());
         }

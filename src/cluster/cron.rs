@@ -1,4 +1,4 @@
-//! What a node does every 100 ms: connect, ping, suspect, give up.
+//! The cluster cron, run every 100 ms: connections, pings, PFAIL detection and timeouts.
 
 use tracing::{debug, info, warn};
 
@@ -9,18 +9,18 @@ use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId};
 
-/// Every this many crons the node that answered longest ago, of a few drawn at random, is pinged.
+/// Every this many cron runs, this node samples a few nodes and pings the one with the oldest PONG.
 const RANDOM_PING_EVERY: u64 = 10;
 const RANDOM_PING_DRAWS: usize = 5;
-/// Every this many crons replicas look for primaries that have none: they wait for seconds anyway.
+/// Replica migration is checked every this many cron runs. Its own delay is several seconds anyway.
 const MIGRATE_EVERY: u64 = 5;
 
-/// From so many nodes on a cluster is a large one.
+/// The number of nodes from which a cluster counts as large.
 const LARGE_NODES_MIN: usize = 64;
-/// Of how many nodes one is picked to be pinged ahead of its time.
+/// The number of nodes sampled when looking for one to ping early.
 const AHEAD_DRAWS: usize = 64;
 
-/// Whether there is a link to a node, and no ping on its way.
+/// Whether this node has a link to `node` and no unanswered ping.
 fn can_be_pinged(node: &Node) -> bool {
     !node.is_me() && !node.is_handshake() && node.outbound.is_some() && node.ping_sent.is_none()
 }
@@ -57,8 +57,8 @@ impl Machine {
         self.table.node_count() >= LARGE_NODES_MIN
     }
 
-    /// The other nodes that need something. In a large cluster they are few, and to look at the
-    /// whole table is most of what a cron does.
+    /// The IDs of the other nodes that match `needs`. In a large cluster few match, and these table
+    /// scans are most of the cron's cost.
     fn pick(&self, needs: impl Fn(&Machine, &Node) -> bool) -> Vec<NodeId> {
         let others = self.table.iter().filter(|node| !node.is_me());
         others.filter(|node| needs(self, node)).map(|node| node.id).collect()
@@ -69,14 +69,14 @@ impl Machine {
         node.outbound.is_none() || node.is_handshake() || node.met_at.is_some() || is_limited
     }
 
-    /// Whether [`Machine::scan`] may find something to do.
+    /// Whether [`Machine::scan`] may have work to do for this node.
     fn has_to_be_scanned(&self, node: &Node) -> bool {
         let is_answered = node.ping_sent.is_none();
         let is_fresh = self.now.since(node.pong_received) <= self.ping_interval();
         !(is_answered && is_fresh) || self.manual.replica == Some(node.id)
     }
 
-    /// Nobody goes without a ping for longer, unless others have heard of it.
+    /// The age of a node's last PONG, received directly or through gossip, at which it is pinged.
     fn ping_interval(&self) -> Millis {
         match self.settings.ping_interval {
             Millis::ZERO => self.settings.half_timeout(),
@@ -100,7 +100,7 @@ impl Machine {
         for link in [node.outbound, node.inbound].into_iter().flatten() {
             let queued = self.links.get(&link).map_or(0, |link| link.buffers.send_allocated);
             if limit != 0 && queued > limit {
-                warn!(node = %id, queued, limit, "link closed for its full send buffer");
+                warn!(node = %id, queued, limit, "closing bus link: send buffer limit exceeded");
                 self.stats.links_over_limit += 1;
                 self.close_link(link);
             }
@@ -115,7 +115,8 @@ impl Machine {
             return;
         }
         node.connecting = true;
-        // From the first attempt on: a peer that never lets us in has to be suspected too.
+        // The timeout starts at the first attempt, so that a peer that never accepts the connection
+        // is also marked PFAIL.
         if !node.is_handshake() {
             node.ping_sent.get_or_insert(now);
         }
@@ -123,7 +124,7 @@ impl Machine {
         self.outbox.push(Action::Connect { node: id, ip, bus_port });
     }
 
-    /// Of a few nodes drawn at random, pings the one whose last answer is the oldest.
+    /// Samples a few random nodes and pings the one whose last PONG is oldest.
     fn ping_at_random(&mut self) {
         let mut oldest: Option<(Millis, NodeId)> = None;
         for _ in 0..RANDOM_PING_DRAWS {
@@ -139,9 +140,9 @@ impl Machine {
         }
     }
 
-    /// Pings one node that is halfway to being due. Gossip spreads its answer, which saves all
-    /// others their ping. Without that, what all have heard grows old everywhere in the same
-    /// moment, and then everybody pings everybody.
+    /// In a large cluster, pings one node whose last PONG is older than half the ping interval.
+    /// Gossip spreads the answer, which saves all other nodes that ping. Without this, the PONG
+    /// times expire on all nodes at once, and every node then pings every other.
     fn ping_ahead(&mut self) {
         let (count, early) = (self.table.node_count(), Millis(self.ping_interval().0 / 2));
         if !self.is_large() {
@@ -162,7 +163,7 @@ impl Machine {
         }
     }
 
-    /// Renews a silent link, pings in time, suspects.
+    /// Closes a silent link so that it is reopened, sends a due ping, or marks the node as PFAIL.
     fn scan(&mut self, id: NodeId) {
         let (now, half) = (self.now, self.settings.half_timeout());
         let timeout = self.settings.node_timeout;
@@ -178,7 +179,7 @@ impl Machine {
             && waiting_for.is_some_and(|waiting| waiting > half)
             && silent_for > half
         {
-            self.close_link(link); // perhaps it is the connection that is dead, not the node
+            self.close_link(link); // the connection may be dead although the node is alive
         }
         let Some(node) = self.table.get(id) else { return };
         if node.outbound.is_some()
@@ -189,7 +190,7 @@ impl Machine {
             return;
         }
         if self.manual.replica == Some(id) && self.table.me().is_primary() {
-            self.ping(id); // the replica waits to hear the offset at which writes stopped
+            self.ping(id); // the replica needs the offset at which writes were paused
             return;
         }
         let node = self.table.get_mut(id).expect("looked up above");
@@ -197,9 +198,10 @@ impl Machine {
         if overdue && !node.has(NodeFlags::FAILING) {
             node.flags |= NodeFlags::PFAIL;
             self.suspects = true;
-            info!(node = %id, "node suspected");
+            info!(node = %id, "marking node as possibly failing (PFAIL): ping timed out");
             self.pending.state = true;
-            // Those who are to replace it count who suspects it: they need not wait for our pings.
+            // Its replicas count failure reports, so send them this one now instead of with the
+            // next ping.
             if self.table.me().is_voter() {
                 self.send_pongs(|node| node.primary == Some(id));
             }

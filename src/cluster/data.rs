@@ -1,8 +1,10 @@
-//! What the cluster does for the nodes that hold a shard's data, see [`crate::shard`]: it carries
-//! their letters, keeps their notes in `nodes.conf`, and elects nobody who may not lead.
+//! The bridge between the cluster and the shard protocol of [`crate::shard`].
 //!
-//! All of it rests as long as nothing is promised. Nodes of other kinds never see a letter: only
-//! who has said that it reads them is sent any.
+//! The cluster carries shard messages on the bus, saves the member's hard state in `nodes.conf`,
+//! and starts no failover election for a replica that lacks its shard votes.
+//!
+//! The bridge is idle while the durability guarantee is off. Redis and Valkey nodes never receive a
+//! shard message, because only nodes that advertise support are sent any.
 
 use tracing::{info, warn};
 
@@ -14,36 +16,36 @@ use super::node::Node;
 use crate::base::{Millis, NodeId, SlotSet};
 use crate::shard::{Arbiters, Consent, Facts, Letter, Notes, Peer};
 
-/// What a member of the shard has said.
+/// The output of one step of the local shard member: its state and its outgoing messages.
 #[derive(Clone, Debug, Default)]
 pub struct Said {
     pub notes: Notes,
-    /// They are on the disk.
+    /// The hard state is already on disk.
     pub is_noted: bool,
     pub letters: Vec<(NodeId, Letter)>,
     pub consent: Consent,
-    /// Another member wants it to lead.
+    /// Another member has asked this node to take over (leadership transfer).
     pub is_called: bool,
-    /// Whom it waits for, in words, if it has slots and may not lead.
+    /// A description of the missing voters, if this node owns slots but lacks a quorum.
     pub lacks: Option<String>,
 }
 
-/// What is known of the data here.
+/// The state machine's knowledge of the local dataset and the local shard member.
 #[derive(Clone, Debug)]
 pub(super) struct DataTies {
     pub said: Said,
-    /// The latest notes that were to be saved, unless that has failed.
+    /// The latest hard state that was submitted for saving; `None` after a failed save.
     pub noted: Option<Notes>,
     pub is_loaded: bool,
-    /// Slots that went to others before the dataset was loaded: their keys go when it is.
+    /// Slots that were lost before the dataset was loaded. Their keys are deleted after loading.
     pub lost_before: SlotSet,
-    /// On a replica: slots that its primary has lost, and when.
+    /// On a replica: slots that its primary recently lost, with the time of each loss.
     pub lost_lately: Vec<(Millis, SlotSet)>,
 }
 
 impl DataTies {
     pub fn open(notes: &Notes) -> DataTies {
-        // Until the member has spoken.
+        // This holds until the member's first output.
         let consent = if notes.is_bound { Consent::Missing } else { Consent::Free };
         let said = Said { notes: notes.clone(), consent, ..Said::default() };
         DataTies {
@@ -57,7 +59,8 @@ impl DataTies {
 }
 
 impl Machine {
-    /// What a member has to know of the cluster. `wanted` is left to whoever has the settings.
+    /// The cluster facts that the shard member needs. The caller fills in `wanted` from the
+    /// settings.
     #[must_use]
     pub fn shard_facts(&self) -> Facts {
         let me = self.table.me();
@@ -70,7 +73,7 @@ impl Machine {
         let peers = shard().filter(|node| node.has(NodeFlags::LETTERS));
         let strangers = shard()
             .filter(|node| node.is_replica() && !node.has(NodeFlags::LETTERS | NodeFlags::FAIL));
-        // Also those that have not heard of a new primary yet.
+        // The shard ID also covers replicas that have not learned of a new primary yet.
         let has_data_here =
             |node: &&Node| in_shard(node) || node.shard.is_some() && node.shard == me.shard;
         let replicas = self.table.iter().filter(|node| node.is_replica() && !node.is_me());
@@ -89,22 +92,22 @@ impl Machine {
         }
     }
 
-    /// What was to be remembered when the node started.
+    /// The member's latest hard state. At startup, this is the one loaded from `nodes.conf`.
     #[must_use]
     pub fn shard_notes(&self) -> &Notes {
         &self.data.said.notes
     }
 
-    /// Letters leave when the notes are on the disk.
+    /// Handles the member's output. Its messages are sent only after its hard state is on disk.
     pub(super) fn told_by_member(&mut self, mut said: Said) {
         self.pending.state |= self.data.said.consent != said.consent;
         if self.data.said.is_called && !said.is_called && self.table.me().is_replica() {
-            self.end_manual_failover(); // somebody leads
+            self.end_manual_failover(); // the leadership transfer is over
         }
         if said.lacks != self.data.said.lacks {
             match &said.lacks {
-                Some(lacks) => warn!(lacks, "this node may not lead its shard"),
-                None => info!("this node lacks nothing any more to lead its shard"),
+                Some(lacks) => warn!(lacks, "cannot serve as primary: waiting for shard votes"),
+                None => info!("no longer waiting for shard votes"),
             }
         }
         let letters = std::mem::take(&mut said.letters);
@@ -141,24 +144,26 @@ impl Machine {
         if self.data.said.is_noted {
             self.outbox.push(Action::Send { link, frame: frame.encode() });
         } else {
-            // It leaves when that may be told, and perhaps behind a frame that does.
+            // The frame is sent after the save that persists this epoch, and may follow a frame
+            // that already carries it.
             frame.header.current_epoch = self.current_epoch;
             self.hold(Action::Send { link, frame: frame.encode() });
         }
     }
 
-    /// Headers say that letters are read here, where something is promised or is to be.
+    /// The header flag that advertises support for shard messages. It is set if the durability
+    /// guarantee is configured or active.
     pub(super) fn reads_letters(&self) -> MessageFlags {
         let reads = self.settings.replicas_to_ack > 0 || self.data.said.notes.is_bound;
         if reads { MessageFlags::LETTERS } else { MessageFlags::empty() }
     }
 
-    /// Whether this node, which has slots, may not serve them.
+    /// Whether this node owns slots but may not serve them, because it lacks shard votes.
     pub(super) fn may_not_lead(&self) -> bool {
         self.table.me().is_voter() && self.data.said.consent == Consent::Missing
     }
 
-    /// Whether this replica may be elected; if not, its shard is asked.
+    /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.
     pub(super) fn has_words(&mut self, is_called: bool) -> bool {
         let has = self.data.said.consent != Consent::Missing;
         if !has {
@@ -167,16 +172,16 @@ impl Machine {
         has
     }
 
-    /// Whether votes alone decide who leads this shard.
+    /// Whether failover votes alone choose this shard's primary, because the guarantee is off.
     pub(super) fn is_led_by_vote(&self) -> bool {
         self.data.said.consent == Consent::Free
     }
 
-    /// A member that has less wants this node to lead.
+    /// Handles a leadership transfer from a less up-to-date member by starting a forced failover.
     pub(super) fn called_to_lead(&mut self) {
         let primary = self.table.me().primary.filter(|_| !super::failover::is_manual(self));
         if let Some(primary) = primary {
-            warn!(primary = %primary, "called to take over: this node has more data");
+            warn!(%primary, "leadership transfer: this node is more up to date, starting failover");
             self.start_manual_failover(primary, true);
         }
     }

@@ -1,9 +1,11 @@
-//! Electing a replica of a failed primary: how this node votes. How one stands is in
-//! [`super::candidate`].
+//! Failover election, voter side. The candidate's side is in [`super::candidate`].
 //!
-//! A candidate raises the cluster's epoch and asks everybody; a primary with slots votes at most
-//! once per epoch, and its vote is on disk before it leaves. A majority of the primaries with slots
-//! makes the candidate a primary with that epoch, which no other can have.
+//! A candidate increments the current epoch and sends a vote request to all nodes. A primary with
+//! slots votes at most once per epoch, and persists its vote before sending it. With votes from a
+//! majority of those primaries, the candidate becomes a primary. The election's epoch becomes its
+//! config epoch, and no other candidate can win that epoch.
+
+use std::fmt;
 
 use tracing::{debug, info};
 
@@ -12,7 +14,7 @@ use super::frame::{Body, Header};
 use super::machine::Machine;
 use crate::base::NodeId;
 
-/// Why a vote is not given.
+/// The reason for denying a failover vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// Only primaries with slots vote.
@@ -22,26 +24,43 @@ pub enum Refusal {
     AlreadyVoted,
     /// The candidate is no replica of a known primary.
     NotAReplica,
-    /// Its primary has not failed, and nobody asked for a manual failover.
+    /// Its primary is not marked FAIL, and the request is not forced.
     PrimaryIsFine,
-    /// Another may still take writes to those slots by our word.
+    /// This node granted another node a lease for those slots, which has not expired.
     Pledged,
-    /// We may have been succeeded ourselves, or have succeeded another and few know.
+    /// This node's own lease has expired, or its own election is not confirmed yet.
     Unsure,
-    /// We have voted for another replica of that primary a moment ago.
+    /// This node recently voted for another replica of the same primary.
     VotedForSibling,
-    /// A slot it claims has been given to another node since.
+    /// The candidate claims a slot whose owner has a higher config epoch.
     ClaimsOutdated,
 }
 
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Refusal::NoVoter => "this node is not a primary with slots",
+            Refusal::OldEpoch => "the request's epoch is stale",
+            Refusal::AlreadyVoted => "already voted in this epoch",
+            Refusal::NotAReplica => "the candidate is not a replica of a known primary",
+            Refusal::PrimaryIsFine => "the candidate's primary is up",
+            Refusal::Pledged => "another node holds a lease for the slots",
+            Refusal::Unsure => "this node's own lease is expired or unconfirmed",
+            Refusal::VotedForSibling => "recently voted for another replica of that primary",
+            Refusal::ClaimsOutdated => "the candidate's slot claims are stale",
+        })
+    }
+}
+
 impl Machine {
-    /// A replica asks for this node's vote.
+    /// Handles a replica's vote request.
     pub(super) fn vote_requested(&mut self, candidate: NodeId, header: &Header) {
         self.meet_rival(header);
         match self.judge(candidate, header) {
             Ok(primary) => self.grant(candidate, primary),
             Err(refusal) => {
-                debug!(node = %candidate, epoch = header.current_epoch.0, ?refusal, "vote refused");
+                let epoch = header.current_epoch.0;
+                debug!(node = %candidate, epoch, %refusal, "failover vote denied");
                 if refusal == Refusal::ClaimsOutdated {
                     self.correct_stale_claim(candidate, header);
                 }
@@ -49,7 +68,7 @@ impl Machine {
         }
     }
 
-    /// Pure. `Ok` names the primary that the candidate would replace.
+    /// Decides on a vote request, without side effects. `Ok` is the primary to be replaced.
     pub(super) fn judge(&self, candidate: NodeId, header: &Header) -> Result<NodeId, Refusal> {
         if !self.table.me().is_voter() {
             return Err(Refusal::NoVoter);
@@ -68,7 +87,7 @@ impl Machine {
         if !self.is_gone(primary) && !forced && !steps_down {
             return Err(Refusal::PrimaryIsFine);
         }
-        // One that says itself that it has failed relies on nobody.
+        // A primary that has announced its own FAIL does not rely on a lease.
         if !forced && !steps_down && !self.has_confessed(primary) {
             if self.is_pledged_elsewhere(primary, candidate) {
                 return Err(Refusal::Pledged);
@@ -99,7 +118,7 @@ impl Machine {
             (primary.voted_at, primary.voted_for) = (Some(now), Some(candidate));
         }
         self.pledge(primary, candidate);
-        info!(node = %candidate, epoch = epoch.0, "vote given");
+        info!(node = %candidate, epoch = epoch.0, "failover vote granted");
         self.pending.save = true;
         self.send_to(candidate, Body::AuthAck);
     }

@@ -1,5 +1,4 @@
-//! What the cluster machine is told and what it asks for: see [`super::machine`] for the rules that
-//! whoever drives it keeps.
+//! Inputs and actions of the cluster state machine. [`super::machine`] has the driver's contract.
 
 use std::sync::Arc;
 
@@ -14,12 +13,12 @@ use super::view::ClusterView;
 use crate::base::{JobId, Millis, NodeId, SlotSet};
 use crate::shard::{Letter, Notes};
 
-/// What happened.
+/// An event that the driver passes to the state machine.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Time passed.
     Tick,
-    /// An attempt of ours succeeded.
+    /// An [`Action::Connect`] succeeded.
     Connected {
         node: NodeId,
         opened: Opened,
@@ -36,7 +35,7 @@ pub enum Input {
     Closed {
         link: LinkId,
     },
-    /// One whole frame.
+    /// One complete frame arrived.
     Received {
         link: LinkId,
         frame: Bytes,
@@ -47,25 +46,27 @@ pub enum Input {
         buffers: LinkBuffers,
     },
     Settings(Box<Settings>),
-    /// A local client published. Shard messages go to this node's shard alone.
+    /// A local client published a message. Sharded messages (SPUBLISH) go only to this node's
+    /// shard.
     Publish {
         message: Message,
         shard: bool,
     },
-    /// The dataset is loaded, or there was nothing to load: these slots hold keys. Said once.
+    /// The dataset is loaded, or there was nothing to load. `slots` contain keys. Sent once.
     Loaded {
         slots: SlotSet,
     },
-    /// Where replication stands. `data_age`: a replica's time since its primary's last byte.
+    /// Replication progress. `data_age` is a replica's time since its primary's last byte.
     Replication {
         offset: u64,
         data_age: Millis,
     },
-    /// The member of the shard that this node is has something to say.
+    /// Output of this node's shard member, see [`crate::shard`].
     Member(Box<Said>),
-    /// It is to lead, since others have less.
+    /// Leadership transfer: a less up-to-date member asked this node to start a failover.
     CalledToLead,
-    /// [`Action::PauseWrites`] holds, and `offset` is where the history ends until it is over.
+    /// [`Action::PauseWrites`] has taken effect. The replication log ends at `offset` until writes
+    /// resume.
     WritesPaused {
         offset: u64,
     },
@@ -74,21 +75,21 @@ pub enum Input {
         number: u64,
         is_done: bool,
     },
-    /// [`Action::StopFollowing`] is done: the data have the role of a primary's.
+    /// [`Action::StopFollowing`] is done: replication has switched to the primary role.
     Leads,
-    /// The link of a migration has something to tell.
+    /// An event from the connection of an atomic slot migration.
     Migration {
         job: JobId,
         told: migration::Told,
     },
 }
 
-/// What is to be done, in order.
+/// An operation that the state machine asks its driver to perform. Order matters.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// Replaces `nodes.conf` by [`super::Machine::saved_text`]; with `sync`, durably.
     Persist {
-        /// Counts them.
+        /// The sequence number of this save, which [`Input::Saved`] echoes.
         number: u64,
         sync: bool,
     },
@@ -104,46 +105,46 @@ pub enum Action {
         link: LinkId,
         frame: Bytes,
     },
-    /// These slots went to another node: their keys go.
+    /// Delete the keys of these slots, which another node now owns.
     DropSlotKeys(SlotSet),
-    /// RESET of a replica: its copy goes.
+    /// Delete the whole dataset, after CLUSTER RESET on a replica.
     DropAllKeys,
-    /// Hand a message from another node to local subscribers.
+    /// Deliver a message from another node to local subscribers.
     Deliver {
         message: Message,
         shard: bool,
     },
-    /// This node is a replica now, or of another primary.
+    /// Start replicating from this primary.
     FollowPrimary {
         node: NodeId,
         ip: String,
         port: u16,
     },
-    /// This node is to be a primary; its data stays.
+    /// Stop replicating and become a primary, keeping the dataset.
     StopFollowing,
-    /// A manual failover: no writes, expiry or eviction until then. Answered by
-    /// [`Input::WritesPaused`] once no write is under way any more.
+    /// Pause writes, expiry and eviction for a manual failover, at most until `until`. The driver
+    /// answers with [`Input::WritesPaused`] once no write is in progress.
     PauseWrites {
         until: Millis,
     },
     ResumeWrites,
-    /// These notes of the member are on the disk.
+    /// Notify the shard member that this hard state is now on disk.
     Noted(Notes),
-    /// Another member of the shard has sent this.
+    /// Pass a shard message from another member to the local member.
     Letter {
         from: NodeId,
         letter: Letter,
     },
-    /// This replica would be elected: it needs the words of its shard.
+    /// Have the shard member campaign: this replica needs shard votes before it can be elected.
     AskShard {
         is_called: bool,
     },
-    /// This node, which is called that, is of no shard any more.
+    /// Notify the shard member that this node has left its shard, and that its ID is now `me`.
     LeftShard {
         me: NodeId,
     },
-    /// An operator has this node lead with the data that it has.
+    /// Have the shard member force a failover with the data it has, despite possible data loss.
     GiveUpData,
-    /// For slots that go to another node, or come from one, as a whole.
+    /// An operation for an atomic slot migration from or to this node.
     Migration(migration::Order),
 }

@@ -1,8 +1,8 @@
-//! Manual failover: an operator has a replica take over from a primary that is well.
+//! Manual failover (CLUSTER FAILOVER): a replica takes over from a healthy primary.
 //!
-//! The replica says MFSTART; the primary stops writes and says in every header that it has, and at
-//! which offset; the replica catches up with that offset and is then elected by votes that do not
-//! ask for a failed primary.
+//! The replica sends MFSTART. The primary pauses writes, and then sets the PAUSED flag in every
+//! header, next to its final offset. The replica catches up to that offset and requests votes with
+//! FORCE_ACK, which voters grant although the primary is not marked FAIL.
 
 use tracing::{info, warn};
 
@@ -12,22 +12,22 @@ use super::frame::{Body, HeartbeatKind};
 use super::machine::Machine;
 use crate::base::{Millis, NodeId};
 
-/// A manual failover under way, on either side.
+/// The state of a manual failover, on the primary or on the replica.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ManualFailover {
-    /// When it is given up.
+    /// When the failover times out.
     pub end: Option<Millis>,
-    /// On the primary: who asked.
+    /// On the primary: the replica that requested the failover.
     pub replica: Option<NodeId>,
-    /// On the primary: where it asked, until writes have stopped.
+    /// On the primary: the link that carried the request. Cleared once writes are paused.
     pub asked_on: Option<LinkId>,
-    /// On the primary: nothing is written any more.
+    /// On the primary: writes are paused.
     pub is_quiet: bool,
-    /// On the replica: where the primary has stopped writing.
+    /// On the replica: the offset at which the primary paused writes.
     pub target_offset: Option<u64>,
-    /// On the replica: nothing is missing any more.
+    /// On the replica: the election may start, because it has caught up or the failover is forced.
     pub can_start: bool,
-    /// On the replica: nobody is asked for a vote.
+    /// On the replica: take over without failover votes (TAKEOVER).
     pub skips_votes: bool,
 }
 
@@ -44,27 +44,27 @@ pub(super) fn is_paused(machine: &Machine) -> bool {
     machine.table.me().is_primary() && machine.manual.is_quiet
 }
 
-/// Whether this node, a replica, may be elected although its primary is well.
+/// Whether this replica may start an election although its primary is healthy.
 pub(super) fn is_manual(machine: &Machine) -> bool {
     machine.manual.can_start
 }
 
 impl Machine {
-    /// CLUSTER FAILOVER on a replica; `force` does without the primary.
+    /// Starts CLUSTER FAILOVER on a replica. With `force`, the primary is not involved.
     pub(super) fn start_manual_failover(&mut self, primary: NodeId, force: bool) {
         let end = self.now + self.settings.manual_failover_timeout;
         self.manual =
             ManualFailover { end: Some(end), can_start: force, ..ManualFailover::default() };
         self.candidacy = super::candidate::Candidacy::default();
         if force {
-            warn!(primary = %primary, "manual failover without the primary's consent");
+            warn!(primary = %primary, "forced failover started, without waiting for the primary");
         } else {
             info!(primary = %primary, "manual failover requested");
             self.send_to(primary, Body::MfStart);
         }
     }
 
-    /// On the primary: one of its replicas wants to take over.
+    /// On the primary: handles MFSTART from one of its replicas.
     pub(super) fn manual_failover_requested(&mut self, sender: NodeId, link: LinkId) {
         let me = self.my_id();
         let is_my_replica = self.table.get(sender).is_some_and(|node| node.primary == Some(me));
@@ -78,13 +78,13 @@ impl Machine {
             asked_on: Some(link),
             ..ManualFailover::default()
         };
-        warn!(replica = %sender, "manual failover: writes are to pause");
+        info!(replica = %sender, "manual failover requested by replica: pausing writes");
         let until = self.now + timeout + timeout;
         self.outbox.push(Action::PauseWrites { until });
     }
 
-    /// On the primary: nothing is written any more. Only now the replica may be told an offset: it
-    /// is the last one.
+    /// On the primary: writes are paused. The offset is final only now, so only now is it sent to
+    /// the replica.
     pub(super) fn writes_paused(&mut self, offset: u64) {
         self.table.me_mut().replication_offset = offset;
         if self.manual.replica.is_none() {
@@ -97,7 +97,7 @@ impl Machine {
         }
     }
 
-    /// On the replica: its primary has stopped writing, at `offset`.
+    /// On the replica: records that its primary has paused writes at `offset`.
     pub(super) fn primary_paused(&mut self, sender: NodeId, offset: u64) {
         let me = self.table.me();
         let mine = me.primary == Some(sender) && self.manual.end.is_some();
@@ -107,7 +107,8 @@ impl Machine {
         }
     }
 
-    /// Ends a manual failover that took too long; starts the election when nothing is missing.
+    /// Aborts a manual failover that has timed out, or allows the election once this replica has
+    /// caught up.
     pub(super) fn expire_manual_failover(&mut self) {
         let Some(end) = self.manual.end else { return };
         if self.now >= end {

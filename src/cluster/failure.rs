@@ -1,8 +1,8 @@
-//! From one node's suspicion (PFAIL) to the cluster's verdict (FAIL), and back.
+//! Failure detection: from PFAIL (one node's suspicion) to FAIL (the majority's verdict), and back.
 //!
-//! A primary with slots says in its heartbeats whom it suspects. When a majority of those primaries
-//! does, within the time a report lives, whoever notices marks the node as failed and tells
-//! everybody.
+//! A primary with slots gossips its PFAIL flags in heartbeats, and receivers store them as failure
+//! reports. A node that has unexpired reports from a majority of those primaries marks the node as
+//! FAIL and broadcasts a FAIL message.
 
 use tracing::{debug, info, warn};
 
@@ -13,16 +13,16 @@ use super::node::Node;
 use crate::base::{Millis, NodeId};
 
 impl Machine {
-    /// After a time in which this node did not run, or its clock jumped: what peers have said
-    /// meanwhile waits to be read, so nobody was silent. Otherwise a node that was starved or
-    /// stopped for longer than the timeout would suspect whom it had just pinged, and count itself
-    /// among a minority.
+    /// Discounts the time in which this process was paused or its clock jumped forward. Peers'
+    /// frames from that time are still unread, so the peers were not silent. Without this, a node
+    /// that was starved or stopped for longer than the node timeout would mark the nodes it had
+    /// just pinged as PFAIL, and conclude that it is in a minority.
     pub(super) fn excuse(&mut self, now: Millis) {
         let missed = now.since(self.now);
         if missed <= self.settings.half_timeout() {
             return;
         }
-        debug!(missed_ms = missed.0, "this node did not run for a while");
+        debug!(missed_ms = missed.0, "process was paused or clock jumped forward");
         for node in self.table.iter_mut() {
             for time in [Some(&mut node.data_received), node.ping_sent.as_mut()] {
                 time.into_iter().for_each(|time| *time = (*time + missed).min(now));
@@ -37,7 +37,7 @@ impl Machine {
         }
     }
 
-    /// How many reports are not too old to be believed; the others are dropped.
+    /// Drops a node's expired failure reports and counts the rest.
     pub(super) fn live_reports(&mut self, id: NodeId) -> usize {
         let (now, life) = (self.now, self.settings.twice_timeout());
         let Some(node) = self.table.get_mut(id) else { return 0 };
@@ -45,7 +45,7 @@ impl Machine {
         node.failure_reports.len()
     }
 
-    /// Marks a node that we suspect as failed if so many of those who vote suspect it.
+    /// Promotes a node's PFAIL flag to FAIL if at least `majority` voters report it as failing.
     pub(super) fn try_fail(&mut self, id: NodeId, majority: usize) {
         let Some(node) = self.table.get(id) else { return };
         if !node.has(NodeFlags::PFAIL) || node.has(NodeFlags::FAIL) {
@@ -53,23 +53,24 @@ impl Machine {
         }
         let mine = usize::from(self.table.me().is_voter());
         if node.failure_reports.len() + mine < majority {
-            return; // nearly always: the old ones need not be looked for
+            return; // the common case, which needs no scan for expired reports
         }
         let suspects = self.live_reports(id) + mine;
         if suspects < majority {
             return;
         }
-        warn!(node = %id, suspects, "node failed");
+        warn!(node = %id, reports = suspects, "marking node as failing (FAIL): quorum reached");
         self.mark_failed(id);
-        // Replicas of all failed primaries find all failures in the same moment. If each told
-        // everybody of each, 250 among 2,000 nodes would take a hundred million frames.
+        // In a large cluster a replica broadcasts only its own primary's failure. After a mass
+        // failure, all replicas detect all failures at once. If each broadcast each one, 250
+        // failures among 2,000 nodes would take a hundred million frames.
         let is_concerned = self.table.me().primary.is_none_or(|primary| primary == id);
         if is_concerned || !self.is_large() {
             self.broadcast(Body::Fail(id));
         }
     }
 
-    /// Somebody found that a node failed.
+    /// Handles a FAIL message from `sender` about the node `id`.
     pub(super) fn told_of_failure(&mut self, sender: NodeId, id: NodeId) {
         let now = self.now;
         let Some(node) = self.table.get_mut(id) else { return };
@@ -80,10 +81,10 @@ impl Machine {
             return;
         }
         if sender != id && self.table.get(id).is_some_and(|node| self.is_well(node)) {
-            debug!(node = %id, by = %sender, "a node that answers here is no failed one");
+            debug!(node = %id, by = %sender, "ignoring FAIL message about a reachable node");
             return;
         }
-        info!(node = %id, by = %sender, "node failed, as another node found");
+        info!(node = %id, by = %sender, "FAIL message received: marking node as failing");
         self.mark_failed(id);
     }
 
@@ -97,13 +98,13 @@ impl Machine {
         self.pending.state = true;
     }
 
-    /// A failed node answers again. A primary with slots stays failed for a while if this node has
-    /// voted for its replica, which may be about to replace it.
+    /// Clears FAIL on a node that answers again. A primary with slots keeps the flag for a while if
+    /// this node has voted for its replica, which may be about to replace it.
     pub(super) fn clear_failure(&mut self, id: NodeId) {
         let (now, patience) = (self.now, self.settings.twice_timeout());
         let Some(node) = self.table.get(id) else { return };
-        // Who has not voted for a replica since will not, as long as it answers this primary,
-        // unless that has no data and wants to be succeeded.
+        // If this node has not voted for a replica since the failure, it will not do so while it
+        // answers the primary's pings, unless the primary has no data and asks to be replaced.
         let has_voted = node.voted_at.is_some_and(|at| at >= node.failed_at);
         let may_be_replaced = has_voted || self.has_confessed(node);
         if may_be_replaced && node.is_voter() && now.since(node.failed_at) <= patience {
@@ -111,18 +112,18 @@ impl Machine {
         }
         let Some(node) = self.table.get_mut(id) else { return };
         node.flags -= NodeFlags::FAIL;
-        info!(node = %id, "node is back");
+        info!(node = %id, "clearing FAIL state: node is reachable again");
         self.save();
         self.pending.state = true;
     }
 
-    /// Whether a primary is to be replaced. One that was stopped for a while, and is back, is held
-    /// for failed for some time yet, but a majority may have given it a new lease.
+    /// Whether a primary should be replaced. A primary that resumes after a pause stays marked FAIL
+    /// for a while, but a majority may already have granted it a new lease.
     pub(super) fn is_gone(&self, primary: &Node) -> bool {
         primary.has(NodeFlags::FAIL) && !self.is_well(primary)
     }
 
-    /// Whether a node has said lately that it serves.
+    /// Whether a node reported cluster state ok within the last half of the node timeout.
     fn is_well(&self, node: &Node) -> bool {
         node.well_at.is_some_and(|at| self.now.since(at) < self.settings.half_timeout())
     }

@@ -1,35 +1,35 @@
-//! The flag words of the bus, and their names in `nodes.conf` and CLUSTER NODES.
+//! Node and message flags of the cluster bus, and their names in `nodes.conf` and CLUSTER NODES.
 
 use bitflags::bitflags;
 
 bitflags! {
-    /// What a node is and how it does, as headers and gossip entries carry it. Unknown bits are
+    /// A node's role and health, as carried in headers and gossip entries. Unknown bits are
     /// dropped.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct NodeFlags: u16 {
         const PRIMARY = 1;
         const REPLICA = 2;
-        /// Suspected by the node that says so.
+        /// Possibly failed: the reporting node alone has not heard from it within the timeout.
         const PFAIL = 4;
-        /// Agreed to have failed.
+        /// Failed, as agreed by a majority of the primaries.
         const FAIL = 8;
         const MYSELF = 16;
         const HANDSHAKE = 32;
         const NOADDR = 64;
         /// Local: the first frame to this node has to be a MEET.
         const MEET = 128;
-        /// A primary that has, or took over from one that had, replicas.
+        /// A target for replica migration: a primary that has replicas, or replaced one that had.
         const MIGRATE_TO = 256;
         const NOFAILOVER = 512;
         /// Local: the peer has shown that it reads ping extensions.
         const EXTENSIONS = 1024;
-        /// Local: the peer reads what members of a shard tell each other.
+        /// Local: the peer understands shard messages.
         const LETTERS = 2048;
     }
 }
 
 impl NodeFlags {
-    /// Flags that are one node's own bookkeeping and mean nothing when a peer sends them.
+    /// Flags for a node's local bookkeeping. They are meaningless when received from a peer.
     pub const LOCAL: NodeFlags = NodeFlags::MYSELF
         .union(NodeFlags::HANDSHAKE)
         .union(NodeFlags::MEET)
@@ -39,7 +39,7 @@ impl NodeFlags {
     /// Either kind of failure.
     pub const FAILING: NodeFlags = NodeFlags::PFAIL.union(NodeFlags::FAIL);
 
-    /// The words of the text form, in the order they are written.
+    /// The flag names of the text form, in output order.
     const WORDS: [(&'static str, NodeFlags); 8] = [
         ("myself", NodeFlags::MYSELF),
         ("master", NodeFlags::PRIMARY),
@@ -51,7 +51,7 @@ impl NodeFlags {
         ("nofailover", NodeFlags::NOFAILOVER),
     ];
 
-    /// The comma list of CLUSTER NODES; `noflags` when there is nothing to name.
+    /// The comma-separated list of CLUSTER NODES; `noflags` if no named flag is set.
     #[must_use]
     pub fn to_text(self) -> String {
         let words: Vec<&str> = NodeFlags::WORDS
@@ -62,8 +62,8 @@ impl NodeFlags {
         if words.is_empty() { "noflags".to_owned() } else { words.join(",") }
     }
 
-    /// Reads the comma list; Valkey's `primary` and `replica` are understood too. `None` on any
-    /// other word.
+    /// Parses the comma-separated list, also with Valkey's `primary` and `replica`. Returns `None`
+    /// for an unknown name.
     #[must_use]
     pub fn from_text(text: &str) -> Option<NodeFlags> {
         if text == "noflags" {
@@ -82,16 +82,18 @@ impl NodeFlags {
 }
 
 bitflags! {
-    /// The first byte of a header's message flags, and above it the third; the second is zero.
+    /// A header's three bytes of message flags. The low byte is the first on the wire and the high
+    /// byte is the third; the second is always zero.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct MessageFlags: u16 {
         /// The sending primary has paused its clients for a manual failover.
         const PAUSED = 1;
-        /// A vote request of a manual failover: to be granted although the primary has not failed.
+        /// A vote request that voters should grant although the primary is not marked FAIL.
         const FORCE_ACK = 2;
         /// Extensions follow the gossip, or the sender is able to read them.
         const EXT_DATA = 4;
-        /// Ours, in a byte of which nobody else uses anything: the sender reads letters.
+        /// The sender understands shard messages. A redpoll flag, in a byte that Redis and Valkey
+        /// leave unused.
         const LETTERS = 1 << 15;
     }
 }
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flag_words_round_trip_and_unknown_ones_are_refused() {
+    fn flag_names_round_trip_and_unknown_names_are_rejected() {
         for bits in 0..1024u16 {
             let named =
                 NodeFlags::from_bits_truncate(bits) - NodeFlags::MEET - NodeFlags::MIGRATE_TO;

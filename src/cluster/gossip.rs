@@ -1,4 +1,4 @@
-//! What nodes say about third nodes: who exists, who is suspected, who answers, who moved.
+//! Gossip about third nodes: node discovery, failure reports, PONG times and address changes.
 
 use tracing::{debug, info};
 
@@ -9,7 +9,7 @@ use super::machine::Machine;
 use super::node::{Address, Node};
 use crate::base::{Millis, NodeId};
 
-/// How far in the future a gossiped time may lie: it comes in whole seconds, from another clock.
+/// How far in the future a gossiped time may be. It is in whole seconds, and from another clock.
 const CLOCK_TOLERANCE: Millis = Millis(500);
 
 impl Machine {
@@ -33,8 +33,8 @@ impl Machine {
         }
     }
 
-    /// A node is fine for another. In a large cluster most of what a node does is
-    /// this, a tenth of the table with every heartbeat: it is looked up once.
+    /// Handles a gossip entry that reports a node as healthy. This is most of a node's work in a
+    /// large cluster (a tenth of the table per heartbeat), so it looks the node up only once.
     fn hear_of_health(&mut self, sender: NodeId, judges: bool, entry: &GossipEntry) {
         let (now, life) = (self.now, self.settings.twice_timeout());
         let Some(node) = self.table.get_mut(entry.node) else { return self.learn_of(entry) };
@@ -54,7 +54,7 @@ impl Machine {
         }
     }
 
-    /// A node that we do not reach is fine for others, elsewhere: it may have moved.
+    /// Probes the gossiped address of an unreachable node if it differs: the node may have moved.
     fn look_where_others_do(&mut self, entry: &GossipEntry) {
         let Some(node) = self.table.get(entry.node) else { return };
         if node.is_handshake() || !has_address(entry) {
@@ -66,7 +66,7 @@ impl Machine {
         }
     }
 
-    /// About a node we do not know: it is one of us, since one of us says so.
+    /// Adds an unknown node from a gossip entry. It is trusted because a cluster member reports it.
     fn learn_of(&mut self, entry: &GossipEntry) {
         if !has_address(entry) || self.blacklist.contains_key(&entry.node) {
             debug!(node = %entry.node, "gossiped node not added");
@@ -75,8 +75,8 @@ impl Machine {
         if self.table.node_count() >= NODES_MAX {
             return;
         }
-        // Whether it fails is for our own pings to find out, and its primary for its own frames to
-        // say.
+        // Ignore gossiped failure flags: this node's own pings will detect a failure. A replica's
+        // own frames will name its primary.
         let mut flags = entry.flags & (NodeFlags::NOFAILOVER | NodeFlags::MIGRATE_TO);
         flags |= if entry.flags.contains(NodeFlags::REPLICA) {
             NodeFlags::REPLICA
@@ -85,7 +85,7 @@ impl Machine {
         };
         let mut node = Node::new(entry.node, flags, self.now);
         node.address = self.address_in(entry);
-        info!(node = %node.id, ip = node.address.ip, "node learnt from gossip");
+        info!(node = %node.id, ip = node.address.ip, "node discovered through gossip");
         self.table.insert(node);
         self.save();
         self.pending.state = true;

@@ -1,7 +1,7 @@
-//! Joining: MEET, and learning a node's real id.
+//! The handshake: joining by MEET, and learning a node's real ID.
 //!
-//! A node that was only given an address stands in the table under a random id, in handshake, until
-//! its first answer on the link we opened tells its real one.
+//! A node known only by its address is stored under a temporary random ID, with the HANDSHAKE flag.
+//! Its first reply on the outbound link reveals its real ID.
 
 use tracing::{debug, info};
 
@@ -12,9 +12,9 @@ use super::machine::Machine;
 use super::node::{Address, Node};
 use crate::base::{Millis, NodeId};
 
-/// A handshake is given at least this long.
+/// The minimum handshake timeout.
 const TIMEOUT_MIN: Millis = Millis(1000);
-/// How many nodes the table takes; gossip and MEET stop adding there.
+/// The maximum size of the node table. Gossip and MEET add no nodes beyond it.
 pub const NODES_MAX: usize = 4096;
 
 impl Machine {
@@ -36,7 +36,7 @@ impl Machine {
         self.pending.view = true;
     }
 
-    /// A MEET from a stranger: the cron will connect to it.
+    /// Handles a MEET from an unknown node by starting a handshake. The cron will connect to it.
     pub(super) fn met(&mut self, link: LinkId, header: &Header) {
         if header.sender == self.my_id() {
             return;
@@ -46,27 +46,27 @@ impl Machine {
         }
     }
 
-    /// Greets a node again that has answered an operator's MEET but has opened no link since: its
-    /// own handshake with this node may have timed out, and then it takes us for a stranger, whom
-    /// it never tells the others of.
+    /// Repeats the MEET to a node that answered it but has not opened a link since. The peer's own
+    /// handshake may have timed out. It then treats this node as unknown and never gossips about
+    /// it.
     pub(super) fn meet_again(&mut self, id: NodeId) {
         let (now, patience) = (self.now, self.handshake_patience());
         let Some(node) = self.table.get_mut(id) else { return };
         let Some((link, at)) = node.outbound.zip(node.met_at) else { return };
         if now.since(at) > patience {
-            info!(node = %id, "not taken in yet: meeting again");
+            info!(node = %id, "peer has not connected back: sending MEET again");
             node.met_at = Some(now);
             self.send_heartbeat(link, HeartbeatKind::Meet);
         }
     }
 
-    /// How long a handshake may take.
+    /// The handshake timeout.
     pub(super) fn handshake_patience(&self) -> Millis {
         self.settings.node_timeout.max(TIMEOUT_MIN)
     }
 
-    /// On a link that we opened, finds out whether its node is who we took it for. True if the
-    /// frame has served its purpose by that.
+    /// On an outbound link, checks that the peer is the expected node, and completes a handshake or
+    /// an address probe. Returns true if the caller must not process the frame further.
     pub(super) fn settle_handshake(
         &mut self,
         link_id: LinkId,
@@ -88,7 +88,7 @@ impl Machine {
         if node_id == header.sender {
             return false;
         }
-        info!(node = %node_id, found = %header.sender, "another node lives at this address now");
+        info!(node = %node_id, found = %header.sender, "address now belongs to a different node");
         let address = self.address_of(link_id, header);
         self.close_link(link_id);
         if let Some(node) = self.table.get_mut(node_id) {
@@ -110,7 +110,7 @@ impl Machine {
         sender: Option<NodeId>,
         header: &Header,
     ) -> bool {
-        // A MEET with ourselves, or a peer that answers with the temporary id of a handshake.
+        // This node met itself, or the peer answered with the temporary ID of a handshake.
         if self.table.get(header.sender).is_some_and(|node| node.is_me() || node.is_handshake()) {
             self.remove_node(temporary);
             return true;
@@ -132,7 +132,7 @@ impl Machine {
         node.met_at = node.has(NodeFlags::MEET).then_some(self.now);
         node.flags -= NodeFlags::HANDSHAKE | NodeFlags::MEET;
         let role = header.flags & (NodeFlags::PRIMARY | NodeFlags::REPLICA);
-        // Whoever names a primary is a replica; follow_role fills that in.
+        // For a replica, `follow_role` records the primary afterwards.
         node.flags |=
             if role.contains(NodeFlags::REPLICA) { NodeFlags::REPLICA } else { NodeFlags::PRIMARY };
         self.save();

@@ -1,21 +1,23 @@
-//! How long this primary may take writes without a word from the others.
+//! The write lease: how long this primary may accept writes without hearing from other voters.
 //!
-//! Whoever is silent for longer than the node timeout may be succeeded, and does not hear of it: it
-//! was stopped, or cut off. So a primary goes by answers: more than half of the voters, itself
-//! included, have to have answered pings that it sent within the node timeout. The end of that time
-//! is known to those who run commands, who compare it with the clock whatever this machine is
-//! doing.
+//! A primary that is paused or partitioned for longer than the node timeout may be replaced without
+//! learning of it. It therefore accepts writes only while a majority of the voters, itself
+//! included, have answered pings that it sent within the node timeout. The workers compare the
+//! lease's expiry time with the clock themselves, so the limit holds even if this state machine
+//! does not run.
 //!
-//! Whoever has answered, or has voted, backs nobody else for as long as that counts, see
-//! [`super::pledge`].
+//! A PONG or a vote grants a lease. Until that grant expires, the voter grants no other node a
+//! lease for the same slots, see [`super::pledge`].
 //!
-//! A primary and its successor each count themselves, so that each can have a majority: of three
-//! shards, with one other voter each. A winner therefore needs the answers of more than half of the
-//! others once, to pings with its new claims. Until it is confirmed like that it backs nobody.
+//! The old and the new primary each count themselves, so both could have a majority: with three
+//! shards, each needs only one other voter. An election winner must therefore be *confirmed* once:
+//! more than half of the other voters must answer pings that carry its new claim. Until then it
+//! grants no leases.
 //!
-//! When a lease has run out, answers alone do not tell that nobody has taken over. But an election
-//! raises the epoch of a majority: if a majority answers, and none of them knows a newer epoch,
-//! there was none. Otherwise this node's replicas are heard, or have had time to speak.
+//! After a lease has expired, PONGs alone do not prove that no failover happened. But an election
+//! raises the current epoch on a majority. So if a majority answers and none of them has a newer
+//! epoch, there was no election. Otherwise this node waits until its replicas have answered, or
+//! have had time to.
 
 use tracing::{info, warn};
 
@@ -23,30 +25,30 @@ use super::machine::{CRON_PERIOD, Machine};
 use super::node::{Node, UNANSWERED_MAX};
 use crate::base::{Epoch, Millis, NodeId};
 
-/// In a large cluster it is enough to be in touch with so many: nodes that are cut off together are
-/// few, or notice that the majority is gone.
+/// The most lease grants that a renewal needs. This suffices in a large cluster: a partitioned
+/// group of nodes is either smaller than this, or detects that it has lost the majority.
 const VOUCHERS_MAX: usize = 8;
-/// How long clients wait for the end of a doubt before they are told that the cluster is down.
+/// How long writes wait after the lease has expired, before clients get CLUSTERDOWN.
 const CLIENTS_PATIENCE: Millis = Millis(1000);
 
-/// Whether others have taken over is not known.
+/// The state after lease expiry, in which this node does not know whether it has been replaced.
 #[derive(Clone, Copy, Debug)]
 struct Doubt {
     since: Millis,
-    /// The newest epoch that was known then.
+    /// The current epoch when the lease expired.
     epoch: Epoch,
     asked_at: Option<Millis>,
 }
 
-/// An election that this node has won, and of whose outcome too few may know.
+/// An election that this node has won, but whose result too few voters are known to have seen.
 #[derive(Clone, Copy, Debug)]
 struct Victory {
     over: NodeId,
-    /// When it was first told.
+    /// When this node first announced its new claim.
     claimed_at: Option<Millis>,
 }
 
-/// See the module's head.
+/// This primary's write lease: its expiry time, and whether it awaits renewal or confirmation.
 #[derive(Clone, Debug)]
 pub(super) struct Lease {
     until: Millis,
@@ -55,7 +57,7 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Of a node that nobody can succeed.
+    /// A lease that never expires, for a node that no election can replace.
     pub fn endless() -> Lease {
         Lease { until: Millis::MAX, doubt: None, unconfirmed: None }
     }
@@ -75,13 +77,14 @@ impl Lease {
 }
 
 impl Machine {
-    /// Until when this node's clients may write, by the clock that it is told.
+    /// The time until which this node may accept writes, on the clock passed to [`Machine::step`].
     #[must_use]
     pub fn lease(&self) -> Millis {
         self.lease.until
     }
 
-    /// Notes that the lease has run out, before anything that was said meanwhile is read.
+    /// Detects lease expiry. It runs before this step's input is processed, so it records the epoch
+    /// from before any frame that arrived meanwhile.
     pub(super) fn look_at_lease(&mut self, now: Millis) {
         if now >= self.lease.until && self.lease.doubt.is_none() {
             let epoch = self.current_epoch;
@@ -93,24 +96,24 @@ impl Machine {
         self.lease.doubt.is_some()
     }
 
-    /// Whether clients have waited long enough for this node to know how things stand.
+    /// Whether the lease has been expired for so long that waiting clients should get CLUSTERDOWN.
     pub(super) fn is_long_in_doubt(&self) -> bool {
         let is_long = |since| self.now.since(since) >= CLIENTS_PATIENCE;
         self.lease.doubt.is_some_and(|doubt| is_long(doubt.since))
     }
 
-    /// Whether this node was elected, and too few are known to have heard of it.
+    /// Whether this node has won an election that too few voters have confirmed yet.
     pub(super) fn is_unconfirmed(&self) -> bool {
         self.lease.unconfirmed.is_some()
     }
 
-    /// This node was elected to succeed a primary.
+    /// Records that this node has won the election to replace the primary `over`.
     pub(super) fn await_confirmation(&mut self, over: NodeId) {
         self.lease.unconfirmed = Some(Victory { over, claimed_at: None });
     }
 
-    /// This node has just told everybody that it has taken over. Its votes may be old by now, if it
-    /// has any.
+    /// Starts the lease after this node has announced its takeover. The votes, if there were any,
+    /// may already be too old to count as lease grants.
     pub(super) fn begin_lease(&mut self) {
         if let Some(victory) = &mut self.lease.unconfirmed {
             victory.claimed_at = Some(self.now);
@@ -122,7 +125,8 @@ impl Machine {
         }
     }
 
-    /// This node is a replica now: whoever hears of that may back another at once.
+    /// Drops the lease when this node becomes a replica. Voters that learn of the new role may at
+    /// once grant a lease to another node.
     pub(super) fn end_lease(&mut self) {
         self.lease = Lease::endless();
         for node in self.table.iter_mut() {
@@ -131,13 +135,14 @@ impl Machine {
         }
     }
 
-    /// How many other voters have to answer.
+    /// The number of other voters whose lease grants this node needs.
     fn vouchers_needed(&self) -> usize {
         let size = self.table.size();
         if self.is_unconfirmed() { size.div_ceil(2).min(size.saturating_sub(1)) } else { size / 2 }
     }
 
-    /// Notes when enough know that this node has won.
+    /// Marks the election as confirmed once enough voters have answered the new claim, or the old
+    /// primary has become a replica.
     pub(super) fn look_for_confirmation(&mut self) {
         let Some(Victory { over, claimed_at: Some(since) }) = self.lease.unconfirmed else {
             return;
@@ -149,10 +154,10 @@ impl Machine {
         }
     }
 
-    /// Renews the lease by what was answered, and asks for more in time.
+    /// Renews the lease from the grants received, and pings for more grants before it expires.
     pub(super) fn tend_lease(&mut self) {
         if self.ledger.is_taking_over() {
-            return; // nobody is served yet, and nobody knows what there is to vouch for
+            return; // this node does not serve yet, and the voters have not seen its claim
         }
         self.look_for_confirmation();
         let others = self.vouchers_needed();
@@ -166,7 +171,7 @@ impl Machine {
                 self.ask_around();
                 return;
             }
-            info!(after_ms = self.now.since(doubt.since).0, "a majority was heard again");
+            info!(after_ms = self.now.since(doubt.since).0, "lease renewed: writes resumed");
             self.lease.doubt = None;
         }
         let wanted = others.min(VOUCHERS_MAX);
@@ -177,8 +182,8 @@ impl Machine {
         }
     }
 
-    /// For how long an answer vouches for who asked. A little less than the node timeout, so that
-    /// those who notice at the end of that that a primary is gone may vote at once.
+    /// The duration of a lease grant. It is slightly shorter than the node timeout, so that a
+    /// voter's grant has expired, and it may vote, by the time it detects the primary's failure.
     pub(super) fn lease_span(&self) -> Millis {
         let timeout = self.settings.node_timeout.0;
         Millis(timeout - timeout / 8)
@@ -188,7 +193,8 @@ impl Machine {
         self.table.iter().filter(|node| node.is_voter() && !node.is_me())
     }
 
-    /// The latest time since which so many other voters have answered.
+    /// The latest time such that `wanted` other voters granted a lease for a request sent at or
+    /// after it.
     fn vouched_at(&self, wanted: usize) -> Millis {
         let mut times: Vec<Millis> = self.other_voters().map(|node| node.vouched_at).collect();
         if times.len() < wanted {
@@ -207,15 +213,15 @@ impl Machine {
             || self.now.since(doubt.since) >= self.rejoin_delay()
     }
 
-    /// Asks everybody who may know better, and again those whose answer did not count. Whoever is
-    /// connected later is greeted anyway.
+    /// Pings the voters and this node's replicas after lease expiry, and repeats that for those
+    /// whose answer granted no lease. A node without a link is pinged when it connects.
     fn ask_around(&mut self) {
         let now = self.now;
         let is_due =
             |doubt: &&mut Doubt| doubt.asked_at.is_none_or(|at| now.since(at) >= CRON_PERIOD);
         let Some(doubt) = self.lease.doubt.as_mut().filter(is_due) else { return };
         if doubt.asked_at.replace(now).is_none() {
-            warn!("no majority was heard for a while: writes wait");
+            warn!("lease expired: writes paused until a majority responds");
         }
         let since = doubt.since;
         let me = self.my_id();
@@ -232,7 +238,8 @@ impl Machine {
         }
     }
 
-    /// Gossip may have saved the pings that would have been answered.
+    /// Pings up to `wanted` voters. Regular pings may not renew the lease, since gossip replaces
+    /// many of them.
     fn ask_for_more(&mut self, wanted: usize) {
         let is_free = |node: &&Node| node.outbound.is_some() && node.ping_sent.is_none();
         let free: Vec<NodeId> = self.other_voters().filter(is_free).map(|node| node.id).collect();

@@ -1,15 +1,17 @@
-//! What this node may say about itself: what its disk remembers.
+//! Persisted state: the rule that a node announces only what is already on its disk.
 //!
-//! An epoch, a vote or the slots of an epoch that a peer has heard of must not be forgotten. A disk
-//! takes its time, and nothing waits for it but what relies on it: votes, and requests for them,
-//! leave when they are there. New claims are made when they are; until then every frame makes the
-//! old ones. An epoch that was only heard of is not passed on until it is on the disk, which it is
-//! within [`SYNC_PAUSE`].
+//! Once a peer has seen an epoch, a vote or a slot claim, a restart must not lose it. Saves are
+//! asynchronous, and only the messages that depend on a save wait for it:
 //!
-//! There is one save at a time: what changes meanwhile is in the next one, however much that is.
+//! - Votes and vote requests are deferred until they are on disk.
+//! - New slot claims are announced once they are on disk. Until then, frames carry the old claims.
+//! - An epoch learned from a peer is not passed on until it is on disk. Its fsync starts within
+//!   [`SYNC_PAUSE`].
 //!
-//! By the same rules a node can go on without its disk: it says what it last had there, and neither
-//! votes nor takes over.
+//! One save runs at a time. All changes made meanwhile go into the next save.
+//!
+//! The same rules let a node keep running when its disk fails: it announces its last persisted
+//! state, and neither votes nor takes over.
 
 use tracing::debug;
 
@@ -19,14 +21,15 @@ use super::machine::Machine;
 use super::nodes_conf::Saved;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, SlotSet};
 
-/// How long a change that nobody relies on may wait to be durable, and how often a save that failed
-/// is tried again.
+/// How long the fsync of a change may be delayed if no message depends on it. Also the interval at
+/// which a failed save is retried.
 const SYNC_PAUSE: Millis = Millis(1000);
-/// What nobody relies on is written together with what follows within this time: an operator's tool
-/// changes a slot in several steps, and then the next.
+/// The minimum interval between saves without fsync. It batches the several steps in which an
+/// operator's tool moves each slot.
 const SAVE_PAUSE: Millis = Millis(20);
 
-/// What headers say of this node besides the cluster's epoch. A replica speaks for its primary.
+/// The role, slots and config epoch that this node announces in headers. A replica announces its
+/// primary's slots and config epoch.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     pub config_epoch: ConfigEpoch,
@@ -35,53 +38,53 @@ pub(super) struct Claim {
     pub flags: NodeFlags,
 }
 
-/// New claims that are not made yet.
+/// A new slot claim that this node has not announced yet.
 #[derive(Clone, Debug)]
 struct Withheld {
-    /// What is claimed meanwhile.
+    /// The previous claim, which frames carry meanwhile.
     until_then: Claim,
-    /// The save that has them, until it is done.
+    /// The number of the save that persists the new claim; `None` once that save is done.
     save: Option<u64>,
-    /// This node takes over from its primary.
+    /// The claim results from a failover, in which this node replaces its primary.
     is_takeover: bool,
-    /// Its data still have the role of a replica's.
+    /// Replication has not switched to the primary role yet.
     is_replica: bool,
-    /// Everybody is to hear of them at once.
+    /// The claim is broadcast as soon as it may be announced, instead of with the next pings.
     is_news: bool,
 }
 
-/// The save under way.
+/// A save in progress.
 #[derive(Clone, Debug)]
 struct Save {
     sync: bool,
     epoch: Epoch,
-    /// What leaves when it is done.
+    /// The actions that are released when the save succeeds.
     held: Vec<Action>,
 }
 
-/// See the module's head.
+/// Tracks what is on disk, the save in progress, and the messages and claims that wait for a save.
 #[derive(Clone, Debug)]
 pub(super) struct Ledger {
-    /// The highest epoch that no failure makes this node forget.
+    /// The highest epoch that has been fsynced.
     durable: Epoch,
     under_way: Option<Save>,
     /// The number of the latest save.
     latest: u64,
-    /// Since when the latest durable one has been under way, or over if it failed.
+    /// When the latest save with fsync started, or when the latest failed save ended.
     tried_at: Millis,
     /// When the latest save of any kind began.
     began_at: Millis,
-    /// Something waits to be saved durably, in its time.
+    /// A change needs an fsync, which may be delayed by [`SYNC_PAUSE`].
     owes: bool,
-    /// What relies on the next save.
+    /// The actions that wait for the next save.
     held: Vec<Action>,
     withheld: Option<Withheld>,
-    /// The save that the latest admin command's answer has to wait for.
+    /// The save that the reply to the latest admin command must wait for.
     awaited: Option<u64>,
 }
 
 impl Ledger {
-    /// The books of a node that goes on from what it has read.
+    /// Creates the state for a node that has just loaded `saved`.
     pub(super) fn open(saved: &Saved) -> Ledger {
         Ledger {
             durable: saved.current_epoch,
@@ -101,7 +104,7 @@ impl Ledger {
         self.began_at = self.began_at.min(now);
     }
 
-    /// This node is somebody else now, who has said nothing yet.
+    /// Resets the state after CLUSTER RESET HARD: the node has a new ID and has announced nothing.
     pub(super) fn start_anew(&mut self) {
         (self.durable, self.withheld) = (Epoch(0), None);
         self.held.clear();
@@ -111,29 +114,29 @@ impl Ledger {
         }
     }
 
-    /// Whether this node claims less than it holds to be its own.
+    /// Whether this node has a new claim that it may not announce yet.
     pub(super) fn is_withholding(&self) -> bool {
         self.withheld.is_some()
     }
 
-    /// What was to be claimed is not this node's any more.
+    /// Discards the pending claim, because this node no longer owns the slots.
     pub(super) fn give_up_claims(&mut self) {
         self.withheld = None;
     }
 
-    /// Whether the data plane is not to know yet what this node owns.
+    /// Whether a failover's claim is pending. The data plane must not see the new slots until then.
     pub(super) fn is_taking_over(&self) -> bool {
         self.withheld.as_ref().is_some_and(|withheld| withheld.is_takeover)
     }
 }
 
 impl Machine {
-    /// The epoch that this node may tell others of.
+    /// The current epoch as this node may announce it: at most the persisted one.
     pub(super) fn told_epoch(&self) -> Epoch {
         self.current_epoch.min(self.ledger.durable)
     }
 
-    /// What this node claims now.
+    /// The claim that this node currently announces.
     pub(super) fn claim(&self) -> Claim {
         match &self.ledger.withheld {
             Some(withheld) => withheld.until_then.clone(),
@@ -152,8 +155,8 @@ impl Machine {
         }
     }
 
-    /// To be called before this node's claims grow or get a new epoch: they are made when they are
-    /// on the disk. `is_news`: everybody hears of them then.
+    /// Defers the announcement of a new claim until it is on disk. Call this before this node gains
+    /// slots or changes its config epoch. With `is_news`, the claim is then broadcast.
     pub(super) fn withhold_claims(&mut self, is_news: bool) {
         let until_then = self.claim();
         let withheld = self.ledger.withheld.get_or_insert(Withheld {
@@ -168,8 +171,8 @@ impl Machine {
         self.save_durably();
     }
 
-    /// The same for a replica that takes over: nor does anybody hear of it before its data have a
-    /// primary's role. Otherwise clients would come and be told that it is read-only.
+    /// Defers the claim of a replica that takes over until it is on disk and replication has
+    /// switched to the primary role. Otherwise redirected clients would get READONLY errors.
     pub(super) fn withhold_takeover(&mut self) {
         self.withhold_claims(true);
         if let Some(withheld) = &mut self.ledger.withheld {
@@ -177,13 +180,13 @@ impl Machine {
         }
     }
 
-    /// Keeps a frame back until what it says is on the disk.
+    /// Defers an action until the next save with fsync has succeeded.
     pub(super) fn hold(&mut self, frame: Action) {
         self.ledger.held.push(frame);
         self.pending.sync = true;
     }
 
-    /// The data of this node have a primary's role now.
+    /// Records that replication has switched to the primary role.
     pub(super) fn leads(&mut self) {
         if let Some(withheld) = &mut self.ledger.withheld {
             withheld.is_replica = false;
@@ -191,7 +194,7 @@ impl Machine {
         self.make_claims();
     }
 
-    /// Makes what was withheld public if nothing speaks against it any more.
+    /// Announces the pending claim if it is persisted and this node has the primary role.
     fn make_claims(&mut self) {
         self.give_back_late_slots();
         let is_due = |withheld: &mut Withheld| withheld.save.is_none() && !withheld.is_replica;
@@ -210,7 +213,7 @@ impl Machine {
         self.serve_taken();
     }
 
-    /// Begins the save that is owed, unless one is under way: then it has to wait for that.
+    /// Starts a save if one is needed and none is in progress.
     pub(super) fn save_what_changed(&mut self, out: &mut Vec<Action>) {
         let ledger = &mut self.ledger;
         ledger.owes |= self.current_epoch > ledger.durable;
@@ -234,13 +237,13 @@ impl Machine {
         out.push(Action::Persist { number, sync });
     }
 
-    /// The save under way is over. If it has failed, what relied on it is not said.
+    /// Handles the end of a save. If it failed, the actions that depend on it are dropped.
     pub(super) fn saved(&mut self, number: u64, is_done: bool) {
         let Some(save) = self.ledger.under_way.take_if(|_| self.ledger.latest == number) else {
             return;
         };
         if !is_done {
-            debug!(held = save.held.len(), "what relies on a save that failed is not said");
+            debug!(held = save.held.len(), "nodes.conf save failed: dropping deferred messages");
             (self.ledger.owes, self.ledger.tried_at) = (true, self.now);
             self.data.noted = None;
             self.withdraw_grants(&save.held);
@@ -257,19 +260,20 @@ impl Machine {
         self.make_claims();
     }
 
-    /// A change that a power failure should not take back, though nobody relies on that yet.
+    /// Schedules a save for a change that should survive a power failure, but that no message
+    /// depends on yet. The fsync may be delayed by [`SYNC_PAUSE`].
     pub(super) fn save_soon(&mut self) {
         self.ledger.owes = true;
         self.save();
     }
 
-    /// Notes what the answer of an admin command that has just run has to wait for.
+    /// Records the save, if any, that the reply to the admin command just run must wait for.
     pub(super) fn note_awaited(&mut self) {
         self.ledger.awaited = self.pending.sync.then_some(self.ledger.latest + 1);
     }
 
-    /// The save that the answer of the latest admin command has to wait for, if it has to. If that
-    /// fails, the operator is to be told so instead.
+    /// The save, if any, that the reply to the latest admin command must wait for. If that save
+    /// fails, the driver replies with an error instead.
     #[must_use]
     pub fn awaited_save(&self) -> Option<u64> {
         self.ledger.awaited

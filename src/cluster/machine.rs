@@ -1,7 +1,6 @@
-//! The cluster machine: membership, failure detection and slot ownership, without sockets, clock or
-//! disk.
+//! The cluster state machine: membership, failure detection and slot ownership, without I/O.
 //!
-//! # How a shell drives it
+//! # The driver's contract
 //!
 //! ```text
 //! saved = nodes_conf::parse of the file, if there is one
@@ -13,35 +12,36 @@
 //! }
 //! ```
 //!
-//! - Actions are performed in order. Nothing waits for a `Persist` to be complete (with `sync`, on
-//!   disk, by temporary file and rename): it is answered by one `Saved`, and there is no second one
-//!   before. What relies on it comes after that answer. This is what keeps a vote from leaving
-//!   before it is remembered. So does the answer of an admin command if [`Machine::awaited_save`]
-//!   names a save; if that fails, an error is sent instead.
-//! - A `StopFollowing` is answered by one `Leads`, when the data have their new role.
-//! - Every `Connect` is answered by one `Connected` or `ConnectFailed`, within the node timeout.
-//! - Links are named by the shell, never twice. A link that ended, whoever ended it, is reported by
-//!   `Closed` once; for a `CloseLink` that is optional. Frames for a link that is gone are
-//!   discarded.
-//! - Frames that have arrived are handed in before a tick: what they say may be the reason not to
-//!   do what is due. Somebody who asks for votes raises the epoch in which others ask.
-//! - What a link receives is cut by [`frame_len`](super::frame::frame_len); on an error the shell
-//!   closes it.
-//! - `now` is one clock for all calls. It may jump: ahead, nobody is held to have been silent in
-//!   that time; back, what was timed in the future counts as now.
-//! - `ViewChanged` replaces the view that the data plane decides by; it comes before the
-//!   `DropSlotKeys` of slots that were lost.
+//! - The driver performs actions in order, but does not wait for a `Persist` to complete (with
+//!   `sync`: to reach the disk, through a temporary file and a rename). It answers each `Persist`
+//!   with one `Saved`. Until then the machine emits neither another `Persist` nor any action that
+//!   depends on the save, so a vote is never sent before it is persisted.
+//! - If [`Machine::awaited_save`] names a save, the driver defers the reply to the admin command
+//!   until that save completes. If the save fails, it replies with an error instead.
+//! - The driver answers a `StopFollowing` with one `Leads`, once replication has switched role.
+//! - It answers every `Connect` with one `Connected` or `ConnectFailed`, within the node timeout.
+//! - It assigns link IDs and never reuses one. It reports the end of a link with one `Closed`,
+//!   whichever side closed it; after a `CloseLink` that report is optional. Frames for a closed
+//!   link are discarded.
+//! - It delivers received frames before a tick, because a frame can change what a timer does. For
+//!   example, a rival's vote request raises the epoch in which this node requests votes.
+//! - It splits a link's byte stream with [`frame_len`](super::frame::frame_len), and closes the
+//!   link on an error.
+//! - `now` comes from one clock for all calls, and may jump. After a forward jump, peers do not
+//!   count as silent for the skipped time. After a backward jump, timestamps are clamped to `now`.
+//! - `ViewChanged` replaces the view that the data plane routes by. It precedes the `DropSlotKeys`
+//!   for lost slots.
 //!
 //! # Invariants
-//! - No frame leaves with an epoch, a vote or a claim that a restart could forget, see
+//! - No frame carries an epoch, a vote or a slot claim that a restart could lose, see
 //!   [`super::ledger`].
-//! - The current epoch and the epoch of the last vote never go back.
-//! - At most one vote per epoch.
+//! - The current epoch and the epoch of the last vote never decrease.
+//! - This node votes at most once per epoch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tracing::{debug, info};
+use tracing::info;
 
 use super::bus_link::{Direction, Links};
 use super::candidate::Candidacy;
@@ -61,7 +61,7 @@ use super::whereabouts::Searches;
 use crate::base::{Epoch, Millis, NodeId, ReplId, Rng, SlotSet};
 use crate::shard::Notes;
 
-/// How many frames went where.
+/// Message counters for CLUSTER INFO.
 #[derive(Clone, Debug, Default)]
 pub struct Stats {
     pub sent: [u64; KINDS],
@@ -69,7 +69,7 @@ pub struct Stats {
     pub links_over_limit: u64,
 }
 
-/// What a step still owes before it ends.
+/// Work that [`Machine::finish`] does at the end of the current step.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     pub save: bool,
@@ -80,7 +80,7 @@ pub(super) struct Pending {
     pub lost: SlotSet,
 }
 
-/// See the module's head.
+/// One node's cluster state machine. It consumes [`Input`]s and produces [`Action`]s.
 #[derive(Clone, Debug)]
 pub struct Machine {
     pub(super) settings: Settings,
@@ -91,17 +91,17 @@ pub struct Machine {
     pub(super) current_epoch: Epoch,
     pub(super) epoch_at_start: Epoch,
     pub(super) last_vote_epoch: Epoch,
-    /// Forgotten nodes and until when they stay so.
+    /// Forgotten nodes, and the time until which gossip may not add them again.
     pub(super) blacklist: BTreeMap<NodeId, Millis>,
     pub(super) health: Health,
-    /// Some node may be suspected: heartbeats have to look for it.
+    /// Some node may be marked PFAIL, so outgoing heartbeats must scan the table for such nodes.
     pub(super) suspects: bool,
     pub(super) candidacy: Candidacy,
     pub(super) manual: ManualFailover,
     pub(super) succession: Succession,
-    /// A replica's time since its primary's last byte.
+    /// On a replica: the time since it last received a byte from its primary.
     pub(super) data_age: Millis,
-    /// It had data when it started.
+    /// This node loaded a non-empty dataset at startup.
     pub(super) has_loaded: bool,
     pub(super) stats: Stats,
     pub(super) searches: Searches,
@@ -120,9 +120,10 @@ pub struct Machine {
 pub const CRON_PERIOD: Millis = Millis(100);
 
 impl Machine {
-    /// A machine that goes on from `saved`, or a new node under a random id.
+    /// Restores a machine from `saved`, or creates a new node with a random ID.
     ///
-    /// Its first step persists, so that an id that a peer has seen is never replaced by another.
+    /// The first step persists the state, so that a restart never changes an ID that a peer has
+    /// seen.
     #[must_use]
     pub fn new(settings: Settings, saved: Option<Saved>, mut rng: Rng, now: Millis) -> Machine {
         let saved = saved.unwrap_or_else(|| Saved {
@@ -178,7 +179,7 @@ impl Machine {
         machine
     }
 
-    /// Takes one input and appends what is to be done about it.
+    /// Processes one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
         self.begin(now);
         match input {
@@ -196,7 +197,8 @@ impl Machine {
             Input::Closed { link } => self.forget_link(link),
             Input::Received { link, frame } => {
                 self.receive(link, &frame);
-                // A candidate goes through the whole table: in a long one not for every heartbeat.
+                // The candidate logic scans the whole table, so a large cluster does not run it for
+                // every heartbeat.
                 if self.pending.state || !self.is_large() {
                     self.run_candidate();
                 }
@@ -233,23 +235,13 @@ impl Machine {
         self.finish(out);
     }
 
-    /// When [`Input::Tick`] is due if nothing happens before.
+    /// The time at which the driver must send the next [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Millis {
         self.next_cron
     }
 
-    /// The clock.
-    pub(super) fn begin(&mut self, now: Millis) {
-        if now < self.now {
-            self.rewind(now);
-        }
-        self.excuse(now);
-        self.look_at_lease(now);
-        self.now = now;
-    }
-
-    /// What is due by the clock. Only a tick looks for that.
+    /// Runs the periodic tasks if they are due. Only [`Input::Tick`] calls this.
     fn run_due(&mut self) {
         if self.now >= self.next_cron {
             self.next_cron = self.now + CRON_PERIOD;
@@ -259,46 +251,8 @@ impl Machine {
         }
     }
 
-    /// The clock went back: what happened "later" happened now.
-    fn rewind(&mut self, now: Millis) {
-        debug!(by = self.now.since(now).0, "clock went back");
-        self.next_cron = self.next_cron.min(now + CRON_PERIOD);
-        let ttl = now + self.settings.blacklist_ttl;
-        self.blacklist.values_mut().for_each(|until| *until = (*until).min(ttl));
-        for node in self.table.iter_mut() {
-            let times = [
-                &mut node.created,
-                &mut node.pong_received,
-                &mut node.data_received,
-                &mut node.vouched_at,
-                &mut node.failed_at,
-            ];
-            let optional = [
-                &mut node.ping_sent,
-                &mut node.well_at,
-                &mut node.voted_at,
-                &mut node.orphaned_since,
-                &mut node.met_at,
-            ];
-            let times = times.into_iter().chain(optional.into_iter().flatten());
-            let times = times.chain(&mut node.unanswered);
-            let times = times.chain(node.pledge.as_mut().map(|pledge| &mut pledge.at));
-            for time in times.chain(node.failure_reports.values_mut()) {
-                *time = (*time).min(now);
-            }
-        }
-        self.links.values_mut().for_each(|link| link.created = link.created.min(now));
-        self.health.rewind(now);
-        self.candidacy.rewind(now);
-        self.manual.rewind(now + self.settings.manual_failover_timeout);
-        self.succession.rewind(now);
-        self.ledger.rewind(now);
-        self.jobs.rewind(now);
-        self.lease.rewind(now, self.settings.node_timeout);
-        self.searches.values_mut().for_each(|search| search.rewind(now));
-    }
-
-    /// Settles what the step owes: state, `Persist`, the view, then everything else in order.
+    /// Ends a step: updates the cluster state, then emits `Persist`, the view and all other
+    /// actions.
     pub(super) fn finish(&mut self, out: &mut Vec<Action>) {
         if self.pending.view {
             self.review_jobs();
@@ -323,7 +277,7 @@ impl Machine {
         out.append(&mut self.outbox);
     }
 
-    /// What `nodes.conf` has to say now.
+    /// The current contents of `nodes.conf`.
     #[must_use]
     pub fn saved_text(&self) -> String {
         let tls = self.settings.tls_bus;
@@ -334,21 +288,21 @@ impl Machine {
         text
     }
 
-    /// A change that has to survive a restart.
+    /// Schedules a save, without fsync, for a change that must survive a restart.
     pub(super) fn save(&mut self) {
         self.pending.save = true;
         self.pending.view = true;
     }
 
-    /// A change that has to survive a power failure before anybody hears of it.
+    /// Schedules a save with fsync, for a change that must be durable before it is announced.
     pub(super) fn save_durably(&mut self) {
         self.pending.sync = true;
         self.save();
     }
 
-    /// Raises the cluster's clock. Nobody hears of that before it is on the disk.
+    /// Raises the current epoch. Peers learn the new value only after it is on disk.
     pub(super) fn raise_epoch(&mut self, epoch: Epoch) {
-        assert!(epoch >= self.current_epoch, "the current epoch never goes back");
+        assert!(epoch >= self.current_epoch, "the current epoch never decreases");
         self.current_epoch = epoch;
         self.pending.save = true;
     }

@@ -1,22 +1,28 @@
-//! L4: the cluster as a machine without I/O: bus frames, membership, failure detection, elections,
-//! slots.
+//! L4: the cluster state machine: bus frames, membership, failure detection, elections and slots.
 //!
-//! In reading order: [`frame`] is what nodes say to each other, [`node`] and [`node_table`] what
-//! one of them knows, [`nodes_conf`] how it remembers that. [`machine`] takes inputs and gives
-//! actions, which [`exchange`] lists; its rules stand in `cron` (time passes), `receive` and `send`
-//! (frames), `ledger` (what may be said), `lease` (how long writes are taken), `handshake`,
-//! `gossip` and `whereabouts` (membership), `failure` and `state` (who is well), `slots` and
-//! `roles` (who owns what), [`migration`] (whole slots that go to another node), `election`,
-//! `candidate`, `failover` and `succession` (who takes over), [`data`] (whose data count),
-//! [`admin`] (what operators ask). [`view`] is what the data plane gets, [`redirect`] how it
-//! decides by it.
+//! In reading order:
 //!
-//! Nothing here reads a clock, opens a socket or draws randomness that is not seeded: `tests/sim`
-//! runs clusters of these machines under faults, and a seed repeats a run.
+//! - [`frame`]: the wire format of the cluster bus.
+//! - [`node`], [`node_table`], [`nodes_conf`]: this node's knowledge of the cluster, and its file.
+//! - [`machine`], [`exchange`]: the state machine, and its inputs and actions.
+//! - `clock`, `cron`, `receive`, `send`: time, periodic tasks, incoming frames and outgoing frames.
+//! - `ledger`: the state that must be on disk before a peer learns of it.
+//! - `lease`, `pledge`: how long a primary may accept writes.
+//! - `handshake`, `gossip`, `whereabouts`: membership and node addresses.
+//! - `failure`, `state`: failure detection and the cluster state.
+//! - `slots`, `roles`, [`migration`]: slot ownership, roles and atomic slot migration.
+//! - `election`, `candidate`, `failover`, `succession`: automatic and manual failover.
+//! - [`data`]: the bridge to the shard protocol (`min-replicas-to-ack`).
+//! - [`admin`]: the CLUSTER subcommands.
+//! - [`view`], [`redirect`]: the data plane's copy of the slot map, and request routing.
+//!
+//! This module never reads a clock, opens a socket or uses unseeded randomness. `tests/sim` runs
+//! clusters of these state machines under injected faults, and a seed reproduces a run.
 
 pub mod admin;
 pub mod bus_link;
 mod candidate;
+mod clock;
 mod cron;
 pub mod data;
 pub mod election;

@@ -7,10 +7,10 @@ use super::flags::NodeFlags;
 use super::pledge::Pledge;
 use crate::base::{ConfigEpoch, Millis, NodeId, ReplId, SlotSet};
 
-/// Pings noted for a node that does not answer: the oldest are the ones that count.
+/// The most unanswered pings recorded per node. PONGs answer the oldest, so later ones are dropped.
 pub(super) const UNANSWERED_MAX: usize = 8;
 
-/// Where a node is reached. Ports are 0 when unknown; the ip is empty when unknown.
+/// A node's network address. Unknown ports are 0, and an unknown IP is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Address {
     pub ip: String,
@@ -22,8 +22,8 @@ pub struct Address {
 }
 
 impl Address {
-    /// From the two client ports as the bus and `nodes.conf` order them: first the one of the
-    /// transport that the bus uses.
+    /// Builds an address from the two client ports in the order of the bus and `nodes.conf`:
+    /// `first` is the TLS port if the bus uses TLS, otherwise the plain port.
     #[must_use]
     pub fn from_wire(ip: String, first: u16, second: u16, bus_port: u16, tls: bool) -> Address {
         let (port, tls_port) = if tls { (second, first) } else { (first, second) };
@@ -36,7 +36,8 @@ impl Address {
         if tls { (self.tls_port, self.port) } else { (self.port, self.tls_port) }
     }
 
-    /// The port for a client that does or does not speak TLS; the other one if that is unknown.
+    /// The TLS or the plain client port, as requested. Falls back to the other one if it is
+    /// unknown.
     #[must_use]
     pub fn client_port(&self, tls: bool) -> u16 {
         match self.wire_ports(tls) {
@@ -46,8 +47,8 @@ impl Address {
     }
 }
 
-/// What is known about a node. What gossip and the cron read of every node comes first, in three
-/// lines of memory.
+/// This node's knowledge of one node. The fields that gossip and the cron read for every node come
+/// first, and fit into three cache lines.
 #[derive(Clone, Debug)]
 #[repr(C)]
 pub struct Node {
@@ -59,52 +60,52 @@ pub struct Node {
     pub slot_count: usize,
     /// The link opened by this node.
     pub outbound: Option<LinkId>,
-    /// The oldest PING that was not answered yet.
+    /// When the oldest unanswered PING was sent.
     pub ping_sent: Option<Millis>,
-    /// When this node, told by an operator, greeted it last, as long as it has not opened a link of
-    /// its own: it may not have taken us in.
+    /// When this node last sent it a MEET after CLUSTER MEET. Cleared once the peer opens its own
+    /// link; until then the peer may not have added this node to its table.
     pub met_at: Option<Millis>,
-    /// When the ping was sent that it has answered last: so much later it still took us for alive.
+    /// When this node sent the latest ping or vote request for which the peer granted a lease.
     pub vouched_at: Millis,
-    /// Primaries that hold it for failing, and when they last said so.
+    /// The primaries that report it as PFAIL or FAIL, and the time of each one's latest report.
     pub failure_reports: BTreeMap<NodeId, Millis>,
     pub address: Address,
     /// Empty when not announced.
     pub hostname: String,
-    /// Empty when not announced; for people.
+    /// The human-readable node name. Empty when not announced.
     pub nodename: String,
-    /// Unknown for nodes older than 7.2.
+    /// The shard ID. Unknown for nodes older than Redis 7.2.
     pub shard: Option<ReplId>,
     /// Version of its slot claims. 0 for a replica.
     pub config_epoch: ConfigEpoch,
-    /// The slots it owns; kept by [`super::node_table::NodeTable`] in step with the owners.
+    /// The slots it owns. [`super::node_table::NodeTable`] keeps this consistent with the slot map.
     pub slots: SlotSet,
-    /// When the entry was made; a handshake is given up some time after.
+    /// When the entry was created. The handshake timeout counts from here.
     pub created: Millis,
-    /// When the pings were sent that it has not answered on the link that this node opened.
-    /// Zero for those of a replica, which vouch for nothing.
+    /// Send times of the unanswered pings on the outbound link, oldest first. Zero for pings that
+    /// this node sent as a replica, because their answers grant no lease.
     pub unanswered: Vec<Millis>,
-    /// When the last valid frame came, of whatever type.
+    /// When its last valid frame of any type arrived.
     pub data_received: Millis,
-    /// Who may take writes to its slots by this node's word.
+    /// The latest lease that this node granted for that node's slots.
     pub pledge: Option<Pledge>,
-    /// Its latest frame has claimed slots for itself, rightly or not.
+    /// Its latest frame claimed slots as a primary, whether or not the claim is valid.
     pub claims_slots: bool,
-    /// When it last said that it serves, unless it has said since that it does not.
+    /// When it last reported cluster state ok. `None` if its latest frame reported state fail.
     pub well_at: Option<Millis>,
     /// When [`NodeFlags::FAIL`] was set.
     pub failed_at: Millis,
-    /// When it last said itself that it had failed: it came back without its data.
+    /// When it last announced its own FAIL, which a primary does after restarting without data.
     pub confessed_at: Option<Millis>,
-    /// When this node last voted for a replica of it, and for which.
+    /// When this node last voted for one of its replicas. `voted_for` is that replica.
     pub voted_at: Option<Millis>,
     pub voted_for: Option<NodeId>,
     pub replication_offset: u64,
-    /// Since when it serves slots without a working replica.
+    /// Since when it has served slots without a working replica.
     pub orphaned_since: Option<Millis>,
     /// The link opened by the peer.
     pub inbound: Option<LinkId>,
-    /// A connection attempt of ours is under way.
+    /// An outbound connection attempt is in progress.
     pub connecting: bool,
 }
 
@@ -170,12 +171,12 @@ impl Node {
         self.has(NodeFlags::HANDSHAKE)
     }
 
-    /// Forgets who held it for failing longer ago than `life`.
+    /// Drops the failure reports that are older than `life`.
     pub fn drop_old_reports(&mut self, now: Millis, life: Millis) {
         self.failure_reports.retain(|_, at| now.since(*at) <= life);
     }
 
-    /// Whether its vote and its suspicions count: a primary that serves slots.
+    /// Whether it is a primary with slots. Only such nodes' votes and failure reports count.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         self.is_primary() && self.slot_count > 0

@@ -1,4 +1,4 @@
-//! The node table and the slot map: who is known and who owns what.
+//! The node table and the slot map: the known nodes and the owner of each slot.
 //!
 //! # Invariants (asserted by [`NodeTable::check`])
 //! - I1: there is exactly one node with MYSELF, and it is [`NodeTable::me`].
@@ -6,7 +6,7 @@
 //! - I3: `slot_count` is the size of the slot set.
 //! - I4: a replica is not a primary.
 //!
-//! Pure bookkeeping: it decides nothing and has no clock.
+//! The table only stores state: it makes no decisions and has no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,30 +16,29 @@ use super::node::Node;
 use super::roster::Roster;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Rng, Slot, SlotSet};
 
-/// See the module's head.
+/// All known nodes, the owner of each slot, and the slots that this node's shard is migrating.
 #[derive(Clone, Debug)]
 pub struct NodeTable {
     me: NodeId,
     nodes: Roster,
     owner: Box<[Option<NodeId>]>,
-    /// Whether a slot has another owner than the one before it.
+    /// For each slot, whether its owner differs from that of the previous slot.
     begins_share: Box<[bool]>,
-    /// Slots whose owner has stopped claiming them: free for anyone who claims them.
+    /// Slots whose owner has stopped claiming them. Any other claim wins, whatever its epoch.
     pub not_claimed: SlotSet,
-    /// Slots that are being moved away from this node, or from the primary that it replicates, and
-    /// where to.
+    /// The MIGRATING slots of this node or its primary, each with its target.
     pub migrating: BTreeMap<Slot, NodeId>,
-    /// Slots that are being moved to this node, or to the primary that it replicates, and where
-    /// from.
+    /// The IMPORTING slots of this node or its primary, each with its source.
     pub importing: BTreeMap<Slot, NodeId>,
-    /// On a replica: imported slots that its primary was about to take when it was last heard of.
+    /// On a replica: importing slots for which its primary has replicated `SETSLOT NODE`, but has
+    /// not yet announced its claim.
     pub granted: SlotSet,
-    /// Slots that come as a whole, to this node or to the primary that it replicates.
+    /// The import state of atomic slot migrations to this node or its primary.
     pub arriving: Arrivals,
 }
 
 impl NodeTable {
-    /// A table that knows `me` alone, a primary without slots.
+    /// Creates a table that contains only `me`, as a primary without slots.
     #[must_use]
     pub fn new(me: NodeId, now: Millis) -> NodeTable {
         let mut nodes = Roster::default();
@@ -76,7 +75,8 @@ impl NodeTable {
         self.nodes.get(id)
     }
 
-    /// The node, unless it is in handshake: its id is temporary then, and it may own nothing.
+    /// Looks up a node that has completed its handshake. Until then a node has a temporary ID and
+    /// must not own slots.
     #[must_use]
     pub fn joined(&self, id: NodeId) -> Option<&Node> {
         self.get(id).filter(|node| !node.is_handshake())
@@ -95,13 +95,13 @@ impl NodeTable {
         self.nodes.iter_mut()
     }
 
-    /// The ids, for loops that change nodes.
+    /// A copy of all IDs, for loops that modify nodes.
     #[must_use]
     pub fn ids(&self) -> Vec<NodeId> {
         self.nodes.iter().map(|node| node.id).collect()
     }
 
-    /// The node with so many before it in the order of ids.
+    /// The node at this position in ID order.
     #[must_use]
     pub fn at(&self, rank: usize) -> &Node {
         self.nodes.at(rank)
@@ -118,8 +118,9 @@ impl NodeTable {
         self.nodes.insert(node);
     }
 
-    /// Removes a node other than me; its slots become unowned, its replicas lose their primary, its
-    /// failure reports and the open slots that name it go.
+    /// Removes a node other than this one. Its slots become unowned and its replicas lose their
+    /// primary. Its failure reports, and the MIGRATING and IMPORTING states that name it, are
+    /// dropped.
     pub fn remove(&mut self, id: NodeId) -> Option<Node> {
         assert_ne!(id, self.me, "I1");
         let slots: Vec<Slot> = self.nodes.get(id)?.slots.iter().collect();
@@ -136,10 +137,10 @@ impl NodeTable {
         removed
     }
 
-    /// Gives a node that owns nothing another id.
+    /// Changes the ID of a node that owns no slots.
     ///
     /// # Panics
-    /// If the new id is taken.
+    /// If the new ID is already in use.
     pub fn rename(&mut self, from: NodeId, to: NodeId) {
         let Some(mut node) = self.nodes.remove(from) else { return };
         assert!(node.slots.is_empty(), "I2");
@@ -163,7 +164,7 @@ impl NodeTable {
         self.owner_id(slot).map(|id| &self.nodes[id])
     }
 
-    /// Neighbouring slots with one owner: how many, and who.
+    /// The maximal runs of consecutive slots with the same owner, as (length, owner).
     pub fn shares(&self) -> impl Iterator<Item = (usize, Option<NodeId>)> {
         const BLOCK: usize = 64;
         let blocks = (0..).step_by(BLOCK).zip(self.begins_share.as_chunks::<BLOCK>().0);
@@ -177,7 +178,7 @@ impl NodeTable {
         })
     }
 
-    /// Writes into the slot map; who was there.
+    /// Updates the slot map and returns the previous owner.
     fn set_owner(&mut self, slot: Slot, owner: Option<NodeId>) -> Option<NodeId> {
         let at = slot.index();
         if at > 0 {
@@ -189,9 +190,10 @@ impl NodeTable {
         std::mem::replace(&mut self.owner[at], owner)
     }
 
-    /// Makes `id`, a known node, the slot's owner, and the claim a fresh one.
+    /// Makes the known node `id` the slot's owner, and removes the slot from `not_claimed`.
     ///
-    /// With its first slot a primary becomes one that is to have replicas, if others have some.
+    /// With its first slot, a primary becomes a target for replica migration if any other primary
+    /// has a replica.
     pub fn assign(&mut self, slot: Slot, id: NodeId) {
         self.unassign(slot);
         let is_first = self.nodes.get(id).is_some_and(|node| node.slot_count == 0);
@@ -203,13 +205,13 @@ impl NodeTable {
         self.set_owner(slot, Some(id));
     }
 
-    /// Whether any primary that `wanted` picks has a replica.
+    /// Whether any primary that matches `wanted` has a replica.
     fn is_replicated(&self, wanted: impl Fn(NodeId) -> bool) -> bool {
         self.nodes.iter().filter_map(|node| node.primary).any(wanted)
     }
 
-    /// Notes which primaries are to have replicas, as far as that can be told from a table that was
-    /// just read: all that serve slots, if there is any replica at all.
+    /// Restores the MIGRATE_TO flags, which `nodes.conf` does not store. It flags every primary
+    /// that has a replica and, if the cluster has any replica, every primary with slots.
     pub fn note_who_wants_replicas(&mut self) {
         let is_replicated = self.is_replicated(|_| true);
         let primaries: BTreeSet<NodeId> =
@@ -221,8 +223,8 @@ impl NodeTable {
         }
     }
 
-    /// Leaves the slot without an owner. What is migrating can only be migrated by its owner: that
-    /// ends.
+    /// Leaves the slot without an owner. This ends its MIGRATING state, which only an owner can
+    /// have.
     pub fn unassign(&mut self, slot: Slot) {
         if let Some(id) = self.owner_id(slot).and_then(|_| self.set_owner(slot, None)) {
             let node = self.nodes.get_mut(id).expect("I2: owners are known");
@@ -235,13 +237,13 @@ impl NodeTable {
         self.not_claimed.remove(slot);
     }
 
-    /// The primary whose data this node has: its own name, or that of the one it replicates.
+    /// The ID of the primary whose data this node holds: its primary's, or its own.
     #[must_use]
     pub fn served_by(&self) -> NodeId {
         self.me().primary.unwrap_or(self.me)
     }
 
-    /// Leaves everything that `id` owns without an owner.
+    /// Unassigns all slots that `id` owns.
     pub fn unassign_all(&mut self, id: NodeId) {
         let slots: Vec<Slot> =
             self.nodes.get(id).map(|node| node.slots.iter().collect()).unwrap_or_default();
@@ -252,33 +254,33 @@ impl NodeTable {
         self.nodes.iter().filter(move |node| node.primary == Some(primary))
     }
 
-    /// The node whose slots and epoch `node` stands for: its primary if it is a replica of a known
-    /// one.
+    /// The node whose slots and config epoch `node` reports: its primary if known, otherwise
+    /// itself.
     #[must_use]
     pub fn primary_of<'a>(&'a self, node: &'a Node) -> &'a Node {
         node.primary.and_then(|id| self.nodes.get(id)).unwrap_or(node)
     }
 
-    /// Primaries that serve slots: those that vote.
+    /// The number of primaries with slots, which are the voters.
     #[must_use]
     pub fn size(&self) -> usize {
         self.nodes.iter().filter(|node| node.is_voter()).count()
     }
 
-    /// How many of them decide.
+    /// The number of voters that form a majority.
     #[must_use]
     pub fn majority(&self) -> usize {
         self.size() / 2 + 1
     }
 
-    /// The highest version of any claim, and the cluster's clock.
+    /// The maximum of all config epochs and the current epoch.
     #[must_use]
     pub fn max_epoch(&self, current: Epoch) -> u64 {
         let claims = self.nodes.iter().map(|node| node.config_epoch);
         claims.max().unwrap_or(ConfigEpoch(0)).0.max(current.0)
     }
 
-    /// A new id for me, which has to own nothing.
+    /// Gives this node, which must own no slots, a new random ID.
     pub fn rename_me(&mut self, rng: &mut Rng) {
         self.rename(self.me, NodeId::random(rng));
     }
@@ -300,7 +302,7 @@ impl NodeTable {
         for slot in Slot::all() {
             let Some(id) = self.owner_id(slot) else { continue };
             if latest.id != id {
-                latest = &self.nodes[id]; // neighbours mostly have one owner
+                latest = &self.nodes[id]; // consecutive slots usually have the same owner
             }
             assert!(latest.slots.contains(slot), "I2: slot {slot}");
         }

@@ -1,9 +1,9 @@
-//! For whom this node vouches: its side of the leases of others, see [`super::lease`].
+//! Lease grants: the voter's side of other primaries' leases, see [`super::lease`].
 //!
-//! An answer to a primary's ping, and a vote for a replica, let that node take writes for a while.
-//! For as long this node gives neither to anybody else who wants the same slots. It answers pings
-//! all the same, but says in its gossip that it holds the receiver for failed: such an answer
-//! counts for nothing.
+//! A PONG to a primary, or a vote for a replica, lets that node accept writes for a while. Until
+//! the grant expires, this node grants no other node a lease for the same slots. It still answers
+//! such a node's pings, but adds a gossip entry that flags the receiver as FAIL. The receiver does
+//! not count that PONG as a grant.
 
 use super::flags::NodeFlags;
 use super::frame::GossipEntry;
@@ -11,7 +11,7 @@ use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId};
 
-/// Who may take writes to a primary's slots by this node's word, and when that was given.
+/// A lease that this node granted for a primary's slots: the recipient and the time of the grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pledge {
     pub to: NodeId,
@@ -19,13 +19,13 @@ pub struct Pledge {
 }
 
 impl Machine {
-    /// Whether another than `claimant` may still take writes to the slots of `owner`.
+    /// Whether a node other than `claimant` holds an unexpired grant for the slots of `owner`.
     pub(super) fn is_pledged_elsewhere(&self, owner: &Node, claimant: NodeId) -> bool {
         let is_running = |pledge: Pledge| self.now.since(pledge.at) < self.lease_span();
         owner.pledge.is_some_and(|pledge| pledge.to != claimant && is_running(pledge))
     }
 
-    /// Whether an answer to this node's ping may count.
+    /// Whether a PONG to `node` may count as a lease grant.
     pub(super) fn vouches_for(&self, node: &Node) -> bool {
         if node.has(NodeFlags::FAIL) {
             return false;
@@ -34,7 +34,7 @@ impl Machine {
         !node.claims_slots || (has_word && !self.is_unconfirmed())
     }
 
-    /// A ping of `sender` has been answered.
+    /// Records the lease grant, if any, implied by the PONG just sent to `sender`.
     pub(super) fn note_answer(&mut self, sender: Option<NodeId>) {
         let Some(node) = sender.and_then(|id| self.table.get(id)) else { return };
         if node.is_voter() && self.vouches_for(node) {
@@ -49,7 +49,8 @@ impl Machine {
         }
     }
 
-    /// `heir` has the slots of `owner` now, and with them what was said about these.
+    /// Moves the grant for the slots of `owner` to `heir`, which owns them now. The newer grant
+    /// wins.
     pub(super) fn pass_pledge_on(&mut self, owner: NodeId, heir: NodeId) {
         let pledge = self.table.get(owner).and_then(|owner| owner.pledge);
         if let Some(heir) = self.table.get_mut(heir) {
@@ -57,14 +58,14 @@ impl Machine {
         }
     }
 
-    /// A primary has become a replica: it relies on nobody any more.
+    /// Drops all grants to a primary that has become a replica and no longer relies on them.
     pub(super) fn release_pledges(&mut self, to: NodeId) {
         for node in self.table.iter_mut() {
             node.pledge.take_if(|pledge| pledge.to == to);
         }
     }
 
-    /// Whether a node that answers says that this one must not rely on it.
+    /// Whether a gossip entry flags this node as FAIL, which means that its PONG grants no lease.
     pub(super) fn is_held_failed(&self, entry: &GossipEntry) -> bool {
         entry.node == self.my_id() && entry.flags.contains(NodeFlags::FAIL)
     }

@@ -1,4 +1,4 @@
-//! What comes in on a link: who sent it, and in which order its parts are believed.
+//! Incoming frames: identifying the sender, and applying a frame's parts in the right order.
 
 use bytes::Bytes;
 use tracing::{debug, info, warn};
@@ -15,7 +15,7 @@ use crate::base::{Epoch, Millis, NodeId};
 impl Machine {
     pub(super) fn receive(&mut self, link: LinkId, bytes: &Bytes) {
         if !self.links.contains_key(&link) {
-            return; // was on its way when the link was closed
+            return; // the frame was in flight when the link was closed
         }
         if let Some(kind) = kind_of(bytes) {
             self.count_received(kind);
@@ -40,7 +40,7 @@ impl Machine {
             (_, Body::Heartbeat(heartbeat)) => {
                 self.heartbeat(link, sender, &frame.header, &heartbeat);
             }
-            (None, _) => {} // strangers are only talked to about joining
+            (None, _) => {} // an unknown node may send only heartbeats
             (Some(sender), Body::Fail(node)) => self.told_of_failure(sender, node),
             (Some(_), Body::Publish(message)) => {
                 self.outbox.push(Action::Deliver { message, shard: false });
@@ -59,16 +59,16 @@ impl Machine {
         }
     }
 
-    /// The known node that sent a frame; an inbound link is bound to the first one that shows up on
-    /// it.
+    /// The known node that sent a frame. An inbound link is bound to the first known sender on it.
     ///
-    /// Never this node itself, which a link back to our own bus port would name.
+    /// Never returns this node's own ID, which frames on a link to its own bus port carry.
     fn sender_of(&mut self, link_id: LinkId, header: &Header) -> Option<NodeId> {
         let link = self.links.get(&link_id)?;
         let bound = link.node.and_then(|id| self.table.get(id)).filter(|node| !node.is_handshake());
         match bound {
             Some(node) if node.id == header.sender => return Some(node.id),
-            // Somebody else answers at that node's address: nothing it says is that node's word.
+            // A different node answers at that address, so its frames must not be attributed to the
+            // expected node.
             Some(_) if link.direction == Direction::Outbound => return None,
             _ => {}
         }
@@ -76,7 +76,7 @@ impl Machine {
         let (sender, before) = (sender.id, sender.inbound);
         if link.direction == Direction::Inbound {
             if let Some(before) = before.filter(|before| *before != link_id) {
-                self.close_link(before); // the peer has given it up for this one
+                self.close_link(before); // the peer has replaced it with this link
             }
             self.links.get_mut(&link_id)?.node = Some(sender);
             let node = self.table.get_mut(sender)?;
@@ -85,7 +85,7 @@ impl Machine {
         Some(sender)
     }
 
-    /// What every frame of a known node tells, before its type is looked at.
+    /// Applies the header fields of a frame from a known node, whatever the frame's type.
     pub(super) fn hear(&mut self, sender: NodeId, header: &Header) {
         let now = self.now;
         let Some(node) = self.table.get_mut(sender) else { return };
@@ -98,7 +98,8 @@ impl Machine {
         node.well_at = header.cluster_ok.then_some(now);
         if header.config_epoch > node.config_epoch && header.primary.is_none() {
             node.config_epoch = header.config_epoch;
-            // An epoch goes with its claims: nobody is to hear the new one with the old ones.
+            // Update the claims with the epoch: an UPDATE must never pair the new epoch with old
+            // slots.
             let dropped = node.slots.without(&header.slots);
             dropped.iter().for_each(|slot| self.table.not_claimed.insert(slot));
             self.save_soon();
@@ -130,7 +131,7 @@ impl Machine {
         if self.settle_handshake(link, sender, header) {
             return;
         }
-        // A handshake that was just completed has given its node the real id.
+        // If the handshake has just completed, the sender is now known under its real ID.
         let sender = sender.or_else(|| self.sender_of(link, header));
         let Some(sender) = sender else { return };
         self.copy_flags(sender, header, heartbeat);
@@ -161,7 +162,7 @@ impl Machine {
         }
         node.flags.set(NodeFlags::LETTERS, header.message_flags.contains(MessageFlags::LETTERS));
         let changed = node.flags.symmetric_difference(before);
-        // Only this node's replicas are told of what is done to slots.
+        // The view counts only this node's own replicas as receivers of CLUSTER SETSLOT.
         let may_listen = changed.contains(NodeFlags::EXTENSIONS) && node.primary == Some(me);
         self.pending.view |= may_listen;
         if changed.contains(NodeFlags::NOFAILOVER) {
@@ -169,7 +170,7 @@ impl Machine {
         }
     }
 
-    /// A PONG came back on the link that the PING left on. `vouches`: this node may rely on it.
+    /// Handles a PONG on the outbound link. If `vouches`, the PONG grants this node a lease.
     fn answered(&mut self, sender: NodeId, vouches: bool) {
         let now = self.now;
         let Some(node) = self.table.get_mut(sender) else { return };
@@ -183,14 +184,14 @@ impl Machine {
         }
         if node.has(NodeFlags::PFAIL) {
             node.flags -= NodeFlags::PFAIL;
-            info!(node = %sender, "node no longer suspected");
+            info!(node = %sender, "clearing PFAIL state: node is reachable again");
             self.pending.state = true;
         } else if node.has(NodeFlags::FAIL) {
             self.clear_failure(sender);
         }
     }
 
-    /// Names and shard of the sender. What it does not say any more is not so any more.
+    /// Applies a heartbeat's extensions. A hostname or node name that is no longer sent is cleared.
     fn read_extensions(&mut self, sender: NodeId, header: &Header, extensions: &[Extension]) {
         let (mut hostname, mut nodename, mut shard) = (String::new(), String::new(), None);
         for extension in extensions {
@@ -202,13 +203,14 @@ impl Machine {
             }
         }
         let primary = header.primary.and_then(|id| self.table.get(id));
-        // A replica may not have heard yet whose it is now.
+        // Prefer the primary's shard ID, because the replica may not have learned it yet.
         let shard = primary.and_then(|primary| primary.shard).or(shard);
         let Some(node) = self.table.get_mut(sender) else { return };
         let shard = shard.or(node.shard);
         if (&node.hostname, &node.nodename, node.shard) != (&hostname, &nodename, shard) {
             let is_moved = node.shard != shard;
-            // Clients are told the hostname alone. A node that starts hears this from everybody.
+            // Of these fields the view has only the hostname. Avoid needless views: a starting node
+            // receives this update from every peer.
             self.pending.view |= node.hostname != hostname;
             (node.hostname, node.nodename, node.shard) = (hostname, nodename, shard);
             self.pending.save = true;
@@ -218,14 +220,14 @@ impl Machine {
         }
     }
 
-    /// A peer was told to forget a node.
+    /// Handles a peer's notice that a node was removed with CLUSTER FORGET.
     fn told_to_forget(&mut self, id: NodeId, ttl_s: u64) {
         let needed = id == self.my_id() || self.table.me().primary == Some(id);
         if needed || self.table.get(id).is_none() || ttl_s == 0 {
             return;
         }
         let ttl = Millis(ttl_s.saturating_mul(1000)).min(FORGOTTEN_TTL_MAX);
-        debug!(node = %id, "told to forget a node");
+        debug!(node = %id, "forgetting node at a peer's request");
         if self.blacklist.len() < NODES_MAX {
             self.blacklist.insert(id, self.now + ttl);
         }
@@ -237,7 +239,7 @@ impl Machine {
         epoch <= self.current_epoch.0.max(ceiling(self.epoch_at_start.0, self.now))
     }
 
-    /// An update: a third node's claims, by one that noticed that we do not know them.
+    /// Handles an UPDATE: the current claims of `subject`, sent by a node that saw stale ones.
     fn told_of_claims(
         &mut self,
         subject: NodeId,
@@ -263,5 +265,5 @@ impl Machine {
     }
 }
 
-/// How long a peer can make us keep a node out.
+/// The longest time for which a peer can make this node blacklist another.
 const FORGOTTEN_TTL_MAX: Millis = Millis::from_secs(3600);

@@ -1,5 +1,5 @@
-//! Replica migration: a replica of the primary that has the most leaves it for one that has lost
-//! all of its own, so that the next failure of any primary can be survived.
+//! Replica migration: a replica moves from a primary with the most replicas to an orphaned primary,
+//! which has no working replica. The cluster can then survive the failure of any primary.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,12 @@ use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId};
 
-/// How long a primary is without a working replica before another one moves to it: its own may be
-/// restarting.
+/// How long a primary must be orphaned before a replica moves to it. Its own may be restarting.
 const DELAY: Millis = Millis(5000);
 
 impl Machine {
-    /// Tracks which primaries have no working replica, and moves this one to such a primary if it
-    /// is the one to move.
+    /// Tracks orphaned primaries, and moves this replica to one if it is the replica chosen to
+    /// move.
     pub(super) fn migrate_replica(&mut self) {
         let working = self.working_replicas();
         let orphans = self.track_orphans(&working);
@@ -27,7 +26,7 @@ impl Machine {
             return;
         }
         if self.table.get(primary).is_none_or(|primary| primary.has(NodeFlags::FAILING)) {
-            return; // it may be this one that is to take over
+            return; // this replica may be needed for the failover
         }
         let well = self.table.replicas_of(primary).filter(|node| !node.has(NodeFlags::FAILING));
         if well.count() <= settings.migration_barrier as usize {
@@ -35,12 +34,13 @@ impl Machine {
         }
         let Some((target, since)) = orphans.into_iter().next() else { return };
         if self.now.since(since) > DELAY && self.is_the_one_to_move(primary, &working) {
-            info!(primary = %target, "moving to a primary without replicas");
+            info!(primary = %target, "replica migration: migrating to orphaned primary");
             self.become_replica_of(target);
         }
     }
 
-    /// Primaries that serve slots, are meant to have replicas and have none that works; since when.
+    /// The orphaned primaries, each with the time it became one. A primary is orphaned if it serves
+    /// slots and has the MIGRATE_TO flag, but has no working replica.
     fn track_orphans(&mut self, working: &BTreeMap<NodeId, usize>) -> Vec<(NodeId, Millis)> {
         let is_orphan = |node: &Node| {
             node.is_voter()
@@ -55,7 +55,7 @@ impl Machine {
         self.table.iter().filter_map(|node| Some((node.id, node.orphaned_since?))).collect()
     }
 
-    /// How many replicas that have not failed each primary has, if any.
+    /// The number of replicas not marked FAIL, for each primary that has any.
     fn working_replicas(&self) -> BTreeMap<NodeId, usize> {
         let mut counts = BTreeMap::new();
         for node in self.table.iter().filter(|node| !node.has(NodeFlags::FAIL)) {
@@ -66,8 +66,8 @@ impl Machine {
         counts
     }
 
-    /// Of all replicas of the primaries that have the most, the one with the smallest id moves, and
-    /// only away from a primary that keeps one.
+    /// Whether this replica is the one to move: it has the lowest ID among the replicas of the
+    /// primaries with the most replicas, and its primary would keep at least one.
     fn is_the_one_to_move(&self, primary: NodeId, working: &BTreeMap<NodeId, usize>) -> bool {
         let most = working.values().copied().max().unwrap_or(0);
         if most < 2 || working.get(&primary) != Some(&most) {

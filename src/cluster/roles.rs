@@ -1,6 +1,6 @@
-//! Primary or replica: what other nodes say they are, and what becoming one means for this node.
+//! Role changes between primary and replica, of other nodes and of this node.
 
-use tracing::{info, warn};
+use tracing::info;
 
 use super::exchange::Action;
 use super::failover::ManualFailover;
@@ -11,7 +11,7 @@ use super::node::Node;
 use crate::base::{Millis, NodeId};
 
 impl Machine {
-    /// Takes over the role that a sender says it has.
+    /// Updates the sender's role from its header.
     pub(super) fn follow_role(&mut self, sender: NodeId, header: &Header) {
         let Some(node) = self.table.get(sender) else { return };
         let Some(primary) = header.primary else {
@@ -21,7 +21,7 @@ impl Machine {
             return;
         };
         if !node.is_replica() {
-            info!(node = %sender, primary = %primary, "node is a replica now");
+            info!(node = %sender, primary = %primary, "node changed role to replica");
             self.table.unassign_all(sender);
             self.release_pledges(sender);
             let node = self.table.get_mut(sender).expect("looked up above");
@@ -43,7 +43,8 @@ impl Machine {
         }
     }
 
-    /// The primary that this node copies copies another one itself: that one is to be copied.
+    /// Avoids chained replication: if this node's primary has become a replica, this node
+    /// replicates from that replica's primary instead.
     fn skip_a_generation(&mut self, primary: NodeId) {
         let grand = self.table.get(primary).and_then(|node| node.primary);
         if let Some(grand) = grand.filter(|grand| *grand != self.my_id()) {
@@ -51,15 +52,15 @@ impl Machine {
         }
     }
 
-    /// Another node has become a primary.
+    /// Records that another node has become a primary.
     pub(super) fn becomes_primary(&mut self, id: NodeId) {
         let Some(node) = self.table.get_mut(id) else { return };
-        info!(node = %id, "node is a primary now");
+        info!(node = %id, "node changed role to primary");
         node.flags -= NodeFlags::REPLICA;
         node.flags |= NodeFlags::PRIMARY;
         let before = node.primary;
         if before.is_some() {
-            node.flags |= NodeFlags::MIGRATE_TO; // it stands in for one that had replicas
+            node.flags |= NodeFlags::MIGRATE_TO; // it replaces a primary that had replicas
         }
         self.attach(id, None);
         let has_failed =
@@ -71,7 +72,7 @@ impl Machine {
         self.pending.state = true;
     }
 
-    /// Makes `id` a replica of `primary`, or of none, and keeps MIGRATE_TO in step on both sides.
+    /// Sets or clears the primary of `id`, and updates MIGRATE_TO on the old and the new primary.
     pub(super) fn attach(&mut self, id: NodeId, primary: Option<NodeId>) {
         let shard = primary.and_then(|primary| self.table.get(primary)).and_then(|p| p.shard);
         let Some(node) = self.table.get_mut(id) else { return };
@@ -88,7 +89,7 @@ impl Machine {
         }
     }
 
-    /// Replicas have the shard id of their primary, also if that was heard of later.
+    /// Copies a primary's shard ID to its replicas, in case this node learned of them first.
     pub(super) fn share_shard(&mut self, primary: NodeId) {
         let Some(shard) = self.table.get(primary).and_then(|node| node.shard) else { return };
         let is_other =
@@ -103,12 +104,12 @@ impl Machine {
         }
     }
 
-    /// This node becomes a replica of `primary`, whatever it was.
+    /// Makes this node a replica of `primary`, whatever its role was.
     pub(super) fn become_replica_of(&mut self, primary: NodeId) {
         let me = self.my_id();
         assert_ne!(primary, me, "a node does not replicate itself");
-        warn!(primary = %primary, "this node is a replica now");
-        // What its shard is moving it goes on knowing.
+        info!(primary = %primary, "reconfiguring this node as a replica");
+        // Keep the slot migration state if this node stays in the same shard.
         if !self.shares_shard(me, primary) {
             self.forget_open_slots();
         }
@@ -131,7 +132,7 @@ impl Machine {
         self.send_pongs(|_| true); // the next pings may be far off
     }
 
-    /// Points replication at where the primary is.
+    /// Asks the driver to replicate from the primary's current address.
     pub(super) fn follow(&mut self, primary: NodeId) {
         let Some(node) = self.table.get(primary) else { return };
         let (ip, port) = (node.address.ip.clone(), node.address.client_port(self.settings.tls_bus));
@@ -148,18 +149,18 @@ impl Machine {
         }
     }
 
-    /// After a restart: a replica goes on following.
+    /// Resumes replication after a restart, if `nodes.conf` lists this node as a replica.
     pub(super) fn follow_saved_primary(&mut self) {
         if let Some(primary) = self.table.me().primary {
             self.follow(primary);
         }
     }
 
-    /// This node becomes a primary with the slots of the one it replicated.
+    /// Promotes this replica to primary, with its old primary's slots.
     pub(super) fn promote(&mut self) {
         let me = self.my_id();
         let Some(old) = self.table.me().primary else { return };
-        warn!(primary = %old, epoch = self.table.me().config_epoch.0, "this node takes over");
+        info!(old_primary = %old, epoch = self.table.me().config_epoch.0, "promoted to primary");
         self.withhold_takeover();
         let slots = self.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();
         let mut granted = std::mem::take(&mut self.table.granted);
@@ -173,7 +174,7 @@ impl Machine {
         self.end_manual_failover();
     }
 
-    /// This node becomes a primary without slots.
+    /// Makes this node a primary without slots.
     pub(super) fn stop_replicating(&mut self) {
         let me = self.my_id();
         let node = self.table.me_mut();

@@ -1,23 +1,23 @@
-//! The known nodes in the order of their ids, to be found by id or by rank.
+//! Sorted node index: the known nodes in ID order, for lookup by ID or by position.
 //!
-//! Every heartbeat draws a tenth of all nodes, and its receiver looks each of them up. So what is
-//! searched is one small array.
+//! Every heartbeat gossips about a random tenth of all nodes, and its receiver looks each one up. A
+//! lookup therefore searches one compact array.
 
 use std::ops::Index;
 
 use super::node::Node;
 use crate::base::NodeId;
 
-/// See the module's head.
+/// The nodes sorted by ID, each next to its 64-bit ID prefix.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Roster(Vec<(u64, Box<Node>)>);
 
 impl Roster {
-    /// The rank that a node has, or would have.
+    /// The node's position, or `Err` with the position at which it would be inserted.
     #[inline]
     fn rank(&self, id: NodeId) -> Result<usize, usize> {
         let prefix = id.prefix();
-        // Ids are random, so a node is near the place that its id says.
+        // Interpolation search: IDs are uniformly random, so the prefix predicts the position.
         let mut first = ((u128::from(prefix) * self.0.len() as u128) >> 64) as usize;
         while self.0.get(first).is_some_and(|(other, _)| *other < prefix) {
             first += 1;
@@ -36,7 +36,7 @@ impl Roster {
         self.rank(id).ok().map(|rank| self.at(rank))
     }
 
-    /// The id of the node is not to be changed.
+    /// The caller must not change the node's ID.
     #[inline]
     pub fn get_mut(&mut self, id: NodeId) -> Option<&mut Node> {
         self.rank(id).ok().map(|rank| &mut *self.0[rank].1)
@@ -60,9 +60,9 @@ impl Roster {
     }
 
     /// # Panics
-    /// If its id is taken.
+    /// If the node's ID is already in use.
     pub fn insert(&mut self, node: Node) {
-        let rank = self.rank(node.id).expect_err("an id is taken once");
+        let rank = self.rank(node.id).expect_err("node IDs are unique");
         self.0.insert(rank, (node.id.prefix(), Box::new(node)));
     }
 
@@ -91,7 +91,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ids_that_begin_alike_are_kept_apart(
+        fn ids_with_the_same_prefix_stay_distinct(
             history in prop::collection::vec((0..4, 0..4), 0..60)
         ) {
             let (mut roster, mut model) = (Roster::default(), BTreeSet::new());

@@ -1,4 +1,4 @@
-//! Frames this node originates: headers, heartbeats and the gossip in them, broadcasts.
+//! Outgoing frames: headers, heartbeats with their gossip, and broadcasts.
 
 use super::bus_link::{Direction, LinkId};
 use super::exchange::Action;
@@ -16,18 +16,18 @@ use crate::base::{Millis, NodeId};
 /// A heartbeat gossips about a tenth of the nodes, and at least about this many.
 const GOSSIP_MIN: usize = 3;
 const GOSSIP_SHARE: usize = 10;
-/// Draws per wanted entry before fewer have to do.
+/// Random draws per wanted gossip entry. If they run out, the heartbeat has fewer entries.
 const GOSSIP_DRAWS: usize = 3;
 /// The length of a frame has 32 bits, and includes the header and the message's two lengths.
 const MESSAGE_LEN_MAX: usize = u32::MAX as usize - HEADER_LEN - 8;
 
-/// Votes count for the epoch that their frame names.
+/// Whether this is a vote or a vote request. Both apply to the current epoch in their header.
 fn is_about_votes(body: &Body) -> bool {
     matches!(body, Body::AuthRequest | Body::AuthAck)
 }
 
 impl Machine {
-    /// What every frame says about this node now. A replica speaks for its primary.
+    /// The header for an outgoing frame. A replica sends its primary's slots and config epoch.
     pub(super) fn header(&self) -> Header {
         let (me, claim) = (self.table.me(), self.claim());
         let (port, other_port) = me.address.wire_ports(self.settings.tls_bus);
@@ -53,7 +53,7 @@ impl Machine {
     fn frame(&self, body: Body) -> Frame {
         let mut header = self.header();
         if is_about_votes(&body) {
-            header.current_epoch = self.current_epoch; // it leaves when that may be told
+            header.current_epoch = self.current_epoch; // deferred until this epoch is on disk
         }
         Frame { header, body }
     }
@@ -77,14 +77,14 @@ impl Machine {
         self.send_frame(link, &frame);
     }
 
-    /// Sends on the link this node opened to `id`; without one, nothing.
+    /// Sends a frame on the outbound link to `id`. Does nothing if there is no such link.
     pub(super) fn send_to(&mut self, id: NodeId, body: Body) {
         if let Some(link) = self.table.get(id).and_then(|node| node.outbound) {
             self.send(link, body);
         }
     }
 
-    /// The links on which this node can reach the nodes that `wanted` picks; never a handshake.
+    /// The outbound links to the nodes that match `wanted`, except nodes in handshake.
     pub(super) fn links_to(&self, wanted: impl Fn(&Node) -> bool) -> Vec<LinkId> {
         let nodes = self.table.iter().filter(|node| !node.is_me() && !node.is_handshake());
         nodes.filter(|node| wanted(node)).filter_map(|node| node.outbound).collect()
@@ -116,7 +116,7 @@ impl Machine {
         }
     }
 
-    /// Tells the nodes that `wanted` picks about a change of this node at once, instead of with the
+    /// Sends a PONG to the nodes that match `wanted`, so that they learn of a change before the
     /// next ping.
     pub(super) fn send_pongs(&mut self, wanted: impl Fn(&Node) -> bool) {
         for link in self.links_to(wanted) {
@@ -139,9 +139,11 @@ impl Machine {
         }
     }
 
-    /// The first frame on a link of ours: a MEET if the node does not know us, else a PING.
+    /// Sends the first frame on an outbound link: a MEET if the peer does not know this node yet,
+    /// otherwise a PING.
     ///
-    /// The time of a ping that is still pending stays: a new connection proves nothing yet.
+    /// The time of an unanswered ping is kept, because a new connection does not prove that the
+    /// peer is alive.
     pub(super) fn greet(&mut self, id: NodeId, link: LinkId) {
         let Some(node) = self.table.get(id) else { return };
         let (pending, meet) = (node.ping_sent, node.has(NodeFlags::MEET));
@@ -191,7 +193,7 @@ impl Machine {
         self.send_frame(link, &Frame { header, body });
     }
 
-    /// A few nodes drawn at random and all that this node suspects.
+    /// The gossip entries for a heartbeat: a random sample of nodes, plus all nodes marked PFAIL.
     fn gossip_for(&mut self, peer: Option<NodeId>) -> Vec<GossipEntry> {
         let count = self.table.node_count();
         let others = count.saturating_sub(2); // without me and the receiver
@@ -221,15 +223,16 @@ impl Machine {
             chosen.extend(self.table.iter().filter(is_suspected));
         }
         let entry = |node| gossip_entry(node, self.settings.tls_bus);
-        // The receiver hears if it must not rely on this node.
+        // If this node denies the receiver a lease, it adds an entry that flags the receiver as
+        // FAIL.
         let receiver = peer.and_then(|peer| self.table.get(peer));
         let warning = receiver.filter(|node| !self.vouches_for(node)).map(entry);
         let warning = warning.map(|it| GossipEntry { flags: it.flags | NodeFlags::FAIL, ..it });
         chosen.into_iter().map(entry).chain(warning).collect()
     }
 
-    /// The hostname for everyone; the rest for those that have shown to read more than that,
-    /// because Redis 7.0 logs a warning for each record it does not know.
+    /// The extensions for a heartbeat. Every peer gets the hostname. Only peers that have shown
+    /// support get the others, because Redis 7.0 logs a warning for each unknown extension.
     fn extensions_for(&self, peer: Option<NodeId>) -> Vec<Extension> {
         let me = self.table.me();
         let mut extensions = Vec::new();
@@ -249,15 +252,15 @@ impl Machine {
                     extensions.push(Extension::Forgotten { node: *node, ttl_s });
                 }
             }
-            // A replica that does not know its primary's yet has none: whoever is told none takes
-            // the primary's.
+            // A replica sends no shard ID until it has adopted its primary's. The receiver then
+            // uses the primary's.
             let shard = me.shard.filter(|_| self.table.primary_of(me).shard == me.shard);
             extensions.extend(shard.map(Extension::ShardId));
         }
         extensions
     }
 
-    /// The counters of CLUSTER INFO: frames by type, sent and received.
+    /// Counts a received frame for CLUSTER INFO.
     pub(super) fn count_received(&mut self, kind: Kind) {
         self.stats.received[kind as usize] += 1;
     }

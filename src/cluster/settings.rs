@@ -1,21 +1,21 @@
-//! The settings a cluster machine works by, handed to it whole and again whenever one changes.
+//! Settings of the cluster state machine. The driver passes all of them again after any change.
 
 use crate::base::Millis;
 
-/// Which name of a node a client is told (`cluster-preferred-endpoint-type`).
+/// The kind of endpoint that clients are given for a node (`cluster-preferred-endpoint-type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EndpointType {
     #[default]
     Ip,
     Hostname,
-    /// None: the client goes on using the name it connected with.
+    /// No endpoint: the client reuses the host that it connected to.
     Unknown,
 }
 
-/// See the directives of the same names.
+/// The settings that the cluster state machine uses. Most mirror a directive of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// This node's own client port; 0 if it has none without TLS.
+    /// This node's plain client port; 0 if it has none.
     pub port: u16,
     /// This node's own TLS client port; 0 if it has none.
     pub tls_port: u16,
@@ -23,9 +23,10 @@ pub struct Settings {
     /// The bus runs over TLS (`tls-cluster`).
     pub tls_bus: bool,
 
-    /// Empty: the address that peers see and this node's sockets tell.
+    /// If empty, peers use the connection's source address, and this node learns its IP from its
+    /// sockets.
     pub announce_ip: String,
-    /// 0: the node's own port. The same for the next two.
+    /// If 0, this node announces its real port. The same applies to the next two fields.
     pub announce_port: u16,
     pub announce_tls_port: u16,
     pub announce_bus_port: u16,
@@ -33,9 +34,9 @@ pub struct Settings {
     pub announce_human_nodename: String,
     pub preferred_endpoint_type: EndpointType,
 
-    /// How long a peer may be silent before it is suspected.
+    /// How long a peer may be silent before it is marked PFAIL.
     pub node_timeout: Millis,
-    /// How long a peer's last answer may be old before it is pinged; 0 is half of `node_timeout`.
+    /// The age of a peer's last PONG at which it is pinged again; 0 means half of `node_timeout`.
     pub ping_interval: Millis,
     pub require_full_coverage: bool,
     pub allow_reads_when_down: bool,
@@ -43,32 +44,32 @@ pub struct Settings {
 
     pub allow_replica_migration: bool,
     pub migration_barrier: u32,
-    /// 0: data of any age will do.
+    /// If 0, a replica may fail over however stale its data is.
     pub replica_validity_factor: u32,
     pub replica_no_failover: bool,
     pub manual_failover_timeout: Millis,
     pub repl_ping_replica_period: Millis,
-    /// How long a primary that came back without data waits for a replica to take over; `None`
-    /// follows `node_timeout`.
+    /// How long a primary that restarted without data waits for a replica to take over. With
+    /// `None`, the wait is derived from `node_timeout`.
     pub empty_primary_wait: Option<Millis>,
 
-    /// `min-replicas-to-ack`: how many replicas have to have a write before it is answered.
+    /// `min-replicas-to-ack`: how many replicas must have a write before it is acknowledged.
     pub replicas_to_ack: u32,
 
-    /// How long the other node of a migration may be silent.
+    /// How long the peer of an atomic slot migration may be silent.
     pub job_patience: Millis,
-    /// How long writes wait for slots to change hands.
+    /// How long writes may stay paused for the ownership transfer of migrated slots.
     pub job_pause_max: Millis,
-    /// How many migrations that are over are remembered.
+    /// How many finished migration jobs are kept.
     pub jobs_remembered: usize,
 
-    /// How long a forgotten node is not learnt from gossip again.
+    /// How long gossip may not add a forgotten node again.
     pub blacklist_ttl: Millis,
     /// Bytes queued on a link past which it is closed; 0 is no limit.
     pub link_sendbuf_limit: u64,
 
-    /// Whether this process can copy a primary's data. Without it this node never becomes a
-    /// replica: a primary that lost its last slot stays one, empty.
+    /// Whether this process supports replication. If not, this node never becomes a replica: a
+    /// primary that loses its last slot stays an empty primary.
     pub can_replicate: bool,
 }
 
@@ -110,20 +111,21 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Half of the node timeout: how old an answer, or a pending ping, may get before something is
-    /// done.
+    /// Half the node timeout: the default ping interval, and how long a ping may stay unanswered
+    /// before its link is reopened.
     #[must_use]
     pub fn half_timeout(&self) -> Millis {
         Millis(self.node_timeout.0 / 2)
     }
 
-    /// How long failure reports are believed, and how long a FAIL of a primary with slots stays.
+    /// Twice the node timeout: how long a failure report is valid, and how long a primary with
+    /// slots may stay marked FAIL after it answers again.
     #[must_use]
     pub fn twice_timeout(&self) -> Millis {
         Millis(self.node_timeout.0.saturating_mul(2))
     }
 
-    /// The announced port, or the own one.
+    /// The announced port if one is set, otherwise the real port.
     #[must_use]
     pub fn public_port(&self) -> u16 {
         if self.announce_port == 0 { self.port } else { self.announce_port }

@@ -1,8 +1,11 @@
-//! Whether this node sees a cluster that may serve requests.
+//! The cluster state (`cluster_state`): whether this node may serve requests.
 //!
-//! It may not while it has just started, while slots are uncovered (if full coverage is required),
-//! while it sees only a minority of the primaries with slots, and for a moment after it rejoined
-//! the majority: by then the others may have replaced it, and it should hear of that first.
+//! The cluster is down for this node just after startup, while slots are uncovered (if full
+//! coverage is required), and while it reaches only a minority of the primaries with slots. A
+//! primary also stays down briefly after it rejoins the majority: it may have been replaced
+//! meanwhile, and must learn of that before it serves.
+
+use std::fmt;
 
 use tracing::info;
 
@@ -23,28 +26,43 @@ pub enum State {
     Down(Why),
 }
 
-/// Why requests are refused.
+/// The reason why the cluster is down for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
     Starting,
-    /// A primary without the data it had: a replica is to take over.
+    /// This primary restarted without its data and waits for a replica to take over.
     Succession,
-    /// A primary whose shard has not given it its word: others may have more data.
+    /// This primary lacks a quorum of shard votes, so another member may be more up to date.
     Words,
-    /// A slot has no owner, or one that failed.
+    /// A slot has no owner, or its owner is marked FAIL.
     Uncovered,
-    /// Fewer than half of the primaries with slots are in sight.
+    /// This node does not reach a majority of the primaries with slots.
     Minority,
-    /// The majority is back in sight only since a moment ago.
+    /// This primary has only just rejoined the majority, or its lease has been expired for a while.
     Rejoining,
 }
 
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            State::Ok => "ok",
+            State::Down(Why::Starting) => "fail (starting up)",
+            State::Down(Why::Succession) => "fail (waiting for a replica to take over)",
+            State::Down(Why::Words) => "fail (waiting for shard votes)",
+            State::Down(Why::Uncovered) => "fail (not all slots are covered)",
+            State::Down(Why::Minority) => "fail (no majority of primaries is reachable)",
+            State::Down(Why::Rejoining) => "fail (rejoining the majority)",
+        })
+    }
+}
+
+/// The cluster state, and the times from which its delays count.
 #[derive(Clone, Debug)]
 pub(super) struct Health {
     pub state: State,
-    /// When the state was first worked out.
+    /// When the state was first computed.
     first: Option<Millis>,
-    /// When last only a minority was in sight.
+    /// When this node last reached only a minority.
     minority_at: Option<Millis>,
 }
 
@@ -65,11 +83,11 @@ impl Health {
 }
 
 impl Machine {
-    /// Works the state out again.
+    /// Recomputes the cluster state.
     pub(super) fn update_state(&mut self) {
         let state = self.judge_state();
         if state != self.health.state {
-            info!(?state, epoch = self.current_epoch.0, "cluster state changed");
+            info!(%state, epoch = self.current_epoch.0, "cluster state changed");
             self.health.state = state;
             self.pending.view = true;
         }
@@ -97,7 +115,7 @@ impl Machine {
         }
         if reachable < size / 2 + 1 {
             self.health.minority_at = Some(self.now);
-            // With no primaries at all, what is missing is not a majority.
+            // Without any primaries, the problem is coverage rather than a lost majority.
             let why = if size == 0 { Why::Uncovered } else { Why::Minority };
             return State::Down(why);
         }
@@ -125,7 +143,7 @@ impl Machine {
         self.health.minority_at.is_some_and(|at| self.now.since(at) < self.rejoin_delay())
     }
 
-    /// Within this time a node that was away hears who has succeeded it.
+    /// The time allowed for a rejoining primary to learn that it has been replaced.
     pub(super) fn rejoin_delay(&self) -> Millis {
         self.settings.node_timeout.clamp(REJOIN_DELAY_MIN, REJOIN_DELAY_MAX)
     }

@@ -1,14 +1,14 @@
-//! A primary that came back without its data lets a replica that still has it take over.
+//! Failover from an empty primary: one that restarted without its data lets a replica take over.
 //!
-//! Served at once, its empty dataset would become that of its replicas, and what they hold would be
-//! gone. So it serves no keys and no replicas for a while, and tells everybody that it has failed:
-//! by a verdict about itself, which every node of Redis Cluster believes, too. Its replicas then
-//! stand for election as after any failure; it votes itself, so that a majority is there even if it
-//! is the only primary. When nobody has taken over in time, it serves what it has: nothing.
+//! If such a primary served at once, its replicas would sync its empty dataset and lose their data.
+//! So it serves neither keys nor replicas for a while, and broadcasts a FAIL message about itself,
+//! which Redis nodes also accept. Its replicas then start a normal failover election. The primary
+//! votes too, so that a majority exists even if it is the only primary. If no replica takes over in
+//! time, it serves its empty dataset.
 //!
-//! A primary that is still loading serves nobody either. It keeps silent on the bus as long as
-//! there is a replica to take over, so that one does when it takes longer than the node timeout,
-//! and a quick restart goes unnoticed.
+//! A primary that is still loading does not serve either. If it has an eligible replica, it stays
+//! silent on the bus. A load that exceeds the node timeout thus triggers a failover, and a quick
+//! restart does not.
 
 use tracing::{info, warn};
 
@@ -19,19 +19,19 @@ use super::node::Node;
 use super::node_table::NodeTable;
 use crate::base::{Millis, SlotSet};
 
-/// The verdict is repeated: nodes that reach this one again believe it to be well after a while.
+/// The interval between FAIL broadcasts. Nodes that reach this one clear the flag after a while.
 const ANNOUNCE_EVERY: Millis = Millis(1000);
-/// The shortest wait that follows the node timeout: time for an election among several replicas.
+/// The minimum default wait for a takeover: enough for an election among several replicas.
 const WAIT_MIN: Millis = Millis(5000);
 
-/// Whether this node looks for a successor.
+/// Whether this primary, after a restart, is waiting for a replica to take over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Succession {
-    /// It does not, for good.
+    /// It is not waiting. This state is final.
     #[default]
     Settled,
-    /// It is loading, and says nothing: if that takes longer than a node may be silent, a replica
-    /// takes over. Otherwise it looks for one if it turns out to have no data.
+    /// It is loading and silent on the bus. If loading exceeds the node timeout, a replica takes
+    /// over. Otherwise it requests a takeover if the loaded dataset is empty.
     Loading,
     Sought {
         since: Millis,
@@ -40,7 +40,7 @@ pub(super) enum Succession {
 }
 
 impl Succession {
-    /// A node that starts with what `nodes.conf` said.
+    /// The initial state, given the table loaded from `nodes.conf`.
     pub fn at_start(table: &NodeTable) -> Succession {
         if may_be_succeeded(table) { Succession::Loading } else { Succession::Settled }
     }
@@ -53,25 +53,25 @@ impl Succession {
     }
 }
 
-/// Whether this is a primary with slots, and a replica of it is there that may take over by itself.
+/// Whether this node is a primary with slots and has a replica eligible for automatic failover.
 fn may_be_succeeded(table: &NodeTable) -> bool {
     let is_out = |node: &Node| node.has(NodeFlags::FAIL | NodeFlags::NOFAILOVER);
     table.me().is_voter() && table.replicas_of(table.my_id()).any(|node| !is_out(node))
 }
 
 impl Machine {
-    /// Whether this node keeps quiet about its dataset because a replica may have a better one.
+    /// Whether this node refuses to serve its dataset because a replica may have a better one.
     pub(super) fn awaits_successor(&self) -> bool {
         self.succession != Succession::Settled && self.succession_wait() > Millis::ZERO
     }
 
-    /// Whether this node is to look dead, as a loading node of Redis does, which accepts nothing
-    /// on the bus: somebody else has the data, and can serve them.
+    /// Whether this node sends nothing on the bus, so that a replica with the data can take over. A
+    /// loading Redis node looks the same, because it accepts no bus connections.
     pub(super) fn is_silent(&self) -> bool {
         self.succession == Succession::Loading
     }
 
-    /// The first words after a silence: peers wait for answers to what they have asked.
+    /// Ends the silence: sends the PONGs that peers are waiting for, and pings them.
     fn speak_up(&mut self) {
         for id in self.table.ids() {
             let Some(node) = self.table.get(id).filter(|node| !node.is_handshake()) else {
@@ -92,12 +92,12 @@ impl Machine {
         self.settings.empty_primary_wait.unwrap_or(followed)
     }
 
-    /// The dataset is loaded: these slots hold keys.
+    /// Handles the end of loading. `slots` are the slots that contain keys.
     pub(super) fn loaded(&mut self, slots: &SlotSet) {
         self.has_loaded = !slots.is_empty();
         if self.succession == Succession::Loading && slots.is_empty() && self.awaits_successor() {
             let wait_ms = self.succession_wait().0;
-            warn!(wait_ms, "this primary came back without data: a replica is to take over");
+            warn!(wait_ms, "primary restarted without data: waiting for a replica to take over");
             self.succession = Succession::Sought { since: self.now, announced: None };
             self.speak_up();
             self.seek_successor();
@@ -107,11 +107,11 @@ impl Machine {
         self.adopt_loaded(slots);
     }
 
-    /// Says that this node has failed, now and then, until it is time to give up.
+    /// Periodically broadcasts this node's own FAIL, until the wait ends or no replica is eligible.
     pub(super) fn seek_successor(&mut self) {
         let Succession::Sought { since, announced } = self.succession else { return };
         if !may_be_succeeded(&self.table) {
-            info!("no replica is there to take over");
+            info!("no replica is eligible for failover: serving without data");
             self.settle_succession();
         } else if self.now.since(since) >= self.succession_wait() {
             warn!("no replica has taken over: serving without data");
@@ -122,7 +122,7 @@ impl Machine {
         }
     }
 
-    /// Whether a node that has just been connected to has to hear of it.
+    /// Whether this node is announcing its own FAIL. It then also sends it on each new link.
     pub(super) fn is_seeking_successor(&self) -> bool {
         matches!(self.succession, Succession::Sought { .. })
     }

@@ -1,5 +1,5 @@
-//! What the data plane decides by: an immutable picture of the slot map, published whenever it
-//! changes.
+//! The cluster view: an immutable copy of the slot map, by which the data plane routes requests.
+//! The state machine publishes a new view after every change.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::settings::EndpointType;
 use super::state::{State, Why};
 use crate::base::{JobId, NodeId, Slot, SlotSet};
 
-/// The place of a node in [`ClusterView::nodes`].
+/// A node's position in [`ClusterView::nodes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIndex(u16);
 
@@ -23,7 +23,7 @@ impl NodeIndex {
     }
 }
 
-/// A node as a client is told about it.
+/// The facts about a node that redirects need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewNode {
     pub id: NodeId,
@@ -48,7 +48,8 @@ impl ViewNode {
         }
     }
 
-    /// The port for a client of that kind; the other one if there is no such port.
+    /// The TLS or the plain client port, as requested. Falls back to the other one if it is
+    /// unknown.
     #[must_use]
     pub fn client_port(&self, tls: bool) -> u16 {
         let (wanted, other) =
@@ -57,31 +58,34 @@ impl ViewNode {
     }
 }
 
-/// See the module's head. 40 KB and one entry per node.
+/// An immutable copy of the slot map and cluster state. It takes 40 KB plus one entry per node.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
-    /// Counts the views of a process.
+    /// Increases with each view that this process publishes.
     pub version: u64,
     pub state: State,
     pub me: NodeIndex,
     /// The node whose slots a READONLY client may read here: this node's primary.
     pub my_primary: Option<NodeIndex>,
     pub nodes: Vec<ViewNode>,
-    /// Replicas of this node that may be told of what is done to slots.
+    /// The number of this node's replicas that can receive CLUSTER SETSLOT in the replication
+    /// stream.
     pub listeners: usize,
     owners: Box<[NodeIndex]>,
     migrating: BTreeMap<Slot, NodeIndex>,
     importing: BTreeMap<Slot, NodeIndex>,
-    /// Slots that come as a whole, and are not this node's yet: nobody sees their keys.
+    /// Slots that an atomic migration is importing. Their keys are hidden until this node owns
+    /// them.
     pub arriving: SlotSet,
-    /// The migrations to this node, by the connections that bring them.
+    /// The import jobs on this node, each with the client ID of its connection.
     pub importers: Vec<(u64, JobId)>,
-    /// Whole slots are on their way from this node.
+    /// An atomic slot migration from this node is in progress.
     pub is_exporting: bool,
     pub preferred_endpoint_type: EndpointType,
     pub allow_reads_when_down: bool,
     pub allow_pubsubshard_when_down: bool,
-    /// The port for those that have no connection, such as scripts: that of the bus' transport.
+    /// Whether callers without a connection, such as scripts, are given TLS ports: true if the bus
+    /// uses TLS.
     pub tls_by_default: bool,
 }
 
@@ -91,8 +95,8 @@ impl ClusterView {
         self.owners[slot.index()].known()
     }
 
-    /// Whether this node owns the slot and has not opened it: the common case, whose cost is one
-    /// load and a comparison while nothing is being moved.
+    /// Whether this node owns the slot and the slot is neither MIGRATING nor IMPORTING. This is the
+    /// common case. While no slot is being moved, it costs one load and a comparison.
     #[inline]
     #[must_use]
     pub fn is_simply_mine(&self, slot: Slot) -> bool {
@@ -106,13 +110,13 @@ impl ClusterView {
         self.owners[slot.index()] == self.me
     }
 
-    /// Whether this node keeps its data to itself, since another may have more.
+    /// Whether this node must not serve its dataset, because another node may be more up to date.
     #[must_use]
     pub fn awaits_successor(&self) -> bool {
         matches!(self.state, State::Down(Why::Succession | Why::Words))
     }
 
-    /// Where a slot is being moved to, if it is this node's or that of the primary it replicates.
+    /// The target of a MIGRATING slot that this node or its primary owns.
     #[must_use]
     pub fn migrating_to(&self, slot: Slot) -> Option<NodeIndex> {
         let owner = self.owner(slot);
@@ -120,13 +124,13 @@ impl ClusterView {
         self.migrating.get(&slot).copied().filter(|_| owner.is_some() && is_here)
     }
 
-    /// Where a slot is being moved from, to this node or to the primary that it replicates.
+    /// The source of a slot that this node or its primary is IMPORTING.
     #[must_use]
     pub fn importing_from(&self, slot: Slot) -> Option<NodeIndex> {
         self.importing.get(&slot).copied()
     }
 
-    /// The slots that are on their way, as they were opened.
+    /// The MIGRATING and IMPORTING slots, each with the SETSLOT action that sets its state.
     pub fn open_slots(&self) -> impl Iterator<Item = (Slot, SetSlot)> {
         let name = |index: &NodeIndex| self.node(*index).id.to_string();
         let leaving =
@@ -150,8 +154,8 @@ impl ClusterView {
         self.node(self.me).id
     }
 
-    /// What a client is told instead of the ip, by the configured preference. The empty string
-    /// means "where you are connected to".
+    /// The endpoint that clients are given for a node, by `cluster-preferred-endpoint-type`. The
+    /// empty string means the host that the client is connected to.
     #[must_use]
     pub fn endpoint(&self, node: NodeIndex) -> &str {
         let node = self.node(node);
@@ -165,7 +169,7 @@ impl ClusterView {
 }
 
 impl Machine {
-    /// The picture as of now. O(slots + nodes).
+    /// Builds a view of the current state. O(slots + nodes).
     pub(super) fn view(&self) -> ClusterView {
         let nodes: Vec<&Node> = self.table.iter().filter(|node| !node.is_handshake()).collect();
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
@@ -204,7 +208,7 @@ impl Machine {
     }
 }
 
-/// Whether a node is a replica of `me` and not older than Redis 7.2.
+/// Whether a node is a replica of `me`, is not marked FAIL, and is not older than Redis 7.2.
 fn is_listener(node: &Node, me: NodeId) -> bool {
     node.primary == Some(me) && node.has(NodeFlags::EXTENSIONS) && !node.has(NodeFlags::FAIL)
 }

@@ -1,8 +1,8 @@
-//! Where nodes are: how this one learns its own address, and finds others that have moved.
+//! Address discovery: how this node learns its own IP, and finds nodes whose address has changed.
 //!
-//! A node is where it answers. What others say of its address may be old or wrong, and where its
-//! connections come from need not be where it listens. So such an address is tried beside the one
-//! that is known, which is given up only when the node itself has answered at the other.
+//! A gossiped address may be stale or wrong, and the source IP of a node's connections need not be
+//! the one it listens on. This node therefore probes such an address while it keeps the known one.
+//! It switches only after the node itself has answered at the new address.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::machine::Machine;
 use super::node::{Address, Node};
 use crate::base::{Millis, NodeId};
 
-/// An attempt to find a node at an address.
+/// An address probe: an attempt to reach a known node at a possible new address.
 #[derive(Clone, Debug)]
 pub(super) struct Search {
     node: NodeId,
@@ -34,14 +34,15 @@ impl Search {
     }
 }
 
-/// By the random ids under which their connections are asked for.
+/// The probes in progress, keyed by the random node ID used in their [`Action::Connect`].
 pub(super) type Searches = BTreeMap<NodeId, Search>;
 
-/// Every this many crons, nodes that fail us are looked for by their names.
+/// Every this many cron runs, unreachable nodes are probed by their hostnames.
 const NAMES_EVERY: u64 = 10;
 
 impl Machine {
-    /// Makes this node's entry say what the settings say, and tells the others.
+    /// Updates this node's own entry from the settings, and announces any change to the other
+    /// nodes.
     pub(super) fn announce(&mut self) {
         let settings = &self.settings;
         let mut address = self.table.me().address.clone();
@@ -63,13 +64,14 @@ impl Machine {
             return;
         }
         self.save();
-        // Only from a ping do they take an address.
+        // Peers accept a new address only from a PING.
         let links = self.table.iter().filter_map(|node| Some((node.id, node.outbound?)));
         let links: Vec<(NodeId, LinkId)> = links.collect();
         links.into_iter().for_each(|(id, link)| self.greet(id, link));
     }
 
-    /// Where a frame says, and shows, that its sender is.
+    /// The sender's address: the ports in its header, with its announced IP or else the link's peer
+    /// IP.
     pub(super) fn address_of(&self, link: LinkId, header: &Header) -> Option<Address> {
         let ip = match header.ip.as_str() {
             "" => self.links.get(&link)?.peer_ip.clone(),
@@ -79,11 +81,11 @@ impl Machine {
         Some(Address::from_wire(ip, header.port, header.other_port, header.bus_port, tls))
     }
 
-    /// Whoever greets us has reached us: by the ip of the socket's end here.
+    /// Learns this node's own IP from the local end of an inbound link that carried a PING or MEET.
     ///
-    /// An address at which members reach us stays, since others may reach us elsewhere, too. Only
-    /// one of this machine alone (127.0.0.1) gives way to any other, and never replaces one that
-    /// works.
+    /// An IP at which cluster members reach this node is kept, although other peers may use a
+    /// different one. The exception is a loopback IP: any other IP replaces it, and it never
+    /// replaces one that is in use.
     pub(super) fn learn_own_ip(&mut self, link: LinkId, kind: HeartbeatKind) {
         if !self.settings.announce_ip.is_empty() {
             return;
@@ -97,18 +99,18 @@ impl Machine {
         let is_reached = members.into_iter().any(|link| link.local_ip == *known);
         let is_better = is_local(known) && !is_local(ip);
         let is_worse = !is_local(known) && is_local(ip);
-        // An operator, or a new node, has just used it.
+        // A MEET shows that an operator or a new node has just used this IP.
         let is_wanted = kind == HeartbeatKind::Meet && !is_worse;
         let from_member = link.node.is_some() || known.is_empty();
         if is_wanted || (from_member && (!is_reached || is_better)) {
             let ip = ip.clone();
-            info!(ip, "own address learnt");
+            info!(ip, "own IP address updated");
             self.table.me_mut().address.ip = ip;
             self.save();
         }
     }
 
-    /// A PING that says, or shows, that its sender is elsewhere than we think.
+    /// Handles a PING whose sender address differs from the stored one.
     pub(super) fn follow_address(&mut self, link: LinkId, sender: NodeId, header: &Header) {
         let Some(address) = self.address_of(link, header) else { return };
         let Some(node) = self.table.get(sender) else { return };
@@ -123,7 +125,7 @@ impl Machine {
         }
     }
 
-    /// Stores a node's new address; the cron connects there, if that is another place.
+    /// Stores a node's new address. If its bus address changed, the cron reconnects.
     pub(super) fn move_node(&mut self, id: NodeId, address: Address) {
         let Some(node) = self.table.get(id) else { return };
         if !is_same_place(&node.address, &address) {
@@ -137,17 +139,18 @@ impl Machine {
         if node.address == address {
             return;
         }
-        info!(node = %id, ip = address.ip, bus_port = address.bus_port, "node moved");
+        info!(node = %id, ip = address.ip, bus_port = address.bus_port, "node address updated");
         node.address = address;
         node.flags -= NodeFlags::NOADDR;
         if self.table.me().primary == Some(id) {
             self.follow(id);
         }
-        // Whoever has moved and forgets where the others have moved to is found by nobody again.
+        // Persist this: a node whose own address changed, and that loses its peers' new addresses,
+        // can never rejoin them.
         self.save_soon();
     }
 
-    /// Tries to reach a node at an address that may be its new one.
+    /// Starts a probe for a node at an address that may be its new one.
     pub(super) fn look_for(&mut self, id: NodeId, address: Address) {
         let is_taken = self.table.iter().any(|node| {
             let answers = node.outbound.is_some() && !node.has(NodeFlags::FAILING);
@@ -157,13 +160,14 @@ impl Machine {
             return;
         }
         let attempt = NodeId::random(&mut self.rng);
-        debug!(node = %id, ip = address.ip, bus_port = address.bus_port, "looking for a node");
+        debug!(node = %id, ip = address.ip, bus_port = address.bus_port, "probing node address");
         self.searches.insert(attempt, Search { node: id, since: self.now, link: None });
         let Address { ip, bus_port, .. } = address;
         self.outbox.push(Action::Connect { node: attempt, ip, bus_port });
     }
 
-    /// Something answers where a node is looked for: who is it? False if nobody was.
+    /// Sends a PING on a probe's new link, to identify the peer. Returns false if `attempt` is not
+    /// a probe.
     pub(super) fn search_connected(&mut self, attempt: NodeId, opened: &Opened) -> bool {
         let Some(search) = self.searches.get_mut(&attempt) else { return false };
         search.link = Some(opened.link);
@@ -173,8 +177,8 @@ impl Machine {
         true
     }
 
-    /// Gives up what has taken too long, and looks for those that fail us where their names lead:
-    /// when all nodes have got new addresses, nobody is left to tell them.
+    /// Ends probes that have timed out, and probes unreachable nodes by hostname. If all nodes get
+    /// new IPs at once, gossip cannot spread them, and only the hostnames still work.
     pub(super) fn tend_searches(&mut self) {
         let patience = self.handshake_patience();
         let late = |search: &Search| self.now.since(search.since) > patience;
@@ -204,8 +208,8 @@ impl Machine {
         lost.into_iter().for_each(|(id, address)| self.look_for(id, address));
     }
 
-    /// The first frame on a link that was opened to look for a node. `None` for any other link;
-    /// otherwise whether it is that node, which then has its link.
+    /// Handles the first frame on a probe's link. Returns whether the expected node answered; the
+    /// link then becomes its outbound link. Returns `None` if the link does not belong to a probe.
     pub(super) fn settle_search(&mut self, link: LinkId, header: &Header) -> Option<bool> {
         let attempt = self.searches.iter().find(|(_, search)| search.is_on(link));
         let (attempt, id) = attempt.map(|(attempt, search)| (*attempt, search.node))?;
@@ -213,7 +217,7 @@ impl Machine {
         let address = self.address_of(link, header);
         let is_known = self.table.get(id).is_some();
         let Some(address) = address.filter(|_| is_known && header.sender == id) else {
-            debug!(node = %id, found = %header.sender, "another node is there");
+            debug!(node = %id, found = %header.sender, "address probe reached a different node");
             self.close_link(link);
             return Some(false);
         };
@@ -228,12 +232,12 @@ impl Machine {
     }
 }
 
-/// Whether connections to both lead to one node.
+/// Whether both addresses have the same IP and bus port.
 fn is_same_place(one: &Address, other: &Address) -> bool {
     (&one.ip, one.bus_port) == (&other.ip, other.bus_port)
 }
 
-/// Whether an ip means this machine, on every machine.
+/// Whether `ip` is a loopback address.
 fn is_local(ip: &str) -> bool {
     ip.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }

@@ -1,5 +1,4 @@
-//! Who belongs to the cluster and in which role: MEET, FORGET, REPLICATE, FAILOVER, RESET,
-//! SET-CONFIG-EPOCH.
+//! Membership and role subcommands: MEET, FORGET, REPLICATE, FAILOVER, RESET, SET-CONFIG-EPOCH.
 
 use tracing::{info, warn};
 
@@ -21,7 +20,7 @@ impl Machine {
     pub(super) fn forget(&mut self, name: &str) -> Result<Value, AdminError> {
         let id = match self.resolve(name) {
             Ok(id) => id,
-            // A peer that was told first has already made us forget it.
+            // A peer that got the FORGET first has already propagated it to this node.
             Err(error) => match name.parse::<NodeId>() {
                 Ok(id) if self.blacklist.contains_key(&id) => return Ok(Value::ok()),
                 _ => return Err(error),
@@ -91,24 +90,26 @@ impl Machine {
         Ok(Value::ok())
     }
 
-    /// Leads with what is here, although others may have answered more.
+    /// CLUSTER FAILOVER GIVE-UP-DATA: forces a failover to this node, although other members may
+    /// have acknowledged writes that it lacks.
     pub(super) fn give_up_data(&mut self) -> Result<Value, AdminError> {
         if self.is_led_by_vote() {
             return Err(AdminError::NothingPromised);
         }
-        warn!("an operator gives up the data that this node lacks");
+        warn!("GIVE-UP-DATA: forcing a failover, acknowledged writes may be lost");
         self.outbox.push(Action::GiveUpData);
         Ok(Value::ok())
     }
 
-    /// Has the slots of its primary from now on, whatever others think of it.
+    /// Takes over the primary's slots without failover votes (CLUSTER FAILOVER TAKEOVER).
     pub(in crate::cluster) fn take_over(&mut self) {
-        warn!("taking over without a vote");
+        warn!("TAKEOVER: taking over from the primary without a failover election");
         self.bump_own_epoch();
         self.promote();
     }
 
-    /// A takeover needs an epoch of its own even if this node, as a replica, has none to compare.
+    /// Always takes a new config epoch, which a takeover needs. A replica has no config epoch of
+    /// its own to compare, as `bump_epoch` does.
     fn bump_own_epoch(&mut self) {
         let epoch = Epoch(self.table.max_epoch(self.current_epoch)).next();
         self.take_epoch(epoch);
@@ -120,7 +121,7 @@ impl Machine {
         }
         warn!(hard, "cluster configuration reset by an operator");
         if hard || self.table.me().is_replica() {
-            // It belongs to nobody's shard any more.
+            // This node leaves its shard, so it needs a new shard ID.
             let shard = ReplId::random(&mut self.rng);
             self.table.me_mut().shard = Some(shard);
         }
@@ -145,7 +146,7 @@ impl Machine {
             self.table.me_mut().config_epoch = ConfigEpoch(0);
             self.table.rename_me(&mut self.rng);
             self.ledger.start_anew();
-            info!(node = %self.my_id(), "this node has a new id");
+            info!(node = %self.my_id(), "hard reset: this node has a new ID");
         }
         self.outbox.push(Action::LeftShard { me: self.my_id() });
         self.save_durably();

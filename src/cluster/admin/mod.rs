@@ -1,7 +1,7 @@
-//! The CLUSTER subcommands that are the machine's: as data, with their answers and errors.
+//! The CLUSTER subcommands that the state machine runs, with their replies and errors.
 //!
-//! KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT and HELP are not here: the data plane answers them. What
-//! a subcommand needs to know about local keys it is handed by [`LocalKeys`].
+//! The data plane handles KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT and HELP itself. A subcommand
+//! gets the facts that it needs about local keys through [`LocalKeys`].
 
 mod membership;
 mod parse;
@@ -17,14 +17,14 @@ pub use super::slots::moves::{Notice, judge, notice};
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Value;
 
-/// A subcommand with its arguments. Nodes are as the operator wrote them.
+/// A subcommand with its arguments. Node IDs are unvalidated text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admin {
     AddSlots(Vec<Slot>),
     DelSlots(Vec<Slot>),
     FlushSlots,
     SetSlot(Slot, SetSlot),
-    /// The primary of this replica is about to do so.
+    /// A SETSLOT that this replica received in its primary's replication stream.
     HearSetSlot(Slot, SetSlot),
     BumpEpoch,
     SetConfigEpoch(u64),
@@ -36,7 +36,7 @@ pub enum Admin {
     Forget(String),
     Replicate(String),
     Failover(Failover),
-    /// The node leads its shard with the data that it has.
+    /// FAILOVER GIVE-UP-DATA: a forced failover to this node, despite possible data loss.
     GiveUpData,
     Reset {
         hard: bool,
@@ -64,15 +64,15 @@ pub enum SetSlot {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failover {
-    /// With the primary's consent, nothing lost.
+    /// The default: coordinated with the primary, so that no write is lost.
     Ask,
-    /// Without the primary, by vote.
+    /// FORCE: an election without the primary's cooperation.
     Force,
-    /// Without anybody's vote.
+    /// TAKEOVER: without the primary's cooperation and without failover votes.
     Takeover,
 }
 
-/// An operator's mistake. `Display` is the error's exact text after its code, `ERR`.
+/// The error of a CLUSTER subcommand. `Display` is the exact text after the `ERR` code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
     #[error("syntax error")]
@@ -135,7 +135,7 @@ pub enum AdminError {
     FailoverUnknownPrimary,
     #[error("Master is down or failed, please use CLUSTER FAILOVER FORCE")]
     FailoverPrimaryDown,
-    #[error("Nothing is promised in this shard: use CLUSTER FAILOVER with another option")]
+    #[error("This shard has no durability guarantee: use CLUSTER FAILOVER with another option")]
     NothingPromised,
     #[error("CLUSTER RESET can't be called with master nodes containing keys")]
     ResetWithKeys,
@@ -149,13 +149,13 @@ pub enum AdminError {
     Migration(#[from] JobError),
 }
 
-/// What the keyspace says while a subcommand runs.
+/// Access to key counts while a subcommand runs.
 pub trait LocalKeys {
     fn count_in_slot(&self, slot: Slot) -> u64;
     fn is_empty(&self) -> bool;
 }
 
-/// Who asks and what they may know.
+/// The context of a subcommand: the local keys and the client's transport.
 #[derive(Clone, Copy)]
 pub struct AdminContext<'a> {
     pub keys: &'a dyn LocalKeys,
@@ -164,11 +164,11 @@ pub struct AdminContext<'a> {
 }
 
 impl Machine {
-    /// Runs a subcommand. Its answer is to be sent after `out` is performed, and after
-    /// [`Machine::awaited_save`].
+    /// Runs a subcommand. The driver sends the reply after it has performed `out`, and after the
+    /// save named by [`Machine::awaited_save`].
     ///
     /// # Errors
-    /// What the operator did wrong; nothing has changed then.
+    /// If the subcommand is invalid in the current state. The state is then unchanged.
     pub fn admin(
         &mut self,
         now: Millis,
@@ -227,7 +227,7 @@ impl Machine {
         }
     }
 
-    /// The node an operator names.
+    /// Resolves a node ID that an operator gave.
     fn resolve(&self, name: &str) -> Result<NodeId, AdminError> {
         let id = name.parse().ok().filter(|id| self.table().get(*id).is_some());
         id.ok_or_else(|| AdminError::UnknownNode(name.to_owned()))

@@ -1,5 +1,4 @@
-//! Reading the arguments of the CLUSTER subcommands that have any. How many there may be the caller
-//! has checked.
+//! Argument parsing for the CLUSTER subcommands. The caller has already checked the arity.
 
 use std::net::IpAddr;
 
@@ -9,7 +8,7 @@ use crate::base::epoch::EPOCH_PLAUSIBLE;
 use crate::base::number::parse_i64;
 use crate::cluster::nodes_conf::BUS_PORT_OFFSET;
 
-/// Each takes the arguments after the subcommand's name and fails with the operator's mistake.
+/// Parsers. Each takes the arguments after the subcommand's name.
 impl Admin {
     pub fn add_slots(args: &[&[u8]]) -> Result<Admin, AdminError> {
         slots(args).map(Admin::AddSlots)
@@ -47,7 +46,7 @@ impl Admin {
         epoch.map(Admin::SetConfigEpoch).ok_or(AdminError::InvalidEpoch(number))
     }
 
-    /// The ip has to be a literal, and the bus port a port too.
+    /// The IP must be a literal address, and the given or derived bus port must be a valid port.
     pub fn meet(args: &[&[u8]]) -> Result<Admin, AdminError> {
         let [ip, base, rest @ ..] = args else { return Err(AdminError::Syntax) };
         let port = parse_i64(base).ok_or_else(|| AdminError::InvalidPort(text(base)))?;
@@ -119,7 +118,7 @@ fn slots(args: &[&[u8]]) -> Result<Vec<Slot>, AdminError> {
     args.iter().map(|arg| slot(arg)).collect()
 }
 
-/// Pairs of first and last slot. A slot in two of them is left for the machine to refuse.
+/// Expands pairs of first and last slot. The state machine rejects a slot that is listed twice.
 fn slot_ranges(args: &[&[u8]]) -> Result<Vec<Slot>, AdminError> {
     let mut all = Vec::new();
     for pair in args.chunks_exact(2) {
@@ -127,7 +126,7 @@ fn slot_ranges(args: &[&[u8]]) -> Result<Vec<Slot>, AdminError> {
         if first > last {
             return Err(AdminError::RangeOrder(first, last));
         }
-        // A list longer than all slots already holds one twice, which is all that matters about it.
+        // A list longer than the slot count already has a duplicate, so it need not grow further.
         if all.len() <= Slot::COUNT {
             all.extend((first.number()..=last.number()).filter_map(Slot::new));
         }

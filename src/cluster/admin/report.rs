@@ -1,4 +1,4 @@
-//! What the cluster looks like from here: NODES, REPLICAS, INFO, SLOTS, SHARDS, LINKS.
+//! Reporting subcommands: NODES, REPLICAS, INFO, SLOTS, SHARDS, LINKS.
 
 use std::fmt::Write as _;
 
@@ -98,7 +98,7 @@ impl Machine {
         Value::Array(runs.into_iter().map(entry).collect())
     }
 
-    /// A node as CLUSTER SLOTS shows it: endpoint, port, id, and what the endpoint leaves out.
+    /// A node's entry in CLUSTER SLOTS: endpoint, port, ID, and a map of its other addresses.
     fn slots_node(&self, node: &Node, tls: bool) -> Value {
         let preferred = self.settings.preferred_endpoint_type;
         let mut rest = Vec::new();
@@ -147,7 +147,8 @@ impl Machine {
         Value::Array(nodes.filter(|node| self.head(node) == node.id).map(shard).collect())
     }
 
-    /// The node that stands for a node's shard: its primary, or the one that has succeeded that.
+    /// The node that represents a node's shard: its primary, or the node that has replaced that
+    /// primary.
     fn head(&self, node: &Node) -> NodeId {
         let primary = self.table.primary_of(node);
         if primary.slot_count > 0 || primary.shard.is_none() {
@@ -211,7 +212,7 @@ impl Machine {
     }
 }
 
-/// The counters that are not zero, by type, and their sum.
+/// Appends the non-zero message counters by type, and their sum.
 fn push_counters(text: &mut String, counters: &[u64; KINDS], direction: &str) {
     for kind in Kind::ALL {
         let count = counters[kind as usize];

@@ -1,4 +1,4 @@
-//! Assigning slots by hand: ADDSLOTS, DELSLOTS, FLUSHSLOTS, SETSLOT.
+//! Manual slot assignment: ADDSLOTS, DELSLOTS, FLUSHSLOTS, SETSLOT.
 
 use tracing::{debug, info};
 
@@ -9,7 +9,7 @@ use crate::cluster::slots::moves::{Change, judge};
 use crate::resp::Value;
 
 impl Machine {
-    /// Each slot once, and each for which `refuse` has no objection. All or nothing.
+    /// Validates all slots before any is changed: none may be repeated or rejected by `refuse`.
     fn check_slots(
         &self,
         slots: &[Slot],
@@ -81,16 +81,18 @@ impl Machine {
             Change::Close => self.close_slot(slot),
             Change::Give(to) => self.give_slot(slot, to, cx),
         }
-        debug!(slot = slot.number(), ?action, "a step of a slot's move");
+        debug!(command = action.words(slot).join(" "), "slot migration state changed");
         Ok(self.save_slots())
     }
 
-    /// SETSLOT NODE: the last step of moving a slot, said to both ends and then to everybody.
+    /// SETSLOT NODE: the last step of a slot migration. The tool sends it to the target and the
+    /// source, then to the other nodes.
     fn give_slot(&mut self, slot: Slot, to: NodeId, cx: AdminContext<'_>) {
         let me = self.my_id();
         let takes = to == me && self.table.importing.contains_key(&slot);
         if takes {
-            // Also if its epoch is old enough: the source is about to drop its claim for good.
+            // Persist the claim even if the epoch needs no bump: the source is about to drop its
+            // own claim permanently.
             self.withhold_claims(true);
         }
         let was_mine = self.table.owner_id(slot) == Some(me);
@@ -98,7 +100,7 @@ impl Machine {
         let migrating = self.table.migrating.get(&slot).copied();
         self.table.assign(slot, to);
         if was_mine && to != me {
-            // Checked to be empty, but a command may have been at work on it: nothing stays behind.
+            // The slot was empty when checked, but a concurrent command may have added a key since.
             self.pending.lost.insert(slot);
         }
         if let Some(target) = migrating.filter(|_| !is_empty && to == me) {
@@ -109,8 +111,8 @@ impl Machine {
             self.become_replica_of(to);
         }
         if takes {
-            // The claim has to beat the source's, and everybody should hear of it before they ask
-            // the source.
+            // The claim must beat the source's, and other nodes should see it before they redirect
+            // more clients to the source.
             self.table.importing.remove(&slot);
             self.bump_epoch();
         }

@@ -1,5 +1,5 @@
-//! Answers and errors, word for word as redis-server 7.0.15 gives them to the same commands. How
-//! many arguments there may be is the command table's business.
+//! Replies and errors, exactly as redis-server 7.0.15 gives them for the same commands. The command
+//! table checks arity, so these tests do not.
 
 use super::*;
 use crate::base::{ConfigEpoch, Rng};
@@ -30,7 +30,7 @@ fn machine_from(text: &str, settings: Settings) -> Machine {
     machine
 }
 
-/// A node that knows nobody.
+/// A node that knows no other nodes.
 fn alone() -> Machine {
     machine_from("", Settings::default())
 }
@@ -49,7 +49,7 @@ fn others(mine: &str) -> String {
     )
 }
 
-/// What the command table does with names.
+/// Dispatches on the subcommand's name, as the command table does.
 fn parse(args: &[&[u8]]) -> Result<Admin, AdminError> {
     let rest = &args[1..];
     let admin = match args[0].to_ascii_lowercase().as_slice() {
@@ -81,8 +81,8 @@ fn parse(args: &[&[u8]]) -> Result<Admin, AdminError> {
     Ok(admin)
 }
 
-/// Runs a command line and gives the answer's text, or the error's with its code.
-fn said(machine: &mut Machine, keys: u64, line: &str) -> String {
+/// Runs a command line and returns the text of the reply, or of the error with its code.
+fn run_line(machine: &mut Machine, keys: u64, line: &str) -> String {
     let line = line.replace("{me}", ME).replace("{primary}", PRIMARY).replace("{replica}", REPLICA);
     let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let keys = Keys(keys);
@@ -101,11 +101,11 @@ fn said(machine: &mut Machine, keys: u64, line: &str) -> String {
     }
 }
 
-/// A conversation: what is said and what is answered, in order.
+/// Runs the command lines in order, and checks each reply.
 #[track_caller]
-fn converse(machine: &mut Machine, keys: u64, lines: &[(&str, &str)]) {
+fn expect_replies(machine: &mut Machine, keys: u64, lines: &[(&str, &str)]) {
     for (line, answer) in lines {
-        assert_eq!(said(machine, keys, line), *answer, "{line}");
+        assert_eq!(run_line(machine, keys, line), *answer, "{line}");
         machine.table().check();
     }
 }
@@ -125,7 +125,7 @@ fn addresses_to_meet_are_checked() {
         ("meet 127.0.0.1 6379", "OK"),
     ];
     let mut machine = alone();
-    converse(&mut machine, 0, &lines);
+    expect_replies(&mut machine, 0, &lines);
     assert_eq!(machine.table().node_count(), 3, "the same address is met once");
 }
 
@@ -150,11 +150,11 @@ fn slots_are_assigned_all_or_none() {
         ("delslotsrange 1 2", "OK"),
     ];
     let mut machine = alone();
-    converse(&mut machine, 0, &lines);
+    expect_replies(&mut machine, 0, &lines);
     assert_eq!(machine.table().me().slots.iter().map(Slot::number).collect::<Vec<_>>(), [7]);
     let keys = "ERR DB must be empty to perform CLUSTER FLUSHSLOTS.";
-    converse(&mut machine, 3, &[("flushslots", keys)]);
-    converse(&mut machine, 0, &[("flushslots", "OK")]);
+    expect_replies(&mut machine, 3, &[("flushslots", keys)]);
+    expect_replies(&mut machine, 0, &[("flushslots", "OK")]);
     assert_eq!(machine.table().me().slot_count, 0);
 }
 
@@ -184,26 +184,26 @@ fn slots_are_opened_closed_and_given_away() {
         ("setslot 12 importing {primary}", "OK"),
     ];
     let mut machine = among_others();
-    converse(&mut machine, 5, &lines);
+    expect_replies(&mut machine, 5, &lines);
     let open =
         |machine: &Machine| (machine.table().migrating.len(), machine.table().importing.len());
     assert_eq!(open(&machine), (1, 1));
-    let my_line = said(&mut machine, 5, "nodes").lines().next().map(str::to_owned);
+    let my_line = run_line(&mut machine, 5, "nodes").lines().next().map(str::to_owned);
     let expected = format!(
         "{ME} 10.0.0.1:6379@16379 myself,master - 0 0 1 connected 0-9 \
          [1->-{PRIMARY}] [12-<-{PRIMARY}]"
     );
     assert_eq!(my_line, Some(expected));
-    converse(&mut machine, 5, &[("setslot 1 stable", "OK")]);
+    expect_replies(&mut machine, 5, &[("setslot 1 stable", "OK")]);
     assert_eq!(open(&machine), (0, 1));
 
     // The last step of an import takes the slot with a new claim.
-    converse(&mut machine, 5, &[("setslot 12 node {me}", "OK")]);
+    expect_replies(&mut machine, 5, &[("setslot 12 node {me}", "OK")]);
     assert_eq!(open(&machine), (0, 0));
     assert_eq!(machine.table().me().config_epoch, ConfigEpoch(3));
 
     // The last step of an export, once the slot is empty.
-    converse(
+    expect_replies(
         &mut machine,
         0,
         &[("setslot 0 migrating {primary}", "OK"), ("setslot 0 node {primary}", "OK")],
@@ -213,16 +213,16 @@ fn slots_are_opened_closed_and_given_away() {
 }
 
 #[test]
-fn a_primary_that_gives_its_last_slot_away_follows_it_if_it_can() {
+fn a_primary_that_gives_away_its_last_slot_becomes_a_replica_if_it_can() {
     for can_replicate in [true, false] {
         let settings = Settings { can_replicate, ..Settings::default() };
         let text = others("myself,master - 0 0 1 connected 0");
         let mut machine = machine_from(&text, settings);
-        converse(&mut machine, 0, &[("setslot 0 node {primary}", "OK")]);
+        expect_replies(&mut machine, 0, &[("setslot 0 node {primary}", "OK")]);
         assert_eq!(machine.table().me().is_replica(), can_replicate);
         let refused = "ERR Please use SETSLOT only with masters.";
         if can_replicate {
-            converse(&mut machine, 0, &[("setslot 1 stable", refused)]);
+            expect_replies(&mut machine, 0, &[("setslot 1 stable", refused)]);
         }
     }
 }
@@ -237,12 +237,16 @@ fn epochs_are_set_once_and_bumped_only_from_behind() {
         ("bumpepoch", "STILL 5"),
     ];
     let mut machine = alone();
-    converse(&mut machine, 0, &lines);
+    expect_replies(&mut machine, 0, &lines);
     assert_eq!(machine.current_epoch().0, 5);
     let known = "ERR The user can assign a config epoch only when the node does not know any \
                  other node.";
-    converse(&mut among_others(), 0, &[("set-config-epoch 9", known), ("bumpepoch", "BUMPED 3")]);
-    converse(&mut alone(), 0, &[("bumpepoch", "BUMPED 1")]);
+    expect_replies(
+        &mut among_others(),
+        0,
+        &[("set-config-epoch 9", known), ("bumpepoch", "BUMPED 3")],
+    );
+    expect_replies(&mut alone(), 0, &[("bumpepoch", "BUMPED 1")]);
 }
 
 #[test]
@@ -266,39 +270,39 @@ fn nodes_are_forgotten_replicated_and_counted() {
         ("myid", ME),
     ];
     let mut machine = among_others();
-    converse(&mut machine, 0, &lines);
-    converse(&mut machine, 0, &[("flushslots", "OK"), ("replicate {primary}", "OK")]);
+    expect_replies(&mut machine, 0, &lines);
+    expect_replies(&mut machine, 0, &[("flushslots", "OK"), ("replicate {primary}", "OK")]);
     assert!(machine.table().me().is_replica());
     let own_primary = "ERR Can't forget my master!";
     let no_link = "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE";
     let lines =
         [("forget {primary}", own_primary), ("failover", no_link), ("replicate {primary}", "OK")];
-    converse(&mut machine, 7, &lines);
-    converse(&mut machine, 7, &[("failover takeover", "OK")]);
+    expect_replies(&mut machine, 7, &lines);
+    expect_replies(&mut machine, 7, &[("failover takeover", "OK")]);
     assert!(machine.table().me().is_primary() && machine.table().me().slot_count == 10);
 
     let mut machine = alone();
-    converse(&mut machine, 0, &[("meet 10.0.0.2 6379", "OK")]);
+    expect_replies(&mut machine, 0, &[("meet 10.0.0.2 6379", "OK")]);
     let peer = machine.table().iter().find(|node| !node.is_me()).expect("met").id;
     let refused = "ERR This node cannot replicate another one yet.";
-    assert_eq!(said(&mut machine, 0, &format!("replicate {peer}")), refused);
+    assert_eq!(run_line(&mut machine, 0, &format!("replicate {peer}")), refused);
 }
 
 #[test]
-fn a_reset_forgets_everything_and_a_hard_one_the_name_too() {
+fn a_reset_forgets_everything_and_a_hard_reset_changes_the_node_id() {
     let keys = "ERR CLUSTER RESET can't be called with master nodes containing keys";
     let mut machine = among_others();
-    converse(&mut machine, 1, &[("reset", keys), ("reset x", "ERR syntax error")]);
-    converse(&mut machine, 0, &[("reset SOFT", "OK"), ("myid", ME)]);
+    expect_replies(&mut machine, 1, &[("reset", keys), ("reset x", "ERR syntax error")]);
+    expect_replies(&mut machine, 0, &[("reset SOFT", "OK"), ("myid", ME)]);
     assert_eq!((machine.table().node_count(), machine.table().me().slot_count), (1, 0));
     assert_eq!(machine.table().me().config_epoch, ConfigEpoch(1));
-    let shard = said(&mut machine, 0, "myshardid");
-    converse(&mut machine, 0, &[("reset hard", "OK")]);
+    let shard = run_line(&mut machine, 0, "myshardid");
+    expect_replies(&mut machine, 0, &[("reset hard", "OK")]);
     assert_ne!(machine.my_id().to_string(), ME);
-    assert_ne!(said(&mut machine, 0, "myshardid"), shard);
+    assert_ne!(run_line(&mut machine, 0, "myshardid"), shard);
     assert_eq!(machine.table().me().config_epoch, ConfigEpoch(0));
 
-    // A replica drops its copy, keys or not.
+    // A replica can be reset although it has keys, and drops them.
     let settings = Settings { can_replicate: true, ..Settings::default() };
     let mine = format!("myself,slave {PRIMARY} 0 0 0 connected");
     let mut machine = machine_from(&others(&mine), settings);
@@ -317,7 +321,7 @@ fn info_has_redis_lines_in_redis_order() {
         cluster_size:2\r\ncluster_current_epoch:2\r\ncluster_my_epoch:1\r\n\
         cluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n\
         total_cluster_links_buffer_limit_exceeded:0\r\n";
-    converse(&mut among_others(), 0, &[("info", expected)]);
+    expect_replies(&mut among_others(), 0, &[("info", expected)]);
 }
 
 fn bulk(text: &str) -> Value {
@@ -353,7 +357,7 @@ fn slots_shows_endpoints_by_preference() {
 }
 
 #[test]
-fn a_primary_that_was_succeeded_stays_in_its_shard() {
+fn a_replaced_primary_stays_in_its_shard() {
     let shard = "e".repeat(40);
     let text = others("myself,master - 0 0 1 connected 0-9")
         .replace("b.example", &format!("b.example,shard-id={shard}"))
@@ -367,8 +371,8 @@ fn a_primary_that_was_succeeded_stays_in_its_shard() {
     assert_eq!(shards.len(), 2);
     let Value::Map(shard) = &shards[1] else { panic!("a map") };
     let text = format!("{shard:?}");
-    let (heir, failed) = (text.find(REPLICA), text.find(PRIMARY));
-    assert!(heir.is_some() && heir < failed, "who serves the slots comes first: {text}");
+    let (promoted, failed) = (text.find(REPLICA), text.find(PRIMARY));
+    assert!(promoted.is_some() && promoted < failed, "the slots' owner comes first: {text}");
     assert!(text.contains("fail") && text.contains("online"), "{text}");
 }
 

@@ -1,4 +1,4 @@
-//! Bytes → [`Frame`], and where a frame ends in a stream.
+//! Frame decoding, and splitting a byte stream into frames.
 
 use bytes::Bytes;
 
@@ -9,44 +9,44 @@ use super::{
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::cluster::flags::{MessageFlags, NodeFlags};
 
-/// The stream cannot be split into frames any more: the link has to be closed.
+/// An error after which the stream cannot be split into frames. The link must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SplitError {
     #[error("not a cluster bus frame")]
     BadSignature,
     #[error("a frame of {len} bytes is shorter than its header")]
     TooShort { len: usize },
-    #[error("a frame of type {wire_type} with {len} bytes, which may have {limit}")]
+    #[error("a frame of type {wire_type} has {len} bytes, but the limit is {limit}")]
     TooLong { wire_type: u16, len: usize, limit: usize },
 }
 
-/// A frame that is not what it claims to be: dropped, the link stays.
+/// A malformed frame. The frame is dropped, but the link stays open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    #[error("version {0} of the bus protocol")]
+    #[error("unsupported bus protocol version {0}")]
     Version(u16),
     #[error("the frame ends inside a field at byte {offset}")]
     Truncated { offset: usize },
     #[error("{declared} bytes declared, {found} found")]
     Length { declared: usize, found: usize },
-    #[error("no node id at byte {offset}")]
+    #[error("invalid node ID at byte {offset}")]
     BadId { offset: usize },
-    #[error("no ip at byte {offset}")]
+    #[error("invalid IP at byte {offset}")]
     BadIp { offset: usize },
     #[error("a malformed extension at byte {offset}")]
     BadExtension { offset: usize },
 }
 
-/// Bytes from the start that [`frame_len`] needs to judge a frame by its type.
+/// The number of leading bytes that [`frame_len`] needs to check a frame's length against its type.
 const PROLOGUE_LEN: usize = 16;
 
-/// How long the frame at the start of `buffer` is; `None` while too few bytes are there to tell.
+/// The length of the frame at the start of `buffer`; `None` if more bytes are needed to tell.
 ///
-/// `message_len_max` bounds what a published message may weigh. A length that the frame's type
-/// cannot have is refused here, before a byte of the body is buffered.
+/// `message_len_max` limits the size of a published message. A length that is impossible for the
+/// frame's type is rejected here, before any of the body is buffered.
 ///
 /// # Errors
-/// [`SplitError`]: nothing after this point can be trusted, the link has to be closed.
+/// [`SplitError`]: the rest of the stream cannot be trusted, and the link must be closed.
 pub fn frame_len(buffer: &[u8], message_len_max: usize) -> Result<Option<usize>, SplitError> {
     let signature_len = buffer.len().min(4);
     if buffer[..signature_len] != b"RCmb"[..signature_len] {
@@ -80,7 +80,7 @@ pub fn frame_len(buffer: &[u8], message_len_max: usize) -> Result<Option<usize>,
     Ok(Some(len))
 }
 
-/// The type a frame claims, for counting it before it is checked. `None` if unknown or cut off.
+/// A frame's declared type, for counting it before validation. `None` if unknown or truncated.
 #[must_use]
 pub fn kind_of(bytes: &[u8]) -> Option<Kind> {
     let wire_type = bytes.get(12..14)?;
@@ -88,7 +88,8 @@ pub fn kind_of(bytes: &[u8]) -> Option<Kind> {
 }
 
 impl Frame {
-    /// Reads one whole frame, as cut out by [`frame_len`]. Messages share `bytes`.
+    /// Decodes one complete frame, as delimited by [`frame_len`]. A published message shares the
+    /// memory of `bytes`.
     ///
     /// # Errors
     /// [`FrameError`] names what is wrong and where.
@@ -215,7 +216,7 @@ fn decode_gossip(reader: &mut Reader<'_>) -> Result<GossipEntry, FrameError> {
     Ok(GossipEntry { node, ping_sent_s, pong_received_s, ip, port, bus_port, flags, other_port })
 }
 
-/// One that cannot be read is of a later version.
+/// Decodes a shard message. One that does not parse is assumed to be from a later version.
 fn decode_letter(reader: &mut Reader<'_>) -> Body {
     let text = reader.take(reader.rest()).ok().and_then(|text| std::str::from_utf8(text).ok());
     let letter = text.and_then(|text| text.parse().ok());
@@ -300,7 +301,7 @@ impl<'a> Reader<'a> {
         self.node_id().map(Some)
     }
 
-    /// An ip field: text that ends with a NUL inside the field and could stand in `nodes.conf`.
+    /// Reads an IP field: NUL-terminated text that is also valid in `nodes.conf`.
     fn ip(&mut self) -> Result<String, FrameError> {
         let bad = FrameError::BadIp { offset: self.at };
         let field = self.array::<IP_LEN>()?;
@@ -312,8 +313,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Whether `text` may stand where an ip stands. Names are let through too, since an announced "ip"
-/// may be one.
+/// Whether `text` is valid in an IP field. Host names are accepted, since a node may announce one
+/// as its IP.
 pub(crate) fn is_ip_text(text: &[u8]) -> bool {
     text.len() < IP_LEN
         && text.iter().all(|byte| {

@@ -1,14 +1,15 @@
-//! [`Frame`] → bytes.
+//! Frame encoding.
 
 use bytes::Bytes;
 
 use super::{Body, Frame, GOSSIP_LEN, GossipEntry, HEADER_LEN, Header, Heartbeat, IP_LEN};
 
 impl Frame {
-    /// The frame as it goes over the wire. O(length).
+    /// Encodes the frame in its wire format. O(length).
     ///
     /// # Panics
-    /// If the frame breaks a limit its maker has to keep: a message of 4 GiB, 64 Ki gossip entries.
+    /// If the frame exceeds a limit that the caller must enforce: a message of 4 GiB, or 64 Ki
+    /// gossip entries.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let (gossip, extensions) = match &self.body {
@@ -104,7 +105,7 @@ fn put_gossip(out: &mut Vec<u8>, entry: &GossipEntry) {
 }
 
 fn put_ip(out: &mut Vec<u8>, ip: &str) {
-    let ip = if ip.len() < IP_LEN { ip } else { "" }; // half a name is nobody's
+    let ip = if ip.len() < IP_LEN { ip } else { "" }; // a truncated name would be wrong
     out.extend_from_slice(ip.as_bytes());
     out.resize(out.len() + IP_LEN - ip.len(), 0);
 }

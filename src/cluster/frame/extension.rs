@@ -7,7 +7,7 @@ use super::decode::{FrameError, Reader};
 use crate::base::{NodeId, ReplId};
 
 const RECORD_HEADER_LEN: usize = 8;
-/// The longest host name, and as long as a name for people may be.
+/// The maximum length of a hostname or a human-readable node name.
 const NAME_MAX: usize = 255;
 
 const HOSTNAME: u16 = 0;
@@ -15,18 +15,18 @@ const NODENAME: u16 = 1;
 const FORGOTTEN: u16 = 2;
 const SHARD_ID: u16 = 3;
 
-/// A record we understand. Others are skipped when read.
+/// A supported ping extension. The decoder skips other types.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Extension {
     Hostname(String),
-    /// A name for people, used in logs alone (7.2+).
+    /// A human-readable node name, used only in logs (Redis 7.2+).
     Nodename(String),
-    /// The sender was told to forget this node (7.2+).
+    /// The sender has blacklisted this node after CLUSTER FORGET (Redis 7.2+).
     Forgotten {
         node: NodeId,
         ttl_s: u64,
     },
-    /// (7.2+)
+    /// The sender's shard ID (Redis 7.2+).
     ShardId(ReplId),
 }
 
@@ -60,7 +60,7 @@ impl Extension {
         out.extend_from_slice(&data);
     }
 
-    /// Reads one record; `None` if it is of a type we do not know.
+    /// Decodes one record; `None` if its type is unknown or its name is unusable.
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Option<Extension>, FrameError> {
         let offset = reader.offset();
         let bad = FrameError::BadExtension { offset };
@@ -89,9 +89,9 @@ impl Extension {
     }
 }
 
-/// A NUL-terminated name, if it can stand in `nodes.conf`: no blanks, commas or control characters,
-/// and not longer than the longest host name. Another one is no reason to drop the rest of what its
-/// owner says: some versions let people announce names with blanks.
+/// Decodes a NUL-terminated name, if it is valid in `nodes.conf`: at most [`NAME_MAX`] printable
+/// ASCII characters, without spaces, commas or equals signs. An invalid name does not invalidate
+/// the frame, because some server versions let operators announce names with spaces.
 fn name(data: &[u8]) -> Option<String> {
     let end = data.iter().position(|&byte| byte == 0)?;
     let name = &data[..end];

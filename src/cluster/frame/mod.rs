@@ -17,10 +17,10 @@
 //! | 40 | 40 | sender's id | | 2256 | | body |
 //! | 80 | 2048 | slot bitmap | | | | |
 //!
-//! Owns bytes ⇄ [`Frame`] and where one frame ends in a stream. Knows nothing of links or of what a
-//! frame means. Peers are not trusted: every length is checked against what is there, and nothing
-//! panics. Light headers (16 bytes, Valkey 8) are refused, because this node never announces that
-//! it reads them.
+//! This module converts between bytes and [`Frame`], and splits a stream into frames. It does not
+//! interpret frames or track links. Peers are not trusted: every length is checked against the
+//! available bytes, and no input causes a panic. Light headers (16 bytes, Valkey 8) are rejected,
+//! because this node never advertises support for them.
 
 mod decode;
 mod encode;
@@ -38,20 +38,20 @@ pub(crate) use decode::is_ip_text;
 pub use decode::{FrameError, SplitError, frame_len, kind_of};
 pub use extension::Extension;
 
-/// Bytes of a header; the shortest frame.
+/// The size of a header, and thus of the shortest frame.
 pub const HEADER_LEN: usize = 2256;
-/// Bytes of a gossip entry.
+/// The size of a gossip entry.
 pub const GOSSIP_LEN: usize = 104;
-/// Bytes of an ip field, in which the text ends with a NUL.
+/// The size of an IP field, including the terminating NUL.
 pub const IP_LEN: usize = 46;
-/// What the extensions of one frame may add up to: 64 Ki forgotten nodes, the longest list a peer
-/// can have.
+/// The maximum total size of a frame's extensions. It fits 64 Ki forgotten nodes, the longest list
+/// that a peer can send.
 pub const EXTENSIONS_LEN_MAX: usize = 4 * 1024 * 1024;
-/// What a frame of a type we do not know may weigh before it is skipped.
+/// The maximum body size of a frame of unknown type. Such a frame is skipped.
 pub const UNKNOWN_LEN_MAX: usize = 1024 * 1024;
 
-/// The type of letters: far from any that others have given a meaning, and sent only to who has
-/// said that it reads them. They are not counted.
+/// The frame type of shard messages, far from the types that Redis and Valkey use. It is sent only
+/// to nodes that advertise support, and CLUSTER INFO does not count it.
 pub const LETTER: u16 = 0x7270;
 
 /// The number of frame types that have a name.
@@ -122,7 +122,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// The highest of the epochs it names.
+    /// The highest epoch in the frame.
     pub(super) fn highest_epoch(&self) -> u64 {
         let Header { current_epoch, config_epoch, .. } = self.header;
         let told = match self.body {
@@ -133,7 +133,7 @@ impl Frame {
     }
 }
 
-/// What every frame says about its sender.
+/// The sender's state, which every frame carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The client port of the transport the bus uses: TLS if the bus is over TLS, else plain.
@@ -142,14 +142,14 @@ pub struct Header {
     pub other_port: u16,
     pub bus_port: u16,
     pub current_epoch: Epoch,
-    /// A replica sends its primary's.
+    /// A replica sends its primary's config epoch.
     pub config_epoch: ConfigEpoch,
     pub offset: u64,
     pub sender: NodeId,
-    /// A replica sends its primary's.
+    /// A replica sends its primary's slots.
     pub slots: SlotSet,
     pub primary: Option<NodeId>,
-    /// Announced ip; empty when the receiver is to use the address it sees.
+    /// The announced IP. If it is empty, the receiver uses the connection's peer address.
     pub ip: String,
     pub flags: NodeFlags,
     /// Whether the sender sees the cluster as ok.
@@ -157,7 +157,7 @@ pub struct Header {
     pub message_flags: MessageFlags,
 }
 
-/// What a frame says besides its header.
+/// The type-specific part of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
     Heartbeat(Heartbeat),
@@ -172,11 +172,11 @@ pub enum Body {
         slots: SlotSet,
     },
     MfStart,
-    /// A module's message, not looked into.
+    /// A module's message. Its contents are ignored.
     Module,
-    /// From one member of a shard to another.
+    /// A shard message, from one member of a shard to another.
     Letter(Letter),
-    /// A type we do not know: counted and ignored.
+    /// A frame of unknown type, which is ignored.
     Unknown(u16),
 }
 
@@ -195,7 +195,7 @@ pub enum HeartbeatKind {
     Meet,
 }
 
-/// What the sender thinks of one other node.
+/// The sender's view of one other node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GossipEntry {
     pub node: NodeId,
@@ -210,7 +210,7 @@ pub struct GossipEntry {
     pub other_port: u16,
 }
 
-/// A published message on its way to other nodes' subscribers.
+/// A pub/sub message that is forwarded to other nodes' subscribers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     pub channel: Bytes,

@@ -57,7 +57,7 @@ fn frames_of_a_running_cluster_round_trip_byte_for_byte() {
 }
 
 #[test]
-fn a_recorded_meet_says_who_wants_to_join() {
+fn a_recorded_meet_describes_its_sender() {
     let meet = decoded("meet");
     assert_eq!(heartbeat(&meet).kind, HeartbeatKind::Meet);
     assert_eq!(meet.header.port, 27101);
@@ -130,7 +130,7 @@ fn extensions_of_later_versions_round_trip() {
     let skipped = Frame::decode(&Bytes::from(unknown)).expect("still valid");
     assert_eq!(heartbeat(&skipped).extensions, extensions[1..]);
 
-    // Without the flag there are no extensions, whatever is counted.
+    // Without the EXT_DATA flag, the extension count is ignored.
     let mut unflagged = bytes.to_vec();
     unflagged[2253] = 0;
     assert!(matches!(
@@ -147,7 +147,7 @@ fn with(name: &str, offset: usize, field: &[u8]) -> Result<Frame, FrameError> {
 }
 
 #[test]
-fn every_malformed_field_has_a_name() {
+fn every_malformed_field_has_its_own_error() {
     assert_eq!(with("meet", 8, &[0, 2]), Err(FrameError::Version(2)));
     assert_eq!(
         with("meet", 4, &[0, 0, 9, 0]),
@@ -163,8 +163,8 @@ fn every_malformed_field_has_a_name() {
         assert_eq!(with("meet-with-hostname", HEADER_LEN, bad), Err(extension), "{bad:?}");
     }
     for bad in [&[b'x'; 24][..], b"two words\0", b"a,b=c\0", b"line\nend\0", b"\xff\0"] {
-        let frame = with("meet-with-hostname", HEADER_LEN + 8, bad).expect("the rest is sound");
-        assert_eq!(heartbeat(&frame).extensions, [], "a name that cannot be kept: {bad:?}");
+        let frame = with("meet-with-hostname", HEADER_LEN + 8, bad).expect("the rest is valid");
+        assert_eq!(heartbeat(&frame).extensions, [], "an invalid name is dropped: {bad:?}");
     }
     assert!(matches!(
         with("meet-with-hostname", HEADER_LEN, &[0xff, 0xff, 0xff, 0xf8]),
@@ -193,12 +193,12 @@ fn absurd_lengths_end_the_link_before_anything_is_buffered() {
     assert_eq!(len("publish", 4, huge), Err(at_most(4, 3256)));
     assert_eq!(len("meet", 4, huge), Err(at_most(2, HEADER_LEN + EXTENSIONS_LEN_MAX)));
     assert!(len("fail", 12, &[0, 99]).is_ok_and(|len| len == Some(2296)));
-    // A light frame of Valkey 8: 16 bytes of header, never asked for.
+    // A light frame of Valkey 8, with a 16-byte header. This node never advertises support.
     assert_eq!(len("fail", 4, &[0, 0, 0, 33]), Err(SplitError::TooShort { len: 33 }));
 }
 
 #[test]
-fn names_have_a_length() {
+fn names_longer_than_255_bytes_are_dropped() {
     let mut frame = decoded("meet-with-hostname");
     let mut read = |name: String| {
         let Body::Heartbeat(heartbeat) = &mut frame.body else { panic!("a heartbeat") };
@@ -210,7 +210,7 @@ fn names_have_a_length() {
 }
 
 #[test]
-fn an_ip_that_does_not_fit_is_not_told() {
+fn an_ip_that_does_not_fit_is_not_sent() {
     let mut frame = decoded("meet");
     let mut told = |len: usize| {
         frame.header.ip = "n".repeat(len);
@@ -219,7 +219,7 @@ fn an_ip_that_does_not_fit_is_not_told() {
     assert_eq!((told(45), told(46), told(400)), (45, 0, 0));
 }
 
-/// Bytes that no honest peer sends: noise, valid frames with flipped bytes, cut-off frames.
+/// Malformed input: random bytes, valid frames with changed bytes, and truncated frames.
 #[test]
 fn hostile_bytes_are_refused_or_round_trip_but_never_panic() {
     let frames = recorded();

@@ -1,16 +1,17 @@
-//! What has changed since `nodes.conf` was written whole.
+//! In-place updates of `nodes.conf`: the changes since the file was last fully rewritten.
 //!
-//! To replace a file durably takes several times as long as to write over a part of it. So the file
-//! ends with room for two *amendments*. Each is a line of variables, which others skip:
+//! Replacing a file durably takes several times as long as overwriting part of it. So the file ends
+//! with a reserved tail that has space for two updates. Each is a `vars` line, in which Redis and
+//! Valkey skip the variables that they do not know:
 //!
 //! ```text
 //! vars redpoll-since <number>:<checksum> currentEpoch <n> lastVoteEpoch <n> …
-//!     redpoll-node <id>:<config epoch>:<slots, parted by commas> …
+//!      redpoll-node <id>:<config epoch>:<comma-separated slots> …
 //! ```
 //!
-//! It says all that is otherwise than in the lines above, so that the one with the higher number
-//! counts alone. A line that a crash has torn does not have its checksum, and is as good as empty:
-//! whoever writes one keeps the other until it is on the disk.
+//! An update contains every difference from the lines above it, so only the update with the higher
+//! number applies. A line torn by a crash fails its checksum and is ignored. The writer never
+//! overwrites the latest durable update.
 
 use std::fmt::Write as _;
 
@@ -18,18 +19,18 @@ use crc_fast::{CrcAlgorithm, checksum};
 
 use super::{ARRIVALS, GRANTS, NOTES};
 
-/// The first variable of such a line.
+/// The first variable of an update line.
 pub(super) const SINCE: &str = "redpoll-since";
-/// A node's claims.
+/// The variable that holds one node's config epoch and slots.
 pub(super) const NODE: &str = "redpoll-node";
-/// Room for epochs and notes.
+/// Bytes reserved in an update for the epochs and the shard member's hard state.
 const ROOM: usize = 512;
-/// As many lines as one that is as long as the longest has room for: a slot that moves changes two.
+/// An update has space for this many lines of the file's longest length. Moving a slot changes two.
 const LINES: usize = 3;
-/// The most that is reserved for these lines. For a larger change the file is replaced.
+/// The most bytes reserved for these lines. For a larger change the file is replaced.
 const LINES_LEN_MAX: usize = 256 * 1024;
 
-/// The places for amendments.
+/// One of the two update lines in the reserved tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     First,
@@ -46,11 +47,11 @@ impl Place {
     }
 }
 
-/// A file that is written whole, and what can be said behind it.
+/// The text of a fully written file, from which in-place updates are computed.
 #[derive(Clone, Debug)]
 pub struct Amendable {
     text: String,
-    /// The length of a line for an amendment, with its end.
+    /// The length of an update line, including its newline.
     line_len: usize,
 }
 
@@ -61,21 +62,22 @@ impl Amendable {
         Amendable { text, line_len: ROOM + (LINES * longest).min(LINES_LEN_MAX) }
     }
 
-    /// What the file is to contain.
+    /// The file's initial contents: the text, followed by two empty update lines.
     #[must_use]
     pub fn content(&self) -> String {
-        let empty = self.line(&format!("vars {SINCE} -")).expect("there is room for more");
+        let empty = self.line(&format!("vars {SINCE} -")).expect("an empty update fits");
         format!("{}{empty}{empty}", self.text)
     }
 
-    /// The length of that.
+    /// The length of [`Self::content`].
     #[must_use]
     pub fn content_len(&self) -> u64 {
         (self.text.len() + 2 * self.line_len) as u64
     }
 
-    /// What makes the file say what `text` says, and the byte at which it is to be written. `None`
-    /// if the file has to be written anew: more has changed than epochs and slots, or too much.
+    /// The file offset and the update line that make the file equivalent to `text`. Returns `None`
+    /// if the file must be rewritten: the change is too large, or affects more than variables,
+    /// epochs and slots.
     #[must_use]
     pub fn amend(&self, text: &str, number: u64, place: Place) -> Option<(u64, String)> {
         let changes = self.changes(text)?;
@@ -104,11 +106,11 @@ impl Amendable {
     }
 }
 
-/// What a line says otherwise than before. `None` if that cannot be said.
+/// Appends the difference between two versions of a line. `None` if an update cannot express it.
 fn push_change(changes: &mut String, before: &str, now: &str) -> Option<()> {
     match (before.strip_prefix("vars "), now.strip_prefix("vars ")) {
         (Some(before), Some(now)) => {
-            // These can be replaced, not taken back.
+            // An update can replace these variables, but cannot remove them.
             let is_said = |name: &&str| now.contains(name) || !before.contains(name);
             let is_sayable = [NOTES, ARRIVALS, GRANTS].iter().all(is_said);
             return is_sayable.then(|| changes.extend([" ", now]));
@@ -135,18 +137,18 @@ fn sum(number: u64, changes: &str) -> u64 {
     checksum(CrcAlgorithm::Crc32IsoHdlc, format!("{number} {changes}").as_bytes())
 }
 
-/// An amendment as it is read.
+/// A parsed in-place update.
 #[derive(Debug)]
 pub(super) struct Amendment<'a> {
-    /// The line it stands in.
+    /// Its line number in the file.
     pub line: usize,
     pub number: u64,
-    /// Names and values.
+    /// Alternating variable names and values.
     pub pairs: Vec<&'a str>,
 }
 
 impl<'a> Amendment<'a> {
-    /// Reads what stands behind [`SINCE`]; `None` if there is nothing, or only a part of it.
+    /// Parses the fields after [`SINCE`]; `None` if the update is empty or fails its checksum.
     pub fn read(line: usize, fields: &[&'a str]) -> Option<Amendment<'a>> {
         let (head, pairs) = fields.split_first()?;
         let (number, found) = head.split_once(':')?;
@@ -171,7 +173,7 @@ vars currentEpoch 2 lastVoteEpoch 1
 ";
 
     fn read(text: &str) -> Saved {
-        parse(text, Millis(5000), false).expect(text).expect("it says something")
+        parse(text, Millis(5000), false).expect(text).expect("the file is not empty")
     }
 
     fn text(saved: &Saved) -> String {
@@ -180,8 +182,8 @@ vars currentEpoch 2 lastVoteEpoch 1
         text
     }
 
-    /// Moves slots, opens some, votes and notes things, as a node does.
-    fn live_on(saved: &mut Saved, rng: &mut Rng) {
+    /// Makes random changes to slots, migration states, epochs and hard state.
+    fn change_randomly(saved: &mut Saved, rng: &mut Rng) {
         let [me, other]: [NodeId; 2] = [saved.table.ids()[0], saved.table.ids()[1]];
         for _ in 0..1 + rng.below(4) {
             let slot = Slot::new(rng.below(120) as u16).expect("a slot");
@@ -212,7 +214,7 @@ vars currentEpoch 2 lastVoteEpoch 1
     }
 
     #[test]
-    fn an_amended_file_says_what_a_new_one_would_whatever_is_torn() {
+    fn an_update_loads_as_the_new_state_and_a_torn_update_as_the_old_state() {
         let mut amended = 0;
         for seed in crate::base::rng::seeds(60) {
             let mut rng = Rng::from_seed(seed);
@@ -222,7 +224,7 @@ vars currentEpoch 2 lastVoteEpoch 1
             assert_eq!(file.len() as u64, whole.content_len());
             let (mut place, mut before) = (Place::First, text(&saved));
             for number in 1..20 {
-                live_on(&mut saved, &mut rng);
+                change_randomly(&mut saved, &mut rng);
                 let now = text(&saved);
                 let Some(line) = whole.amend(&now, number, place) else {
                     whole = Amendable::new(now.clone());
@@ -232,7 +234,7 @@ vars currentEpoch 2 lastVoteEpoch 1
                 let mut torn = file.clone();
                 put(&mut torn, &line, rng.index(line.1.trim_end().len()));
                 put(&mut file, &line, line.1.len());
-                // What stood there before may end as the new line does: then nothing is missing.
+                // The old line may end like the new one, in which case the torn write is complete.
                 let expected = if torn == file { &now } else { &before };
                 let found = text(&read(&String::from_utf8(torn).expect("ASCII")));
                 assert_eq!(found, *expected, "seed {seed}");
@@ -246,7 +248,7 @@ vars currentEpoch 2 lastVoteEpoch 1
     }
 
     #[test]
-    fn what_cannot_be_said_has_the_file_written_anew() {
+    fn changes_that_an_update_cannot_express_require_a_rewrite() {
         let whole = Amendable::new(FILE.to_owned());
         let amend = |text: &str| whole.amend(text, 1, Place::First);
         assert!(amend(FILE).is_some());
@@ -271,13 +273,13 @@ vars currentEpoch 2 lastVoteEpoch 1
     }
 
     #[test]
-    fn whoever_does_not_read_amendments_finds_a_file_as_ever() {
+    fn the_file_stays_valid_for_readers_that_do_not_know_updates() {
         let whole = Amendable::new(FILE.to_owned());
         let now = FILE
             .replace("currentEpoch 2", "currentEpoch 7")
             .replace("2 connected 100", "7 connected 100");
         let (_, line) = whole.amend(&now, 1, Place::First).expect("little has changed");
-        // Redis takes names with values, of which it skips those that it does not know.
+        // Redis expects name-value pairs, and skips the names that it does not know.
         for line in [whole.content().lines().last().expect("a line"), &line] {
             let words: Vec<&str> = line.split_whitespace().collect();
             assert!(words[0] == "vars" && words.len() % 2 == 1, "{line}");

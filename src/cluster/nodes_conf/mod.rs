@@ -1,17 +1,17 @@
-//! `nodes.conf`: the file in which a node keeps what it knows of the cluster, and the lines of
-//! CLUSTER NODES.
+//! The text format of `nodes.conf` and CLUSTER NODES.
 //!
-//! One line per node that is not in handshake, then `vars currentEpoch <n> lastVoteEpoch <n>`:
+//! The file has one line per node that is not in handshake, then `vars currentEpoch <n>
+//! lastVoteEpoch <n>`:
 //!
 //! ```text
 //! <id> <ip>:<port>@<bus port>[,<hostname>[,<key>=<value>…]] <flags> <primary id|->
-//!     <ping sent> <pong received> <config epoch> <connected|disconnected> [slots…]
+//!      <ping sent> <pong received> <config epoch> <connected|disconnected> [slots…]
 //! ```
 //!
 //! Slots are `n`, `a-b`, and on this node's own line `[n->-id]` (migrating) and `[n-<-id]`
-//! (importing). Files of Redis 7.0 (no keys), 7.2 and Valkey 8 are read; what is written has the
-//! keys of 7.2. At the end there may be further lines of variables, see [`amend`]. Owns the text
-//! form alone; reading and writing the file is the shell's business.
+//! (importing). The parser reads files of Redis 7.0 (no keys), Redis 7.2 and Valkey 8. The output
+//! has the keys of Redis 7.2. Further `vars` lines may follow, see [`amend`]. This module does no
+//! I/O: the driver reads and writes the file.
 
 mod amend;
 mod parse;
@@ -37,13 +37,13 @@ pub struct Saved {
     pub table: NodeTable,
     pub current_epoch: Epoch,
     pub last_vote_epoch: Epoch,
-    /// Of the shard's member that this node is.
+    /// The hard state of this node's shard member.
     pub notes: Notes,
-    /// Slots that it has given away, and that nobody has claimed yet.
+    /// Slots that this node granted to a migration's target, which has not claimed them yet.
     pub grants: Arrivals,
 }
 
-/// The file's text. `tls_bus`: the bus runs over TLS, so that the TLS port stands first.
+/// Renders the file. With `tls_bus` the bus runs over TLS, and each node's TLS port comes first.
 #[must_use]
 pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch, tls_bus: bool) -> String {
     let mut text = String::with_capacity(table.node_count() * 160 + 64);
@@ -54,8 +54,8 @@ pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch, tls_bus: bool
     text
 }
 
-/// Adds what the member of a shard remembers to the file's text, as one more variable: others skip
-/// those that they do not know. Nothing, where nothing was ever promised.
+/// Appends the shard member's hard state as one more variable, which Redis and Valkey skip. Appends
+/// nothing if the durability guarantee was never used.
 pub fn add_notes(text: &mut String, notes: &Notes) {
     if *notes != Notes::default() {
         text.truncate(text.trim_end().len());
@@ -63,10 +63,10 @@ pub fn add_notes(text: &mut String, notes: &Notes) {
     }
 }
 
-/// The variable that has the notes of the shard's member.
+/// The variable that holds the shard member's hard state.
 const NOTES: &str = "redpoll-shard";
 
-/// Adds the slots that are arriving and those that were granted, as one more variable each.
+/// Appends the state of atomic slot migrations: one variable for imports and one for grants.
 pub fn add_moves(text: &mut String, arrivals: &Arrivals, grants: &Arrivals) {
     for (name, moves) in [(ARRIVALS, arrivals), (GRANTS, grants)] {
         if !moves.is_empty() {
@@ -76,16 +76,16 @@ pub fn add_moves(text: &mut String, arrivals: &Arrivals, grants: &Arrivals) {
     }
 }
 
-/// The variables that have them.
+/// The variables that hold those imports and grants.
 const ARRIVALS: &str = "redpoll-arriving";
 const GRANTS: &str = "redpoll-granted";
 
 /// How a node's line is written.
 #[derive(Clone, Copy, Debug)]
 pub struct Style {
-    /// The TLS port stands before the plain one.
+    /// The address shows the TLS port rather than the plain one.
     pub tls_first: bool,
-    /// The keys after the hostname, which the file has and CLUSTER NODES has not.
+    /// Write the `key=value` fields after the hostname. The file has them; CLUSTER NODES does not.
     pub keys: bool,
 }
 
@@ -120,7 +120,8 @@ pub fn push_line(out: &mut String, table: &NodeTable, node: &Node, style: Style)
     );
     let runs = match node.slot_count {
         0 => Vec::new(),
-        // After a restart what it has given up would count as claimed in its latest epoch.
+        // Omit slots that the node no longer claims. After a restart they would count as claimed
+        // with its latest config epoch.
         _ if style.keys => ranges(&node.slots.without(&table.not_claimed)),
         _ => ranges(&node.slots),
     };
@@ -158,10 +159,10 @@ fn push_open_slots(out: &mut String, table: &NodeTable) {
     }
 }
 
-/// The maximal runs of a slot set, first and last slot, in ascending order.
+/// The maximal runs of a slot set, as (first, last), in ascending order.
 ///
-/// Sets are mostly runs, and in a large cluster this is done for every node with every change: 64
-/// slots are looked at together.
+/// It scans 64 slots at a time: sets consist mostly of long runs, and each save calls it for every
+/// node.
 #[must_use]
 pub fn ranges(slots: &SlotSet) -> Vec<(Slot, Slot)> {
     let mut runs = Vec::new();
@@ -172,7 +173,7 @@ pub fn ranges(slots: &SlotSet) -> Vec<(Slot, Slot)> {
         let word = u64::from_le_bytes(bytes.try_into().expect("eight of them"));
         let mut at = 0;
         while at < 64 {
-            // Where the run ends, or the gap.
+            // Find the end of the current run or gap.
             let rest = (if start.is_some() { !word } else { word }) >> at;
             if rest == 0 {
                 break;

@@ -1,4 +1,4 @@
-//! Reading `nodes.conf`.
+//! The `nodes.conf` parser.
 
 use super::amend::{self, Amendment};
 use super::{ARRIVALS, GRANTS, NOTES, Saved};
@@ -10,7 +10,7 @@ use crate::cluster::node::{Address, Node};
 use crate::cluster::node_table::NodeTable;
 use crate::shard::Notes;
 
-/// What added to a client port gives the bus port when nothing else is said.
+/// The default distance from a node's client port to its bus port.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
 
 /// Why the file cannot be used. Lines count from 1.
@@ -28,7 +28,7 @@ pub enum ConfProblem {
     Fields,
     #[error("not a node id")]
     Id,
-    #[error("a node that has a line already")]
+    #[error("duplicate node ID")]
     Twice,
     #[error("not an address")]
     Address,
@@ -40,11 +40,11 @@ pub enum ConfProblem {
     Slot,
     #[error("a malformed line of variables")]
     Vars,
-    #[error("no line is this node's own")]
+    #[error("no line has the myself flag")]
     NoMyself,
 }
 
-/// One line, before it is known which of the nodes is this one.
+/// One parsed node line, before the table is built.
 struct Line {
     number: usize,
     node: Node,
@@ -53,13 +53,13 @@ struct Line {
     importing: Vec<(Slot, NodeId)>,
 }
 
-/// Reads the file; `None` when it says nothing, as for a node that starts for the first time.
+/// Parses the file. Returns `None` if it has no state, as on a node's first start.
 ///
-/// Pending pings and received pongs become "now": how long ago they were before the restart says
-/// nothing about the peer. The current epoch is at least every config epoch.
+/// Non-zero ping and pong times are set to `now`, because their age from before the restart is no
+/// evidence about the peer. The current epoch is raised to at least every config epoch.
 ///
 /// # Errors
-/// [`ConfError`] names the first line that cannot be used.
+/// [`ConfError`] names the first invalid line.
 pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, ConfError> {
     let mut lines: Vec<Line> = Vec::new();
     let mut vars = Vars::default();
@@ -103,14 +103,14 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
     Ok(Some(Saved { table, current_epoch, last_vote_epoch, notes, grants }))
 }
 
-/// Gives nodes the epochs and slots that an amendment says.
+/// Applies the config epochs and slots of an in-place update to the node lines.
 fn follow(lines: &mut [Line], pairs: &[&str]) -> Result<(), ConfProblem> {
     for pair in pairs.chunks(2) {
         let [amend::NODE, claims] = pair else { continue };
         let parts: Vec<&str> = claims.splitn(3, ':').collect();
         let [id, config_epoch, slots] = parts[..] else { return Err(ConfProblem::Vars) };
         let id: NodeId = id.parse().map_err(|_| ConfProblem::Id)?;
-        // Somebody may have taken the node out of the file by hand.
+        // An operator may have removed the node's line by hand.
         let Some(line) = lines.iter_mut().find(|line| line.node.id == id) else { continue };
         line.take_claims(config_epoch, slots.split(',').filter(|slot| !slot.is_empty()))?;
     }
@@ -126,7 +126,7 @@ fn build(lines: Vec<Line>, now: Millis, count: usize) -> Result<NodeTable, ConfE
     for line in lines {
         let mut node = line.node;
         let id = node.id;
-        // A primary that has no line is a node of which nothing but the name is known.
+        // Drop a reference to a primary that has no line of its own.
         node.primary = node.primary.filter(|primary| known.contains(primary));
         if id == me {
             *table.me_mut() = node;
@@ -149,7 +149,7 @@ fn build(lines: Vec<Line>, now: Millis, count: usize) -> Result<NodeTable, ConfE
     Ok(table)
 }
 
-/// What is no node's.
+/// The values from the `vars` lines.
 #[derive(Default)]
 struct Vars {
     current_epoch: Epoch,
@@ -160,7 +160,7 @@ struct Vars {
 }
 
 impl Vars {
-    /// Takes a line of them. Epochs do not go back.
+    /// Applies one `vars` line. Epochs never decrease.
     fn read(&mut self, pairs: &[&str]) -> Result<(), ConfProblem> {
         let raise = |known: &mut Epoch, value: &str| {
             *known = Epoch(epoch(value).ok_or(ConfProblem::Vars)?).max(*known);

@@ -102,7 +102,7 @@ proptest! {
         let mut rng = Rng::from_seed(seed);
         let table = members(&mut rng);
         let (first, mut second) = (state(&mut rng, table.clone()), state(&mut rng, table));
-        // These never go back.
+        // These epochs never decrease.
         second.current_epoch = second.current_epoch.max(first.current_epoch);
         second.last_vote_epoch = second.last_vote_epoch.max(first.last_vote_epoch);
         let whole = Amendable::new(text(&first));

@@ -45,7 +45,7 @@ fn a_file_of_redis_7_0_is_understood() {
 }
 
 #[test]
-fn lines_of_redis_7_0_are_written_back_word_for_word() {
+fn lines_of_redis_7_0_are_written_back_verbatim() {
     let saved = parsed(REDIS_7_0);
     let mut lines: Vec<String> = saved
         .table
@@ -66,7 +66,7 @@ fn lines_of_redis_7_0_are_written_back_word_for_word() {
     assert_eq!(lines, expected);
 }
 
-/// What loading does to the two times of a line.
+/// Replaces a line's non-zero ping and pong times with the load time, as the parser does.
 fn with_times_of_loading(line: &str) -> String {
     let mut fields: Vec<&str> = line.split(' ').collect();
     for field in &mut fields[4..6] {
@@ -109,7 +109,7 @@ fn keys_of_later_versions_and_open_slots_round_trip() {
 }
 
 #[test]
-fn the_port_of_the_bus_transport_stands_first() {
+fn the_tls_port_comes_first_if_the_bus_uses_tls() {
     let text =
         format!("{ID} 127.0.0.1:7000@17000,,tcp-port=6999 myself,master - 0 0 0 connected\n");
     let saved = parse(&text, NOW, true).expect("valid").expect("not empty");
@@ -157,7 +157,7 @@ fn a_corrupt_file_is_refused_with_the_line_and_the_reason() {
 }
 
 #[test]
-fn mutated_files_never_panic_and_what_is_accepted_keeps_the_invariants() {
+fn mutated_files_never_panic_and_accepted_ones_keep_the_invariants() {
     let (mut tried, mut accepted) = (0, 0);
     for seed in seeds(3000) {
         tried += 1;

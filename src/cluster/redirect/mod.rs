@@ -1,8 +1,8 @@
-//! Whether a command is served here, or what the client is told instead.
+//! Request routing: whether this node serves a command, or replies with a redirect or an error.
 //!
-//! One pure function over the view, in the order in which Redis Cluster decides. The slots of a
-//! command's keys come in argument order, so that an unbound first slot is reported before a second
-//! key elsewhere.
+//! The decision is a pure function of the view, with the checks in the same order as in Redis
+//! Cluster. The slots of a command's keys come in argument order, so an unassigned first slot is
+//! reported before a CROSSSLOT error.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use super::view::{ClusterView, NodeIndex};
 use crate::base::Slot;
 
 bitflags! {
-    /// What matters about a command here.
+    /// The properties of a command that affect routing.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct CommandFacts: u8 {
         /// The command itself may write. EXEC does not, by itself.
@@ -23,22 +23,22 @@ bitflags! {
         /// SPUBLISH, SSUBSCRIBE, SUNSUBSCRIBE.
         const PUBSUB_SHARD = 4;
         const MIGRATE = 8;
-        /// As if the client had said ASKING: RESTORE-ASKING.
+        /// The command implies ASKING, as RESTORE-ASKING does.
         const ASKING = 16;
     }
 }
 
-/// What matters about a connection here.
+/// The properties of a connection that affect routing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientFacts {
     pub asking: bool,
     pub readonly: bool,
-    /// Connected over TLS: which port it is told. For those without a connection,
+    /// The client uses TLS, so redirects name TLS ports. For callers without a connection, this is
     /// [`ClusterView::tls_by_default`].
     pub tls: bool,
 }
 
-/// What the keyspace says about a command's keys; asked for only when the slot is open.
+/// How many of a command's keys exist. Needed only for a MIGRATING or IMPORTING slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyFacts {
     /// Keys named more than once count once.
@@ -81,7 +81,7 @@ impl fmt::Display for Refusal {
 }
 
 impl Refusal {
-    /// What a script is told whose inner command was refused.
+    /// The error that a script gets when a command that it calls is refused.
     #[must_use]
     pub fn in_script(&self) -> &'static str {
         match self {
@@ -95,11 +95,11 @@ impl Refusal {
     }
 }
 
-/// Decides for a command whose keys, in order, hash to `slots`. `keys` is called at most once, and
-/// only if the slot is open.
+/// Routes a command whose keys, in order, hash to `slots`. `keys` is called at most once, and only
+/// if the slot is MIGRATING or IMPORTING.
 ///
 /// # Errors
-/// What the client is told.
+/// The redirect or error for the client.
 pub fn decide(
     view: &ClusterView,
     slots: impl IntoIterator<Item = Slot>,
@@ -117,7 +117,8 @@ pub fn decide(
 
     let writes = command.intersects(CommandFacts::WRITE | CommandFacts::QUEUED_WRITE);
     let shard = command.contains(CommandFacts::PUBSUB_SHARD);
-    // A replica knows what its primary is moving, for those who read here, and for its own time.
+    // A replica tracks its primary's migrations for READONLY clients and in case it is promoted.
+    // They do not affect its other clients.
     let is_concerned = view.my_primary.is_none() || (client.readonly && !writes);
     let migrating = view.migrating_to(slot).filter(|_| is_concerned);
     let importing = is_concerned && view.importing_from(slot).is_some() && migrating.is_none();
@@ -147,10 +148,10 @@ pub fn decide(
     Err(moved(view, slot, owner, client))
 }
 
-/// Whether a client that is blocked on a key of `slot` has to be told to go elsewhere.
+/// Checks whether a client that is blocked on a key of `slot` may keep waiting on this node.
 ///
 /// # Errors
-/// What it is told.
+/// The redirect or error that unblocks the client.
 pub fn stay_blocked(
     view: &ClusterView,
     slot: Slot,

@@ -1,4 +1,4 @@
-//! One case per row of the decision table, in its order, and per wording of an answer.
+//! Routing tests: one case per row of the decision table, in order, and per error text.
 
 use super::*;
 use crate::base::{Millis, Rng};
@@ -16,8 +16,8 @@ const PLAIN: ClientFacts = ClientFacts { asking: false, readonly: false, tls: fa
 const ASKING: ClientFacts = ClientFacts { asking: true, ..PLAIN };
 const READONLY: ClientFacts = ClientFacts { readonly: true, ..PLAIN };
 
-/// This node (a) owns 0-99 and replicates nobody, b owns 100-199, c replicates b; 200 is nobody's.
-/// 5 is migrating to b, 105 is importing from b.
+/// This node (a) is a primary and owns 0-99, b owns 100-199, c replicates b, and 200 is unassigned.
+/// 5 is migrating to b, and 105 is importing from b.
 fn primary() -> ClusterView {
     view("myself,master", "-", "0-99 [5->-{b}] [105-<-{b}]", &Settings::default())
 }
@@ -56,7 +56,7 @@ fn keys(present: usize, missing: usize) -> KeyFacts {
 }
 
 /// The decision as the text a client sees; `serve` if it is served.
-fn told(
+fn reply(
     view: &ClusterView,
     slots: &[u16],
     command: CommandFacts,
@@ -73,14 +73,14 @@ fn told(
 #[test]
 fn rows_1_to_3_keys_owners_and_slots() {
     let (view, none) = (primary(), KeyFacts::default());
-    assert_eq!(told(&view, &[], WRITE, PLAIN, none), "serve");
-    assert_eq!(told(&down(view.clone()), &[], WRITE, PLAIN, none), "serve");
-    assert_eq!(told(&view, &[200], READ, PLAIN, none), "CLUSTERDOWN Hash slot not served");
-    assert_eq!(told(&view, &[200, 1], READ, PLAIN, none), "CLUSTERDOWN Hash slot not served");
+    assert_eq!(reply(&view, &[], WRITE, PLAIN, none), "serve");
+    assert_eq!(reply(&down(view.clone()), &[], WRITE, PLAIN, none), "serve");
+    assert_eq!(reply(&view, &[200], READ, PLAIN, none), "CLUSTERDOWN Hash slot not served");
+    assert_eq!(reply(&view, &[200, 1], READ, PLAIN, none), "CLUSTERDOWN Hash slot not served");
     let cross = "CROSSSLOT Keys in request don't hash to the same slot";
-    assert_eq!(told(&view, &[1, 1, 2], READ, PLAIN, none), cross);
-    assert_eq!(told(&view, &[1, 200], READ, PLAIN, none), cross);
-    assert_eq!(told(&down(view), &[1, 2], READ, PLAIN, none), cross);
+    assert_eq!(reply(&view, &[1, 1, 2], READ, PLAIN, none), cross);
+    assert_eq!(reply(&view, &[1, 200], READ, PLAIN, none), cross);
+    assert_eq!(reply(&down(view), &[1, 2], READ, PLAIN, none), cross);
 }
 
 #[test]
@@ -90,63 +90,63 @@ fn rows_4_to_6_a_cluster_that_is_down() {
     strict.allow_pubsubshard_when_down = false;
     lenient.allow_reads_when_down = true;
     let is_down = "CLUSTERDOWN The cluster is down";
-    assert_eq!(told(&strict, &[1], SHARD, PLAIN, none), is_down);
-    assert_eq!(told(&down(primary()), &[1], SHARD, PLAIN, none), "serve");
-    assert_eq!(told(&down(primary()), &[1], READ, PLAIN, none), is_down);
-    assert_eq!(told(&down(primary()), &[1], WRITE, PLAIN, none), is_down);
-    assert_eq!(told(&lenient, &[1], READ, PLAIN, none), "serve");
+    assert_eq!(reply(&strict, &[1], SHARD, PLAIN, none), is_down);
+    assert_eq!(reply(&down(primary()), &[1], SHARD, PLAIN, none), "serve");
+    assert_eq!(reply(&down(primary()), &[1], READ, PLAIN, none), is_down);
+    assert_eq!(reply(&down(primary()), &[1], WRITE, PLAIN, none), is_down);
+    assert_eq!(reply(&lenient, &[1], READ, PLAIN, none), "serve");
     let reads_only = "CLUSTERDOWN The cluster is down and only accepts read commands";
-    assert_eq!(told(&lenient, &[1], WRITE, PLAIN, none), reads_only);
-    // EXEC has no write flag of its own: what was queued while all was well still runs.
-    assert_eq!(told(&lenient, &[1], CommandFacts::QUEUED_WRITE, PLAIN, none), "serve");
+    assert_eq!(reply(&lenient, &[1], WRITE, PLAIN, none), reads_only);
+    // EXEC has no write flag of its own, so writes queued before the cluster went down still run.
+    assert_eq!(reply(&lenient, &[1], CommandFacts::QUEUED_WRITE, PLAIN, none), "serve");
 }
 
 #[test]
-fn rows_7_to_9_a_slot_that_is_leaving() {
+fn rows_7_to_9_a_migrating_slot() {
     let view = primary();
     let again = "TRYAGAIN Multiple keys request during rehashing of slot";
-    assert_eq!(told(&view, &[5], MIGRATE, PLAIN, keys(0, 1)), "serve");
-    assert_eq!(told(&view, &[5, 5], WRITE, PLAIN, keys(1, 1)), again);
-    assert_eq!(told(&view, &[5], WRITE, PLAIN, keys(0, 1)), "ASK 5 10.0.0.2:6380");
-    assert_eq!(told(&view, &[5, 5], READ, PLAIN, keys(0, 2)), "ASK 5 10.0.0.2:6380");
-    assert_eq!(told(&view, &[5, 5], READ, PLAIN, keys(2, 0)), "serve");
-    assert_eq!(told(&view, &[5], SHARD, PLAIN, keys(0, 1)), "serve");
-    // Only the owner's own record counts.
-    assert_eq!(told(&view, &[6], READ, PLAIN, keys(0, 1)), "serve");
+    assert_eq!(reply(&view, &[5], MIGRATE, PLAIN, keys(0, 1)), "serve");
+    assert_eq!(reply(&view, &[5, 5], WRITE, PLAIN, keys(1, 1)), again);
+    assert_eq!(reply(&view, &[5], WRITE, PLAIN, keys(0, 1)), "ASK 5 10.0.0.2:6380");
+    assert_eq!(reply(&view, &[5, 5], READ, PLAIN, keys(0, 2)), "ASK 5 10.0.0.2:6380");
+    assert_eq!(reply(&view, &[5, 5], READ, PLAIN, keys(2, 0)), "serve");
+    assert_eq!(reply(&view, &[5], SHARD, PLAIN, keys(0, 1)), "serve");
+    // Only the slot that is marked MIGRATING gets an ASK redirect.
+    assert_eq!(reply(&view, &[6], READ, PLAIN, keys(0, 1)), "serve");
 }
 
 #[test]
-fn rows_10_and_11_a_slot_that_is_arriving() {
+fn rows_10_and_11_an_importing_slot() {
     let view = primary();
     let again = "TRYAGAIN Multiple keys request during rehashing of slot";
     let moved = "MOVED 105 10.0.0.2:6380";
-    assert_eq!(told(&view, &[105], MIGRATE, PLAIN, keys(0, 1)), "serve");
-    assert_eq!(told(&view, &[105, 105], READ, ASKING, keys(1, 1)), again);
-    assert_eq!(told(&view, &[105], READ, ASKING, keys(0, 1)), "serve");
-    assert_eq!(told(&view, &[105, 105], READ, ASKING, keys(2, 0)), "serve");
+    assert_eq!(reply(&view, &[105], MIGRATE, PLAIN, keys(0, 1)), "serve");
+    assert_eq!(reply(&view, &[105, 105], READ, ASKING, keys(1, 1)), again);
+    assert_eq!(reply(&view, &[105], READ, ASKING, keys(0, 1)), "serve");
+    assert_eq!(reply(&view, &[105, 105], READ, ASKING, keys(2, 0)), "serve");
     let same_key_twice = KeyFacts { distinct: 1, present: 0, missing: 2 };
-    assert_eq!(told(&view, &[105, 105], READ, ASKING, same_key_twice), "serve");
-    assert_eq!(told(&view, &[105], CommandFacts::ASKING | WRITE, PLAIN, keys(0, 1)), "serve");
-    assert_eq!(told(&view, &[105], SHARD, ASKING, keys(0, 1)), "serve");
-    assert_eq!(told(&view, &[105], WRITE, PLAIN, keys(1, 0)), moved);
-    // ASKING does not open what is not being imported.
-    assert_eq!(told(&view, &[106], READ, ASKING, keys(1, 0)), "MOVED 106 10.0.0.2:6380");
+    assert_eq!(reply(&view, &[105, 105], READ, ASKING, same_key_twice), "serve");
+    assert_eq!(reply(&view, &[105], CommandFacts::ASKING | WRITE, PLAIN, keys(0, 1)), "serve");
+    assert_eq!(reply(&view, &[105], SHARD, ASKING, keys(0, 1)), "serve");
+    assert_eq!(reply(&view, &[105], WRITE, PLAIN, keys(1, 0)), moved);
+    // ASKING has no effect on a slot that is not IMPORTING.
+    assert_eq!(reply(&view, &[106], READ, ASKING, keys(1, 0)), "MOVED 106 10.0.0.2:6380");
 }
 
 #[test]
-fn rows_12_to_14_mine_my_primarys_and_others() {
+fn rows_12_to_14_slots_of_this_node_its_primary_and_other_nodes() {
     let none = KeyFacts::default();
     let view = replica();
     let moved = "MOVED 100 10.0.0.2:6380";
-    assert_eq!(told(&view, &[100], READ, READONLY, none), "serve");
-    assert_eq!(told(&view, &[100], READ, PLAIN, none), moved);
-    assert_eq!(told(&view, &[100], WRITE, READONLY, none), moved);
-    assert_eq!(told(&view, &[100], CommandFacts::QUEUED_WRITE, READONLY, none), moved);
-    assert_eq!(told(&view, &[100], SHARD, PLAIN, none), "serve");
-    assert_eq!(told(&view, &[300], READ, READONLY, none), "MOVED 300 10.0.0.4:6382");
+    assert_eq!(reply(&view, &[100], READ, READONLY, none), "serve");
+    assert_eq!(reply(&view, &[100], READ, PLAIN, none), moved);
+    assert_eq!(reply(&view, &[100], WRITE, READONLY, none), moved);
+    assert_eq!(reply(&view, &[100], CommandFacts::QUEUED_WRITE, READONLY, none), moved);
+    assert_eq!(reply(&view, &[100], SHARD, PLAIN, none), "serve");
+    assert_eq!(reply(&view, &[300], READ, READONLY, none), "MOVED 300 10.0.0.4:6382");
 
-    assert_eq!(told(&primary(), &[7], WRITE, PLAIN, none), "serve");
-    assert_eq!(told(&primary(), &[100], READ, READONLY, none), moved);
+    assert_eq!(reply(&primary(), &[7], WRITE, PLAIN, none), "serve");
+    assert_eq!(reply(&primary(), &[100], READ, READONLY, none), moved);
 }
 
 #[test]
@@ -171,33 +171,33 @@ fn endpoints_follow_the_preference_and_ports_the_client() {
     let none = KeyFacts::default();
     let tls = ClientFacts { tls: true, ..PLAIN };
     let host = of(EndpointType::Hostname);
-    assert_eq!(told(&host, &[100], READ, PLAIN, none), "MOVED 100 b.example:6380");
-    assert_eq!(told(&host, &[300], READ, PLAIN, none), "MOVED 300 ?:6382");
-    assert_eq!(told(&of(EndpointType::Unknown), &[100], READ, PLAIN, none), "MOVED 100 :6380");
-    assert_eq!(told(&of(EndpointType::Ip), &[100], READ, tls, none), "MOVED 100 10.0.0.2:7380");
-    // A node without a TLS port is named by the one it has.
-    assert_eq!(told(&of(EndpointType::Ip), &[300], READ, tls, none), "MOVED 300 10.0.0.4:6382");
+    assert_eq!(reply(&host, &[100], READ, PLAIN, none), "MOVED 100 b.example:6380");
+    assert_eq!(reply(&host, &[300], READ, PLAIN, none), "MOVED 300 ?:6382");
+    assert_eq!(reply(&of(EndpointType::Unknown), &[100], READ, PLAIN, none), "MOVED 100 :6380");
+    assert_eq!(reply(&of(EndpointType::Ip), &[100], READ, tls, none), "MOVED 100 10.0.0.2:7380");
+    // A redirect to a node without a TLS port names its plain port.
+    assert_eq!(reply(&of(EndpointType::Ip), &[300], READ, tls, none), "MOVED 300 10.0.0.4:6382");
 }
 
 #[test]
-fn blocked_clients_are_sent_away_when_the_slot_or_the_cluster_is_gone() {
+fn blocked_clients_are_unblocked_when_the_slot_moves_or_the_cluster_is_down() {
     let slot = |number| Slot::new(number).expect("a slot");
-    let told = |view: &ClusterView, number, writes, client| {
+    let reply = |view: &ClusterView, number, writes, client| {
         stay_blocked(view, slot(number), writes, client).map_err(|refusal| refusal.to_string())
     };
-    assert_eq!(told(&primary(), 1, true, PLAIN), Ok(()));
-    assert_eq!(told(&primary(), 105, true, PLAIN), Ok(()));
-    assert_eq!(told(&primary(), 100, true, PLAIN), Err("MOVED 100 10.0.0.2:6380".to_owned()));
+    assert_eq!(reply(&primary(), 1, true, PLAIN), Ok(()));
+    assert_eq!(reply(&primary(), 105, true, PLAIN), Ok(()));
+    assert_eq!(reply(&primary(), 100, true, PLAIN), Err("MOVED 100 10.0.0.2:6380".to_owned()));
     let unserved = "CLUSTERDOWN Hash slot not served".to_owned();
-    assert_eq!(told(&primary(), 200, true, PLAIN), Err(unserved));
+    assert_eq!(reply(&primary(), 200, true, PLAIN), Err(unserved));
     let is_down = "CLUSTERDOWN The cluster is down".to_owned();
-    assert_eq!(told(&down(primary()), 1, true, PLAIN), Err(is_down));
-    assert_eq!(told(&replica(), 100, false, READONLY), Ok(()));
-    assert!(told(&replica(), 100, true, READONLY).is_err());
+    assert_eq!(reply(&down(primary()), 1, true, PLAIN), Err(is_down));
+    assert_eq!(reply(&replica(), 100, false, READONLY), Ok(()));
+    assert!(reply(&replica(), 100, true, READONLY).is_err());
 }
 
 #[test]
-fn scripts_are_told_in_their_own_words() {
+fn scripts_get_their_own_error_texts() {
     assert_eq!(
         Refusal::DownForWrites.in_script(),
         "ERR Script attempted to execute a write command while the cluster is down and readonly"

@@ -1,8 +1,8 @@
-//! Who owns which slot: claims, their versions, and what losing slots means.
+//! Slot ownership: claims, config epochs, and the handling of lost slots.
 //!
-//! A primary claims slots in every header, versioned by its config epoch. The higher epoch wins;
-//! equal epochs never move a slot, and two primaries with one epoch part by a rule that only one of
-//! them applies.
+//! A primary claims its slots in every header, versioned by its config epoch. The higher epoch
+//! wins, and an equal epoch never moves a slot. If two primaries have the same config epoch, the
+//! one with the lower ID takes a new epoch.
 
 pub mod moves;
 
@@ -21,8 +21,8 @@ use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 const REMOVAL_MAX: Millis = Millis::from_secs(10);
 
 impl Machine {
-    /// Compares a sender's claims with the slot map: takes over what it has won, tells it what it
-    /// has lost.
+    /// Compares the sender's claims with the slot map. Applies the claims that win, and sends an
+    /// UPDATE for those that are stale.
     pub(super) fn follow_claims(&mut self, sender: NodeId, header: &Header) {
         let Some(node) = self.table.get(sender) else { return };
         if node.is_primary() {
@@ -69,7 +69,7 @@ impl Machine {
         self.send_to(sender, update);
     }
 
-    /// Applies what a primary other than this node claims in an epoch.
+    /// Applies the slot claims of another primary, made with the config epoch `epoch`.
     pub(super) fn apply_claims(&mut self, subject: NodeId, epoch: ConfigEpoch, claims: &SlotSet) {
         if subject == self.my_id() {
             return;
@@ -79,7 +79,7 @@ impl Machine {
         if node.slots == *claims && self.table.not_claimed.is_empty() {
             return; // nearly every heartbeat
         }
-        // Two links lead here from each node: this frame was overtaken by a later one.
+        // Each pair of nodes has two links, so a later frame may have overtaken this one.
         let is_stale = epoch < node.config_epoch;
         let is_heir = self.shares_shard(subject, my_primary);
         let given = self.given_to(subject, epoch);
@@ -106,7 +106,8 @@ impl Machine {
                 continue;
             }
             if let Some(source) = self.table.importing.get_mut(&slot) {
-                // Its source has been succeeded: what is left of the slot comes from there.
+                // The source has been replaced, so the slot's remaining keys come from the new
+                // owner.
                 *source = subject;
             }
             if owner_id == Some(my_primary) {
@@ -130,7 +131,8 @@ impl Machine {
         }
     }
 
-    /// `winner` has taken slots from these: it succeeds those of its own shard.
+    /// Handles the primaries that lost slots to `winner`. For those in its shard, this is a
+    /// failover.
     fn note_successions(&mut self, winner: NodeId, mut losers: BTreeSet<NodeId>) {
         losers.retain(|loser| self.shares_shard(winner, *loser));
         for loser in losers {
@@ -139,8 +141,9 @@ impl Machine {
         }
     }
 
-    /// A primary that lost its last slot to `winner` follows it, and so does its replica; otherwise
-    /// the keys of what was lost go.
+    /// Handles slots that this node's shard lost to `winner`. After the last slot, the primary and
+    /// its replicas become replicas of `winner`. Otherwise the primary deletes the lost slots'
+    /// keys.
     fn settle_losses(
         &mut self,
         winner: NodeId,
@@ -167,13 +170,15 @@ impl Machine {
         }
     }
 
-    /// A primary that was heard for a while after it had lost slots has told of their keys' end.
+    /// Drops the records of old slot losses. If the primary kept streaming for [`REMOVAL_MAX`]
+    /// after a loss, this replica has received the deletion of the keys.
     fn forget_old_losses(&mut self) {
         let (now, age_max) = (self.now, REMOVAL_MAX + self.data_age);
         self.data.lost_lately.retain(|(at, _)| now.since(*at) <= age_max);
     }
 
-    /// This node has taken over: it removes the keys that its primary may not have come to.
+    /// After a failover, deletes the keys of lost slots that the old primary may not have deleted
+    /// yet.
     pub(super) fn inherit_losses(&mut self) {
         self.forget_old_losses();
         for (_, lost) in std::mem::take(&mut self.data.lost_lately) {
@@ -181,7 +186,8 @@ impl Machine {
         }
     }
 
-    /// Two primaries with one config epoch: the one with the smaller id takes a new epoch.
+    /// Resolves a config epoch collision between two primaries: the one with the lower ID takes a
+    /// new epoch.
     pub(super) fn resolve_collision(&mut self, sender: NodeId, header: &Header) {
         let me = self.table.me();
         let both = me.is_primary() && self.table.get(sender).is_some_and(Node::is_primary);
@@ -193,16 +199,16 @@ impl Machine {
         self.take_epoch(epoch);
     }
 
-    /// Makes an epoch both the cluster's and this node's own.
+    /// Sets both the current epoch and this node's config epoch to `epoch`.
     pub(super) fn take_epoch(&mut self, epoch: Epoch) {
         self.withhold_claims(false);
         self.raise_epoch(epoch);
         let me = self.table.me_mut();
-        assert!(ConfigEpoch::from(epoch) >= me.config_epoch, "the config epoch never goes back");
+        assert!(ConfigEpoch::from(epoch) >= me.config_epoch, "the config epoch never decreases");
         me.config_epoch = epoch.into();
     }
 
-    /// Gives this node the highest epoch without asking anyone. `None` if it has it already.
+    /// Gives this node the highest config epoch, without consensus. `None` if it already has it.
     pub(super) fn bump_epoch(&mut self) -> Option<ConfigEpoch> {
         let mine = self.table.me().config_epoch;
         if mine != ConfigEpoch(0) && mine.0 == self.table.max_epoch(self.current_epoch) {
@@ -214,10 +220,13 @@ impl Machine {
         Some(epoch.into())
     }
 
-    /// After loading: slots with keys that this primary does not own. Unowned ones are taken; those
-    /// that it lost since it started are emptied, as if it had been loaded before; the
-    /// others are marked as being imported from their owner, so that an operator can finish moving
-    /// them.
+    /// Handles loaded keys in slots that this primary does not own.
+    ///
+    /// - It takes an unowned slot.
+    /// - It deletes the keys of a slot that it lost since startup, as it would have done after
+    ///   loading.
+    /// - It marks any other slot as IMPORTING from its owner, so that an operator can finish the
+    ///   move.
     pub(super) fn adopt_loaded(&mut self, slots: &SlotSet) {
         let me = self.my_id();
         if !self.table.me().is_primary() {
@@ -234,12 +243,12 @@ impl Machine {
                     continue;
                 }
                 None => {
-                    warn!(slot = slot.number(), "unowned slot holds keys: taken");
+                    warn!(slot = slot.number(), "keys in an unassigned slot: taking the slot");
                     self.table.assign(slot, me);
                 }
                 Some(owner) => {
                     let number = slot.number();
-                    warn!(slot = number, %owner, "slot of another holds keys: importing");
+                    warn!(slot = number, %owner, "keys in another node's slot: set to importing");
                     self.table.importing.insert(slot, owner);
                 }
             }
@@ -249,8 +258,8 @@ impl Machine {
     }
 }
 
-/// The slots about which a node's claims may change something: those it claims and does not own or
-/// the other way round, and those it claims that nobody claims now. O(2048).
+/// The slots whose state a node's claims may change: those that it claims but does not own, owns
+/// but does not claim, or claims while they are in `not_claimed`. O(2048).
 fn worth_a_look(claims: &SlotSet, owned: &SlotSet, not_claimed: &SlotSet) -> Vec<Slot> {
     let (claims, owned) = (claims.as_bytes(), owned.as_bytes());
     let mut looked_at = [0; SlotSet::BYTES];

@@ -1,9 +1,10 @@
-//! Slots on their way from one primary to another, over failovers of either.
+//! Key-by-key slot migration (CLUSTER SETSLOT), and how its state survives a failover.
 //!
-//! An operator's tool marks a slot on both ends, moves its keys and gives it to the target. A
-//! primary tells its replicas of each step in its replication stream, before anything follows from
-//! it: one that succeeds it goes on sending clients after keys that have left, and letting those in
-//! that have come. Where a shard is succeeded at the other end, the mark follows the successor.
+//! An operator's tool marks a slot as MIGRATING on the source and IMPORTING on the target, moves
+//! its keys, and assigns it to the target. A primary writes each step to its replication stream
+//! before any effect of that step. A promoted replica therefore keeps sending ASK redirects for
+//! keys that have left, and keeps accepting ASKING for keys that have arrived. If the other shard
+//! fails over, the slot's state is updated to name the new primary.
 
 use tracing::{debug, info};
 
@@ -13,27 +14,28 @@ use crate::cluster::machine::Machine;
 use crate::cluster::node_table::NodeTable;
 use crate::cluster::view::ClusterView;
 
-/// When the replicas of a primary have to hear what it does to a slot.
+/// When a primary must replicate a SETSLOT to its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// Not at all, or by the bus.
+    /// Never: the replicas do not need it, or learn of it through gossip.
     None,
-    /// In their turn: they know of it before they hear of any key that comes or goes by it.
+    /// In stream order, which puts it before any key that is moved as a result.
     Sometime,
-    /// Before it is done: the other end is about to give the slot up for good.
+    /// Before it takes effect, because the source is about to give up the slot permanently.
     First,
 }
 
-/// What is known of nodes and slots: to the machine by its table, to the data plane by its view.
+/// The node and slot lookups needed to validate SETSLOT. The state machine uses its node table for
+/// them, and the data plane uses its view.
 pub trait Known {
     fn is_replica(&self) -> bool;
     fn me(&self) -> NodeId;
     fn is_mine(&self, slot: Slot) -> bool;
-    /// The node of that name, and whether it is a replica.
+    /// Looks up a node by its ID in text form. Returns the ID and whether the node is a replica.
     fn find(&self, name: &str) -> Option<(NodeId, bool)>;
 }
 
-/// SETSLOT with its node looked up.
+/// A validated SETSLOT action, with its node ID resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Migrate(NodeId),
@@ -42,10 +44,10 @@ pub enum Change {
     Give(NodeId),
 }
 
-/// What SETSLOT is to do. `keys` counts those of the slot.
+/// Validates a SETSLOT action. `keys` counts the keys in the slot.
 ///
 /// # Errors
-/// If it is not to be done.
+/// If the action is not allowed in the current state.
 pub fn judge(
     known: &impl Known,
     slot: Slot,
@@ -116,7 +118,7 @@ impl Known for ClusterView {
     }
 }
 
-/// When the replicas of a primary have to hear of a change.
+/// Decides when a primary must replicate this change to its replicas.
 #[must_use]
 pub fn notice(view: &ClusterView, slot: Slot, change: Change) -> Notice {
     match change {
@@ -129,7 +131,7 @@ pub fn notice(view: &ClusterView, slot: Slot, change: Change) -> Notice {
 }
 
 impl SetSlot {
-    /// The words of the command that a primary tells its replicas.
+    /// The arguments of the CLUSTER SETSLOT command that a primary sends to its replicas.
     #[must_use]
     pub fn words(&self, slot: Slot) -> Vec<String> {
         let (action, node) = match self {
@@ -144,8 +146,8 @@ impl SetSlot {
 }
 
 impl Machine {
-    /// On a replica: its primary is about to do this. What cannot be is not believed: the primary
-    /// may know nodes that this one does not, and the role may have changed since it was said.
+    /// On a replica: applies a SETSLOT from the replication stream. It ignores one that contradicts
+    /// its own table: the primary may know other nodes, and roles may have changed since.
     pub(in crate::cluster) fn hear_set_slot(&mut self, slot: Slot, action: &SetSlot) {
         let Some(primary) = self.table.me().primary else { return };
         let (SetSlot::Migrating(name) | SetSlot::Importing(name) | SetSlot::Node(name)) = action
@@ -164,36 +166,38 @@ impl Machine {
                 table.importing.insert(slot, from);
                 table.granted.remove(slot);
             }
-            // The primary says so itself once it has it. If it fails before, it is ours to say.
+            // The primary announces the claim itself. If it fails before that, this replica claims
+            // the slot when it is promoted.
             (SetSlot::Node(_), Some(to)) if to == primary && !is_ours => table.granted.insert(slot),
-            // Whoever gets it says so, with an epoch that this node does not know yet.
+            // The new owner announces its own claim, with an epoch that this node does not know
+            // yet.
             (SetSlot::Node(_), Some(to)) if to != primary => {
                 table.importing.remove(&slot);
                 table.granted.remove(slot);
             }
-            _ => debug!(slot = slot.number(), ?action, "said by the primary, and not so here"),
+            _ => debug!(command = action.words(slot).join(" "), "ignoring replicated SETSLOT"),
         }
         self.save();
     }
 
-    /// Whether two nodes are known to have one history.
+    /// Whether two different nodes are known to have the same shard ID.
     pub(in crate::cluster) fn shares_shard(&self, one: NodeId, other: NodeId) -> bool {
         let shard = |id| self.table.get(id).and_then(|node| node.shard);
         one != other && shard(one).is_some() && shard(one) == shard(other)
     }
 
-    /// `new` has succeeded `old`, with the keys that were moved there.
+    /// Retargets MIGRATING slots after a failover, in which `new` replaced `old` and kept its keys.
     pub(in crate::cluster) fn redirect_moves(&mut self, old: NodeId, new: NodeId) {
         for (slot, target) in &mut self.table.migrating {
             if *target == old {
-                info!(slot = slot.number(), node = %new, "the slot migrates to a successor");
+                info!(slot = slot.number(), node = %new, "migration target failed over");
                 *target = new;
             }
         }
         self.save();
     }
 
-    /// The slot is not being moved any more.
+    /// Clears the slot's migration state.
     pub(in crate::cluster) fn close_slot(&mut self, slot: Slot) {
         self.table.migrating.remove(&slot);
         self.table.importing.remove(&slot);
@@ -201,7 +205,7 @@ impl Machine {
         self.save();
     }
 
-    /// This node has nothing to do with what its shard was moving.
+    /// Clears all slot migration state, when this node leaves its shard.
     pub(in crate::cluster) fn forget_open_slots(&mut self) {
         self.table.migrating.clear();
         self.table.importing.clear();
@@ -209,8 +213,8 @@ impl Machine {
         self.table.arriving.clear();
     }
 
-    /// Drops marks that mean nothing any more: what migrates is owned by this node's shard, what is
-    /// imported is not.
+    /// Drops obsolete migration state: this node's shard must own a MIGRATING slot, and must not
+    /// own an IMPORTING one.
     pub(in crate::cluster) fn close_settled_slots(&mut self) {
         let mine = self.table.served_by();
         let slots = self.table.get(mine).map(|node| node.slots.clone()).unwrap_or_default();

@@ -1,9 +1,9 @@
-//! Where nodes are, when they or others say so.
+//! Tests of address discovery: announced, observed and gossiped addresses.
 
 use super::*;
 
 impl Stage {
-    /// Attempts to connect since the last look, beside those to known addresses.
+    /// Takes the recorded actions, and returns the connection attempts that are address probes.
     fn searches(&mut self) -> Vec<(NodeId, String)> {
         let known = self.machine.table().ids();
         let actions = std::mem::take(&mut self.actions).into_iter();
@@ -14,7 +14,7 @@ impl Stage {
         wanted.collect()
     }
 
-    /// `peer` answers on a link that was opened to look for somebody.
+    /// `peer` sends a PONG on the link of an address probe.
     fn answers(&mut self, link: LinkId, peer: char) {
         let header = self.header_of(peer);
         self.hear_on(link, header, heartbeat(HeartbeatKind::Pong, vec![]));
@@ -24,7 +24,7 @@ impl Stage {
         self.ip_of(id('a'))
     }
 
-    /// b greets us at that address of ours.
+    /// `peer` connects to this node at `local_ip` and sends a heartbeat.
     fn reached_at(&mut self, peer: char, local_ip: &str, kind: HeartbeatKind) {
         let (link, peer_ip) = (self.new_link(), "10.0.0.2".to_owned());
         self.step(Input::Accepted { link, peer_ip, local_ip: local_ip.to_owned() });
@@ -34,16 +34,16 @@ impl Stage {
 }
 
 #[test]
-fn a_node_has_moved_when_it_answers_elsewhere() {
+fn an_address_changes_only_when_the_node_answers_at_the_new_one() {
     let mut stage = Stage::new();
     let (known, inbound) = (stage.links[&id('b')].0, stage.accept("10.0.9.2"));
     stage.actions.clear();
     let header = stage.header_of('b');
     stage.hear_on(inbound, header.clone(), heartbeat(HeartbeatKind::Ping, vec![]));
     stage.hear_on(inbound, header, heartbeat(HeartbeatKind::Ping, vec![]));
-    assert_eq!(stage.ip_of(id('b')), "10.0.0.2", "it only connects from there");
+    assert_eq!(stage.ip_of(id('b')), "10.0.0.2", "a source IP alone changes nothing");
     let searches = stage.searches();
-    assert_eq!(searches.len(), 1, "one at a time");
+    assert_eq!(searches.len(), 1, "one probe per node");
     assert_eq!(searches[0].1, "10.0.9.2");
 
     let link = stage.connected(searches[0].0, "10.0.9.2");
@@ -55,7 +55,7 @@ fn a_node_has_moved_when_it_answers_elsewhere() {
     assert!(matches!(stage.actions[0], Action::Persist { .. }));
     assert!(stage.actions.iter().any(|done| matches!(done, Action::CloseLink(it) if *it == known)));
 
-    // An attempt that was under way to the address that it has left.
+    // A connection attempt to the old address completes late.
     stage.actions.clear();
     let late = stage.connected(id('b'), "10.0.0.2");
     assert!(matches!(stage.actions[..], [Action::CloseLink(it)] if it == late));
@@ -63,7 +63,7 @@ fn a_node_has_moved_when_it_answers_elsewhere() {
 }
 
 #[test]
-fn wrong_gossip_moves_nobody() {
+fn wrong_gossip_changes_no_address() {
     let mut stage = Stage::new();
     stage.pass(Millis(2500), "cde");
     assert!(stage.has('b', NodeFlags::PFAIL));
@@ -71,7 +71,7 @@ fn wrong_gossip_moves_nobody() {
     stage.actions.clear();
     stage.ping_from('c', vec![told("10.0.0.4")]);
     stage.ping_from('c', vec![told("10.0.0.1")]);
-    assert_eq!(stage.searches(), [], "there are d, and we");
+    assert_eq!(stage.searches(), [], "d and this node have those addresses");
     for found in ['f', 'd'] {
         stage.ping_from('c', vec![told("10.0.0.77")]);
         let searches = stage.searches();
@@ -79,7 +79,7 @@ fn wrong_gossip_moves_nobody() {
         let link = stage.connected(searches[0].0, "10.0.0.77");
         stage.answers(link, found);
         assert_eq!(stage.ip_of(id('b')), "10.0.0.2");
-        assert!(stage.node(id('f')).is_none(), "and nobody gets in");
+        assert!(stage.node(id('f')).is_none(), "a probe adds no node");
         let closed = |done: &Action| matches!(done, Action::CloseLink(it) if *it == link);
         assert!(stage.actions.iter().any(closed));
     }
@@ -89,7 +89,7 @@ fn wrong_gossip_moves_nobody() {
     stage.ping_from('c', vec![told("10.0.0.77")]);
     let link = stage.connected(stage.machine.searches.keys().copied().next().expect("one"), "x");
     stage.pass(Millis(1200), "cde");
-    assert!(stage.machine.searches.is_empty(), "nobody answers");
+    assert!(stage.machine.searches.is_empty(), "the probe timed out");
     assert!(!stage.machine.links.contains_key(&link));
 }
 
@@ -100,7 +100,7 @@ fn announced_addresses_and_ports_are_taken_at_once() {
     let header = Header { port: 7000, ..stage.header_of('b') };
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
     let node = stage.node(id('b')).expect("known");
-    assert_eq!((node.address.port, node.outbound), (7000, Some(link)), "the bus is where it was");
+    assert_eq!((node.address.port, node.outbound), (7000, Some(link)), "the bus link stays");
     let header = Header { ip: "b.example".to_owned(), ..stage.header_of('b') };
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
     let node = stage.node(id('b')).expect("known");
@@ -109,7 +109,7 @@ fn announced_addresses_and_ports_are_taken_at_once() {
 }
 
 #[test]
-fn a_node_is_where_its_peers_reach_it() {
+fn a_node_learns_its_ip_from_inbound_links() {
     let mut stage = Stage::new();
     assert_eq!(stage.my_ip(), "10.0.0.1");
     ['b', 'c', 'd', 'e'].into_iter().for_each(|peer| stage.ping_from(peer, vec![]));
@@ -121,18 +121,18 @@ fn a_node_is_where_its_peers_reach_it() {
     stage.reached_at('b', "10.7.7.7", HeartbeatKind::Ping);
     assert_eq!(stage.my_ip(), "10.7.7.7");
     stage.reached_at('b', "10.8.8.8", HeartbeatKind::Meet);
-    assert_eq!(stage.my_ip(), "10.8.8.8", "as an operator wants it");
+    assert_eq!(stage.my_ip(), "10.8.8.8", "a MEET sets the IP");
     for peer in ['b', 'c', 'd', 'e'] {
         stage.reached_at(peer, "10.8.8.8", HeartbeatKind::Ping);
     }
     stage.reached_at('b', "127.0.0.1", HeartbeatKind::Meet);
     assert_eq!(stage.my_ip(), "10.8.8.8", "others cannot reach it there");
     stage.reached_at('f', "10.9.9.9", HeartbeatKind::Ping);
-    assert_eq!(stage.my_ip(), "10.8.8.8", "strangers have no say");
+    assert_eq!(stage.my_ip(), "10.8.8.8", "unknown nodes are ignored");
 }
 
 #[test]
-fn a_lost_node_is_looked_for_by_its_name() {
+fn an_unreachable_node_is_probed_by_hostname() {
     let mut stage = Stage::new();
     let mut header = stage.header_of('b');
     header.message_flags = MessageFlags::EXT_DATA;

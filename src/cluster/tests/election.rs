@@ -1,4 +1,4 @@
-//! Votes: to whom, when not, and what comes before them.
+//! Tests of failover elections, as a voter and as a candidate.
 
 use super::*;
 use crate::cluster::election::Refusal;
@@ -25,9 +25,9 @@ fn votes(stage: &mut Stage) -> usize {
 }
 
 #[test]
-fn a_vote_is_on_disk_before_it_leaves() {
+fn a_vote_is_on_disk_before_it_is_sent() {
     let mut stage = stage();
-    // The epoch is known already, so that the vote alone has to be saved.
+    // This node already knows the epoch, so only the vote needs to be saved.
     let earlier = Header { current_epoch: Epoch(6), ..stage.header_of('c') };
     stage.hear(earlier, heartbeat(HeartbeatKind::Pong, vec![]));
     stage.actions.clear();
@@ -49,7 +49,7 @@ fn a_vote_is_given_once_per_epoch_and_for_a_while_to_one_replica_of_a_primary() 
     assert_eq!(votes(&mut stage), 1);
     let next = request(&stage, 7);
     stage.hear(next, Body::AuthRequest);
-    assert_eq!(votes(&mut stage), 2, "it did not get enough the first time");
+    assert_eq!(votes(&mut stage), 2, "the same replica may retry in a new epoch");
 
     // d becomes another replica of b.
     let sibling = Header { current_epoch: Epoch(8), primary: Some(id('b')), ..request(&stage, 8) };
@@ -66,7 +66,7 @@ fn a_vote_is_given_once_per_epoch_and_for_a_while_to_one_replica_of_a_primary() 
 }
 
 #[test]
-fn each_rule_refuses_by_its_name() {
+fn each_voting_rule_has_its_own_refusal() {
     let judged = |stage: &Stage, header: &Header| stage.machine.judge(header.sender, header);
     let mut asked = stage();
     asked.machine.current_epoch = Epoch(6);
@@ -100,7 +100,7 @@ fn each_rule_refuses_by_its_name() {
 }
 
 #[test]
-fn nobody_votes_twice_after_a_restart() {
+fn a_restarted_node_does_not_vote_twice_in_an_epoch() {
     let mut stage = stage();
     let header = request(&stage, 6);
     stage.hear(header, Body::AuthRequest);
@@ -139,7 +139,7 @@ fn vote(stage: &mut Stage, voter: char) {
     stage.hear(header, Body::AuthAck);
 }
 
-/// The same, long after b's last byte, and all siblings have said how far they are.
+/// Like `candidate`, but long after b's last byte and with the sibling's offset known.
 fn informed_candidate() -> Stage {
     let mut stage =
         Stage::with(AS_REPLICA, Settings { can_replicate: true, ..Settings::default() });
@@ -152,7 +152,7 @@ fn informed_candidate() -> Stage {
 }
 
 #[test]
-fn the_best_replica_asks_at_once_and_wins_with_a_majority_of_different_voters() {
+fn the_best_replica_requests_votes_at_once_and_wins_with_a_majority_of_different_voters() {
     let mut stage = informed_candidate();
     let told = stage.sent_to('d');
     let at = |body: &Body| told.iter().position(|frame| frame.body == *body);
@@ -178,18 +178,18 @@ fn the_best_replica_asks_at_once_and_wins_with_a_majority_of_different_voters() 
     assert_eq!((news.header.config_epoch, news.header.primary), (ConfigEpoch(6), None));
 }
 
-/// Its primary may be back, and serve with the voter that has not heard of the outcome.
+/// The old primary may return, and hold a lease from the voter that has not seen the result.
 #[test]
-fn a_winner_needs_more_than_half_of_the_others_once() {
+fn a_winner_must_be_confirmed_by_more_than_half_of_the_other_voters() {
     for (first, goes_on) in [("c", false), ("cd", true)] {
         let mut stage = informed_candidate();
         "cd".chars().for_each(|voter| stage.pong_from(voter));
         stage.now = stage.now + Millis(1);
         "cd".chars().for_each(|voter| vote(&mut stage, voter));
-        assert!(stage.now < stage.machine.lease(), "votes count as answers");
+        assert!(stage.now < stage.machine.lease(), "votes grant a lease");
         stage.actions.clear();
         (0..10).for_each(|_| stage.pong_from('c'));
-        assert!(stage.sent_to('c').is_empty(), "an answer is no reason to ask again");
+        assert!(stage.sent_to('c').is_empty(), "a PONG triggers no further ping");
         stage.pass(Millis(100), first);
         stage.pass(TIMEOUT, "c");
         assert_eq!(stage.now < stage.machine.lease(), goes_on, "{first}");
@@ -197,7 +197,7 @@ fn a_winner_needs_more_than_half_of_the_others_once() {
 }
 
 #[test]
-fn nobody_is_asked_before_all_can_be() {
+fn a_candidate_waits_for_links_to_all_voters() {
     let mut stage =
         Stage::with(AS_REPLICA, Settings { can_replicate: true, ..Settings::default() });
     stage.step(Input::Replication { offset: 0, data_age: TIMEOUT });
@@ -207,9 +207,9 @@ fn nobody_is_asked_before_all_can_be() {
     stage.actions.clear();
     let header = stage.header_of('c');
     stage.hear(header, Body::Fail(id('b')));
-    assert_eq!(requests(&mut stage).len(), 0, "d would miss it, and c vote for nobody again");
+    assert_eq!(requests(&mut stage).len(), 0, "d would miss it, and c's vote be wasted");
     stage.pass(Millis(600), "ce");
-    assert_eq!(requests(&mut stage).len(), 1, "nobody waits for d for ever");
+    assert_eq!(requests(&mut stage).len(), 1, "the wait for d is bounded");
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn late_votes_count_for_the_epoch_in_which_they_were_given() {
 }
 
 #[test]
-fn who_meets_a_rival_asks_again_soon_and_who_comes_later_waits_for_those_before() {
+fn a_candidate_retries_soon_after_a_rival_and_shards_fail_over_in_id_order() {
     let mut stage = informed_candidate();
     let rival = Header { current_epoch: Epoch(6), ..stage.header_of('e') };
     stage.hear(rival, Body::AuthRequest);
@@ -255,7 +255,7 @@ fn who_meets_a_rival_asks_again_soon_and_who_comes_later_waits_for_those_before(
         stage.sent_to('d').iter().filter(|frame| frame.body == Body::AuthRequest).count()
     };
     stage.pass(Millis(200), "de");
-    assert_eq!(asked(&mut stage), 0, "b is succeeded first");
+    assert_eq!(asked(&mut stage), 0, "b's shard fails over first");
     let heir = Header { config_epoch: ConfigEpoch(7), primary: None, ..stage.header_of('e') };
     let heir = Header { flags: NodeFlags::PRIMARY, current_epoch: Epoch(7), ..heir };
     stage.hear(heir, heartbeat(HeartbeatKind::Pong, vec![]));
@@ -274,7 +274,7 @@ fn a_candidate_with_less_data_waits_longer() {
 }
 
 #[test]
-fn replicas_with_old_data_or_orders_to_stay_do_not_stand() {
+fn replicas_with_stale_data_or_no_failover_set_start_no_election() {
     let mut old = candidate(Settings { replica_validity_factor: 1, ..Settings::default() });
     let limit = 10_000 + 2 * TIMEOUT.0;
     old.step(Input::Replication { offset: 0, data_age: Millis(limit + 1) });
@@ -290,22 +290,22 @@ fn replicas_with_old_data_or_orders_to_stay_do_not_stand() {
 }
 
 #[test]
-fn data_of_any_age_are_better_than_none() {
+fn a_replica_with_stale_data_may_replace_an_empty_primary() {
     let mut stage = candidate(Settings { replica_validity_factor: 1, ..Settings::default() });
-    let stands = |stage: &mut Stage| {
+    let campaigns = |stage: &mut Stage| {
         stage.step(Input::Replication { offset: 0, data_age: Millis(1 << 40) });
         stage.pass(Millis(3000), "cde");
         !requests(stage).is_empty()
     };
     stage.step(Input::Loaded { slots: slots(100..101) });
-    assert!(!stands(&mut stage), "its primary may have better data");
+    assert!(!campaigns(&mut stage), "its primary may have better data");
     let header = stage.header_of('b');
     stage.step(Input::Loaded { slots: SlotSet::empty() });
     stage.hear(header.clone(), Body::Fail(id('b')));
-    assert!(!stands(&mut stage), "it has no more than its primary");
+    assert!(!campaigns(&mut stage), "it has no more than its primary");
     stage.step(Input::Loaded { slots: slots(100..101) });
     stage.hear(header, Body::Fail(id('b')));
-    assert!(stands(&mut stage));
+    assert!(campaigns(&mut stage));
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! From suspicion to verdict, and back.
+//! Tests of failure detection: PFAIL, FAIL, and clearing both.
 
 use super::*;
 
 const SUSPECTED: NodeFlags = NodeFlags::PRIMARY.union(NodeFlags::PFAIL);
-const WELL: NodeFlags = NodeFlags::PRIMARY;
+const HEALTHY: NodeFlags = NodeFlags::PRIMARY;
 
-/// b is silent for long enough that the machine suspects it.
+/// b has been silent for so long that the machine has marked it PFAIL.
 fn suspicious() -> Stage {
     let mut stage = Stage::new();
     stage.pass(Millis(2500), "cde");
@@ -20,58 +20,58 @@ fn fails_sent(stage: &mut Stage) -> usize {
 }
 
 #[test]
-fn a_majority_of_primaries_with_slots_decides() {
+fn fail_needs_a_majority_of_primaries_with_slots() {
     let mut stage = suspicious();
     stage.ping_from('e', vec![gossip('b', SUSPECTED)]);
     stage.ping_from('c', vec![gossip('b', SUSPECTED)]);
     stage.ping_from('c', vec![gossip('b', SUSPECTED)]);
-    assert!(!stage.has('b', NodeFlags::FAIL), "two of four, a replica's word not counted");
+    assert!(!stage.has('b', NodeFlags::FAIL), "two of four: replicas' reports do not count");
     stage.ping_from('d', vec![gossip('b', SUSPECTED)]);
     assert!(stage.has('b', NodeFlags::FAIL) && !stage.has('b', NodeFlags::PFAIL));
     assert_eq!(fails_sent(&mut stage), 1);
 }
 
 #[test]
-fn reports_are_withdrawn_and_grow_old() {
+fn failure_reports_are_withdrawn_and_expire() {
     let mut stage = suspicious();
     stage.ping_from('c', vec![gossip('b', SUSPECTED)]);
-    stage.ping_from('c', vec![gossip('b', WELL)]);
+    stage.ping_from('c', vec![gossip('b', HEALTHY)]);
     stage.ping_from('d', vec![gossip('b', SUSPECTED)]);
     assert!(!stage.has('b', NodeFlags::FAIL));
     stage.pass(Millis(2 * TIMEOUT.0 + 100), "cde");
     stage.ping_from('c', vec![gossip('b', SUSPECTED)]);
-    assert!(!stage.has('b', NodeFlags::FAIL), "what d said is too old");
+    assert!(!stage.has('b', NodeFlags::FAIL), "d's report has expired");
     assert_eq!(stage.machine.count_reports(id('b')), Some(1));
 }
 
 #[test]
-fn others_suspicions_alone_decide_nothing() {
+fn failure_reports_alone_do_not_fail_a_reachable_node() {
     let mut stage = Stage::new();
     for reporter in ['c', 'd'] {
         stage.ping_from(reporter, vec![gossip('b', SUSPECTED)]);
     }
-    assert!(!stage.has('b', NodeFlags::FAILING), "it answers us");
+    assert!(!stage.has('b', NodeFlags::FAILING), "b answers this node");
 }
 
 #[test]
-fn a_verdict_is_taken_over_except_about_oneself() {
+fn a_fail_message_is_accepted_unless_it_is_about_this_node() {
     let mut stage = Stage::new();
     let header = stage.header_of('c');
     stage.hear(header.clone(), Body::Fail(id('a')));
     assert!(!stage.has('a', NodeFlags::FAILING));
     stage.hear(header, Body::Fail(id('b')));
     assert!(stage.has('b', NodeFlags::FAIL));
-    assert_eq!(fails_sent(&mut stage), 0, "it is the finder who tells");
+    assert_eq!(fails_sent(&mut stage), 0, "a FAIL message is not forwarded");
 
     let mut stage = Stage::new();
     let stranger = Header { sender: id('f'), ..stage.header_of('c') };
     let link = stage.accept("10.0.0.6");
     stage.hear_on(link, stranger, Body::Fail(id('b')));
-    assert!(!stage.has('b', NodeFlags::FAIL), "a stranger's word");
+    assert!(!stage.has('b', NodeFlags::FAIL), "the sender is unknown");
 }
 
 #[test]
-fn an_answer_clears_suspicion_at_once_and_failure_when_nobody_took_over() {
+fn a_pong_clears_pfail_at_once_and_fail_unless_a_replica_may_take_over() {
     let mut stage = suspicious();
     stage.connect(id('b'));
     stage.pong_from('b');
@@ -84,7 +84,7 @@ fn an_answer_clears_suspicion_at_once_and_failure_when_nobody_took_over() {
         stage.pong_from(failed);
     }
     assert!(!stage.has('e', NodeFlags::FAIL), "a replica has no slots to lose");
-    assert!(!stage.has('b', NodeFlags::FAIL), "nobody will take over with this node's vote");
+    assert!(!stage.has('b', NodeFlags::FAIL), "this node has voted for no replica of b");
 
     let mut stage = Stage::new();
     stage.pass(Millis(200), "cd");
@@ -97,7 +97,7 @@ fn an_answer_clears_suspicion_at_once_and_failure_when_nobody_took_over() {
 }
 
 #[test]
-fn a_silent_link_is_renewed_before_its_node_is_suspected() {
+fn a_silent_link_is_reopened_before_its_node_is_marked_pfail() {
     let mut stage = Stage::new();
     let (link, _) = stage.links[&id('b')];
     stage.pass(Millis(1200), "cde");
@@ -114,7 +114,7 @@ fn a_silent_link_is_renewed_before_its_node_is_suspected() {
 }
 
 #[test]
-fn whoever_was_stopped_suspects_nobody_for_its_own_silence() {
+fn a_paused_node_does_not_count_its_pause_as_its_peers_silence() {
     let mut stage = Stage::new();
     stage.pass(Millis(300), "");
     let pending = stage.node(id('b')).and_then(|node| node.ping_sent);
@@ -128,7 +128,7 @@ fn whoever_was_stopped_suspects_nobody_for_its_own_silence() {
 }
 
 #[test]
-fn a_minority_is_down_and_stays_so_for_a_moment_after() {
+fn a_primary_in_a_minority_is_down_until_shortly_after_it_rejoins() {
     let mut stage = Stage::new();
     stage.pass(Millis(2500), "bcde");
     assert!(stage.machine.is_ok());
@@ -139,14 +139,14 @@ fn a_minority_is_down_and_stays_so_for_a_moment_after() {
         stage.pong_from(peer);
     }
     stage.pass(Millis(500), "bcde");
-    assert!(!stage.machine.is_ok(), "others may have replaced us");
+    assert!(!stage.machine.is_ok(), "others may have replaced this node");
     stage.pass(TIMEOUT, "bcde");
     assert!(stage.machine.is_ok());
 }
 
-/// Either a primary can rely on a node, or its replica can.
+/// This node grants a lease to a primary or to its replica, never to both at once.
 #[test]
-fn who_has_answered_a_primary_votes_for_no_other_for_a_while() {
+fn a_voter_that_granted_a_primary_a_lease_denies_its_replica_a_vote() {
     let mut stage = Stage::new();
     stage.ping_from('b', vec![]);
     let fails = |stage: &mut Stage| {
@@ -154,7 +154,7 @@ fn who_has_answered_a_primary_votes_for_no_other_for_a_while() {
         stage.hear(header, Body::Fail(id('b')));
         stage.has('b', NodeFlags::FAIL)
     };
-    assert!(!fails(&mut stage), "it answers here");
+    assert!(!fails(&mut stage), "b answers this node");
     stage.pass(Millis(TIMEOUT.0 / 2), "cd");
     assert!(fails(&mut stage) && !stage.votes_for_replica(9));
     stage.pass(Millis(TIMEOUT.0 / 2), "cd");
@@ -163,7 +163,7 @@ fn who_has_answered_a_primary_votes_for_no_other_for_a_while() {
     stage.ping_from('b', vec![]);
     let answer = stage.sent_to('b').pop().expect("a pong");
     let Body::Heartbeat(Heartbeat { gossip, .. }) = answer.body else { panic!("a pong") };
-    let is_told =
+    let denies_lease =
         |entry: &GossipEntry| entry.node == id('b') && entry.flags.contains(NodeFlags::FAIL);
-    assert!(gossip.iter().any(is_told), "it must not rely on this answer");
+    assert!(gossip.iter().any(denies_lease), "the PONG must deny the lease");
 }

@@ -1,5 +1,5 @@
-//! Peers and strangers that say anything at all. The machine may believe them, but its table stays
-//! sound, and what it sends and saves can be read.
+//! Fuzz test with arbitrary frames from known and unknown peers. The machine may accept their
+//! claims, but its table must keep its invariants, and its frames and `nodes.conf` must parse.
 
 use proptest::prelude::*;
 
@@ -9,18 +9,18 @@ use crate::base::epoch::{EPOCH_PLAUSIBLE, ceiling};
 use crate::cluster::admin::SetSlot;
 use crate::cluster::frame::Message;
 
-/// Frames and other events of one run.
+/// The number of frames and other events in one run.
 const EVENTS: usize = 60;
 
-/// The machine among peers that a seed makes say what they say.
-struct Theatre {
+/// The machine under test, with a seeded generator of random events.
+struct Fuzzer {
     stage: Stage,
     rng: Rng,
     links: Vec<LinkId>,
 }
 
-impl Theatre {
-    fn new(seed: u64) -> Theatre {
+impl Fuzzer {
+    fn new(seed: u64) -> Fuzzer {
         let mut rng = Rng::from_seed(seed);
         let role = ["master -", "slave {b}"][rng.index(2)];
         let text = NODES.replace("myself,master -", &format!("myself,{role}"));
@@ -32,11 +32,11 @@ impl Theatre {
         };
         let stage = Stage::with(&text, settings);
         let links = stage.links.values().flat_map(|&(one, other)| [one, other]).collect();
-        Theatre { stage, rng, links }
+        Fuzzer { stage, rng, links }
     }
 
-    /// A node of the table, those in handshake among them, or nobody that is known.
-    fn anyone(&mut self) -> NodeId {
+    /// The ID of a node in the table, possibly one in handshake, or an unknown ID.
+    fn any_id(&mut self) -> NodeId {
         let known = self.stage.machine.table().ids();
         match self.rng.below(6) {
             0 => id(['0', '1', '2', 'f'][self.rng.index(4)]),
@@ -74,16 +74,16 @@ impl Theatre {
         NodeFlags::from_bits_truncate(self.rng.next_u64() as u16)
     }
 
-    /// What a peer would say, but for a few fields; or nothing that any peer would.
+    /// A valid header with a few fields changed, or sometimes with most fields random.
     fn header(&mut self) -> Header {
         let letter = char::from(b'b' + self.rng.below(4) as u8);
         let mut header = self.stage.header_of(letter);
         let changes = if self.rng.chance(0.2) { 20 } else { self.rng.below(4) };
         for _ in 0..changes {
             match self.rng.below(10) {
-                0 => header.sender = self.anyone(),
+                0 => header.sender = self.any_id(),
                 1 => header.primary = None,
-                2 => header.primary = Some(self.anyone()),
+                2 => header.primary = Some(self.any_id()),
                 3 => header.config_epoch = ConfigEpoch(self.epoch()),
                 4 => header.current_epoch = Epoch(self.epoch()),
                 5 => header.slots = self.slots(),
@@ -104,7 +104,7 @@ impl Theatre {
         match self.rng.below(4) {
             0 => Extension::Hostname(name),
             1 => Extension::Nodename(name),
-            2 => Extension::Forgotten { node: self.anyone(), ttl_s: self.rng.next_u64() },
+            2 => Extension::Forgotten { node: self.any_id(), ttl_s: self.rng.next_u64() },
             _ => Extension::ShardId(crate::base::ReplId::random(&mut self.rng)),
         }
     }
@@ -113,7 +113,7 @@ impl Theatre {
         let now = self.stage.now.as_secs() as u32;
         let time = [0, now, now + 100, u32::MAX][self.rng.index(4)];
         GossipEntry {
-            node: self.anyone(),
+            node: self.any_id(),
             ping_sent_s: time,
             pong_received_s: time,
             ip: self.ip(),
@@ -127,13 +127,13 @@ impl Theatre {
     fn body(&mut self) -> Body {
         let kinds = [HeartbeatKind::Ping, HeartbeatKind::Pong, HeartbeatKind::Meet];
         match self.rng.below(12) {
-            0 => Body::Fail(self.anyone()),
+            0 => Body::Fail(self.any_id()),
             1 => Body::AuthRequest,
             2 => Body::AuthAck,
             3 => Body::MfStart,
             4 => Body::Update {
                 config_epoch: ConfigEpoch(self.epoch()),
-                node: self.anyone(),
+                node: self.any_id(),
                 slots: self.slots(),
             },
             5 => Body::Publish(Message { channel: Bytes::new(), payload: Bytes::new() }),
@@ -176,7 +176,7 @@ impl Theatre {
         }
     }
 
-    /// Performs what the machine wants: connections come about, or not.
+    /// Performs the machine's actions. Saves and connection attempts fail at random.
     fn perform(&mut self) {
         for action in std::mem::take(&mut self.stage.actions) {
             match action {
@@ -196,16 +196,16 @@ impl Theatre {
                     Frame::decode(&frame).expect("what a machine sends can be read");
                 }
                 Action::FollowPrimary { node, .. } => {
-                    assert_ne!(node, self.stage.machine.my_id(), "it would copy itself");
+                    assert_ne!(node, self.stage.machine.my_id(), "the node would replicate itself");
                 }
                 _ => {}
             }
         }
     }
 
-    /// An operator names any node, also one in handshake.
+    /// Runs a random admin command that may name any node, including one in handshake.
     fn operate(&mut self) {
-        let (node, slot) = (self.anyone().to_string(), Slot::new(150).expect("a slot"));
+        let (node, slot) = (self.any_id().to_string(), Slot::new(150).expect("a slot"));
         let command = match self.rng.below(5) {
             0 => Admin::SetSlot(slot, SetSlot::Node(node)),
             1 => Admin::SetSlot(slot, SetSlot::Importing(node)),
@@ -225,21 +225,21 @@ impl Theatre {
 
 proptest! {
     #[test]
-    fn whatever_peers_say_the_table_stays_sound(seed: u64) {
-        let mut theatre = Theatre::new(seed);
+    fn arbitrary_frames_keep_the_table_consistent(seed: u64) {
+        let mut fuzzer = Fuzzer::new(seed);
         for _ in 0..EVENTS {
-            let event = theatre.event();
-            theatre.take(event);
-            if theatre.rng.chance(0.1) {
-                theatre.operate();
+            let event = fuzzer.event();
+            fuzzer.take(event);
+            if fuzzer.rng.chance(0.1) {
+                fuzzer.operate();
             }
-            theatre.perform();
-            let mut nodes = theatre.stage.machine.table().iter();
+            fuzzer.perform();
+            let mut nodes = fuzzer.stage.machine.table().iter();
             prop_assert!(nodes.all(|node| !node.is_handshake() || node.slot_count == 0));
         }
-        let machine = &theatre.stage.machine;
+        let machine = &fuzzer.stage.machine;
         machine.table().check();
-        let saved = nodes_conf::parse(&machine.saved_text(), theatre.stage.now, false);
+        let saved = nodes_conf::parse(&machine.saved_text(), fuzzer.stage.now, false);
         saved.expect("what a machine saves can be read").expect("a node").table.check();
     }
 }

@@ -1,4 +1,4 @@
-//! How long writes are taken without a word from the others, and when they are taken again.
+//! Tests of the write lease: when it expires and when it is renewed.
 
 use super::*;
 
@@ -10,54 +10,54 @@ const MINE: &str = "\
     {d} 10.0.0.4:6379@16379 master - 0 0 4 connected 300-399\n\
     vars currentEpoch 5 lastVoteEpoch 0\n";
 
-fn is_open(stage: &Stage) -> bool {
+fn has_lease(stage: &Stage) -> bool {
     stage.now < stage.machine.lease()
 }
 
-/// A primary that others have answered until now.
+/// A primary whose peers have answered its pings until now.
 fn stage() -> Stage {
     let mut stage = Stage::with(MINE, Settings::default());
     stage.step(Input::Loaded { slots: slots(0..1) });
     stage.pass(Millis(3000), "bcd");
-    assert!(is_open(&stage) && stage.machine.is_ok());
+    assert!(has_lease(&stage) && stage.machine.is_ok());
     stage
 }
 
 #[test]
-fn writes_end_a_timeout_after_the_last_answer_of_a_majority() {
+fn the_lease_expires_a_timeout_after_the_last_pong_of_a_majority() {
     let mut stage = stage();
     stage.pass(Millis(3000), "d");
-    assert!(is_open(&stage), "two of three");
+    assert!(has_lease(&stage), "two of three");
     stage.pass(Millis(300), "b");
-    assert!(is_open(&stage));
+    assert!(has_lease(&stage));
     stage.pass(Millis(800), "b");
-    assert!(!is_open(&stage), "a replica has no vote");
+    assert!(!has_lease(&stage), "a replica has no vote");
     assert!(stage.machine.is_ok(), "clients wait");
     stage.pass(Millis(1000), "b");
-    assert!(!stage.machine.is_ok(), "not for ever");
+    assert!(!stage.machine.is_ok(), "the wait is bounded");
     stage.connect(id('c'));
     stage.pass(Millis(200), "bc");
-    assert!(is_open(&stage));
+    assert!(has_lease(&stage));
 }
 
-/// The process was stopped; what others had said before waits to be read.
+/// The process was paused, and frames from before the pause are still unread.
 #[test]
 fn after_a_pause_old_answers_do_not_count() {
     let mut stage = stage();
     stage.now = stage.now + Millis(3 * TIMEOUT.0);
-    assert!(!is_open(&stage), "whoever looks");
+    assert!(!has_lease(&stage), "the lease expires without a step");
     stage.ping_from('c', vec![]);
     stage.ping_from('d', vec![]);
-    assert!(!is_open(&stage));
+    assert!(!has_lease(&stage));
     let asked = |stage: &mut Stage, peer| stage.sent_to(peer).len();
     assert!(asked(&mut stage, 'c') > 0 && asked(&mut stage, 'b') > 0);
     stage.step(Input::Tick);
     ["c", "d"].iter().for_each(|peer| stage.pass(Millis(100), peer));
-    assert!(is_open(&stage), "nobody knows of an election");
+    assert!(has_lease(&stage), "no voter has a newer epoch");
 }
 
 #[test]
-fn if_there_was_an_election_its_replicas_are_heard_first() {
+fn after_an_epoch_change_renewal_waits_for_the_replicas() {
     for replica_speaks in [true, false] {
         let mut stage = stage();
         stage.now = stage.now + Millis(3 * TIMEOUT.0);
@@ -65,18 +65,18 @@ fn if_there_was_an_election_its_replicas_are_heard_first() {
         let header = Header { current_epoch: Epoch(6), ..stage.header_of('c') };
         stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
         stage.pass(Millis(300), "cd");
-        assert!(!is_open(&stage));
+        assert!(!has_lease(&stage));
         if replica_speaks {
             stage.pass(Millis(100), "b");
         } else {
             stage.pass(TIMEOUT, "cd");
         }
-        assert!(is_open(&stage), "{replica_speaks}");
+        assert!(has_lease(&stage), "{replica_speaks}");
     }
 }
 
 #[test]
-fn who_cannot_be_succeeded_needs_no_answers() {
+fn the_only_voter_needs_no_lease() {
     let alone = "{a} 10.0.0.1:6379@16379 myself,master - 0 0 1 connected 0-99\n\
         {b} 10.0.0.2:6379@16379 slave {a} 0 0 1 connected\n\
         vars currentEpoch 5 lastVoteEpoch 0\n";

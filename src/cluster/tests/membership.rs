@@ -1,22 +1,22 @@
-//! Who gets in, who stays out, and where they are.
+//! Tests of cluster membership: MEET, gossip, FORGET and links.
 
 use super::*;
 
 #[test]
-fn a_stranger_is_answered_but_only_a_meet_lets_it_in() {
+fn an_unknown_node_gets_a_pong_but_joins_only_by_meet() {
     let mut stage = Stage::new();
     let header = stage.header_of('f');
     let link = stage.accept("10.0.0.6");
-    stage.hear_on(link, header.clone(), heartbeat(HeartbeatKind::Ping, vec![gossip('f', WELL)]));
+    stage.hear_on(link, header.clone(), heartbeat(HeartbeatKind::Ping, vec![gossip('f', HEALTHY)]));
     assert_eq!(stage.sent_on(&[link]).len(), 1, "a pong");
     assert_eq!(stage.machine.table().node_count(), 5);
 
-    let meet = heartbeat(HeartbeatKind::Meet, vec![gossip('9', WELL)]);
+    let meet = heartbeat(HeartbeatKind::Meet, vec![gossip('9', HEALTHY)]);
     stage.hear_on(link, header.clone(), meet.clone());
     stage.hear_on(link, header.clone(), meet);
-    assert_eq!(stage.machine.table().node_count(), 6, "once, and none of its friends");
+    assert_eq!(stage.machine.table().node_count(), 6, "one handshake; its gossip is ignored");
     let guest = stage.machine.table().iter().find(|node| node.is_handshake()).expect("met").id;
-    assert_ne!(guest, id('f'), "not under that name yet");
+    assert_ne!(guest, id('f'), "the ID is still temporary");
     assert!(!stage.machine.saved_text().contains("10.0.0.6"));
 
     stage.now = stage.now + Millis(100);
@@ -28,10 +28,10 @@ fn a_stranger_is_answered_but_only_a_meet_lets_it_in() {
     assert_eq!((joined.address.ip.as_str(), joined.is_handshake()), ("10.0.0.6", false));
 }
 
-const WELL: NodeFlags = NodeFlags::PRIMARY;
+const HEALTHY: NodeFlags = NodeFlags::PRIMARY;
 
 #[test]
-fn a_handshake_that_is_not_answered_is_given_up() {
+fn an_unanswered_handshake_times_out() {
     let mut stage = Stage::new();
     let link = stage.accept("10.0.0.6");
     let header = stage.header_of('f');
@@ -43,7 +43,7 @@ fn a_handshake_that_is_not_answered_is_given_up() {
 }
 
 #[test]
-fn whoever_has_not_taken_us_in_is_met_again() {
+fn meet_is_repeated_until_the_peer_connects_back() {
     let mut stage = Stage::new();
     let meet = Admin::Meet { ip: "10.0.0.6".to_owned(), port: 6379, bus_port: 16379 };
     stage.admin(&meet).expect("a valid address");
@@ -51,7 +51,7 @@ fn whoever_has_not_taken_us_in_is_met_again() {
     let guest = stage.machine.table().iter().find(|node| node.is_handshake()).expect("met").id;
     let out = stage.connected(guest, "10.0.0.6");
     let header = stage.header_of('f');
-    // It answers all that comes on our link.
+    // The peer answers on the outbound link, but opens no link of its own.
     let meets_in = |stage: &mut Stage, tenths: u64| {
         stage.actions.clear();
         for _ in 0..tenths {
@@ -64,35 +64,35 @@ fn whoever_has_not_taken_us_in_is_met_again() {
         };
         stage.sent_on(&[out]).iter().filter(is_meet).count()
     };
-    assert_eq!(meets_in(&mut stage, 10), 0, "it has some time");
+    assert_eq!(meets_in(&mut stage, 10), 0, "not before the handshake timeout");
     assert_eq!(meets_in(&mut stage, 20), 2);
     let inbound = stage.accept("10.0.0.6");
     let ping = heartbeat(HeartbeatKind::Ping, vec![]);
     stage.hear_on(inbound, stage.header_of('f'), ping);
-    assert_eq!(meets_in(&mut stage, 30), 0, "it has opened a link: it knows us");
+    assert_eq!(meets_in(&mut stage, 30), 0, "the peer has connected back");
 }
 
 #[test]
-fn members_introduce_nodes_unless_they_are_forgotten_or_nowhere() {
+fn gossip_adds_nodes_unless_they_are_blacklisted_or_have_no_address() {
     let mut stage = Stage::new();
-    let nowhere = GossipEntry { ip: String::new(), ..gossip('f', WELL) };
-    stage.ping_from('b', vec![nowhere, gossip('f', WELL | NodeFlags::NOADDR)]);
+    let nowhere = GossipEntry { ip: String::new(), ..gossip('f', HEALTHY) };
+    stage.ping_from('b', vec![nowhere, gossip('f', HEALTHY | NodeFlags::NOADDR)]);
     assert!(stage.node(id('f')).is_none());
-    let flags = WELL | NodeFlags::FAIL | NodeFlags::MYSELF | NodeFlags::HANDSHAKE;
+    let flags = HEALTHY | NodeFlags::FAIL | NodeFlags::MYSELF | NodeFlags::HANDSHAKE;
     stage.ping_from('b', vec![gossip('f', flags)]);
-    assert_eq!(stage.node(id('f')).map(|node| node.flags), Some(WELL), "only its role");
+    assert_eq!(stage.node(id('f')).map(|node| node.flags), Some(HEALTHY), "only its role");
 
     stage.machine.blacklist.insert(id('f'), stage.now + Millis(500));
     stage.machine.remove_node(id('f'));
-    stage.ping_from('b', vec![gossip('f', WELL)]);
+    stage.ping_from('b', vec![gossip('f', HEALTHY)]);
     assert!(stage.node(id('f')).is_none());
     stage.pass(Millis(600), "bcde");
-    stage.ping_from('b', vec![gossip('f', WELL)]);
+    stage.ping_from('b', vec![gossip('f', HEALTHY)]);
     assert!(stage.node(id('f')).is_some(), "the blacklist ends");
 }
 
 #[test]
-fn a_peer_that_was_told_to_forget_tells_us() {
+fn forget_is_propagated_by_a_ping_extension() {
     let mut stage = Stage::new();
     let forget = |nodes: &[char]| {
         let forgotten =
@@ -108,7 +108,7 @@ fn a_peer_that_was_told_to_forget_tells_us() {
     stage.hear(header, forget(&['a', 'd', 'f']));
     assert!(stage.node(id('d')).is_none());
     assert!(stage.node(id('a')).is_some());
-    stage.ping_from('c', vec![gossip('d', WELL)]);
+    stage.ping_from('c', vec![gossip('d', HEALTHY)]);
     assert!(stage.node(id('d')).is_none(), "and it stays out");
     assert_eq!(stage.owner(300), None, "with its slots");
 }
@@ -158,7 +158,7 @@ fn another_node_at_a_known_address_costs_the_first_one_its_address() {
     assert_eq!(stage.node(id('b')).map(|node| node.config_epoch), Some(ConfigEpoch(2)));
     assert!(stage.actions.iter().any(|done| matches!(done, Action::CloseLink(it) if *it == link)));
 
-    stage.ping_from('b', vec![]); // over its own link, from where it is
+    stage.ping_from('b', vec![]); // on its own link, from its real address
     assert!(!stage.has('b', NodeFlags::NOADDR));
     assert_eq!(stage.ip_of(id('b')), "10.0.0.2");
 }
@@ -176,12 +176,12 @@ fn a_second_link_of_a_peer_replaces_the_first() {
 }
 
 #[test]
-fn an_absurd_number_of_nodes_is_not_taken_in() {
+fn gossip_does_not_grow_the_table_beyond_its_limit() {
     let mut stage = Stage::new();
     let max = crate::cluster::handshake::NODES_MAX;
     let mut rng = Rng::from_seed(9);
     let crowd =
-        (0..max).map(|_| GossipEntry { node: NodeId::random(&mut rng), ..gossip('f', WELL) });
+        (0..max).map(|_| GossipEntry { node: NodeId::random(&mut rng), ..gossip('f', HEALTHY) });
     let crowd: Vec<GossipEntry> = crowd.collect();
     let header = stage.header_of('b');
     let frame = Frame { header, body: heartbeat(HeartbeatKind::Ping, crowd) }.encode();
@@ -191,14 +191,14 @@ fn an_absurd_number_of_nodes_is_not_taken_in() {
 }
 
 #[test]
-fn messages_of_members_reach_local_subscribers_and_ours_reach_members() {
+fn published_messages_are_forwarded_to_and_from_known_nodes() {
     use crate::cluster::frame::Message;
     let message =
         || Message { channel: Bytes::from_static(b"c"), payload: Bytes::from_static(b"m") };
     let mut stage = Stage::new();
     stage.step(Input::Publish { message: message(), shard: false });
     stage.step(Input::Publish { message: message(), shard: true });
-    assert_eq!(stage.sent_to('b').len(), 1, "another shard's node hears no shard message");
+    assert_eq!(stage.sent_to('b').len(), 1, "another shard gets no SPUBLISH");
     let header = stage.header_of('b');
     stage.hear(header, Body::PublishShard(message()));
     let last = stage.actions.pop();

@@ -1,4 +1,4 @@
-//! One machine among puppets: peers that say what the test wants, and nothing else.
+//! Unit tests of one state machine among scripted peers, which send only what a test specifies.
 
 mod addresses;
 mod election;
@@ -31,7 +31,7 @@ use crate::resp::Value;
 const START: Millis = Millis(1_800_000_000_000);
 const TIMEOUT: Millis = Millis(1000);
 
-/// The id whose text is that letter, forty times.
+/// The node ID that consists of this hex digit forty times.
 fn id(letter: char) -> NodeId {
     letter.to_string().repeat(40).parse().expect("a hex digit")
 }
@@ -40,20 +40,20 @@ fn slots(range: std::ops::Range<u16>) -> SlotSet {
     range.filter_map(Slot::new).collect()
 }
 
-/// The machine under test is node a. It starts with primaries b, c and d, which it is connected
-/// to, and b's replica e.
+/// The test fixture. The machine under test is node a. By default it is connected to the primaries
+/// b, c and d, and to b's replica e.
 struct Stage {
     machine: Machine,
     now: Millis,
-    /// What was done since the last look.
+    /// The actions emitted since the test last cleared this list.
     actions: Vec<Action>,
-    /// The link that the machine opened to a node, and the one that the node opened.
+    /// Each peer's outbound and inbound link, from the machine's point of view.
     links: BTreeMap<NodeId, (LinkId, LinkId)>,
     next_link: u64,
     disk: Disk,
 }
 
-/// How the machine's disk is doing.
+/// How the simulated disk handles saves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Disk {
     Works,
@@ -115,7 +115,7 @@ impl Stage {
         answer
     }
 
-    /// Tells the machine what has become of the actions from that one on.
+    /// Answers the `Persist` and `StopFollowing` actions from index `first` on, as a driver would.
     fn answer_from(&mut self, first: usize) {
         let mut at = first;
         while let Some(action) = self.actions.get(at) {
@@ -132,7 +132,7 @@ impl Stage {
         }
     }
 
-    /// Opens both links between the machine and a puppet.
+    /// Opens both links between the machine and a peer.
     fn connect(&mut self, peer: NodeId) {
         let ip = self.ip_of(peer);
         let outbound = self.connected(peer, &ip);
@@ -161,7 +161,7 @@ impl Stage {
         LinkId(self.next_link)
     }
 
-    /// Somebody connects from that address.
+    /// A peer connects from this IP.
     fn accept(&mut self, ip: &str) -> LinkId {
         let link = self.new_link();
         let (peer_ip, local_ip) = (ip.to_owned(), "10.0.0.1".to_owned());
@@ -185,7 +185,7 @@ impl Stage {
         self.machine.table().owner_id(Slot::new(slot).expect("a slot"))
     }
 
-    /// A header as the puppet would send it if the machine's table were right.
+    /// The header that the peer would send if the machine's table were up to date.
     fn header_of(&self, peer: char) -> Header {
         let peer = id(peer);
         let (table, known) = (self.machine.table(), self.node(peer));
@@ -212,7 +212,7 @@ impl Stage {
         }
     }
 
-    /// The frame comes in on the link that its sender opened.
+    /// Delivers a frame on its sender's inbound link.
     fn hear(&mut self, header: Header, body: Body) {
         let link = self.links[&header.sender].1;
         self.hear_on(link, header, body);
@@ -223,7 +223,7 @@ impl Stage {
         self.step(Input::Received { link, frame });
     }
 
-    /// A PING of a puppet that says nothing new.
+    /// Delivers a PING whose header matches the machine's table.
     fn ping_from(&mut self, peer: char, gossip: Vec<GossipEntry>) {
         let header = self.header_of(peer);
         self.hear(header, heartbeat(HeartbeatKind::Ping, gossip));
@@ -236,7 +236,7 @@ impl Stage {
         self.hear_on(link, header, heartbeat(HeartbeatKind::Pong, vec![]));
     }
 
-    /// Time passes in steps of the cron; puppets named here answer throughout.
+    /// Advances time by `span`, in cron periods. The peers in `answering` send a PONG in each.
     fn pass(&mut self, span: Millis, answering: &str) {
         let end = self.now + span;
         while self.now < end {
@@ -250,7 +250,7 @@ impl Stage {
         }
     }
 
-    /// The frames sent to a puppet since the last look, in order.
+    /// The frames in `actions` that were sent to a peer, in order.
     fn sent_to(&mut self, peer: char) -> Vec<Frame> {
         let (outbound, inbound) = self.links[&id(peer)];
         self.sent_on(&[outbound, inbound])
@@ -266,7 +266,7 @@ impl Stage {
         sent.collect()
     }
 
-    /// Whether the persistent state was saved, durably, before anything else was done.
+    /// Whether the first recorded action is a save with fsync.
     fn saved_durably_first(&self) -> bool {
         matches!(self.actions.first(), Some(Action::Persist { sync: true, .. }))
     }
@@ -276,7 +276,7 @@ fn heartbeat(kind: HeartbeatKind, gossip: Vec<GossipEntry>) -> Body {
     Body::Heartbeat(Heartbeat { kind, gossip, extensions: vec![] })
 }
 
-/// What a puppet says about a node.
+/// A gossip entry about a node.
 fn gossip(about: char, flags: NodeFlags) -> GossipEntry {
     GossipEntry {
         node: id(about),
@@ -323,7 +323,7 @@ fn settings_are_announced_as_soon_as_they_change() {
     assert_eq!(ping.header.ip, "192.0.2.1");
     assert!(ping.header.flags.contains(NodeFlags::NOFAILOVER));
     let Body::Heartbeat(heartbeat) = ping.body else { panic!("a heartbeat") };
-    assert_eq!(heartbeat.kind, HeartbeatKind::Ping, "of others no address is taken");
+    assert_eq!(heartbeat.kind, HeartbeatKind::Ping, "peers accept addresses only from a PING");
     assert_eq!(heartbeat.extensions, [Extension::Hostname("a.example".to_owned())]);
 }
 
@@ -346,7 +346,7 @@ fn a_full_send_buffer_ends_a_link() {
 }
 
 #[test]
-fn a_clock_that_goes_back_stops_nothing() {
+fn timers_keep_working_after_a_backward_clock_jump() {
     let mut stage = Stage::new();
     stage.now = Millis(START.0 - 3_600_000);
     stage.step(Input::Tick);

@@ -1,4 +1,4 @@
-//! Claims, their versions, and what losing means.
+//! Tests of slot ownership: claims, config epochs and lost slots.
 
 use super::*;
 use crate::base::epoch::ceiling;
@@ -34,10 +34,10 @@ fn the_higher_epoch_wins_a_slot_and_an_equal_one_does_not() {
 }
 
 #[test]
-fn free_and_abandoned_slots_go_to_whoever_claims_them() {
+fn any_claim_wins_unassigned_and_abandoned_slots() {
     let mut stage = Stage::new();
     claim(&mut stage, 'b', 2, slots(100..150));
-    assert_eq!(stage.owner(170), Some(id('b')), "not claimed, but nobody else's either");
+    assert_eq!(stage.owner(170), Some(id('b')), "unclaimed, but no other node claims it");
     claim(&mut stage, 'e', 1, slots(170..171));
     assert_eq!(stage.owner(170), Some(id('e')));
     claim(&mut stage, 'd', 4, slots(300..401));
@@ -45,7 +45,7 @@ fn free_and_abandoned_slots_go_to_whoever_claims_them() {
 }
 
 #[test]
-fn what_is_lost_is_saved_published_and_dropped_in_that_order() {
+fn lost_slots_are_saved_published_and_dropped_in_that_order() {
     let mut stage = Stage::new();
     stage.actions.clear();
     claim(&mut stage, 'd', 6, slots(90..110));
@@ -67,7 +67,7 @@ fn what_is_lost_is_saved_published_and_dropped_in_that_order() {
 }
 
 #[test]
-fn a_slot_that_is_being_imported_comes_from_whoever_owns_it_now() {
+fn the_source_of_an_importing_slot_is_its_current_owner() {
     let mut stage = Stage::new();
     let slot = Slot::new(150).expect("a slot");
     stage.machine.table.importing.insert(slot, id('b'));
@@ -81,7 +81,7 @@ fn a_slot_that_is_being_imported_comes_from_whoever_owns_it_now() {
 }
 
 #[test]
-fn a_primary_that_lost_its_last_slot_stays_or_follows() {
+fn a_primary_that_lost_its_last_slot_becomes_a_replica_if_it_can() {
     for can_replicate in [false, true] {
         let settings = Settings { can_replicate, ..Settings::default() };
         let mut stage = Stage::with(NODES, settings);
@@ -99,7 +99,7 @@ fn a_primary_that_lost_its_last_slot_stays_or_follows() {
 }
 
 #[test]
-fn a_stale_claimant_is_told_who_has_won() {
+fn a_stale_claim_is_answered_with_an_update() {
     let mut stage = Stage::new();
     stage.actions.clear();
     claim(&mut stage, 'b', 2, slots(100..301));
@@ -111,18 +111,18 @@ fn a_stale_claimant_is_told_who_has_won() {
 }
 
 #[test]
-fn an_update_is_believed_only_if_it_is_news_and_not_about_us() {
+fn an_update_is_accepted_only_if_it_is_newer_and_about_another_node() {
     let mut stage = Stage::new();
-    let mut told = |node, epoch, claimed| {
+    let mut send_update = |node, epoch, claimed| {
         let body =
             Body::Update { config_epoch: ConfigEpoch(epoch), node: id(node), slots: claimed };
         let header = stage.header_of('d');
         stage.hear(header, body);
     };
-    told('c', 3, slots(0..10));
-    told('a', 9, slots(0..400));
-    told('f', 9, slots(0..400));
-    told('e', 7, slots(100..200));
+    send_update('c', 3, slots(0..10));
+    send_update('a', 9, slots(0..400));
+    send_update('f', 9, slots(0..400));
+    send_update('e', 7, slots(100..200));
     assert_eq!(stage.owner(5), Some(id('a')));
     assert_eq!(stage.owner(150), Some(id('e')), "it has been elected meanwhile");
     assert!(stage.node(id('e')).is_some_and(Node::is_primary));
@@ -131,7 +131,7 @@ fn an_update_is_believed_only_if_it_is_news_and_not_about_us() {
 }
 
 #[test]
-fn of_two_with_one_epoch_the_smaller_id_takes_a_new_one() {
+fn the_lower_id_takes_a_new_epoch_in_a_collision() {
     let mut stage = Stage::new();
     stage.actions.clear();
     claim(&mut stage, 'b', 1, slots(100..200));
@@ -148,7 +148,7 @@ fn of_two_with_one_epoch_the_smaller_id_takes_a_new_one() {
 }
 
 #[test]
-fn roles_follow_what_nodes_say_of_themselves() {
+fn roles_are_taken_from_each_nodes_own_header() {
     let mut stage = Stage::new();
     let header = Header { primary: Some(id('c')), ..stage.header_of('b') };
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
@@ -163,7 +163,7 @@ fn roles_follow_what_nodes_say_of_themselves() {
 }
 
 #[test]
-fn nobody_copies_a_replica() {
+fn a_replica_of_a_replica_switches_to_the_primary() {
     let settings = Settings { can_replicate: true, ..Settings::default() };
     let mut stage = Stage::with(
         &NODES.replace("myself,master - 0 0 1 connected 0-99", "myself,slave {b} 0 0 0 c"),
@@ -173,14 +173,14 @@ fn nobody_copies_a_replica() {
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
     assert_eq!(stage.machine.table().me().primary, Some(id('c')));
 
-    // A primary that follows us is not followed back.
+    // If this node's primary claims to replicate this node, this node does not replicate itself.
     let header = Header { primary: Some(id('a')), ..stage.header_of('c') };
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
     assert_eq!(stage.machine.table().me().primary, Some(id('c')));
 }
 
 #[test]
-fn epochs_are_raised_by_anyone_and_kept() {
+fn any_known_node_can_raise_the_current_epoch_but_not_lower_it() {
     let mut stage = Stage::new();
     stage.actions.clear();
     let header = Header { current_epoch: Epoch(50), ..stage.header_of('e') };
@@ -192,25 +192,29 @@ fn epochs_are_raised_by_anyone_and_kept() {
     assert_eq!(stage.machine.current_epoch(), Epoch(50));
 }
 
-/// Whoever says the highest epoch that is believed takes no epoch away from the others.
+/// A peer that sends the highest accepted epoch cannot exhaust the epochs for the other nodes.
 #[test]
 fn there_is_always_a_next_epoch() {
     let mut stage = Stage::new();
     for _ in 0..3 {
         stage.now = stage.now + Millis(10);
         let highest = ceiling(0, stage.now);
-        let says = |epoch: u64, stage: &mut Stage| {
+        let send_epoch = |epoch: u64, stage: &mut Stage| {
             let header = Header { current_epoch: Epoch(epoch), ..stage.header_of('e') };
             stage.hear(header, heartbeat(HeartbeatKind::Pong, vec![]));
             stage.machine.current_epoch().0
         };
         let before = stage.machine.current_epoch().0;
-        assert_eq!(says(highest + 1, &mut stage), before, "out of reach");
-        assert_eq!(says(highest, &mut stage), highest);
-        assert_eq!(says(highest + 1, &mut stage), highest, "messages do not raise the ceiling");
+        assert_eq!(send_epoch(highest + 1, &mut stage), before, "above the ceiling");
+        assert_eq!(send_epoch(highest, &mut stage), highest);
+        assert_eq!(
+            send_epoch(highest + 1, &mut stage),
+            highest,
+            "messages do not raise the ceiling"
+        );
         stage.now = stage.now + Millis(1);
-        assert_eq!(says(highest + 1, &mut stage), highest + 1, "time does");
-        // Of two with one epoch the smaller takes the next one.
+        assert_eq!(send_epoch(highest + 1, &mut stage), highest + 1, "time does");
+        // In a config epoch collision, the node with the lower ID takes the next epoch.
         let mine = stage.machine.table().me().config_epoch;
         let header = Header { config_epoch: mine, ..stage.header_of('c') };
         stage.actions.clear();
@@ -227,9 +231,9 @@ fn there_is_always_a_next_epoch() {
     }
 }
 
-/// Nor does what an update says, nor a node that claims slots.
+/// The epoch ceiling also applies to UPDATE messages and to slot claims.
 #[test]
-fn claims_out_of_reach_are_not_believed() {
+fn claims_with_implausible_epochs_are_ignored() {
     let mut stage = Stage::new();
     let wild = ConfigEpoch(1 << 62);
     claim(&mut stage, 'b', wild.0, slots(0..100));
@@ -249,9 +253,9 @@ fn keys_found_after_loading_decide_about_unowned_slots() {
     assert_eq!(importing, [(&Slot::new(150).expect("a slot"), &id('b'))]);
 }
 
-/// It gave the slot away, and was killed before it had dropped the keys.
+/// The node gave the slot away, and was killed before it had deleted the keys.
 #[test]
-fn keys_of_a_slot_that_was_lost_while_they_were_loaded_go() {
+fn keys_of_a_slot_lost_during_loading_are_deleted() {
     let mut stage = Stage::new();
     claim(&mut stage, 'b', 9, slots(50..200));
     stage.actions.clear();
@@ -263,7 +267,7 @@ fn keys_of_a_slot_that_was_lost_while_they_were_loaded_go() {
 }
 
 #[test]
-fn a_node_goes_on_from_any_epoch_in_its_file() {
+fn a_node_resumes_from_any_epoch_in_its_file() {
     for epoch in [1 << 48, 1 << 62, i64::MAX as u64, u64::MAX] {
         let text = NODES.replace("currentEpoch 5", &format!("currentEpoch {epoch}"));
         let mut stage = Stage::with(&text, Settings::default());

@@ -1,4 +1,4 @@
-//! Of those who want the same slots, one at a time may rely on this node.
+//! Tests of lease grants: this node grants a lease for the same slots to one node at a time.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn voted() -> Stage {
     stage
 }
 
-/// Whether the answer to a ping with that header counts.
+/// Whether the PONG to a ping with this header grants a lease.
 fn vouches(stage: &mut Stage, peer: char, header: Header) -> bool {
     stage.actions.clear();
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
@@ -20,7 +20,7 @@ fn vouches(stage: &mut Stage, peer: char, header: Header) -> bool {
     !answer.gossip.iter().any(|entry| entry.node == id(peer) && warns(entry))
 }
 
-/// What e says when it has taken over.
+/// The header that e sends after it has taken over.
 fn as_heir(stage: &Stage) -> Header {
     let (config_epoch, current_epoch) = (ConfigEpoch(6), Epoch(6));
     let (flags, slots) = (NodeFlags::PRIMARY, slots(100..200));
@@ -28,7 +28,7 @@ fn as_heir(stage: &Stage) -> Header {
 }
 
 #[test]
-fn a_primary_that_is_back_waits_until_votes_against_it_count_no_more() {
+fn a_returning_primary_gets_no_lease_until_the_vote_for_its_replica_expires() {
     let mut stage = voted();
     stage.pass(Millis(2000), "cde");
     assert!(stage.votes_for_replica(7));
@@ -43,7 +43,7 @@ fn a_primary_that_is_back_waits_until_votes_against_it_count_no_more() {
 }
 
 #[test]
-fn who_claims_late_waits_for_the_primary_that_was_answered_meanwhile() {
+fn a_late_election_winner_gets_no_lease_while_the_old_primary_holds_one() {
     let shard = format!("6379@16379,,shard-id={}", "f".repeat(40));
     let nodes = NODES.replace("2:6379@16379", &format!("2:{shard}"));
     let nodes = nodes.replace("5:6379@16379", &format!("5:{shard}"));
@@ -61,7 +61,7 @@ fn who_claims_late_waits_for_the_primary_that_was_answered_meanwhile() {
 }
 
 #[test]
-fn who_may_have_been_succeeded_does_not_vote() {
+fn a_primary_with_an_expired_lease_does_not_vote() {
     let mut stage = Stage::new();
     stage.pass(Millis(2500), "e");
     stage.hear(stage.header_of('e'), Body::Fail(id('b')));

@@ -1,10 +1,10 @@
-//! What is on the disk before it is said, and what a node whose disk fails goes on with.
+//! Tests of persistence: state is saved before it is announced, also when the disk fails or stalls.
 
 use super::*;
 use crate::cluster::admin::SetSlot;
 
 impl Stage {
-    /// The header of the answer to a PING of b.
+    /// Sends a PING from b, and returns the header of the PONG.
     fn answer(&mut self) -> Header {
         self.actions.clear();
         self.ping_from('b', vec![]);
@@ -26,7 +26,7 @@ fn an_epoch_is_passed_on_when_it_is_on_the_disk() {
         stage.hear(header, heartbeat(HeartbeatKind::Pong, vec![]));
     }
     assert_eq!(stage.machine.current_epoch(), Epoch(19));
-    assert_eq!(stage.syncs(), 0, "nobody relies on it yet");
+    assert_eq!(stage.syncs(), 0, "no message depends on it yet");
     let header = Header { current_epoch: Epoch(6), ..stage.header_of('b') };
     stage.actions.clear();
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
@@ -38,7 +38,7 @@ fn an_epoch_is_passed_on_when_it_is_on_the_disk() {
 }
 
 #[test]
-fn a_node_that_cannot_save_goes_on_and_votes_for_nobody() {
+fn a_node_that_cannot_save_keeps_running_but_does_not_vote() {
     let mut stage = Stage::new();
     stage.pass(Millis(2500), "cde");
     for reporter in ['c', 'd'] {
@@ -56,8 +56,8 @@ fn a_node_that_cannot_save_goes_on_and_votes_for_nobody() {
     stage.actions.clear();
     let header = stage.header_of('c');
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
-    let pong = stage.sent_to('c').pop().expect("it goes on");
-    assert_eq!(pong.header.current_epoch, Epoch(5), "what its disk remembers");
+    let pong = stage.sent_to('c').pop().expect("it still answers");
+    assert_eq!(pong.header.current_epoch, Epoch(5), "the persisted epoch");
     stage.actions.clear();
     stage.pass(Millis(1000), "cde");
     assert_eq!(stage.syncs(), 1, "it tries again");
@@ -66,7 +66,7 @@ fn a_node_that_cannot_save_goes_on_and_votes_for_nobody() {
 }
 
 #[test]
-fn a_claim_that_could_not_be_saved_is_not_made() {
+fn a_claim_that_could_not_be_saved_is_not_announced() {
     let mut stage = Stage::new();
     for disk in [Disk::Fails, Disk::StandsStill] {
         let before = stage.answer();
@@ -77,7 +77,8 @@ fn a_claim_that_could_not_be_saved_is_not_made() {
         let told = stage.answer();
         assert_eq!(told.config_epoch, before.config_epoch);
         assert_eq!((told.current_epoch, told.slots), (before.current_epoch, before.slots));
-        // Who claims one of our slots in an older epoch would be told of the newer one.
+        // A stale claim to one of this node's slots would normally get an UPDATE with the new
+        // epoch.
         let rival = Header { slots: slots(99..200), ..stage.header_of('b') };
         stage.actions.clear();
         stage.hear(rival, heartbeat(HeartbeatKind::Ping, vec![]));
@@ -88,7 +89,7 @@ fn a_claim_that_could_not_be_saved_is_not_made() {
             stage.pass(Millis(1000), "bcde");
             let told = stage.answer();
             assert_eq!((told.config_epoch, told.current_epoch), (ConfigEpoch(6), Epoch(6)));
-            // Another has the highest epoch, so that the next bump takes a new one.
+            // Give another node the highest epoch, so that the next bump takes a new one.
             let header = Header { current_epoch: Epoch(7), ..stage.header_of('c') };
             stage.hear(header, heartbeat(HeartbeatKind::Pong, vec![]));
             stage.pass(Millis(1100), "bcde");
@@ -96,10 +97,10 @@ fn a_claim_that_could_not_be_saved_is_not_made() {
     }
 }
 
-/// A save under way holds up nothing but what relies on it, and the next one has all that came
-/// meanwhile.
+/// A save in progress delays only the messages that depend on it. The next save includes all
+/// changes made meanwhile.
 #[test]
-fn a_disk_that_stands_still_holds_up_votes_alone() {
+fn a_stalled_disk_delays_only_votes() {
     let mut stage = Stage::new();
     stage.disk = Disk::StandsStill;
     stage.actions.clear();
@@ -111,7 +112,7 @@ fn a_disk_that_stands_still_holds_up_votes_alone() {
         _ => None,
     });
     let lost = Slot::new(95).expect("a slot");
-    assert!(views.last().is_some_and(|view| !view.is_mine(lost)), "clients are sent elsewhere");
+    assert!(views.last().is_some_and(|view| !view.is_mine(lost)), "clients are redirected");
     assert_eq!(stage.answer().slots, slots(0..90));
     let saves = |stage: &Stage| -> Vec<(u64, bool)> {
         let save = |action: &Action| match action {
@@ -134,7 +135,7 @@ fn a_disk_that_stands_still_holds_up_votes_alone() {
 }
 
 #[test]
-fn the_steps_of_an_operator_are_written_together() {
+fn consecutive_setslot_commands_share_a_save() {
     let mut stage = Stage::new();
     stage.actions.clear();
     for slot in 150..160 {

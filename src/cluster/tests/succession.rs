@@ -1,4 +1,4 @@
-//! A primary that came back without data: what it says and refuses meanwhile.
+//! Tests of a primary that restarted without data: its FAIL announcements and refused commands.
 
 use super::*;
 use crate::cluster::redirect::{ClientFacts, CommandFacts, KeyFacts, Refusal, decide};
@@ -16,8 +16,8 @@ fn emptied(settings: Settings) -> Stage {
     stage
 }
 
-/// How often it has told `peer` that it has failed.
-fn confessions(stage: &mut Stage, peer: char) -> usize {
+/// The number of FAIL messages about itself that the node has sent to `peer`.
+fn own_fails_sent(stage: &mut Stage, peer: char) -> usize {
     let sent = stage.sent_to(peer);
     sent.iter().filter(|frame| frame.body == Body::Fail(id('a'))).count()
 }
@@ -28,35 +28,35 @@ fn read(stage: &Stage) -> Result<(), Refusal> {
 }
 
 #[test]
-fn it_says_that_it_has_failed_until_time_is_over() {
+fn an_empty_primary_announces_its_failure_until_the_wait_ends() {
     let mut stage = emptied(Settings { allow_reads_when_down: true, ..Settings::default() });
     for peer in ['b', 'c'] {
-        assert_eq!(confessions(&mut stage, peer), 1, "at once");
+        assert_eq!(own_fails_sent(&mut stage, peer), 1, "at once");
     }
     assert_eq!(read(&stage), Err(Refusal::Down), "there is nothing to be read");
     stage.actions.clear();
     stage.pass(Millis(4900), "bc");
-    assert!((4..=5).contains(&confessions(&mut stage, 'b')));
+    assert!((4..=5).contains(&own_fails_sent(&mut stage, 'b')));
     assert!(stage.machine.view().awaits_successor());
     stage.pass(Millis(200), "bc");
     assert!(!stage.machine.view().awaits_successor());
     assert_eq!(read(&stage), Ok(()));
     stage.actions.clear();
     stage.pass(Millis(3000), "bc");
-    assert_eq!(confessions(&mut stage, 'b'), 0);
+    assert_eq!(own_fails_sent(&mut stage, 'b'), 0);
 }
 
 #[test]
-fn whoever_is_connected_later_hears_of_it_at_once() {
+fn an_empty_primary_announces_its_failure_on_each_new_link() {
     let mut stage = emptied(Settings::default());
     stage.step(Input::Closed { link: stage.links[&id('c')].0 });
     stage.actions.clear();
     stage.connect(id('c'));
-    assert_eq!(confessions(&mut stage, 'c'), 1);
+    assert_eq!(own_fails_sent(&mut stage, 'c'), 1);
 }
 
 #[test]
-fn it_waits_only_without_data_and_with_a_replica_that_may_take_over() {
+fn a_primary_waits_only_if_it_is_empty_and_has_an_eligible_replica() {
     let waits = |text: &str, settings: Settings, keys: std::ops::Range<u16>| {
         let mut stage = Stage::with(text, settings);
         stage.step(Input::Loaded { slots: slots(keys) });
@@ -77,17 +77,17 @@ fn it_waits_only_without_data_and_with_a_replica_that_may_take_over() {
 }
 
 #[test]
-fn keys_are_refused_while_it_is_not_known_whether_there_are_any() {
+fn a_loading_primary_refuses_keys_but_announces_no_failure() {
     let mut stage = Stage::with(MINE, Settings::default());
     assert!(stage.machine.view().awaits_successor());
     stage.pass(Millis(10_000), "bc");
-    assert_eq!(confessions(&mut stage, 'b'), 0, "it is still loading");
+    assert_eq!(own_fails_sent(&mut stage, 'b'), 0, "it is still loading");
     stage.step(Input::Loaded { slots: slots(0..1) });
     assert!(!stage.machine.view().awaits_successor());
 }
 
 #[test]
-fn it_votes_for_its_replica_and_follows_it() {
+fn an_empty_primary_votes_for_its_replica_and_becomes_its_replica() {
     let mut stage = emptied(Settings { can_replicate: true, ..Settings::default() });
     let header = Header { current_epoch: Epoch(9), ..stage.header_of('b') };
     stage.actions.clear();
@@ -104,5 +104,5 @@ fn it_votes_for_its_replica_and_follows_it() {
     stage.step(Input::Loaded { slots: slots(0..1) });
     let header = Header { current_epoch: Epoch(9), ..stage.header_of('b') };
     stage.hear(header, Body::AuthRequest);
-    assert!(!stage.sent_to('b').iter().any(|frame| frame.body == Body::AuthAck), "it is well");
+    assert!(!stage.sent_to('b').iter().any(|frame| frame.body == Body::AuthAck), "it has its data");
 }

@@ -1,4 +1,4 @@
-//! Manual failover, on the side of the primary and on that of the replica.
+//! Tests of manual failover, on the primary and on the replica.
 
 mod roles;
 
@@ -27,13 +27,13 @@ fn is_paused(frame: &Frame) -> bool {
 }
 
 #[test]
-fn a_primary_pauses_for_its_replica_and_says_so_until_it_is_over() {
+fn a_primary_pauses_for_its_replica_and_sets_the_paused_flag_until_the_timeout() {
     let mut stage = Stage::with(MINE, Settings::default());
     stage.step(Input::Loaded { slots: slots(0..1) });
     stage.actions.clear();
     let header = stage.header_of('c');
     stage.hear(header, Body::MfStart);
-    assert!(stage.actions.is_empty(), "no replica of ours");
+    assert!(stage.actions.is_empty(), "c is not this node's replica");
 
     let header = stage.header_of('b');
     stage.hear(header, Body::MfStart);
@@ -63,8 +63,8 @@ fn a_primary_pauses_for_its_replica_and_says_so_until_it_is_over() {
     assert!(!is_paused(&stage.sent_to('b')[0]));
 }
 
-/// The machine replicates b and was told to take over.
-fn told(kind: Failover) -> Stage {
+/// The machine replicates b and has received CLUSTER FAILOVER.
+fn requested(kind: Failover) -> Stage {
     let text = "\
         {a} 10.0.0.1:6379@16379 myself,slave {b} 0 0 0 connected\n\
         {b} 10.0.0.2:6379@16379 master - 0 0 2 connected 100-199\n\
@@ -83,8 +83,8 @@ fn requests(stage: &mut Stage) -> Vec<Frame> {
 }
 
 #[test]
-fn a_replica_waits_for_the_last_byte_and_then_asks_at_once() {
-    let mut stage = told(Failover::Ask);
+fn a_replica_catches_up_and_then_requests_votes_at_once() {
+    let mut stage = requested(Failover::Ask);
     assert!(stage.sent_to('b').iter().any(|frame| frame.body == Body::MfStart));
     stage.step(Input::Replication { offset: 10, data_age: Millis(0) });
     let paused = Header { offset: 20, message_flags: MessageFlags::PAUSED, ..stage.header_of('b') };
@@ -99,16 +99,16 @@ fn a_replica_waits_for_the_last_byte_and_then_asks_at_once() {
 }
 
 #[test]
-fn a_forced_failover_does_without_the_primary() {
-    let mut stage = told(Failover::Force);
+fn a_forced_failover_does_not_involve_the_primary() {
+    let mut stage = requested(Failover::Force);
     stage.pass(Millis(300), "c");
     assert_eq!(requests(&mut stage).len(), 1);
     assert!(!stage.sent_to('b').iter().any(|frame| frame.body == Body::MfStart));
 }
 
 #[test]
-fn a_failover_that_takes_too_long_is_given_up() {
-    let mut stage = told(Failover::Ask);
+fn a_manual_failover_times_out() {
+    let mut stage = requested(Failover::Ask);
     stage.pass(Millis(5100), "bc");
     let paused = Header { message_flags: MessageFlags::PAUSED, ..stage.header_of('b') };
     stage.hear(paused, heartbeat(HeartbeatKind::Ping, vec![]));

@@ -1,9 +1,9 @@
-//! What follows from being, or becoming, a replica of somebody; and what is kept quiet.
+//! Tests of replicas' shard IDs and flags, and of a primary's silence while it loads.
 
 use super::*;
 use crate::base::ReplId;
 
-/// The machine replicates b, of whose shard nothing is known; e does, too.
+/// The machine and e replicate b, whose shard ID is unknown.
 fn siblings() -> Stage {
     let text = "\
         {a} 10.0.0.1:6379@16379,,shard-id={d} myself,slave {b} 0 0 0 connected\n\
@@ -14,13 +14,13 @@ fn siblings() -> Stage {
     Stage::with(text, Settings { can_replicate: true, ..Settings::default() })
 }
 
-/// A heartbeat of a node that reads extensions, and says its shard's id if it is given one.
+/// A heartbeat that carries the shard ID extension if `shard` is given.
 fn news(kind: HeartbeatKind, shard: Option<ReplId>) -> Body {
     let extensions = shard.map(Extension::ShardId).into_iter().collect();
     Body::Heartbeat(Heartbeat { kind, gossip: vec![], extensions })
 }
 
-fn shards_told(stage: &mut Stage, peer: char) -> Vec<ReplId> {
+fn shard_ids_sent(stage: &mut Stage, peer: char) -> Vec<ReplId> {
     let told = stage.sent_to(peer).into_iter().filter_map(|frame| match frame.body {
         Body::Heartbeat(heartbeat) => Some(heartbeat.extensions),
         _ => None,
@@ -33,7 +33,7 @@ fn shards_told(stage: &mut Stage, peer: char) -> Vec<ReplId> {
 }
 
 #[test]
-fn replicas_have_the_shard_of_their_primary_or_say_none() {
+fn a_replica_sends_its_primarys_shard_id_or_none() {
     let mut stage = siblings();
     let shard: ReplId = "9".repeat(40).parse().expect("an id");
     let extended = |stage: &Stage, peer| Header {
@@ -44,7 +44,7 @@ fn replicas_have_the_shard_of_their_primary_or_say_none() {
     stage.hear(header.clone(), news(HeartbeatKind::Ping, None));
     stage.actions.clear();
     stage.hear(header.clone(), news(HeartbeatKind::Ping, None));
-    assert!(shards_told(&mut stage, 'c').is_empty(), "its own is not that of its primary");
+    assert!(shard_ids_sent(&mut stage, 'c').is_empty(), "its shard ID is not its primary's");
 
     let primary = extended(&stage, 'b');
     stage.hear(primary, news(HeartbeatKind::Ping, Some(shard)));
@@ -53,15 +53,15 @@ fn replicas_have_the_shard_of_their_primary_or_say_none() {
     }
     stage.actions.clear();
     stage.hear(header, news(HeartbeatKind::Ping, None));
-    assert_eq!(shards_told(&mut stage, 'c'), [shard]);
+    assert_eq!(shard_ids_sent(&mut stage, 'c'), [shard]);
 }
 
 #[test]
-fn a_file_tells_which_primaries_are_to_have_replicas() {
+fn loading_nodes_conf_restores_the_replica_migration_targets() {
     let stage = siblings();
     assert!(stage.has('b', NodeFlags::MIGRATE_TO) && stage.has('c', NodeFlags::MIGRATE_TO));
-    let nobody_has = Stage::with(&MINE.replace("slave {a}", "slave -"), Settings::default());
-    assert!(!nobody_has.has('a', NodeFlags::MIGRATE_TO));
+    let no_replicas = Stage::with(&MINE.replace("slave {a}", "slave -"), Settings::default());
+    assert!(!no_replicas.has('a', NodeFlags::MIGRATE_TO));
 }
 
 #[test]
@@ -80,12 +80,12 @@ fn a_primary_with_a_replica_is_silent_while_it_loads_but_votes() {
     for peer in ['b', 'c'] {
         let kinds: Vec<u16> =
             stage.sent_to(peer).iter().map(|frame| frame.body.wire_type()).collect();
-        assert!(kinds.contains(&0) && kinds.contains(&1), "a PING, and the answer that is owed");
+        assert!(kinds.contains(&0) && kinds.contains(&1), "a PING, and the pending PONG");
     }
 }
 
 #[test]
-fn a_primary_without_replicas_speaks_while_it_loads() {
+fn a_primary_without_replicas_answers_pings_while_it_loads() {
     let mut stage = Stage::with(&MINE.replace("slave {a}", "slave {c}"), Settings::default());
     stage.actions.clear();
     stage.ping_from('c', vec![]);
