@@ -1,4 +1,4 @@
-//! What operators ask of the cluster, answered when what they were promised is on the disk.
+//! The driver for CLUSTER subcommands. It defers a reply until the change is on disk, if required.
 
 use super::Bus;
 use crate::cluster::admin::AdminContext;
@@ -9,7 +9,7 @@ use crate::server::control::answer_to;
 use crate::spec::CmdError;
 use crate::state::control::{LocalFacts, Waiting};
 
-/// An answer that waits for a save.
+/// A deferred reply that waits for a save of `nodes.conf`.
 pub(super) struct Answer {
     save: u64,
     waiting: Option<Waiting>,
@@ -17,7 +17,7 @@ pub(super) struct Answer {
 }
 
 impl Bus {
-    /// Runs a CLUSTER subcommand, and answers it when what it relies on is on the disk.
+    /// Runs a CLUSTER subcommand, and replies once the save that it depends on, if any, is done.
     pub(in crate::server) fn admin(
         &mut self,
         command: &Admin,
@@ -35,7 +35,8 @@ impl Bus {
         }
     }
 
-    /// A save has ended: who waits for it is answered, then the other nodes are told.
+    /// Handles the end of a save: sends the deferred replies, then notifies the state machine,
+    /// which releases its deferred frames.
     pub(super) fn saved(&mut self, number: u64, failure: Option<String>) {
         let is_over = |answer: &mut Answer| answer.save <= number;
         for Answer { waiting, answer, .. } in self.answers.extract_if(.., is_over) {

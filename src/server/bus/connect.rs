@@ -1,4 +1,4 @@
-//! Opening the links that the machine asks for.
+//! Outbound bus connections, opened at the state machine's request.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::server::net::Dialer;
 /// Where to connect to.
 pub(super) struct Target {
     pub node: NodeId,
-    /// Or its name.
+    /// An IP address or a host name.
     pub ip: String,
     pub bus_port: u16,
     pub patience: Duration,
 }
 
-/// Opens a connection; always ends in one event.
+/// Opens a connection, and reports the result with exactly one event.
 pub(super) async fn connect(target: Target, dialer: Dialer, events: Sender<Event>) {
     let Target { node, ip, bus_port, patience } = target;
     let event = match dialer.dial(&ip, bus_port, patience).await {

@@ -1,5 +1,5 @@
-//! The end of `nodes.conf`, where is written what changes after it was written whole: in place,
-//! which takes one short write where a new file takes several.
+//! The reserved tail of `nodes.conf`, which holds in-place updates. An update takes one short
+//! write, whereas replacing the file takes several.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
@@ -8,32 +8,32 @@ use std::path::Path;
 
 use crate::cluster::nodes_conf::{Amendable, Place};
 
-/// The file as it was written whole, kept open.
+/// The open `nodes.conf`, as last fully written, and the state of its in-place updates.
 pub(super) struct Margin {
     file: File,
     whole: Amendable,
-    /// No power failure brings the file back that was there before.
+    /// The full write was fsynced, so a power failure cannot bring back the previous file.
     is_durable: bool,
-    /// The latest amendment's.
+    /// The number of the latest update.
     number: u64,
-    /// The amendment that is on the disk. It is not written over before another one is.
+    /// The line with the latest durable update. It is not overwritten until a newer one is durable.
     kept: Place,
 }
 
 impl Margin {
-    /// Opens what has just been written.
+    /// Opens the file that has just been fully written.
     ///
     /// # Errors
-    /// If it cannot be written in place.
+    /// If the file cannot be opened for writing.
     pub(super) fn open(path: &Path, whole: Amendable, is_durable: bool) -> io::Result<Margin> {
         let file = OpenOptions::new().write(true).open(path)?;
         Ok(Margin { file, whole, is_durable, number: 0, kept: Place::Second })
     }
 
-    /// Has the file say what `text` says. False if it has to be written whole for that.
+    /// Updates the file in place to match `text`. Returns false if that needs a full rewrite.
     ///
     /// # Errors
-    /// If writing fails: what the file says then is not known.
+    /// If the write fails. The file's contents are then unknown.
     pub(super) fn amend(&mut self, path: &Path, text: &str, sync: bool) -> io::Result<bool> {
         if (sync && !self.is_durable) || !self.is_at(path)? {
             return Ok(false);
@@ -49,7 +49,7 @@ impl Margin {
         Ok(true)
     }
 
-    /// Whether this is still the file of that name, as long as it was.
+    /// Whether `path` still names the open file, and the file's length is unchanged.
     fn is_at(&self, path: &Path) -> io::Result<bool> {
         let of = |file: &Metadata| (file.dev(), file.ino(), file.len());
         let ours = self.file.metadata()?;

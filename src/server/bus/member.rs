@@ -1,5 +1,5 @@
-//! What the member of the shard that this node is has to do with the cluster: it hears letters and
-//! facts, and what it says goes through the cluster machine, which saves and sends it.
+//! The driver of the shard member in cluster mode. It passes shard messages and cluster facts to
+//! the member, and the member's output to the cluster state machine, which saves and sends it.
 
 use std::time::{Duration, Instant};
 
@@ -13,11 +13,12 @@ use crate::replication::Reach;
 use crate::shard::{self, Action, Member};
 use crate::state::Server;
 
-/// A file that is synced every second has everything after so long.
+/// The time within which `appendfsync everysec` has made every earlier write durable.
 const SYNCED_AFTER: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// A node with an append-only file loads that: sees that it has all that was acknowledged.
+/// At shutdown, retires the member and waits for the AOF to hold every acknowledged write. The node
+/// restarts from the AOF, so it is intact only if that succeeds.
 pub(in crate::server) fn await_log(server: &Server) {
     if server.with_member(|member, _| member.notes().is_bound) != Some(true) {
         return;
@@ -38,7 +39,7 @@ pub(in crate::server) fn await_log(server: &Server) {
     }
 }
 
-/// What is to be done besides.
+/// The member's actions that run after its lock is released.
 #[derive(Default)]
 struct Errands {
     lead: bool,
@@ -47,13 +48,13 @@ struct Errands {
 }
 
 impl Bus {
-    /// The member that this node goes on as.
+    /// Creates this node's shard member from the saved hard state.
     pub(in crate::server) fn member(&self) -> Member {
         let notes = self.machine.shard_notes().clone();
         Member::open(self.machine.my_id(), notes, Rng::from_entropy())
     }
 
-    /// Time passed, or the member has something that is to be saved.
+    /// Ticks the member. Called periodically, and when it has new hard state to save.
     pub(in crate::server) fn tend_member(&mut self) {
         let Some(server) = &self.server else { return };
         let wanted = server.settings.load().min_replicas_to_ack as usize;
@@ -65,7 +66,7 @@ impl Bus {
         self.perform()
     }
 
-    /// What is remembered of a node that ends.
+    /// At shutdown, passes the member's final hard state to the state machine for the last save.
     pub(super) fn take_last_notes(&mut self) {
         let Some(server) = &self.server else { return };
         if server.settings.load().appendonly {
@@ -77,7 +78,7 @@ impl Bus {
         }
     }
 
-    /// Has the member take one input, and the cluster machine what it says.
+    /// Passes one input to the member, and the member's output to the cluster state machine.
     pub(super) fn step_member(&mut self, input: shard::Input) {
         let Some(server) = self.server.clone() else { return };
         let (now, mut errands) = (unix_millis(), Errands::default());
@@ -112,7 +113,7 @@ impl Bus {
         if errands.unlink {
             self.order(Order::Relink);
         }
-        // The member hears of roles ten times a second, and another may have the slots by now.
+        // The member's view of the roles can be 100 ms old, so another node may own the slots now.
         if errands.lead && self.machine.shard_facts().owns {
             self.order(Order::Lead { done: None, waiting: None });
         }

@@ -1,4 +1,4 @@
-//! What the machine wants done for migrations of whole slots.
+//! The driver for the state machine's atomic slot migration actions.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use crate::server::migration::{Ways, ask};
 use crate::state::conditions::Condition;
 use crate::state::{Mail, Server};
 
-/// For how long what was said on a connection may be on its way before it ends.
+/// The delay before a connection is closed, which lets its last messages be sent.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
 impl Bus {
@@ -45,7 +45,7 @@ impl Bus {
         Ways { server, source: self.dialer.source.clone(), events: self.sender.clone() }
     }
 
-    /// Tells the machine which sources have sent something.
+    /// Reports to the state machine when each import connection last received data.
     pub(super) fn report_importers(&mut self) {
         let Some(server) = &self.server else { return };
         for (client, _) in &self.view.importers {
@@ -75,8 +75,8 @@ async fn close_soon(server: Arc<Server>, client: u64) {
     }
 }
 
-/// What workers hold from their next group on. Those that waited look again: their slots may be
-/// served, or elsewhere.
+/// Publishes the paused slots, which workers observe from their next batch on. If any slot was
+/// unpaused, waiting clients retry: their slot is now served again or redirected.
 fn hold(server: &Server, held: Held) {
     let is_any = !held.is_empty();
     let before = server.held.swap(Arc::new(held));
@@ -88,7 +88,8 @@ fn hold(server: &Server, held: Held) {
     }
 }
 
-/// Tells replicas that understand it, unless the log stands still for one that is to take over.
+/// Appends a command to the replication stream, if any replica understands it. Does nothing while
+/// the stream is paused for a manual failover.
 fn tell(server: &Server, words: &[String]) {
     if !server.conditions.load().contains(Condition::HANDOVER) && server.count_kin() > 0 {
         let mut command = Vec::new();

@@ -1,7 +1,6 @@
-//! The shell around the cluster machine: performs its actions in order, feeds it what happens on
-//! the bus.
+//! The cluster bus driver: it feeds events to the cluster state machine and performs its actions.
 //!
-//! Runs on the control thread. It decides nothing; see `cluster::machine` for the rules it follows.
+//! It runs on the control thread and makes no decisions. `cluster::machine` has its contract.
 
 mod admin;
 mod connect;
@@ -44,16 +43,16 @@ use crate::shard;
 use crate::state::conditions::Condition;
 use crate::state::{Published, Server};
 
-/// Bus events that may wait for the control loop; a reader beyond that waits itself.
+/// The capacity of the event channel. Reader tasks wait while it is full.
 const EVENTS_MAX: usize = 128;
-/// Buffers are reported to the machine this often.
+/// The interval at which send buffer sizes are reported to the state machine.
 const REPORT_EVERY: Duration = Duration::from_millis(1000);
-/// How long what has come is read before what is due is done.
+/// The most time spent on received events before timers run.
 const CATCH_UP_MAX: Duration = Duration::from_millis(30);
-/// Pending connections of the bus port.
+/// The listen backlog of the bus port.
 const BACKLOG: i32 = 511;
 
-/// Why a node cannot join a cluster.
+/// An error that prevents a node from starting in cluster mode.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BusError {
     #[error(transparent)]
@@ -66,18 +65,18 @@ pub(super) enum BusError {
     Port(u16),
 }
 
-/// Who writes `nodes.conf`: before the bus is started, nobody does.
+/// The owner of `nodes.conf`: the control thread until the bus starts, then the writer thread.
 enum Record {
     Here(NodesFile),
     Away(Registrar),
 }
 
-/// The machine, its links and its file.
+/// The cluster bus driver: the state machine with its links and `nodes.conf`.
 pub(super) struct Bus {
     server: Option<Arc<Server>>,
     replicator: Option<Replicator>,
     machine: Machine,
-    /// `None` while it changes hands.
+    /// `None` only while the file is being passed to the writer thread.
     record: Option<Record>,
     answers: Vec<Answer>,
     links: BTreeMap<LinkId, LinkTasks>,
@@ -85,11 +84,11 @@ pub(super) struct Bus {
     events: Receiver<Event>,
     sender: Sender<Event>,
     actions: Vec<Action>,
-    /// The migrations from this node, by the links that perform them.
+    /// The connections of the atomic slot migrations from this node.
     exports: Exports,
-    /// Links that were cut while actions were performed.
+    /// Links that were closed while actions were performed, and not yet reported to the machine.
     cut: Vec<LinkId>,
-    /// What the member of the shard is to hear, after the actions that go before it.
+    /// Inputs for the shard member. They are delivered after the current list of actions.
     for_member: VecDeque<shard::Input>,
     view: Arc<ClusterView>,
     reported: Millis,
@@ -99,15 +98,15 @@ pub(super) struct Bus {
     sendbuf_limit: u64,
     dialer: Dialer,
     node_timeout: Duration,
-    /// Where this node listens for its peers; CONFIG SET port does not move it.
+    /// The port that the bus listens on. `CONFIG SET port` does not change it.
     bus_port: u16,
 }
 
 impl Bus {
-    /// Locks and reads `nodes.conf` and builds the machine. Nothing listens yet.
+    /// Locks and reads `nodes.conf`, and builds the state machine. Does not listen yet.
     ///
     /// # Errors
-    /// If the file is another process's, cannot be read or is corrupt.
+    /// If the file is locked by another process, unreadable or corrupt.
     pub(super) fn open(settings: &Settings) -> Result<Bus, BusError> {
         let bus_port = translate::bus_port(settings).ok_or(BusError::Port(settings.port))?;
         let now = unix_millis();
@@ -147,12 +146,12 @@ impl Bus {
         })
     }
 
-    /// The view to start with.
+    /// The initial view.
     pub(super) fn view(&self) -> ClusterView {
         ClusterView::clone(&self.view)
     }
 
-    /// Starts to listen and performs what the first step asked for.
+    /// Starts listening, and performs the actions of the state machine's first step.
     ///
     /// # Errors
     /// If the bus port cannot be opened, or a new node cannot write its `nodes.conf`.
@@ -176,8 +175,8 @@ impl Bus {
         Ok(())
     }
 
-    /// A node that starts for the first time needs its file before anybody knows its name. From
-    /// then on a thread of its own writes it.
+    /// Performs the first save synchronously, because a new node must persist its ID before any
+    /// peer sees it. Then starts the writer thread for all later saves.
     fn save_at_start(&mut self) -> Result<(), BusError> {
         let Some(Record::Here(mut file)) = self.record.take() else { return Ok(()) };
         let is_save = |action: &Action| matches!(action, Action::Persist { .. });
@@ -193,23 +192,23 @@ impl Bus {
         Ok(())
     }
 
-    /// What happened next on a link.
+    /// Polls for the next event.
     pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         self.events.poll_recv(cx).map(|event| event.expect("the bus keeps a sender itself"))
     }
 
-    /// Whether further messages can be sent now; otherwise an event follows when it is so.
+    /// Whether all links can take more published messages. If not, [`Event::Drained`] will follow.
     pub(super) fn has_room(&self) -> bool {
         let now = Instant::now();
         !self.links.values().any(|link| link.queue.is_crowded(self.sendbuf_limit, now))
     }
 
-    /// Reads what peers have said until now, since that may be the reason not to do what is due: a
-    /// process that did not run for a while has much to hear first.
+    /// Handles the frames received so far, before timers run. A frame can change what a timer does,
+    /// and a process that was paused has many frames to read.
     pub(super) async fn catch_up(&mut self) {
         let begun = Instant::now();
         while begun.elapsed() < CATCH_UP_MAX {
-            // The first time the sockets are looked at, the second time they are read.
+            // The first yield polls the sockets, and the second lets the reader tasks run.
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
             let Ok(event) = self.events.try_recv() else { return };
@@ -220,7 +219,7 @@ impl Bus {
         }
     }
 
-    /// Takes what happened on a link.
+    /// Translates an event into an input of the state machine, and performs the resulting actions.
     pub(super) fn handle(&mut self, event: Event) {
         let input = match event {
             Event::Accepted { stream, peer } => {
@@ -252,7 +251,7 @@ impl Bus {
         self.step(input);
     }
 
-    /// Time passed.
+    /// Runs the periodic reports and ticks that are due.
     pub(super) fn tick(&mut self, now: Millis) {
         if now.since(self.reported).to_duration() >= REPORT_EVERY {
             self.reported = now;
@@ -266,7 +265,7 @@ impl Bus {
         }
     }
 
-    /// The dataset is loaded, or there was none; the machine is told once which slots have keys.
+    /// Reports once to the state machine that loading is done, and which slots contain keys.
     pub(super) fn tell_loaded(&mut self) {
         let Some(server) = self.server.as_ref().filter(|_| !self.told_loaded) else { return };
         let slots = server.keyspace.occupied_slots(0);
@@ -274,7 +273,7 @@ impl Bus {
         self.step(Input::Loaded { slots });
     }
 
-    /// Settings changed.
+    /// Applies changed settings.
     pub(super) fn reconfigure(&mut self, settings: &Settings) {
         self.message_len_max = settings.proto_max_bulk_len as usize;
         self.sendbuf_limit = settings.cluster_link_sendbuf_limit;
@@ -284,7 +283,7 @@ impl Bus {
         self.step(Input::Settings(Box::new(own)));
     }
 
-    /// Sends what local clients published to the other nodes.
+    /// Forwards messages published by local clients to the other nodes.
     pub(super) fn publish(&mut self, messages: Vec<Published>) {
         let now = unix_millis();
         for Published { channel, message, shard } in messages {
@@ -294,7 +293,7 @@ impl Bus {
         self.perform();
     }
 
-    /// Saves what is known, on the way out.
+    /// Saves `nodes.conf` one last time at shutdown, and waits for the write.
     pub(super) fn stop(mut self) {
         self.take_last_notes();
         drop(self.events);
@@ -309,7 +308,7 @@ impl Bus {
         self.perform();
     }
 
-    /// Tells the machine where replication stands.
+    /// Reports the replication offset and the age of the data to the state machine.
     fn report_replication(&mut self, now: Millis) {
         let Some(server) = &self.server else { return };
         let role = server.replication.lock();
@@ -324,7 +323,7 @@ impl Bus {
         self.step(Input::Replication { offset, data_age });
     }
 
-    /// Gives a new connection a name and its task.
+    /// Assigns a link ID to a new connection and starts its tasks.
     fn adopt(&mut self, stream: Stream) -> LinkId {
         self.next_link += 1;
         let id = LinkId(self.next_link);
@@ -343,7 +342,7 @@ impl Bus {
     }
 }
 
-/// Where `nodes.conf` is.
+/// The path of `nodes.conf`.
 fn nodes_path(settings: &Settings) -> PathBuf {
     use std::os::unix::ffi::OsStrExt;
     PathBuf::from(std::ffi::OsStr::from_bytes(&settings.cluster_config_file))

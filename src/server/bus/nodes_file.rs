@@ -1,5 +1,4 @@
-//! `nodes.conf` on disk: locked for this process, replaced in one step, and amended until there is
-//! time for that.
+//! The `nodes.conf` file: locking, atomic replacement, and in-place updates between replacements.
 
 use std::error::Error as _;
 use std::fs::{self, File, Metadata, OpenOptions, Permissions, TryLockError};
@@ -36,21 +35,22 @@ pub(in crate::server) enum NodesFileError {
     },
 }
 
-/// How often a file that cannot be written is complained about.
+/// The minimum interval between log messages about failing writes.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
 
 /// The file and its lock.
 pub(super) struct NodesFile {
     path: PathBuf,
-    /// Held for the life of the process. A file of its own: renaming would leave the lock behind.
+    /// Held for the life of the process. It is a separate file, because a lock on `nodes.conf`
+    /// itself would not survive the rename that replaces it.
     lock: File,
-    /// It was there before, or has been written.
+    /// The file existed at startup, or has been written since.
     exists: bool,
-    /// Where it is amended, if it can be.
+    /// The handle for in-place updates, if they are possible.
     margin: Option<Margin>,
-    /// What it says by its amendments: that is to be written whole.
+    /// The current text, if the file has in-place updates. It is used for the next full rewrite.
     amended: Option<String>,
-    /// Why it could not be written last time, and when that was complained about.
+    /// The error of the latest save if it failed, and when a failure was last logged.
     failing: Option<(NodesFileError, Instant)>,
 }
 
@@ -58,7 +58,7 @@ impl NodesFile {
     /// Takes the lock.
     ///
     /// # Errors
-    /// If another process has it.
+    /// If another process holds the lock.
     pub(super) fn open(path: PathBuf) -> Result<NodesFile, NodesFileError> {
         let lock = take_lock(&path)?;
         // Redis locks the file itself.
@@ -88,8 +88,9 @@ impl NodesFile {
         })
     }
 
-    /// Has the file say what `text` says. Without `sync` a power failure may bring back what it
-    /// said before, never a mix. False if that failed: it then says that, and the log says why.
+    /// Saves `text`. Without `sync`, a power failure may restore the previous state, but never a
+    /// mix of both. Returns false on failure; the file then keeps its previous state, and the error
+    /// is logged.
     #[must_use]
     pub(super) fn save(&mut self, text: &str, sync: bool) -> bool {
         let outcome = self.write(text, sync);
@@ -98,7 +99,7 @@ impl NodesFile {
             (Ok(()), before) => {
                 self.exists = true;
                 if before.is_some() {
-                    tracing::warn!(path = %self.path.display(), "nodes.conf is written again");
+                    tracing::warn!(path = %self.path.display(), "nodes.conf is writable again");
                 }
                 true
             }
@@ -111,8 +112,8 @@ impl NodesFile {
                 tracing::error!(
                     %error,
                     cause,
-                    "nodes.conf cannot be written: this node goes on, but neither votes nor takes \
-                     over until it can"
+                    "nodes.conf cannot be written: this node keeps running, but neither votes nor \
+                     takes over until a save succeeds"
                 );
                 self.failing = Some((error, Instant::now()));
                 false
@@ -126,10 +127,10 @@ impl NodesFile {
         Some(error.source().map_or_else(|| error.to_string(), ToString::to_string))
     }
 
-    /// A node that starts for the first time needs its file: it would have another name next time.
+    /// Checks that the file exists. Without it, a new node would get another ID at its next start.
     ///
     /// # Errors
-    /// Why it could not be written.
+    /// The error that prevented the file's creation.
     pub(super) fn is_usable(&mut self) -> Result<(), NodesFileError> {
         match self.failing.take() {
             Some((error, _)) if !self.exists => Err(error),
@@ -140,23 +141,23 @@ impl NodesFile {
         }
     }
 
-    /// Whether it has amendments.
+    /// Whether the file has in-place updates.
     pub(super) fn is_amended(&self) -> bool {
         self.amended.is_some()
     }
 
-    /// Writes whole what was amended: earlier versions do not read amendments.
+    /// Rewrites the file if it has in-place updates, because earlier versions do not read them.
     pub(super) fn tidy(&mut self) {
         if let Some(text) = self.amended.take()
             && let Err(error) = self.replace(&text, true)
         {
-            tracing::debug!(%error, "nodes.conf stays amended");
+            tracing::debug!(%error, "nodes.conf rewrite failed: keeping in-place updates");
         }
     }
 
     fn write(&mut self, text: &str, sync: bool) -> Result<(), NodesFileError> {
         if !self.has_lock() {
-            // The folder was replaced, as when a volume comes back: another node may be there.
+            // The directory was replaced, for example by a remount. Another node may be using it.
             self.lock = take_lock(&self.path)?;
         }
         let amended = self.margin.as_mut().map(|margin| margin.amend(&self.path, text, sync));
@@ -169,18 +170,18 @@ impl NodesFile {
 
     fn replace(&mut self, text: &str, sync: bool) -> Result<(), NodesFileError> {
         (self.margin, self.amended) = (None, None);
-        // A new one is its owner's business alone.
+        // A new file is accessible only to its owner. A replacement keeps the old mode.
         let mode = fs::metadata(&self.path).map_or(0o600, |old| old.mode() & 0o777);
         let whole = Amendable::new(text.to_owned());
         write_whole(&self.path, whole.content().as_bytes(), sync)
             .and_then(|()| fs::set_permissions(&self.path, Permissions::from_mode(mode)))
             .map_err(|cause| failed("write", &self.path, cause))?;
-        // Without it the file is replaced every time.
+        // If this fails, the next save replaces the file again.
         self.margin = Margin::open(&self.path, whole, sync).ok();
         Ok(())
     }
 
-    /// Whether the lock that is held is the one that others would find.
+    /// Whether the held lock is still the file that another process would find at the lock path.
     fn has_lock(&self) -> bool {
         let found = fs::metadata(lock_path(&self.path));
         let same = |found: &Metadata, held: &Metadata| {
@@ -200,7 +201,7 @@ fn take_lock(path: &Path) -> Result<File, NodesFileError> {
     let lock_path = lock_path(path);
     let options =
         OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).to_owned();
-    // A disk that can only be read has been locked before.
+    // On a read-only file system, lock the existing lock file from an earlier run.
     let lock = options.open(&lock_path).or_else(|cause| File::open(&lock_path).map_err(|_| cause));
     let lock = lock.map_err(|cause| failed("lock", &lock_path, cause))?;
     match lock.try_lock() {
@@ -221,26 +222,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_stays_whose_it_is() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let volume = folder.path().join("volume");
-        fs::create_dir(&volume).expect("a folder");
+    fn saving_keeps_the_file_mode_and_respects_the_lock() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let volume = directory.path().join("volume");
+        fs::create_dir(&volume).expect("a directory");
         let path = volume.join("nodes.conf");
         let mode = || fs::metadata(&path).expect("written").mode() & 0o777;
-        let mut file = NodesFile::open(path.clone()).expect("nobody else has it");
+        let mut file = NodesFile::open(path.clone()).expect("the file is not locked");
         assert!(file.save("one", true) && file.is_usable().is_ok());
         assert_eq!(mode(), 0o600);
-        fs::set_permissions(&path, Permissions::from_mode(0o640)).expect("ours");
+        fs::set_permissions(&path, Permissions::from_mode(0o640)).expect("the test owns the file");
         assert!(file.save("two", false));
         assert_eq!(mode(), 0o640);
         assert!(matches!(NodesFile::open(path.clone()), Err(NodesFileError::Locked { .. })));
 
-        fs::remove_dir_all(&volume).expect("ours");
+        fs::remove_dir_all(&volume).expect("the test owns the file");
         assert!(!file.save("three", true));
-        assert!(file.failure().is_some() && file.is_usable().is_ok(), "it has been there");
+        assert!(file.failure().is_some() && file.is_usable().is_ok(), "the file existed before");
         fs::create_dir(&volume).expect("the volume is back");
-        let other = NodesFile::open(path.clone()).expect("with another node");
-        assert!(!file.save("three", true), "whose file it is now");
+        let other = NodesFile::open(path.clone()).expect("another node locks the file");
+        assert!(!file.save("three", true), "the other node holds the lock");
         drop(other);
         assert!(file.save("three", true) && file.failure().is_none());
         assert!(fs::read_to_string(&path).expect("written").starts_with("three"));
@@ -254,20 +255,20 @@ mod tests {
         )
     }
 
-    /// What the next run would find.
+    /// The state that a restart would load.
     fn found(file: &NodesFile) -> String {
         let saved = file.read(Millis(0)).expect("readable").expect("written");
         nodes_conf::render(&saved.table, saved.current_epoch, saved.last_vote_epoch, false)
     }
 
     #[test]
-    fn what_changes_often_is_written_in_place_until_it_is_tidied_up() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("nodes.conf");
-        let mut file = NodesFile::open(path.clone()).expect("nobody else has it");
+    fn epoch_and_slot_changes_are_written_in_place_until_the_next_rewrite() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("nodes.conf");
+        let mut file = NodesFile::open(path.clone()).expect("the file is not locked");
         let inode = || fs::metadata(&path).expect("written").ino();
         assert!(file.save(&text(1, "0-9"), false));
-        assert!(file.save(&text(2, "0-8"), true), "what may be lost is no ground to build on");
+        assert!(file.save(&text(2, "0-8"), true), "a durable save follows one without fsync");
         let first = inode();
         for epoch in 3..30 {
             let text = text(epoch, &format!("0-{epoch}"));
@@ -279,24 +280,24 @@ mod tests {
         let content = fs::read_to_string(&path).expect("written");
         assert!(content.starts_with(&text(29, "0-29")), "{content}");
 
-        // Whoever puts another file in its place is not written over half.
-        fs::remove_file(&path).expect("ours");
-        fs::write(&path, "by hand").expect("ours");
+        // A file that another program put in its place is replaced, not updated in place.
+        fs::remove_file(&path).expect("the test owns the file");
+        fs::write(&path, "by hand").expect("the test owns the file");
         assert!(file.save(&text(30, "0-30"), true));
         assert_eq!(found(&file), text(30, "0-30"));
         let mut lengthened = fs::read_to_string(&path).expect("written");
         lengthened.push('\n');
-        fs::write(&path, lengthened).expect("ours");
+        fs::write(&path, lengthened).expect("the test owns the file");
         assert!(file.save(&text(31, "0-31"), true) && !file.is_amended());
         assert_eq!(found(&file), text(31, "0-31"));
     }
 
     #[test]
     fn a_new_node_needs_its_file() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("nodes.conf");
-        let mut file = NodesFile::open(path.clone()).expect("nobody else has it");
-        fs::create_dir(&path).expect("in its place");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("nodes.conf");
+        let mut file = NodesFile::open(path.clone()).expect("the file is not locked");
+        fs::create_dir(&path).expect("a directory at the file's path");
         assert!(!file.save("one", true));
         assert!(file.is_usable().is_err());
     }

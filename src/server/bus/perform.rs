@@ -1,4 +1,4 @@
-//! Performs what the cluster machine wants done.
+//! Execution of the cluster state machine's actions.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ use crate::state::conditions::Condition;
 use crate::state::{Mail, Server, pubsub};
 
 impl Bus {
-    /// Performs what is to be done, and tells the machine of links that were cut by it.
+    /// Performs the pending actions, and feeds back the links they closed and the inputs they
+    /// produced for the shard member, until none remain.
     pub(super) fn perform(&mut self) {
         self.perform_actions();
         loop {
@@ -88,7 +89,8 @@ impl Bus {
         }
     }
 
-    /// Tells the workers how long writes are taken. Those that waited for it go on.
+    /// Publishes the lease's expiry time to the workers, and wakes writes that waited for a
+    /// renewal.
     fn tell_lease(&self) {
         let Some(server) = &self.server else { return };
         let lease = self.machine.lease();
@@ -100,14 +102,14 @@ impl Bus {
         }
     }
 
-    /// Has the replication thread do something.
+    /// Sends a request to the replication thread.
     pub(super) fn order(&self, order: Order) {
         if let Some(replicator) = &self.replicator {
             replicator.order(order);
         }
     }
 
-    /// A message from another node, for the subscribers here.
+    /// Delivers a message from another node to local subscribers.
     fn deliver(&self, Message { channel, payload }: &Message, shard: bool) {
         let Some(server) = &self.server else { return };
         if shard {
@@ -117,10 +119,10 @@ impl Bus {
         }
     }
 
-    /// A peer that does not read loses its link; the machine hears of it as of any link that ended.
+    /// Queues a frame. If the queue is full, closes the link and reports that to the state machine.
     fn send(&mut self, link: LinkId, frame: Bytes) {
         if self.links.get(&link).is_some_and(|open| !open.queue.push(frame)) {
-            tracing::warn!(link = link.0, "bus peer does not read: link closed");
+            tracing::warn!(link = link.0, "closing bus link: send queue is full");
             self.links.remove(&link);
             self.cut.push(link);
         }
@@ -138,15 +140,15 @@ impl Bus {
         }
         server.conditions.set(Condition::CLUSTER_DOWN, down);
         if down && server.conditions.load().contains(Condition::UNSURE) {
-            wake_all(server); // to be told so
+            wake_all(server); // writes that wait for the lease now get CLUSTERDOWN
         }
         server.pubsub.drop_shard_channels(&view);
-        // Who waits for keys may have to be sent elsewhere.
+        // Blocked clients may need a redirect now.
         server.waiters.all().iter().for_each(|waiter| waiter.client.post(Mail::Recheck));
     }
 
-    /// Hands slots that were lost to the janitor, which waits for the commands still at work on
-    /// them.
+    /// Passes lost slots to the background thread, which deletes their keys once the commands that
+    /// are still using them have finished.
     fn drop_keys(&self, slots: impl Iterator<Item = Slot>) {
         if let Some(server) = &self.server {
             server.garbage.drop_slots(slots);
@@ -154,22 +156,22 @@ impl Bus {
     }
 }
 
-/// Waits until writes have stopped, and says so.
+/// Waits until writes are paused, and sends [`Event::WritesPaused`].
 async fn tell_paused(paused: oneshot::Receiver<u64>, events: Sender<Event>) {
     if let Ok(offset) = paused.await {
-        // Without a receiver the process is ending.
+        // The send fails only if the process is shutting down.
         drop(events.send(Event::WritesPaused { offset }).await);
     }
 }
 
-/// Waits until the data have a primary's role, and says so.
+/// Waits until replication has switched to the primary role, and sends [`Event::Leads`].
 async fn tell_leads(leads: oneshot::Receiver<()>, events: Sender<Event>) {
     if leads.await.is_ok() {
         drop(events.send(Event::Leads).await);
     }
 }
 
-/// Has the connections look again whose next command had to wait.
+/// Wakes all connections, so that those with a waiting command retry it.
 pub(super) fn wake_all(server: &Server) {
     server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
 }

@@ -1,5 +1,5 @@
-//! Writes `nodes.conf` on a thread of its own: a disk may stand still for seconds, and the control
-//! loop beats the cluster's heart.
+//! The `nodes.conf` writer thread. A disk may stall for seconds, and the control loop must not
+//! block, because it sends the cluster's heartbeats.
 
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -11,33 +11,33 @@ use tokio::sync::mpsc;
 use super::link::Event;
 use super::nodes_file::NodesFile;
 
-/// How long nothing is to be written before the file is tidied up.
+/// The idle time after which a file with in-place updates is fully rewritten.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// What is to be written. The machine asks for one at a time.
+/// A request to save `nodes.conf`. The state machine has at most one outstanding.
 pub(super) struct Save {
     pub number: u64,
     pub text: String,
     pub sync: bool,
 }
 
-/// The way to the thread.
+/// The handle of the writer thread.
 pub(super) struct Registrar {
     saves: Sender<Save>,
     thread: JoinHandle<()>,
 }
 
 impl Registrar {
-    /// Takes over the file; tells by an event how each save ended.
+    /// Starts the thread, which owns the file and reports each result with [`Event::Saved`].
     ///
     /// # Errors
-    /// If there can be no further thread.
+    /// If the thread cannot be spawned.
     pub(super) fn start(mut file: NodesFile, events: mpsc::Sender<Event>) -> io::Result<Registrar> {
         let (saves, orders) = channel::<Save>();
         let work = move || {
             while let Some(Save { number, text, sync }) = next(&orders, &mut file) {
                 let failure = if file.save(&text, sync) { None } else { file.failure() };
-                // Nobody listens any more if the process is ending.
+                // The send fails only if the process is shutting down.
                 drop(events.blocking_send(Event::Saved { number, failure }));
             }
             file.tidy();
@@ -50,14 +50,15 @@ impl Registrar {
         self.saves.send(save).expect("the thread takes saves until it is stopped");
     }
 
-    /// Returns when everything is written. Whoever took its events must be gone by then.
+    /// Waits until all saves are written. The caller must drop the event receiver first, or the
+    /// thread may block on a full channel.
     pub(super) fn stop(self) {
         drop(self.saves);
         drop(self.thread.join());
     }
 }
 
-/// What is to be written next; `None` if there will be nothing more.
+/// Waits for the next save, and rewrites the file when idle. `None` once the sender is dropped.
 fn next(orders: &Receiver<Save>, file: &mut NodesFile) -> Option<Save> {
     while file.is_amended() {
         match orders.recv_timeout(QUIET) {

@@ -1,4 +1,4 @@
-//! The configuration as the cluster machine wants it.
+//! Translation of the server's settings into those of the cluster state machine.
 
 use crate::base::Millis;
 use crate::cluster::frame::is_ip_text;
@@ -9,7 +9,7 @@ use crate::config::table::PreferredEndpoint;
 /// What is added to the client port when `cluster-port` is not set.
 const BUS_PORT_OFFSET: u16 = 10_000;
 
-/// The bus port; `None` if there is no such port.
+/// The bus port; `None` if the derived port would exceed 65535.
 pub(super) fn bus_port(settings: &Settings) -> Option<u16> {
     match settings.cluster_port {
         0 => settings.port.checked_add(BUS_PORT_OFFSET),
@@ -17,8 +17,8 @@ pub(super) fn bus_port(settings: &Settings) -> Option<u16> {
     }
 }
 
-/// What stands in `cluster-announce-ip`, if the bus can carry it: a name may be too long for its
-/// messages, and half a name is nobody's.
+/// The value of `cluster-announce-ip`, or the empty string if it is invalid in a frame's IP field.
+/// A name that is too long is not truncated, since the result would be a wrong address.
 fn announced_ip(settings: &Settings) -> String {
     let Some(text) = settings.cluster_announce_ip.as_deref() else { return String::new() };
     match std::str::from_utf8(text) {
@@ -34,7 +34,7 @@ fn announced_ip(settings: &Settings) -> String {
     }
 }
 
-/// The machine's settings.
+/// Builds the state machine's settings.
 pub(super) fn settings(settings: &Settings, bus_port: u16) -> cluster::Settings {
     let text = |words: &Option<Vec<u8>>| {
         words

@@ -17,18 +17,18 @@ use crate::cluster::link::LinkId;
 use crate::cluster::migration::Told;
 use crate::server::net::{Address, Listener, Stream};
 
-/// Read at a time, unless a frame is longer.
+/// The initial size of the read buffer, which grows for longer frames.
 const READ_BYTES: usize = 64 * 1024;
-/// Pause after an accept failed for want of resources.
+/// The pause after a failed accept, which usually means that a resource is exhausted.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 
-/// What happened on the bus.
+/// An event for the control loop, from a bus task or a helper thread.
 pub(in crate::server) enum Event {
     Accepted {
         stream: Stream,
         peer: Address,
     },
-    /// At the address that was asked for.
+    /// An outbound connection is open. `ip` and `bus_port` are the address that was dialled.
     Connected {
         node: NodeId,
         stream: Stream,
@@ -45,20 +45,20 @@ pub(in crate::server) enum Event {
     Closed {
         link: LinkId,
     },
-    /// There is room for further messages on a link.
+    /// A link's send queue has drained enough to take more published messages.
     Drained,
-    /// Nothing is written any more; the history ends at `offset`.
+    /// Writes are paused, and the replication log ends at `offset`.
     WritesPaused {
         offset: u64,
     },
-    /// The data have a primary's role.
+    /// Replication has switched to the primary role.
     Leads,
-    /// The link of a migration has something to tell.
+    /// An event from the connection of an atomic slot migration.
     Migration {
         job: JobId,
         told: Told,
     },
-    /// `nodes.conf` was written, or why it was not.
+    /// A save of `nodes.conf` has ended. `failure` is the reason if it failed.
     Saved {
         number: u64,
         failure: Option<String>,
@@ -134,7 +134,7 @@ async fn read_frames(
             }
             Ok(None) => break,
             Err(error) => {
-                tracing::debug!(link = link.0, %error, "bus link ends");
+                tracing::debug!(link = link.0, %error, "bus link closed after a read error");
                 break;
             }
         }
@@ -142,7 +142,7 @@ async fn read_frames(
     drop(events.send(Event::Closed { link }).await);
 }
 
-/// The next whole frame; `None` when the peer closed the connection between two.
+/// Reads the next complete frame; `None` if the peer closed the connection between frames.
 async fn next_frame(
     socket: &mut ReadHalf<Stream>,
     buffer: &mut BytesMut,
@@ -162,7 +162,7 @@ async fn next_frame(
     }
 }
 
-/// The ip of one end, as the machine wants it; empty if the connection is gone.
+/// The IP of one end of a socket as text; empty if the connection is already closed.
 pub(super) fn ip_text(end: io::Result<Address>) -> String {
     let ip = end.ok().and_then(|address| address.ip());
     ip.map(|ip| ip.to_string()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Frames on their way to one peer.
+//! The send queue of one bus link, with backpressure for published messages.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -13,36 +13,38 @@ use tokio::time::Instant;
 
 use super::Event;
 
-/// Bytes that may wait for a peer before a further frame, however long that is. It bounds what a
-/// stranger who asks and never reads can cost; `cluster-link-sendbuf-limit` can only lower it.
+/// The most queued bytes at which a further frame, of any length, is still accepted. It bounds the
+/// memory used by a peer that sends pings and never reads. `cluster-link-sendbuf-limit` can only
+/// lower the limit.
 const QUEUE_BYTES_MAX: u64 = 64 << 20;
-/// While more than this waits for a peer that reads, no further messages are taken from those who
-/// publish: nothing is lost, and heartbeats are not held up by much.
+/// The backpressure threshold. While more bytes are queued for a peer that is reading, the control
+/// loop takes no more messages from publishers. No message is lost, and heartbeats are delayed only
+/// slightly.
 const CROWDED_BYTES: u64 = 4 << 20;
-/// A peer that has taken nothing for so long holds nobody up. What is published is kept for it
-/// up to the limit.
+/// A peer that has read nothing for this long no longer causes backpressure. Published messages are
+/// still queued for it, up to the limit.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
-/// Frames written in one go.
+/// The most frames in one vectored write.
 const FRAMES_MAX: usize = 64;
 
-/// How it goes.
+/// The state that both ends of a queue share.
 #[derive(Debug)]
 struct Flow {
     bytes: Cell<u64>,
-    /// When the peer has last taken something, or had taken all.
+    /// When a write last made progress, or the empty queue got a frame.
     moved: Cell<Instant>,
-    /// Somebody waits until no more bytes than this are left.
+    /// If set, the writer sends [`Event::Drained`] once at most this many bytes are queued.
     awaited: Cell<Option<u64>>,
 }
 
-/// The near end of a queue.
+/// The producer's end of a send queue.
 #[derive(Debug)]
 pub(in crate::server::bus) struct SendQueue {
     frames: UnboundedSender<Bytes>,
     flow: Rc<Flow>,
 }
 
-/// The far end.
+/// The consumer's end of a send queue, which writes to the socket.
 pub(super) struct Sending {
     frames: UnboundedReceiver<Bytes>,
     flow: Rc<Flow>,
@@ -56,7 +58,7 @@ impl SendQueue {
         (SendQueue { frames: sender, flow: Rc::clone(&flow) }, Sending { frames, flow })
     }
 
-    /// Queues a frame; false when so much waits already that the peer must have stopped reading.
+    /// Queues a frame. Returns false if the queue is over its limit: the peer has stopped reading.
     #[must_use]
     pub(in crate::server::bus) fn push(&self, frame: Bytes) -> bool {
         let Flow { bytes, moved, .. } = &*self.flow;
@@ -67,7 +69,7 @@ impl SendQueue {
             moved.set(Instant::now());
         }
         bytes.set(bytes.get() + frame.len() as u64);
-        // A link whose writer has ended reports its end through the reader.
+        // If the writer task has ended, the reader task reports the closed link.
         drop(self.frames.send(frame));
         true
     }
@@ -76,9 +78,9 @@ impl SendQueue {
         self.flow.bytes.get()
     }
 
-    /// Whether messages should wait until the peer has read more, which is then told by
-    /// [`Event::Drained`]. `limit` is `cluster-link-sendbuf-limit`, 0 for none: what is published
-    /// alone never exceeds it.
+    /// Whether publishers must wait for the peer to read. If so, [`Event::Drained`] follows when it
+    /// has. `limit` is `cluster-link-sendbuf-limit`, or 0 for none. The threshold is at most half
+    /// of it, so that published messages alone do not exceed it.
     pub(in crate::server::bus) fn is_crowded(&self, limit: u64, now: Instant) -> bool {
         let most = if limit == 0 { CROWDED_BYTES } else { CROWDED_BYTES.min(limit / 2) };
         let is_crowded = self.bytes() > most && now - self.flow.moved.get() < STALLED_AFTER;
@@ -88,14 +90,14 @@ impl SendQueue {
 }
 
 impl Sending {
-    /// Writes whatever is queued, until the connection breaks or the near end is gone.
+    /// Writes queued frames until the connection fails or the [`SendQueue`] is dropped.
     pub(super) async fn run<W: AsyncWrite + Unpin>(mut self, mut socket: W, events: Sender<Event>) {
         let mut frames = Vec::with_capacity(FRAMES_MAX);
         while self.frames.recv_many(&mut frames, FRAMES_MAX).await > 0 {
             let batch = frames.drain(..).collect();
             if let Err(error) = self.write(&mut socket, batch, &events).await {
                 tracing::debug!(%error, "bus write failed");
-                // Which ends the reader, too.
+                // This also ends the reader task.
                 drop(socket.shutdown().await);
                 return;
             }
@@ -118,7 +120,7 @@ impl Sending {
             self.flow.moved.set(Instant::now());
             if self.flow.awaited.get().is_some_and(|most| self.flow.bytes.get() <= most) {
                 self.flow.awaited.set(None);
-                // If there is no room for it, the control loop is at work and will look anyway.
+                // If the channel is full, the control loop is busy and will check the queue anyway.
                 drop(events.try_send(Event::Drained));
             }
             while let Some(first) = frames.front_mut()
@@ -145,9 +147,9 @@ mod tests {
     const MEGABYTE: usize = 1 << 20;
 
     #[tokio::test]
-    async fn publishers_wait_for_a_peer_that_reads_and_for_no_other() {
+    async fn publishers_wait_for_a_slow_peer_but_not_for_a_stalled_one() {
         let (queue, sending) = SendQueue::new();
-        let (events, mut told) = channel(10);
+        let (events, mut received) = channel(10);
         let (near, mut far) = tokio::io::duplex(MEGABYTE);
         tokio::task::LocalSet::new()
             .run_until(async {
@@ -155,18 +157,18 @@ mod tests {
                 let frame = Bytes::from(vec![1; MEGABYTE]);
                 assert!(!queue.is_crowded(0, Instant::now()));
                 (0..6).for_each(|_| assert!(queue.push(frame.clone())));
-                assert!(queue.is_crowded(0, Instant::now()), "more than it may be at once");
+                assert!(queue.is_crowded(0, Instant::now()), "the queue is over the threshold");
                 let mut read = vec![0; 4 * MEGABYTE];
                 far.read_exact(&mut read).await.expect("it is open");
-                assert!(matches!(told.recv().await, Some(Event::Drained)));
+                assert!(matches!(received.recv().await, Some(Event::Drained)));
                 assert!(!queue.is_crowded(0, Instant::now()));
                 assert!(
                     queue.is_crowded(MEGABYTE as u64, Instant::now()),
-                    "a lower limit of the link's"
+                    "a lower link limit lowers the threshold"
                 );
                 (0..6).for_each(|_| assert!(queue.push(frame.clone())));
                 let later = Instant::now() + STALLED_AFTER;
-                assert!(!queue.is_crowded(0, later), "it reads no more");
+                assert!(!queue.is_crowded(0, later), "a stalled peer causes no backpressure");
                 let more = (0..100).take_while(|_| queue.push(frame.clone())).count();
                 assert!(more < 64, "{more}");
                 drop(queue);
