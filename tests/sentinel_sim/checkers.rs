@@ -1,4 +1,5 @@
-//! What sentinels may never do, whatever fails. Each checker is fed a violation below.
+//! Safety checkers: invariants that sentinels must keep under any faults. The tests below feed each
+//! checker a violation.
 
 use std::collections::BTreeMap;
 
@@ -17,27 +18,27 @@ pub struct Demotion {
     pub is_target_elected: bool,
 }
 
-/// Looks at what every sentinel says and writes down.
+/// The checkers' state. They inspect every sentinel's events, votes and saved files.
 #[derive(Debug, Default)]
 pub struct Checkers {
-    /// Who was elected, by group and epoch.
+    /// The elected leader, by group and epoch.
     leaders: BTreeMap<(String, u64), usize>,
-    /// Each sentinel's votes by group and epoch, over all its lives.
+    /// Each sentinel's votes by group and epoch, across restarts.
     votes: BTreeMap<(usize, usize, u64), String>,
-    /// Where a group's primary is, by the epoch that made it one.
+    /// The host of a group's primary, by config epoch.
     primaries: BTreeMap<(String, u64), String>,
     /// The highest epoch so far, and the highest in which a sentinel may have forgotten a vote.
     latest: u64,
     forgotten: u64,
-    /// Epochs in which an operator had a primary replaced without votes.
+    /// Epochs in which an operator forced a failover without votes.
     forced: Vec<u64>,
     /// The group for which a sentinel is about to vote for itself.
     starting: BTreeMap<usize, String>,
     /// The latest epoch in which each sentinel was a candidate in each group.
     stood: BTreeMap<(usize, String), u64>,
-    /// Writes that were answered, and in which term.
+    /// Acknowledged writes, each with its term.
     answers: BTreeMap<u64, Term>,
-    /// How many servers have begun to lead.
+    /// The number of terms that servers have started.
     pub terms: usize,
 }
 
@@ -46,7 +47,7 @@ impl Checkers {
         self.forced.push(epoch);
     }
 
-    /// A sentinel has lost its file, or has got an old one.
+    /// Records that a sentinel has lost its file or was given an old one.
     pub fn forgot(&mut self, sentinel: usize) {
         self.votes.retain(|(voter, ..), _| *voter != sentinel);
         self.forgotten = self.latest;
@@ -56,7 +57,7 @@ impl Checkers {
         epoch <= self.forgotten || self.forced.contains(&epoch)
     }
 
-    /// A sentinel tells another whom it votes for.
+    /// Checks a vote that a sentinel reports to another: at most one candidate per group and epoch.
     pub fn voted(&mut self, sentinel: usize, group: usize, epoch: u64, candidate: &str) {
         let before = self.votes.insert((sentinel, group, epoch), candidate.to_owned());
         assert!(
@@ -65,7 +66,7 @@ impl Checkers {
         );
     }
 
-    /// An event of a sentinel.
+    /// Checks a sentinel's event: at most one leader per group and epoch.
     pub fn event(&mut self, sentinel: usize, name: &str, text: &str) {
         let second = || text.split(' ').nth(1).expect("a group or an epoch").to_owned();
         match name {
@@ -89,7 +90,7 @@ impl Checkers {
         }
     }
 
-    /// A sentinel makes a server a replica.
+    /// Checks that a sentinel does not make the only server with data a replica of an empty one.
     pub fn demoted(server: usize, demotion: Demotion) {
         let is_empty = demotion.target_empty_for.is_some_and(|span| span > NOTICE_TIME);
         assert!(
@@ -98,12 +99,13 @@ impl Checkers {
         );
     }
 
-    /// Clients were answered by whoever leads a term.
+    /// Records writes that the primary of `term` acknowledged.
     pub fn answered(&mut self, term: Term, writes: &[u64]) {
         self.answers.extend(writes.iter().map(|write| (*write, term)));
     }
 
-    /// A server begins to lead; `has` says which writes it has.
+    /// Checks that the new primary of `term` has all earlier acknowledged writes. `has` returns
+    /// whether it has a write.
     pub fn leads(&mut self, term: Term, has: impl Fn(u64) -> bool) -> Result<(), String> {
         self.terms += 1;
         let before = self.answers.iter().filter(|(_, answered_in)| **answered_in <= term);
@@ -112,7 +114,7 @@ impl Checkers {
         if lost.is_empty() { Ok(()) } else { Err(format!("{lost:?} are lost in {term}")) }
     }
 
-    /// An operator has given up what was promised.
+    /// Forgets the acknowledged writes after GIVE-UP-DATA.
     pub fn given_up(&mut self) {
         self.answers.clear();
     }
@@ -121,7 +123,7 @@ impl Checkers {
         self.answers.len()
     }
 
-    /// What a sentinel writes down.
+    /// Checks a sentinel's saved file: at most one primary per group and config epoch.
     pub fn saved(&mut self, lines: &[String]) {
         let mut primary = "";
         for line in lines {
@@ -189,7 +191,7 @@ fn wiping_the_only_copy_is_noticed() {
 }
 
 #[test]
-fn a_leader_without_an_answered_write_is_noticed() {
+fn a_leader_without_an_acknowledged_write_is_noticed() {
     let term = |number| format!("{number}-{}", "a".repeat(40)).parse().expect("a term");
     let mut checkers = Checkers::default();
     checkers.answered(term(2), &[1, 2]);

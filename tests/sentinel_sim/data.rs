@@ -1,5 +1,5 @@
-//! What servers hold that promise to lose no answered write: a log that replicas copy and
-//! acknowledge, and the member of the group that decides whose log counts.
+//! The dataset of a simulated server with the durability guarantee: a replication log that replicas
+//! acknowledge, and the shard member that decides which log prevails.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,18 +11,18 @@ use redpoll::shard::{
 
 use crate::server::Place;
 
-/// How many replicas have to have a write.
+/// `min-replicas-to-ack`.
 const WANTED: usize = 1;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     Write(u64),
     Record(Record),
-    /// What a primary writes on its own.
+    /// An entry that a primary appends without a client's write.
     Ping(u64),
 }
 
-/// A replica's link: to which life of which server, and what that said it leads.
+/// A replication link: the primary, its incarnation, and the term that it named in the handshake.
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
     pub primary: Place,
@@ -34,15 +34,15 @@ pub struct Link {
 pub struct Data {
     pub me: NodeId,
     pub member: Member,
-    /// What the disk has of its notes.
+    /// The member's hard state as saved on disk.
     notes: Notes,
     sentinels: Sentinels,
     outbox: BTreeMap<NodeId, Letter>,
     pub log: Vec<Entry>,
     pub link: Option<Link>,
-    /// Writes whose clients wait, and where they are in the log.
+    /// Writes that are not acknowledged yet, and the log offset of each.
     pub waiting: BTreeMap<u64, usize>,
-    /// The latest term in which it was looked at as a leader.
+    /// The latest term in which this server was checked as a primary.
     pub seen_in: Option<Term>,
 }
 
@@ -62,7 +62,7 @@ impl Data {
         }
     }
 
-    /// Another process with the notes, and with all data or what an older file has.
+    /// Restarts the server with its saved hard state, and with its whole log or an older prefix.
     pub fn reopen(&mut self, rng: &mut Rng) {
         let kept = if rng.chance(0.3) { self.log.len() } else { rng.index(self.log.len() + 1) };
         let mut data = Data::new(rng);
@@ -82,7 +82,7 @@ impl Data {
         self.member.wrote(self.end());
     }
 
-    /// Has the member take an input, or look at how things stand, as a server does.
+    /// Ticks the member and passes it `input`, if any, as the server's driver does.
     pub fn step(&mut self, now: Millis, is_primary: bool, input: Option<Input>) {
         let mut letters = Vec::new();
         let mut inputs = VecDeque::from([None]);
@@ -130,9 +130,10 @@ impl Data {
         }
     }
 
-    /// What a sentinel brings, and takes along.
+    /// Handles a sentinel request. The reply has the member's status and its outgoing shard
+    /// messages.
     pub fn serve(&mut self, now: Millis, is_primary: bool, errand: &str) -> Value {
-        let input = match errand.parse().expect("sentinels say what can be read") {
+        let input = match errand.parse().expect("a valid sentinel request") {
             Errand::Visit(visit) => {
                 self.sentinels.visited(now, visit, self.notes.is_bound);
                 None
@@ -147,7 +148,7 @@ impl Data {
         Value::Array(lines.iter().map(|line| Value::bulk(line.as_bytes())).collect())
     }
 
-    /// Follows nobody, and begins a term if the group agrees.
+    /// Promotes the server, and starts a new term if its member has a quorum of shard votes.
     pub fn lead(&mut self, was_replica: bool) {
         self.link = None;
         match self.member.lead() {
@@ -157,10 +158,10 @@ impl Data {
         }
     }
 
-    /// Whether clients are served, if it is a primary.
+    /// Whether this server would serve clients as a primary.
     pub fn serves(&self) -> bool {
-        let lacks_words = self.notes.is_bound && self.member.consent() == Consent::Missing;
-        !lacks_words && !self.sentinels.know_better(&self.notes)
+        let lacks_votes = self.notes.is_bound && self.member.consent() == Consent::Missing;
+        !lacks_votes && !self.sentinels.know_better(&self.notes)
     }
 
     pub fn promise(&self) -> Option<&'static str> {

@@ -6,7 +6,7 @@ use redpoll::sentinel::Request;
 
 use crate::world::{Shape, World};
 
-/// With the default `failover-timeout`, after which a lost election would be retried in Redis.
+/// A group with the default `failover-timeout`, after which Redis would retry a lost election.
 const PATIENT: Shape = Shape { servers: 2, failover_timeout: Millis(180_000), ..Shape::SMALL };
 const MANY: Shape = Shape { groups: 60, ..PATIENT };
 const STRANGER: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -46,7 +46,7 @@ fn hellos_to_a_slow_sentinel_delay_neither_pings_nor_elections() {
     assert!(!world.log.iter().any(is_sentinel_down));
 }
 
-/// Votes in reserved epochs are not saved one by one. The checkers see a second vote.
+/// Votes in reserved epochs are not saved one by one. The checkers would detect a second vote.
 #[test]
 fn sentinels_that_restart_during_a_mass_failure_do_not_vote_twice() {
     for seed in 0..4 {
@@ -122,7 +122,7 @@ fn discovery_of_many_groups_takes_few_saves_and_one_connection_to_each_sentinel(
 }
 
 #[test]
-fn no_epoch_from_a_peer_stops_elections_or_spoils_the_file() {
+fn no_epoch_from_a_peer_stops_elections_or_corrupts_the_file() {
     let limits = [1 << 32, 1 << 62, 3 << 61, i64::MAX as u64, u64::MAX - 1];
     for epoch in limits.into_iter().flat_map(|limit| [limit - 1, limit, limit + 1]) {
         let mut world = World::settled(1, &PATIENT);

@@ -1,26 +1,26 @@
-//! What goes wrong, drawn anew for each seed: a run with few kinds of faults finds other errors
-//! than one with all.
+//! Fault rates. Each seed draws its own set of faults (swarm testing), because runs with few kinds
+//! of faults find different bugs than runs with all.
 
 use redpoll::base::{Millis, Rng};
 
-/// How likely each fault is, for each look at the world, ten times a second.
+/// The fault configuration of a run. Probabilities are per tick, of which there are ten a second.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
     pub delay_max: Millis,
     /// How long a sentinel takes for each command on a connection.
     pub service_time: Millis,
-    /// A connection goes silent without anybody being told.
+    /// A connection silently drops all further traffic.
     pub silence: f64,
     pub partition: f64,
     pub mend: f64,
     pub pause: f64,
     pub crash: f64,
     pub clock_jump: f64,
-    /// A save fails.
+    /// The probability that a save fails.
     pub bad_disk: f64,
-    /// The process ends between two things that it has to do.
+    /// The probability per action that a sentinel crashes just before performing it.
     pub torn: f64,
-    /// An operator has a primary replaced.
+    /// An operator runs SENTINEL FAILOVER.
     pub operator: f64,
     /// Two machines restart with each other's addresses, or with new ones.
     pub readdress: f64,
@@ -56,7 +56,8 @@ impl Faults {
         }
     }
 
-    /// The same with the faults of deployments: changing addresses, lost data and wrong files.
+    /// Like [`Faults::swarm`], plus deployment faults: changing addresses, lost data and wrong
+    /// files.
     pub fn swarm_with_deployment(rng: &mut Rng) -> Faults {
         let (faults, names_vanish) = (Faults::swarm(rng), rng.chance(0.5));
         let mut maybe = |value: f64| if rng.chance(0.6) { value } else { 0.0 };

@@ -41,7 +41,7 @@ impl Hosts {
         }
     }
 
-    /// The machine that a name or an address stands for now.
+    /// The machine that a name or an address currently resolves to.
     pub fn place(&self, host: &str) -> Option<Place> {
         match ["node-", "alias-", "10.1.0."].iter().find_map(|prefix| host.strip_prefix(prefix)) {
             Some(number) => number.parse().ok(),

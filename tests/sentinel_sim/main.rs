@@ -1,8 +1,10 @@
-//! Sentinels under a fake clock, network and disk: one seed decides everything, and replays it.
+//! The deterministic sentinel simulator: sentinels with a simulated clock, network and disk. One
+//! seed determines a whole run.
 //!
-//! A run has two phases. Under faults, the checkers look at every event and every save. Then the
-//! faults end, and all have to agree again within a bounded time. `REDPOLL_SIM_SEEDS=n` says how
-//! many seeds are run, `REDPOLL_SIM_SEED=x` the first, or the only one.
+//! A run has two phases. First, faults are injected while the checkers inspect every event and
+//! every save. Then the faults end, and the sentinels must converge within a bounded time.
+//! `REDPOLL_SIM_SEEDS=n` sets the number of seeds. `REDPOLL_SIM_SEED=x` sets the first seed, or
+//! replays only that one.
 
 mod checkers;
 mod data;
@@ -20,7 +22,7 @@ use hosts::Naming;
 use redpoll::base::Millis;
 use world::{Shape, World};
 
-/// Enough to meet every kind of fault, few enough for seconds in a debug build.
+/// The default number of seeds: enough to cover every kind of fault in seconds in a debug build.
 const DEFAULT_SEEDS: u64 = 20;
 
 fn seeds() -> Vec<u64> {
@@ -36,7 +38,7 @@ fn seeds() -> Vec<u64> {
     recorded.chain(1..=count.unwrap_or(DEFAULT_SEEDS)).collect()
 }
 
-/// Runs `test` for the wanted seeds; a panic names the seed.
+/// Runs `test` for each selected seed. A panic prints the seed.
 pub fn for_each_seed<T>(test: impl Fn(u64) -> T) -> Vec<T> {
     struct NameSeed(u64);
     impl Drop for NameSeed {
@@ -98,7 +100,7 @@ fn faults_of_deployments_wipe_no_group() {
 }
 
 #[test]
-fn a_seed_decides_everything() {
+fn a_seed_determines_the_whole_run() {
     let trace = |seed| {
         let mut world = World::new(seed, &Shape::SMALL);
         world.faults = Faults::swarm(&mut world.rng);

@@ -7,7 +7,7 @@ use crate::hosts::Naming;
 use crate::world::{Shape, World};
 
 const NAMINGS: [Naming; 3] = [Naming::Addresses, Naming::Resolved, Naming::Announced];
-/// Longer than every wait before a repair.
+/// Longer than any delay before a sentinel reconfigures a server.
 const LONG: Millis = Millis::from_secs(40);
 
 fn reinstall(world: &mut World, place: usize) {
@@ -22,7 +22,7 @@ fn restart_with(world: &mut World, place: usize, file: Vec<String>) {
     world.restart(place);
 }
 
-/// Replaces server 0, which stays down; returns the new primary.
+/// Kills server 0, which stays down, and returns the new primary.
 fn fail_over(world: &mut World) -> usize {
     world.crash(0);
     world.run_until("another primary is named", Millis::from_secs(10), |world| {

@@ -1,4 +1,4 @@
-//! Groups that keep answered writes: whatever fails, whoever leads has them all.
+//! Tests of the durability guarantee with sentinels: every new primary has all acknowledged writes.
 
 use redpoll::base::Millis;
 
@@ -8,22 +8,22 @@ use crate::world::{Shape, World};
 
 fn promising(seed: u64) -> World {
     let mut world = World::promising(seed, &Shape::SMALL);
-    world.run_until("it keeps its word", Millis::from_secs(30), World::keeps_its_word);
+    world.run_until("the guarantee is active", Millis::from_secs(30), World::keeps_its_word);
     world
 }
 
 #[test]
-fn the_replica_that_takes_over_has_every_answered_write() {
+fn the_replica_that_takes_over_has_every_acknowledged_write() {
     for_each_seed(|seed| {
         let mut world = promising(seed);
         world.run(Millis::from_secs(12));
-        assert!(world.checkers.answers() > 50, "clients are answered");
+        assert!(world.checkers.answers() > 50, "writes are acknowledged");
         world.crash(0);
-        world.run_until("another leads", Millis::from_secs(6), World::keeps_its_word);
+        world.run_until("a replica is promoted", Millis::from_secs(6), World::keeps_its_word);
     });
 }
 
-/// Nobody is made a primary from the data that a restart has cost.
+/// A server that lost data in a restart does not resume as primary with what it has left.
 #[test]
 fn a_primary_that_was_restarted_empty_is_replaced() {
     for_each_seed(|seed| {
@@ -31,12 +31,12 @@ fn a_primary_that_was_restarted_empty_is_replaced() {
         world.run(Millis::from_secs(12));
         world.crash(0);
         world.restart(0);
-        world.run_until("somebody leads", Millis::from_secs(10), World::keeps_its_word);
+        world.run_until("there is a primary", Millis::from_secs(10), World::keeps_its_word);
     });
 }
 
 #[test]
-fn no_fault_loses_an_answered_write() {
+fn no_fault_loses_an_acknowledged_write() {
     let met = for_each_seed(|seed| {
         let mut world = promising(seed);
         world.run(Millis::from_secs(12));
@@ -44,9 +44,9 @@ fn no_fault_loses_an_answered_write() {
         world.run(Millis::from_secs(60));
         world.heal();
         world.run(Millis::from_secs(60));
-        // Where too many have lost something at once, the group waits for an operator.
+        // If too many members lost data at once, the group waits for an operator.
         world.give_up_if_stuck();
-        world.run_until("it keeps its word", Millis::from_secs(120), |world| {
+        world.run_until("the guarantee is active", Millis::from_secs(120), |world| {
             world.has_converged() && world.keeps_its_word()
         });
         world.checkers.terms

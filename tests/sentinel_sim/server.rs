@@ -1,4 +1,4 @@
-//! A server as sentinels see it: what it answers, whom it follows, and how much data it has.
+//! A simulated server, as sentinels see it: its replies, its role and its replication offset.
 
 use redpoll::base::{Millis, ReplId, Rng};
 use redpoll::resp::Value;
@@ -6,32 +6,32 @@ use redpoll::resp::Value;
 use crate::data::Data;
 use crate::hosts::Hosts;
 
-/// The number of a machine.
+/// The index of a simulated machine.
 pub type Place = usize;
 
-/// What a server does and keeps.
+/// The state of a simulated server.
 #[derive(Clone, Debug)]
 pub struct Server {
     run_id: ReplId,
     pub follows: Option<Place>,
     /// The host that REPLICAOF named. `follows` is the machine that has this host now.
     primary_host: Option<String>,
-    /// What a restart finds: CONFIG REWRITE puts it there.
+    /// The primary's host as saved by CONFIG REWRITE. A restart restores it.
     saved_host: Option<String>,
     pub dataset: Dataset,
     /// A sentinel has promoted this process.
     pub is_elected: bool,
     pub offset: u64,
     pub is_in_step: bool,
-    /// Since when a replica has not heard of its primary.
+    /// Since when a replica's link to its primary has been down.
     pub lost: Option<Millis>,
     pub replicas: Vec<Place>,
     pub priority: u32,
-    /// Of one that keeps answered writes.
+    /// The log and shard member, if the server has the durability guarantee.
     pub data: Option<Data>,
 }
 
-/// A dataset as replication copies it.
+/// The identity of a dataset, as replication copies it.
 #[derive(Clone, Copy, Debug)]
 pub struct Dataset {
     replid: ReplId,
@@ -53,7 +53,7 @@ impl Dataset {
     }
 }
 
-/// What a command does beyond its answer.
+/// A command's side effects on other connections.
 #[derive(Debug, Default)]
 pub struct Effects {
     pub published: Option<Vec<u8>>,
@@ -79,7 +79,7 @@ impl Server {
         }
     }
 
-    /// Loses the data while it is down, and its configuration too if it is reinstalled.
+    /// Deletes the data of a stopped server, and also its configuration if it is reinstalled.
     pub fn wipe(&mut self, now: Millis, is_reinstalled: bool) {
         self.dataset.empty_since.get_or_insert(now);
         self.offset = 0;
@@ -92,7 +92,7 @@ impl Server {
         self.follows = self.primary_host.as_ref().map(place);
     }
 
-    /// Comes back as another process with the data that it had.
+    /// Restarts the server as a new process that loads its data.
     pub fn restart(&mut self, now: Millis, hosts: &Hosts, rng: &mut Rng) {
         self.run_id = ReplId::random(rng);
         self.primary_host.clone_from(&self.saved_host);
@@ -125,8 +125,7 @@ impl Server {
                 Value::Int(1)
             }
             ["REPLCONF", "shard-errand", errand] => {
-                let data =
-                    self.data.as_mut().expect("whoever promises nothing is not looked after");
+                let data = self.data.as_mut().expect("only shard members get sentinel requests");
                 data.serve(now, self.follows.is_none(), errand)
             }
             ["SLAVEOF", "NO", "ONE"] => {
@@ -166,7 +165,7 @@ impl Server {
                 Value::Int(1)
             }
             ["CLIENT", ..] | ["MULTI"] | ["EXEC"] => Value::ok(),
-            other => panic!("a server is asked {other:?}"),
+            other => panic!("unexpected command for a server: {other:?}"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Rare cases, told one by one.
+//! Scripted scenarios for cases that random faults rarely produce.
 
 use redpoll::base::Millis;
 
@@ -27,13 +27,13 @@ fn a_killed_primary_is_replaced_at_once() {
 }
 
 #[test]
-fn a_primary_cut_off_with_a_minority_steps_down_when_it_returns() {
+fn a_primary_partitioned_with_a_minority_steps_down_when_it_returns() {
     for_each_seed(|seed| {
         let mut world = settled(seed);
         let lonely = world.sentinels()[0];
         world.partition(&[0, lonely].into(), false);
         world.run(Millis::from_secs(20));
-        assert_eq!(world.primary_of(lonely), Some(0), "a minority replaces nobody");
+        assert_eq!(world.primary_of(lonely), Some(0), "a minority cannot fail over");
         assert!(world.server(0).follows.is_none());
         let others = [world.sentinels()[1], world.sentinels()[2]];
         let named = others.map(|place| world.primary_of(place).expect("one"));
@@ -45,7 +45,7 @@ fn a_primary_cut_off_with_a_minority_steps_down_when_it_returns() {
 }
 
 #[test]
-fn a_primary_replaced_on_request_follows_at_once() {
+fn a_primary_replaced_on_request_becomes_a_replica_at_once() {
     for_each_seed(|seed| {
         let mut world = settled(seed);
         let first = world.sentinels()[0];
@@ -68,7 +68,7 @@ fn the_next_sentinel_takes_over_from_a_leader_that_died() {
         world.run(Millis::from_secs(5));
         let down = world.sentinels().into_iter().filter(|place| !world.nodes[*place].is_up);
         let down: Vec<usize> = down.collect();
-        assert_eq!(down.len(), 1, "who led is gone");
+        assert_eq!(down.len(), 1, "the leader has crashed");
         for place in world.sentinels() {
             if !down.contains(&place) {
                 world.ask(place, &["simulate-failure"]);
@@ -80,7 +80,7 @@ fn the_next_sentinel_takes_over_from_a_leader_that_died() {
     });
 }
 
-/// What every run ends with sees it when somebody does not agree.
+/// The convergence check, which ends every run, detects a server or sentinel that disagrees.
 #[test]
 fn disagreement_is_noticed() {
     let mut world = settled(1);
@@ -92,5 +92,5 @@ fn disagreement_is_noticed() {
     }
     let other = world.sentinels()[0];
     world.ask(other, &["remove", "m"]);
-    assert!(!world.has_converged(), "a sentinel names nobody");
+    assert!(!world.has_converged(), "a sentinel reports no primary");
 }

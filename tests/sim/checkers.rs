@@ -1,4 +1,4 @@
-//! What may never happen, whatever the faults: looked for in every frame that leaves a node.
+//! Safety checkers: invariants that must hold under any faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,11 +6,11 @@ use redpoll::base::{NodeId, ReplId, Slot, SlotSet};
 use redpoll::cluster::frame::{Body, Frame};
 use redpoll::shard::Term;
 
-/// A broken promise, in words.
+/// The description of a violated invariant.
 pub type Violation = String;
 
-/// The epochs of a node's frames never go back, not even over a restart, and are durable before
-/// they leave.
+/// Checks that the epochs in a node's frames never decrease, even across a restart, and are on disk
+/// before they are sent.
 #[derive(Debug, Default)]
 pub struct Epochs {
     /// Current epoch and config epoch last sent.
@@ -23,20 +23,20 @@ impl Epochs {
         let current = header.current_epoch.0;
         if current > durable_epoch {
             let sender = header.sender;
-            return Err(format!("{sender} says epoch {current}, its disk {durable_epoch}"));
+            return Err(format!("{sender} sent epoch {current} but persisted {durable_epoch}"));
         }
         if let Body::Update { node, config_epoch, .. } = &frame.body
             && *node == header.sender
             && config_epoch.0 > durable_epoch
         {
-            return Err(format!("{node} claims slots in epoch {config_epoch}, its disk not"));
+            return Err(format!("{node} claims slots in unpersisted epoch {config_epoch}"));
         }
         let before = self.sent.entry(header.sender).or_default();
         if current < before.0 {
             return Err(format!("epoch of {} went from {} to {current}", header.sender, before.0));
         }
         before.0 = current;
-        // A replica speaks for its primary, which may change.
+        // A replica sends its primary's config epoch, and its primary may change.
         if header.primary.is_none() {
             let config = header.config_epoch.0;
             if config < before.1 || config > current {
@@ -49,7 +49,7 @@ impl Epochs {
     }
 }
 
-/// A node votes for at most one candidate per epoch, and remembers that before it says so.
+/// Checks that a node votes at most once per epoch, and persists the vote before sending it.
 #[derive(Debug, Default)]
 pub struct Votes {
     given: BTreeMap<(NodeId, u64), usize>,
@@ -67,7 +67,7 @@ impl Votes {
         }
         let (voter, epoch) = (frame.header.sender, frame.header.current_epoch.0);
         if durable_vote < epoch {
-            return Err(format!("{voter} voted in epoch {epoch}, its disk says {durable_vote}"));
+            return Err(format!("{voter} voted in epoch {epoch} but persisted {durable_vote}"));
         }
         match self.given.insert((voter, epoch), candidate) {
             Some(other) => Err(format!("{voter} voted for {other} and {candidate} in {epoch}")),
@@ -80,11 +80,11 @@ impl Votes {
     }
 }
 
-/// No two primaries claim a slot in one config epoch.
+/// Checks that no two primaries claim a slot in the same config epoch.
 #[derive(Debug, Default)]
 pub struct Owners {
     claims: BTreeMap<u64, BTreeMap<NodeId, SlotSet>>,
-    /// What each has claimed last, which most frames repeat.
+    /// Each node's latest claim, which most frames repeat.
     latest: BTreeMap<NodeId, (u64, SlotSet)>,
 }
 
@@ -110,29 +110,32 @@ impl Owners {
                 ));
             }
         }
-        // What was ever claimed in this epoch stays claimed by its claimant.
+        // Accumulate all slots that the sender has ever claimed in this epoch.
         let all = claims.entry(header.sender).or_insert_with(SlotSet::empty);
         header.slots.iter().for_each(|slot| all.insert(slot));
         Ok(())
     }
 }
 
-/// Whoever leads a shard has every write that was answered in an earlier term, and no earlier one
-/// answers what is written afterwards. That holds from when its primary has said so.
+/// Checks the durability guarantee. A shard's primary has every write acknowledged in an earlier
+/// term, and an earlier term acknowledges no write made after a later term's first acknowledgement.
+/// The check starts when a primary reports the guarantee as active.
 #[derive(Debug, Default)]
 pub struct Answers {
     given: BTreeMap<ReplId, BTreeMap<u64, Term>>,
-    /// The latest write anywhere when a term answered its first.
+    /// For each term, the latest write in the whole cluster at the time of its first
+    /// acknowledgement.
     begun: BTreeMap<ReplId, BTreeMap<Term, u64>>,
 }
 
 impl Answers {
-    /// A shard's primary says that it keeps its word.
+    /// Starts checking a shard, whose primary reports the guarantee as active.
     pub fn promise(&mut self, shard: ReplId) {
         self.given.entry(shard).or_default();
     }
 
-    /// Writes to a shard were answered. They have ascending numbers; `latest` is the highest.
+    /// Records acknowledged writes. Writes are numbered in order; `latest` is the newest in the
+    /// cluster.
     pub fn give(
         &mut self,
         shard: ReplId,
@@ -146,13 +149,13 @@ impl Answers {
         begun.entry(term).or_insert(latest);
         let mut later = begun.iter().filter(|(other, _)| **other > term);
         if let Some((other, _)) = later.find(|(_, at)| **at < last) {
-            return Err(format!("write {last} was answered in {term}, after one in {other}"));
+            return Err(format!("write {last} was acknowledged in {term}, after one in {other}"));
         }
         given.extend(writes.into_iter().map(|write| (write, term)));
         Ok(())
     }
 
-    /// A node leads `term`; `has` says which writes it has.
+    /// Checks the primary of `term`. `has` returns whether it has a write.
     pub fn see(
         &self,
         shard: ReplId,
@@ -163,21 +166,22 @@ impl Answers {
         let mut lost = given.filter(|(write, in_term)| **in_term <= term && !has(**write));
         match lost.next() {
             Some((write, before)) => Err(format!(
-                "write {write}, answered in {before}, and {} more are lost in {term}",
+                "write {write}, acknowledged in {before}, and {} more are lost in {term}",
                 lost.count()
             )),
             None => Ok(()),
         }
     }
 
-    /// An operator has given up what a shard had promised.
+    /// Stops checking a shard after GIVE-UP-DATA.
     pub fn give_up(&mut self, shard: ReplId) {
         self.given.remove(&shard);
         self.begun.remove(&shard);
     }
 }
 
-/// Keys of slots that move as a whole: served by one node, never lost, doubled or resurrected.
+/// Checks the keys of migrating slots: one node serves them, and none is lost, duplicated or
+/// resurrected.
 #[derive(Debug, Default)]
 pub struct Keys {
     answered: BTreeMap<Slot, BTreeSet<u64>>,
@@ -185,7 +189,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// These nodes would take a write to the slot at this moment.
+    /// Checks that at most one node would accept a write to the slot. `servers` are those that
+    /// would.
     pub fn serve(&self, slot: Slot, servers: &[usize]) -> Result<(), Violation> {
         match servers {
             [] | [_] => Ok(()),
@@ -193,14 +198,15 @@ impl Keys {
         }
     }
 
-    /// A write was answered; the key that it has made.
+    /// Records an acknowledged write, and returns its new key.
     pub fn answer(&mut self, slot: Slot) -> u64 {
         self.count += 1;
         self.answered.entry(slot).or_default().insert(self.count);
         self.count
     }
 
-    /// What each node has of a slot in the end, and whether it owns it.
+    /// Checks a slot at the end of a run. `found` has, per node, whether it is the owner and its
+    /// keys.
     pub fn settle(&self, slot: Slot, found: &[(bool, BTreeSet<u64>)]) -> Result<(), Violation> {
         let answered = self.answered.get(&slot).cloned().unwrap_or_default();
         for (node, (is_owner, keys)) in found.iter().enumerate() {
@@ -210,14 +216,16 @@ impl Keys {
             let lost = answered.difference(keys).count();
             let risen = keys.difference(&answered).count();
             if *is_owner && lost + risen > 0 {
-                return Err(format!("slot {slot} at node {node}: {lost} lost, {risen} risen"));
+                return Err(format!(
+                    "slot {slot} at node {node}: {lost} lost, {risen} resurrected"
+                ));
             }
         }
         Ok(())
     }
 }
 
-/// No slot is served by two primaries at the same time, though it may be by none.
+/// Checks that no slot is served by two primaries at the same time. A slot may be served by none.
 pub fn serve_apart(serving: &[(usize, SlotSet)]) -> Result<(), Violation> {
     for (at, (one, slots)) in serving.iter().enumerate() {
         for (other, others) in &serving[..at] {
@@ -230,20 +238,21 @@ pub fn serve_apart(serving: &[(usize, SlotSet)]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A primary's writes around the fault that has ended its time, by their offsets.
+/// The offsets that determine how many writes a failover lost.
 #[derive(Clone, Copy, Debug)]
 pub struct Loss {
-    /// What its best replica had at the fault.
+    /// The offset of the most up-to-date replica when the primary failed.
     pub replicated: u64,
-    /// What it had answered by then, and in the end.
+    /// The primary's acknowledged offset when it failed, and at the end of the run.
     pub answered: (u64, u64),
-    /// What its successor has.
+    /// The promoted replica's offset.
     pub inherited: u64,
 }
 
 impl Loss {
-    /// Where nothing is promised, no more is lost than the lag at the fault, and so many writes as
-    /// the primary could answer before it had to know.
+    /// Checks the loss without the durability guarantee. It is at most the replication lag at the
+    /// failure, plus the `unaware` writes that the primary could acknowledge before its lease
+    /// expired.
     pub fn is_bounded(&self, unaware: u64) -> Result<(), Violation> {
         let lag = self.answered.0.saturating_sub(self.replicated);
         let lost = self.answered.1.saturating_sub(self.inherited);
@@ -303,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_an_answered_write_is_found() {
+    fn a_leader_without_an_acknowledged_write_is_found() {
         let mut answers = Answers::default();
         let term = |number| Term { number, leader: NodeId::random(&mut Rng::from_seed(number)) };
         let shard = ReplId::random(&mut Rng::from_seed(1));
@@ -317,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_lost_doubled_or_risen_are_found() {
+    fn keys_that_are_lost_duplicated_or_resurrected_are_found() {
         let (mut keys, slot) = (Keys::default(), Slot::new(7).expect("a slot"));
         assert!(keys.serve(slot, &[]).is_ok() && keys.serve(slot, &[3]).is_ok());
         assert!(keys.serve(slot, &[0, 1]).is_err());
@@ -347,8 +356,11 @@ mod tests {
     fn a_loss_beyond_the_lag_is_found() {
         let loss = Loss { replicated: 7, answered: (10, 12), inherited: 7 };
         assert!(loss.is_bounded(2).is_ok());
-        assert!(loss.is_bounded(1).is_err(), "it went on for too long");
-        assert!(Loss { inherited: 6, ..loss }.is_bounded(9).is_err(), "another had more");
+        assert!(loss.is_bounded(1).is_err(), "the primary kept writing for too long");
+        assert!(
+            Loss { inherited: 6, ..loss }.is_bounded(9).is_err(),
+            "another replica was more up to date"
+        );
     }
 
     #[test]
@@ -359,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn double_and_forgettable_votes_are_found() {
+    fn double_and_unpersisted_votes_are_found() {
         let mut votes = Votes::default();
         assert!(votes.see(&frame(1, 5, 3, 0, Body::AuthAck), 7, 5).is_ok());
         assert!(votes.see(&frame(2, 5, 3, 0, Body::AuthAck), 8, 5).is_ok());

@@ -1,5 +1,5 @@
-//! A disk with one file: what is written survives a crash of the process, what is synced one of the
-//! power.
+//! A simulated disk with one file. A write survives a process crash; only a synced write is certain
+//! to survive a power failure.
 
 use redpoll::base::Rng;
 
@@ -17,8 +17,8 @@ impl Disk {
         self.written = Some(text);
     }
 
-    /// What the node finds when it starts again. After a power failure, either file may be there,
-    /// since a rename is atomic.
+    /// The file after a restart. After a power failure it is either the synced or the latest
+    /// version, since a rename is atomic.
     pub fn after_crash(&mut self, power_failed: bool, rng: &mut Rng) -> Option<String> {
         if power_failed && rng.chance(0.5) {
             self.written.clone_from(&self.durable);
@@ -27,7 +27,7 @@ impl Disk {
         self.written.clone()
     }
 
-    /// The epochs that no failure can take back: current epoch, last vote.
+    /// The synced values of the current epoch and the last vote epoch.
     pub fn durable_epochs(&self) -> (u64, u64) {
         let vars = self.durable.as_deref().and_then(|text| text.lines().last());
         let fields: Vec<&str> = vars.unwrap_or_default().split(' ').collect();
@@ -41,7 +41,7 @@ impl Disk {
 }
 
 #[test]
-fn power_failures_take_what_was_not_synced() {
+fn a_power_failure_may_lose_unsynced_writes() {
     let file = |current| format!("vars currentEpoch {current} lastVoteEpoch 0");
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..20 {

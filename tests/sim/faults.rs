@@ -1,33 +1,33 @@
-//! Which faults a run has, and how often: drawn per seed, so that every mixture occurs.
+//! Fault rates. Each seed draws its own set of faults (swarm testing), so that every mix occurs.
 
 use redpoll::base::{Millis, Rng};
 
-/// Rates are per second and node unless they say otherwise.
+/// The fault configuration of a run. Rates are per second and node unless noted otherwise.
 #[derive(Clone, Debug)]
 pub struct Faults {
     /// Longest delay of a frame.
     pub delay_max: Millis,
-    /// Chance per frame that it is lost, and its connection with it.
+    /// The probability per frame that it is lost, which also kills its connection.
     pub break_link: f64,
-    /// New partition per second, for the whole cluster.
+    /// New partitions per second, for the whole cluster.
     pub partition: f64,
     pub partition_max: Millis,
-    /// Only one direction of the partition is cut.
+    /// A partition blocks only one direction.
     pub one_way: bool,
     pub crash: f64,
-    /// Chance per step that the process ends between two of its actions.
+    /// The probability per action that the process crashes just before performing it.
     pub crash_between_actions: f64,
     pub power_fails: bool,
     pub downtime_max: Millis,
-    /// A node that stops for a while and goes on as if nothing had happened.
+    /// The rate of process pauses, as with SIGSTOP and SIGCONT.
     pub pause: f64,
     pub clock_jump: f64,
     pub clock_jump_max: Millis,
     /// A restarted node has another address, sometimes one that another node had.
     pub address_changes: bool,
-    /// A node cannot write its file for a while.
+    /// The rate at which a node's saves start failing for a while.
     pub disk_failure: f64,
-    /// Every other restart is one without data.
+    /// Half of all restarts lose the node's data.
     pub loses_data: bool,
 }
 
@@ -52,7 +52,7 @@ impl Faults {
         }
     }
 
-    /// Each kind of fault is there or not, at a rate of its own.
+    /// Enables each kind of fault at random, with its own random rate.
     pub fn swarm(seed: u64) -> Faults {
         let mut rng = Rng::from_seed(seed);
         let mut rate = |highest: f64| {

@@ -1,4 +1,4 @@
-//! Primaries that take long to load their data.
+//! Scenarios with a primary that is slow to load its data.
 
 use redpoll::base::{Millis, Slot};
 
@@ -24,13 +24,13 @@ fn a_replica_takes_over_from_a_primary_that_loads_for_long() {
         everyone.len() == 6
             && everyone.iter().all(|node| world.machine(*node).table().owner_id(slot) == Some(old))
     });
-    assert_eq!(world.nodes[0].following, Some(old), "what it loads is not served");
-    world.run_until("all is well", Millis::from_secs(90), World::has_converged);
+    assert_eq!(world.nodes[0].following, Some(old), "the loaded data is not served");
+    world.run_until("the cluster converges", Millis::from_secs(90), World::has_converged);
     assert!(world.nodes[0].offset > new);
 }
 
 #[test]
-fn a_primary_that_is_soon_back_goes_on() {
+fn a_primary_that_restarts_quickly_stays_primary() {
     let mut world = loading(Millis(NODE_TIMEOUT.0 / 3));
     world.run(Millis::from_secs(10));
     assert!(world.has_converged());

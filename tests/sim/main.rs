@@ -1,11 +1,11 @@
-//! Clusters of machines under a fake clock, network and disk: one seed decides everything, and
-//! replays it.
+//! The deterministic cluster simulator: state machines with a simulated clock, network and disk.
+//! One seed determines a whole run.
 //!
-//! A run has two phases. Under faults, the safety checkers look at every frame that leaves a node.
-//! Then the faults end, and the cluster has to agree again within a bounded time.
-//! `REDPOLL_SIM_SEEDS=n` says how many seeds are run, `REDPOLL_SIM_SEED=x` the first, or the only
-//! one, which replays it; a failure prints its seed, and with `REDPOLL_SIM_LOG=1` what nodes
-//! logged.
+//! A run has two phases. First, faults are injected while the safety checkers inspect every frame
+//! that a node sends. Then the faults end, and the cluster must converge within a bounded time.
+//!
+//! `REDPOLL_SIM_SEEDS=n` sets the number of seeds. `REDPOLL_SIM_SEED=x` sets the first seed, or
+//! replays only that one. A failure prints its seed, and with `REDPOLL_SIM_LOG=1` the nodes' logs.
 
 mod checkers;
 mod disk;
@@ -24,18 +24,17 @@ use faults::Faults;
 use redpoll::base::Millis;
 use world::{Shape, Tally, World};
 
-/// Seeds run by default: enough to meet every kind of fault, few enough for seconds in a debug
-/// build.
+/// The default number of seeds: enough to cover every kind of fault in seconds in a debug build.
 const DEFAULT_SEEDS: u64 = 10;
 
-/// As in a node: most of what a large cluster does is to make and drop small blocks.
+/// The server's allocator. A large simulated cluster mostly allocates and frees small blocks.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// A test ends when so many of its seeds have failed.
+/// A test stops after this many failed seeds.
 const FAILURES_MAX: usize = 10;
 
-/// Runs `test` for the wanted seeds, and names those that fail.
+/// Runs `test` for each selected seed, and reports the seeds that fail.
 fn for_each_seed<T>(test: impl Fn(u64) -> T) -> Vec<T> {
     if std::env::var_os("REDPOLL_SIM_LOG").is_some() {
         let log = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
@@ -71,7 +70,7 @@ fn wanted_seeds() -> Vec<u64> {
     recorded.chain(1..=count.unwrap_or(DEFAULT_SEEDS)).collect()
 }
 
-/// Faults of every kind, then peace: nobody may ever lie, and all must agree in the end.
+/// Injects faults of every kind, then heals. No checker may fail, and the cluster must converge.
 fn survive(seed: u64, shape: Shape, moves_slots: bool) -> Tally {
     let mut world = World::new(seed, shape);
     world.create_cluster();
@@ -96,20 +95,20 @@ fn primaries_that_exchange_slots_agree_after_any_faults() {
     }
 }
 
-/// Whole slots go to and fro under every fault: nobody else serves them meanwhile, and every key
-/// that was answered is where its slot is.
+/// Runs atomic slot migrations under faults. A slot is never served by two nodes, and every
+/// acknowledged key ends up on its slot's owner.
 #[test]
-fn whole_slots_move_or_stay_whatever_happens() {
+fn atomic_slot_migrations_lose_no_key_under_any_faults() {
     let met = for_each_seed(|seed| {
         let shape = Shape { primaries: 3 + (seed % 3) as usize, replicas_each: 0 };
         let mut world = World::new(seed, shape);
         world.create_cluster();
         let faults = Faults::swarm(world.rng.next_u64());
-        // What a restart loses, a clock that is set, or nodes that have all moved to where nobody
-        // looks for them are not for migrations to mend.
+        // Migrations are not expected to handle data lost in a restart, clock jumps, or nodes that
+        // all change their addresses.
         let faults = Faults { loses_data: false, clock_jump: 0.0, ..faults };
-        // Who ends between the loss of slots and the removal of their keys keeps a copy, which is
-        // marked as open when it starts again.
+        // A node that crashes after losing slots but before deleting their keys keeps those keys,
+        // and marks the slots as IMPORTING when it restarts.
         world.faults = Faults { address_changes: false, crash_between_actions: 0.0, ..faults };
         world.move_whole_slots();
         world.run(Millis::from_secs(20));
@@ -146,7 +145,7 @@ fn a_large_cluster_survives_too() {
 }
 
 #[test]
-fn a_seed_decides_everything() {
+fn a_seed_determines_the_whole_run() {
     let trace = |seed| {
         let mut world = World::new(seed, Shape { primaries: 3, replicas_each: 1 });
         world.create_cluster();

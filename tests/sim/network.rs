@@ -1,5 +1,5 @@
-//! Connections between nodes: frames of one direction keep their order and are delayed; whole
-//! connections break, or go silent without anybody being told.
+//! The simulated network. Frames are delayed, but keep their order in each direction. A connection
+//! can be closed, or silently drop all frames.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use redpoll::cluster::bus_link::LinkId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End {
     pub node: usize,
-    /// Which life of the node opened it: ends of a process that ended are gone.
+    /// The incarnation of the node that owns this end. The end dies with that process.
     pub life: u64,
     pub link: LinkId,
 }
@@ -18,13 +18,13 @@ pub struct End {
 #[derive(Clone, Debug)]
 struct Connection {
     ends: [End; 2],
-    /// When the last frame sent to each end arrives: the next one comes later.
+    /// The arrival time of the last frame sent to each end. The next frame arrives later.
     last_arrival: [Millis; 2],
-    /// What is sent vanishes.
+    /// The connection silently drops all frames.
     is_dead: bool,
 }
 
-/// Who receives what, and when.
+/// The destination and arrival time of a frame.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival {
     pub to: End,
@@ -45,7 +45,8 @@ impl Network {
         !self.cut.contains(&(from, to))
     }
 
-    /// Cuts the members of `group` off from all others, or only their frames to them.
+    /// Partitions `group` from all other nodes. With `one_way`, only frames from the group are
+    /// blocked.
     pub fn partition(&mut self, nodes: usize, group: &BTreeSet<usize>, one_way: bool) {
         self.cut.clear();
         for from in 0..nodes {
@@ -59,7 +60,7 @@ impl Network {
         }
     }
 
-    /// Cuts two nodes off from each other alone.
+    /// Partitions two nodes from each other only.
     pub fn cut_pair(&mut self, one: usize, other: usize) {
         self.cut.extend([(one, other), (other, one)]);
     }
@@ -80,7 +81,8 @@ impl Network {
         self.connections.insert(id, Connection { ends, last_arrival: [now; 2], is_dead: false });
     }
 
-    /// Sends on `link`; `None` if the frame vanishes, and with it all later ones of the connection.
+    /// Sends a frame on `link`. Returns `None` if it is lost; all later frames on the connection
+    /// are then lost too.
     pub fn send(
         &mut self,
         link: LinkId,
@@ -102,7 +104,7 @@ impl Network {
         Some(Arrival { to: connection.ends[to], at })
     }
 
-    /// Whether what was on its way still arrives.
+    /// Whether the connection is still open, so that frames in flight arrive.
     pub fn is_open(&self, link: LinkId) -> bool {
         self.by_link.contains_key(&link)
     }
@@ -117,7 +119,7 @@ impl Network {
         self.connections[&self.by_link[&link]].ends
     }
 
-    /// Ends a connection; the other end, which hears of it if it can be reached.
+    /// Closes a connection. Returns the other end if it is reachable and so sees the close.
     pub fn close(&mut self, link: LinkId) -> Option<End> {
         let connection = self.connections.remove(&self.by_link.remove(&link)?)?;
         self.by_link.retain(|link, _| connection.ends.iter().all(|end| end.link != *link));
@@ -126,7 +128,7 @@ impl Network {
         Some(connection.ends[other]).filter(|end| self.can_pass(here, end.node))
     }
 
-    /// The links of a node that ends.
+    /// All links of a node.
     pub fn links_of(&self, node: usize) -> Vec<LinkId> {
         let ends = self.connections.values().flat_map(|connection| connection.ends);
         ends.filter(|end| end.node == node).map(|end| end.link).collect()

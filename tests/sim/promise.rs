@@ -1,4 +1,4 @@
-//! Clusters with data in them, where an answered write may not be lost.
+//! Tests of the durability guarantee: no acknowledged write is lost.
 
 use redpoll::base::Millis;
 use redpoll::cluster::Admin;
@@ -10,7 +10,7 @@ use crate::{DEFAULT_SEEDS, for_each_seed};
 
 const SECOND: Millis = Millis(1000);
 
-/// A cluster whose clients wait for one replica of two.
+/// A cluster with two replicas per shard, in which a write needs one replica's acknowledgement.
 fn promising(seed: u64) -> World {
     waiting_for(seed, 1, 2)
 }
@@ -18,44 +18,44 @@ fn promising(seed: u64) -> World {
 fn waiting_for(seed: u64, replicas: usize, replicas_each: usize) -> World {
     let mut world = World::keeping_data(seed, Shape { primaries: 3, replicas_each }, replicas);
     world.create_cluster();
-    world.run_until("every shard keeps its word", Millis::from_secs(30), World::keeps_its_word);
+    world.run_until("the guarantee is active", Millis::from_secs(30), World::keeps_its_word);
     world
 }
 
 #[test]
-fn the_best_replica_takes_over_with_every_answered_write() {
+fn the_best_replica_takes_over_with_every_acknowledged_write() {
     let mut world = promising(1);
     let answers = world.tally.answers;
     world.run(SECOND);
-    assert!(world.tally.answers > answers + 50, "clients are answered");
+    assert!(world.tally.answers > answers + 50, "writes are acknowledged");
     world.crash_for(0, Millis::from_secs(10));
-    world.run_until("all shards keep their word", Millis::from_secs(8), |world| {
+    world.run_until("the guarantee is active again", Millis::from_secs(8), |world| {
         world.running().len() == 8 && world.keeps_its_word() && world.tally.takeovers == 1
     });
-    world.run_until("all is well", Millis::from_secs(60), |world| {
+    world.run_until("the cluster converges", Millis::from_secs(60), |world| {
         world.has_converged() && world.keeps_its_word()
     });
 }
 
 #[test]
-fn a_primary_that_is_soon_back_hands_over_to_who_has_more() {
+fn a_quickly_restarted_primary_is_replaced_by_a_more_up_to_date_replica() {
     let mut world = promising(2);
     world.crash_for(0, Millis(50));
-    world.run_until("another leads", Millis::from_secs(5), |world| {
+    world.run_until("a replica is promoted", Millis::from_secs(5), |world| {
         world.tally.takeovers == 1 && world.keeps_its_word() && world.running().len() == 9
     });
 }
 
 #[test]
-fn a_shard_that_is_shut_down_goes_on_where_it_was() {
+fn a_shard_resumes_after_a_clean_shutdown_of_all_members() {
     let mut world = promising(3);
     [0, 3, 6].into_iter().for_each(|node| world.shut_down_for(node, Millis::from_secs(1)));
-    world.run_until("it keeps its word", Millis::from_secs(30), |world| {
+    world.run_until("the guarantee is active again", Millis::from_secs(30), |world| {
         world.has_converged() && world.keeps_its_word()
     });
 }
 
-/// Faults of every kind, then peace: what was answered is there, and is served again.
+/// Injects faults of every kind, then heals. Acknowledged writes must survive, and service resume.
 fn survive(seed: u64) -> Tally {
     let mut world = promising(seed);
     world.faults = Faults { address_changes: false, ..Faults::swarm(world.rng.next_u64()) };
@@ -65,20 +65,20 @@ fn survive(seed: u64) -> Tally {
     world.tally
 }
 
-/// Waits until every shard keeps its word again, the first `patience` without an operator.
+/// Waits until the guarantee is active again in every shard. After `patience`, an operator helps.
 fn recover(world: &mut World, patience: Millis) {
     world.run(patience);
-    // Where too many have lost something at once, the shard waits for an operator.
+    // If too many members lost data at once, the shard waits for an operator.
     for node in world.stuck_owners() {
         world.give_up(node, &Admin::GiveUpData);
     }
-    world.run_until("all is well", Millis::from_secs(90), |world| {
+    world.run_until("the cluster converges", Millis::from_secs(90), |world| {
         world.has_converged() && world.keeps_its_word()
     });
 }
 
 #[test]
-fn no_fault_loses_an_answered_write() {
+fn no_fault_loses_an_acknowledged_write() {
     let met = for_each_seed(survive);
     let sum = |of: fn(&Tally) -> u64| met.iter().map(of).sum::<u64>();
     if met.len() as u64 >= DEFAULT_SEEDS {
@@ -86,8 +86,8 @@ fn no_fault_loses_an_answered_write() {
     }
 }
 
-/// A promise begins anew. One replica is cut off at some moment of that, and back just when the
-/// cluster would elect it; then anything may happen.
+/// The guarantee is restarted, and one replica is partitioned at a random point of that. It returns
+/// just when the cluster might elect it. Random faults follow.
 fn begin_without_a_replica(seed: u64) {
     let (needed, replicas) = [(1, 2), (1, 2), (2, 2), (1, 3), (2, 4)][(seed % 5) as usize];
     let mut world = waiting_for(seed, needed, replicas);
@@ -112,6 +112,6 @@ fn begin_without_a_replica(seed: u64) {
 }
 
 #[test]
-fn a_replica_that_missed_the_beginning_of_a_promise_does_not_break_it() {
+fn a_replica_that_missed_the_start_of_the_guarantee_does_not_break_it() {
     for_each_seed(begin_without_a_replica);
 }

@@ -1,7 +1,7 @@
-//! What a large cluster costs, and how soon it mends itself: without faults but one, so that a
-//! thousand nodes fit into a process.
+//! Scale test: the bus traffic and the failover time of a large cluster. It injects only one mass
+//! failure, so that a thousand nodes fit into one process.
 //!
-//! `REDPOLL_SIM_NODES=1000,2000 cargo test --release --test sim scale -- --nocapture` measures.
+//! To measure: `REDPOLL_SIM_NODES=1000,2000 cargo test --release --test sim scale -- --nocapture`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -13,14 +13,14 @@ use redpoll::cluster::flags::NodeFlags;
 use redpoll::cluster::{Action, Input, Machine, Settings, nodes_conf};
 
 const START: Millis = Millis(1_800_000_000_000);
-/// A frame takes so long, and a save.
+/// The latencies of a frame and of a save.
 const DELAY: Millis = Millis(1);
 const SAVE_DELAY: Millis = Millis(10);
-/// When an attempt to connect to a host that is down fails.
+/// The time after which a connection attempt to a dead host fails.
 const UNREACHABLE_AFTER: Millis = Millis(3000);
 /// Nodes start one after the other.
 const START_EVERY: Millis = Millis(5);
-/// Every node hears of every other within half the node timeout.
+/// The warm-up time. Every node hears from or about every other within half the node timeout.
 const SETTLES: Millis = Millis(10_000);
 /// How long traffic is counted.
 const COUNTED_S: u64 = 8;
@@ -33,7 +33,7 @@ enum Event {
     Arrive { to: LinkId, frame: Bytes },
 }
 
-/// One end of a connection: whose it is, and the other end.
+/// One end of a connection: its node, and the link ID of the other end.
 #[derive(Clone, Copy)]
 struct End {
     node: usize,
@@ -41,18 +41,18 @@ struct End {
     is_open: bool,
 }
 
-/// What a cluster of a size does.
+/// The measurements for one cluster size.
 #[derive(Debug)]
-struct Figures {
+struct Measurements {
     messages_per_node_s: f64,
     kilobytes_per_node_s: f64,
-    /// Until every node knows that all of them have failed.
+    /// The time until every node has marked all killed primaries as FAIL.
     detected: Millis,
-    /// Until every node knows who serves their slots.
+    /// The time until every node knows the new owners of their slots.
     served: Millis,
 }
 
-struct Crowd {
+struct LargeCluster {
     rng: Rng,
     now: Millis,
     names: Vec<String>,
@@ -65,12 +65,12 @@ struct Crowd {
     failed_at: Option<Millis>,
 }
 
-impl Crowd {
-    /// As many replicas as primaries, which all know each other from `nodes.conf`.
-    fn new(count: usize) -> Crowd {
+impl LargeCluster {
+    /// A cluster with one replica per primary, in which every `nodes.conf` lists all nodes.
+    fn new(count: usize) -> LargeCluster {
         let mut rng = Rng::from_seed(count as u64);
         let names = (0..count).map(|_| NodeId::random(&mut rng).to_string()).collect();
-        let mut crowd = Crowd {
+        let mut cluster = LargeCluster {
             rng,
             now: START,
             names,
@@ -83,9 +83,9 @@ impl Crowd {
             failed_at: None,
         };
         (0..count).for_each(|node| {
-            crowd.schedule(Millis(START_EVERY.0 * node as u64), Event::Start { node });
+            cluster.schedule(Millis(START_EVERY.0 * node as u64), Event::Start { node });
         });
-        crowd
+        cluster
     }
 
     fn primaries(&self) -> usize {
@@ -106,14 +106,14 @@ impl Crowd {
                 None => ("master", "-"),
                 Some(rank) => ("slave", self.names[rank % primaries].as_str()),
             };
-            let (ip, epoch) = (Crowd::ip(node), node % primaries + 1);
+            let (ip, epoch) = (LargeCluster::ip(node), node % primaries + 1);
             let address = format!("{ip}:6379@16379,,shard-id={}", self.names[node % primaries]);
             write!(text, "{name} {address} {myself}{role} {primary} 0 1 {epoch} connected")
-                .expect("a string takes all");
+                .expect("writing to a String cannot fail");
             if node < primaries {
                 let first = Slot::COUNT * node / primaries;
                 let last = Slot::COUNT * (node + 1) / primaries - 1;
-                write!(text, " {first}-{last}").expect("a string takes all");
+                write!(text, " {first}-{last}").expect("writing to a String cannot fail");
             }
             text.push('\n');
         }
@@ -156,7 +156,7 @@ impl Crowd {
                 let (here, there) = (LinkId(here as u64), LinkId(there as u64));
                 self.ends.push(End { node: from, peer: there, is_open: true });
                 self.ends.push(End { node: to, peer: here, is_open: true });
-                let (near, far) = (Crowd::ip(from), ip.clone());
+                let (near, far) = (LargeCluster::ip(from), ip.clone());
                 let (peer_ip, local_ip) = (near.clone(), far.clone());
                 self.step(to, Input::Accepted { link: there, peer_ip, local_ip });
                 let opened = Opened { link: here, ip, bus_port, peer_ip: far, local_ip: near };
@@ -225,7 +225,7 @@ impl Crowd {
         }
     }
 
-    /// A quarter of the primaries end at once.
+    /// Kills a quarter of the primaries at once.
     fn fail(&mut self) -> BTreeSet<NodeId> {
         self.failed_at = Some(self.now);
         let gone = 0..self.primaries().div_ceil(4);
@@ -240,7 +240,8 @@ impl Crowd {
         gone.map(|node| self.names[node].parse().expect("a name")).collect()
     }
 
-    /// How long it takes until that holds for every node, looked at ten times a second.
+    /// Runs until `holds` is true for every node, checked every 100 ms. Returns the time since the
+    /// failure.
     fn until(&mut self, what: &str, holds: impl Fn(&Machine) -> bool) -> Millis {
         let since = self.failed_at.expect("after the failure");
         while !self.machines.iter().flatten().all(&holds) {
@@ -251,40 +252,41 @@ impl Crowd {
     }
 }
 
-fn measure(count: usize) -> Figures {
-    let mut crowd = Crowd::new(count);
-    crowd.run(Millis(START_EVERY.0 * count as u64) + SETTLES);
-    (crowd.messages, crowd.bytes) = (0, 0);
-    crowd.run(Millis::from_secs(COUNTED_S));
+fn measure(count: usize) -> Measurements {
+    let mut cluster = LargeCluster::new(count);
+    cluster.run(Millis(START_EVERY.0 * count as u64) + SETTLES);
+    (cluster.messages, cluster.bytes) = (0, 0);
+    cluster.run(Millis::from_secs(COUNTED_S));
     let per_node_s = |sum: u64| sum as f64 / (COUNTED_S as f64 * count as f64);
     let (messages_per_node_s, kilobytes_per_node_s) =
-        (per_node_s(crowd.messages), per_node_s(crowd.bytes) / 1000.0);
-    assert!(crowd.machines.iter().flatten().all(Machine::is_ok), "all was well");
-    let gone = crowd.fail();
+        (per_node_s(cluster.messages), per_node_s(cluster.bytes) / 1000.0);
+    assert!(cluster.machines.iter().flatten().all(Machine::is_ok), "all was well");
+    let gone = cluster.fail();
     let has_failed = |machine: &Machine, id: &NodeId| {
         machine.table().get(*id).is_some_and(|node| node.has(NodeFlags::FAIL))
     };
-    let detected =
-        crowd.until("all is known", |machine| gone.iter().all(|id| has_failed(machine, id)));
+    let detected = cluster.until("all failures are detected", |machine| {
+        gone.iter().all(|id| has_failed(machine, id))
+    });
     let serves = |machine: &Machine, id: &NodeId| {
         machine.table().get(*id).is_some_and(|node| node.slot_count > 0)
     };
-    let served = crowd.until("all is served", |machine| {
+    let served = cluster.until("all slots are served", |machine| {
         machine.is_ok() && !gone.iter().any(|id| serves(machine, id))
     });
-    Figures { messages_per_node_s, kilobytes_per_node_s, detected, served }
+    Measurements { messages_per_node_s, kilobytes_per_node_s, detected, served }
 }
 
 #[test]
 fn a_quarter_of_many_primaries_is_replaced_soon() {
     let asked = std::env::var("REDPOLL_SIM_NODES").unwrap_or("32".to_owned());
     for count in asked.split(',') {
-        let figures = measure(count.parse().expect("numbers of nodes"));
-        println!("{count} nodes: {figures:?}");
+        let results = measure(count.parse().expect("numbers of nodes"));
+        println!("{count} nodes: {results:?}");
         let timeout = Settings::default().node_timeout;
-        let traffic = (figures.messages_per_node_s, figures.kilobytes_per_node_s);
-        assert!(traffic.0 > 0.1 && traffic.0 < 300.0 && traffic.1 < 5000.0, "{figures:?}");
-        assert!(figures.detected < timeout + Millis(2000), "{figures:?}");
-        assert!(figures.served < timeout + Millis(10_000), "{figures:?}");
+        let traffic = (results.messages_per_node_s, results.kilobytes_per_node_s);
+        assert!(traffic.0 > 0.1 && traffic.0 < 300.0 && traffic.1 < 5000.0, "{results:?}");
+        assert!(results.detected < timeout + Millis(2000), "{results:?}");
+        assert!(results.served < timeout + Millis(10_000), "{results:?}");
     }
 }

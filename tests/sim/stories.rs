@@ -1,4 +1,4 @@
-//! Rare cases told one by one, on the same world.
+//! Scripted scenarios for cases that random faults rarely produce.
 
 use redpoll::base::{ConfigEpoch, Millis, NodeId, Slot};
 use redpoll::cluster::admin::{Failover, SetSlot};
@@ -16,7 +16,7 @@ fn created(primaries: usize, replicas_each: usize) -> World {
     world
 }
 
-/// Whether `node` has that flag for `about`.
+/// Whether `node` has set this flag on its entry for `about`.
 fn holds(world: &World, node: usize, about: NodeId, flag: NodeFlags) -> bool {
     world.machine(node).table().get(about).is_some_and(|entry| entry.has(flag))
 }
@@ -55,8 +55,8 @@ fn a_silent_node_is_suspected_then_failed_and_comes_back() {
         (0..2).all(|node| !world.machine(node).is_ok())
     });
     world.crash_for(2, Millis(1)); // starts it again
-    world.run_until("all is well", Millis::from_secs(20), World::has_converged);
-    assert_eq!(world.id(2), gone, "under its old name");
+    world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
+    assert_eq!(world.id(2), gone, "with its old ID");
 }
 
 #[test]
@@ -73,10 +73,10 @@ fn a_node_that_only_one_other_cannot_reach_is_suspected_but_not_failed() {
 }
 
 #[test]
-fn nodes_that_are_stopped_for_longer_than_the_timeout_suspect_nobody() {
+fn nodes_that_are_paused_for_longer_than_the_timeout_fail_no_peer() {
     let mut world = created(4, 1);
     for round in 0..20 {
-        // All at once, as on a machine that is overloaded or suspended.
+        // Pause all nodes at once, as on an overloaded or suspended host.
         let span = Millis(NODE_TIMEOUT.0 * 2 + round * 37);
         (0..8).for_each(|node| world.pause(node, span));
         world.run(span + Millis(NODE_TIMEOUT.0 + 411));
@@ -93,7 +93,7 @@ fn the_smaller_side_of_a_partition_stops_serving() {
         (0..2).all(|node| !world.machine(node).is_ok())
     });
     world.network.mend();
-    world.run_until("all is well", Millis::from_secs(30), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(30), World::has_converged);
 }
 
 #[test]
@@ -106,13 +106,13 @@ fn a_replica_replaces_its_failed_primary_which_returns_as_its_replica() {
     });
     assert!(world.checkers.votes.count() >= 2, "by a majority of three");
     world.crash_for(0, SECOND);
-    world.run_until("all is well", Millis::from_secs(30), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(30), World::has_converged);
     assert_eq!(world.id(0), old);
     assert_eq!(world.machine(0).table().me().primary, Some(new));
     assert_eq!(world.nodes[0].following, Some(new));
 }
 
-/// Whether every running node holds that all slots are served by nodes that run.
+/// Whether every running node is ok and maps slots only to running nodes.
 fn all_is_served(world: &World) -> bool {
     let running = world.running();
     let live: Vec<NodeId> = running.iter().map(|node| world.id(*node)).collect();
@@ -124,24 +124,24 @@ fn all_is_served(world: &World) -> bool {
 }
 
 #[test]
-fn disks_that_stand_still_cost_no_failover() {
+fn stalled_disks_neither_cause_nor_block_a_failover() {
     let mut world = created(5, 1);
     for node in [0, 5, 6] {
         world.nodes[node].disk_stands_until = world.now + Millis::from_secs(10);
     }
     let syncs = world.tally.syncs;
-    // Something to write for all.
+    // A new epoch makes every node save.
     world.admin(1, &Admin::BumpEpoch).expect("allowed");
     world.run(Millis::from_secs(3));
     assert!(world.tally.syncs > syncs && (0..10).all(|node| world.machine(node).is_ok()));
     assert_eq!((world.tally.failures, world.tally.takeovers), (0, 0));
-    // Three of the four primaries that are left can write their votes.
+    // Three of the four remaining primaries can persist their votes.
     world.crash(4);
     world.run_until("its replica has taken over", Millis::from_secs(3), all_is_served);
 }
 
 #[test]
-fn a_primary_that_lost_its_replica_gets_one_from_the_richest() {
+fn a_primary_that_lost_its_replica_gets_one_from_the_primary_with_the_most() {
     let mut world = created(3, 1);
     let spare = world.add_node();
     let meet = Admin::Meet { ip: "10.0.0.1".to_owned(), port: 6379, bus_port: 16379 };
@@ -152,7 +152,7 @@ fn a_primary_that_lost_its_replica_gets_one_from_the_richest() {
     });
     let rich = world.id(0);
     world.admin(spare, &Admin::Replicate(rich.to_string())).expect("empty");
-    world.run_until("all is well", Millis::from_secs(10), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(10), World::has_converged);
 
     world.crash(4);
     world.run(Millis::from_secs(4));
@@ -177,7 +177,7 @@ fn a_manual_failover_swaps_the_roles_of_two_healthy_nodes() {
         (0..6).all(|node| owner(world, node, 0) == Some(new)) && world.has_converged()
     });
     assert_eq!(world.machine(0).table().me().primary, Some(new));
-    assert_eq!(world.tally.failures, 0, "nobody failed");
+    assert_eq!(world.tally.failures, 0, "no node was marked FAIL");
     let back = world.admin(3, &Admin::Failover(Failover::Ask));
     assert_eq!(back, Err(AdminError::FailoverOnPrimary));
 }
@@ -202,14 +202,14 @@ fn a_forgotten_node_stays_forgotten_although_others_gossip_about_it() {
     world.admin(0, &Admin::Forget(gone.to_string())).expect("known");
     world.run(Millis::from_secs(20));
     for node in 0..3 {
-        assert!(world.machine(node).table().get(gone).is_none(), "told by node 0, as 7.2 does");
+        assert!(world.machine(node).table().get(gone).is_none(), "propagated as in Redis 7.2");
     }
     let again = world.admin(1, &Admin::Forget(gone.to_string()));
-    assert_eq!(again, Ok(Value::ok()), "it was told already");
+    assert_eq!(again, Ok(Value::ok()), "the node is already blacklisted");
 }
 
 #[test]
-fn equal_config_epochs_part_by_themselves() {
+fn config_epoch_collisions_resolve_themselves() {
     let mut world = World::new(3, Shape { primaries: 4, replicas_each: 0 });
     for node in 0..4u16 {
         let slots = (node * 4096..(node + 1) * 4096).map(slot).collect();
@@ -227,7 +227,7 @@ fn a_node_with_a_new_address_is_found_there() {
     world.crash(1);
     world.nodes[1].ip = "10.9.9.9".to_owned();
     world.crash_for(1, SECOND);
-    world.run_until("all is well", Millis::from_secs(20), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
     for node in [0, 2] {
         let entry = world.machine(node).table().get(world.id(1)).expect("known");
         assert_eq!(entry.address.ip, "10.9.9.9");
@@ -237,17 +237,17 @@ fn a_node_with_a_new_address_is_found_there() {
 #[test]
 fn nodes_that_move_at_the_same_time_find_each_other() {
     let mut world = created(4, 1);
-    // All but one: whoever stays is all that the others still find.
+    // All nodes but one move. The others can find each other only through that one.
     for node in 1..8 {
         world.crash(node);
         world.nodes[node].ip = format!("10.9.9.{node}");
     }
     (1..8).for_each(|node| world.crash_for(node, Millis(300 * node as u64)));
-    world.run_until("all is well", Millis::from_secs(40), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(40), World::has_converged);
 }
 
 #[test]
-fn an_address_that_another_node_has_taken_is_not_believed() {
+fn an_address_that_another_node_has_taken_is_corrected() {
     let mut world = created(4, 0);
     let ids = [world.id(2), world.id(3)];
     world.crash(2);
@@ -256,7 +256,7 @@ fn an_address_that_another_node_has_taken_is_not_believed() {
     world.nodes[2].ip = std::mem::replace(&mut world.nodes[3].ip, ip);
     world.crash_for(2, SECOND);
     world.crash_for(3, SECOND);
-    world.run_until("all is well", Millis::from_secs(40), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(40), World::has_converged);
     for (node, id) in [(2, ids[0]), (3, ids[1])] {
         let entry = world.machine(0).table().get(id).expect("known");
         assert_eq!(entry.address.ip, world.nodes[node].ip);
@@ -285,7 +285,7 @@ fn a_slot_moves_in_the_steps_of_redis_cli() {
 }
 
 #[test]
-fn only_who_takes_a_slot_waits_for_its_disk() {
+fn a_slot_move_waits_only_for_the_targets_fsync() {
     const MOVED: u16 = 100;
     let mut world = created(6, 0);
     let (source, target) = (world.id(0).to_string(), world.id(1).to_string());
@@ -317,12 +317,12 @@ fn a_source_that_missed_the_last_step_hears_of_it_from_the_target() {
     let last = Admin::SetSlot(slot(5), SetSlot::Node(target.to_string()));
     world.admin(2, &last).expect("allowed");
     world.crash_for(0, SECOND);
-    world.run_until("all is well", Millis::from_secs(20), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
     assert_eq!(owner(&world, 0, 5), Some(target));
 }
 
 #[test]
-fn a_hard_reset_makes_a_stranger_of_a_node() {
+fn a_hard_reset_removes_a_node_from_the_cluster() {
     let mut world = created(3, 0);
     let before = world.id(2);
     world.admin(2, &Admin::Reset { hard: true }).expect("no keys");
@@ -331,6 +331,6 @@ fn a_hard_reset_makes_a_stranger_of_a_node() {
     assert_eq!(machine.table().node_count(), 1);
     assert_eq!(machine.current_epoch().0, 0);
     world.run(Millis::from_secs(10));
-    assert_eq!(world.machine(2).table().node_count(), 1, "nobody drags it back in");
+    assert_eq!(world.machine(2).table().node_count(), 1, "no peer adds it again");
     assert!(holds(&world, 0, before, NodeFlags::FAILING | NodeFlags::NOADDR));
 }

@@ -1,4 +1,4 @@
-//! Clients write to primaries, and replicas copy, where servers keep answered writes.
+//! Client writes and replication, for servers with the durability guarantee.
 
 use redpoll::base::{Millis, NodeId};
 use redpoll::shard::{Greeting, Term};
@@ -7,7 +7,7 @@ use super::{Event, Kind, World};
 use crate::data::{Data, Entry, Link};
 use crate::server::Place;
 
-/// Entries that a replica gets at once.
+/// The most entries that a replica receives at once.
 const TAKEN_MAX: usize = 8;
 
 impl World {
@@ -22,7 +22,7 @@ impl World {
         self.nodes[place].is_up && self.paused(place).is_none()
     }
 
-    /// One beat of a server that keeps data.
+    /// One tick of a server with a log: a primary takes a write, and a replica replicates.
     pub(super) fn work(&mut self, place: Place) {
         let (now, follows) = (self.now, self.server(place).follows);
         self.writes += 1;
@@ -81,7 +81,7 @@ impl World {
         self.at(after, Event::Acknowledged { to, life, from, term, offset });
     }
 
-    /// Opens a replica's link, if both sides and the group want that.
+    /// Opens a replication link, if both members accept the handshake.
     fn link(&mut self, place: Place, primary: Place) -> Option<Link> {
         let (now, life) = (self.now, self.nodes[primary].life);
         let introduction = self.data(place)?.member.introduces_itself(true)?;
@@ -96,7 +96,7 @@ impl World {
             Greeting::Free | Greeting::Later => return None,
         };
         data.member.follow(term.map(|term| (term, end))).ok()?;
-        data.step(now, false, None); // has it saved
+        data.step(now, false, None); // persists the hard state
         if stream.starts_with(&data.log) {
             data.member.resumed();
         } else {
@@ -110,7 +110,7 @@ impl World {
         Some(Link { primary, life, term })
     }
 
-    /// A replica has told how far it is: clients are answered.
+    /// Handles a replica's acknowledgement, and acknowledges the writes that are now committed.
     pub(super) fn acknowledged(
         &mut self,
         place: Place,
@@ -133,7 +133,7 @@ impl World {
         }
     }
 
-    /// Whoever begins to lead has everything that was answered before.
+    /// Checks, once per term, that a new primary has every write that was acknowledged before.
     pub(super) fn look_at_leader(&mut self, place: Place) {
         let Some(data) = self.data(place) else { return };
         let Some(term) = data.member.introduction().map(|record| record.term) else { return };
@@ -148,7 +148,7 @@ impl World {
         }
     }
 
-    /// An operator has a group go on that has lost too much: nothing was promised any more.
+    /// Runs GIVE-UP-DATA if every primary is stuck. The checkers forget the acknowledged writes.
     pub fn give_up_if_stuck(&mut self) {
         let now = self.now;
         let primaries: Vec<Place> = self
@@ -156,7 +156,7 @@ impl World {
             .into_iter()
             .filter(|place| self.server(*place).follows.is_none())
             .collect();
-        // One that serves may have to keep all its answers back.
+        // A primary that serves may still be unable to acknowledge writes.
         let is_stuck = |data: &Data| !data.serves() || data.promise() == Some("waiting");
         if primaries.iter().any(|place| !is_stuck(self.data(*place).expect("all have data"))) {
             return;
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    /// Whether writes are answered again, and kept.
+    /// Whether exactly one primary reports the guarantee as active and acknowledges writes.
     pub fn keeps_its_word(&mut self) -> bool {
         let servers = self.servers();
         let is_kept = |world: &mut World, place: Place| {

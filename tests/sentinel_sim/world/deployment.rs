@@ -8,7 +8,7 @@ use crate::checkers::{Checkers, Demotion};
 use crate::hosts::Naming;
 use crate::server::Place;
 
-/// Old files that are kept for restoring.
+/// The number of old configuration files kept for the `stale_file` fault.
 const OLD_FILES_MAX: usize = 8;
 
 impl World {
@@ -36,7 +36,8 @@ impl World {
 
     pub(super) fn saved(&mut self, place: usize, lines: Vec<String>) {
         self.saves += 1;
-        // There the sentinels save different hosts, names and addresses, for one server.
+        // With `Naming::Resolved`, sentinels may save different hosts for one server: a name or an
+        // IP.
         if self.shape.naming != Naming::Resolved {
             self.checkers.saved(&lines);
         }

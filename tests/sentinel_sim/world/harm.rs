@@ -1,4 +1,4 @@
-//! What goes wrong in the world, and how it ends.
+//! Fault injection, and healing at the end of a run.
 
 use std::collections::BTreeSet;
 
@@ -72,7 +72,7 @@ impl World {
         self.nodes[place].paused_until = self.now + span;
     }
 
-    /// The process is gone at once, and with it its connections.
+    /// Kills a process and closes its connections.
     pub fn crash(&mut self, place: usize) {
         let node = &mut self.nodes[place];
         if !node.is_up {
@@ -96,7 +96,8 @@ impl World {
         }
     }
 
-    /// The far end of a connection is gone: who opened it hears so if it can be reached.
+    /// Closes a connection at its remote end. The sentinel that opened it notices if it is
+    /// reachable.
     pub(super) fn close_from_there(&mut self, number: u64) {
         let connection = &self.connections[&number];
         if !connection.is_silent && !self.cut.contains(&(connection.to, connection.from)) {
@@ -117,7 +118,7 @@ impl World {
         }
     }
 
-    /// No more faults: what is down comes back, what is cut off is reached again.
+    /// Ends all faults: restarts stopped processes and heals partitions.
     pub fn heal(&mut self) {
         self.faults = Faults::none();
         self.cut.clear();

@@ -33,13 +33,13 @@ impl World {
         self.answer.take()
     }
 
-    /// Asks a sentinel, as an operator would.
+    /// Sends a SENTINEL subcommand, as an operator would.
     pub fn ask(&mut self, place: usize, words: &[&str]) -> Option<Value> {
         let words = words.iter().map(|word| word.as_bytes().to_vec()).collect();
         self.request(place, Request::Sentinel(words))
     }
 
-    /// Where a sentinel sends the clients of the first group.
+    /// The primary of the first group, according to the sentinel at `place`.
     pub fn primary_of(&mut self, place: usize) -> Option<Place> {
         self.primary_in(0, place)
     }
@@ -59,7 +59,8 @@ impl World {
         named.first().copied().filter(|_| named.len() == 1).flatten()
     }
 
-    /// In each group all sentinels name the same primary; it is one, and the others follow it.
+    /// Whether in each group all sentinels name the same server, that server is a primary, and the
+    /// others are its in-sync replicas.
     pub fn has_converged(&mut self) -> bool {
         (0..self.shape.groups).all(|group| {
             let Some(primary) = self.agreed_primary(group) else { return false };

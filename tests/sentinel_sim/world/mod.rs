@@ -1,7 +1,7 @@
-//! Sentinels and the servers that they watch, on one clock and one network.
+//! The simulated world: sentinels and the servers that they monitor, with one event queue.
 //!
-//! A connection keeps the order of what is sent on it. It may go silent, and is closed for both
-//! ends when one of them ends, if the other can be reached.
+//! A connection delivers messages in order. It may silently drop all traffic. When a process
+//! crashes, the other end of each connection sees it close, if that end is reachable.
 
 mod data;
 mod deployment;
@@ -22,27 +22,28 @@ use crate::faults::Faults;
 use crate::hosts::{Hosts, Naming};
 use crate::server::{Place, Server};
 
-/// How often servers copy data, and the world looks for something to break.
+/// The tick interval for replication and fault injection.
 const BEAT: Millis = Millis(100);
-/// How long a connection that nobody answers is tried.
+/// The timeout of a connection attempt to an unreachable host.
 const PATIENCE: Millis = Millis(3000);
 
-/// What happens at some time.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 enum Event {
     Beat,
     Wake(usize),
     Restart(usize),
-    /// An attempt of a sentinel to connect has come to its end.
+    /// A sentinel's connection attempt succeeds or fails.
     Dialled(u64),
-    /// A command has reached who is to run it.
+    /// A command arrives at a server or sentinel.
     Command(u64, Vec<Vec<u8>>),
-    /// An answer or a message has reached the sentinel that opened the connection.
+    /// A reply or a pub/sub message arrives at the sentinel that opened the connection.
     Reply(u64, Value),
     Closed(u64),
-    /// A sentinel, in that life of it, gets the result of a lookup or of a dial that found no host.
+    /// A sentinel, in this incarnation, gets the result of a name lookup or of dialling an unknown
+    /// host.
     Local(usize, u64, Input),
-    /// A replica has told how far it is, on a link to that life of a server.
+    /// A replica's acknowledgement arrives at this incarnation of its primary.
     Acknowledged {
         to: Place,
         life: u64,
@@ -68,7 +69,7 @@ struct Connection {
 }
 
 pub struct Node {
-    /// Grows with every restart.
+    /// The incarnation, which increases with every crash.
     life: u64,
     pub is_up: bool,
     paused_until: Millis,
@@ -96,17 +97,18 @@ pub struct World {
     old_files: Vec<Vec<String>>,
     events: BTreeMap<(Millis, u64), Event>,
     connections: BTreeMap<u64, Connection>,
-    /// The number of the connection that a sentinel knows by an id.
+    /// The simulator's connection number for each sentinel's connection ID.
     numbers: BTreeMap<(usize, ConnectionId), u64>,
     next: u64,
     cut: BTreeSet<(usize, usize)>,
-    /// Those that clients have sent.
+    /// The number of the latest client write.
     writes: u64,
-    /// Who asked a sentinel: the connection on which the answer goes, and the group of a vote.
+    /// Pending requests to sentinels: the connection for the reply and, for a vote request, the
+    /// group.
     askers: BTreeMap<Asker, (u64, Option<usize>)>,
-    /// What the world itself asked.
+    /// The reply to the test's own latest request.
     answer: Option<Value>,
-    /// Every event of a sentinel, for stories and failures.
+    /// All sentinel events, for scenarios and failure reports.
     pub log: Vec<(Millis, usize, String)>,
 }
 
@@ -121,7 +123,7 @@ impl Drop for World {
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub groups: usize,
-    /// In each group.
+    /// The number of servers in each group.
     pub servers: usize,
     pub sentinels: usize,
     pub quorum: usize,
@@ -145,7 +147,7 @@ pub fn group_name(group: usize) -> String {
 }
 
 impl World {
-    /// Groups of a primary and its replicas, and sentinels that know no more than the primaries.
+    /// Creates groups of a primary and its replicas, and sentinels that know only the primaries.
     pub fn new(seed: u64, shape: &Shape) -> World {
         let mut rng = Rng::from_seed(seed);
         let node = |kind| Node {
@@ -210,7 +212,7 @@ impl World {
         place / self.shape.servers
     }
 
-    /// The same with servers that keep answered writes.
+    /// Like [`World::new`], but the servers have the durability guarantee.
     pub fn promising(seed: u64, shape: &Shape) -> World {
         let mut world = World::new(seed, shape);
         for place in world.servers() {
@@ -251,17 +253,17 @@ impl World {
         self.now = end;
     }
 
-    /// Runs until something is so; how long that took.
+    /// Runs until the condition holds, and returns how long that took.
     pub fn run_until(
         &mut self,
         what: &str,
         limit: Millis,
-        is_so: impl Fn(&mut World) -> bool,
+        done: impl Fn(&mut World) -> bool,
     ) -> Millis {
         let begun = self.now;
-        while !is_so(self) {
+        while !done(self) {
             if self.now.since(begun) > limit {
-                panic!("not so after {limit} ms: {what}");
+                panic!("not within {limit} ms: {what}");
             }
             self.run(Millis(10 * self.shape.groups.min(20) as u64));
         }
@@ -335,7 +337,7 @@ impl World {
         self.break_something();
     }
 
-    /// Primaries write, replicas that reach theirs copy.
+    /// Advances replication: primaries write, and replicas that reach their primary catch up.
     fn copy_data(&mut self) {
         let now = self.now;
         let runs =
@@ -361,7 +363,7 @@ impl World {
             let replicas = replicas.collect();
             let Kind::Server(server) = &mut self.nodes[place].kind else { unreachable!() };
             server.replicas = replicas;
-            if server.data.is_some() {
+            if server.data.doneme() {
                 self.work(place);
                 continue;
             }
@@ -383,10 +385,11 @@ impl World {
         let clock = self.clock(place);
         let rng = self.rng.fork();
         let Kind::Sentinel { machine, disk } = &mut self.nodes[place].kind else { unreachable!() };
-        let directives = conf::directives(disk.join("\n").as_bytes()).expect("it wrote that");
+        let directives =
+            conf::directives(disk.join("\n").as_bytes()).expect("a valid sentinel.conf");
         let environment = Environment { port: 26379, own_password: None, is_executable: |_| true };
         let started = Machine::load(&directives, environment, rng, clock);
-        *machine = Some(Box::new(started.expect("it wrote that")));
+        *machine = Some(Box::new(started.expect("a valid sentinel.conf")));
         self.step(place, Input::Tick);
     }
 

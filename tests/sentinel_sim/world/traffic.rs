@@ -1,4 +1,4 @@
-//! What sentinels ask for, and what travels between them and the servers.
+//! The simulated driver: it performs the sentinels' actions and carries their traffic.
 
 use redpoll::base::Millis;
 use redpoll::resp::Value;
@@ -96,7 +96,8 @@ impl World {
         (candidate != "*").then(|| (group, epoch.parse().expect("a number"), candidate))
     }
 
-    /// A candidate has voted for itself. A request in epoch 0 only reads a vote.
+    /// Records a candidate's vote for itself, which its request implies. A request in epoch 0 only
+    /// reads a vote.
     fn note_request(&mut self, place: usize, command: &[Vec<u8>]) {
         if let Some((group, epoch @ 1.., candidate)) = self.vote_request(command) {
             self.checkers.voted(place, group, epoch, &candidate);
@@ -117,7 +118,8 @@ impl World {
         self.send(number, 1, |number| Event::Reply(number, reply));
     }
 
-    /// Sends on a connection, from who opened it (0) or to there (1).
+    /// Sends on a connection. `way` is 0 from the sentinel that opened it, and 1 towards that
+    /// sentinel.
     fn send(&mut self, number: u64, way: usize, event: impl FnOnce(u64) -> Event) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let ends = [connection.from, connection.to];
@@ -203,7 +205,9 @@ impl World {
                 let reply = Value::Simple("PONG".into());
                 return self.send(number, 1, |number| Event::Reply(number, reply));
             }
-            other => panic!("a sentinel is asked {}", String::from_utf8_lossy(other)),
+            other => {
+                panic!("unexpected command for a sentinel: {}", String::from_utf8_lossy(other))
+            }
         };
         self.next += 1;
         let by = Asker(self.next);
@@ -211,7 +215,7 @@ impl World {
         self.step(to, Input::Asked { by, request });
     }
 
-    /// Subscribers get what was published, or lose their connections.
+    /// Applies a command's side effects: delivers a published message, or disconnects subscribers.
     fn settle(&mut self, place: Place, effects: Effects) {
         let subscribed = |connection: &&Connection| connection.to == place && connection.subscribes;
         let numbers: Vec<u64> = self

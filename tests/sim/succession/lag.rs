@@ -1,4 +1,4 @@
-//! What a failover loses where nothing is promised.
+//! The bound on the writes that a failover loses without the durability guarantee.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use crate::checkers::Loss;
 use crate::for_each_seed;
 use crate::world::{NODE_TIMEOUT, Shape, World};
 
-/// Those of node 0.
+/// The replicas of node 0.
 const REPLICAS: [usize; 2] = [3, 6];
 const OUTAGE: Millis = Millis(5000);
 
-/// Kills node 0, stops it or cuts it off; how many writes it may answer from now on. There is one
-/// with every tick.
-fn strike(world: &mut World) -> u64 {
+/// Kills, pauses or partitions node 0. Returns how many more writes it may acknowledge, at one
+/// write per tick.
+fn inject_fault(world: &mut World) -> u64 {
     match world.rng.index(3) {
         0 => world.crash_for(0, OUTAGE),
         1 => world.pause(0, OUTAGE),
@@ -41,10 +41,10 @@ fn no_more_is_lost_than_the_best_replica_lacked() {
         }
         let [one, other] = REPLICAS.map(|node| world.nodes[node].offset);
         let (replicated, before) = (one.max(other), world.nodes[0].answered);
-        let unaware = strike(&mut world);
+        let unaware = inject_fault(&mut world);
         world.run(OUTAGE);
         world.heal();
-        world.run_until("all is well", Millis::from_secs(30), World::has_converged);
+        world.run_until("the cluster converges", Millis::from_secs(30), World::has_converged);
         let inherited = REPLICAS.into_iter().find_map(|node| world.nodes[node].inherited);
         let answered = (before, world.nodes[0].answered);
         let loss = Loss { replicated, answered, inherited: inherited.expect("one took over") };

@@ -9,10 +9,10 @@ use crate::world::{NODE_TIMEOUT, Shape, World};
 
 const PRIMARY: usize = 0;
 const REPLICA: usize = 5;
-/// The primary that a slot moves to.
+/// The target of the slot move.
 const TARGET: usize = 1;
 
-/// Also when a slot has left the shard meanwhile, and the replica cannot reach its new owner.
+/// In half of the runs a slot also leaves the shard, and the replica cannot reach its new owner.
 #[test]
 fn the_replica_is_elected_and_claims_no_slot_that_has_moved() {
     for_each_seed(|seed| {

@@ -1,4 +1,4 @@
-//! Primaries that come back without their data, and what is succeeded to besides.
+//! Failover scenarios. This file covers primaries that restart without their data.
 
 mod lag;
 mod missed_epoch;
@@ -15,7 +15,7 @@ const SECOND: Millis = Millis(1000);
 fn forgetful(primaries: usize) -> World {
     let mut world = World::new(1, Shape { primaries, replicas_each: 1 });
     for node in 0..world.nodes.len() {
-        // An hour: nobody is suspected.
+        // With a node timeout of an hour, no node is marked PFAIL.
         world.restart_with(node, |settings| settings.node_timeout = Millis::from_secs(3600));
     }
     world.create_cluster();
@@ -33,7 +33,7 @@ fn is_waiting(world: &World, node: usize) -> bool {
 }
 
 #[test]
-fn its_replica_takes_over_with_the_data_and_it_follows() {
+fn a_replica_with_data_replaces_an_empty_primary() {
     for primaries in [1, 2, 3] {
         let mut world = forgetful(primaries);
         let (old, new) = (world.id(0), world.id(primaries));
@@ -46,28 +46,28 @@ fn its_replica_takes_over_with_the_data_and_it_follows() {
         });
         assert_eq!(world.nodes[0].following, Some(new));
         assert!(!is_waiting(&world, 0) && world.id(0) == old);
-        world.run_until("all is well", Millis::from_secs(20), World::has_converged);
+        world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
         assert!(world.nodes[0].offset >= had && world.nodes[primaries].offset >= had);
     }
 }
 
 #[test]
-fn it_serves_without_data_when_nobody_takes_over_in_time() {
+fn an_empty_primary_serves_if_no_replica_takes_over_in_time() {
     let mut world = forgetful(3);
     let id = world.id(0);
-    // Its replica is cut off from the votes of the others.
+    // Partition its replica from the other voters.
     world.network.cut_pair(3, 1);
     world.network.cut_pair(3, 2);
     world.restart_with(0, |settings| settings.empty_primary_wait = Some(Millis(7000)));
     world.run_until("it waits", SECOND, |world| is_waiting(world, 0));
     world.run(Millis::from_secs(6));
-    assert!(is_waiting(&world, 0), "as long as it was told");
+    assert!(is_waiting(&world, 0), "for the configured time");
     world.run_until("it serves", Millis::from_secs(3), |world| world.machine(0).is_ok());
     assert_eq!(owner(&world, 0), Some(id));
 }
 
 #[test]
-fn it_does_not_wait_if_it_was_told_not_to() {
+fn an_empty_primary_does_not_wait_if_the_wait_is_zero() {
     let mut world = forgetful(3);
     let id = world.id(0);
     world.restart_with(0, |settings| settings.empty_primary_wait = Some(Millis::ZERO));
@@ -79,14 +79,14 @@ fn it_does_not_wait_if_it_was_told_not_to() {
 }
 
 #[test]
-fn it_does_not_wait_for_replicas_that_are_gone() {
+fn an_empty_primary_does_not_wait_for_failed_replicas() {
     let mut world = forgetful(3);
     let id = world.id(0);
     for node in 0..6 {
         world.restart_with(node, |settings| settings.node_timeout = SECOND);
     }
     world.nodes[0].keeps_data = true;
-    world.run_until("all is well", Millis::from_secs(20), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
     let gone = world.id(3);
     world.crash(3);
     world.run_until("the replica has failed", Millis::from_secs(20), |world| {
@@ -102,7 +102,7 @@ fn it_does_not_wait_for_replicas_that_are_gone() {
 }
 
 #[test]
-fn a_primary_with_its_data_goes_on() {
+fn a_primary_that_restarts_with_its_data_stays_primary() {
     let mut world = forgetful(3);
     let id = world.id(0);
     world.nodes[0].keeps_data = true;

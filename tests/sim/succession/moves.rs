@@ -1,4 +1,4 @@
-//! Slots that are being moved while their primaries fail.
+//! Failovers during a key-by-key slot migration.
 
 use redpoll::base::{Millis, NodeId, Slot};
 use redpoll::cluster::admin::{Failover, SetSlot};
@@ -12,7 +12,7 @@ fn slot() -> Slot {
     Slot::new(5).expect("a slot")
 }
 
-/// Three primaries with a replica each: the slot is on its way from node 0 to node 1.
+/// Three primaries with one replica each. The slot is migrating from node 0 to node 1.
 fn under_way() -> World {
     let mut world = World::new(1, Shape { primaries: 3, replicas_each: 1 });
     world.create_cluster();
@@ -44,7 +44,7 @@ fn finish(world: &mut World, source: usize, target: usize) {
     let to = SetSlot::Node(world.id(target).to_string());
     world.set_slot(target, slot(), to.clone());
     world.set_slot(source, slot(), to);
-    world.run_until("everybody knows the new owner", Millis::from_secs(10), |world| {
+    world.run_until("all nodes know the new owner", Millis::from_secs(10), |world| {
         world.running().into_iter().all(|node| owner(world, node) == Some(world.id(target)))
     });
     for node in world.running() {
@@ -53,7 +53,7 @@ fn finish(world: &mut World, source: usize, target: usize) {
 }
 
 #[test]
-fn the_successor_of_the_source_goes_on_sending_clients_after_moved_keys() {
+fn a_promoted_replica_of_the_source_keeps_the_slot_migrating() {
     for is_forced in [false, true] {
         let mut world = under_way();
         let heir = world.id(3);
@@ -62,7 +62,7 @@ fn the_successor_of_the_source_goes_on_sending_clients_after_moved_keys() {
         } else {
             world.admin(3, &Admin::Failover(Failover::Ask)).expect("a replica");
         }
-        world.run_until("it is succeeded", Millis::from_secs(15), |world| {
+        world.run_until("the replica is promoted", Millis::from_secs(15), |world| {
             world.running().into_iter().all(|node| owner(world, node) == Some(heir))
         });
         assert_eq!(target(&world, 3), Some(world.id(1)));
@@ -72,7 +72,7 @@ fn the_successor_of_the_source_goes_on_sending_clients_after_moved_keys() {
 }
 
 #[test]
-fn the_successor_of_the_target_lets_clients_in_that_the_source_sends() {
+fn a_promoted_replica_of_the_target_keeps_the_slot_importing() {
     for is_forced in [false, true] {
         let mut world = under_way();
         let (from, heir) = (world.id(0), world.id(4));
@@ -81,7 +81,7 @@ fn the_successor_of_the_target_lets_clients_in_that_the_source_sends() {
         } else {
             world.admin(4, &Admin::Failover(Failover::Ask)).expect("a replica");
         }
-        world.run_until("it is succeeded", Millis::from_secs(15), |world| {
+        world.run_until("the replica is promoted", Millis::from_secs(15), |world| {
             target(world, 0) == Some(heir) && target(world, 3) == Some(heir)
         });
         assert!(world.machine(4).table().me().is_primary());
@@ -90,15 +90,15 @@ fn the_successor_of_the_target_lets_clients_in_that_the_source_sends() {
     }
 }
 
-/// Its first slot is on its way to a primary that has none: nothing but the mark says that there
-/// are keys to be saved.
+/// A primary without slots is importing its first. Only the IMPORTING state shows that it has keys
+/// worth a failover.
 #[test]
-fn a_target_without_slots_is_succeeded_too() {
+fn a_target_without_slots_fails_over_too() {
     let mut world = World::new(2, Shape { primaries: 4, replicas_each: 1 });
     world.create_cluster();
-    // Otherwise it would follow the slots.
+    // Otherwise the replica would move to the slots' new owner.
     world.restart_with(7, |settings| settings.allow_replica_migration = false);
-    world.run_until("all is well", Millis::from_secs(20), World::has_converged);
+    world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
     let (from, last) = (world.id(0), world.id(3));
     let slots: Vec<Slot> = world.machine(3).table().me().slots.iter().collect();
     for node in [3, 0] {
@@ -111,18 +111,19 @@ fn a_target_without_slots_is_succeeded_too() {
     world.set_slot(0, slot(), SetSlot::Migrating(last.to_string()));
     world.crash(3);
     let heir = world.id(7);
-    world.run_until("it is succeeded", Millis::from_secs(15), |world| {
+    world.run_until("the replica is promoted", Millis::from_secs(15), |world| {
         target(world, 0) == Some(heir)
     });
     assert_eq!(source(&world, 7), Some(from));
 }
 
-/// The last step was told to the target's replica, and its primary dies before it takes it.
+/// The target's replica has received the final SETSLOT NODE, but the target dies before applying
+/// it.
 #[test]
-fn a_slot_that_was_about_to_be_taken_is_taken_by_the_successor() {
+fn a_promoted_replica_claims_a_slot_that_its_primary_was_about_to_take() {
     let mut world = under_way();
     let to = SetSlot::Node(world.id(1).to_string());
-    world.admin(4, &Admin::HearSetSlot(slot(), to)).expect("it is always taken");
+    world.admin(4, &Admin::HearSetSlot(slot(), to)).expect("a replicated SETSLOT never fails");
     world.crash(1);
     let heir = world.id(4);
     world.run_until("it has the slot", Millis::from_secs(15), |world| {
@@ -132,10 +133,10 @@ fn a_slot_that_was_about_to_be_taken_is_taken_by_the_successor() {
 }
 
 #[test]
-fn marks_are_kept_over_restarts_of_replicas_and_go_with_the_move() {
+fn migration_state_survives_replica_restarts_and_is_cleared_by_setslot_stable() {
     let mut world = under_way();
     let (from, to) = (world.id(0), world.id(1));
-    world.run(Millis(10)); // it is written
+    world.run(Millis(10)); // until nodes.conf is saved
     for node in [3, 4] {
         world.restart_with(node, |_| {});
     }

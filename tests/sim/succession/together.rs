@@ -1,11 +1,11 @@
-//! Several primaries that fail in one moment, as with a rack.
+//! Simultaneous failure of several primaries, as when a rack fails.
 
 use redpoll::base::Millis;
 
 use crate::world::{NODE_TIMEOUT, Shape, World};
 
 #[test]
-fn all_are_replaced_soon() {
+fn primaries_that_fail_together_are_all_replaced_soon() {
     let took = [1, 2, 3].map(|seed| {
         let mut world = World::new(seed, Shape { primaries: 10, replicas_each: 1 });
         world.create_cluster();
@@ -20,6 +20,6 @@ fn all_are_replaced_soon() {
         world.now.since(begun).0
     });
     let slowest = took.iter().max().copied().unwrap_or(0);
-    // The time to notice it, and some for votes that were lost to each other.
+    // The detection time, plus an allowance for split votes.
     assert!(slowest < NODE_TIMEOUT.0 + 2000, "{took:?}");
 }

@@ -1,4 +1,4 @@
-//! What nodes want done, and what they are told of replication.
+//! The simulated driver: it performs the nodes' actions and reports replication progress to them.
 
 use redpoll::base::Millis;
 use redpoll::cluster::{Action, Input};
@@ -8,11 +8,11 @@ use super::saving::Save;
 use super::{Event, World};
 
 impl World {
-    /// Performs actions in order; the process may end between any two.
+    /// Performs actions in order. The process may crash between any two.
     pub(super) fn perform(&mut self, node: usize, actions: Vec<Action>) {
         for action in actions {
             if self.rng.chance(self.faults.crash_between_actions) {
-                self.note(format!("node {node} ends before {:.40}", format!("{action:?}")));
+                self.note(format!("node {node} crashes before {:.40}", format!("{action:?}")));
                 let downtime = self.rng.below(self.faults.downtime_max.0 + 1);
                 self.crash_for(node, Millis(downtime));
                 return;
@@ -63,8 +63,8 @@ impl World {
         }
     }
 
-    /// What replication would report: a primary's data grows, a replica that reaches it has all of
-    /// it.
+    /// Reports replication progress. In runs without a log, a primary's offset grows with each
+    /// tick, and a replica that reaches its primary has the same offset.
     pub(super) fn report_replication(&mut self, node: usize) {
         if self.keeps_data > 0 {
             let offset = self.data(node).log.len() as u64;

@@ -1,8 +1,8 @@
-//! What nodes hold: a log that replicas copy and acknowledge, clients that write to it, and the
-//! member of the shard that decides whose log counts.
+//! The simulated dataset: a replication log that clients write to and replicas acknowledge, and the
+//! shard member that decides which log prevails.
 //!
-//! Only where writes wait for replicas ([`World::keeps_data`]); other runs know of data no more
-//! than how old they are.
+//! It is used only in runs where writes wait for replicas (`World::keeps_data`). Other runs model
+//! only offsets and the age of the data.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,18 +16,18 @@ use super::{Event, World};
 
 /// How often clients write and replicas read.
 const EVERY: Millis = Millis(20);
-/// Entries that a replica gets at once.
+/// The most entries that a replica receives at once.
 const TAKEN_MAX: usize = 8;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     Write(u64),
     Record(Record),
-    /// What a primary writes on its own.
+    /// An entry that a primary appends without a client's write.
     Ping(u64),
 }
 
-/// A replica's link: to which life of which node, and what that said it leads.
+/// A replication link: the primary, its incarnation, and the term that it named in the handshake.
 #[derive(Clone, Copy, Debug)]
 struct Link {
     primary: usize,
@@ -38,17 +38,17 @@ struct Link {
 pub struct Data {
     pub member: Member,
     pub log: Vec<Entry>,
-    /// Its log gets what clients write here.
+    /// The node has the primary role, so clients' writes go into its log.
     is_primary: bool,
     link: Option<Link>,
     for_member: VecDeque<shard::Input>,
-    /// Writes whose clients wait, and where they are in the log.
+    /// Writes that are not acknowledged yet, and the log offset of each.
     waiting: BTreeMap<u64, usize>,
-    /// It was shut down, and has saved everything.
+    /// The node was shut down cleanly and saved its whole log.
     is_sealed: bool,
 }
 
-/// The name that all histories have here: whether one is a part of another is looked up.
+/// The replication ID of every log. The simulator compares the logs themselves to find a prefix.
 fn history() -> ReplId {
     ReplId::random(&mut Rng::from_seed(1))
 }
@@ -76,7 +76,7 @@ impl Data {
     }
 }
 
-/// What a node that starts finds of the log that it had.
+/// Shutdown and restart of the dataset.
 impl World {
     pub(super) fn reopen_data(&mut self, node: usize) {
         let rng = self.rng.fork();
@@ -87,7 +87,7 @@ impl World {
             if before.is_sealed {
                 data.member.loaded(Some((history(), data.log.len() as u64)));
             } else {
-                // All, or what an older file has.
+                // After a crash, the node has its whole log or an older prefix.
                 let kept = self.rng.index(data.log.len() + 1);
                 data.log.truncate(if self.rng.chance(0.3) { data.log.len() } else { kept });
             }
@@ -99,7 +99,7 @@ impl World {
         self.nodes[node].data.as_mut().expect("made with the machine")
     }
 
-    /// Ends a node as an operator does, who starts it again after `span`.
+    /// Shuts a node down cleanly, and restarts it after `span`.
     pub fn shut_down_for(&mut self, node: usize, span: Millis) {
         self.note(format!("node {node} is shut down"));
         let data = self.data(node);
@@ -116,7 +116,7 @@ impl World {
     }
 }
 
-/// The member and the cluster machine, as a node has them talk.
+/// The wiring between the shard member and the cluster state machine, as in the server.
 impl World {
     pub(super) fn tick_member(&mut self, node: usize) {
         if self.keeps_data == 0 {
@@ -151,7 +151,7 @@ impl World {
         }
     }
 
-    /// Follows nobody; begins a term if the shard has given its word.
+    /// Promotes the node, and starts a new term if its member has a quorum of shard votes.
     pub(super) fn lead(&mut self, node: usize) {
         let Some(data) = &mut self.nodes[node].data else { return };
         let was_replica = !std::mem::replace(&mut data.is_primary, true);
@@ -170,7 +170,7 @@ impl World {
         }
     }
 
-    /// It copies another from now on.
+    /// Makes the node a replica.
     pub(super) fn follow_data(&mut self, node: usize) {
         if let Some(data) = &mut self.nodes[node].data {
             (data.is_primary, data.link) = (false, None);
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// A leader has everything that was answered before.
+    /// Checks that a new primary has every write that was acknowledged before.
     fn check_data(&self, node: usize) {
         let (Some(shard), Some(data)) =
             (self.machine(node).table().me().shard, &self.nodes[node].data)
@@ -215,9 +215,9 @@ fn step(data: &mut Data, now: Millis, input: shard::Input) -> (Said, Vec<Action>
     (Said { notes, is_noted, letters, consent, is_called, lacks }, actions)
 }
 
-/// Copying and writing.
+/// Client writes and replication.
 impl World {
-    /// Every now and then clients write somewhere, and replicas read what there is.
+    /// Runs periodically: each primary takes a write, and each replica reads from its primary.
     pub(super) fn work(&mut self) {
         self.schedule(EVERY, Event::Work);
         for node in self.running() {
@@ -289,7 +289,7 @@ impl World {
         }
     }
 
-    /// Opens a replica's link, if both sides and the shard want that.
+    /// Opens a replication link, if the primary is reachable and both members accept the handshake.
     fn link(&mut self, node: usize, wanted: NodeId) -> Option<Link> {
         let primary = self.running().into_iter().find(|other| self.id(*other) == wanted)?;
         let passes = self.network.can_pass(node, primary) && self.network.can_pass(primary, node);
@@ -309,7 +309,7 @@ impl World {
             Greeting::Later => return None,
         };
         self.data(node).member.follow(term.map(|term| (term, end))).ok()?;
-        self.tick_member(node); // has it saved
+        self.tick_member(node); // persists the hard state
         if self.nodes[node].machine.is_none() || !self.data(node).member.is_noted() {
             return None;
         }
@@ -330,7 +330,7 @@ impl World {
         Some(link)
     }
 
-    /// A replica has told how far it is: clients are answered.
+    /// Handles a replica's acknowledgement, and acknowledges the writes that are now committed.
     pub(super) fn acknowledged(
         &mut self,
         node: usize,
@@ -362,7 +362,7 @@ impl World {
         }
     }
 
-    /// Primaries that may not lead.
+    /// The primaries that lack shard votes.
     pub fn stuck_owners(&self) -> Vec<usize> {
         let is_stuck = |node: &usize| {
             let member = &self.nodes[*node].data.as_ref().expect("it runs").member;
@@ -371,7 +371,7 @@ impl World {
         self.running().into_iter().filter(is_stuck).collect()
     }
 
-    /// An operator has a node lead with what it has: nothing was promised in its shard.
+    /// Runs GIVE-UP-DATA on a node. The checkers forget its shard's acknowledged writes.
     pub fn give_up(&mut self, node: usize, command: &Admin) {
         let shard = self.machine(node).table().me().shard.expect("it has one");
         self.checkers.answers.give_up(shard);
@@ -379,7 +379,7 @@ impl World {
         self.tell_member(node);
     }
 
-    /// Every shard is led by who has the slots, and a write there is answered.
+    /// Whether every slot owner reports the durability guarantee as active and acknowledges writes.
     pub fn keeps_its_word(&self) -> bool {
         let owners = self
             .running()

@@ -1,4 +1,4 @@
-//! What is to happen, and when it comes to that.
+//! The simulator's scheduled events.
 
 use bytes::Bytes;
 use redpoll::base::{JobId, NodeId};
@@ -47,12 +47,12 @@ pub(super) enum Event {
     Restart {
         node: usize,
     },
-    /// Something arrives over the link of a migration.
+    /// A message arrives on a migration's link.
     Parcel {
         client: u64,
         to_source: bool,
     },
-    /// What the link of a migration has to tell by itself.
+    /// A local event of a migration's link, such as its loss.
     Told {
         node: usize,
         life: u64,
@@ -63,7 +63,7 @@ pub(super) enum Event {
     Mend,
     Misfortune,
     Operator,
-    /// Clients write, replicas copy.
+    /// Clients write, and replicas replicate.
     Work,
     Acknowledged {
         to: usize,

@@ -1,4 +1,4 @@
-//! What goes wrong, and the end of it.
+//! Fault injection, and healing at the end of a run.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{Event, World};
 use crate::faults::Faults;
 
 impl World {
-    /// Ten times a second, what goes wrong now.
+    /// Injects random faults. Runs ten times a second.
     pub(super) fn misfortune(&mut self) {
         self.schedule(Millis(100), Event::Misfortune);
         self.look_who_serves();
@@ -29,7 +29,7 @@ impl World {
             let jump = up_to(faults.clock_jump_max).0.cast_signed();
             if self.rng.chance(tenth(faults.crash)) {
                 self.crash_for(node, downtime);
-                // If all move at once nobody knows where to look: node 0 stays.
+                // Node 0 keeps its address. If all nodes moved at once, none could find another.
                 if faults.address_changes && node != 0 {
                     self.change_address(node);
                 }
@@ -54,8 +54,8 @@ impl World {
         }
     }
 
-    /// A node that is down gets an address that nobody had, or exchanges its own with another that
-    /// is down.
+    /// Swaps the address of a stopped node with that of another stopped node, or gives it a new
+    /// one.
     fn change_address(&mut self, node: usize) {
         let other = (1..self.nodes.len())
             .find(|other| *other != node && self.nodes[*other].machine.is_none());
@@ -69,7 +69,7 @@ impl World {
         self.note(format!("node {node} is at {} now", self.nodes[node].ip));
     }
 
-    /// No more faults: everything runs, everything is connected, clocks run evenly from now on.
+    /// Ends all faults: restarts stopped nodes, heals partitions and disks, and stops clock jumps.
     pub fn heal(&mut self) {
         self.note("healed".to_owned());
         self.faults = Faults::none();

@@ -1,4 +1,4 @@
-//! The world: nodes, their clocks and disks, what is on its way, and what goes wrong next.
+//! The simulated world: the nodes with their clocks and disks, the network, and the event queue.
 
 mod actions;
 mod data;
@@ -26,19 +26,19 @@ use crate::disk::Disk;
 use crate::faults::Faults;
 use crate::network::{End, Network};
 
-/// Which cluster is built.
+/// The size of a simulated cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub primaries: usize,
     pub replicas_each: usize,
 }
 
-/// Where simulated time starts: far from zero, as Unix time is.
+/// The start of simulated time. Like Unix time, it is far from zero.
 const START: Millis = Millis(1_800_000_000_000);
 pub const NODE_TIMEOUT: Millis = Millis(1000);
 /// Steps between two checks of a machine's own invariants.
 const CHECK_EVERY: u64 = 3000;
-/// Events remembered for the report of a failure.
+/// The number of recent events shown in a failure report.
 const TRACE_LEN: usize = 60;
 
 pub struct SimNode {
@@ -48,34 +48,35 @@ pub struct SimNode {
     pub view: Option<Arc<ClusterView>>,
     pub ip: String,
     life: u64,
-    /// What its clock shows beyond the true time.
+    /// The offset of its clock from simulated time, in milliseconds.
     clock_ahead: i64,
     paused_until: Millis,
-    /// Until then it cannot write its file.
+    /// Its saves fail until this time.
     pub disk_fails_until: Millis,
-    /// Until then nothing it writes gets there.
+    /// Its saves stall until this time.
     pub disk_stands_until: Millis,
-    /// The number of its latest save that is over.
+    /// The number of its latest finished save.
     saved: u64,
-    /// The primary it copies.
+    /// The primary that it replicates.
     pub following: Option<NodeId>,
-    /// How much it has of its data's history.
+    /// Its replication offset.
     pub offset: u64,
-    /// Up to where it has answered writes as a primary, and what it had when it last took over.
+    /// The offset up to which it has acknowledged writes as a primary. `inherited` is its offset at
+    /// its latest promotion.
     pub answered: u64,
     pub inherited: Option<u64>,
-    /// Whether its data survive a restart.
+    /// Whether its data survives a restart.
     pub keeps_data: bool,
-    /// How long it loads them.
+    /// How long it takes to load its data.
     pub loads_for: Millis,
     primary_seen: Millis,
     pub data: Option<Data>,
-    /// What clients have written to it and others have brought, where whole slots move.
+    /// Its keys by slot, written by clients or imported. Used only with atomic slot migrations.
     pub keys: BTreeMap<Slot, BTreeSet<u64>>,
     pub held: Held,
 }
 
-/// What a run has met: a test that meets nothing shows nothing.
+/// Counts of the events in a run. Tests check them, because a run without faults proves nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     pub crashes: u64,
@@ -84,12 +85,12 @@ pub struct Tally {
     pub takeovers: u64,
     pub failures: u64,
     pub saves_failed: u64,
-    /// Durable saves: each costs a wait for the disk.
+    /// Saves with fsync.
     pub syncs: u64,
-    /// Terms of shards that were begun, and writes that were answered in them.
+    /// Shard terms started. `answers` counts the writes acknowledged in them.
     pub terms: u64,
     pub answers: u64,
-    /// Migrations of whole slots that were begun, and keys that were written meanwhile.
+    /// Atomic slot migrations started. `keys_written` counts the keys written meanwhile.
     pub migrations: u64,
     pub keys_written: u64,
 }
@@ -102,10 +103,10 @@ pub struct World {
     pub faults: Faults,
     pub checkers: Checkers,
     pub operator_moves_slots: bool,
-    /// No two primaries may serve a slot at the same time.
+    /// Whether to check that no two primaries serve a slot at the same time.
     pub serve_apart: bool,
     pub tally: Tally,
-    /// How many replicas have to have a write; 0: there are no data.
+    /// `min-replicas-to-ack`. If it is 0, the replication log is not simulated.
     pub keeps_data: usize,
     pub moving: Moving,
     writes: u64,
@@ -121,7 +122,7 @@ impl World {
         World::keeping_data(seed, shape, 0)
     }
 
-    /// A world with data, where so many replicas have to have a write before it is answered.
+    /// A world with replication logs, in which a write needs `replicas` acknowledgements.
     pub fn keeping_data(seed: u64, shape: Shape, replicas: usize) -> World {
         let count = shape.primaries * (1 + shape.replicas_each);
         let mut world = World {
@@ -154,7 +155,7 @@ impl World {
         world
     }
 
-    /// Starts one more node, which knows nobody.
+    /// Starts one more node, which knows no other nodes.
     pub fn add_node(&mut self) -> usize {
         let index = self.nodes.len();
         let settings = Settings {
@@ -209,7 +210,7 @@ impl World {
 
     fn schedule(&mut self, after: Millis, event: Event) {
         self.event_count += 1;
-        // As a node does, which reads what has arrived before it does what is due.
+        // Ticks sort last, because a real node handles received frames before its timers.
         let last = if matches!(event, Event::Tick { .. }) { 1 << 63 } else { 0 };
         self.events.insert((self.now + after, self.event_count | last), event);
     }
@@ -249,8 +250,7 @@ impl World {
         self.now = self.now.max(end);
     }
 
-    /// Runs until `done`, looked at ten times a second, and fails if that takes longer than
-    /// `limit`.
+    /// Runs until `done`, which is checked every 100 ms. Fails if that takes longer than `limit`.
     pub fn run_until(&mut self, what: &str, limit: Millis, done: impl Fn(&World) -> bool) {
         let end = self.now + limit;
         while !done(self) {
@@ -341,8 +341,8 @@ impl World {
         self.schedule_tick(node);
     }
 
-    /// How long what comes in now waits. One more than the pause, so that what comes as it ends
-    /// waits too and cannot overtake what came before.
+    /// How long an event for this node must wait for its pause to end. It adds a millisecond, so
+    /// that an event at the very end of the pause also waits and cannot overtake earlier ones.
     fn pause_left(&self, node: usize) -> Millis {
         (self.nodes[node].paused_until + Millis(1)).since(self.now)
     }
@@ -394,7 +394,7 @@ impl World {
         self.schedule_tick(node);
     }
 
-    /// A node that has just started loads what it had, if that is still there.
+    /// Loads a restarted node's data, unless the restart lost it.
     fn load(&mut self, node: usize) {
         let lost = self.faults.loses_data && self.rng.chance(0.5);
         let sim = &mut self.nodes[node];
@@ -408,9 +408,9 @@ impl World {
         self.step(node, Input::Loaded { slots });
     }
 
-    /// The process ends. Its peers hear of that, as a kernel tells them.
+    /// Kills a node's process. Its peers see their connections close.
     pub fn crash(&mut self, node: usize) {
-        self.note(format!("node {node} ends"));
+        self.note(format!("node {node} crashes"));
         self.tally.crashes += 1;
         self.nodes[node].machine = None;
         for link in self.network.links_of(node) {
@@ -423,7 +423,7 @@ impl World {
         self.schedule(span, Event::Restart { node });
     }
 
-    /// Restarts it under other settings, at once.
+    /// Restarts a node at once, with changed settings.
     pub fn restart_with(&mut self, node: usize, change: impl Fn(&mut Settings)) {
         change(&mut self.nodes[node].settings);
         self.crash(node);
@@ -431,7 +431,7 @@ impl World {
     }
 
     pub fn pause(&mut self, node: usize, span: Millis) {
-        self.note(format!("node {node} stops for {span} ms"));
+        self.note(format!("node {node} is paused for {span} ms"));
         self.nodes[node].paused_until = self.now + span;
     }
 

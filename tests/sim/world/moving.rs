@@ -1,5 +1,4 @@
-//! Whole slots on their way between nodes: the links of migrations, and the keys that clients write
-//! meanwhile.
+//! Simulated atomic slot migrations: their links, and the keys that clients write meanwhile.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,29 +8,29 @@ use redpoll::cluster::{Admin, Input};
 
 use super::{Event, World};
 
-/// Clients write to so many slots, one every few milliseconds.
+/// The number of slots that clients write to.
 const SLOTS: usize = 12;
 const WRITE_EVERY: Millis = Millis(20);
-/// What cannot pass is sent again.
+/// The retransmission interval across a partition.
 const RETRY: Millis = Millis(50);
 
-/// What goes over a link.
+/// A message on a migration's link.
 #[derive(Clone, Debug)]
 pub enum Parcel {
     Establish(Box<Route>),
-    /// The copy, as it is when it is sent.
+    /// The snapshot of the slots. The simulator copies the keys when it is delivered.
     Copy,
     ToTarget(Heard),
     ToSource(Told),
-    /// The rest of what was written, and that it was all.
+    /// The remaining writes, followed by the notice that the source has paused.
     Rest,
 }
 
-/// The link of a migration. What is sent in one direction keeps its order.
+/// A migration's link. Each direction delivers messages in order.
 #[derive(Debug)]
 struct Link {
     job: JobId,
-    /// Nodes with their lives.
+    /// Each end is a node and its incarnation.
     source: (usize, u64),
     target: (usize, u64),
     slots: SlotSet,
@@ -40,14 +39,14 @@ struct Link {
 
 #[derive(Debug, Default)]
 pub struct Moving {
-    /// Whether an operator moves slots as a whole, and clients write to them.
+    /// Whether an operator starts atomic slot migrations and clients write to the slots.
     pub is_on: bool,
     links: BTreeMap<u64, Link>,
     count: u64,
 }
 
 impl World {
-    /// Begins to write to slots and to move them.
+    /// Starts the writes and the migrations.
     pub fn move_whole_slots(&mut self) {
         self.moving.is_on = true;
         self.schedule(WRITE_EVERY, Event::Write);
@@ -58,7 +57,7 @@ impl World {
         Slot::all().step_by(Slot::COUNT / SLOTS)
     }
 
-    /// A client writes to a slot, wherever it is served.
+    /// A client writes a new key to a random slot, on the node that serves it.
     pub(super) fn write(&mut self) {
         if self.moving.is_on {
             self.schedule(WRITE_EVERY, Event::Write);
@@ -76,7 +75,7 @@ impl World {
         }
     }
 
-    /// Whether a node would take a write now.
+    /// Whether a node would accept a write to the slot now.
     fn serves(&self, node: usize, slot: Slot) -> bool {
         let sim = &self.nodes[node];
         let is_mine = sim.view.as_ref().is_some_and(|view| view.is_simply_mine(slot));
@@ -84,8 +83,8 @@ impl World {
         is_mine && !is_held && self.takes_writes(node)
     }
 
-    /// An operator moves some of the slots that are written to, with their neighbours; often
-    /// several at a time, as a tool does that empties a node.
+    /// An operator migrates some of the written slots, with their neighbours. It often starts
+    /// several migrations at once, as a tool does when it drains a node.
     pub(super) fn operate_migrations(&mut self) {
         if self.moving.is_on {
             (0..=self.rng.index(4)).for_each(|_| self.begin_migration());
@@ -111,7 +110,7 @@ impl World {
         self.tally.migrations += u64::from(begun.is_ok());
     }
 
-    /// What a node wants done for migrations.
+    /// Performs a node's migration action.
     pub(super) fn perform_migration(&mut self, node: usize, order: Order) {
         match order {
             Order::Export(job, Errand::Begin(route)) => self.open_transfer(node, job, *route),
@@ -147,7 +146,7 @@ impl World {
         }
     }
 
-    /// Slots that this node has lost: their keys go, unless they are on their way here by now.
+    /// Deletes the keys of lost slots, unless the node owns or is importing the slot again.
     pub(super) fn drop_keys(&mut self, node: usize, slots: &SlotSet) {
         let sim = &mut self.nodes[node];
         let Some(view) = &sim.view else { return };
@@ -158,7 +157,7 @@ impl World {
     fn open_transfer(&mut self, node: usize, job: JobId, route: Route) {
         let there = self.running().into_iter().find(|other| self.nodes[*other].ip == route.host);
         let Some(target) = there else {
-            let told = Told::Lost("nobody is there".to_owned());
+            let told = Told::Lost("connection refused".to_owned());
             let life = self.nodes[node].life;
             return self.schedule(Millis(1), Event::Told { node, life, job, told });
         };
@@ -175,7 +174,7 @@ impl World {
         self.carry(client, Parcel::Establish(Box::new(route)));
     }
 
-    /// Sends something over a link.
+    /// Sends a message on a link.
     fn carry(&mut self, client: u64, parcel: Parcel) {
         let Some(link) = self.moving.links.get_mut(&client) else { return };
         let to_source = matches!(parcel, Parcel::ToSource(_));
@@ -184,7 +183,7 @@ impl World {
         self.schedule(delay, Event::Parcel { client, to_source });
     }
 
-    /// The next parcel of a direction arrives, if it can pass.
+    /// Delivers the next message in one direction, or retries later if the receiver is unreachable.
     pub(super) fn arrive(&mut self, client: u64, to_source: bool) {
         let Some(link) = self.moving.links.get(&client) else { return };
         let (from, to) =
@@ -248,11 +247,11 @@ impl World {
     fn hear(&mut self, target: usize, client: u64, word: Heard) {
         let heard = Admin::Migration(Command::Heard { client, word });
         if self.admin(target, &heard).is_err() {
-            self.note("a node could not write what it heard".to_owned());
+            self.note("a target could not apply a migration message".to_owned());
         }
     }
 
-    /// What the source has is at the target, too.
+    /// Copies the source's keys to the target.
     fn copy_keys(&mut self, client: u64) {
         let Some(link) = self.moving.links.get(&client) else { return };
         let (source, target, slots) = (link.source.0, link.target.0, link.slots.clone());
@@ -265,7 +264,7 @@ impl World {
         }
     }
 
-    /// The link is over: each end that is still there hears of it.
+    /// Closes a link and notifies each end that is still running.
     fn end_transfer(&mut self, client: u64) {
         let Some(link) = self.moving.links.remove(&client) else { return };
         let gone = || "the link is gone".to_owned();
@@ -277,14 +276,15 @@ impl World {
         }
     }
 
-    /// A link has something to tell, unless its node has been restarted.
+    /// Delivers a link's local event, unless its node has restarted since.
     pub(super) fn told(&mut self, node: usize, life: u64, job: JobId, told: Told) {
         if self.nodes[node].life == life {
             self.step(node, Input::Migration { job, told });
         }
     }
 
-    /// Everything is where it belongs, once.
+    /// Checks that each slot's owner has exactly the acknowledged keys, and that no other node has
+    /// any.
     pub fn check_keys(&mut self) {
         for slot in World::written_slots() {
             let keys = |node: usize| {
@@ -299,7 +299,7 @@ impl World {
         }
     }
 
-    /// No migration is under way.
+    /// Whether no migration is in progress.
     pub fn has_moved(&self) -> bool {
         let is_over =
             |node: &usize| self.machine(*node).jobs().iter().all(|job| job.stage.is_over());

@@ -1,4 +1,4 @@
-//! What an operator does: creates the cluster and moves slots, in the order of redis-cli.
+//! The simulated operator: it creates the cluster and moves slots, with the steps of redis-cli.
 
 use std::collections::BTreeSet;
 
@@ -22,9 +22,9 @@ impl LocalKeys for NoKeys {
 }
 
 impl World {
-    /// Tells a node something, and waits for its answer.
+    /// Runs a CLUSTER subcommand on a node, and waits for the reply.
     pub fn admin(&mut self, node: usize, command: &Admin) -> Result<Value, AdminError> {
-        self.note(format!("node {node} is told {command:?}"));
+        self.note(format!("node {node} receives {command:?}"));
         let now = self.local_now(node);
         let machine = self.nodes[node].machine.as_mut().expect("the node runs");
         let mut actions = Vec::new();
@@ -46,7 +46,7 @@ impl World {
         answer
     }
 
-    /// What redis-cli does to create a cluster, up to the point where it is ready.
+    /// Creates a cluster as redis-cli does, and waits until it is ready.
     pub fn create_cluster(&mut self) {
         let primaries = self.shape.primaries;
         for primary in 0..primaries {
@@ -76,23 +76,24 @@ impl World {
         self.run_until("the cluster is ready", Millis::from_secs(60), World::has_converged);
     }
 
-    /// SETSLOT on a primary, whose replicas hear of it before.
+    /// Runs SETSLOT on a primary, after delivering it to the primary's replicas.
     pub fn set_slot(&mut self, node: usize, slot: Slot, action: SetSlot) {
         let primary = Some(self.id(node));
         let replicas: Vec<usize> = self.running();
         for replica in replicas {
             if self.nodes[replica].following == primary {
                 let heard = Admin::HearSetSlot(slot, action.clone());
-                self.admin(replica, &heard).expect("whatever a primary says is taken");
+                self.admin(replica, &heard).expect("a replicated SETSLOT never fails");
             }
         }
         self.admin(node, &Admin::SetSlot(slot, action)).expect("allowed");
     }
 
-    /// Moves a slot as redis-cli does, while all is well and every node has the latest epoch.
+    /// Moves a slot as redis-cli does, if the cluster is healthy and every node has the latest
+    /// epoch.
     ///
-    /// The last condition is the bus protocol's, not ours: a finished move takes an epoch without
-    /// asking anyone, so two moves in two halves of a cluster can take the same one.
+    /// The second condition reflects a limit of the Redis Cluster protocol: a finished move bumps
+    /// the epoch without consensus, so moves on both sides of a partition can take the same one.
     pub(super) fn operate(&mut self) {
         self.schedule(Millis(1000), Event::Operator);
         let everyone = self.running();
@@ -121,7 +122,7 @@ impl World {
         let others = everyone.into_iter().filter(|node| ![source, target].contains(node));
         order.extend(others.map(|node| (node, SetSlot::Node(to.clone()))));
         for (node, action) in order {
-            // A node that ends before all of it is done does not answer.
+            // A node that crashes during the command does not reply.
             let told = self.nodes[node].machine.is_some()
                 && self.admin(node, &Admin::SetSlot(slot, action)).is_ok()
                 && self.nodes[node].machine.is_some();

@@ -1,4 +1,4 @@
-//! Whether the nodes agree and are well.
+//! Checks of the cluster's convergence and health.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +24,9 @@ impl World {
         views.windows(2).all(|pair| pair[0] == pair[1])
     }
 
-    /// Everybody runs and agrees; every slot has a live owner that nobody suspects; no two
-    /// primaries share an epoch; every node knows every other and where it is, and serves.
+    /// Whether the cluster has converged: all nodes run, serve, agree on slot owners, and know each
+    /// other's addresses. Every slot has a live owner, no node is marked PFAIL or FAIL, and no two
+    /// primaries share a config epoch.
     pub fn has_converged(&self) -> bool {
         let everyone = self.running();
         everyone.len() == self.nodes.len()
@@ -56,7 +57,7 @@ impl World {
             && epochs.len() == primaries.len()
     }
 
-    /// Whether a node would answer a write to a slot of its own now.
+    /// Whether a node would accept a write to one of its own slots now.
     pub fn takes_writes(&self, node: usize) -> bool {
         let sim = &self.nodes[node];
         let (Some(machine), Some(view)) = (&sim.machine, &sim.view) else { return false };
@@ -65,8 +66,9 @@ impl World {
         view.state == State::Ok && view.my_primary.is_none() && has_lease && is_awake
     }
 
-    /// Fails if two primaries take writes to one slot: where that is looked at. Where slots are
-    /// moved it may be, until all have heard of it, and leases go by clocks that do not jump.
+    /// Fails if two primaries accept writes to the same slot. Runs that move slots disable this
+    /// check, because a slot may have two owners until the move has propagated. It is also skipped
+    /// after a clock jump, which leases do not tolerate.
     pub(super) fn look_who_serves(&self) {
         if !self.serve_apart || self.nodes.iter().any(|node| node.clock_ahead != 0) {
             return;
@@ -77,7 +79,7 @@ impl World {
         if serve_apart(&owned).is_ok() {
             return;
         }
-        // Who takes over owns slots before it serves them.
+        // A promoted replica owns slots before it serves them, so check the views too.
         let served = |(node, slots): (usize, SlotSet)| {
             let view = self.nodes[node].view.as_ref().expect("it takes writes");
             (node, slots.iter().filter(|slot| view.is_mine(*slot)).collect())

@@ -1,11 +1,11 @@
-//! Nodes write their files, which takes a while.
+//! Simulated saves of `nodes.conf`, with latency and failures.
 
 use redpoll::base::Millis;
 use redpoll::cluster::Input;
 
 use super::{Event, World};
 
-/// What a node has its disk do.
+/// A request to save `nodes.conf`.
 pub(super) struct Save {
     pub number: u64,
     pub text: String,
@@ -13,10 +13,10 @@ pub(super) struct Save {
 }
 
 impl World {
-    /// The disk takes its time. Something may be there before the node knows.
+    /// Starts a save. The data may reach the disk before the node learns that the save is done.
     pub(super) fn begin_save(&mut self, node: usize, save: Save) {
         let stands = self.nodes[node].disk_stands_until.since(self.now);
-        // A node that starts is not known to anybody before its name is written.
+        // The first save is synchronous, as in the server: no peer sees a node's ID before that.
         if save.number == 1 || (stands == Millis::ZERO && self.rng.chance(0.5)) {
             self.nodes[node].disk.write(save.text.clone(), save.sync);
         }

@@ -1,4 +1,4 @@
-//! Connections and frames: what reaches whom, and what the checkers say of it.
+//! Simulated bus traffic: connecting, delivering frames, and running the checkers on each frame.
 
 use bytes::Bytes;
 use redpoll::base::{Millis, NodeId};
@@ -37,7 +37,7 @@ impl World {
         self.fail(&format!("node {node}: {violation}"))
     }
 
-    /// An attempt to connect succeeds if somebody runs at that address and can be reached.
+    /// A connection attempt succeeds if a reachable node is running at that address.
     pub(super) fn connect(&mut self, from: usize, target: NodeId, ip: String, bus_port: u16) {
         let to = (0..self.nodes.len()).find(|node| {
             let there = &self.nodes[*node];
