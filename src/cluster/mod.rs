@@ -45,10 +45,10 @@ mod receive;
 pub mod redirect;
 mod replica_migration;
 mod roles;
-mod roster;
 mod send;
 pub mod settings;
 mod slots;
+mod sorted_nodes;
 pub mod state;
 mod succession;
 #[cfg(test)]

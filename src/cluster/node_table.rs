@@ -13,14 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::flags::NodeFlags;
 use super::migration::arrival::Arrivals;
 use super::node::Node;
-use super::roster::Roster;
+use super::sorted_nodes::SortedNodes;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Rng, Slot, SlotSet};
 
 /// All known nodes, the owner of each slot, and the slots that this node's shard is migrating.
 #[derive(Clone, Debug)]
 pub struct NodeTable {
     me: NodeId,
-    nodes: Roster,
+    nodes: SortedNodes,
     owner: Box<[Option<NodeId>]>,
     /// For each slot, whether its owner differs from that of the previous slot.
     begins_share: Box<[bool]>,
@@ -41,7 +41,7 @@ impl NodeTable {
     /// Creates a table that contains only `me`, as a primary without slots.
     #[must_use]
     pub fn new(me: NodeId, now: Millis) -> NodeTable {
-        let mut nodes = Roster::default();
+        let mut nodes = SortedNodes::default();
         nodes.insert(Node::new(me, NodeFlags::MYSELF | NodeFlags::PRIMARY, now));
         NodeTable {
             me,

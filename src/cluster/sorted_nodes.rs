@@ -10,9 +10,9 @@ use crate::base::NodeId;
 
 /// The nodes sorted by ID, each next to its 64-bit ID prefix.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Roster(Vec<(u64, Box<Node>)>);
+pub(super) struct SortedNodes(Vec<(u64, Box<Node>)>);
 
-impl Roster {
+impl SortedNodes {
     /// The node's position, or `Err` with the position at which it would be inserted.
     #[inline]
     fn rank(&self, id: NodeId) -> Result<usize, usize> {
@@ -71,7 +71,7 @@ impl Roster {
     }
 }
 
-impl Index<NodeId> for Roster {
+impl Index<NodeId> for SortedNodes {
     type Output = Node;
 
     fn index(&self, id: NodeId) -> &Node {
@@ -94,7 +94,7 @@ mod tests {
         fn ids_with_the_same_prefix_stay_distinct(
             history in prop::collection::vec((0..4, 0..4), 0..60)
         ) {
-            let (mut roster, mut model) = (Roster::default(), BTreeSet::new());
+            let (mut roster, mut model) = (SortedNodes::default(), BTreeSet::new());
             for (first, last) in history {
                 let id: NodeId = format!("{first}{last:039}").parse().expect("an id");
                 prop_assert_eq!(roster.get(id).map(|node| node.id), model.get(&id).copied());
