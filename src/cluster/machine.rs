@@ -34,7 +34,7 @@
 //!
 //! # Invariants
 //! - No frame carries an epoch, a vote or a slot claim that a restart could lose, see
-//!   [`super::ledger`].
+//!   [`super::persisted_state`].
 //! - The current epoch and the epoch of the last vote never decrease.
 //! - This node votes at most once per epoch.
 
@@ -50,10 +50,10 @@ use super::exchange::{Action, Input};
 use super::failover::ManualFailover;
 use super::frame::KINDS;
 use super::lease::Lease;
-use super::ledger::Ledger;
 use super::migration::Jobs;
 use super::node_table::NodeTable;
 use super::nodes_conf::{self, Saved};
+use super::persisted_state::PersistedState;
 use super::settings::Settings;
 use super::state::Health;
 use super::succession::Succession;
@@ -105,7 +105,7 @@ pub struct Machine {
     pub(super) has_loaded: bool,
     pub(super) stats: Stats,
     pub(super) searches: Searches,
-    pub(super) ledger: Ledger,
+    pub(super) ledger: PersistedState,
     pub(super) data: DataTies,
     pub(super) lease: Lease,
     pub(super) jobs: Jobs,
@@ -133,7 +133,7 @@ impl Machine {
             notes: Notes::default(),
             grants: BTreeMap::new(),
         });
-        let ledger = Ledger::open(&saved);
+        let ledger = PersistedState::open(&saved);
         let mut machine = Machine {
             settings,
             now,

@@ -6,7 +6,7 @@
 //! - [`node`], [`node_table`], [`nodes_conf`]: this node's knowledge of the cluster, and its file.
 //! - [`machine`], [`exchange`]: the state machine, and its inputs and actions.
 //! - `clock`, `cron`, `receive`, `send`: time, periodic tasks, incoming frames and outgoing frames.
-//! - `ledger`: the state that must be on disk before a peer learns of it.
+//! - `persisted_state`: the state that must be on disk before a peer learns of it.
 //! - `lease`, `pledge`: how long a primary may accept writes.
 //! - `handshake`, `gossip`, `whereabouts`: membership and node addresses.
 //! - `failure`, `state`: failure detection and the cluster state.
@@ -34,12 +34,12 @@ pub mod frame;
 mod gossip;
 pub mod handshake;
 mod lease;
-mod ledger;
 pub mod machine;
 pub mod migration;
 pub mod node;
 pub mod node_table;
 pub mod nodes_conf;
+mod persisted_state;
 mod pledge;
 mod receive;
 pub mod redirect;

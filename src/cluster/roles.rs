@@ -124,7 +124,7 @@ impl Machine {
         self.end_manual_failover();
         self.manual = ManualFailover::default();
         self.settle_succession();
-        self.ledger.give_up_claims();
+        self.ledger.discard_pending_claim();
         self.end_lease();
         self.save_soon();
         self.pending.state = true;
@@ -161,7 +161,7 @@ impl Machine {
         let me = self.my_id();
         let Some(old) = self.table.me().primary else { return };
         info!(old_primary = %old, epoch = self.table.me().config_epoch.0, "promoted to primary");
-        self.withhold_takeover();
+        self.defer_takeover();
         let slots = self.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();
         let mut granted = std::mem::take(&mut self.table.granted);
         self.granted_arrivals().into_iter().for_each(|slot| granted.insert(slot));

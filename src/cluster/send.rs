@@ -37,7 +37,7 @@ impl Machine {
             port,
             other_port,
             bus_port: me.address.bus_port,
-            current_epoch: self.told_epoch(),
+            current_epoch: self.announced_epoch(),
             config_epoch: claim.config_epoch,
             offset: me.replication_offset,
             sender: me.id,

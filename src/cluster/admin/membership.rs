@@ -145,7 +145,7 @@ impl Machine {
             self.last_vote_epoch = Epoch(0);
             self.table.me_mut().config_epoch = ConfigEpoch(0);
             self.table.rename_me(&mut self.rng);
-            self.ledger.start_anew();
+            self.ledger.reset();
             info!(node = %self.my_id(), "hard reset: this node has a new ID");
         }
         self.outbox.push(Action::LeftShard { me: self.my_id() });

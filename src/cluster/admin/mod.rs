@@ -179,7 +179,7 @@ impl Machine {
         self.begin(now);
         let owed = std::mem::take(&mut self.pending.sync);
         let answer = self.run_admin(command, cx);
-        self.note_awaited();
+        self.record_awaited_save();
         self.pending.sync |= owed;
         self.finish(out);
         answer

@@ -58,7 +58,7 @@ impl Machine {
         let Some(winner) = winners.min_by_key(|owner| Some(owner.id) == header.primary) else {
             return;
         };
-        if winner.is_me() && self.ledger.is_withholding() {
+        if winner.is_me() && self.ledger.has_pending_claim() {
             return;
         }
         let mut slots = winner.slots.without(&self.table.not_claimed);

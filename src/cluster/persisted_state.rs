@@ -40,9 +40,9 @@ pub(super) struct Claim {
 
 /// A new slot claim that this node has not announced yet.
 #[derive(Clone, Debug)]
-struct Withheld {
+struct PendingClaim {
     /// The previous claim, which frames carry meanwhile.
-    until_then: Claim,
+    previous: Claim,
     /// The number of the save that persists the new claim; `None` once that save is done.
     save: Option<u64>,
     /// The claim results from a failover, in which this node replaces its primary.
@@ -50,7 +50,7 @@ struct Withheld {
     /// Replication has not switched to the primary role yet.
     is_replica: bool,
     /// The claim is broadcast as soon as it may be announced, instead of with the next pings.
-    is_news: bool,
+    should_broadcast: bool,
 }
 
 /// A save in progress.
@@ -59,15 +59,15 @@ struct Save {
     sync: bool,
     epoch: Epoch,
     /// The actions that are released when the save succeeds.
-    held: Vec<Action>,
+    deferred: Vec<Action>,
 }
 
 /// Tracks what is on disk, the save in progress, and the messages and claims that wait for a save.
 #[derive(Clone, Debug)]
-pub(super) struct Ledger {
+pub(super) struct PersistedState {
     /// The highest epoch that has been fsynced.
     durable: Epoch,
-    under_way: Option<Save>,
+    in_progress: Option<Save>,
     /// The number of the latest save.
     latest: u64,
     /// When the latest save with fsync started, or when the latest failed save ended.
@@ -75,26 +75,26 @@ pub(super) struct Ledger {
     /// When the latest save of any kind began.
     began_at: Millis,
     /// A change needs an fsync, which may be delayed by [`SYNC_PAUSE`].
-    owes: bool,
+    needs_sync: bool,
     /// The actions that wait for the next save.
-    held: Vec<Action>,
-    withheld: Option<Withheld>,
+    deferred: Vec<Action>,
+    pending_claim: Option<PendingClaim>,
     /// The save that the reply to the latest admin command must wait for.
     awaited: Option<u64>,
 }
 
-impl Ledger {
+impl PersistedState {
     /// Creates the state for a node that has just loaded `saved`.
-    pub(super) fn open(saved: &Saved) -> Ledger {
-        Ledger {
+    pub(super) fn open(saved: &Saved) -> PersistedState {
+        PersistedState {
             durable: saved.current_epoch,
-            under_way: None,
+            in_progress: None,
             latest: 0,
             tried_at: Millis::ZERO,
             began_at: Millis::ZERO,
-            owes: false,
-            held: Vec::new(),
-            withheld: None,
+            needs_sync: false,
+            deferred: Vec::new(),
+            pending_claim: None,
             awaited: None,
         }
     }
@@ -105,41 +105,41 @@ impl Ledger {
     }
 
     /// Resets the state after CLUSTER RESET HARD: the node has a new ID and has announced nothing.
-    pub(super) fn start_anew(&mut self) {
-        (self.durable, self.withheld) = (Epoch(0), None);
-        self.held.clear();
-        if let Some(save) = &mut self.under_way {
+    pub(super) fn reset(&mut self) {
+        (self.durable, self.pending_claim) = (Epoch(0), None);
+        self.deferred.clear();
+        if let Some(save) = &mut self.in_progress {
             save.epoch = Epoch(0);
-            save.held.clear();
+            save.deferred.clear();
         }
     }
 
     /// Whether this node has a new claim that it may not announce yet.
-    pub(super) fn is_withholding(&self) -> bool {
-        self.withheld.is_some()
+    pub(super) fn has_pending_claim(&self) -> bool {
+        self.pending_claim.is_some()
     }
 
     /// Discards the pending claim, because this node no longer owns the slots.
-    pub(super) fn give_up_claims(&mut self) {
-        self.withheld = None;
+    pub(super) fn discard_pending_claim(&mut self) {
+        self.pending_claim = None;
     }
 
     /// Whether a failover's claim is pending. The data plane must not see the new slots until then.
     pub(super) fn is_taking_over(&self) -> bool {
-        self.withheld.as_ref().is_some_and(|withheld| withheld.is_takeover)
+        self.pending_claim.as_ref().is_some_and(|pending_claim| pending_claim.is_takeover)
     }
 }
 
 impl Machine {
     /// The current epoch as this node may announce it: at most the persisted one.
-    pub(super) fn told_epoch(&self) -> Epoch {
+    pub(super) fn announced_epoch(&self) -> Epoch {
         self.current_epoch.min(self.ledger.durable)
     }
 
     /// The claim that this node currently announces.
     pub(super) fn claim(&self) -> Claim {
-        match &self.ledger.withheld {
-            Some(withheld) => withheld.until_then.clone(),
+        match &self.ledger.pending_claim {
+            Some(pending_claim) => pending_claim.previous.clone(),
             None => self.own_claim(),
         }
     }
@@ -156,58 +156,60 @@ impl Machine {
     }
 
     /// Defers the announcement of a new claim until it is on disk. Call this before this node gains
-    /// slots or changes its config epoch. With `is_news`, the claim is then broadcast.
-    pub(super) fn withhold_claims(&mut self, is_news: bool) {
-        let until_then = self.claim();
-        let withheld = self.ledger.withheld.get_or_insert(Withheld {
-            until_then,
+    /// slots or changes its config epoch. With `should_broadcast`, the claim is then broadcast.
+    pub(super) fn withhold_claims(&mut self, should_broadcast: bool) {
+        let previous = self.claim();
+        let pending_claim = self.ledger.pending_claim.get_or_insert(PendingClaim {
+            previous,
             save: None,
             is_takeover: false,
             is_replica: false,
-            is_news,
+            should_broadcast,
         });
-        withheld.save = Some(self.ledger.latest + 1);
-        withheld.is_news |= is_news;
+        pending_claim.save = Some(self.ledger.latest + 1);
+        pending_claim.should_broadcast |= should_broadcast;
         self.save_durably();
     }
 
     /// Defers the claim of a replica that takes over until it is on disk and replication has
     /// switched to the primary role. Otherwise redirected clients would get READONLY errors.
-    pub(super) fn withhold_takeover(&mut self) {
+    pub(super) fn defer_takeover(&mut self) {
         self.withhold_claims(true);
-        if let Some(withheld) = &mut self.ledger.withheld {
-            (withheld.is_takeover, withheld.is_replica) = (true, true);
+        if let Some(pending_claim) = &mut self.ledger.pending_claim {
+            (pending_claim.is_takeover, pending_claim.is_replica) = (true, true);
         }
     }
 
     /// Defers an action until the next save with fsync has succeeded.
     pub(super) fn hold(&mut self, frame: Action) {
-        self.ledger.held.push(frame);
+        self.ledger.deferred.push(frame);
         self.pending.sync = true;
     }
 
     /// Records that replication has switched to the primary role.
     pub(super) fn leads(&mut self) {
-        if let Some(withheld) = &mut self.ledger.withheld {
-            withheld.is_replica = false;
+        if let Some(pending_claim) = &mut self.ledger.pending_claim {
+            pending_claim.is_replica = false;
         }
-        self.make_claims();
+        self.announce_claims();
     }
 
     /// Announces the pending claim if it is persisted and this node has the primary role.
-    fn make_claims(&mut self) {
+    fn announce_claims(&mut self) {
         self.give_back_late_slots();
-        let is_due = |withheld: &mut Withheld| withheld.save.is_none() && !withheld.is_replica;
-        let Some(withheld) = self.ledger.withheld.take_if(is_due) else { return };
-        if withheld.is_takeover {
+        let is_due = |pending_claim: &mut PendingClaim| {
+            pending_claim.save.is_none() && !pending_claim.is_replica
+        };
+        let Some(pending_claim) = self.ledger.pending_claim.take_if(is_due) else { return };
+        if pending_claim.is_takeover {
             self.pending.view = true;
             self.inherit_losses();
         }
         self.claim_taken_back();
-        if withheld.is_news {
+        if pending_claim.should_broadcast {
             self.send_pongs(|_| true);
         }
-        if withheld.is_takeover {
+        if pending_claim.is_takeover {
             self.begin_lease();
         }
         self.serve_taken();
@@ -216,11 +218,11 @@ impl Machine {
     /// Starts a save if one is needed and none is in progress.
     pub(super) fn save_what_changed(&mut self, out: &mut Vec<Action>) {
         let ledger = &mut self.ledger;
-        ledger.owes |= self.current_epoch > ledger.durable;
-        if ledger.under_way.is_some() {
+        ledger.needs_sync |= self.current_epoch > ledger.durable;
+        if ledger.in_progress.is_some() {
             return;
         }
-        let is_due = ledger.owes && self.now.since(ledger.tried_at) >= SYNC_PAUSE;
+        let is_due = ledger.needs_sync && self.now.since(ledger.tried_at) >= SYNC_PAUSE;
         let sync = std::mem::take(&mut self.pending.sync) || is_due;
         let can_wait = self.now.since(ledger.began_at) < SAVE_PAUSE;
         if !sync && (can_wait || !self.pending.save) {
@@ -229,46 +231,51 @@ impl Machine {
         self.pending.save = false;
         ledger.began_at = self.now;
         if sync {
-            (ledger.owes, ledger.tried_at) = (false, self.now);
+            (ledger.needs_sync, ledger.tried_at) = (false, self.now);
         }
         ledger.latest += 1;
-        let (number, held) = (ledger.latest, std::mem::take(&mut ledger.held));
-        ledger.under_way = Some(Save { sync, epoch: self.current_epoch, held });
+        let (number, deferred) = (ledger.latest, std::mem::take(&mut ledger.deferred));
+        ledger.in_progress = Some(Save { sync, epoch: self.current_epoch, deferred });
         out.push(Action::Persist { number, sync });
     }
 
     /// Handles the end of a save. If it failed, the actions that depend on it are dropped.
     pub(super) fn saved(&mut self, number: u64, is_done: bool) {
-        let Some(save) = self.ledger.under_way.take_if(|_| self.ledger.latest == number) else {
+        let Some(save) = self.ledger.in_progress.take_if(|_| self.ledger.latest == number) else {
             return;
         };
         if !is_done {
-            debug!(held = save.held.len(), "nodes.conf save failed: dropping deferred messages");
-            (self.ledger.owes, self.ledger.tried_at) = (true, self.now);
+            debug!(
+                deferred = save.deferred.len(),
+                "nodes.conf save failed: dropping deferred messages"
+            );
+            (self.ledger.needs_sync, self.ledger.tried_at) = (true, self.now);
             self.data.noted = None;
-            self.withdraw_grants(&save.held);
+            self.withdraw_grants(&save.deferred);
             return;
         }
         if save.sync {
             self.ledger.durable = save.epoch;
-            let withheld = self.ledger.withheld.as_mut();
-            if let Some(withheld) = withheld.filter(|it| it.save.is_some_and(|it| it <= number)) {
-                withheld.save = None;
+            let pending_claim = self.ledger.pending_claim.as_mut();
+            if let Some(pending_claim) =
+                pending_claim.filter(|it| it.save.is_some_and(|it| it <= number))
+            {
+                pending_claim.save = None;
             }
         }
-        self.outbox.extend(save.held);
-        self.make_claims();
+        self.outbox.extend(save.deferred);
+        self.announce_claims();
     }
 
     /// Schedules a save for a change that should survive a power failure, but that no message
     /// depends on yet. The fsync may be delayed by [`SYNC_PAUSE`].
     pub(super) fn save_soon(&mut self) {
-        self.ledger.owes = true;
+        self.ledger.needs_sync = true;
         self.save();
     }
 
     /// Records the save, if any, that the reply to the admin command just run must wait for.
-    pub(super) fn note_awaited(&mut self) {
+    pub(super) fn record_awaited_save(&mut self) {
         self.ledger.awaited = self.pending.sync.then_some(self.ledger.latest + 1);
     }
 
