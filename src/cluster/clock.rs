@@ -12,7 +12,7 @@ impl Machine {
             self.rewind(now);
         }
         self.excuse(now);
-        self.look_at_lease(now);
+        self.detect_lease_expiry(now);
         self.now = now;
     }
 
@@ -39,7 +39,8 @@ impl Machine {
             ];
             let times = times.into_iter().chain(optional.into_iter().flatten());
             let times = times.chain(&mut node.unanswered);
-            let times = times.chain(node.pledge.as_mut().map(|pledge| &mut pledge.at));
+            let times =
+                times.chain(node.lease_grant.as_mut().map(|lease_grant| &mut lease_grant.at));
             for time in times.chain(node.failure_reports.values_mut()) {
                 *time = (*time).min(now);
             }

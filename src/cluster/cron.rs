@@ -47,7 +47,7 @@ impl Machine {
         if self.cron_count.is_multiple_of(MIGRATE_EVERY) {
             self.migrate_replica();
         }
-        self.tend_lease();
+        self.renew_lease();
         if !self.health.is_ok() {
             self.pending.state = true;
         }

@@ -27,9 +27,9 @@ pub enum Refusal {
     /// Its primary is not marked FAIL, and the request is not forced.
     PrimaryIsFine,
     /// This node granted another node a lease for those slots, which has not expired.
-    Pledged,
+    LeaseHeld,
     /// This node's own lease has expired, or its own election is not confirmed yet.
-    Unsure,
+    LeaseExpired,
     /// This node recently voted for another replica of the same primary.
     VotedForSibling,
     /// The candidate claims a slot whose owner has a higher config epoch.
@@ -44,8 +44,8 @@ impl fmt::Display for Refusal {
             Refusal::AlreadyVoted => "already voted in this epoch",
             Refusal::NotAReplica => "the candidate is not a replica of a known primary",
             Refusal::PrimaryIsFine => "the candidate's primary is up",
-            Refusal::Pledged => "another node holds a lease for the slots",
-            Refusal::Unsure => "this node's own lease is expired or unconfirmed",
+            Refusal::LeaseHeld => "another node holds a lease for the slots",
+            Refusal::LeaseExpired => "this node's own lease is expired or unconfirmed",
             Refusal::VotedForSibling => "recently voted for another replica of that primary",
             Refusal::ClaimsOutdated => "the candidate's slot claims are stale",
         })
@@ -89,11 +89,11 @@ impl Machine {
         }
         // A primary that has announced its own FAIL does not rely on a lease.
         if !forced && !steps_down && !self.has_confessed(primary) {
-            if self.is_pledged_elsewhere(primary, candidate) {
-                return Err(Refusal::Pledged);
+            if self.is_leased_to_other(primary, candidate) {
+                return Err(Refusal::LeaseHeld);
             }
             if self.is_in_doubt() || self.is_unconfirmed() {
-                return Err(Refusal::Unsure);
+                return Err(Refusal::LeaseExpired);
             }
         }
         let patience = self.settings.twice_timeout();
@@ -117,7 +117,7 @@ impl Machine {
         if let Some(primary) = self.table.get_mut(primary) {
             (primary.voted_at, primary.voted_for) = (Some(now), Some(candidate));
         }
-        self.pledge(primary, candidate);
+        self.grant_lease(primary, candidate);
         info!(node = %candidate, epoch = epoch.0, "failover vote granted");
         self.pending.save = true;
         self.send_to(candidate, Body::AuthAck);

@@ -7,7 +7,7 @@
 //! does not run.
 //!
 //! A PONG or a vote grants a lease. Until that grant expires, the voter grants no other node a
-//! lease for the same slots, see [`super::pledge`].
+//! lease for the same slots, see [`super::lease_grant`].
 //!
 //! The old and the new primary each count themselves, so both could have a majority: with three
 //! shards, each needs only one other voter. An election winner must therefore be *confirmed* once:
@@ -27,13 +27,13 @@ use crate::base::{Epoch, Millis, NodeId};
 
 /// The most lease grants that a renewal needs. This suffices in a large cluster: a partitioned
 /// group of nodes is either smaller than this, or detects that it has lost the majority.
-const VOUCHERS_MAX: usize = 8;
+const GRANTS_NEEDED_MAX: usize = 8;
 /// How long writes wait after the lease has expired, before clients get CLUSTERDOWN.
-const CLIENTS_PATIENCE: Millis = Millis(1000);
+const WRITE_WAIT_MAX: Millis = Millis(1000);
 
 /// The state after lease expiry, in which this node does not know whether it has been replaced.
 #[derive(Clone, Copy, Debug)]
-struct Doubt {
+struct LeaseExpired {
     since: Millis,
     /// The current epoch when the lease expired.
     epoch: Epoch,
@@ -42,7 +42,7 @@ struct Doubt {
 
 /// An election that this node has won, but whose result too few voters are known to have seen.
 #[derive(Clone, Copy, Debug)]
-struct Victory {
+struct UnconfirmedElection {
     over: NodeId,
     /// When this node first announced its new claim.
     claimed_at: Option<Millis>,
@@ -52,26 +52,26 @@ struct Victory {
 #[derive(Clone, Debug)]
 pub(super) struct Lease {
     until: Millis,
-    doubt: Option<Doubt>,
-    unconfirmed: Option<Victory>,
+    expired: Option<LeaseExpired>,
+    unconfirmed: Option<UnconfirmedElection>,
 }
 
 impl Lease {
     /// A lease that never expires, for a node that no election can replace.
     pub fn endless() -> Lease {
-        Lease { until: Millis::MAX, doubt: None, unconfirmed: None }
+        Lease { until: Millis::MAX, expired: None, unconfirmed: None }
     }
 
     pub fn rewind(&mut self, now: Millis, timeout: Millis) {
         if self.until != Millis::MAX {
             self.until = self.until.min(now + timeout);
         }
-        if let Some(doubt) = &mut self.doubt {
-            doubt.since = doubt.since.min(now);
-            doubt.asked_at = doubt.asked_at.map(|at| at.min(now));
+        if let Some(expired) = &mut self.expired {
+            expired.since = expired.since.min(now);
+            expired.asked_at = expired.asked_at.map(|at| at.min(now));
         }
-        if let Some(victory) = &mut self.unconfirmed {
-            victory.claimed_at = victory.claimed_at.map(|at| at.min(now));
+        if let Some(election) = &mut self.unconfirmed {
+            election.claimed_at = election.claimed_at.map(|at| at.min(now));
         }
     }
 }
@@ -85,21 +85,21 @@ impl Machine {
 
     /// Detects lease expiry. It runs before this step's input is processed, so it records the epoch
     /// from before any frame that arrived meanwhile.
-    pub(super) fn look_at_lease(&mut self, now: Millis) {
-        if now >= self.lease.until && self.lease.doubt.is_none() {
+    pub(super) fn detect_lease_expiry(&mut self, now: Millis) {
+        if now >= self.lease.until && self.lease.expired.is_none() {
             let epoch = self.current_epoch;
-            self.lease.doubt = Some(Doubt { since: now, epoch, asked_at: None });
+            self.lease.expired = Some(LeaseExpired { since: now, epoch, asked_at: None });
         }
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.lease.doubt.is_some()
+        self.lease.expired.is_some()
     }
 
     /// Whether the lease has been expired for so long that waiting clients should get CLUSTERDOWN.
-    pub(super) fn is_long_in_doubt(&self) -> bool {
-        let is_long = |since| self.now.since(since) >= CLIENTS_PATIENCE;
-        self.lease.doubt.is_some_and(|doubt| is_long(doubt.since))
+    pub(super) fn is_lease_long_expired(&self) -> bool {
+        let is_long = |since| self.now.since(since) >= WRITE_WAIT_MAX;
+        self.lease.expired.is_some_and(|expired| is_long(expired.since))
     }
 
     /// Whether this node has won an election that too few voters have confirmed yet.
@@ -109,19 +109,19 @@ impl Machine {
 
     /// Records that this node has won the election to replace the primary `over`.
     pub(super) fn await_confirmation(&mut self, over: NodeId) {
-        self.lease.unconfirmed = Some(Victory { over, claimed_at: None });
+        self.lease.unconfirmed = Some(UnconfirmedElection { over, claimed_at: None });
     }
 
     /// Starts the lease after this node has announced its takeover. The votes, if there were any,
     /// may already be too old to count as lease grants.
     pub(super) fn begin_lease(&mut self) {
-        if let Some(victory) = &mut self.lease.unconfirmed {
-            victory.claimed_at = Some(self.now);
+        if let Some(election) = &mut self.lease.unconfirmed {
+            election.claimed_at = Some(self.now);
         }
-        self.tend_lease();
-        self.look_at_lease(self.now);
+        self.renew_lease();
+        self.detect_lease_expiry(self.now);
         if self.is_in_doubt() {
-            self.tend_lease();
+            self.renew_lease();
         }
     }
 
@@ -136,18 +136,19 @@ impl Machine {
     }
 
     /// The number of other voters whose lease grants this node needs.
-    fn vouchers_needed(&self) -> usize {
+    fn grants_needed(&self) -> usize {
         let size = self.table.size();
         if self.is_unconfirmed() { size.div_ceil(2).min(size.saturating_sub(1)) } else { size / 2 }
     }
 
     /// Marks the election as confirmed once enough voters have answered the new claim, or the old
     /// primary has become a replica.
-    pub(super) fn look_for_confirmation(&mut self) {
-        let Some(Victory { over, claimed_at: Some(since) }) = self.lease.unconfirmed else {
+    pub(super) fn check_confirmation(&mut self) {
+        let Some(UnconfirmedElection { over, claimed_at: Some(since) }) = self.lease.unconfirmed
+        else {
             return;
         };
-        let wanted = self.vouchers_needed().min(VOUCHERS_MAX);
+        let wanted = self.grants_needed().min(GRANTS_NEEDED_MAX);
         let has_yielded = self.table.get(over).is_none_or(Node::is_replica);
         if has_yielded || wanted == 0 || self.vouched_at(wanted) >= since {
             self.lease.unconfirmed = None;
@@ -155,36 +156,36 @@ impl Machine {
     }
 
     /// Renews the lease from the grants received, and pings for more grants before it expires.
-    pub(super) fn tend_lease(&mut self) {
+    pub(super) fn renew_lease(&mut self) {
         if self.ledger.is_taking_over() {
             return; // this node does not serve yet, and the voters have not seen its claim
         }
-        self.look_for_confirmation();
-        let others = self.vouchers_needed();
+        self.check_confirmation();
+        let others = self.grants_needed();
         if !self.table.me().is_voter() || others == 0 {
             self.lease = Lease::endless();
             return;
         }
-        if let Some(doubt) = self.lease.doubt {
+        if let Some(expired) = self.lease.expired {
             self.pending.state = true;
-            if !self.is_reassured(doubt, others) {
-                self.ask_around();
+            if !self.may_renew_expired(expired, others) {
+                self.ping_after_expiry();
                 return;
             }
-            info!(after_ms = self.now.since(doubt.since).0, "lease renewed: writes resumed");
-            self.lease.doubt = None;
+            info!(after_ms = self.now.since(expired.since).0, "lease renewed: writes resumed");
+            self.lease.expired = None;
         }
-        let wanted = others.min(VOUCHERS_MAX);
-        let vouched = self.vouched_at(wanted);
-        self.lease.until = vouched + self.lease_span();
-        if self.is_unconfirmed() || self.now.since(vouched) > self.settings.half_timeout() {
-            self.ask_for_more(wanted);
+        let wanted = others.min(GRANTS_NEEDED_MAX);
+        let granted_at = self.vouched_at(wanted);
+        self.lease.until = granted_at + self.lease_duration();
+        if self.is_unconfirmed() || self.now.since(granted_at) > self.settings.half_timeout() {
+            self.ping_for_grants(wanted);
         }
     }
 
     /// The duration of a lease grant. It is slightly shorter than the node timeout, so that a
     /// voter's grant has expired, and it may vote, by the time it detects the primary's failure.
-    pub(super) fn lease_span(&self) -> Millis {
+    pub(super) fn lease_duration(&self) -> Millis {
         let timeout = self.settings.node_timeout.0;
         Millis(timeout - timeout / 8)
     }
@@ -203,27 +204,28 @@ impl Machine {
         *times.select_nth_unstable_by(wanted - 1, |one, other| other.cmp(one)).1
     }
 
-    fn is_reassured(&self, doubt: Doubt, others: usize) -> bool {
-        if self.vouched_at(others) < doubt.since {
+    fn may_renew_expired(&self, expired: LeaseExpired, others: usize) -> bool {
+        if self.vouched_at(others) < expired.since {
             return false;
         }
-        let has_spoken = |node: &Node| node.vouched_at >= doubt.since;
-        self.current_epoch == doubt.epoch
-            || self.table.replicas_of(self.my_id()).all(has_spoken)
-            || self.now.since(doubt.since) >= self.rejoin_delay()
+        let has_answered = |node: &Node| node.vouched_at >= expired.since;
+        self.current_epoch == expired.epoch
+            || self.table.replicas_of(self.my_id()).all(has_answered)
+            || self.now.since(expired.since) >= self.rejoin_delay()
     }
 
     /// Pings the voters and this node's replicas after lease expiry, and repeats that for those
     /// whose answer granted no lease. A node without a link is pinged when it connects.
-    fn ask_around(&mut self) {
+    fn ping_after_expiry(&mut self) {
         let now = self.now;
-        let is_due =
-            |doubt: &&mut Doubt| doubt.asked_at.is_none_or(|at| now.since(at) >= CRON_PERIOD);
-        let Some(doubt) = self.lease.doubt.as_mut().filter(is_due) else { return };
-        if doubt.asked_at.replace(now).is_none() {
+        let is_due = |expired: &&mut LeaseExpired| {
+            expired.asked_at.is_none_or(|at| now.since(at) >= CRON_PERIOD)
+        };
+        let Some(expired) = self.lease.expired.as_mut().filter(is_due) else { return };
+        if expired.asked_at.replace(now).is_none() {
             warn!("lease expired: writes paused until a majority responds");
         }
-        let since = doubt.since;
+        let since = expired.since;
         let me = self.my_id();
         let knows = |node: &&Node| (node.is_voter() && !node.is_me()) || node.primary == Some(me);
         let is_asked = |node: &Node| {
@@ -240,7 +242,7 @@ impl Machine {
 
     /// Pings up to `wanted` voters. Regular pings may not renew the lease, since gossip replaces
     /// many of them.
-    fn ask_for_more(&mut self, wanted: usize) {
+    fn ping_for_grants(&mut self, wanted: usize) {
         let is_free = |node: &&Node| node.outbound.is_some() && node.ping_sent.is_none();
         let free: Vec<NodeId> = self.other_voters().filter(is_free).map(|node| node.id).collect();
         let first = self.rng.index(free.len().max(1));

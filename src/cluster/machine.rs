@@ -202,9 +202,9 @@ impl Machine {
                 if self.pending.state || !self.is_large() {
                     self.run_candidate();
                 }
-                self.look_for_confirmation();
+                self.check_confirmation();
                 if self.is_in_doubt() {
-                    self.tend_lease();
+                    self.renew_lease();
                 }
             }
             Input::Buffers { link, buffers } => {

@@ -7,7 +7,7 @@
 //! - [`machine`], [`exchange`]: the state machine, and its inputs and actions.
 //! - `clock`, `cron`, `receive`, `send`: time, periodic tasks, incoming frames and outgoing frames.
 //! - `persisted_state`: the state that must be on disk before a peer learns of it.
-//! - `lease`, `pledge`: how long a primary may accept writes.
+//! - `lease`, `lease_grant`: how long a primary may accept writes.
 //! - `handshake`, `gossip`, `whereabouts`: membership and node addresses.
 //! - `failure`, `state`: failure detection and the cluster state.
 //! - `slots`, `roles`, [`migration`]: slot ownership, roles and atomic slot migration.
@@ -34,13 +34,13 @@ pub mod frame;
 mod gossip;
 pub mod handshake;
 mod lease;
+mod lease_grant;
 pub mod machine;
 pub mod migration;
 pub mod node;
 pub mod node_table;
 pub mod nodes_conf;
 mod persisted_state;
-mod pledge;
 mod receive;
 pub mod redirect;
 mod replica_migration;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::bus_link::LinkId;
 use super::flags::NodeFlags;
-use super::pledge::Pledge;
+use super::lease_grant::LeaseGrant;
 use crate::base::{ConfigEpoch, Millis, NodeId, ReplId, SlotSet};
 
 /// The most unanswered pings recorded per node. PONGs answer the oldest, so later ones are dropped.
@@ -88,7 +88,7 @@ pub struct Node {
     /// When its last valid frame of any type arrived.
     pub data_received: Millis,
     /// The latest lease that this node granted for that node's slots.
-    pub pledge: Option<Pledge>,
+    pub lease_grant: Option<LeaseGrant>,
     /// Its latest frame claimed slots as a primary, whether or not the claim is valid.
     pub claims_slots: bool,
     /// When it last reported cluster state ok. `None` if its latest frame reported state fail.
@@ -129,7 +129,7 @@ impl Node {
             unanswered: Vec::new(),
             vouched_at: Millis::ZERO,
             data_received: Millis::ZERO,
-            pledge: None,
+            lease_grant: None,
             claims_slots: false,
             well_at: None,
             failed_at: Millis::ZERO,

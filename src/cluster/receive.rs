@@ -126,7 +126,7 @@ impl Machine {
                 self.met(link, header);
             }
             self.send_heartbeat(link, HeartbeatKind::Pong);
-            self.note_answer(sender);
+            self.record_pong_sent(sender);
         }
         if self.settle_handshake(link, sender, header) {
             return;
@@ -139,7 +139,7 @@ impl Machine {
             self.follow_address(link, sender, header);
         }
         if is_pong && self.table.get(sender).is_some_and(|node| node.outbound == Some(link)) {
-            self.answered(sender, !heartbeat.gossip.iter().any(|entry| self.is_held_failed(entry)));
+            self.answered(sender, !heartbeat.gossip.iter().any(|entry| self.denies_lease(entry)));
         }
         self.follow_role(sender, header);
         self.follow_claims(sender, header);
@@ -170,15 +170,15 @@ impl Machine {
         }
     }
 
-    /// Handles a PONG on the outbound link. If `vouches`, the PONG grants this node a lease.
-    fn answered(&mut self, sender: NodeId, vouches: bool) {
+    /// Handles a PONG on the outbound link. If `grants_lease`, the PONG grants this node a lease.
+    fn answered(&mut self, sender: NodeId, grants_lease: bool) {
         let now = self.now;
         let Some(node) = self.table.get_mut(sender) else { return };
         node.pong_received = now;
         node.ping_sent = None;
         if !node.unanswered.is_empty() {
             let asked = node.unanswered.remove(0);
-            if vouches {
+            if grants_lease {
                 node.vouched_at = node.vouched_at.max(asked);
             }
         }

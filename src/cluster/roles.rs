@@ -23,7 +23,7 @@ impl Machine {
         if !node.is_replica() {
             info!(node = %sender, primary = %primary, "node changed role to replica");
             self.table.unassign_all(sender);
-            self.release_pledges(sender);
+            self.release_lease_grants(sender);
             let node = self.table.get_mut(sender).expect("looked up above");
             node.flags -= NodeFlags::PRIMARY | NodeFlags::MIGRATE_TO;
             node.flags |= NodeFlags::REPLICA;

@@ -226,7 +226,7 @@ impl Machine {
         // If this node denies the receiver a lease, it adds an entry that flags the receiver as
         // FAIL.
         let receiver = peer.and_then(|peer| self.table.get(peer));
-        let warning = receiver.filter(|node| !self.vouches_for(node)).map(entry);
+        let warning = receiver.filter(|node| !self.grants_lease_to(node)).map(entry);
         let warning = warning.map(|it| GossipEntry { flags: it.flags | NodeFlags::FAIL, ..it });
         chosen.into_iter().map(entry).chain(warning).collect()
     }

@@ -123,7 +123,7 @@ impl Machine {
             return State::Down(Why::Uncovered);
         }
         let is_rejoining = !self.health.is_ok() && self.is_rejoining();
-        if is_primary && (is_rejoining || self.is_long_in_doubt()) {
+        if is_primary && (is_rejoining || self.is_lease_long_expired()) {
             return State::Down(Why::Rejoining);
         }
         State::Ok

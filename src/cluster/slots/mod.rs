@@ -137,7 +137,7 @@ impl Machine {
         losers.retain(|loser| self.shares_shard(winner, *loser));
         for loser in losers {
             self.redirect_moves(loser, winner);
-            self.pass_pledge_on(loser, winner);
+            self.transfer_lease_grant(loser, winner);
         }
     }
 

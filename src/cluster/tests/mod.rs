@@ -6,9 +6,9 @@ mod failover;
 mod failures;
 mod hostile;
 mod lease;
+mod lease_grant;
 mod membership;
 mod ownership;
-mod pledge;
 mod saving;
 mod succession;
 

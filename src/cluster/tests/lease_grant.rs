@@ -12,7 +12,7 @@ fn voted() -> Stage {
 }
 
 /// Whether the PONG to a ping with this header grants a lease.
-fn vouches(stage: &mut Stage, peer: char, header: Header) -> bool {
+fn grants_lease(stage: &mut Stage, peer: char, header: Header) -> bool {
     stage.actions.clear();
     stage.hear(header, heartbeat(HeartbeatKind::Ping, vec![]));
     let Body::Heartbeat(answer) = stage.sent_to(peer).remove(0).body else { panic!("a pong") };
@@ -37,9 +37,9 @@ fn a_returning_primary_gets_no_lease_until_the_vote_for_its_replica_expires() {
     stage.pong_from('b');
     assert!(!stage.has('b', NodeFlags::FAIL));
     let header = stage.header_of('b');
-    assert!(!vouches(&mut stage, 'b', header.clone()));
+    assert!(!grants_lease(&mut stage, 'b', header.clone()));
     stage.pass(TIMEOUT, "bcde");
-    assert!(vouches(&mut stage, 'b', header));
+    assert!(grants_lease(&mut stage, 'b', header));
 }
 
 #[test]
@@ -49,15 +49,15 @@ fn a_late_election_winner_gets_no_lease_while_the_old_primary_holds_one() {
     let nodes = nodes.replace("5:6379@16379", &format!("5:{shard}"));
     let mut stage = Stage::with(&nodes, Settings::default());
     let old = stage.header_of('b');
-    assert!(vouches(&mut stage, 'b', old.clone()));
+    assert!(grants_lease(&mut stage, 'b', old.clone()));
     let heir = as_heir(&stage);
     stage.hear(heir.clone(), heartbeat(HeartbeatKind::Pong, vec![]));
-    assert!(!vouches(&mut stage, 'e', heir.clone()));
-    assert!(!vouches(&mut stage, 'b', old.clone()), "its slots are gone");
+    assert!(!grants_lease(&mut stage, 'e', heir.clone()));
+    assert!(!grants_lease(&mut stage, 'b', old.clone()), "its slots are gone");
 
     let follows = Header { primary: Some(id('e')), flags: NodeFlags::REPLICA, ..old };
     stage.hear(follows, heartbeat(HeartbeatKind::Pong, vec![]));
-    assert!(vouches(&mut stage, 'e', heir), "a replica takes no writes");
+    assert!(grants_lease(&mut stage, 'e', heir), "a replica takes no writes");
 }
 
 #[test]

@@ -13,60 +13,67 @@ use crate::base::{Millis, NodeId};
 
 /// A lease that this node granted for a primary's slots: the recipient and the time of the grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pledge {
+pub struct LeaseGrant {
     pub to: NodeId,
     pub at: Millis,
 }
 
 impl Machine {
     /// Whether a node other than `claimant` holds an unexpired grant for the slots of `owner`.
-    pub(super) fn is_pledged_elsewhere(&self, owner: &Node, claimant: NodeId) -> bool {
-        let is_running = |pledge: Pledge| self.now.since(pledge.at) < self.lease_span();
-        owner.pledge.is_some_and(|pledge| pledge.to != claimant && is_running(pledge))
+    pub(super) fn is_leased_to_other(&self, owner: &Node, claimant: NodeId) -> bool {
+        let is_running =
+            |lease_grant: LeaseGrant| self.now.since(lease_grant.at) < self.lease_duration();
+        owner
+            .lease_grant
+            .is_some_and(|lease_grant| lease_grant.to != claimant && is_running(lease_grant))
     }
 
     /// Whether a PONG to `node` may count as a lease grant.
-    pub(super) fn vouches_for(&self, node: &Node) -> bool {
+    pub(super) fn grants_lease_to(&self, node: &Node) -> bool {
         if node.has(NodeFlags::FAIL) {
             return false;
         }
-        let has_word = node.is_voter() && !self.is_pledged_elsewhere(node, node.id);
-        !node.claims_slots || (has_word && !self.is_unconfirmed())
+        let is_eligible = node.is_voter() && !self.is_leased_to_other(node, node.id);
+        !node.claims_slots || (is_eligible && !self.is_unconfirmed())
     }
 
     /// Records the lease grant, if any, implied by the PONG just sent to `sender`.
-    pub(super) fn note_answer(&mut self, sender: Option<NodeId>) {
+    pub(super) fn record_pong_sent(&mut self, sender: Option<NodeId>) {
         let Some(node) = sender.and_then(|id| self.table.get(id)) else { return };
-        if node.is_voter() && self.vouches_for(node) {
-            self.pledge(node.id, node.id);
+        if node.is_voter() && self.grants_lease_to(node) {
+            self.grant_lease(node.id, node.id);
         }
     }
 
-    pub(super) fn pledge(&mut self, owner: NodeId, to: NodeId) {
+    pub(super) fn grant_lease(&mut self, owner: NodeId, to: NodeId) {
         let at = self.now;
         if let Some(owner) = self.table.get_mut(owner) {
-            owner.pledge = Some(Pledge { to, at });
+            owner.lease_grant = Some(LeaseGrant { to, at });
         }
     }
 
     /// Moves the grant for the slots of `owner` to `heir`, which owns them now. The newer grant
     /// wins.
-    pub(super) fn pass_pledge_on(&mut self, owner: NodeId, heir: NodeId) {
-        let pledge = self.table.get(owner).and_then(|owner| owner.pledge);
+    pub(super) fn transfer_lease_grant(&mut self, owner: NodeId, heir: NodeId) {
+        let lease_grant = self.table.get(owner).and_then(|owner| owner.lease_grant);
         if let Some(heir) = self.table.get_mut(heir) {
-            heir.pledge = heir.pledge.into_iter().chain(pledge).max_by_key(|pledge| pledge.at);
+            heir.lease_grant = heir
+                .lease_grant
+                .into_iter()
+                .chain(lease_grant)
+                .max_by_key(|lease_grant| lease_grant.at);
         }
     }
 
     /// Drops all grants to a primary that has become a replica and no longer relies on them.
-    pub(super) fn release_pledges(&mut self, to: NodeId) {
+    pub(super) fn release_lease_grants(&mut self, to: NodeId) {
         for node in self.table.iter_mut() {
-            node.pledge.take_if(|pledge| pledge.to == to);
+            node.lease_grant.take_if(|lease_grant| lease_grant.to == to);
         }
     }
 
     /// Whether a gossip entry flags this node as FAIL, which means that its PONG grants no lease.
-    pub(super) fn is_held_failed(&self, entry: &GossipEntry) -> bool {
+    pub(super) fn denies_lease(&self, entry: &GossipEntry) -> bool {
         entry.node == self.my_id() && entry.flags.contains(NodeFlags::FAIL)
     }
 }
