@@ -24,7 +24,7 @@ use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot};
 /// The election delay per better-ranked replica of the same primary, capped at the node timeout.
 const RANK_DELAY: Millis = Millis(1000);
 /// The election delay per other failed primary whose shard is ahead in the failover order.
-const PLACE_DELAY: Millis = Millis(400);
+const SHARD_ORDER_DELAY: Millis = Millis(400);
 /// How long a candidate waits for fresh replication offsets from the other replicas.
 const OFFSETS_DELAY: Millis = Millis(300);
 /// The time after the primary's last byte by which the other replicas have applied it, so that
@@ -35,14 +35,14 @@ const OFFSETS_SETTLE: Millis = Millis(200);
 const LINKS_DELAY: Millis = Millis(500);
 /// How long a candidate waits for a majority before it retries. The timeout doubles with each
 /// attempt, because voters persist their votes on disks that may be slow.
-const VOTES_PATIENCE: Millis = Millis(500);
+const VOTE_TIMEOUT: Millis = Millis(500);
 /// The remaining vote timeout once a rival has also requested votes.
-const RIVAL_PATIENCE: Millis = Millis(100);
+const SPLIT_VOTE_TIMEOUT: Millis = Millis(100);
 /// The maximum random delay before a retry, in milliseconds. It separates candidates after a split
 /// vote, and doubles with each attempt.
 const JITTER: u64 = 50;
 /// The minimum time for which votes stay valid, however short the node timeout is.
-const VOTES_LIFE_MIN: Millis = Millis(2000);
+const VOTE_VALIDITY_MIN: Millis = Millis(2000);
 
 /// One round of vote requests, and the votes received for it.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ pub(super) struct Candidacy {
     /// The random part of that delay, in milliseconds.
     jitter: u64,
     /// When the latest attempt times out.
-    patient_until: Option<Millis>,
+    deadline: Option<Millis>,
     /// The number of consecutive failed attempts.
     failures: u32,
     /// The recent attempts by epoch. A late vote counts for the epoch in which it was granted.
@@ -69,22 +69,22 @@ pub(super) struct Candidacy {
 impl Candidacy {
     pub fn rewind(&mut self, now: Millis) {
         self.since = self.since.map(|at| at.min(now));
-        self.patient_until = self.patient_until.map(|at| at.min(now + VOTES_LIFE_MIN));
+        self.deadline = self.deadline.map(|at| at.min(now + VOTE_VALIDITY_MIN));
         self.attempts.values_mut().for_each(|attempt| attempt.asked = attempt.asked.min(now));
     }
 
     /// Stops waiting for the votes of the latest attempt at `now`.
     pub fn retry_at(&mut self, now: Millis) {
-        self.patient_until = self.patient_until.map(|at| at.min(now));
+        self.deadline = self.deadline.map(|at| at.min(now));
     }
 
     fn begin(&mut self, now: Millis, jitter: u64) {
-        (self.since, self.jitter, self.patient_until) = (Some(now), jitter, None);
+        (self.since, self.jitter, self.deadline) = (Some(now), jitter, None);
     }
 }
 
 /// Whether `node` is another replica that is eligible for automatic failover.
-fn may_succeed(node: &Node) -> bool {
+fn is_eligible_sibling(node: &Node) -> bool {
     !node.is_me() && !node.has(NodeFlags::NOFAILOVER | NodeFlags::FAILING)
 }
 
@@ -100,9 +100,9 @@ impl Machine {
         if !manual && self.is_led_by_vote() && self.is_data_too_old() {
             return;
         }
-        match (self.candidacy.since, self.candidacy.patient_until) {
+        match (self.candidacy.since, self.candidacy.deadline) {
             (_, Some(until)) if self.now < until => return,
-            (_, Some(_)) => self.stand_again(),
+            (_, Some(_)) => self.schedule_retry(),
             (None, None) => {
                 self.candidacy.begin(self.now, 0);
                 self.send_pongs(|node| node.primary == Some(primary)); // with fresh offsets
@@ -110,8 +110,8 @@ impl Machine {
             (Some(_), None) => {}
         }
         let since = self.candidacy.since.expect("begun above");
-        let yielding = if manual { Millis::ZERO } else { self.yielding(primary) };
-        if self.now.since(since) >= yielding + Millis(self.candidacy.jitter) {
+        let election_delay = if manual { Millis::ZERO } else { self.election_delay(primary) };
+        if self.now.since(since) >= election_delay + Millis(self.candidacy.jitter) {
             self.take_next_step(primary, manual);
         }
     }
@@ -124,7 +124,7 @@ impl Machine {
         if self.manual.skips_votes {
             self.take_over();
         } else {
-            self.ask_for_votes(primary, manual);
+            self.request_votes(primary, manual);
         }
     }
 
@@ -153,36 +153,37 @@ impl Machine {
     /// data is then better than nothing, however old it is.
     fn has_more_than_its_primary(&self) -> bool {
         let primary = self.table.me().primary.and_then(|id| self.table.get(id));
-        self.has_loaded && primary.is_some_and(|primary| self.has_confessed(primary))
+        self.has_loaded && primary.is_some_and(|primary| self.has_announced_own_failure(primary))
     }
 
     /// The election delay, which gives other candidates priority. It is recomputed at each step,
     /// because other shards may finish their failover and other replicas' offsets may change.
-    fn yielding(&self, primary: NodeId) -> Millis {
+    fn election_delay(&self, primary: NodeId) -> Millis {
         let times = |delay: Millis, count: usize| Millis(delay.0 * count as u64);
         let rank = times(RANK_DELAY.min(self.settings.node_timeout), self.rank(primary));
         let offsets = if self.knows_offsets(primary) { Millis::ZERO } else { OFFSETS_DELAY };
         let links = if self.reaches_voters() { Millis::ZERO } else { LINKS_DELAY };
-        offsets.max(links).max(rank + times(PLACE_DELAY, self.place_among_failed(primary)))
+        offsets.max(links).max(rank + times(SHARD_ORDER_DELAY, self.failed_shards_ahead(primary)))
     }
 
     /// Whether this node has a link to every voter that can answer. That includes a primary that
     /// restarted without data, which votes for its own replacement.
     fn reaches_voters(&self) -> bool {
-        let may_answer = |node: &Node| !node.has(NodeFlags::FAILING) || self.has_confessed(node);
+        let may_answer =
+            |node: &Node| !node.has(NodeFlags::FAILING) || self.has_announced_own_failure(node);
         let mut voters = self.table.iter().filter(|node| node.is_voter() && may_answer(node));
         voters.all(|node| node.outbound.is_some())
     }
 
     /// Whether the primary recently announced its own FAIL, because it restarted without data.
-    pub(super) fn has_confessed(&self, primary: &Node) -> bool {
-        let patience = self.settings.twice_timeout();
-        primary.confessed_at.is_some_and(|at| self.now.since(at) <= patience)
+    pub(super) fn has_announced_own_failure(&self, primary: &Node) -> bool {
+        let timeout = self.settings.twice_timeout();
+        primary.own_fail_at.is_some_and(|at| self.now.since(at) <= timeout)
     }
 
     /// The primary's other replicas that are eligible for failover.
     fn siblings(&self, primary: NodeId) -> impl Iterator<Item = &Node> {
-        self.table.replicas_of(primary).filter(|node| may_succeed(node))
+        self.table.replicas_of(primary).filter(|node| is_eligible_sibling(node))
     }
 
     /// This replica's rank: the number of siblings with a higher offset, or the same offset and a
@@ -200,10 +201,10 @@ impl Machine {
     }
 
     /// The number of recently failed primaries that have a lower ID and an eligible replica.
-    fn place_among_failed(&self, primary: NodeId) -> usize {
-        let patience = self.settings.twice_timeout();
+    fn failed_shards_ahead(&self, primary: NodeId) -> usize {
+        let timeout = self.settings.twice_timeout();
         let is_recent =
-            |node: &Node| node.has(NodeFlags::PFAIL) || self.now.since(node.failed_at) < patience;
+            |node: &Node| node.has(NodeFlags::PFAIL) || self.now.since(node.failed_at) < timeout;
         let has_failed = |node: &&Node| node.has(NodeFlags::FAILING) && is_recent(node);
         let before = self.table.iter().take_while(|node| node.id < primary);
         let mut failed: BTreeSet<NodeId> =
@@ -213,20 +214,23 @@ impl Machine {
         }
         let all = failed.len();
         // One pass over the table, however many primaries have failed.
-        for primary in
-            self.table.iter().filter(|node| may_succeed(node)).filter_map(|node| node.primary)
+        for primary in self
+            .table
+            .iter()
+            .filter(|node| is_eligible_sibling(node))
+            .filter_map(|node| node.primary)
         {
             failed.remove(&primary);
         }
         all - failed.len()
     }
 
-    fn ask_for_votes(&mut self, primary: NodeId, manual: bool) {
+    fn request_votes(&mut self, primary: NodeId, manual: bool) {
         let epoch = self.current_epoch.next();
         self.raise_epoch(epoch);
-        let patience = Millis(VOTES_PATIENCE.0 << self.candidacy.failures.min(10));
-        let patience = patience.min(self.votes_life());
-        self.candidacy.patient_until = Some(self.now + patience);
+        let timeout = Millis(VOTE_TIMEOUT.0 << self.candidacy.failures.min(10));
+        let timeout = timeout.min(self.vote_validity());
+        self.candidacy.deadline = Some(self.now + timeout);
         let attempt = Attempt { asked: self.now, voters: BTreeSet::new() };
         self.candidacy.attempts.insert(epoch, attempt);
         info!(%primary, epoch = epoch.0, manual, "starting a failover election");
@@ -276,8 +280,8 @@ impl Machine {
     }
 
     /// Abandons the latest attempt and schedules a retry.
-    fn stand_again(&mut self) {
-        let (now, life) = (self.now, self.votes_life());
+    fn schedule_retry(&mut self) {
+        let (now, life) = (self.now, self.vote_validity());
         self.candidacy.attempts.retain(|_, attempt| now.since(attempt.asked) <= life);
         let jitter = self.rng.below(JITTER << self.candidacy.failures.min(5));
         self.candidacy.failures += 1;
@@ -285,24 +289,24 @@ impl Machine {
         self.candidacy.begin(now, jitter);
     }
 
-    fn votes_life(&self) -> Millis {
-        self.settings.twice_timeout().max(VOTES_LIFE_MIN)
+    fn vote_validity(&self) -> Millis {
+        self.settings.twice_timeout().max(VOTE_VALIDITY_MIN)
     }
 
     /// Shortens the vote timeout when a rival requests votes in the same or a later epoch, because
     /// the vote may be split.
-    pub(super) fn meet_rival(&mut self, header: &Header) {
+    pub(super) fn note_rival_request(&mut self, header: &Header) {
         let latest = self.candidacy.attempts.last_key_value();
         let parts = latest.is_some_and(|(epoch, _)| header.current_epoch >= *epoch);
-        if let Some(until) = self.candidacy.patient_until.as_mut().filter(|_| parts) {
-            *until = (*until).min(self.now + RIVAL_PATIENCE);
+        if let Some(until) = self.candidacy.deadline.as_mut().filter(|_| parts) {
+            *until = (*until).min(self.now + SPLIT_VOTE_TIMEOUT);
         }
     }
 
     /// Counts a vote for this node, once per voter and epoch, and takes over on a majority.
     pub(super) fn vote_granted(&mut self, voter: NodeId, header: &Header) {
         let counts = self.table.get(voter).is_some_and(Node::is_voter);
-        let (epoch, life) = (header.current_epoch, self.votes_life());
+        let (epoch, life) = (header.current_epoch, self.vote_validity());
         let Some(attempt) = self.candidacy.attempts.get_mut(&epoch).filter(|_| counts) else {
             return;
         };

@@ -11,7 +11,7 @@ impl Machine {
         if now < self.now {
             self.rewind(now);
         }
-        self.excuse(now);
+        self.discount_pause(now);
         self.detect_lease_expiry(now);
         self.now = now;
     }
@@ -32,7 +32,7 @@ impl Machine {
             ];
             let optional = [
                 &mut node.ping_sent,
-                &mut node.well_at,
+                &mut node.healthy_at,
                 &mut node.voted_at,
                 &mut node.orphaned_since,
                 &mut node.met_at,

@@ -29,8 +29,8 @@ impl Machine {
     pub(super) fn cron(&mut self) {
         self.cron_count += 1;
         self.blacklist.retain(|_, until| *until > self.now);
-        for id in self.pick(Machine::has_link_to_tend) {
-            self.tend_link(id);
+        for id in self.pick(Machine::link_needs_work) {
+            self.maintain_link(id);
             self.meet_again(id);
         }
         if self.cron_count.is_multiple_of(RANDOM_PING_EVERY) {
@@ -64,7 +64,7 @@ impl Machine {
         others.filter(|node| needs(self, node)).map(|node| node.id).collect()
     }
 
-    fn has_link_to_tend(&self, node: &Node) -> bool {
+    fn link_needs_work(&self, node: &Node) -> bool {
         let is_limited = self.settings.link_sendbuf_limit != 0;
         node.outbound.is_none() || node.is_handshake() || node.met_at.is_some() || is_limited
     }
@@ -85,13 +85,13 @@ impl Machine {
     }
 
     /// Expires handshakes, enforces the send buffer limit, connects.
-    fn tend_link(&mut self, id: NodeId) {
+    fn maintain_link(&mut self, id: NodeId) {
         let Some(node) = self.table.get(id) else { return };
         if node.has(NodeFlags::NOADDR) {
             return;
         }
-        let patience = self.handshake_patience();
-        if node.is_handshake() && self.now.since(node.created) > patience {
+        let timeout = self.handshake_timeout();
+        if node.is_handshake() && self.now.since(node.created) > timeout {
             debug!(node = %id, "handshake timed out");
             self.remove_node(id);
             return;

@@ -55,8 +55,8 @@ impl fmt::Display for Refusal {
 impl Machine {
     /// Handles a replica's vote request.
     pub(super) fn vote_requested(&mut self, candidate: NodeId, header: &Header) {
-        self.meet_rival(header);
-        match self.judge(candidate, header) {
+        self.note_rival_request(header);
+        match self.check_vote_request(candidate, header) {
             Ok(primary) => self.grant(candidate, primary),
             Err(refusal) => {
                 let epoch = header.current_epoch.0;
@@ -69,7 +69,11 @@ impl Machine {
     }
 
     /// Decides on a vote request, without side effects. `Ok` is the primary to be replaced.
-    pub(super) fn judge(&self, candidate: NodeId, header: &Header) -> Result<NodeId, Refusal> {
+    pub(super) fn check_vote_request(
+        &self,
+        candidate: NodeId,
+        header: &Header,
+    ) -> Result<NodeId, Refusal> {
         if !self.table.me().is_voter() {
             return Err(Refusal::NoVoter);
         }
@@ -88,7 +92,7 @@ impl Machine {
             return Err(Refusal::PrimaryIsFine);
         }
         // A primary that has announced its own FAIL does not rely on a lease.
-        if !forced && !steps_down && !self.has_confessed(primary) {
+        if !forced && !steps_down && !self.has_announced_own_failure(primary) {
             if self.is_leased_to_other(primary, candidate) {
                 return Err(Refusal::LeaseHeld);
             }
@@ -96,9 +100,9 @@ impl Machine {
                 return Err(Refusal::LeaseExpired);
             }
         }
-        let patience = self.settings.twice_timeout();
+        let timeout = self.settings.twice_timeout();
         let is_again = primary.voted_for == Some(candidate);
-        if !is_again && primary.voted_at.is_some_and(|at| self.now.since(at) < patience) {
+        if !is_again && primary.voted_at.is_some_and(|at| self.now.since(at) < timeout) {
             return Err(Refusal::VotedForSibling);
         }
         let outdated = header.slots.iter().any(|slot| {

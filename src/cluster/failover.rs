@@ -22,7 +22,7 @@ pub(super) struct ManualFailover {
     /// On the primary: the link that carried the request. Cleared once writes are paused.
     pub asked_on: Option<LinkId>,
     /// On the primary: writes are paused.
-    pub is_quiet: bool,
+    pub writes_paused: bool,
     /// On the replica: the offset at which the primary paused writes.
     pub target_offset: Option<u64>,
     /// On the replica: the election may start, because it has caught up or the failover is forced.
@@ -41,7 +41,7 @@ impl ManualFailover {
 
 /// Whether this node is a primary that has stopped writes for a manual failover.
 pub(super) fn is_paused(machine: &Machine) -> bool {
-    machine.table.me().is_primary() && machine.manual.is_quiet
+    machine.table.me().is_primary() && machine.manual.writes_paused
 }
 
 /// Whether this replica may start an election although its primary is healthy.
@@ -90,7 +90,7 @@ impl Machine {
         if self.manual.replica.is_none() {
             return;
         }
-        self.manual.is_quiet = true;
+        self.manual.writes_paused = true;
         info!(offset, "manual failover: writes paused");
         if let Some(link) = self.manual.asked_on.take() {
             self.send_heartbeat(link, HeartbeatKind::Ping);

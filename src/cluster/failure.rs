@@ -17,7 +17,7 @@ impl Machine {
     /// frames from that time are still unread, so the peers were not silent. Without this, a node
     /// that was starved or stopped for longer than the node timeout would mark the nodes it had
     /// just pinged as PFAIL, and conclude that it is in a minority.
-    pub(super) fn excuse(&mut self, now: Millis) {
+    pub(super) fn discount_pause(&mut self, now: Millis) {
         let missed = now.since(self.now);
         if missed <= self.settings.half_timeout() {
             return;
@@ -71,16 +71,16 @@ impl Machine {
     }
 
     /// Handles a FAIL message from `sender` about the node `id`.
-    pub(super) fn told_of_failure(&mut self, sender: NodeId, id: NodeId) {
+    pub(super) fn on_fail_message(&mut self, sender: NodeId, id: NodeId) {
         let now = self.now;
         let Some(node) = self.table.get_mut(id) else { return };
         if sender == id {
-            node.confessed_at = Some(now);
+            node.own_fail_at = Some(now);
         }
         if node.is_me() || node.has(NodeFlags::FAIL) || node.is_handshake() {
             return;
         }
-        if sender != id && self.table.get(id).is_some_and(|node| self.is_well(node)) {
+        if sender != id && self.table.get(id).is_some_and(|node| self.is_healthy(node)) {
             debug!(node = %id, by = %sender, "ignoring FAIL message about a reachable node");
             return;
         }
@@ -101,13 +101,13 @@ impl Machine {
     /// Clears FAIL on a node that answers again. A primary with slots keeps the flag for a while if
     /// this node has voted for its replica, which may be about to replace it.
     pub(super) fn clear_failure(&mut self, id: NodeId) {
-        let (now, patience) = (self.now, self.settings.twice_timeout());
+        let (now, timeout) = (self.now, self.settings.twice_timeout());
         let Some(node) = self.table.get(id) else { return };
         // If this node has not voted for a replica since the failure, it will not do so while it
         // answers the primary's pings, unless the primary has no data and asks to be replaced.
         let has_voted = node.voted_at.is_some_and(|at| at >= node.failed_at);
-        let may_be_replaced = has_voted || self.has_confessed(node);
-        if may_be_replaced && node.is_voter() && now.since(node.failed_at) <= patience {
+        let may_be_replaced = has_voted || self.has_announced_own_failure(node);
+        if may_be_replaced && node.is_voter() && now.since(node.failed_at) <= timeout {
             return;
         }
         let Some(node) = self.table.get_mut(id) else { return };
@@ -120,12 +120,12 @@ impl Machine {
     /// Whether a primary should be replaced. A primary that resumes after a pause stays marked FAIL
     /// for a while, but a majority may already have granted it a new lease.
     pub(super) fn is_gone(&self, primary: &Node) -> bool {
-        primary.has(NodeFlags::FAIL) && !self.is_well(primary)
+        primary.has(NodeFlags::FAIL) && !self.is_healthy(primary)
     }
 
     /// Whether a node reported cluster state ok within the last half of the node timeout.
-    fn is_well(&self, node: &Node) -> bool {
-        node.well_at.is_some_and(|at| self.now.since(at) < self.settings.half_timeout())
+    fn is_healthy(&self, node: &Node) -> bool {
+        node.healthy_at.is_some_and(|at| self.now.since(at) < self.settings.half_timeout())
     }
 
     /// CLUSTER COUNT-FAILURE-REPORTS.

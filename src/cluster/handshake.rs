@@ -50,10 +50,10 @@ impl Machine {
     /// handshake may have timed out. It then treats this node as unknown and never gossips about
     /// it.
     pub(super) fn meet_again(&mut self, id: NodeId) {
-        let (now, patience) = (self.now, self.handshake_patience());
+        let (now, timeout) = (self.now, self.handshake_timeout());
         let Some(node) = self.table.get_mut(id) else { return };
         let Some((link, at)) = node.outbound.zip(node.met_at) else { return };
-        if now.since(at) > patience {
+        if now.since(at) > timeout {
             info!(node = %id, "peer has not connected back: sending MEET again");
             node.met_at = Some(now);
             self.send_heartbeat(link, HeartbeatKind::Meet);
@@ -61,7 +61,7 @@ impl Machine {
     }
 
     /// The handshake timeout.
-    pub(super) fn handshake_patience(&self) -> Millis {
+    pub(super) fn handshake_timeout(&self) -> Millis {
         self.settings.node_timeout.max(TIMEOUT_MIN)
     }
 

@@ -92,11 +92,11 @@ pub struct Node {
     /// Its latest frame claimed slots as a primary, whether or not the claim is valid.
     pub claims_slots: bool,
     /// When it last reported cluster state ok. `None` if its latest frame reported state fail.
-    pub well_at: Option<Millis>,
+    pub healthy_at: Option<Millis>,
     /// When [`NodeFlags::FAIL`] was set.
     pub failed_at: Millis,
     /// When it last announced its own FAIL, which a primary does after restarting without data.
-    pub confessed_at: Option<Millis>,
+    pub own_fail_at: Option<Millis>,
     /// When this node last voted for one of its replicas. `voted_for` is that replica.
     pub voted_at: Option<Millis>,
     pub voted_for: Option<NodeId>,
@@ -131,9 +131,9 @@ impl Node {
             data_received: Millis::ZERO,
             lease_grant: None,
             claims_slots: false,
-            well_at: None,
+            healthy_at: None,
             failed_at: Millis::ZERO,
-            confessed_at: None,
+            own_fail_at: None,
             voted_at: None,
             voted_for: None,
             replication_offset: 0,

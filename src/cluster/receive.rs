@@ -41,7 +41,7 @@ impl Machine {
                 self.heartbeat(link, sender, &frame.header, &heartbeat);
             }
             (None, _) => {} // an unknown node may send only heartbeats
-            (Some(sender), Body::Fail(node)) => self.told_of_failure(sender, node),
+            (Some(sender), Body::Fail(node)) => self.on_fail_message(sender, node),
             (Some(_), Body::Publish(message)) => {
                 self.outbox.push(Action::Deliver { message, shard: false });
             }
@@ -95,7 +95,7 @@ impl Machine {
         }
         node.replication_offset = header.offset;
         node.claims_slots = header.primary.is_none() && !header.slots.is_empty();
-        node.well_at = header.cluster_ok.then_some(now);
+        node.healthy_at = header.cluster_ok.then_some(now);
         if header.config_epoch > node.config_epoch && header.primary.is_none() {
             node.config_epoch = header.config_epoch;
             // Update the claims with the epoch: an UPDATE must never pair the new epoch with old

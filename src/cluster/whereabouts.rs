@@ -180,8 +180,8 @@ impl Machine {
     /// Ends probes that have timed out, and probes unreachable nodes by hostname. If all nodes get
     /// new IPs at once, gossip cannot spread them, and only the hostnames still work.
     pub(super) fn tend_searches(&mut self) {
-        let patience = self.handshake_patience();
-        let late = |search: &Search| self.now.since(search.since) > patience;
+        let timeout = self.handshake_timeout();
+        let late = |search: &Search| self.now.since(search.since) > timeout;
         let late: Vec<(NodeId, Option<LinkId>)> = self
             .searches
             .iter()

@@ -67,36 +67,37 @@ fn a_vote_is_given_once_per_epoch_and_for_a_while_to_one_replica_of_a_primary() 
 
 #[test]
 fn each_voting_rule_has_its_own_refusal() {
-    let judged = |stage: &Stage, header: &Header| stage.machine.judge(header.sender, header);
+    let check =
+        |stage: &Stage, header: &Header| stage.machine.check_vote_request(header.sender, header);
     let mut asked = stage();
     asked.machine.current_epoch = Epoch(6);
     let good = request(&asked, 6);
-    assert_eq!(judged(&asked, &good), Ok(id('b')));
+    assert_eq!(check(&asked, &good), Ok(id('b')));
 
     let old = Header { current_epoch: Epoch(5), ..good.clone() };
-    assert_eq!(judged(&asked, &old), Err(Refusal::OldEpoch));
+    assert_eq!(check(&asked, &old), Err(Refusal::OldEpoch));
     let primary = Header { sender: id('c'), ..good.clone() };
-    assert_eq!(judged(&asked, &primary), Err(Refusal::NotAReplica));
+    assert_eq!(check(&asked, &primary), Err(Refusal::NotAReplica));
     let stranger = Header { sender: id('f'), ..good.clone() };
-    assert_eq!(judged(&asked, &stranger), Err(Refusal::NotAReplica));
+    assert_eq!(check(&asked, &stranger), Err(Refusal::NotAReplica));
     let outdated = Header { slots: slots(200..201), ..good.clone() };
-    assert_eq!(judged(&asked, &outdated), Err(Refusal::ClaimsOutdated));
+    assert_eq!(check(&asked, &outdated), Err(Refusal::ClaimsOutdated));
     let same_epoch = Header { config_epoch: ConfigEpoch(3), ..outdated };
-    assert_eq!(judged(&asked, &same_epoch), Ok(id('b')), "an equal epoch is not outdated");
+    assert_eq!(check(&asked, &same_epoch), Ok(id('b')), "an equal epoch is not outdated");
 
     let mut voted = stage();
     voted.machine.current_epoch = Epoch(6);
     voted.machine.last_vote_epoch = Epoch(6);
-    assert_eq!(judged(&voted, &good), Err(Refusal::AlreadyVoted));
+    assert_eq!(check(&voted, &good), Err(Refusal::AlreadyVoted));
 
     let healthy = Stage::new();
     let header = request(&healthy, 5);
-    assert_eq!(judged(&healthy, &header), Err(Refusal::PrimaryIsFine));
+    assert_eq!(check(&healthy, &header), Err(Refusal::PrimaryIsFine));
     let forced = Header { message_flags: MessageFlags::FORCE_ACK, ..header };
-    assert_eq!(judged(&healthy, &forced), Ok(id('b')));
+    assert_eq!(check(&healthy, &forced), Ok(id('b')));
 
     let slotless = Stage::with(&NODES.replace("connected 0-99", "connected"), Settings::default());
-    assert_eq!(judged(&slotless, &forced), Err(Refusal::NoVoter));
+    assert_eq!(check(&slotless, &forced), Err(Refusal::NoVoter));
 }
 
 #[test]

@@ -14,13 +14,13 @@ pub(super) struct Target {
     /// An IP address or a host name.
     pub ip: String,
     pub bus_port: u16,
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// Opens a connection, and reports the result with exactly one event.
 pub(super) async fn connect(target: Target, dialer: Dialer, events: Sender<Event>) {
-    let Target { node, ip, bus_port, patience } = target;
-    let event = match dialer.dial(&ip, bus_port, patience).await {
+    let Target { node, ip, bus_port, timeout } = target;
+    let event = match dialer.dial(&ip, bus_port, timeout).await {
         Ok(stream) => Event::Connected { node, stream, ip, bus_port },
         Err(error) => {
             tracing::debug!(%node, ip, %error, "bus connection failed");

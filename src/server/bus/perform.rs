@@ -49,7 +49,7 @@ impl Bus {
                 }
                 Action::ViewChanged(view) => self.publish_view(view),
                 Action::Connect { node, ip, bus_port } => {
-                    let target = Target { node, ip, bus_port, patience: self.node_timeout };
+                    let target = Target { node, ip, bus_port, timeout: self.node_timeout };
                     let (dialer, events) = (self.dialer.clone(), self.sender.clone());
                     let attempt = connect::connect(target, dialer, events);
                     tokio::task::spawn_local(attempt);
