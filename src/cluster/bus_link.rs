@@ -75,7 +75,7 @@ impl Machine {
         node.outbound = Some(link);
         self.open_link(Direction::Outbound, Some(id), link, opened.peer_ip, opened.local_ip);
         self.greet(id, link);
-        if self.is_seeking_successor() {
+        if self.is_requesting_takeover() {
             self.send(link, Body::Fail(self.my_id()));
         }
     }

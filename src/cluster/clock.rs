@@ -49,7 +49,7 @@ impl Machine {
         self.health.rewind(now);
         self.candidacy.rewind(now);
         self.manual.rewind(now + self.settings.manual_failover_timeout);
-        self.succession.rewind(now);
+        self.takeover_wait.rewind(now);
         self.ledger.rewind(now);
         self.jobs.rewind(now);
         self.lease.rewind(now, self.settings.node_timeout);

@@ -41,7 +41,7 @@ impl Machine {
             self.scan(id);
         }
         self.suspects = self.suspects && self.table.iter().any(|node| node.has(NodeFlags::PFAIL));
-        self.seek_successor();
+        self.request_takeover();
         self.expire_manual_failover();
         self.run_candidate();
         if self.cron_count.is_multiple_of(MIGRATE_EVERY) {

@@ -52,12 +52,12 @@ impl Machine {
         }
     }
 
-    /// Moves the grant for the slots of `owner` to `heir`, which owns them now. The newer grant
+    /// Moves the grant for the slots of `owner` to `new_primary`, which owns them now. The newer grant
     /// wins.
-    pub(super) fn transfer_lease_grant(&mut self, owner: NodeId, heir: NodeId) {
+    pub(super) fn transfer_lease_grant(&mut self, owner: NodeId, new_primary: NodeId) {
         let lease_grant = self.table.get(owner).and_then(|owner| owner.lease_grant);
-        if let Some(heir) = self.table.get_mut(heir) {
-            heir.lease_grant = heir
+        if let Some(new_primary) = self.table.get_mut(new_primary) {
+            new_primary.lease_grant = new_primary
                 .lease_grant
                 .into_iter()
                 .chain(lease_grant)

@@ -46,6 +46,7 @@ use tracing::info;
 use super::bus_link::{Direction, Links};
 use super::candidate::Candidacy;
 use super::data::DataTies;
+use super::empty_primary::TakeoverWait;
 use super::exchange::{Action, Input};
 use super::failover::ManualFailover;
 use super::frame::KINDS;
@@ -56,7 +57,6 @@ use super::nodes_conf::{self, Saved};
 use super::persisted_state::PersistedState;
 use super::settings::Settings;
 use super::state::Health;
-use super::succession::Succession;
 use super::whereabouts::Searches;
 use crate::base::{Epoch, Millis, NodeId, ReplId, Rng, SlotSet};
 use crate::shard::Notes;
@@ -98,7 +98,7 @@ pub struct Machine {
     pub(super) suspects: bool,
     pub(super) candidacy: Candidacy,
     pub(super) manual: ManualFailover,
-    pub(super) succession: Succession,
+    pub(super) takeover_wait: TakeoverWait,
     /// On a replica: the time since it last received a byte from its primary.
     pub(super) data_age: Millis,
     /// This node loaded a non-empty dataset at startup.
@@ -137,7 +137,7 @@ impl Machine {
         let mut machine = Machine {
             settings,
             now,
-            succession: Succession::at_start(&saved.table),
+            takeover_wait: TakeoverWait::at_start(&saved.table),
             table: saved.table,
             links: Links::new(),
             current_epoch: saved.current_epoch,

@@ -11,7 +11,7 @@
 //! - `handshake`, `gossip`, `whereabouts`: membership and node addresses.
 //! - `failure`, `state`: failure detection and the cluster state.
 //! - `slots`, `roles`, [`migration`]: slot ownership, roles and atomic slot migration.
-//! - `election`, `candidate`, `failover`, `succession`: automatic and manual failover.
+//! - `election`, `candidate`, `failover`, `empty_primary`: automatic and manual failover.
 //! - [`data`]: the bridge to the shard protocol (`min-replicas-to-ack`).
 //! - [`admin`]: the CLUSTER subcommands.
 //! - [`view`], [`redirect`]: the data plane's copy of the slot map, and request routing.
@@ -26,6 +26,7 @@ mod clock;
 mod cron;
 pub mod data;
 pub mod election;
+mod empty_primary;
 pub mod exchange;
 mod failover;
 mod failure;
@@ -50,7 +51,6 @@ pub mod settings;
 mod slots;
 mod sorted_nodes;
 pub mod state;
-mod succession;
 #[cfg(test)]
 mod tests;
 pub mod view;

@@ -123,7 +123,7 @@ impl Machine {
         self.close_settled_slots();
         self.end_manual_failover();
         self.manual = ManualFailover::default();
-        self.settle_succession();
+        self.end_takeover_wait();
         self.ledger.discard_pending_claim();
         self.end_lease();
         self.save_soon();

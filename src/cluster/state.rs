@@ -31,7 +31,7 @@ pub enum State {
 pub enum Why {
     Starting,
     /// This primary restarted without its data and waits for a replica to take over.
-    Succession,
+    TakeoverWait,
     /// This primary lacks a quorum of shard votes, so another member may be more up to date.
     Words,
     /// A slot has no owner, or its owner is marked FAIL.
@@ -47,7 +47,7 @@ impl fmt::Display for State {
         f.write_str(match self {
             State::Ok => "ok",
             State::Down(Why::Starting) => "fail (starting up)",
-            State::Down(Why::Succession) => "fail (waiting for a replica to take over)",
+            State::Down(Why::TakeoverWait) => "fail (waiting for a replica to take over)",
             State::Down(Why::Words) => "fail (waiting for shard votes)",
             State::Down(Why::Uncovered) => "fail (not all slots are covered)",
             State::Down(Why::Minority) => "fail (no majority of primaries is reachable)",
@@ -97,12 +97,12 @@ impl Machine {
         let first = *self.health.first.get_or_insert(self.now);
         let is_primary = self.table.me().is_primary();
         if self.awaits_successor() {
-            return State::Down(Why::Succession);
+            return State::Down(Why::TakeoverWait);
         }
         if self.may_not_lead() {
             return State::Down(Why::Words);
         }
-        let before = [Why::Starting, Why::Succession].map(State::Down);
+        let before = [Why::Starting, Why::TakeoverWait].map(State::Down);
         let starting = before.contains(&self.health.state);
         if is_primary && starting && self.now.since(first) < START_DELAY {
             return State::Down(Why::Starting);

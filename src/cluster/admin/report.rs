@@ -154,10 +154,11 @@ impl Machine {
         if primary.slot_count > 0 || primary.shard.is_none() {
             return primary.id;
         }
-        let kin = self.table.iter().filter(|other| {
+        let same_shard = self.table.iter().filter(|other| {
             other.is_primary() && !other.is_handshake() && other.shard == primary.shard
         });
-        let head = kin.max_by_key(|other| (other.slot_count > 0, std::cmp::Reverse(other.id)));
+        let head =
+            same_shard.max_by_key(|other| (other.slot_count > 0, std::cmp::Reverse(other.id)));
         head.map_or(primary.id, |other| other.id)
     }
 

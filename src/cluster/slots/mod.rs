@@ -81,7 +81,7 @@ impl Machine {
         }
         // Each pair of nodes has two links, so a later frame may have overtaken this one.
         let is_stale = epoch < node.config_epoch;
-        let is_heir = self.shares_shard(subject, my_primary);
+        let is_same_shard = self.shares_shard(subject, my_primary);
         let given = self.given_to(subject, epoch);
         let mut lost = SlotSet::empty();
         let (mut changed, mut losers) = (false, BTreeSet::new());
@@ -113,13 +113,13 @@ impl Machine {
             if owner_id == Some(my_primary) {
                 lost.insert(slot);
             }
-            let target = self.table.migrating.get(&slot).copied().filter(|_| is_heir);
+            let target = self.table.migrating.get(&slot).copied().filter(|_| is_same_shard);
             self.table.assign(slot, subject);
             self.table.migrating.extend(target.map(|target| (slot, target)));
             losers.extend(owner_id);
             changed = true;
         }
-        self.note_successions(subject, losers);
+        self.record_failovers(subject, losers);
         if changed {
             info!(node = %subject, epoch = epoch.0, lost = lost.len(), "slots changed owner");
             self.save_soon();
@@ -133,7 +133,7 @@ impl Machine {
 
     /// Handles the primaries that lost slots to `winner`. For those in its shard, this is a
     /// failover.
-    fn note_successions(&mut self, winner: NodeId, mut losers: BTreeSet<NodeId>) {
+    fn record_failovers(&mut self, winner: NodeId, mut losers: BTreeSet<NodeId>) {
         losers.retain(|loser| self.shares_shard(winner, *loser));
         for loser in losers {
             self.redirect_moves(loser, winner);

@@ -257,9 +257,10 @@ fn a_candidate_retries_soon_after_a_rival_and_shards_fail_over_in_id_order() {
     };
     stage.pass(Millis(200), "de");
     assert_eq!(asked(&mut stage), 0, "b's shard fails over first");
-    let heir = Header { config_epoch: ConfigEpoch(7), primary: None, ..stage.header_of('e') };
-    let heir = Header { flags: NodeFlags::PRIMARY, current_epoch: Epoch(7), ..heir };
-    stage.hear(heir, heartbeat(HeartbeatKind::Pong, vec![]));
+    let new_primary =
+        Header { config_epoch: ConfigEpoch(7), primary: None, ..stage.header_of('e') };
+    let new_primary = Header { flags: NodeFlags::PRIMARY, current_epoch: Epoch(7), ..new_primary };
+    stage.hear(new_primary, heartbeat(HeartbeatKind::Pong, vec![]));
     assert_eq!(asked(&mut stage), 1);
 }
 

@@ -21,7 +21,7 @@ fn grants_lease(stage: &mut Stage, peer: char, header: Header) -> bool {
 }
 
 /// The header that e sends after it has taken over.
-fn as_heir(stage: &Stage) -> Header {
+fn as_new_primary(stage: &Stage) -> Header {
     let (config_epoch, current_epoch) = (ConfigEpoch(6), Epoch(6));
     let (flags, slots) = (NodeFlags::PRIMARY, slots(100..200));
     Header { config_epoch, current_epoch, flags, slots, primary: None, ..stage.header_of('e') }
@@ -50,14 +50,14 @@ fn a_late_election_winner_gets_no_lease_while_the_old_primary_holds_one() {
     let mut stage = Stage::with(&nodes, Settings::default());
     let old = stage.header_of('b');
     assert!(grants_lease(&mut stage, 'b', old.clone()));
-    let heir = as_heir(&stage);
-    stage.hear(heir.clone(), heartbeat(HeartbeatKind::Pong, vec![]));
-    assert!(!grants_lease(&mut stage, 'e', heir.clone()));
+    let new_primary = as_new_primary(&stage);
+    stage.hear(new_primary.clone(), heartbeat(HeartbeatKind::Pong, vec![]));
+    assert!(!grants_lease(&mut stage, 'e', new_primary.clone()));
     assert!(!grants_lease(&mut stage, 'b', old.clone()), "its slots are gone");
 
     let follows = Header { primary: Some(id('e')), flags: NodeFlags::REPLICA, ..old };
     stage.hear(follows, heartbeat(HeartbeatKind::Pong, vec![]));
-    assert!(grants_lease(&mut stage, 'e', heir), "a replica takes no writes");
+    assert!(grants_lease(&mut stage, 'e', new_primary), "a replica takes no writes");
 }
 
 #[test]

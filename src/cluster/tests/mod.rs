@@ -2,6 +2,7 @@
 
 mod addresses;
 mod election;
+mod empty_primary;
 mod failover;
 mod failures;
 mod hostile;
@@ -10,7 +11,6 @@ mod lease_grant;
 mod membership;
 mod ownership;
 mod saving;
-mod succession;
 
 use std::collections::BTreeMap;
 

@@ -26,27 +26,27 @@ const WAIT_MIN: Millis = Millis(5000);
 
 /// Whether this primary, after a restart, is waiting for a replica to take over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Succession {
+pub(super) enum TakeoverWait {
     /// It is not waiting. This state is final.
     #[default]
-    Settled,
+    Done,
     /// It is loading and silent on the bus. If loading exceeds the node timeout, a replica takes
     /// over. Otherwise it requests a takeover if the loaded dataset is empty.
     Loading,
-    Sought {
+    Requested {
         since: Millis,
         announced: Option<Millis>,
     },
 }
 
-impl Succession {
+impl TakeoverWait {
     /// The initial state, given the table loaded from `nodes.conf`.
-    pub fn at_start(table: &NodeTable) -> Succession {
-        if may_be_succeeded(table) { Succession::Loading } else { Succession::Settled }
+    pub fn at_start(table: &NodeTable) -> TakeoverWait {
+        if has_eligible_replica(table) { TakeoverWait::Loading } else { TakeoverWait::Done }
     }
 
     pub fn rewind(&mut self, now: Millis) {
-        if let Succession::Sought { since, announced } = self {
+        if let TakeoverWait::Requested { since, announced } = self {
             *since = (*since).min(now);
             *announced = announced.map(|at| at.min(now));
         }
@@ -54,7 +54,7 @@ impl Succession {
 }
 
 /// Whether this node is a primary with slots and has a replica eligible for automatic failover.
-fn may_be_succeeded(table: &NodeTable) -> bool {
+fn has_eligible_replica(table: &NodeTable) -> bool {
     let is_out = |node: &Node| node.has(NodeFlags::FAIL | NodeFlags::NOFAILOVER);
     table.me().is_voter() && table.replicas_of(table.my_id()).any(|node| !is_out(node))
 }
@@ -62,17 +62,17 @@ fn may_be_succeeded(table: &NodeTable) -> bool {
 impl Machine {
     /// Whether this node refuses to serve its dataset because a replica may have a better one.
     pub(super) fn awaits_successor(&self) -> bool {
-        self.succession != Succession::Settled && self.succession_wait() > Millis::ZERO
+        self.takeover_wait != TakeoverWait::Done && self.takeover_timeout() > Millis::ZERO
     }
 
     /// Whether this node sends nothing on the bus, so that a replica with the data can take over. A
     /// loading Redis node looks the same, because it accepts no bus connections.
     pub(super) fn is_silent(&self) -> bool {
-        self.succession == Succession::Loading
+        self.takeover_wait == TakeoverWait::Loading
     }
 
     /// Ends the silence: sends the PONGs that peers are waiting for, and pings them.
-    fn speak_up(&mut self) {
+    fn end_silence(&mut self) {
         for id in self.table.ids() {
             let Some(node) = self.table.get(id).filter(|node| !node.is_handshake()) else {
                 continue;
@@ -87,7 +87,7 @@ impl Machine {
         }
     }
 
-    fn succession_wait(&self) -> Millis {
+    fn takeover_timeout(&self) -> Millis {
         let followed = self.settings.node_timeout.max(WAIT_MIN);
         self.settings.empty_primary_wait.unwrap_or(followed)
     }
@@ -95,45 +95,48 @@ impl Machine {
     /// Handles the end of loading. `slots` are the slots that contain keys.
     pub(super) fn loaded(&mut self, slots: &SlotSet) {
         self.has_loaded = !slots.is_empty();
-        if self.succession == Succession::Loading && slots.is_empty() && self.awaits_successor() {
-            let wait_ms = self.succession_wait().0;
+        if self.takeover_wait == TakeoverWait::Loading
+            && slots.is_empty()
+            && self.awaits_successor()
+        {
+            let wait_ms = self.takeover_timeout().0;
             warn!(wait_ms, "primary restarted without data: waiting for a replica to take over");
-            self.succession = Succession::Sought { since: self.now, announced: None };
-            self.speak_up();
-            self.seek_successor();
+            self.takeover_wait = TakeoverWait::Requested { since: self.now, announced: None };
+            self.end_silence();
+            self.request_takeover();
         } else {
-            self.settle_succession();
+            self.end_takeover_wait();
         }
         self.adopt_loaded(slots);
     }
 
     /// Periodically broadcasts this node's own FAIL, until the wait ends or no replica is eligible.
-    pub(super) fn seek_successor(&mut self) {
-        let Succession::Sought { since, announced } = self.succession else { return };
-        if !may_be_succeeded(&self.table) {
+    pub(super) fn request_takeover(&mut self) {
+        let TakeoverWait::Requested { since, announced } = self.takeover_wait else { return };
+        if !has_eligible_replica(&self.table) {
             info!("no replica is eligible for failover: serving without data");
-            self.settle_succession();
-        } else if self.now.since(since) >= self.succession_wait() {
+            self.end_takeover_wait();
+        } else if self.now.since(since) >= self.takeover_timeout() {
             warn!("no replica has taken over: serving without data");
-            self.settle_succession();
+            self.end_takeover_wait();
         } else if announced.is_none_or(|at| self.now.since(at) >= ANNOUNCE_EVERY) {
-            self.succession = Succession::Sought { since, announced: Some(self.now) };
+            self.takeover_wait = TakeoverWait::Requested { since, announced: Some(self.now) };
             self.broadcast(Body::Fail(self.my_id()));
         }
     }
 
     /// Whether this node is announcing its own FAIL. It then also sends it on each new link.
-    pub(super) fn is_seeking_successor(&self) -> bool {
-        matches!(self.succession, Succession::Sought { .. })
+    pub(super) fn is_requesting_takeover(&self) -> bool {
+        matches!(self.takeover_wait, TakeoverWait::Requested { .. })
     }
 
-    pub(super) fn settle_succession(&mut self) {
-        let before = std::mem::replace(&mut self.succession, Succession::Settled);
-        if before != Succession::Settled {
+    pub(super) fn end_takeover_wait(&mut self) {
+        let before = std::mem::replace(&mut self.takeover_wait, TakeoverWait::Done);
+        if before != TakeoverWait::Done {
             self.pending.state = true;
         }
-        if before == Succession::Loading {
-            self.speak_up();
+        if before == TakeoverWait::Loading {
+            self.end_silence();
         }
     }
 }
