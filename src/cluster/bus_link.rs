@@ -58,7 +58,7 @@ pub type Links = BTreeMap<LinkId, BusLink>;
 impl Machine {
     /// Handles a successful outbound connection attempt.
     pub(super) fn connected(&mut self, id: NodeId, opened: Opened) {
-        if self.search_connected(id, &opened) {
+        if self.probe_connected(id, &opened) {
             return;
         }
         let link = opened.link;
@@ -96,7 +96,7 @@ impl Machine {
     /// Removes a closed link from the state.
     pub(super) fn forget_link(&mut self, id: LinkId) {
         let Some(link) = self.links.remove(&id) else { return };
-        self.searches.retain(|_, search| !search.is_on(id));
+        self.probes.retain(|_, probe| !probe.is_on(id));
         let Some(node) = link.node.and_then(|node| self.table.get_mut(node)) else { return };
         if node.outbound == Some(id) {
             node.outbound = None;

@@ -53,6 +53,6 @@ impl Machine {
         self.ledger.rewind(now);
         self.jobs.rewind(now);
         self.lease.rewind(now, self.settings.node_timeout);
-        self.searches.values_mut().for_each(|search| search.rewind(now));
+        self.probes.values_mut().for_each(|probe| probe.rewind(now));
     }
 }

@@ -13,18 +13,18 @@ use crate::base::{Millis, NodeId};
 const CLOCK_TOLERANCE: Millis = Millis(500);
 
 impl Machine {
-    pub(super) fn hear_gossip(&mut self, sender: NodeId, gossip: &[GossipEntry]) {
+    pub(super) fn apply_gossip(&mut self, sender: NodeId, gossip: &[GossipEntry]) {
         let me = self.my_id();
-        let judges = self.table.get(sender).is_some_and(Node::is_voter);
+        let is_voter = self.table.get(sender).is_some_and(Node::is_voter);
         let is_failing = |entry: &GossipEntry| entry.flags.intersects(NodeFlags::FAILING);
-        let counts = self.suspects && judges && gossip.iter().any(is_failing);
+        let counts = self.suspects && is_voter && gossip.iter().any(is_failing);
         let majority = counts.then(|| self.table.majority());
         for entry in gossip.iter().filter(|entry| entry.node != me) {
             if !is_failing(entry) {
-                self.hear_of_health(sender, judges, entry);
+                self.apply_healthy_entry(sender, is_voter, entry);
             } else if self.table.get(entry.node).is_none() {
-                self.learn_of(entry);
-            } else if judges && sender != entry.node {
+                self.add_gossiped_node(entry);
+            } else if is_voter && sender != entry.node {
                 self.report_failure(entry.node, sender);
                 if let Some(majority) = majority {
                     self.try_fail(entry.node, majority);
@@ -35,11 +35,13 @@ impl Machine {
 
     /// Handles a gossip entry that reports a node as healthy. This is most of a node's work in a
     /// large cluster (a tenth of the table per heartbeat), so it looks the node up only once.
-    fn hear_of_health(&mut self, sender: NodeId, judges: bool, entry: &GossipEntry) {
+    fn apply_healthy_entry(&mut self, sender: NodeId, is_voter: bool, entry: &GossipEntry) {
         let (now, life) = (self.now, self.settings.twice_timeout());
-        let Some(node) = self.table.get_mut(entry.node) else { return self.learn_of(entry) };
+        let Some(node) = self.table.get_mut(entry.node) else {
+            return self.add_gossiped_node(entry);
+        };
         if !node.failure_reports.is_empty() {
-            if judges {
+            if is_voter {
                 node.failure_reports.remove(&sender);
             }
             node.drop_old_reports(now, life);
@@ -50,24 +52,24 @@ impl Machine {
             node.pong_received = pong; // that saves a ping
         }
         if node.outbound.is_none() || node.has(NodeFlags::FAILING | NodeFlags::NOADDR) {
-            self.look_where_others_do(entry);
+            self.probe_gossiped_address(entry);
         }
     }
 
     /// Probes the gossiped address of an unreachable node if it differs: the node may have moved.
-    fn look_where_others_do(&mut self, entry: &GossipEntry) {
+    fn probe_gossiped_address(&mut self, entry: &GossipEntry) {
         let Some(node) = self.table.get(entry.node) else { return };
         if node.is_handshake() || !has_address(entry) {
             return;
         }
         let address = self.address_in(entry);
         if (&node.address.ip, node.address.bus_port) != (&address.ip, address.bus_port) {
-            self.look_for(entry.node, address);
+            self.probe_address(entry.node, address);
         }
     }
 
     /// Adds an unknown node from a gossip entry. It is trusted because a cluster member reports it.
-    fn learn_of(&mut self, entry: &GossipEntry) {
+    fn add_gossiped_node(&mut self, entry: &GossipEntry) {
         if !has_address(entry) || self.blacklist.contains_key(&entry.node) {
             debug!(node = %entry.node, "gossiped node not added");
             return;

@@ -73,7 +73,7 @@ impl Machine {
         sender: Option<NodeId>,
         header: &Header,
     ) -> bool {
-        if let Some(is_found) = self.settle_search(link_id, header) {
+        if let Some(is_found) = self.finish_probe(link_id, header) {
             return !is_found;
         }
         let Some(link) = self.links.get(&link_id) else { return true };
@@ -97,7 +97,7 @@ impl Machine {
         }
         let found = self.table.get(header.sender).filter(|node| !node.is_me());
         if let Some((found, address)) = found.map(|node| node.id).zip(address) {
-            self.look_for(found, address);
+            self.probe_address(found, address);
         }
         self.save();
         true
@@ -132,7 +132,7 @@ impl Machine {
         node.met_at = node.has(NodeFlags::MEET).then_some(self.now);
         node.flags -= NodeFlags::HANDSHAKE | NodeFlags::MEET;
         let role = header.flags & (NodeFlags::PRIMARY | NodeFlags::REPLICA);
-        // For a replica, `follow_role` records the primary afterwards.
+        // For a replica, `update_role` records the primary afterwards.
         node.flags |=
             if role.contains(NodeFlags::REPLICA) { NodeFlags::REPLICA } else { NodeFlags::PRIMARY };
         self.save();

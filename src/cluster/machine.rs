@@ -43,6 +43,7 @@ use std::sync::Arc;
 
 use tracing::info;
 
+use super::address_discovery::AddressProbes;
 use super::bus_link::{Direction, Links};
 use super::candidate::Candidacy;
 use super::data::DataTies;
@@ -57,7 +58,6 @@ use super::nodes_conf::{self, Saved};
 use super::persisted_state::PersistedState;
 use super::settings::Settings;
 use super::state::Health;
-use super::whereabouts::Searches;
 use crate::base::{Epoch, Millis, NodeId, ReplId, Rng, SlotSet};
 use crate::shard::Notes;
 
@@ -104,7 +104,7 @@ pub struct Machine {
     /// This node loaded a non-empty dataset at startup.
     pub(super) has_loaded: bool,
     pub(super) stats: Stats,
-    pub(super) searches: Searches,
+    pub(super) probes: AddressProbes,
     pub(super) ledger: PersistedState,
     pub(super) data: DataTies,
     pub(super) lease: Lease,
@@ -151,7 +151,7 @@ impl Machine {
             data_age: Millis::ZERO,
             has_loaded: false,
             stats: Stats::default(),
-            searches: Searches::new(),
+            probes: AddressProbes::new(),
             ledger,
             data: DataTies::open(&saved.notes),
             lease: Lease::endless(),
@@ -186,7 +186,7 @@ impl Machine {
             Input::Tick => self.run_due(),
             Input::Connected { node, opened } => self.connected(node, opened),
             Input::ConnectFailed { node } => {
-                self.searches.remove(&node);
+                self.probes.remove(&node);
                 if let Some(node) = self.table.get_mut(node) {
                     node.connecting = false;
                 }
@@ -246,7 +246,7 @@ impl Machine {
         if self.now >= self.next_cron {
             self.next_cron = self.now + CRON_PERIOD;
             self.cron();
-            self.tend_searches();
+            self.maintain_probes();
             self.tend_jobs();
         }
     }

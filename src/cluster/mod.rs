@@ -8,7 +8,7 @@
 //! - `clock`, `cron`, `receive`, `send`: time, periodic tasks, incoming frames and outgoing frames.
 //! - `persisted_state`: the state that must be on disk before a peer learns of it.
 //! - `lease`, `lease_grant`: how long a primary may accept writes.
-//! - `handshake`, `gossip`, `whereabouts`: membership and node addresses.
+//! - `handshake`, `gossip`, `address_discovery`: membership and node addresses.
 //! - `failure`, `state`: failure detection and the cluster state.
 //! - `slots`, `roles`, [`migration`]: slot ownership, roles and atomic slot migration.
 //! - `election`, `candidate`, `failover`, `empty_primary`: automatic and manual failover.
@@ -19,6 +19,7 @@
 //! This module never reads a clock, opens a socket or uses unseeded randomness. `tests/sim` runs
 //! clusters of these state machines under injected faults, and a seed reproduces a run.
 
+mod address_discovery;
 pub mod admin;
 pub mod bus_link;
 mod candidate;
@@ -54,7 +55,6 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 pub mod view;
-mod whereabouts;
 
 pub use admin::{Admin, AdminContext, AdminError, LocalKeys};
 pub use bus_link as link;

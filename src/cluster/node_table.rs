@@ -212,7 +212,7 @@ impl NodeTable {
 
     /// Restores the MIGRATE_TO flags, which `nodes.conf` does not store. It flags every primary
     /// that has a replica and, if the cluster has any replica, every primary with slots.
-    pub fn note_who_wants_replicas(&mut self) {
+    pub fn restore_migration_targets(&mut self) {
         let is_replicated = self.is_replicated(|_| true);
         let primaries: BTreeSet<NodeId> =
             self.nodes.iter().filter_map(|node| node.primary).collect();

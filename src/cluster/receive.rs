@@ -51,7 +51,7 @@ impl Machine {
             (Some(sender), Body::AuthRequest) => self.vote_requested(sender, &frame.header),
             (Some(sender), Body::AuthAck) => self.vote_granted(sender, &frame.header),
             (Some(_), Body::Update { config_epoch, node, slots }) => {
-                self.told_of_claims(node, config_epoch, &slots);
+                self.on_update(node, config_epoch, &slots);
             }
             (Some(sender), Body::MfStart) => self.manual_failover_requested(sender, link),
             (Some(from), Body::Letter(letter)) => self.receive_letter(from, letter),
@@ -136,15 +136,15 @@ impl Machine {
         let Some(sender) = sender else { return };
         self.copy_flags(sender, header, heartbeat);
         if heartbeat.kind == HeartbeatKind::Ping {
-            self.follow_address(link, sender, header);
+            self.update_address(link, sender, header);
         }
         if is_pong && self.table.get(sender).is_some_and(|node| node.outbound == Some(link)) {
             self.answered(sender, !heartbeat.gossip.iter().any(|entry| self.denies_lease(entry)));
         }
-        self.follow_role(sender, header);
-        self.follow_claims(sender, header);
+        self.update_role(sender, header);
+        self.update_claims(sender, header);
         self.resolve_collision(sender, header);
-        self.hear_gossip(sender, &heartbeat.gossip);
+        self.apply_gossip(sender, &heartbeat.gossip);
         if self.table.get(sender).is_some() {
             self.read_extensions(sender, header, &heartbeat.extensions);
         }
@@ -199,7 +199,7 @@ impl Machine {
                 Extension::Hostname(name) => hostname.clone_from(name),
                 Extension::Nodename(name) => nodename.clone_from(name),
                 Extension::ShardId(id) => shard = Some(*id),
-                Extension::Forgotten { node, ttl_s } => self.told_to_forget(*node, *ttl_s),
+                Extension::Forgotten { node, ttl_s } => self.on_forget_extension(*node, *ttl_s),
             }
         }
         let primary = header.primary.and_then(|id| self.table.get(id));
@@ -221,7 +221,7 @@ impl Machine {
     }
 
     /// Handles a peer's notice that a node was removed with CLUSTER FORGET.
-    fn told_to_forget(&mut self, id: NodeId, ttl_s: u64) {
+    fn on_forget_extension(&mut self, id: NodeId, ttl_s: u64) {
         let needed = id == self.my_id() || self.table.me().primary == Some(id);
         if needed || self.table.get(id).is_none() || ttl_s == 0 {
             return;
@@ -240,7 +240,7 @@ impl Machine {
     }
 
     /// Handles an UPDATE: the current claims of `subject`, sent by a node that saw stale ones.
-    fn told_of_claims(
+    fn on_update(
         &mut self,
         subject: NodeId,
         config_epoch: crate::base::ConfigEpoch,

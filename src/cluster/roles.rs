@@ -12,7 +12,7 @@ use crate::base::{Millis, NodeId};
 
 impl Machine {
     /// Updates the sender's role from its header.
-    pub(super) fn follow_role(&mut self, sender: NodeId, header: &Header) {
+    pub(super) fn update_role(&mut self, sender: NodeId, header: &Header) {
         let Some(node) = self.table.get(sender) else { return };
         let Some(primary) = header.primary else {
             if !node.is_primary() {
@@ -39,13 +39,13 @@ impl Machine {
             }
         }
         if self.table.me().primary == Some(sender) {
-            self.skip_a_generation(sender);
+            self.avoid_chained_replication(sender);
         }
     }
 
     /// Avoids chained replication: if this node's primary has become a replica, this node
     /// replicates from that replica's primary instead.
-    fn skip_a_generation(&mut self, primary: NodeId) {
+    fn avoid_chained_replication(&mut self, primary: NodeId) {
         let grand = self.table.get(primary).and_then(|node| node.primary);
         if let Some(grand) = grand.filter(|grand| *grand != self.my_id()) {
             self.become_replica_of(grand);

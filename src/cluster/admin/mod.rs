@@ -192,7 +192,7 @@ impl Machine {
             Admin::FlushSlots => self.flush_slots(cx),
             Admin::SetSlot(slot, action) => self.set_slot(*slot, action, cx),
             Admin::HearSetSlot(slot, action) => {
-                self.hear_set_slot(*slot, action);
+                self.apply_replicated_set_slot(*slot, action);
                 Ok(Value::ok())
             }
             Admin::BumpEpoch => Ok(self.bump_epoch_answer()),

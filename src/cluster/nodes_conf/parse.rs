@@ -145,7 +145,7 @@ fn build(lines: Vec<Line>, now: Millis, count: usize) -> Result<NodeTable, ConfE
             table.importing.extend(line.importing);
         }
     }
-    table.note_who_wants_replicas();
+    table.restore_migration_targets();
     Ok(table)
 }
 

@@ -23,7 +23,7 @@ const REMOVAL_MAX: Millis = Millis::from_secs(10);
 impl Machine {
     /// Compares the sender's claims with the slot map. Applies the claims that win, and sends an
     /// UPDATE for those that are stale.
-    pub(super) fn follow_claims(&mut self, sender: NodeId, header: &Header) {
+    pub(super) fn update_claims(&mut self, sender: NodeId, header: &Header) {
         let Some(node) = self.table.get(sender) else { return };
         if node.is_primary() {
             self.apply_claims(sender, header.config_epoch, &header.slots);
@@ -85,7 +85,7 @@ impl Machine {
         let given = self.given_to(subject, epoch);
         let mut lost = SlotSet::empty();
         let (mut changed, mut losers) = (false, BTreeSet::new());
-        for slot in worth_a_look(claims, &node.slots, &self.table.not_claimed) {
+        for slot in slots_to_examine(claims, &node.slots, &self.table.not_claimed) {
             let owner = self.table.owner(slot);
             let owner_id = owner.map(|owner| owner.id);
             if is_stale && owner.is_some() {
@@ -260,7 +260,7 @@ impl Machine {
 
 /// The slots whose state a node's claims may change: those that it claims but does not own, owns
 /// but does not claim, or claims while they are in `not_claimed`. O(2048).
-fn worth_a_look(claims: &SlotSet, owned: &SlotSet, not_claimed: &SlotSet) -> Vec<Slot> {
+fn slots_to_examine(claims: &SlotSet, owned: &SlotSet, not_claimed: &SlotSet) -> Vec<Slot> {
     let (claims, owned) = (claims.as_bytes(), owned.as_bytes());
     let mut looked_at = [0; SlotSet::BYTES];
     for (at, byte) in looked_at.iter_mut().enumerate() {

@@ -148,7 +148,7 @@ impl SetSlot {
 impl Machine {
     /// On a replica: applies a SETSLOT from the replication stream. It ignores one that contradicts
     /// its own table: the primary may know other nodes, and roles may have changed since.
-    pub(in crate::cluster) fn hear_set_slot(&mut self, slot: Slot, action: &SetSlot) {
+    pub(in crate::cluster) fn apply_replicated_set_slot(&mut self, slot: Slot, action: &SetSlot) {
         let Some(primary) = self.table.me().primary else { return };
         let (SetSlot::Migrating(name) | SetSlot::Importing(name) | SetSlot::Node(name)) = action
         else {

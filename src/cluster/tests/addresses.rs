@@ -4,7 +4,7 @@ use super::*;
 
 impl Stage {
     /// Takes the recorded actions, and returns the connection attempts that are address probes.
-    fn searches(&mut self) -> Vec<(NodeId, String)> {
+    fn probes(&mut self) -> Vec<(NodeId, String)> {
         let known = self.machine.table().ids();
         let actions = std::mem::take(&mut self.actions).into_iter();
         let wanted = actions.filter_map(|action| match action {
@@ -42,11 +42,11 @@ fn an_address_changes_only_when_the_node_answers_at_the_new_one() {
     stage.hear_on(inbound, header.clone(), heartbeat(HeartbeatKind::Ping, vec![]));
     stage.hear_on(inbound, header, heartbeat(HeartbeatKind::Ping, vec![]));
     assert_eq!(stage.ip_of(id('b')), "10.0.0.2", "a source IP alone changes nothing");
-    let searches = stage.searches();
-    assert_eq!(searches.len(), 1, "one probe per node");
-    assert_eq!(searches[0].1, "10.0.9.2");
+    let probes = stage.probes();
+    assert_eq!(probes.len(), 1, "one probe per node");
+    assert_eq!(probes[0].1, "10.0.9.2");
 
-    let link = stage.connected(searches[0].0, "10.0.9.2");
+    let link = stage.connected(probes[0].0, "10.0.9.2");
     assert_eq!(stage.sent_on(&[link]).len(), 1, "a ping");
     stage.actions.clear();
     stage.answers(link, 'b');
@@ -71,12 +71,12 @@ fn wrong_gossip_changes_no_address() {
     stage.actions.clear();
     stage.ping_from('c', vec![told("10.0.0.4")]);
     stage.ping_from('c', vec![told("10.0.0.1")]);
-    assert_eq!(stage.searches(), [], "d and this node have those addresses");
+    assert_eq!(stage.probes(), [], "d and this node have those addresses");
     for found in ['f', 'd'] {
         stage.ping_from('c', vec![told("10.0.0.77")]);
-        let searches = stage.searches();
-        assert_eq!(searches.len(), 1);
-        let link = stage.connected(searches[0].0, "10.0.0.77");
+        let probes = stage.probes();
+        assert_eq!(probes.len(), 1);
+        let link = stage.connected(probes[0].0, "10.0.0.77");
         stage.answers(link, found);
         assert_eq!(stage.ip_of(id('b')), "10.0.0.2");
         assert!(stage.node(id('f')).is_none(), "a probe adds no node");
@@ -84,12 +84,12 @@ fn wrong_gossip_changes_no_address() {
         assert!(stage.actions.iter().any(closed));
     }
     stage.ping_from('c', vec![told("10.0.0.77")]);
-    let attempt = stage.searches()[0].0;
+    let attempt = stage.probes()[0].0;
     stage.step(Input::ConnectFailed { node: attempt });
     stage.ping_from('c', vec![told("10.0.0.77")]);
-    let link = stage.connected(stage.machine.searches.keys().copied().next().expect("one"), "x");
+    let link = stage.connected(stage.machine.probes.keys().copied().next().expect("one"), "x");
     stage.pass(Millis(1200), "cde");
-    assert!(stage.machine.searches.is_empty(), "the probe timed out");
+    assert!(stage.machine.probes.is_empty(), "the probe timed out");
     assert!(!stage.machine.links.contains_key(&link));
 }
 
@@ -145,14 +145,14 @@ fn an_unreachable_node_is_probed_by_hostname() {
     stage.step(Input::Closed { link: stage.links[&id('b')].0 });
     stage.actions.clear();
     stage.pass(Millis(900), "cde");
-    assert_eq!(stage.searches(), []);
+    assert_eq!(stage.probes(), []);
     stage.pass(Millis(2000), "cde");
-    let searches = stage.searches();
-    assert_eq!(searches[0].1, "b.example");
+    let probes = stage.probes();
+    assert_eq!(probes[0].1, "b.example");
     let (link, ip) = (stage.new_link(), "b.example".to_owned());
     let (peer_ip, local_ip) = ("10.0.5.5".to_owned(), String::new());
     let opened = Opened { link, ip, bus_port: 16379, peer_ip, local_ip };
-    let attempt = stage.machine.searches.keys().copied().next().expect("one is under way");
+    let attempt = stage.machine.probes.keys().copied().next().expect("one is under way");
     stage.step(Input::Connected { node: attempt, opened });
     stage.answers(link, 'b');
     assert_eq!(stage.ip_of(id('b')), "10.0.5.5");

@@ -18,13 +18,13 @@ use crate::base::{Millis, NodeId};
 
 /// An address probe: an attempt to reach a known node at a possible new address.
 #[derive(Clone, Debug)]
-pub(super) struct Search {
+pub(super) struct AddressProbe {
     node: NodeId,
     since: Millis,
     link: Option<LinkId>,
 }
 
-impl Search {
+impl AddressProbe {
     pub(super) fn is_on(&self, link: LinkId) -> bool {
         self.link == Some(link)
     }
@@ -35,7 +35,7 @@ impl Search {
 }
 
 /// The probes in progress, keyed by the random node ID used in their [`Action::Connect`].
-pub(super) type Searches = BTreeMap<NodeId, Search>;
+pub(super) type AddressProbes = BTreeMap<NodeId, AddressProbe>;
 
 /// Every this many cron runs, unreachable nodes are probed by their hostnames.
 const NAMES_EVERY: u64 = 10;
@@ -97,8 +97,8 @@ impl Machine {
         }
         let members = self.table.iter().filter_map(|node| self.links.get(&node.inbound?));
         let is_reached = members.into_iter().any(|link| link.local_ip == *known);
-        let is_better = is_local(known) && !is_local(ip);
-        let is_worse = !is_local(known) && is_local(ip);
+        let is_better = is_loopback(known) && !is_loopback(ip);
+        let is_worse = !is_loopback(known) && is_loopback(ip);
         // A MEET shows that an operator or a new node has just used this IP.
         let is_wanted = kind == HeartbeatKind::Meet && !is_worse;
         let from_member = link.node.is_some() || known.is_empty();
@@ -111,7 +111,7 @@ impl Machine {
     }
 
     /// Handles a PING whose sender address differs from the stored one.
-    pub(super) fn follow_address(&mut self, link: LinkId, sender: NodeId, header: &Header) {
+    pub(super) fn update_address(&mut self, link: LinkId, sender: NodeId, header: &Header) {
         let Some(address) = self.address_of(link, header) else { return };
         let Some(node) = self.table.get(sender) else { return };
         if node.is_handshake() || node.outbound == Some(link) || address == node.address {
@@ -121,7 +121,7 @@ impl Machine {
         if is_announced || node.has(NodeFlags::NOADDR) || is_same_place(&node.address, &address) {
             self.move_node(sender, address);
         } else {
-            self.look_for(sender, address);
+            self.probe_address(sender, address);
         }
     }
 
@@ -131,10 +131,10 @@ impl Machine {
         if !is_same_place(&node.address, &address) {
             self.close_outbound(id);
         }
-        self.note_address(id, address);
+        self.store_address(id, address);
     }
 
-    fn note_address(&mut self, id: NodeId, address: Address) {
+    fn store_address(&mut self, id: NodeId, address: Address) {
         let Some(node) = self.table.get_mut(id) else { return };
         if node.address == address {
             return;
@@ -151,26 +151,26 @@ impl Machine {
     }
 
     /// Starts a probe for a node at an address that may be its new one.
-    pub(super) fn look_for(&mut self, id: NodeId, address: Address) {
+    pub(super) fn probe_address(&mut self, id: NodeId, address: Address) {
         let is_taken = self.table.iter().any(|node| {
             let answers = node.outbound.is_some() && !node.has(NodeFlags::FAILING);
             node.id != id && (node.is_me() || answers) && is_same_place(&node.address, &address)
         });
-        if is_taken || self.searches.values().any(|search| search.node == id) {
+        if is_taken || self.probes.values().any(|probe| probe.node == id) {
             return;
         }
         let attempt = NodeId::random(&mut self.rng);
         debug!(node = %id, ip = address.ip, bus_port = address.bus_port, "probing node address");
-        self.searches.insert(attempt, Search { node: id, since: self.now, link: None });
+        self.probes.insert(attempt, AddressProbe { node: id, since: self.now, link: None });
         let Address { ip, bus_port, .. } = address;
         self.outbox.push(Action::Connect { node: attempt, ip, bus_port });
     }
 
     /// Sends a PING on a probe's new link, to identify the peer. Returns false if `attempt` is not
     /// a probe.
-    pub(super) fn search_connected(&mut self, attempt: NodeId, opened: &Opened) -> bool {
-        let Some(search) = self.searches.get_mut(&attempt) else { return false };
-        search.link = Some(opened.link);
+    pub(super) fn probe_connected(&mut self, attempt: NodeId, opened: &Opened) -> bool {
+        let Some(probe) = self.probes.get_mut(&attempt) else { return false };
+        probe.link = Some(opened.link);
         let Opened { link, peer_ip, local_ip, .. } = opened.clone();
         self.open_link(Direction::Outbound, None, link, peer_ip, local_ip);
         self.send_heartbeat(opened.link, HeartbeatKind::Ping);
@@ -179,17 +179,13 @@ impl Machine {
 
     /// Ends probes that have timed out, and probes unreachable nodes by hostname. If all nodes get
     /// new IPs at once, gossip cannot spread them, and only the hostnames still work.
-    pub(super) fn tend_searches(&mut self) {
+    pub(super) fn maintain_probes(&mut self) {
         let timeout = self.handshake_timeout();
-        let late = |search: &Search| self.now.since(search.since) > timeout;
-        let late: Vec<(NodeId, Option<LinkId>)> = self
-            .searches
-            .iter()
-            .filter(|(_, it)| late(it))
-            .map(|(id, it)| (*id, it.link))
-            .collect();
+        let late = |probe: &AddressProbe| self.now.since(probe.since) > timeout;
+        let late: Vec<(NodeId, Option<LinkId>)> =
+            self.probes.iter().filter(|(_, it)| late(it)).map(|(id, it)| (*id, it.link)).collect();
         for (attempt, link) in late {
-            self.searches.remove(&attempt);
+            self.probes.remove(&attempt);
             if let Some(link) = link {
                 self.close_link(link);
             }
@@ -205,15 +201,15 @@ impl Machine {
             .map(|node| (node.id, Address { ip: node.hostname.clone(), ..node.address.clone() }))
             .filter(|(_, address)| address.bus_port != 0)
             .collect();
-        lost.into_iter().for_each(|(id, address)| self.look_for(id, address));
+        lost.into_iter().for_each(|(id, address)| self.probe_address(id, address));
     }
 
     /// Handles the first frame on a probe's link. Returns whether the expected node answered; the
     /// link then becomes its outbound link. Returns `None` if the link does not belong to a probe.
-    pub(super) fn settle_search(&mut self, link: LinkId, header: &Header) -> Option<bool> {
-        let attempt = self.searches.iter().find(|(_, search)| search.is_on(link));
-        let (attempt, id) = attempt.map(|(attempt, search)| (*attempt, search.node))?;
-        self.searches.remove(&attempt);
+    pub(super) fn finish_probe(&mut self, link: LinkId, header: &Header) -> Option<bool> {
+        let attempt = self.probes.iter().find(|(_, probe)| probe.is_on(link));
+        let (attempt, id) = attempt.map(|(attempt, probe)| (*attempt, probe.node))?;
+        self.probes.remove(&attempt);
         let address = self.address_of(link, header);
         let is_known = self.table.get(id).is_some();
         let Some(address) = address.filter(|_| is_known && header.sender == id) else {
@@ -227,7 +223,7 @@ impl Machine {
         if let Some(link) = self.links.get_mut(&link) {
             link.node = Some(id);
         }
-        self.note_address(id, address);
+        self.store_address(id, address);
         Some(true)
     }
 }
@@ -238,6 +234,6 @@ fn is_same_place(one: &Address, other: &Address) -> bool {
 }
 
 /// Whether `ip` is a loopback address.
-fn is_local(ip: &str) -> bool {
+fn is_loopback(ip: &str) -> bool {
     ip.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
