@@ -97,7 +97,7 @@ impl Machine {
         };
         let manual = is_manual(self);
         // If the durability guarantee is on, shard votes replace the check of the data's age.
-        if !manual && self.is_led_by_vote() && self.is_data_too_old() {
+        if !manual && self.is_guarantee_off() && self.is_data_too_old() {
             return;
         }
         match (self.candidacy.since, self.candidacy.deadline) {
@@ -118,7 +118,7 @@ impl Machine {
 
     /// Obtains the shard votes first, then requests failover votes or, for TAKEOVER, skips them.
     fn take_next_step(&mut self, primary: NodeId, manual: bool) {
-        if !self.has_words(manual) {
+        if !self.ensure_shard_votes(manual) {
             return;
         }
         if self.manual.skips_votes {
@@ -239,7 +239,7 @@ impl Machine {
         }
         self.request_updates(primary);
         // A replica with a quorum of shard votes may safely take over even from a live primary.
-        let is_forced = manual || !self.is_led_by_vote();
+        let is_forced = manual || !self.is_guarantee_off();
         let flags = if is_forced { MessageFlags::FORCE_ACK } else { MessageFlags::empty() };
         self.send_to_all(|_| true, Body::AuthRequest, flags);
     }

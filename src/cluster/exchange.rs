@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::bus_link::{LinkBuffers, LinkId, Opened};
-use super::data::Said;
 use super::frame::Message;
 use super::migration;
 use super::settings::Settings;
+use super::shard_bridge::MemberOutput;
 use super::view::ClusterView;
 use crate::base::{JobId, Millis, NodeId, SlotSet};
 use crate::shard::{Letter, Notes};
@@ -62,9 +62,9 @@ pub enum Input {
         data_age: Millis,
     },
     /// Output of this node's shard member, see [`crate::shard`].
-    Member(Box<Said>),
+    Member(Box<MemberOutput>),
     /// Leadership transfer: a less up-to-date member asked this node to start a failover.
-    CalledToLead,
+    LeadershipTransfer,
     /// [`Action::PauseWrites`] has taken effect. The replication log ends at `offset` until writes
     /// resume.
     WritesPaused {
@@ -136,7 +136,7 @@ pub enum Action {
         letter: Letter,
     },
     /// Have the shard member campaign: this replica needs shard votes before it can be elected.
-    AskShard {
+    RequestShardVotes {
         is_called: bool,
     },
     /// Notify the shard member that this node has left its shard, and that its ID is now `me`.

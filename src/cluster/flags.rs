@@ -24,7 +24,7 @@ bitflags! {
         /// Local: the peer has shown that it reads ping extensions.
         const EXTENSIONS = 1024;
         /// Local: the peer understands shard messages.
-        const LETTERS = 2048;
+        const SHARD_MESSAGES = 2048;
     }
 }
 
@@ -34,7 +34,7 @@ impl NodeFlags {
         .union(NodeFlags::HANDSHAKE)
         .union(NodeFlags::MEET)
         .union(NodeFlags::EXTENSIONS)
-        .union(NodeFlags::LETTERS);
+        .union(NodeFlags::SHARD_MESSAGES);
 
     /// Either kind of failure.
     pub const FAILING: NodeFlags = NodeFlags::PFAIL.union(NodeFlags::FAIL);
@@ -94,7 +94,7 @@ bitflags! {
         const EXT_DATA = 4;
         /// The sender understands shard messages. A redpoll flag, in a byte that Redis and Valkey
         /// leave unused.
-        const LETTERS = 1 << 15;
+        const SHARD_MESSAGES = 1 << 15;
     }
 }
 

@@ -46,7 +46,6 @@ use tracing::info;
 use super::address_discovery::AddressProbes;
 use super::bus_link::{Direction, Links};
 use super::candidate::Candidacy;
-use super::data::DataTies;
 use super::empty_primary::TakeoverWait;
 use super::exchange::{Action, Input};
 use super::failover::ManualFailover;
@@ -57,6 +56,7 @@ use super::node_table::NodeTable;
 use super::nodes_conf::{self, Saved};
 use super::persisted_state::PersistedState;
 use super::settings::Settings;
+use super::shard_bridge::ShardBridge;
 use super::state::Health;
 use crate::base::{Epoch, Millis, NodeId, ReplId, Rng, SlotSet};
 use crate::shard::Notes;
@@ -106,7 +106,7 @@ pub struct Machine {
     pub(super) stats: Stats,
     pub(super) probes: AddressProbes,
     pub(super) ledger: PersistedState,
-    pub(super) data: DataTies,
+    pub(super) data: ShardBridge,
     pub(super) lease: Lease,
     pub(super) jobs: Jobs,
     pub(super) pending: Pending,
@@ -153,7 +153,7 @@ impl Machine {
             stats: Stats::default(),
             probes: AddressProbes::new(),
             ledger,
-            data: DataTies::open(&saved.notes),
+            data: ShardBridge::open(&saved.notes),
             lease: Lease::endless(),
             jobs: Jobs::default(),
             pending: Pending {
@@ -224,8 +224,8 @@ impl Machine {
                 self.pending.view = true;
                 self.loaded(&slots);
             }
-            Input::Member(said) => self.told_by_member(*said),
-            Input::CalledToLead => self.called_to_lead(),
+            Input::Member(output) => self.on_member_output(*output),
+            Input::LeadershipTransfer => self.on_leadership_transfer(),
             Input::Replication { offset, data_age } => self.note_replication(offset, data_age),
             Input::WritesPaused { offset } => self.writes_paused(offset),
             Input::Saved { number, is_done } => self.saved(number, is_done),
@@ -283,7 +283,7 @@ impl Machine {
         let tls = self.settings.tls_bus;
         let (current, last_vote) = (self.current_epoch, self.last_vote_epoch);
         let mut text = nodes_conf::render(&self.table, current, last_vote, tls);
-        nodes_conf::add_notes(&mut text, &self.data.said.notes);
+        nodes_conf::add_hard_state(&mut text, &self.data.output.notes);
         nodes_conf::add_moves(&mut text, &self.table.arriving, &self.grants());
         text
     }

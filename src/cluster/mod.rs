@@ -12,7 +12,7 @@
 //! - `failure`, `state`: failure detection and the cluster state.
 //! - `slots`, `roles`, [`migration`]: slot ownership, roles and atomic slot migration.
 //! - `election`, `candidate`, `failover`, `empty_primary`: automatic and manual failover.
-//! - [`data`]: the bridge to the shard protocol (`min-replicas-to-ack`).
+//! - [`shard_bridge`]: the bridge to the shard protocol (`min-replicas-to-ack`).
 //! - [`admin`]: the CLUSTER subcommands.
 //! - [`view`], [`redirect`]: the data plane's copy of the slot map, and request routing.
 //!
@@ -25,7 +25,6 @@ pub mod bus_link;
 mod candidate;
 mod clock;
 mod cron;
-pub mod data;
 pub mod election;
 mod empty_primary;
 pub mod exchange;
@@ -49,6 +48,7 @@ mod replica_migration;
 mod roles;
 mod send;
 pub mod settings;
+pub mod shard_bridge;
 mod slots;
 mod sorted_nodes;
 pub mod state;

@@ -54,7 +54,7 @@ impl Machine {
                 self.on_update(node, config_epoch, &slots);
             }
             (Some(sender), Body::MfStart) => self.manual_failover_requested(sender, link),
-            (Some(from), Body::Letter(letter)) => self.receive_letter(from, letter),
+            (Some(from), Body::Letter(letter)) => self.receive_shard_message(from, letter),
             (Some(_), Body::Module | Body::Unknown(_)) => {}
         }
     }
@@ -160,7 +160,10 @@ impl Machine {
         if header.message_flags.contains(MessageFlags::EXT_DATA) && !only_hostname {
             node.flags |= NodeFlags::EXTENSIONS;
         }
-        node.flags.set(NodeFlags::LETTERS, header.message_flags.contains(MessageFlags::LETTERS));
+        node.flags.set(
+            NodeFlags::SHARD_MESSAGES,
+            header.message_flags.contains(MessageFlags::SHARD_MESSAGES),
+        );
         let changed = node.flags.symmetric_difference(before);
         // The view counts only this node's own replicas as receivers of CLUSTER SETSLOT.
         let may_listen = changed.contains(NodeFlags::EXTENSIONS) && node.primary == Some(me);

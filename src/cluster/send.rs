@@ -31,7 +31,7 @@ impl Machine {
     pub(super) fn header(&self) -> Header {
         let (me, claim) = (self.table.me(), self.claim());
         let (port, other_port) = me.address.wire_ports(self.settings.tls_bus);
-        let mut message_flags = self.reads_letters();
+        let mut message_flags = self.shard_message_flag();
         message_flags.set(MessageFlags::PAUSED, is_paused(self));
         Header {
             port,

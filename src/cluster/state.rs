@@ -33,7 +33,7 @@ pub enum Why {
     /// This primary restarted without its data and waits for a replica to take over.
     TakeoverWait,
     /// This primary lacks a quorum of shard votes, so another member may be more up to date.
-    Words,
+    ShardVotes,
     /// A slot has no owner, or its owner is marked FAIL.
     Uncovered,
     /// This node does not reach a majority of the primaries with slots.
@@ -48,7 +48,7 @@ impl fmt::Display for State {
             State::Ok => "ok",
             State::Down(Why::Starting) => "fail (starting up)",
             State::Down(Why::TakeoverWait) => "fail (waiting for a replica to take over)",
-            State::Down(Why::Words) => "fail (waiting for shard votes)",
+            State::Down(Why::ShardVotes) => "fail (waiting for shard votes)",
             State::Down(Why::Uncovered) => "fail (not all slots are covered)",
             State::Down(Why::Minority) => "fail (no majority of primaries is reachable)",
             State::Down(Why::Rejoining) => "fail (rejoining the majority)",
@@ -99,8 +99,8 @@ impl Machine {
         if self.awaits_successor() {
             return State::Down(Why::TakeoverWait);
         }
-        if self.may_not_lead() {
-            return State::Down(Why::Words);
+        if self.lacks_shard_votes() {
+            return State::Down(Why::ShardVotes);
         }
         let before = [Why::Starting, Why::TakeoverWait].map(State::Down);
         let starting = before.contains(&self.health.state);

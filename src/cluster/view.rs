@@ -113,7 +113,7 @@ impl ClusterView {
     /// Whether this node must not serve its dataset, because another node may be more up to date.
     #[must_use]
     pub fn awaits_successor(&self) -> bool {
-        matches!(self.state, State::Down(Why::TakeoverWait | Why::Words))
+        matches!(self.state, State::Down(Why::TakeoverWait | Why::ShardVotes))
     }
 
     /// The target of a MIGRATING slot that this node or its primary owns.

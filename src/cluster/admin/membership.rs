@@ -75,7 +75,7 @@ impl Machine {
             Failover::Takeover => {
                 self.start_manual_failover(id, true);
                 self.manual.skips_votes = true;
-                if self.has_words(true) {
+                if self.ensure_shard_votes(true) {
                     self.take_over();
                 }
             }
@@ -93,8 +93,8 @@ impl Machine {
     /// CLUSTER FAILOVER GIVE-UP-DATA: forces a failover to this node, although other members may
     /// have acknowledged writes that it lacks.
     pub(super) fn give_up_data(&mut self) -> Result<Value, AdminError> {
-        if self.is_led_by_vote() {
-            return Err(AdminError::NothingPromised);
+        if self.is_guarantee_off() {
+            return Err(AdminError::NoGuarantee);
         }
         warn!("GIVE-UP-DATA: forcing a failover, acknowledged writes may be lost");
         self.outbox.push(Action::GiveUpData);

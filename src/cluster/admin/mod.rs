@@ -136,7 +136,7 @@ pub enum AdminError {
     #[error("Master is down or failed, please use CLUSTER FAILOVER FORCE")]
     FailoverPrimaryDown,
     #[error("This shard has no durability guarantee: use CLUSTER FAILOVER with another option")]
-    NothingPromised,
+    NoGuarantee,
     #[error("CLUSTER RESET can't be called with master nodes containing keys")]
     ResetWithKeys,
     #[error("Invalid config epoch specified: {0}")]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{
     Body, EXTENSIONS_LEN_MAX, Extension, Frame, GOSSIP_LEN, GossipEntry, HEADER_LEN, Header,
-    Heartbeat, HeartbeatKind, IP_LEN, Kind, LETTER, Message, UNKNOWN_LEN_MAX,
+    Heartbeat, HeartbeatKind, IP_LEN, Kind, Message, SHARD_MESSAGE, UNKNOWN_LEN_MAX,
 };
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::cluster::flags::{MessageFlags, NodeFlags};
@@ -174,7 +174,7 @@ fn decode_body(
         }
         Some(Kind::MfStart) => Body::MfStart,
         Some(Kind::Module) => return Ok(Body::Module),
-        None if wire_type == LETTER => return Ok(decode_letter(reader)),
+        None if wire_type == SHARD_MESSAGE => return Ok(decode_shard_message(reader)),
         None => return Ok(Body::Unknown(wire_type)),
     };
     match reader.rest() {
@@ -217,10 +217,10 @@ fn decode_gossip(reader: &mut Reader<'_>) -> Result<GossipEntry, FrameError> {
 }
 
 /// Decodes a shard message. One that does not parse is assumed to be from a later version.
-fn decode_letter(reader: &mut Reader<'_>) -> Body {
+fn decode_shard_message(reader: &mut Reader<'_>) -> Body {
     let text = reader.take(reader.rest()).ok().and_then(|text| std::str::from_utf8(text).ok());
     let letter = text.and_then(|text| text.parse().ok());
-    letter.map_or(Body::Unknown(LETTER), Body::Letter)
+    letter.map_or(Body::Unknown(SHARD_MESSAGE), Body::Letter)
 }
 
 fn decode_message(reader: &mut Reader<'_>, bytes: &Bytes) -> Result<Message, FrameError> {

@@ -52,7 +52,7 @@ pub const UNKNOWN_LEN_MAX: usize = 1024 * 1024;
 
 /// The frame type of shard messages, far from the types that Redis and Valkey use. It is sent only
 /// to nodes that advertise support, and CLUSTER INFO does not count it.
-pub const LETTER: u16 = 0x7270;
+pub const SHARD_MESSAGE: u16 = 0x7270;
 
 /// The number of frame types that have a name.
 pub const KINDS: usize = 11;
@@ -235,7 +235,7 @@ impl Body {
             Body::Update { .. } => Kind::Update,
             Body::MfStart => Kind::MfStart,
             Body::Module => Kind::Module,
-            Body::Letter(_) => return LETTER,
+            Body::Letter(_) => return SHARD_MESSAGE,
             Body::Unknown(number) => return *number,
         };
         kind as u16

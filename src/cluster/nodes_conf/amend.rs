@@ -17,7 +17,7 @@ use std::fmt::Write as _;
 
 use crc_fast::{CrcAlgorithm, checksum};
 
-use super::{ARRIVALS, GRANTS, NOTES};
+use super::{ARRIVALS, GRANTS, HARD_STATE};
 
 /// The first variable of an update line.
 pub(super) const SINCE: &str = "redpoll-since";
@@ -112,7 +112,7 @@ fn push_change(changes: &mut String, before: &str, now: &str) -> Option<()> {
         (Some(before), Some(now)) => {
             // An update can replace these variables, but cannot remove them.
             let is_said = |name: &&str| now.contains(name) || !before.contains(name);
-            let is_sayable = [NOTES, ARRIVALS, GRANTS].iter().all(is_said);
+            let is_sayable = [HARD_STATE, ARRIVALS, GRANTS].iter().all(is_said);
             return is_sayable.then(|| changes.extend([" ", now]));
         }
         (None, None) => {}
@@ -162,7 +162,7 @@ impl<'a> Amendment<'a> {
 mod tests {
     use super::*;
     use crate::base::{Epoch, Millis, NodeId, Rng, Slot};
-    use crate::cluster::nodes_conf::{Saved, add_notes, parse, render};
+    use crate::cluster::nodes_conf::{Saved, add_hard_state, parse, render};
     use crate::shard::Notes;
 
     const FILE: &str = "\
@@ -178,7 +178,7 @@ vars currentEpoch 2 lastVoteEpoch 1
 
     fn text(saved: &Saved) -> String {
         let mut text = render(&saved.table, saved.current_epoch, saved.last_vote_epoch, false);
-        add_notes(&mut text, &saved.notes);
+        add_hard_state(&mut text, &saved.notes);
         text
     }
 
@@ -267,7 +267,7 @@ vars currentEpoch 2 lastVoteEpoch 1
         ] {
             assert!(amend(&FILE.replace(was, is)).is_none(), "{is}");
         }
-        let noted = format!("{} {NOTES} -;bound\n", FILE.trim_end());
+        let noted = format!("{} {HARD_STATE} -;bound\n", FILE.trim_end());
         assert!(amend(&noted).is_some());
         assert!(Amendable::new(noted).amend(FILE, 1, Place::First).is_none());
     }

@@ -56,15 +56,15 @@ pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch, tls_bus: bool
 
 /// Appends the shard member's hard state as one more variable, which Redis and Valkey skip. Appends
 /// nothing if the durability guarantee was never used.
-pub fn add_notes(text: &mut String, notes: &Notes) {
+pub fn add_hard_state(text: &mut String, notes: &Notes) {
     if *notes != Notes::default() {
         text.truncate(text.trim_end().len());
-        let _ = writeln!(text, " {NOTES} {notes}");
+        let _ = writeln!(text, " {HARD_STATE} {notes}");
     }
 }
 
 /// The variable that holds the shard member's hard state.
-const NOTES: &str = "redpoll-shard";
+const HARD_STATE: &str = "redpoll-shard";
 
 /// Appends the state of atomic slot migrations: one variable for imports and one for grants.
 pub fn add_moves(text: &mut String, arrivals: &Arrivals, grants: &Arrivals) {

@@ -1,7 +1,7 @@
 //! The `nodes.conf` parser.
 
 use super::amend::{self, Amendment};
-use super::{ARRIVALS, GRANTS, NOTES, Saved};
+use super::{ARRIVALS, GRANTS, HARD_STATE, Saved};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::frame::is_ip_text;
@@ -171,7 +171,7 @@ impl Vars {
             match *name {
                 "currentEpoch" => raise(&mut self.current_epoch, value)?,
                 "lastVoteEpoch" => raise(&mut self.last_vote_epoch, value)?,
-                NOTES => self.notes = value.parse().map_err(|_| ConfProblem::Vars)?,
+                HARD_STATE => self.notes = value.parse().map_err(|_| ConfProblem::Vars)?,
                 ARRIVALS => self.arriving = moves(value)?,
                 GRANTS => self.grants = moves(value)?,
                 _ => {} // written by a later version

@@ -82,7 +82,7 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
 
 fn text(saved: &Saved) -> String {
     let mut text = render(&saved.table, saved.current_epoch, saved.last_vote_epoch, false);
-    add_notes(&mut text, &saved.notes);
+    add_hard_state(&mut text, &saved.notes);
     add_moves(&mut text, &saved.table.arriving, &saved.grants);
     text
 }

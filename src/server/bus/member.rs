@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::{Bus, Order};
 use crate::base::Rng;
 use crate::cluster::Input;
-use crate::cluster::data::Said;
+use crate::cluster::shard_bridge::MemberOutput;
 use crate::config::table::Fsync;
 use crate::engine::unix_millis;
 use crate::replication::Reach;
@@ -41,7 +41,7 @@ pub(in crate::server) fn await_log(server: &Server) {
 
 /// The member's actions that run after its lock is released.
 #[derive(Default)]
-struct Errands {
+struct FollowUps {
     lead: bool,
     unlink: bool,
     seek: bool,
@@ -50,7 +50,7 @@ struct Errands {
 impl Bus {
     /// Creates this node's shard member from the saved hard state.
     pub(in crate::server) fn member(&self) -> Member {
-        let notes = self.machine.shard_notes().clone();
+        let notes = self.machine.shard_hard_state().clone();
         Member::open(self.machine.my_id(), notes, Rng::from_entropy())
     }
 
@@ -58,7 +58,7 @@ impl Bus {
     pub(in crate::server) fn tend_member(&mut self) {
         let Some(server) = &self.server else { return };
         let wanted = server.settings.load().min_replicas_to_ack as usize;
-        if wanted == 0 && !self.machine.shard_notes().is_bound {
+        if wanted == 0 && !self.machine.shard_hard_state().is_bound {
             return;
         }
         let facts = shard::Facts { wanted, ..self.machine.shard_facts() };
@@ -67,40 +67,40 @@ impl Bus {
     }
 
     /// At shutdown, passes the member's final hard state to the state machine for the last save.
-    pub(super) fn take_last_notes(&mut self) {
+    pub(super) fn save_final_hard_state(&mut self) {
         let Some(server) = &self.server else { return };
         if server.settings.load().appendonly {
             await_log(server);
         }
         if let Some(notes) = server.with_member(|member, _| member.last_notes()) {
-            let said = Said { notes, ..Said::default() };
-            self.machine.step(unix_millis(), Input::Member(Box::new(said)), &mut Vec::new());
+            let output = MemberOutput { notes, ..MemberOutput::default() };
+            self.machine.step(unix_millis(), Input::Member(Box::new(output)), &mut Vec::new());
         }
     }
 
     /// Passes one input to the member, and the member's output to the cluster state machine.
     pub(super) fn step_member(&mut self, input: shard::Input) {
         let Some(server) = self.server.clone() else { return };
-        let (now, mut errands) = (unix_millis(), Errands::default());
+        let (now, mut follow_ups) = (unix_millis(), FollowUps::default());
         let is_noted = matches!(input, shard::Input::Noted(_));
-        let said = server.with_member(|member, end| {
-            let (mut actions, mut letters) = (Vec::new(), Vec::new());
+        let output = server.with_member(|member, end| {
+            let (mut actions, mut messages) = (Vec::new(), Vec::new());
             member.step(now, end, input, &mut actions);
             for action in actions {
                 match action {
-                    Action::Tell { to, letter } => letters.push((to, letter)),
+                    Action::Tell { to, letter } => messages.push((to, letter)),
                     Action::Write(record) => server.write_record(member, &record),
-                    Action::Lead => errands.lead = true,
-                    Action::Unlink => errands.unlink = true,
-                    Action::Seek => errands.seek = true,
+                    Action::Lead => follow_ups.lead = true,
+                    Action::Unlink => follow_ups.unlink = true,
+                    Action::Seek => follow_ups.seek = true,
                 }
             }
             let lacks = member.report().and_then(|report| report.lacks);
             let (notes, consent) = (member.notes().clone(), member.consent());
-            Said {
+            MemberOutput {
                 notes,
                 is_noted: member.is_noted(),
-                letters,
+                messages,
                 consent,
                 is_called: member.is_called(),
                 lacks,
@@ -109,17 +109,17 @@ impl Bus {
         if is_noted && let Some(shard) = server.shard.get() {
             shard.tell_noted();
         }
-        let Some(said) = said else { return };
-        if errands.unlink {
+        let Some(output) = output else { return };
+        if follow_ups.unlink {
             self.order(Order::Relink);
         }
         // The member's view of the roles can be 100 ms old, so another node may own the slots now.
-        if errands.lead && self.machine.shard_facts().owns {
+        if follow_ups.lead && self.machine.shard_facts().owns {
             self.order(Order::Lead { done: None, waiting: None });
         }
-        self.machine.step(now, Input::Member(Box::new(said)), &mut self.actions);
-        if errands.seek {
-            self.machine.step(now, Input::CalledToLead, &mut self.actions);
+        self.machine.step(now, Input::Member(Box::new(output)), &mut self.actions);
+        if follow_ups.seek {
+            self.machine.step(now, Input::LeadershipTransfer, &mut self.actions);
         }
     }
 }

@@ -295,7 +295,7 @@ impl Bus {
 
     /// Saves `nodes.conf` one last time at shutdown, and waits for the write.
     pub(super) fn stop(mut self) {
-        self.take_last_notes();
+        self.save_final_hard_state();
         drop(self.events);
         if let Some(Record::Away(registrar)) = self.record {
             registrar.order(Save { number: 0, text: self.machine.saved_text(), sync: true });

@@ -77,7 +77,7 @@ impl Bus {
                 Action::Letter { from, letter } => {
                     self.for_member.push_back(shard::Input::Heard { from, letter });
                 }
-                Action::AskShard { is_called } => {
+                Action::RequestShardVotes { is_called } => {
                     self.for_member.push_back(shard::Input::Stand { is_called });
                 }
                 Action::LeftShard { me } => {

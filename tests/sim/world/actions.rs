@@ -47,7 +47,7 @@ impl World {
                 Action::Letter { from, letter } => {
                     self.data(node).hear(shard::Input::Heard { from, letter });
                 }
-                Action::AskShard { is_called } => {
+                Action::RequestShardVotes { is_called } => {
                     self.data(node).hear(shard::Input::Stand { is_called });
                 }
                 Action::LeftShard { me } => self.data(node).hear(shard::Input::Departed { me }),

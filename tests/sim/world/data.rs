@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use redpoll::base::{Millis, NodeId, ReplId, Rng};
-use redpoll::cluster::data::Said;
+use redpoll::cluster::shard_bridge::MemberOutput;
 use redpoll::cluster::state::State;
 use redpoll::cluster::{Admin, Input, Machine};
 use redpoll::shard::{self, Action, Facts, Greeting, Member, Record, Term};
@@ -56,7 +56,7 @@ fn history() -> ReplId {
 impl Data {
     pub fn new(machine: &Machine, rng: Rng) -> Data {
         Data {
-            member: Member::open(machine.my_id(), machine.shard_notes().clone(), rng),
+            member: Member::open(machine.my_id(), machine.shard_hard_state().clone(), rng),
             log: Vec::new(),
             is_primary: machine.table().me().is_primary(),
             link: None,
@@ -109,7 +109,11 @@ impl World {
         data.is_sealed = true;
         let now = self.local_now(node);
         let machine = self.nodes[node].machine.as_mut().expect("it runs");
-        machine.step(now, Input::Member(Box::new(Said { notes, ..Said::default() })), &mut vec![]);
+        machine.step(
+            now,
+            Input::Member(Box::new(MemberOutput { notes, ..MemberOutput::default() })),
+            &mut vec![],
+        );
         let text = machine.saved_text();
         self.nodes[node].disk.write(text, true);
         self.crash_for(node, span);
@@ -132,9 +136,9 @@ impl World {
         while self.nodes[node].machine.is_some() {
             let Some(input) = self.data(node).for_member.pop_front() else { return };
             let now = self.local_now(node);
-            let (said, errands) = step(self.data(node), now, input);
+            let (output, follow_ups) = step(self.data(node), now, input);
             let owns = self.machine(node).shard_facts().owns;
-            for errand in &errands {
+            for errand in &follow_ups {
                 match errand {
                     Action::Lead if owns => self.lead(node),
                     Action::Unlink => self.data(node).link = None,
@@ -143,9 +147,9 @@ impl World {
             }
             let Some(machine) = &mut self.nodes[node].machine else { return };
             let mut actions = Vec::new();
-            machine.step(now, Input::Member(Box::new(said)), &mut actions);
-            if errands.contains(&Action::Seek) {
-                machine.step(now, Input::CalledToLead, &mut actions);
+            machine.step(now, Input::Member(Box::new(output)), &mut actions);
+            if follow_ups.contains(&Action::Seek) {
+                machine.step(now, Input::LeadershipTransfer, &mut actions);
             }
             self.perform(node, actions);
         }
@@ -193,13 +197,13 @@ impl World {
     }
 }
 
-fn step(data: &mut Data, now: Millis, input: shard::Input) -> (Said, Vec<Action>) {
-    let (mut actions, mut letters) = (Vec::new(), Vec::new());
+fn step(data: &mut Data, now: Millis, input: shard::Input) -> (MemberOutput, Vec<Action>) {
+    let (mut actions, mut messages) = (Vec::new(), Vec::new());
     let end = data.log.len() as u64;
     data.member.step(now, end, input, &mut actions);
     actions.retain(|action| match action {
         Action::Tell { to, letter } => {
-            letters.push((*to, letter.clone()));
+            messages.push((*to, letter.clone()));
             false
         }
         Action::Write(record) => {
@@ -212,7 +216,7 @@ fn step(data: &mut Data, now: Millis, input: shard::Input) -> (Said, Vec<Action>
     let (notes, consent) = (data.member.notes().clone(), data.member.consent());
     let is_called = data.member.is_called();
     let is_noted = data.member.is_noted();
-    (Said { notes, is_noted, letters, consent, is_called, lacks }, actions)
+    (MemberOutput { notes, is_noted, messages, consent, is_called, lacks }, actions)
 }
 
 /// Client writes and replication.

@@ -18,11 +18,11 @@ use crate::shard::{Arbiters, Consent, Facts, Letter, Notes, Peer};
 
 /// The output of one step of the local shard member: its state and its outgoing messages.
 #[derive(Clone, Debug, Default)]
-pub struct Said {
+pub struct MemberOutput {
     pub notes: Notes,
     /// The hard state is already on disk.
     pub is_noted: bool,
-    pub letters: Vec<(NodeId, Letter)>,
+    pub messages: Vec<(NodeId, Letter)>,
     pub consent: Consent,
     /// Another member has asked this node to take over (leadership transfer).
     pub is_called: bool,
@@ -32,8 +32,8 @@ pub struct Said {
 
 /// The state machine's knowledge of the local dataset and the local shard member.
 #[derive(Clone, Debug)]
-pub(super) struct DataTies {
-    pub said: Said,
+pub(super) struct ShardBridge {
+    pub output: MemberOutput,
     /// The latest hard state that was submitted for saving; `None` after a failed save.
     pub noted: Option<Notes>,
     pub is_loaded: bool,
@@ -43,13 +43,13 @@ pub(super) struct DataTies {
     pub lost_lately: Vec<(Millis, SlotSet)>,
 }
 
-impl DataTies {
-    pub fn open(notes: &Notes) -> DataTies {
+impl ShardBridge {
+    pub fn open(notes: &Notes) -> ShardBridge {
         // This holds until the member's first output.
         let consent = if notes.is_bound { Consent::Missing } else { Consent::Free };
-        let said = Said { notes: notes.clone(), consent, ..Said::default() };
-        DataTies {
-            said,
+        let output = MemberOutput { notes: notes.clone(), consent, ..MemberOutput::default() };
+        ShardBridge {
+            output,
             noted: Some(notes.clone()),
             is_loaded: false,
             lost_before: SlotSet::empty(),
@@ -70,9 +70,10 @@ impl Machine {
         };
         let able = |node: &&Node| !node.has(NodeFlags::NOFAILOVER);
         let shard = || self.table.iter().filter(in_shard).filter(able);
-        let peers = shard().filter(|node| node.has(NodeFlags::LETTERS));
-        let strangers = shard()
-            .filter(|node| node.is_replica() && !node.has(NodeFlags::LETTERS | NodeFlags::FAIL));
+        let peers = shard().filter(|node| node.has(NodeFlags::SHARD_MESSAGES));
+        let strangers = shard().filter(|node| {
+            node.is_replica() && !node.has(NodeFlags::SHARD_MESSAGES | NodeFlags::FAIL)
+        });
         // The shard ID also covers replicas that have not learned of a new primary yet.
         let has_data_here =
             |node: &&Node| in_shard(node) || node.shard.is_some() && node.shard == me.shard;
@@ -94,38 +95,38 @@ impl Machine {
 
     /// The member's latest hard state. At startup, this is the one loaded from `nodes.conf`.
     #[must_use]
-    pub fn shard_notes(&self) -> &Notes {
-        &self.data.said.notes
+    pub fn shard_hard_state(&self) -> &Notes {
+        &self.data.output.notes
     }
 
     /// Handles the member's output. Its messages are sent only after its hard state is on disk.
-    pub(super) fn told_by_member(&mut self, mut said: Said) {
-        self.pending.state |= self.data.said.consent != said.consent;
-        if self.data.said.is_called && !said.is_called && self.table.me().is_replica() {
+    pub(super) fn on_member_output(&mut self, mut output: MemberOutput) {
+        self.pending.state |= self.data.output.consent != output.consent;
+        if self.data.output.is_called && !output.is_called && self.table.me().is_replica() {
             self.end_manual_failover(); // the leadership transfer is over
         }
-        if said.lacks != self.data.said.lacks {
-            match &said.lacks {
+        if output.lacks != self.data.output.lacks {
+            match &output.lacks {
                 Some(lacks) => warn!(lacks, "cannot serve as primary: waiting for shard votes"),
                 None => info!("no longer waiting for shard votes"),
             }
         }
-        let letters = std::mem::take(&mut said.letters);
-        self.data.said = said;
-        let notes = &self.data.said.notes;
+        let messages = std::mem::take(&mut output.messages);
+        self.data.output = output;
+        let notes = &self.data.output.notes;
         if self.data.noted.as_ref() != Some(notes) {
             let notes = notes.clone();
             self.data.noted = Some(notes.clone());
             self.hold(Action::Noted(notes));
         }
-        for (to, letter) in letters {
-            self.send_letter(to, letter);
+        for (to, letter) in messages {
+            self.send_shard_message(to, letter);
         }
     }
 
     /// Passes a shard message to the member. Only a node of this shard may ask for a vote or start
     /// a failover. Replies may come from a member that has left the shard meanwhile.
-    pub(super) fn receive_letter(&mut self, from: NodeId, letter: Letter) {
+    pub(super) fn receive_shard_message(&mut self, from: NodeId, letter: Letter) {
         let primary = self.table.served_by();
         let is_in_shard = from == primary
             || self.table.get(from).is_some_and(|node| node.primary == Some(primary))
@@ -135,13 +136,14 @@ impl Machine {
         }
     }
 
-    fn send_letter(&mut self, to: NodeId, letter: Letter) {
-        let Some(node) = self.table.get(to).filter(|node| node.has(NodeFlags::LETTERS)) else {
+    fn send_shard_message(&mut self, to: NodeId, letter: Letter) {
+        let Some(node) = self.table.get(to).filter(|node| node.has(NodeFlags::SHARD_MESSAGES))
+        else {
             return;
         };
         let Some(link) = node.outbound.filter(|_| !self.is_silent()) else { return };
         let mut frame = Frame { header: self.header(), body: Body::Letter(letter) };
-        if self.data.said.is_noted {
+        if self.data.output.is_noted {
             self.outbox.push(Action::Send { link, frame: frame.encode() });
         } else {
             // The frame is sent after the save that persists this epoch, and may follow a frame
@@ -153,32 +155,32 @@ impl Machine {
 
     /// The header flag that advertises support for shard messages. It is set if the durability
     /// guarantee is configured or active.
-    pub(super) fn reads_letters(&self) -> MessageFlags {
-        let reads = self.settings.replicas_to_ack > 0 || self.data.said.notes.is_bound;
-        if reads { MessageFlags::LETTERS } else { MessageFlags::empty() }
+    pub(super) fn shard_message_flag(&self) -> MessageFlags {
+        let reads = self.settings.replicas_to_ack > 0 || self.data.output.notes.is_bound;
+        if reads { MessageFlags::SHARD_MESSAGES } else { MessageFlags::empty() }
     }
 
     /// Whether this node owns slots but may not serve them, because it lacks shard votes.
-    pub(super) fn may_not_lead(&self) -> bool {
-        self.table.me().is_voter() && self.data.said.consent == Consent::Missing
+    pub(super) fn lacks_shard_votes(&self) -> bool {
+        self.table.me().is_voter() && self.data.output.consent == Consent::Missing
     }
 
     /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.
-    pub(super) fn has_words(&mut self, is_called: bool) -> bool {
-        let has = self.data.said.consent != Consent::Missing;
+    pub(super) fn ensure_shard_votes(&mut self, is_called: bool) -> bool {
+        let has = self.data.output.consent != Consent::Missing;
         if !has {
-            self.outbox.push(Action::AskShard { is_called });
+            self.outbox.push(Action::RequestShardVotes { is_called });
         }
         has
     }
 
     /// Whether failover votes alone choose this shard's primary, because the guarantee is off.
-    pub(super) fn is_led_by_vote(&self) -> bool {
-        self.data.said.consent == Consent::Free
+    pub(super) fn is_guarantee_off(&self) -> bool {
+        self.data.output.consent == Consent::Free
     }
 
     /// Handles a leadership transfer from a less up-to-date member by starting a forced failover.
-    pub(super) fn called_to_lead(&mut self) {
+    pub(super) fn on_leadership_transfer(&mut self) {
         let primary = self.table.me().primary.filter(|_| !super::failover::is_manual(self));
         if let Some(primary) = primary {
             warn!(%primary, "leadership transfer: this node is more up to date, starting failover");
