@@ -10,10 +10,10 @@
 //!
 //! Slots are `n`, `a-b`, and on this node's own line `[n->-id]` (migrating) and `[n-<-id]`
 //! (importing). The parser reads files of Redis 7.0 (no keys), Redis 7.2 and Valkey 8. The output
-//! has the keys of Redis 7.2. Further `vars` lines may follow, see [`amend`]. This module does no
+//! has the keys of Redis 7.2. Further `vars` lines may follow, see [`in_place`]. This module does no
 //! I/O: the driver reads and writes the file.
 
-mod amend;
+mod in_place;
 mod parse;
 #[cfg(test)]
 mod round_trip;
@@ -28,7 +28,7 @@ use super::node_table::NodeTable;
 use crate::base::{Epoch, NodeId, Slot, SlotSet};
 use crate::shard::Notes;
 
-pub use amend::{Amendable, Place};
+pub use in_place::{BaseFile, Place};
 pub use parse::{BUS_PORT_OFFSET, ConfError, ConfProblem, parse};
 
 /// Everything that survives a restart.

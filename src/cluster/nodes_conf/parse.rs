@@ -1,6 +1,6 @@
 //! The `nodes.conf` parser.
 
-use super::amend::{self, Amendment};
+use super::in_place::{self, InPlaceUpdate};
 use super::{ARRIVALS, GRANTS, HARD_STATE, Saved};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot};
 use crate::cluster::flags::NodeFlags;
@@ -63,7 +63,7 @@ struct Line {
 pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, ConfError> {
     let mut lines: Vec<Line> = Vec::new();
     let mut vars = Vars::default();
-    let mut latest: Option<Amendment<'_>> = None;
+    let mut latest: Option<InPlaceUpdate<'_>> = None;
     let mut count = 0;
     for (index, text) in text.lines().enumerate() {
         let number = index + 1;
@@ -72,9 +72,9 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
         count = number;
         match fields.as_slice() {
             [] => {}
-            ["vars", amend::SINCE, amendment @ ..] => {
-                let amendment = Amendment::read(number, amendment);
-                latest = latest.into_iter().chain(amendment).max_by_key(|it| it.number);
+            ["vars", in_place::SINCE, update @ ..] => {
+                let update = InPlaceUpdate::read(number, update);
+                latest = latest.into_iter().chain(update).max_by_key(|it| it.number);
             }
             ["vars", pairs @ ..] => {
                 vars.read(pairs).map_err(fail)?;
@@ -88,10 +88,10 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
             }
         }
     }
-    if let Some(amendment) = latest {
-        let fail = |problem| ConfError { line: amendment.line, problem };
-        vars.read(&amendment.pairs).map_err(fail)?;
-        follow(&mut lines, &amendment.pairs).map_err(fail)?;
+    if let Some(update) = latest {
+        let fail = |problem| ConfError { line: update.line, problem };
+        vars.read(&update.pairs).map_err(fail)?;
+        follow(&mut lines, &update.pairs).map_err(fail)?;
     }
     if lines.is_empty() && vars.current_epoch == Epoch(0) {
         return Ok(None);
@@ -106,7 +106,7 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
 /// Applies the config epochs and slots of an in-place update to the node lines.
 fn follow(lines: &mut [Line], pairs: &[&str]) -> Result<(), ConfProblem> {
     for pair in pairs.chunks(2) {
-        let [amend::NODE, claims] = pair else { continue };
+        let [in_place::NODE, claims] = pair else { continue };
         let parts: Vec<&str> = claims.splitn(3, ':').collect();
         let [id, config_epoch, slots] = parts[..] else { return Err(ConfProblem::Vars) };
         let id: NodeId = id.parse().map_err(|_| ConfProblem::Id)?;

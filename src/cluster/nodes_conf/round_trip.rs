@@ -105,11 +105,11 @@ proptest! {
         // These epochs never decrease.
         second.current_epoch = second.current_epoch.max(first.current_epoch);
         second.last_vote_epoch = second.last_vote_epoch.max(first.last_vote_epoch);
-        let whole = Amendable::new(text(&first));
-        let mut file = whole.content();
-        prop_assert_eq!(file.len() as u64, whole.content_len());
+        let base = BaseFile::new(text(&first));
+        let mut file = base.content();
+        prop_assert_eq!(file.len() as u64, base.content_len());
         expect_state(&file, &first);
-        if let Some((at, line)) = whole.amend(&text(&second), 1, Place::Second) {
+        if let Some((at, line)) = base.update_in_place(&text(&second), 1, Place::Second) {
             file.replace_range(at as usize.., &line);
             expect_state(&file, &second);
         }

@@ -6,12 +6,12 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use crate::cluster::nodes_conf::{Amendable, Place};
+use crate::cluster::nodes_conf::{BaseFile, Place};
 
 /// The open `nodes.conf`, as last fully written, and the state of its in-place updates.
 pub(super) struct Margin {
     file: File,
-    whole: Amendable,
+    base: BaseFile,
     /// The full write was fsynced, so a power failure cannot bring back the previous file.
     is_durable: bool,
     /// The number of the latest update.
@@ -25,21 +25,28 @@ impl Margin {
     ///
     /// # Errors
     /// If the file cannot be opened for writing.
-    pub(super) fn open(path: &Path, whole: Amendable, is_durable: bool) -> io::Result<Margin> {
+    pub(super) fn open(path: &Path, base: BaseFile, is_durable: bool) -> io::Result<Margin> {
         let file = OpenOptions::new().write(true).open(path)?;
-        Ok(Margin { file, whole, is_durable, number: 0, kept: Place::Second })
+        Ok(Margin { file, base, is_durable, number: 0, kept: Place::Second })
     }
 
     /// Updates the file in place to match `text`. Returns false if that needs a full rewrite.
     ///
     /// # Errors
     /// If the write fails. The file's contents are then unknown.
-    pub(super) fn amend(&mut self, path: &Path, text: &str, sync: bool) -> io::Result<bool> {
+    pub(super) fn update_in_place(
+        &mut self,
+        path: &Path,
+        text: &str,
+        sync: bool,
+    ) -> io::Result<bool> {
         if (sync && !self.is_durable) || !self.is_at(path)? {
             return Ok(false);
         }
         let (number, place) = (self.number + 1, self.kept.other());
-        let Some((offset, line)) = self.whole.amend(text, number, place) else { return Ok(false) };
+        let Some((offset, line)) = self.base.update_in_place(text, number, place) else {
+            return Ok(false);
+        };
         self.number = number;
         self.file.write_all_at(line.as_bytes(), offset)?;
         if sync {
@@ -54,6 +61,6 @@ impl Margin {
         let of = |file: &Metadata| (file.dev(), file.ino(), file.len());
         let ours = self.file.metadata()?;
         Ok(fs::metadata(path).is_ok_and(|found| of(&found) == of(&ours))
-            && ours.len() == self.whole.content_len())
+            && ours.len() == self.base.content_len())
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::super::config_file::write_whole;
 use super::margin::Margin;
 use crate::base::Millis;
-use crate::cluster::nodes_conf::{self, Amendable, ConfError, Saved};
+use crate::cluster::nodes_conf::{self, BaseFile, ConfError, Saved};
 
 /// Why the file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -142,7 +142,7 @@ impl NodesFile {
     }
 
     /// Whether the file has in-place updates.
-    pub(super) fn is_amended(&self) -> bool {
+    pub(super) fn has_updates(&self) -> bool {
         self.amended.is_some()
     }
 
@@ -160,7 +160,8 @@ impl NodesFile {
             // The directory was replaced, for example by a remount. Another node may be using it.
             self.lock = take_lock(&self.path)?;
         }
-        let amended = self.margin.as_mut().map(|margin| margin.amend(&self.path, text, sync));
+        let amended =
+            self.margin.as_mut().map(|margin| margin.update_in_place(&self.path, text, sync));
         match amended {
             Some(Ok(true)) => self.amended = Some(text.to_owned()),
             None | Some(Ok(false) | Err(_)) => self.replace(text, sync)?,
@@ -172,12 +173,12 @@ impl NodesFile {
         (self.margin, self.amended) = (None, None);
         // A new file is accessible only to its owner. A replacement keeps the old mode.
         let mode = fs::metadata(&self.path).map_or(0o600, |old| old.mode() & 0o777);
-        let whole = Amendable::new(text.to_owned());
-        write_whole(&self.path, whole.content().as_bytes(), sync)
+        let base = BaseFile::new(text.to_owned());
+        write_whole(&self.path, base.content().as_bytes(), sync)
             .and_then(|()| fs::set_permissions(&self.path, Permissions::from_mode(mode)))
             .map_err(|cause| failed("write", &self.path, cause))?;
         // If this fails, the next save replaces the file again.
-        self.margin = Margin::open(&self.path, whole, sync).ok();
+        self.margin = Margin::open(&self.path, base, sync).ok();
         Ok(())
     }
 
@@ -272,11 +273,11 @@ mod tests {
         let first = inode();
         for epoch in 3..30 {
             let text = text(epoch, &format!("0-{epoch}"));
-            assert!(file.save(&text, epoch % 3 == 0) && file.is_amended());
+            assert!(file.save(&text, epoch % 3 == 0) && file.has_updates());
             assert_eq!((found(&file), inode()), (text, first));
         }
         file.tidy();
-        assert!(!file.is_amended() && inode() != first);
+        assert!(!file.has_updates() && inode() != first);
         let content = fs::read_to_string(&path).expect("written");
         assert!(content.starts_with(&text(29, "0-29")), "{content}");
 
@@ -288,7 +289,7 @@ mod tests {
         let mut lengthened = fs::read_to_string(&path).expect("written");
         lengthened.push('\n');
         fs::write(&path, lengthened).expect("the test owns the file");
-        assert!(file.save(&text(31, "0-31"), true) && !file.is_amended());
+        assert!(file.save(&text(31, "0-31"), true) && !file.has_updates());
         assert_eq!(found(&file), text(31, "0-31"));
     }
 

@@ -60,7 +60,7 @@ impl Registrar {
 
 /// Waits for the next save, and rewrites the file when idle. `None` once the sender is dropped.
 fn next(orders: &Receiver<Save>, file: &mut NodesFile) -> Option<Save> {
-    while file.is_amended() {
+    while file.has_updates() {
         match orders.recv_timeout(QUIET) {
             Ok(save) => return Some(save),
             Err(RecvTimeoutError::Timeout) => file.tidy(),

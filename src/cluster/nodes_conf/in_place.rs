@@ -24,7 +24,7 @@ pub(super) const SINCE: &str = "redpoll-since";
 /// The variable that holds one node's config epoch and slots.
 pub(super) const NODE: &str = "redpoll-node";
 /// Bytes reserved in an update for the epochs and the shard member's hard state.
-const ROOM: usize = 512;
+const VARS_LEN: usize = 512;
 /// An update has space for this many lines of the file's longest length. Moving a slot changes two.
 const LINES: usize = 3;
 /// The most bytes reserved for these lines. For a larger change the file is replaced.
@@ -49,17 +49,17 @@ impl Place {
 
 /// The text of a fully written file, from which in-place updates are computed.
 #[derive(Clone, Debug)]
-pub struct Amendable {
+pub struct BaseFile {
     text: String,
     /// The length of an update line, including its newline.
     line_len: usize,
 }
 
-impl Amendable {
+impl BaseFile {
     #[must_use]
-    pub fn new(text: String) -> Amendable {
+    pub fn new(text: String) -> BaseFile {
         let longest = text.lines().map(str::len).max().unwrap_or(0);
-        Amendable { text, line_len: ROOM + (LINES * longest).min(LINES_LEN_MAX) }
+        BaseFile { text, line_len: VARS_LEN + (LINES * longest).min(LINES_LEN_MAX) }
     }
 
     /// The file's initial contents: the text, followed by two empty update lines.
@@ -79,7 +79,7 @@ impl Amendable {
     /// if the file must be rewritten: the change is too large, or affects more than variables,
     /// epochs and slots.
     #[must_use]
-    pub fn amend(&self, text: &str, number: u64, place: Place) -> Option<(u64, String)> {
+    pub fn update_in_place(&self, text: &str, number: u64, place: Place) -> Option<(u64, String)> {
         let changes = self.changes(text)?;
         let sum = sum(number, &changes);
         let line = self.line(&format!("vars {SINCE} {number}:{sum:08x} {changes}"))?;
@@ -111,9 +111,9 @@ fn push_change(changes: &mut String, before: &str, now: &str) -> Option<()> {
     match (before.strip_prefix("vars "), now.strip_prefix("vars ")) {
         (Some(before), Some(now)) => {
             // An update can replace these variables, but cannot remove them.
-            let is_said = |name: &&str| now.contains(name) || !before.contains(name);
-            let is_sayable = [HARD_STATE, ARRIVALS, GRANTS].iter().all(is_said);
-            return is_sayable.then(|| changes.extend([" ", now]));
+            let is_kept = |name: &&str| now.contains(name) || !before.contains(name);
+            let is_expressible = [HARD_STATE, ARRIVALS, GRANTS].iter().all(is_kept);
+            return is_expressible.then(|| changes.extend([" ", now]));
         }
         (None, None) => {}
         _ => return None,
@@ -139,7 +139,7 @@ fn sum(number: u64, changes: &str) -> u64 {
 
 /// A parsed in-place update.
 #[derive(Debug)]
-pub(super) struct Amendment<'a> {
+pub(super) struct InPlaceUpdate<'a> {
     /// Its line number in the file.
     pub line: usize,
     pub number: u64,
@@ -147,14 +147,14 @@ pub(super) struct Amendment<'a> {
     pub pairs: Vec<&'a str>,
 }
 
-impl<'a> Amendment<'a> {
+impl<'a> InPlaceUpdate<'a> {
     /// Parses the fields after [`SINCE`]; `None` if the update is empty or fails its checksum.
-    pub fn read(line: usize, fields: &[&'a str]) -> Option<Amendment<'a>> {
+    pub fn read(line: usize, fields: &[&'a str]) -> Option<InPlaceUpdate<'a>> {
         let (head, pairs) = fields.split_first()?;
         let (number, found) = head.split_once(':')?;
         let number = number.parse().ok()?;
-        let is_whole = u64::from_str_radix(found, 16) == Ok(sum(number, &pairs.join(" ")));
-        is_whole.then(|| Amendment { line, number, pairs: pairs.to_vec() })
+        let is_valid = u64::from_str_radix(found, 16) == Ok(sum(number, &pairs.join(" ")));
+        is_valid.then(|| InPlaceUpdate { line, number, pairs: pairs.to_vec() })
     }
 }
 
@@ -219,16 +219,16 @@ vars currentEpoch 2 lastVoteEpoch 1
         for seed in crate::base::rng::seeds(60) {
             let mut rng = Rng::from_seed(seed);
             let mut saved = read(FILE);
-            let mut whole = Amendable::new(text(&saved));
-            let mut file = whole.content().into_bytes();
-            assert_eq!(file.len() as u64, whole.content_len());
+            let mut base = BaseFile::new(text(&saved));
+            let mut file = base.content().into_bytes();
+            assert_eq!(file.len() as u64, base.content_len());
             let (mut place, mut before) = (Place::First, text(&saved));
             for number in 1..20 {
                 change_randomly(&mut saved, &mut rng);
                 let now = text(&saved);
-                let Some(line) = whole.amend(&now, number, place) else {
-                    whole = Amendable::new(now.clone());
-                    (file, before) = (whole.content().into_bytes(), now);
+                let Some(line) = base.update_in_place(&now, number, place) else {
+                    base = BaseFile::new(now.clone());
+                    (file, before) = (base.content().into_bytes(), now);
                     continue;
                 };
                 let mut torn = file.clone();
@@ -249,11 +249,12 @@ vars currentEpoch 2 lastVoteEpoch 1
 
     #[test]
     fn changes_that_an_update_cannot_express_require_a_rewrite() {
-        let whole = Amendable::new(FILE.to_owned());
-        let amend = |text: &str| whole.amend(text, 1, Place::First);
-        assert!(amend(FILE).is_some());
+        let base = BaseFile::new(FILE.to_owned());
+        let update_in_place = |text: &str| base.update_in_place(text, 1, Place::First);
+        assert!(update_in_place(FILE).is_some());
         assert!(
-            amend(&FILE.replace("connected", "disconnected").replace(" 0 0 ", " 7 9 ")).is_some()
+            update_in_place(&FILE.replace("connected", "disconnected").replace(" 0 0 ", " 7 9 "))
+                .is_some()
         );
         let scattered: Vec<String> = (100..2000).step_by(2).map(|slot| slot.to_string()).collect();
         for (was, is) in [
@@ -265,28 +266,28 @@ vars currentEpoch 2 lastVoteEpoch 1
             ),
             ("100-16383", &scattered.join(" ")),
         ] {
-            assert!(amend(&FILE.replace(was, is)).is_none(), "{is}");
+            assert!(update_in_place(&FILE.replace(was, is)).is_none(), "{is}");
         }
         let noted = format!("{} {HARD_STATE} -;bound\n", FILE.trim_end());
-        assert!(amend(&noted).is_some());
-        assert!(Amendable::new(noted).amend(FILE, 1, Place::First).is_none());
+        assert!(update_in_place(&noted).is_some());
+        assert!(BaseFile::new(noted).update_in_place(FILE, 1, Place::First).is_none());
     }
 
     #[test]
     fn the_file_stays_valid_for_readers_that_do_not_know_updates() {
-        let whole = Amendable::new(FILE.to_owned());
+        let base = BaseFile::new(FILE.to_owned());
         let now = FILE
             .replace("currentEpoch 2", "currentEpoch 7")
             .replace("2 connected 100", "7 connected 100");
-        let (_, line) = whole.amend(&now, 1, Place::First).expect("little has changed");
+        let (_, line) = base.update_in_place(&now, 1, Place::First).expect("little has changed");
         // Redis expects name-value pairs, and skips the names that it does not know.
-        for line in [whole.content().lines().last().expect("a line"), &line] {
+        for line in [base.content().lines().last().expect("a line"), &line] {
             let words: Vec<&str> = line.split_whitespace().collect();
             assert!(words[0] == "vars" && words.len() % 2 == 1, "{line}");
         }
         assert!(line.contains(" currentEpoch 7 lastVoteEpoch 1 "));
         let without: Vec<&str> =
-            whole.content().leak().lines().filter(|line| !line.contains(SINCE)).collect();
+            base.content().leak().lines().filter(|line| !line.contains(SINCE)).collect();
         assert_eq!(read(&without.join("\n")).current_epoch, Epoch(2));
     }
 }
