@@ -15,7 +15,7 @@ use crate::state::Server;
 
 /// The time within which `appendfsync everysec` has made every earlier write durable.
 const SYNCED_AFTER: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// At shutdown, retires the member and waits for the AOF to hold every acknowledged write. The node
 /// restarts from the AOF, so it is intact only if that succeeds.
@@ -32,7 +32,7 @@ pub(in crate::server) fn await_log(server: &Server) {
     let is_synced = server.settings.load().appendfsync != Fsync::No;
     let until = Instant::now() + SYNCED_AFTER;
     while is_synced && !server.durability.is_on_disk(reach) && Instant::now() < until {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     if server.durability.is_on_disk(reach) {
         server.with_member(|member, _| member.has_logged());

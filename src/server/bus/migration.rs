@@ -15,7 +15,7 @@ use crate::state::conditions::Condition;
 use crate::state::{Mail, Server};
 
 /// The delay before a connection is closed, which lets its last messages be sent.
-const LAST_WORDS: Duration = Duration::from_millis(100);
+const CLOSE_DELAY: Duration = Duration::from_millis(100);
 
 impl Bus {
     pub(super) fn perform_migration(&mut self, order: Order) {
@@ -69,7 +69,7 @@ fn say(server: &Server, client: u64, value: &Value) {
 }
 
 async fn close_soon(server: Arc<Server>, client: u64) {
-    tokio::time::sleep(LAST_WORDS).await;
+    tokio::time::sleep(CLOSE_DELAY).await;
     if let Some(client) = server.clients.get(client) {
         client.post(Mail::Kill);
     }

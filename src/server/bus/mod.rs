@@ -5,12 +5,12 @@
 mod admin;
 mod connect;
 mod link;
-mod margin;
 mod member;
 mod migration;
+mod nodes_conf_writer;
 mod nodes_file;
 mod perform;
-mod registrar;
+mod reserved_tail;
 mod translate;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,9 +26,9 @@ use self::admin::Answer;
 pub(super) use self::link::Event;
 use self::link::LinkTasks;
 pub(super) use self::member::await_log;
+use self::nodes_conf_writer::{NodesConfWriter, Save};
 use self::nodes_file::NodesFile;
 use self::nodes_file::NodesFileError;
-use self::registrar::{Registrar, Save};
 use super::migration::Exports;
 use super::net::listen::{self, ListenError};
 use super::net::{Dialer, Source, Stream};
@@ -67,8 +67,8 @@ pub(super) enum BusError {
 
 /// The owner of `nodes.conf`: the control thread until the bus starts, then the writer thread.
 enum Record {
-    Here(NodesFile),
-    Away(Registrar),
+    Local(NodesFile),
+    Writer(NodesConfWriter),
 }
 
 /// The cluster bus driver: the state machine with its links and `nodes.conf`.
@@ -93,7 +93,7 @@ pub(super) struct Bus {
     view: Arc<ClusterView>,
     reported: Millis,
     /// The machine knows that the dataset is loaded.
-    told_loaded: bool,
+    reported_loaded: bool,
     message_len_max: usize,
     sendbuf_limit: u64,
     dialer: Dialer,
@@ -126,7 +126,7 @@ impl Bus {
             replicator: None,
             view: first_view.expect("the first step publishes a view"),
             machine,
-            record: Some(Record::Here(file)),
+            record: Some(Record::Local(file)),
             answers: Vec::new(),
             links: BTreeMap::new(),
             next_link: 0,
@@ -137,7 +137,7 @@ impl Bus {
             cut: Vec::new(),
             for_member: VecDeque::new(),
             reported: now,
-            told_loaded: false,
+            reported_loaded: false,
             message_len_max: settings.proto_max_bulk_len as usize,
             sendbuf_limit: settings.cluster_link_sendbuf_limit,
             dialer: Dialer::new(Source::new(settings, Vec::new())),
@@ -178,7 +178,7 @@ impl Bus {
     /// Performs the first save synchronously, because a new node must persist its ID before any
     /// peer sees it. Then starts the writer thread for all later saves.
     fn save_at_start(&mut self) -> Result<(), BusError> {
-        let Some(Record::Here(mut file)) = self.record.take() else { return Ok(()) };
+        let Some(Record::Local(mut file)) = self.record.take() else { return Ok(()) };
         let is_save = |action: &Action| matches!(action, Action::Persist { .. });
         let first = self.actions.iter().position(is_save).map(|at| self.actions.remove(at));
         if let Some(Action::Persist { number, sync }) = first {
@@ -187,8 +187,8 @@ impl Bus {
             let saved = Input::Saved { number, is_done };
             self.machine.step(unix_millis(), saved, &mut self.actions);
         }
-        let registrar = Registrar::start(file, self.sender.clone()).map_err(BusError::Thread)?;
-        self.record = Some(Record::Away(registrar));
+        let writer = NodesConfWriter::start(file, self.sender.clone()).map_err(BusError::Thread)?;
+        self.record = Some(Record::Writer(writer));
         Ok(())
     }
 
@@ -200,7 +200,7 @@ impl Bus {
     /// Whether all links can take more published messages. If not, [`Event::Drained`] will follow.
     pub(super) fn has_room(&self) -> bool {
         let now = Instant::now();
-        !self.links.values().any(|link| link.queue.is_crowded(self.sendbuf_limit, now))
+        !self.links.values().any(|link| link.queue.needs_backpressure(self.sendbuf_limit, now))
     }
 
     /// Handles the frames received so far, before timers run. A frame can change what a timer does,
@@ -267,9 +267,9 @@ impl Bus {
 
     /// Reports once to the state machine that loading is done, and which slots contain keys.
     pub(super) fn tell_loaded(&mut self) {
-        let Some(server) = self.server.as_ref().filter(|_| !self.told_loaded) else { return };
+        let Some(server) = self.server.as_ref().filter(|_| !self.reported_loaded) else { return };
         let slots = server.keyspace.occupied_slots(0);
-        self.told_loaded = true;
+        self.reported_loaded = true;
         self.step(Input::Loaded { slots });
     }
 
@@ -297,9 +297,9 @@ impl Bus {
     pub(super) fn stop(mut self) {
         self.save_final_hard_state();
         drop(self.events);
-        if let Some(Record::Away(registrar)) = self.record {
-            registrar.order(Save { number: 0, text: self.machine.saved_text(), sync: true });
-            registrar.stop();
+        if let Some(Record::Writer(writer)) = self.record {
+            writer.order(Save { number: 0, text: self.machine.saved_text(), sync: true });
+            writer.stop();
         }
     }
 

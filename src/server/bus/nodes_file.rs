@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::super::config_file::write_whole;
-use super::margin::Margin;
+use super::reserved_tail::ReservedTail;
 use crate::base::Millis;
 use crate::cluster::nodes_conf::{self, BaseFile, ConfError, Saved};
 
@@ -36,7 +36,7 @@ pub(in crate::server) enum NodesFileError {
 }
 
 /// The minimum interval between log messages about failing writes.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// The file and its lock.
 pub(super) struct NodesFile {
@@ -47,7 +47,7 @@ pub(super) struct NodesFile {
     /// The file existed at startup, or has been written since.
     exists: bool,
     /// The handle for in-place updates, if they are possible.
-    margin: Option<Margin>,
+    tail: Option<ReservedTail>,
     /// The current text, if the file has in-place updates. It is used for the next full rewrite.
     amended: Option<String>,
     /// The error of the latest save if it failed, and when a failure was last logged.
@@ -68,7 +68,7 @@ impl NodesFile {
             return Err(NodesFileError::Locked { path: path.display().to_string() });
         }
         let exists = path.exists();
-        Ok(NodesFile { path, lock, exists, margin: None, amended: None, failing: None })
+        Ok(NodesFile { path, lock, exists, tail: None, amended: None, failing: None })
     }
 
     /// What the last run saved; `None` for a node that starts for the first time.
@@ -103,7 +103,7 @@ impl NodesFile {
                 }
                 true
             }
-            (Err(error), Some((_, at))) if at.elapsed() < COMPLAIN_EVERY => {
+            (Err(error), Some((_, at))) if at.elapsed() < LOG_EVERY => {
                 self.failing = Some((error, at));
                 false
             }
@@ -147,7 +147,7 @@ impl NodesFile {
     }
 
     /// Rewrites the file if it has in-place updates, because earlier versions do not read them.
-    pub(super) fn tidy(&mut self) {
+    pub(super) fn compact(&mut self) {
         if let Some(text) = self.amended.take()
             && let Err(error) = self.replace(&text, true)
         {
@@ -160,8 +160,7 @@ impl NodesFile {
             // The directory was replaced, for example by a remount. Another node may be using it.
             self.lock = take_lock(&self.path)?;
         }
-        let amended =
-            self.margin.as_mut().map(|margin| margin.update_in_place(&self.path, text, sync));
+        let amended = self.tail.as_mut().map(|tail| tail.update_in_place(&self.path, text, sync));
         match amended {
             Some(Ok(true)) => self.amended = Some(text.to_owned()),
             None | Some(Ok(false) | Err(_)) => self.replace(text, sync)?,
@@ -170,7 +169,7 @@ impl NodesFile {
     }
 
     fn replace(&mut self, text: &str, sync: bool) -> Result<(), NodesFileError> {
-        (self.margin, self.amended) = (None, None);
+        (self.tail, self.amended) = (None, None);
         // A new file is accessible only to its owner. A replacement keeps the old mode.
         let mode = fs::metadata(&self.path).map_or(0o600, |old| old.mode() & 0o777);
         let base = BaseFile::new(text.to_owned());
@@ -178,7 +177,7 @@ impl NodesFile {
             .and_then(|()| fs::set_permissions(&self.path, Permissions::from_mode(mode)))
             .map_err(|cause| failed("write", &self.path, cause))?;
         // If this fails, the next save replaces the file again.
-        self.margin = Margin::open(&self.path, base, sync).ok();
+        self.tail = ReservedTail::open(&self.path, base, sync).ok();
         Ok(())
     }
 
@@ -276,7 +275,7 @@ mod tests {
             assert!(file.save(&text, epoch % 3 == 0) && file.has_updates());
             assert_eq!((found(&file), inode()), (text, first));
         }
-        file.tidy();
+        file.compact();
         assert!(!file.has_updates() && inode() != first);
         let content = fs::read_to_string(&path).expect("written");
         assert!(content.starts_with(&text(29, "0-29")), "{content}");

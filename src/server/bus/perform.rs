@@ -7,7 +7,7 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::oneshot;
 
 use super::connect::{self, Target};
-use super::registrar::Save;
+use super::nodes_conf_writer::Save;
 use super::{Bus, Event, Record};
 use crate::base::Slot;
 use crate::cluster::frame::Message;
@@ -35,7 +35,7 @@ impl Bus {
             }
             self.perform_actions();
         }
-        self.tell_lease();
+        self.publish_lease();
     }
 
     /// Performs the actions in order.
@@ -43,8 +43,8 @@ impl Bus {
         for action in std::mem::take(&mut self.actions) {
             match action {
                 Action::Persist { number, sync } => {
-                    if let Some(Record::Away(registrar)) = &self.record {
-                        registrar.order(Save { number, text: self.machine.saved_text(), sync });
+                    if let Some(Record::Writer(writer)) = &self.record {
+                        writer.order(Save { number, text: self.machine.saved_text(), sync });
                     }
                 }
                 Action::ViewChanged(view) => self.publish_view(view),
@@ -65,12 +65,12 @@ impl Bus {
                 Action::StopFollowing => {
                     let (done, leads) = oneshot::channel();
                     self.order(Order::Lead { done: Some(done), waiting: None });
-                    tokio::task::spawn_local(tell_leads(leads, self.sender.clone()));
+                    tokio::task::spawn_local(report_promoted(leads, self.sender.clone()));
                 }
                 Action::PauseWrites { .. } => {
                     let (done, paused) = oneshot::channel();
                     self.order(Order::PauseWrites { done });
-                    tokio::task::spawn_local(tell_paused(paused, self.sender.clone()));
+                    tokio::task::spawn_local(report_paused(paused, self.sender.clone()));
                 }
                 Action::ResumeWrites => self.order(Order::ResumeWrites),
                 Action::Noted(notes) => self.for_member.push_back(shard::Input::Noted(notes)),
@@ -91,7 +91,7 @@ impl Bus {
 
     /// Publishes the lease's expiry time to the workers, and wakes writes that waited for a
     /// renewal.
-    fn tell_lease(&self) {
+    fn publish_lease(&self) {
         let Some(server) = &self.server else { return };
         let lease = self.machine.lease();
         server.conditions.set_lease(lease);
@@ -157,7 +157,7 @@ impl Bus {
 }
 
 /// Waits until writes are paused, and sends [`Event::WritesPaused`].
-async fn tell_paused(paused: oneshot::Receiver<u64>, events: Sender<Event>) {
+async fn report_paused(paused: oneshot::Receiver<u64>, events: Sender<Event>) {
     if let Ok(offset) = paused.await {
         // The send fails only if the process is shutting down.
         drop(events.send(Event::WritesPaused { offset }).await);
@@ -165,7 +165,7 @@ async fn tell_paused(paused: oneshot::Receiver<u64>, events: Sender<Event>) {
 }
 
 /// Waits until replication has switched to the primary role, and sends [`Event::Leads`].
-async fn tell_leads(leads: oneshot::Receiver<()>, events: Sender<Event>) {
+async fn report_promoted(leads: oneshot::Receiver<()>, events: Sender<Event>) {
     if leads.await.is_ok() {
         drop(events.send(Event::Leads).await);
     }

@@ -20,7 +20,7 @@ const QUEUE_BYTES_MAX: u64 = 64 << 20;
 /// The backpressure threshold. While more bytes are queued for a peer that is reading, the control
 /// loop takes no more messages from publishers. No message is lost, and heartbeats are delayed only
 /// slightly.
-const CROWDED_BYTES: u64 = 4 << 20;
+const BACKPRESSURE_BYTES: u64 = 4 << 20;
 /// A peer that has read nothing for this long no longer causes backpressure. Published messages are
 /// still queued for it, up to the limit.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
@@ -81,11 +81,11 @@ impl SendQueue {
     /// Whether publishers must wait for the peer to read. If so, [`Event::Drained`] follows when it
     /// has. `limit` is `cluster-link-sendbuf-limit`, or 0 for none. The threshold is at most half
     /// of it, so that published messages alone do not exceed it.
-    pub(in crate::server::bus) fn is_crowded(&self, limit: u64, now: Instant) -> bool {
-        let most = if limit == 0 { CROWDED_BYTES } else { CROWDED_BYTES.min(limit / 2) };
-        let is_crowded = self.bytes() > most && now - self.flow.moved.get() < STALLED_AFTER;
-        self.flow.awaited.set(is_crowded.then_some(most / 2));
-        is_crowded
+    pub(in crate::server::bus) fn needs_backpressure(&self, limit: u64, now: Instant) -> bool {
+        let most = if limit == 0 { BACKPRESSURE_BYTES } else { BACKPRESSURE_BYTES.min(limit / 2) };
+        let needs_backpressure = self.bytes() > most && now - self.flow.moved.get() < STALLED_AFTER;
+        self.flow.awaited.set(needs_backpressure.then_some(most / 2));
+        needs_backpressure
     }
 }
 
@@ -155,20 +155,26 @@ mod tests {
             .run_until(async {
                 let writer = tokio::task::spawn_local(sending.run(near, events));
                 let frame = Bytes::from(vec![1; MEGABYTE]);
-                assert!(!queue.is_crowded(0, Instant::now()));
+                assert!(!queue.needs_backpressure(0, Instant::now()));
                 (0..6).for_each(|_| assert!(queue.push(frame.clone())));
-                assert!(queue.is_crowded(0, Instant::now()), "the queue is over the threshold");
+                assert!(
+                    queue.needs_backpressure(0, Instant::now()),
+                    "the queue is over the threshold"
+                );
                 let mut read = vec![0; 4 * MEGABYTE];
                 far.read_exact(&mut read).await.expect("it is open");
                 assert!(matches!(received.recv().await, Some(Event::Drained)));
-                assert!(!queue.is_crowded(0, Instant::now()));
+                assert!(!queue.needs_backpressure(0, Instant::now()));
                 assert!(
-                    queue.is_crowded(MEGABYTE as u64, Instant::now()),
+                    queue.needs_backpressure(MEGABYTE as u64, Instant::now()),
                     "a lower link limit lowers the threshold"
                 );
                 (0..6).for_each(|_| assert!(queue.push(frame.clone())));
                 let later = Instant::now() + STALLED_AFTER;
-                assert!(!queue.is_crowded(0, later), "a stalled peer causes no backpressure");
+                assert!(
+                    !queue.needs_backpressure(0, later),
+                    "a stalled peer causes no backpressure"
+                );
                 let more = (0..100).take_while(|_| queue.push(frame.clone())).count();
                 assert!(more < 64, "{more}");
                 drop(queue);

@@ -22,17 +22,20 @@ pub(super) struct Save {
 }
 
 /// The handle of the writer thread.
-pub(super) struct Registrar {
+pub(super) struct NodesConfWriter {
     saves: Sender<Save>,
     thread: JoinHandle<()>,
 }
 
-impl Registrar {
+impl NodesConfWriter {
     /// Starts the thread, which owns the file and reports each result with [`Event::Saved`].
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub(super) fn start(mut file: NodesFile, events: mpsc::Sender<Event>) -> io::Result<Registrar> {
+    pub(super) fn start(
+        mut file: NodesFile,
+        events: mpsc::Sender<Event>,
+    ) -> io::Result<NodesConfWriter> {
         let (saves, orders) = channel::<Save>();
         let work = move || {
             while let Some(Save { number, text, sync }) = next(&orders, &mut file) {
@@ -40,10 +43,10 @@ impl Registrar {
                 // The send fails only if the process is shutting down.
                 drop(events.blocking_send(Event::Saved { number, failure }));
             }
-            file.tidy();
+            file.compact();
         };
         let thread = Builder::new().name("nodes-file".to_owned()).spawn(work)?;
-        Ok(Registrar { saves, thread })
+        Ok(NodesConfWriter { saves, thread })
     }
 
     pub(super) fn order(&self, save: Save) {
@@ -63,7 +66,7 @@ fn next(orders: &Receiver<Save>, file: &mut NodesFile) -> Option<Save> {
     while file.has_updates() {
         match orders.recv_timeout(QUIET) {
             Ok(save) => return Some(save),
-            Err(RecvTimeoutError::Timeout) => file.tidy(),
+            Err(RecvTimeoutError::Timeout) => file.compact(),
             Err(RecvTimeoutError::Disconnected) => return None,
         }
     }

@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::cluster::nodes_conf::{BaseFile, Place};
 
 /// The open `nodes.conf`, as last fully written, and the state of its in-place updates.
-pub(super) struct Margin {
+pub(super) struct ReservedTail {
     file: File,
     base: BaseFile,
     /// The full write was fsynced, so a power failure cannot bring back the previous file.
@@ -20,14 +20,14 @@ pub(super) struct Margin {
     kept: Place,
 }
 
-impl Margin {
+impl ReservedTail {
     /// Opens the file that has just been fully written.
     ///
     /// # Errors
     /// If the file cannot be opened for writing.
-    pub(super) fn open(path: &Path, base: BaseFile, is_durable: bool) -> io::Result<Margin> {
+    pub(super) fn open(path: &Path, base: BaseFile, is_durable: bool) -> io::Result<ReservedTail> {
         let file = OpenOptions::new().write(true).open(path)?;
-        Ok(Margin { file, base, is_durable, number: 0, kept: Place::Second })
+        Ok(ReservedTail { file, base, is_durable, number: 0, kept: Place::Second })
     }
 
     /// Updates the file in place to match `text`. Returns false if that needs a full rewrite.
