@@ -10,57 +10,57 @@ const MINE: &str = "\
     vars currentEpoch 5 lastVoteEpoch 0\n";
 
 /// Node a, which was b's primary, has loaded nothing.
-fn emptied(settings: Settings) -> Stage {
-    let mut stage = Stage::with(MINE, settings);
-    stage.step(Input::Loaded { slots: SlotSet::empty() });
-    stage
+fn emptied(settings: Settings) -> Fixture {
+    let mut fixture = Fixture::with(MINE, settings);
+    fixture.step(Input::Loaded { slots: SlotSet::empty() });
+    fixture
 }
 
 /// The number of FAIL messages about itself that the node has sent to `peer`.
-fn own_fails_sent(stage: &mut Stage, peer: char) -> usize {
-    let sent = stage.sent_to(peer);
+fn own_fails_sent(fixture: &mut Fixture, peer: char) -> usize {
+    let sent = fixture.sent_to(peer);
     sent.iter().filter(|frame| frame.body == Body::Fail(id('a'))).count()
 }
 
-fn read(stage: &Stage) -> Result<(), Refusal> {
+fn read(fixture: &Fixture) -> Result<(), Refusal> {
     let facts = (CommandFacts::empty(), ClientFacts::default());
-    decide(&stage.machine.view(), Slot::new(5), facts.0, facts.1, KeyFacts::default)
+    decide(&fixture.machine.view(), Slot::new(5), facts.0, facts.1, KeyFacts::default)
 }
 
 #[test]
 fn an_empty_primary_announces_its_failure_until_the_wait_ends() {
-    let mut stage = emptied(Settings { allow_reads_when_down: true, ..Settings::default() });
+    let mut fixture = emptied(Settings { allow_reads_when_down: true, ..Settings::default() });
     for peer in ['b', 'c'] {
-        assert_eq!(own_fails_sent(&mut stage, peer), 1, "at once");
+        assert_eq!(own_fails_sent(&mut fixture, peer), 1, "at once");
     }
-    assert_eq!(read(&stage), Err(Refusal::Down), "there is nothing to be read");
-    stage.actions.clear();
-    stage.pass(Millis(4900), "bc");
-    assert!((4..=5).contains(&own_fails_sent(&mut stage, 'b')));
-    assert!(stage.machine.view().awaits_successor());
-    stage.pass(Millis(200), "bc");
-    assert!(!stage.machine.view().awaits_successor());
-    assert_eq!(read(&stage), Ok(()));
-    stage.actions.clear();
-    stage.pass(Millis(3000), "bc");
-    assert_eq!(own_fails_sent(&mut stage, 'b'), 0);
+    assert_eq!(read(&fixture), Err(Refusal::Down), "there is nothing to be read");
+    fixture.actions.clear();
+    fixture.pass(Millis(4900), "bc");
+    assert!((4..=5).contains(&own_fails_sent(&mut fixture, 'b')));
+    assert!(fixture.machine.view().awaits_successor());
+    fixture.pass(Millis(200), "bc");
+    assert!(!fixture.machine.view().awaits_successor());
+    assert_eq!(read(&fixture), Ok(()));
+    fixture.actions.clear();
+    fixture.pass(Millis(3000), "bc");
+    assert_eq!(own_fails_sent(&mut fixture, 'b'), 0);
 }
 
 #[test]
 fn an_empty_primary_announces_its_failure_on_each_new_link() {
-    let mut stage = emptied(Settings::default());
-    stage.step(Input::Closed { link: stage.links[&id('c')].0 });
-    stage.actions.clear();
-    stage.connect(id('c'));
-    assert_eq!(own_fails_sent(&mut stage, 'c'), 1);
+    let mut fixture = emptied(Settings::default());
+    fixture.step(Input::Closed { link: fixture.links[&id('c')].0 });
+    fixture.actions.clear();
+    fixture.connect(id('c'));
+    assert_eq!(own_fails_sent(&mut fixture, 'c'), 1);
 }
 
 #[test]
 fn a_primary_waits_only_if_it_is_empty_and_has_an_eligible_replica() {
     let waits = |text: &str, settings: Settings, keys: std::ops::Range<u16>| {
-        let mut stage = Stage::with(text, settings);
-        stage.step(Input::Loaded { slots: slots(keys) });
-        stage.machine.view().awaits_successor()
+        let mut fixture = Fixture::with(text, settings);
+        fixture.step(Input::Loaded { slots: slots(keys) });
+        fixture.machine.view().awaits_successor()
     };
     let off = Settings { empty_primary_wait: Some(Millis::ZERO), ..Settings::default() };
     assert!(waits(MINE, Settings::default(), 0..0));
@@ -78,31 +78,34 @@ fn a_primary_waits_only_if_it_is_empty_and_has_an_eligible_replica() {
 
 #[test]
 fn a_loading_primary_refuses_keys_but_announces_no_failure() {
-    let mut stage = Stage::with(MINE, Settings::default());
-    assert!(stage.machine.view().awaits_successor());
-    stage.pass(Millis(10_000), "bc");
-    assert_eq!(own_fails_sent(&mut stage, 'b'), 0, "it is still loading");
-    stage.step(Input::Loaded { slots: slots(0..1) });
-    assert!(!stage.machine.view().awaits_successor());
+    let mut fixture = Fixture::with(MINE, Settings::default());
+    assert!(fixture.machine.view().awaits_successor());
+    fixture.pass(Millis(10_000), "bc");
+    assert_eq!(own_fails_sent(&mut fixture, 'b'), 0, "it is still loading");
+    fixture.step(Input::Loaded { slots: slots(0..1) });
+    assert!(!fixture.machine.view().awaits_successor());
 }
 
 #[test]
 fn an_empty_primary_votes_for_its_replica_and_becomes_its_replica() {
-    let mut stage = emptied(Settings { can_replicate: true, ..Settings::default() });
-    let header = Header { current_epoch: Epoch(9), ..stage.header_of('b') };
-    stage.actions.clear();
-    stage.hear(header.clone(), Body::AuthRequest);
-    assert!(stage.sent_to('b').iter().any(|frame| frame.body == Body::AuthAck));
+    let mut fixture = emptied(Settings { can_replicate: true, ..Settings::default() });
+    let header = Header { current_epoch: Epoch(9), ..fixture.header_of('b') };
+    fixture.actions.clear();
+    fixture.receive(header.clone(), Body::AuthRequest);
+    assert!(fixture.sent_to('b').iter().any(|frame| frame.body == Body::AuthAck));
 
     let (config_epoch, flags) = (ConfigEpoch(9), NodeFlags::PRIMARY);
     let header = Header { config_epoch, flags, primary: None, ..header };
-    stage.hear(header, heartbeat(HeartbeatKind::Pong, vec![]));
-    assert_eq!(stage.machine.table().me().primary, Some(id('b')));
-    assert!(!stage.machine.view().awaits_successor());
+    fixture.receive(header, heartbeat(HeartbeatKind::Pong, vec![]));
+    assert_eq!(fixture.machine.table().me().primary, Some(id('b')));
+    assert!(!fixture.machine.view().awaits_successor());
 
-    let mut stage = Stage::with(MINE, Settings::default());
-    stage.step(Input::Loaded { slots: slots(0..1) });
-    let header = Header { current_epoch: Epoch(9), ..stage.header_of('b') };
-    stage.hear(header, Body::AuthRequest);
-    assert!(!stage.sent_to('b').iter().any(|frame| frame.body == Body::AuthAck), "it has its data");
+    let mut fixture = Fixture::with(MINE, Settings::default());
+    fixture.step(Input::Loaded { slots: slots(0..1) });
+    let header = Header { current_epoch: Epoch(9), ..fixture.header_of('b') };
+    fixture.receive(header, Body::AuthRequest);
+    assert!(
+        !fixture.sent_to('b').iter().any(|frame| frame.body == Body::AuthAck),
+        "it has its data"
+    );
 }

@@ -14,7 +14,7 @@ const EVENTS: usize = 60;
 
 /// The machine under test, with a seeded generator of random events.
 struct Fuzzer {
-    stage: Stage,
+    fixture: Fixture,
     rng: Rng,
     links: Vec<LinkId>,
 }
@@ -30,14 +30,14 @@ impl Fuzzer {
             allow_replica_migration: rng.chance(0.5),
             ..Settings::default()
         };
-        let stage = Stage::with(&text, settings);
-        let links = stage.links.values().flat_map(|&(one, other)| [one, other]).collect();
-        Fuzzer { stage, rng, links }
+        let fixture = Fixture::with(&text, settings);
+        let links = fixture.links.values().flat_map(|&(one, other)| [one, other]).collect();
+        Fuzzer { fixture, rng, links }
     }
 
     /// The ID of a node in the table, possibly one in handshake, or an unknown ID.
     fn any_id(&mut self) -> NodeId {
-        let known = self.stage.machine.table().ids();
+        let known = self.fixture.machine.table().ids();
         match self.rng.below(6) {
             0 => id(['0', '1', '2', 'f'][self.rng.index(4)]),
             _ => known[self.rng.index(known.len())],
@@ -45,11 +45,11 @@ impl Fuzzer {
     }
 
     fn epoch(&mut self) -> u64 {
-        let known = self.stage.machine.current_epoch().0;
+        let known = self.fixture.machine.current_epoch().0;
         match self.rng.below(14) {
             0 => self.rng.next_u64(),
             1 => EPOCH_PLAUSIBLE,
-            2 => ceiling(0, self.stage.now),
+            2 => ceiling(0, self.fixture.now),
             3 => u64::MAX,
             4..8 => known,
             _ => self.rng.below(known.min(20) + 3),
@@ -77,7 +77,7 @@ impl Fuzzer {
     /// A valid header with a few fields changed, or sometimes with most fields random.
     fn header(&mut self) -> Header {
         let letter = char::from(b'b' + self.rng.below(4) as u8);
-        let mut header = self.stage.header_of(letter);
+        let mut header = self.fixture.header_of(letter);
         let changes = if self.rng.chance(0.2) { 20 } else { self.rng.below(4) };
         for _ in 0..changes {
             match self.rng.below(10) {
@@ -110,7 +110,7 @@ impl Fuzzer {
     }
 
     fn gossip(&mut self) -> GossipEntry {
-        let now = self.stage.now.as_secs() as u32;
+        let now = self.fixture.now.as_secs() as u32;
         let time = [0, now, now + 100, u32::MAX][self.rng.index(4)];
         GossipEntry {
             node: self.any_id(),
@@ -159,13 +159,13 @@ impl Fuzzer {
         match self.rng.below(16) {
             0 => Input::Closed { link },
             1 => {
-                let link = self.stage.new_link();
+                let link = self.fixture.new_link();
                 self.links.push(link);
                 Input::Accepted { link, peer_ip: self.ip(), local_ip: self.ip() }
             }
             2 => Input::WritesPaused { offset: self.rng.next_u64() },
             3 | 4 => {
-                self.stage.now = self.stage.now + Millis(self.rng.below(3 * TIMEOUT.0));
+                self.fixture.now = self.fixture.now + Millis(self.rng.below(3 * TIMEOUT.0));
                 Input::Tick
             }
             5 => {
@@ -178,7 +178,7 @@ impl Fuzzer {
 
     /// Performs the machine's actions. Saves and connection attempts fail at random.
     fn perform(&mut self) {
-        for action in std::mem::take(&mut self.stage.actions) {
+        for action in std::mem::take(&mut self.fixture.actions) {
             match action {
                 Action::Persist { number, .. } => {
                     let is_done = self.rng.chance(0.9);
@@ -186,7 +186,7 @@ impl Fuzzer {
                 }
                 Action::StopFollowing => self.take(Input::Leads),
                 Action::Connect { node, ip, bus_port } if self.rng.chance(0.7) => {
-                    let (link, local_ip) = (self.stage.new_link(), "10.0.0.1".to_owned());
+                    let (link, local_ip) = (self.fixture.new_link(), "10.0.0.1".to_owned());
                     self.links.push(link);
                     let opened = Opened { link, peer_ip: ip.clone(), ip, bus_port, local_ip };
                     self.take(Input::Connected { node, opened });
@@ -196,7 +196,11 @@ impl Fuzzer {
                     Frame::decode(&frame).expect("what a machine sends can be read");
                 }
                 Action::FollowPrimary { node, .. } => {
-                    assert_ne!(node, self.stage.machine.my_id(), "the node would replicate itself");
+                    assert_ne!(
+                        node,
+                        self.fixture.machine.my_id(),
+                        "the node would replicate itself"
+                    );
                 }
                 _ => {}
             }
@@ -214,12 +218,12 @@ impl Fuzzer {
             _ => Admin::Meet { ip: "10.0.0.77".to_owned(), port: 6379, bus_port: 16379 },
         };
         let cx = AdminContext { keys: &failover::NoKeys, tls: false };
-        let Stage { machine, now, actions, .. } = &mut self.stage;
+        let Fixture { machine, now, actions, .. } = &mut self.fixture;
         drop(machine.admin(*now, &command, cx, actions));
     }
 
     fn take(&mut self, input: Input) {
-        self.stage.machine.step(self.stage.now, input, &mut self.stage.actions);
+        self.fixture.machine.step(self.fixture.now, input, &mut self.fixture.actions);
     }
 }
 
@@ -234,27 +238,27 @@ proptest! {
                 fuzzer.operate();
             }
             fuzzer.perform();
-            let mut nodes = fuzzer.stage.machine.table().iter();
+            let mut nodes = fuzzer.fixture.machine.table().iter();
             prop_assert!(nodes.all(|node| !node.is_handshake() || node.slot_count == 0));
         }
-        let machine = &fuzzer.stage.machine;
+        let machine = &fuzzer.fixture.machine;
         machine.table().check();
-        let saved = nodes_conf::parse(&machine.saved_text(), fuzzer.stage.now, false);
+        let saved = nodes_conf::parse(&machine.saved_text(), fuzzer.fixture.now, false);
         saved.expect("what a machine saves can be read").expect("a node").table.check();
     }
 }
 
 #[test]
 fn a_peer_cannot_grow_the_list_of_forgotten_nodes_beyond_a_frame() {
-    let (mut stage, mut rng) = (Stage::new(), Rng::from_seed(1));
+    let (mut fixture, mut rng) = (Fixture::new(), Rng::from_seed(1));
     for _ in 0..crate::cluster::handshake::NODES_MAX {
-        stage.machine.blacklist.insert(NodeId::random(&mut rng), Millis::MAX);
+        fixture.machine.blacklist.insert(NodeId::random(&mut rng), Millis::MAX);
     }
     let extensions = vec![Extension::Forgotten { node: id('d'), ttl_s: 60 }];
     let ping = Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions };
-    let header = Header { message_flags: MessageFlags::EXT_DATA, ..stage.header_of('c') };
-    stage.hear(header, Body::Heartbeat(ping));
-    assert!(stage.node(id('d')).is_none() && !stage.machine.blacklist.contains_key(&id('d')));
+    let header = Header { message_flags: MessageFlags::EXT_DATA, ..fixture.header_of('c') };
+    fixture.receive(header, Body::Heartbeat(ping));
+    assert!(fixture.node(id('d')).is_none() && !fixture.machine.blacklist.contains_key(&id('d')));
 }
 
 #[test]
@@ -265,10 +269,10 @@ fn only_a_node_of_the_shard_may_ask_for_a_shard_vote() {
         let term = Term { number: 9, leader: id(sender) };
         let rank = Rank { term: Some(term), offset: 0 };
         for letter in [Letter::Stand { term, rank, is_called: true }, Letter::TakeOver] {
-            let mut stage = Stage::with(&text, Settings::default());
-            stage.hear(stage.header_of(sender), Body::Letter(letter));
+            let mut fixture = Fixture::with(&text, Settings::default());
+            fixture.receive(fixture.header_of(sender), Body::Letter(letter));
             let is_letter = |action: &Action| matches!(action, Action::Letter { .. });
-            assert_eq!(stage.actions.iter().any(is_letter), is_passed_on, "{sender}");
+            assert_eq!(fixture.actions.iter().any(is_letter), is_passed_on, "{sender}");
         }
     }
 }

@@ -42,7 +42,7 @@ fn slots(range: std::ops::Range<u16>) -> SlotSet {
 
 /// The test fixture. The machine under test is node a. By default it is connected to the primaries
 /// b, c and d, and to b's replica e.
-struct Stage {
+struct Fixture {
     machine: Machine,
     now: Millis,
     /// The actions emitted since the test last cleared this list.
@@ -58,7 +58,7 @@ struct Stage {
 enum Disk {
     Works,
     Fails,
-    StandsStill,
+    Stalls,
 }
 
 const NODES: &str = "\
@@ -69,19 +69,19 @@ const NODES: &str = "\
     {e} 10.0.0.5:6379@16379 slave {b} 0 0 2 connected\n\
     vars currentEpoch 5 lastVoteEpoch 0\n";
 
-impl Stage {
-    fn new() -> Stage {
-        Stage::with(NODES, Settings::default())
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture::with(NODES, Settings::default())
     }
 
-    fn with(text: &str, settings: Settings) -> Stage {
+    fn with(text: &str, settings: Settings) -> Fixture {
         let text = ["a", "b", "c", "d", "e", "f"].iter().fold(text.to_owned(), |text, letter| {
             text.replace(&format!("{{{letter}}}"), &letter.repeat(40))
         });
         let saved = nodes_conf::parse(&text, START, false).expect("a valid file");
         let settings = Settings { node_timeout: TIMEOUT, require_full_coverage: false, ..settings };
         let machine = Machine::new(settings, saved, Rng::from_seed(1), START);
-        let mut stage = Stage {
+        let mut fixture = Fixture {
             machine,
             now: START,
             actions: Vec::new(),
@@ -89,15 +89,15 @@ impl Stage {
             next_link: 1000,
             disk: Disk::Works,
         };
-        stage.step(Input::Tick);
-        for peer in stage.machine.table().ids() {
+        fixture.step(Input::Tick);
+        for peer in fixture.machine.table().ids() {
             if peer != id('a') {
-                stage.connect(peer);
+                fixture.connect(peer);
             }
         }
-        stage.actions.clear();
-        stage.now = stage.now + Millis(20); // what changes from now on is saved at once
-        stage
+        fixture.actions.clear();
+        fixture.now = fixture.now + Millis(20); // what changes from now on is saved at once
+        fixture
     }
 
     fn step(&mut self, input: Input) {
@@ -122,7 +122,7 @@ impl Stage {
             at += 1;
             let is_done = self.disk == Disk::Works;
             let answer = match action {
-                Action::Persist { number, .. } if self.disk != Disk::StandsStill => {
+                Action::Persist { number, .. } if self.disk != Disk::Stalls => {
                     Input::Saved { number: *number, is_done }
                 }
                 Action::StopFollowing => Input::Leads,
@@ -143,7 +143,7 @@ impl Stage {
     /// Whether b's replica gets this node's vote in an epoch.
     fn votes_for_replica(&mut self, epoch: u64) -> bool {
         let header = Header { current_epoch: Epoch(epoch), ..self.header_of('e') };
-        self.hear(header, Body::AuthRequest);
+        self.receive(header, Body::AuthRequest);
         self.sent_to('e').iter().any(|frame| frame.body == Body::AuthAck)
     }
 
@@ -213,12 +213,12 @@ impl Stage {
     }
 
     /// Delivers a frame on its sender's inbound link.
-    fn hear(&mut self, header: Header, body: Body) {
+    fn receive(&mut self, header: Header, body: Body) {
         let link = self.links[&header.sender].1;
-        self.hear_on(link, header, body);
+        self.receive_on(link, header, body);
     }
 
-    fn hear_on(&mut self, link: LinkId, header: Header, body: Body) {
+    fn receive_on(&mut self, link: LinkId, header: Header, body: Body) {
         let frame = Frame { header, body }.encode();
         self.step(Input::Received { link, frame });
     }
@@ -226,14 +226,14 @@ impl Stage {
     /// Delivers a PING whose header matches the machine's table.
     fn ping_from(&mut self, peer: char, gossip: Vec<GossipEntry>) {
         let header = self.header_of(peer);
-        self.hear(header, heartbeat(HeartbeatKind::Ping, gossip));
+        self.receive(header, heartbeat(HeartbeatKind::Ping, gossip));
     }
 
     /// A PONG on the link that the machine opened.
     fn pong_from(&mut self, peer: char) {
         let header = self.header_of(peer);
         let link = self.links[&id(peer)].0;
-        self.hear_on(link, header, heartbeat(HeartbeatKind::Pong, vec![]));
+        self.receive_on(link, header, heartbeat(HeartbeatKind::Pong, vec![]));
     }
 
     /// Advances time by `span`, in cron periods. The peers in `answering` send a PONG in each.
@@ -292,22 +292,22 @@ fn gossip(about: char, flags: NodeFlags) -> GossipEntry {
 
 #[test]
 fn noise_changes_nothing() {
-    let mut stage = Stage::new();
-    let before = stage.machine.saved_text();
-    let inbound = stage.links[&id('b')].1;
+    let mut fixture = Fixture::new();
+    let before = fixture.machine.saved_text();
+    let inbound = fixture.links[&id('b')].1;
     for frame in [&b""[..], b"RCmb", &[0; 3000]] {
-        stage.step(Input::Received { link: inbound, frame: Bytes::copy_from_slice(frame) });
+        fixture.step(Input::Received { link: inbound, frame: Bytes::copy_from_slice(frame) });
     }
-    stage.step(Input::Received { link: LinkId(7), frame: Bytes::new() });
-    stage.step(Input::Closed { link: LinkId(7) });
-    stage.step(Input::ConnectFailed { node: id('f') });
-    assert_eq!(stage.machine.saved_text(), before);
-    assert!(stage.actions.is_empty(), "{:?}", stage.actions);
+    fixture.step(Input::Received { link: LinkId(7), frame: Bytes::new() });
+    fixture.step(Input::Closed { link: LinkId(7) });
+    fixture.step(Input::ConnectFailed { node: id('f') });
+    assert_eq!(fixture.machine.saved_text(), before);
+    assert!(fixture.actions.is_empty(), "{:?}", fixture.actions);
 }
 
 #[test]
 fn settings_are_announced_as_soon_as_they_change() {
-    let mut stage = Stage::new();
+    let mut fixture = Fixture::new();
     let settings = Settings {
         announce_ip: "192.0.2.1".to_owned(),
         announce_port: 7000,
@@ -316,9 +316,9 @@ fn settings_are_announced_as_soon_as_they_change() {
         replica_no_failover: true,
         ..Settings::default()
     };
-    stage.step(Input::Settings(Box::new(settings)));
-    assert!(stage.actions.iter().any(|action| matches!(action, Action::ViewChanged(_))));
-    let ping = stage.sent_to('b').remove(0);
+    fixture.step(Input::Settings(Box::new(settings)));
+    assert!(fixture.actions.iter().any(|action| matches!(action, Action::ViewChanged(_))));
+    let ping = fixture.sent_to('b').remove(0);
     assert_eq!((ping.header.port, ping.header.bus_port), (7000, 7001));
     assert_eq!(ping.header.ip, "192.0.2.1");
     assert!(ping.header.flags.contains(NodeFlags::NOFAILOVER));
@@ -329,28 +329,30 @@ fn settings_are_announced_as_soon_as_they_change() {
 
 #[test]
 fn a_full_send_buffer_ends_a_link() {
-    let mut stage = Stage::new();
+    let mut fixture = Fixture::new();
     let settings =
         Settings { link_sendbuf_limit: 100, node_timeout: TIMEOUT, ..Settings::default() };
-    stage.step(Input::Settings(Box::new(settings)));
-    let link = stage.links[&id('b')].0;
+    fixture.step(Input::Settings(Box::new(settings)));
+    let link = fixture.links[&id('b')].0;
     let buffers = |send_allocated| super::bus_link::LinkBuffers { send_allocated, send_used: 1 };
-    stage.step(Input::Buffers { link, buffers: buffers(100) });
-    stage.pass(Millis(100), "");
-    assert!(stage.node(id('b')).is_some_and(|node| node.outbound == Some(link)));
-    stage.step(Input::Buffers { link, buffers: buffers(101) });
-    stage.actions.clear();
-    stage.pass(Millis(100), "");
-    assert!(stage.actions.iter().any(|done| matches!(done, Action::CloseLink(it) if *it == link)));
-    assert_eq!(stage.machine.stats.links_over_limit, 1);
+    fixture.step(Input::Buffers { link, buffers: buffers(100) });
+    fixture.pass(Millis(100), "");
+    assert!(fixture.node(id('b')).is_some_and(|node| node.outbound == Some(link)));
+    fixture.step(Input::Buffers { link, buffers: buffers(101) });
+    fixture.actions.clear();
+    fixture.pass(Millis(100), "");
+    assert!(
+        fixture.actions.iter().any(|done| matches!(done, Action::CloseLink(it) if *it == link))
+    );
+    assert_eq!(fixture.machine.stats.links_over_limit, 1);
 }
 
 #[test]
 fn timers_keep_working_after_a_backward_clock_jump() {
-    let mut stage = Stage::new();
-    stage.now = Millis(START.0 - 3_600_000);
-    stage.step(Input::Tick);
-    assert!(stage.machine.next_deadline() <= stage.now + Millis(100));
-    stage.pass(Millis(3000), "cd");
-    assert!(stage.has('b', NodeFlags::FAILING), "still suspected after the timeout");
+    let mut fixture = Fixture::new();
+    fixture.now = Millis(START.0 - 3_600_000);
+    fixture.step(Input::Tick);
+    assert!(fixture.machine.next_deadline() <= fixture.now + Millis(100));
+    fixture.pass(Millis(3000), "cd");
+    assert!(fixture.has('b', NodeFlags::FAILING), "still suspected after the timeout");
 }

@@ -4,14 +4,14 @@ use super::*;
 use crate::base::ReplId;
 
 /// The machine and e replicate b, whose shard ID is unknown.
-fn siblings() -> Stage {
+fn siblings() -> Fixture {
     let text = "\
         {a} 10.0.0.1:6379@16379,,shard-id={d} myself,slave {b} 0 0 0 connected\n\
         {b} 10.0.0.2:6379@16379 master - 0 0 2 connected 100-199\n\
         {c} 10.0.0.3:6379@16379 master - 0 0 3 connected 200-299\n\
         {e} 10.0.0.5:6379@16379,,shard-id={f} slave {b} 0 0 2 connected\n\
         vars currentEpoch 5 lastVoteEpoch 0\n";
-    Stage::with(text, Settings { can_replicate: true, ..Settings::default() })
+    Fixture::with(text, Settings { can_replicate: true, ..Settings::default() })
 }
 
 /// A heartbeat that carries the shard ID extension if `shard` is given.
@@ -20,8 +20,8 @@ fn news(kind: HeartbeatKind, shard: Option<ReplId>) -> Body {
     Body::Heartbeat(Heartbeat { kind, gossip: vec![], extensions })
 }
 
-fn shard_ids_sent(stage: &mut Stage, peer: char) -> Vec<ReplId> {
-    let told = stage.sent_to(peer).into_iter().filter_map(|frame| match frame.body {
+fn shard_ids_sent(fixture: &mut Fixture, peer: char) -> Vec<ReplId> {
+    let told = fixture.sent_to(peer).into_iter().filter_map(|frame| match frame.body {
         Body::Heartbeat(heartbeat) => Some(heartbeat.extensions),
         _ => None,
     });
@@ -34,60 +34,60 @@ fn shard_ids_sent(stage: &mut Stage, peer: char) -> Vec<ReplId> {
 
 #[test]
 fn a_replica_sends_its_primarys_shard_id_or_none() {
-    let mut stage = siblings();
+    let mut fixture = siblings();
     let shard: ReplId = "9".repeat(40).parse().expect("an id");
-    let extended = |stage: &Stage, peer| Header {
+    let extended = |fixture: &Fixture, peer| Header {
         message_flags: MessageFlags::EXT_DATA,
-        ..stage.header_of(peer)
+        ..fixture.header_of(peer)
     };
-    let header = extended(&stage, 'c');
-    stage.hear(header.clone(), news(HeartbeatKind::Ping, None));
-    stage.actions.clear();
-    stage.hear(header.clone(), news(HeartbeatKind::Ping, None));
-    assert!(shard_ids_sent(&mut stage, 'c').is_empty(), "its shard ID is not its primary's");
+    let header = extended(&fixture, 'c');
+    fixture.receive(header.clone(), news(HeartbeatKind::Ping, None));
+    fixture.actions.clear();
+    fixture.receive(header.clone(), news(HeartbeatKind::Ping, None));
+    assert!(shard_ids_sent(&mut fixture, 'c').is_empty(), "its shard ID is not its primary's");
 
-    let primary = extended(&stage, 'b');
-    stage.hear(primary, news(HeartbeatKind::Ping, Some(shard)));
+    let primary = extended(&fixture, 'b');
+    fixture.receive(primary, news(HeartbeatKind::Ping, Some(shard)));
     for node in ['a', 'b', 'e'] {
-        assert_eq!(stage.node(id(node)).and_then(|node| node.shard), Some(shard), "{node}");
+        assert_eq!(fixture.node(id(node)).and_then(|node| node.shard), Some(shard), "{node}");
     }
-    stage.actions.clear();
-    stage.hear(header, news(HeartbeatKind::Ping, None));
-    assert_eq!(shard_ids_sent(&mut stage, 'c'), [shard]);
+    fixture.actions.clear();
+    fixture.receive(header, news(HeartbeatKind::Ping, None));
+    assert_eq!(shard_ids_sent(&mut fixture, 'c'), [shard]);
 }
 
 #[test]
 fn loading_nodes_conf_restores_the_replica_migration_targets() {
-    let stage = siblings();
-    assert!(stage.has('b', NodeFlags::MIGRATE_TO) && stage.has('c', NodeFlags::MIGRATE_TO));
-    let no_replicas = Stage::with(&MINE.replace("slave {a}", "slave -"), Settings::default());
+    let fixture = siblings();
+    assert!(fixture.has('b', NodeFlags::MIGRATE_TO) && fixture.has('c', NodeFlags::MIGRATE_TO));
+    let no_replicas = Fixture::with(&MINE.replace("slave {a}", "slave -"), Settings::default());
     assert!(!no_replicas.has('a', NodeFlags::MIGRATE_TO));
 }
 
 #[test]
 fn a_primary_with_a_replica_is_silent_while_it_loads_but_votes() {
-    let mut stage = Stage::with(MINE, Settings::default());
-    stage.pass(Millis(10_000), "bc");
-    stage.ping_from('c', vec![]);
+    let mut fixture = Fixture::with(MINE, Settings::default());
+    fixture.pass(Millis(10_000), "bc");
+    fixture.ping_from('c', vec![]);
     let sends = |action: &Action| matches!(action, Action::Send { .. });
-    assert!(!stage.actions.iter().any(sends));
-    let header = Header { current_epoch: Epoch(9), ..stage.header_of('b') };
-    stage.hear(header, Body::AuthRequest);
-    assert_eq!(stage.sent_to('b').len(), 1, "its vote");
+    assert!(!fixture.actions.iter().any(sends));
+    let header = Header { current_epoch: Epoch(9), ..fixture.header_of('b') };
+    fixture.receive(header, Body::AuthRequest);
+    assert_eq!(fixture.sent_to('b').len(), 1, "its vote");
 
-    stage.actions.clear();
-    stage.step(Input::Loaded { slots: slots(0..1) });
+    fixture.actions.clear();
+    fixture.step(Input::Loaded { slots: slots(0..1) });
     for peer in ['b', 'c'] {
         let kinds: Vec<u16> =
-            stage.sent_to(peer).iter().map(|frame| frame.body.wire_type()).collect();
+            fixture.sent_to(peer).iter().map(|frame| frame.body.wire_type()).collect();
         assert!(kinds.contains(&0) && kinds.contains(&1), "a PING, and the pending PONG");
     }
 }
 
 #[test]
 fn a_primary_without_replicas_answers_pings_while_it_loads() {
-    let mut stage = Stage::with(&MINE.replace("slave {a}", "slave {c}"), Settings::default());
-    stage.actions.clear();
-    stage.ping_from('c', vec![]);
-    assert_eq!(stage.sent_to('c').len(), 1);
+    let mut fixture = Fixture::with(&MINE.replace("slave {a}", "slave {c}"), Settings::default());
+    fixture.actions.clear();
+    fixture.ping_from('c', vec![]);
+    assert_eq!(fixture.sent_to('c').len(), 1);
 }
