@@ -26,7 +26,7 @@ pub enum Entry {
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
     pub primary: Place,
-    pub life: u64,
+    pub incarnation: u64,
     pub term: Option<Term>,
 }
 

@@ -12,7 +12,7 @@ pub struct Faults {
     /// A connection silently drops all further traffic.
     pub silence: f64,
     pub partition: f64,
-    pub mend: f64,
+    pub heal_partition: f64,
     pub pause: f64,
     pub crash: f64,
     pub clock_jump: f64,
@@ -44,7 +44,7 @@ impl Faults {
         Faults {
             silence: maybe(0.02),
             partition: maybe(0.01),
-            mend: 0.005,
+            heal_partition: 0.005,
             pause: maybe(0.005),
             crash: maybe(0.005),
             clock_jump: maybe(0.0005),

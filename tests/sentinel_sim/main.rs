@@ -10,11 +10,11 @@ mod checkers;
 mod data;
 mod elections;
 mod faults;
+mod guarantee;
 mod hosts;
 mod misconfiguration;
-mod promise;
+mod scenarios;
 mod server;
-mod stories;
 mod world;
 
 use faults::Faults;

@@ -122,7 +122,7 @@ fn two_ordered_failovers_in_one_epoch_end_with_one_primary() {
     world.run(Millis::from_secs(1));
     assert_eq!([one, other].map(|place| world.primary_of(place)), [Some(1), Some(2)]);
     world.run(Millis::from_secs(35));
-    world.mend();
+    world.heal_partition();
     world.run_until("all agree", LONG, World::has_converged);
     assert_eq!(world.agreed_primary(0), Some(2), "the majority's");
 }

@@ -22,7 +22,7 @@ pub struct Server {
     /// A sentinel has promoted this process.
     pub is_elected: bool,
     pub offset: u64,
-    pub is_in_step: bool,
+    pub is_in_sync: bool,
     /// Since when a replica's link to its primary has been down.
     pub lost: Option<Millis>,
     pub replicas: Vec<Place>,
@@ -71,7 +71,7 @@ impl Server {
             dataset: Dataset::new(None, rng),
             is_elected: false,
             offset: 1,
-            is_in_step: false,
+            is_in_sync: false,
             lost: None,
             replicas: Vec::new(),
             priority: 100,
@@ -99,7 +99,7 @@ impl Server {
         self.resolve(hosts);
         self.dataset = Dataset::new(self.dataset.empty_since, rng);
         self.is_elected = false;
-        self.is_in_step = false;
+        self.is_in_sync = false;
         self.lost = Some(now);
         self.replicas.clear();
         if let Some(data) = &mut self.data {
@@ -138,7 +138,7 @@ impl Server {
                 if let Some(data) = &mut self.data {
                     data.lead(was_replica);
                 }
-                self.is_in_step = false;
+                self.is_in_sync = false;
                 self.lost = None;
                 Value::ok()
             }
@@ -151,7 +151,7 @@ impl Server {
                     data.waiting.clear();
                 }
                 self.follows = primary;
-                self.is_in_step = false;
+                self.is_in_sync = false;
                 self.lost = Some(now);
                 self.replicas.clear();
                 Value::ok()
@@ -177,7 +177,7 @@ impl Server {
                 lines.push("role:slave".to_owned());
                 lines.push(format!("master_host:{primary}"));
                 lines.push("master_port:6379".to_owned());
-                let status = if self.is_in_step { "up" } else { "down" };
+                let status = if self.is_in_sync { "up" } else { "down" };
                 lines.push(format!("master_link_status:{status}"));
                 if let Some(lost) = self.lost {
                     let seconds = now.since(lost).as_secs();

@@ -121,14 +121,14 @@ impl Owners {
 /// term, and an earlier term acknowledges no write made after a later term's first acknowledgement.
 /// The check starts when a primary reports the guarantee as active.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub struct AckedWrites {
     given: BTreeMap<ReplId, BTreeMap<u64, Term>>,
     /// For each term, the latest write in the whole cluster at the time of its first
     /// acknowledgement.
     begun: BTreeMap<ReplId, BTreeMap<Term, u64>>,
 }
 
-impl Answers {
+impl AckedWrites {
     /// Starts checking a shard, whose primary reports the guarantee as active.
     pub fn promise(&mut self, shard: ReplId) {
         self.given.entry(shard).or_default();
@@ -214,10 +214,10 @@ impl Keys {
                 return Err(format!("node {node} has keys of slot {slot}, which it does not own"));
             }
             let lost = answered.difference(keys).count();
-            let risen = keys.difference(&answered).count();
-            if *is_owner && lost + risen > 0 {
+            let resurrected = keys.difference(&answered).count();
+            if *is_owner && lost + resurrected > 0 {
                 return Err(format!(
-                    "slot {slot} at node {node}: {lost} lost, {risen} resurrected"
+                    "slot {slot} at node {node}: {lost} lost, {resurrected} resurrected"
                 ));
             }
         }
@@ -226,7 +226,7 @@ impl Keys {
 }
 
 /// Checks that no slot is served by two primaries at the same time. A slot may be served by none.
-pub fn serve_apart(serving: &[(usize, SlotSet)]) -> Result<(), Violation> {
+pub fn serve_exclusively(serving: &[(usize, SlotSet)]) -> Result<(), Violation> {
     for (at, (one, slots)) in serving.iter().enumerate() {
         for (other, others) in &serving[..at] {
             let bytes = slots.as_bytes().iter().zip(others.as_bytes());
@@ -269,7 +269,7 @@ pub struct Checkers {
     pub epochs: Epochs,
     pub votes: Votes,
     pub owners: Owners,
-    pub answers: Answers,
+    pub answers: AckedWrites,
     pub keys: Keys,
 }
 
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_leader_without_an_acknowledged_write_is_found() {
-        let mut answers = Answers::default();
+        let mut answers = AckedWrites::default();
         let term = |number| Term { number, leader: NodeId::random(&mut Rng::from_seed(number)) };
         let shard = ReplId::random(&mut Rng::from_seed(1));
         answers.promise(shard);
@@ -335,13 +335,13 @@ mod tests {
         assert!(keys.settle(slot, &[(true, all.clone()), (false, none())]).is_ok());
         assert!(keys.settle(slot, &[(true, all.clone()), (false, all.clone())]).is_err());
         assert!(keys.settle(slot, &[(true, none()), (false, none())]).is_err());
-        let risen = all.iter().copied().chain([99]).collect();
-        assert!(keys.settle(slot, &[(true, risen), (false, none())]).is_err());
+        let resurrected = all.iter().copied().chain([99]).collect();
+        assert!(keys.settle(slot, &[(true, resurrected), (false, none())]).is_err());
     }
 
     #[test]
     fn a_shard_that_two_terms_serve_is_found() {
-        let mut answers = Answers::default();
+        let mut answers = AckedWrites::default();
         let term = |number| Term { number, leader: NodeId::random(&mut Rng::from_seed(number)) };
         let shard = ReplId::random(&mut Rng::from_seed(1));
         answers.promise(shard);
@@ -366,8 +366,10 @@ mod tests {
     #[test]
     fn a_slot_that_two_primaries_serve_is_found() {
         let slots = |range: std::ops::Range<u16>| range.filter_map(Slot::new).collect::<SlotSet>();
-        assert!(serve_apart(&[(1, slots(0..9)), (2, slots(9..20))]).is_ok());
-        assert!(serve_apart(&[(1, slots(0..9)), (2, slots(30..40)), (3, slots(8..20))]).is_err());
+        assert!(serve_exclusively(&[(1, slots(0..9)), (2, slots(9..20))]).is_ok());
+        assert!(
+            serve_exclusively(&[(1, slots(0..9)), (2, slots(30..40)), (3, slots(8..20))]).is_err()
+        );
     }
 
     #[test]

@@ -9,13 +9,13 @@
 
 mod checkers;
 mod disk;
+mod failover;
 mod faults;
+mod guarantee;
 mod loading;
 mod network;
-mod promise;
 mod scale;
-mod stories;
-mod succession;
+mod scenarios;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -75,7 +75,7 @@ fn survive(seed: u64, shape: Shape, moves_slots: bool) -> Tally {
     let mut world = World::new(seed, shape);
     world.create_cluster();
     world.faults = Faults::swarm(world.rng.next_u64());
-    (world.operator_moves_slots, world.serve_apart) = (moves_slots, !moves_slots);
+    (world.operator_moves_slots, world.serve_exclusively) = (moves_slots, !moves_slots);
     world.run(Millis::from_secs(25));
     world.heal();
     world.run_until("all nodes agree", Millis::from_secs(90), World::has_converged);

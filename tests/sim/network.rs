@@ -11,7 +11,7 @@ use redpoll::cluster::bus_link::LinkId;
 pub struct End {
     pub node: usize,
     /// The incarnation of the node that owns this end. The end dies with that process.
-    pub life: u64,
+    pub incarnation: u64,
     pub link: LinkId,
 }
 
@@ -65,7 +65,7 @@ impl Network {
         self.cut.extend([(one, other), (other, one)]);
     }
 
-    pub fn mend(&mut self) {
+    pub fn heal_partition(&mut self) {
         self.cut.clear();
     }
 
@@ -145,7 +145,7 @@ impl Network {
 fn frames_of_a_connection_keep_their_order_until_it_is_cut() {
     let mut network = Network::default();
     let mut rng = Rng::from_seed(1);
-    let ends = [0, 1].map(|node| End { node, life: 0, link: LinkId(100 + node as u64) });
+    let ends = [0, 1].map(|node| End { node, incarnation: 0, link: LinkId(100 + node as u64) });
     network.open(ends, Millis(0));
     let mut last = Millis(0);
     for _ in 0..100 {
@@ -157,7 +157,7 @@ fn frames_of_a_connection_keep_their_order_until_it_is_cut() {
     network.partition(2, &[0].into(), true);
     assert!(network.send(LinkId(101), Millis(10), Millis(5), false, &mut rng).is_some());
     assert!(network.send(LinkId(100), Millis(10), Millis(5), false, &mut rng).is_none());
-    network.mend();
+    network.heal_partition();
     assert!(network.send(LinkId(100), Millis(10), Millis(5), false, &mut rng).is_none());
     assert_eq!(network.dead_links(), [LinkId(100)]);
     assert_eq!(network.close(LinkId(100)), Some(ends[1]));

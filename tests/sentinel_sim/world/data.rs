@@ -38,22 +38,22 @@ impl World {
             None => {}
             Some(primary) => self.copy(place, primary),
         }
-        self.look_at_leader(place);
+        self.check_leader(place);
         let is_linked = self.data(place).is_some_and(|data| data.link.is_some());
         let Kind::Server(server) = &mut self.nodes[place].kind else { return };
         let data = server.data.as_ref().expect("looked up above");
-        (server.offset, server.is_in_step) = (data.log.len() as u64, is_linked);
+        (server.offset, server.is_in_sync) = (data.log.len() as u64, is_linked);
         server.lost = if is_linked { None } else { server.lost.or(Some(now)) };
     }
 
     fn copy(&mut self, place: Place, primary: Place) {
-        let life = self.nodes[primary].life;
+        let incarnation = self.nodes[primary].incarnation;
         let passes = self.runs(primary)
             && self.reaches(place, primary)
             && self.reaches(primary, place)
             && primary != place;
         let link = self.data(place).and_then(|data| data.link);
-        let link = link.filter(|link| link.primary == primary && link.life == life);
+        let link = link.filter(|link| link.primary == primary && link.incarnation == incarnation);
         let serves = self.server(primary).follows.is_none();
         let link = match link.filter(|_| serves) {
             Some(link) => Some(link),
@@ -78,12 +78,12 @@ impl World {
         }
         let after = self.now + Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
         let (to, term) = (primary, link.term);
-        self.at(after, Event::Acknowledged { to, life, from, term, offset });
+        self.at(after, Event::Acknowledged { to, incarnation, from, term, offset });
     }
 
     /// Opens a replication link, if both members accept the handshake.
     fn link(&mut self, place: Place, primary: Place) -> Option<Link> {
-        let (now, life) = (self.now, self.nodes[primary].life);
+        let (now, incarnation) = (self.now, self.nodes[primary].incarnation);
         let introduction = self.data(place)?.member.introduces_itself(true)?;
         let there = self.data(primary)?;
         let end = there.log.len() as u64;
@@ -107,7 +107,7 @@ impl World {
         if let Some(record) = there.member.introduction().cloned() {
             there.append(record);
         }
-        Some(Link { primary, life, term })
+        Some(Link { primary, incarnation, term })
     }
 
     /// Handles a replica's acknowledgement, and acknowledges the writes that are now committed.
@@ -134,7 +134,7 @@ impl World {
     }
 
     /// Checks, once per term, that a new primary has every write that was acknowledged before.
-    pub(super) fn look_at_leader(&mut self, place: Place) {
+    pub(super) fn check_leader(&mut self, place: Place) {
         let Some(data) = self.data(place) else { return };
         let Some(term) = data.member.introduction().map(|record| record.term) else { return };
         if data.seen_in.replace(term) == Some(term) {
@@ -169,7 +169,7 @@ impl World {
     }
 
     /// Whether exactly one primary reports the guarantee as active and acknowledges writes.
-    pub fn keeps_its_word(&mut self) -> bool {
+    pub fn is_guarantee_active(&mut self) -> bool {
         let servers = self.servers();
         let is_kept = |world: &mut World, place: Place| {
             let leads = world.server(place).follows.is_none();

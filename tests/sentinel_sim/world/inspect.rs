@@ -67,7 +67,7 @@ impl World {
             self.members(group).all(|place| {
                 let server = self.server(place);
                 let follows = if place == primary { None } else { Some(primary) };
-                server.follows == follows && (server.is_in_step || place == primary)
+                server.follows == follows && (server.is_in_sync || place == primary)
             })
         })
     }

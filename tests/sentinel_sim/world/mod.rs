@@ -5,7 +5,7 @@
 
 mod data;
 mod deployment;
-mod harm;
+mod fault_injection;
 mod inspect;
 mod traffic;
 
@@ -23,9 +23,9 @@ use crate::hosts::{Hosts, Naming};
 use crate::server::{Place, Server};
 
 /// The tick interval for replication and fault injection.
-const BEAT: Millis = Millis(100);
+const TICK: Millis = Millis(100);
 /// The timeout of a connection attempt to an unreachable host.
-const PATIENCE: Millis = Millis(3000);
+const CONNECT_TIMEOUT: Millis = Millis(3000);
 
 /// A scheduled event.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ enum Event {
     /// A replica's acknowledgement arrives at this incarnation of its primary.
     Acknowledged {
         to: Place,
-        life: u64,
+        incarnation: u64,
         from: NodeId,
         term: Option<Term>,
         offset: u64,
@@ -61,7 +61,7 @@ struct Connection {
     to: Place,
     /// The address that was dialled.
     ip: String,
-    to_life: u64,
+    to_incarnation: u64,
     is_open: bool,
     is_silent: bool,
     subscribes: bool,
@@ -70,7 +70,7 @@ struct Connection {
 
 pub struct Node {
     /// The incarnation, which increases with every crash.
-    life: u64,
+    incarnation: u64,
     pub is_up: bool,
     paused_until: Millis,
     clock_offset: i64,
@@ -151,7 +151,7 @@ impl World {
     pub fn new(seed: u64, shape: &Shape) -> World {
         let mut rng = Rng::from_seed(seed);
         let node = |kind| Node {
-            life: 0,
+            incarnation: 0,
             is_up: true,
             paused_until: Millis::ZERO,
             clock_offset: 1_000_000,
@@ -213,7 +213,7 @@ impl World {
     }
 
     /// Like [`World::new`], but the servers have the durability guarantee.
-    pub fn promising(seed: u64, shape: &Shape) -> World {
+    pub fn with_guarantee(seed: u64, shape: &Shape) -> World {
         let mut world = World::new(seed, shape);
         for place in world.servers() {
             let data = Data::new(&mut world.rng);
@@ -300,13 +300,13 @@ impl World {
                 }
                 self.step(place, Input::Received { connection, reply });
             }
-            Event::Local(place, life, input) => match self.paused(place) {
-                Some(until) => self.at(until, Event::Local(place, life, input)),
-                None if self.nodes[place].life == life => self.step(place, input),
+            Event::Local(place, incarnation, input) => match self.paused(place) {
+                Some(until) => self.at(until, Event::Local(place, incarnation, input)),
+                None if self.nodes[place].incarnation == incarnation => self.step(place, input),
                 None => {}
             },
-            Event::Acknowledged { to, life, from, term, offset } => {
-                let arrives = self.nodes[to].is_up && self.nodes[to].life == life;
+            Event::Acknowledged { to, incarnation, from, term, offset } => {
+                let arrives = self.nodes[to].is_up && self.nodes[to].incarnation == incarnation;
                 if arrives && self.paused(to).is_none() {
                     self.acknowledged(to, (from, term), offset);
                 }
@@ -332,7 +332,7 @@ impl World {
     }
 
     fn beat(&mut self) {
-        self.at(self.now + BEAT, Event::Beat);
+        self.at(self.now + TICK, Event::Beat);
         self.copy_data();
         self.break_something();
     }
@@ -358,7 +358,7 @@ impl World {
             });
             let source = source.map(|at| (self.server(at).offset, self.server(at).dataset));
             let replicas = self.members(self.group_of(place)).filter(|other| {
-                self.server(*other).follows == Some(place) && self.server(*other).is_in_step
+                self.server(*other).follows == Some(place) && self.server(*other).is_in_sync
             });
             let replicas = replicas.collect();
             let Kind::Server(server) = &mut self.nodes[place].kind else { unreachable!() };
@@ -371,10 +371,10 @@ impl World {
                 (None, _) => server.offset += 1,
                 (Some(_), Some((offset, dataset))) => {
                     server.dataset.copy(dataset, now);
-                    (server.offset, server.is_in_step, server.lost) = (offset, true, None);
+                    (server.offset, server.is_in_sync, server.lost) = (offset, true, None);
                 }
                 (Some(_), None) => {
-                    server.is_in_step = false;
+                    server.is_in_sync = false;
                     server.lost.get_or_insert(now);
                 }
             }

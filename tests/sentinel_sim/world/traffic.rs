@@ -4,7 +4,7 @@ use redpoll::base::Millis;
 use redpoll::resp::Value;
 use redpoll::sentinel::{Action, Asker, ConnectionId, Input, Request};
 
-use super::{Connection, Event, Kind, PATIENCE, World};
+use super::{CONNECT_TIMEOUT, Connection, Event, Kind, World};
 use crate::server::{Effects, Place};
 
 impl World {
@@ -53,7 +53,7 @@ impl World {
     }
 
     fn tell_soon(&mut self, place: usize, input: Input) {
-        self.at(self.now + Millis(2), Event::Local(place, self.nodes[place].life, input));
+        self.at(self.now + Millis(2), Event::Local(place, self.nodes[place].incarnation, input));
     }
 
     fn number_of(&self, place: usize, id: ConnectionId) -> Option<u64> {
@@ -73,7 +73,7 @@ impl World {
             id: connection,
             to,
             ip: self.hosts.ip_of(host, to),
-            to_life: self.nodes[to].life,
+            to_incarnation: self.nodes[to].incarnation,
             is_open: false,
             is_silent: false,
             subscribes: false,
@@ -83,7 +83,7 @@ impl World {
         self.numbers.insert((place, connection), number);
         let is_there = self.reaches(place, to) && self.reaches(to, place);
         let is_refused = !self.nodes[to].is_up && !self.cut.contains(&(place, to));
-        let span = if is_there || is_refused { self.faults.delay_max } else { PATIENCE };
+        let span = if is_there || is_refused { self.faults.delay_max } else { CONNECT_TIMEOUT };
         self.at(self.now + span, Event::Dialled(number));
     }
 
@@ -153,7 +153,7 @@ impl World {
             && self.hosts.place(&peer_ip) == Some(to)
         {
             let connection = self.connections.get_mut(&number).expect("looked up above");
-            (connection.is_open, connection.to_life) = (true, self.nodes[to].life);
+            (connection.is_open, connection.to_incarnation) = (true, self.nodes[to].incarnation);
             let local_ip = self.hosts.ip(from);
             self.step(from, Input::Connected { connection: id, local_ip, peer_ip });
         } else {
@@ -165,7 +165,7 @@ impl World {
     pub(super) fn command(&mut self, number: u64, command: Vec<Vec<u8>>) {
         let Some(connection) = self.connections.get(&number).cloned() else { return };
         let (to, now) = (connection.to, self.now);
-        if !self.nodes[to].is_up || self.nodes[to].life != connection.to_life {
+        if !self.nodes[to].is_up || self.nodes[to].incarnation != connection.to_incarnation {
             return;
         }
         if let Some(until) = self.paused(to) {
@@ -181,7 +181,7 @@ impl World {
                 let reply = server.run(now, &command, (&self.hosts, &mut self.rng), &mut effects);
                 let is_own_replica = command[0] == b"SLAVEOF" && server.follows == Some(to);
                 assert!(!is_own_replica, "server {to} is made a replica of itself");
-                self.look_at_leader(to);
+                self.check_leader(to);
                 self.send(number, 1, |number| Event::Reply(number, reply));
                 self.settle(to, effects);
             }

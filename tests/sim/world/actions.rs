@@ -24,9 +24,12 @@ impl World {
                 }
                 Action::ViewChanged(view) => self.nodes[node].view = Some(view),
                 Action::Connect { node: target, ip, bus_port } => {
-                    let life = self.nodes[node].life;
+                    let incarnation = self.nodes[node].incarnation;
                     let after = Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
-                    self.schedule(after, Event::Connect { from: node, life, target, ip, bus_port });
+                    self.schedule(
+                        after,
+                        Event::Connect { from: node, incarnation, target, ip, bus_port },
+                    );
                 }
                 Action::CloseLink(link) => self.close(link),
                 Action::Send { link, frame } => self.send(node, link, frame),
@@ -40,8 +43,8 @@ impl World {
                     self.nodes[node].inherited = Some(self.nodes[node].offset);
                     self.nodes[node].following = None;
                     self.lead(node);
-                    let life = self.nodes[node].life;
-                    self.schedule(Millis(1), Event::Leads { node, life });
+                    let incarnation = self.nodes[node].incarnation;
+                    self.schedule(Millis(1), Event::Leads { node, incarnation });
                 }
                 Action::Noted(notes) => self.data(node).hear(shard::Input::Noted(notes)),
                 Action::Letter { from, letter } => {
@@ -53,8 +56,8 @@ impl World {
                 Action::LeftShard { me } => self.data(node).hear(shard::Input::Departed { me }),
                 Action::GiveUpData => self.data(node).hear(shard::Input::GiveUp),
                 Action::PauseWrites { .. } => {
-                    let life = self.nodes[node].life;
-                    self.schedule(Millis(1), Event::Paused { node, life });
+                    let incarnation = self.nodes[node].incarnation;
+                    self.schedule(Millis(1), Event::Paused { node, incarnation });
                 }
                 Action::Migration(order) => self.perform_migration(node, order),
                 Action::DropSlotKeys(slots) => self.drop_keys(node, &slots),

@@ -31,7 +31,7 @@ pub enum Entry {
 #[derive(Clone, Copy, Debug)]
 struct Link {
     primary: usize,
-    life: u64,
+    incarnation: u64,
     term: Option<Term>,
 }
 
@@ -45,7 +45,7 @@ pub struct Data {
     /// Writes that are not acknowledged yet, and the log offset of each.
     waiting: BTreeMap<u64, usize>,
     /// The node was shut down cleanly and saved its whole log.
-    is_sealed: bool,
+    was_shut_down_cleanly: bool,
 }
 
 /// The replication ID of every log. The simulator compares the logs themselves to find a prefix.
@@ -62,7 +62,7 @@ impl Data {
             link: None,
             for_member: VecDeque::new(),
             waiting: BTreeMap::new(),
-            is_sealed: false,
+            was_shut_down_cleanly: false,
         }
     }
 
@@ -84,7 +84,7 @@ impl World {
         let mut data = Data::new(machine, rng);
         if let Some(before) = self.nodes[node].data.take() {
             data.log = before.log;
-            if before.is_sealed {
+            if before.was_shut_down_cleanly {
                 data.member.loaded(Some((history(), data.log.len() as u64)));
             } else {
                 // After a crash, the node has its whole log or an older prefix.
@@ -106,7 +106,7 @@ impl World {
         data.member.retire(history(), data.log.len() as u64);
         data.member.has_saved();
         let notes = data.member.last_notes();
-        data.is_sealed = true;
+        data.was_shut_down_cleanly = true;
         let now = self.local_now(node);
         let machine = self.nodes[node].machine.as_mut().expect("it runs");
         machine.step(
@@ -257,7 +257,7 @@ impl World {
         let wanted = self.nodes[node].following;
         let link = self.data(node).link.filter(|link| {
             let there = &self.nodes[link.primary];
-            there.life == link.life && there.machine.is_some()
+            there.incarnation == link.incarnation && there.machine.is_some()
         });
         let link = link.filter(|link| Some(self.id(link.primary)) == wanted);
         self.data(node).link = link;
@@ -288,8 +288,9 @@ impl World {
         }
         if self.network.can_pass(node, link.primary) {
             let after = Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
-            let (to, life, from, term) = (link.primary, link.life, self.id(node), link.term);
-            self.schedule(after, Event::Acknowledged { to, life, from, term, offset: end });
+            let (to, incarnation, from, term) =
+                (link.primary, link.incarnation, self.id(node), link.term);
+            self.schedule(after, Event::Acknowledged { to, incarnation, from, term, offset: end });
         }
     }
 
@@ -303,7 +304,7 @@ impl World {
         if !passes || !serves || there.paused_until >= self.now {
             return None;
         }
-        let (life, now) = (there.life, self.local_now(primary));
+        let (incarnation, now) = (there.incarnation, self.local_now(primary));
         let introduction = self.data(node).member.introduces_itself(true)?;
         let data = self.data(primary);
         let end = data.log.len() as u64;
@@ -325,7 +326,7 @@ impl World {
             data.member.starts_over();
             data.log = stream;
         }
-        let link = Link { primary, life, term };
+        let link = Link { primary, incarnation, term };
         data.link = Some(link);
         let data = self.data(primary);
         if let Some(record) = data.member.introduction().cloned() {
@@ -384,7 +385,7 @@ impl World {
     }
 
     /// Whether every slot owner reports the durability guarantee as active and acknowledges writes.
-    pub fn keeps_its_word(&self) -> bool {
+    pub fn is_guarantee_active(&self) -> bool {
         let owners = self
             .running()
             .into_iter()

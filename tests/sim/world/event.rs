@@ -11,11 +11,11 @@ use crate::network::End;
 pub(super) enum Event {
     Tick {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Connect {
         from: usize,
-        life: u64,
+        incarnation: u64,
         target: NodeId,
         ip: String,
         bus_port: u16,
@@ -29,45 +29,45 @@ pub(super) enum Event {
     },
     Paused {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Loaded {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Saved {
         node: usize,
-        life: u64,
+        incarnation: u64,
         save: Save,
     },
     Leads {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Restart {
         node: usize,
     },
     /// A message arrives on a migration's link.
-    Parcel {
+    Packet {
         client: u64,
         to_source: bool,
     },
     /// A local event of a migration's link, such as its loss.
     Told {
         node: usize,
-        life: u64,
+        incarnation: u64,
         job: JobId,
         told: Told,
     },
     Write,
-    Mend,
-    Misfortune,
+    HealPartition,
+    InjectFaults,
     Operator,
     /// Clients write, and replicas replicate.
     Work,
     Acknowledged {
         to: usize,
-        life: u64,
+        incarnation: u64,
         from: NodeId,
         term: Option<Term>,
         offset: u64,

@@ -1,12 +1,12 @@
 //! The simulated world: the nodes with their clocks and disks, the network, and the event queue.
 
 mod actions;
+mod convergence;
 mod data;
 mod event;
-mod misfortune;
-mod moving;
+mod fault_injection;
+mod migration;
 mod operator;
-mod questions;
 mod saving;
 mod traffic;
 
@@ -20,7 +20,7 @@ use redpoll::cluster::{ClusterView, Input, Machine, Settings};
 
 use self::data::Data;
 use self::event::Event;
-use self::moving::Moving;
+use self::migration::Migrations;
 use crate::checkers::Checkers;
 use crate::disk::Disk;
 use crate::faults::Faults;
@@ -47,14 +47,14 @@ pub struct SimNode {
     pub settings: Settings,
     pub view: Option<Arc<ClusterView>>,
     pub ip: String,
-    life: u64,
+    incarnation: u64,
     /// The offset of its clock from simulated time, in milliseconds.
     clock_ahead: i64,
     paused_until: Millis,
     /// Its saves fail until this time.
     pub disk_fails_until: Millis,
     /// Its saves stall until this time.
-    pub disk_stands_until: Millis,
+    pub disk_stalls_until: Millis,
     /// The number of its latest finished save.
     saved: u64,
     /// The primary that it replicates.
@@ -104,11 +104,11 @@ pub struct World {
     pub checkers: Checkers,
     pub operator_moves_slots: bool,
     /// Whether to check that no two primaries serve a slot at the same time.
-    pub serve_apart: bool,
+    pub serve_exclusively: bool,
     pub tally: Tally,
     /// `min-replicas-to-ack`. If it is 0, the replication log is not simulated.
     pub keeps_data: usize,
-    pub moving: Moving,
+    pub migrations: Migrations,
     writes: u64,
     shape: Shape,
     events: BTreeMap<(Millis, u64), Event>,
@@ -133,10 +133,10 @@ impl World {
             faults: Faults::none(),
             checkers: Checkers::default(),
             operator_moves_slots: false,
-            serve_apart: false,
+            serve_exclusively: false,
             tally: Tally::default(),
             keeps_data: replicas,
-            moving: Moving::default(),
+            migrations: Migrations::default(),
             writes: 0,
             shape,
             events: BTreeMap::new(),
@@ -147,7 +147,7 @@ impl World {
         for _ in 0..count {
             world.add_node();
         }
-        world.schedule(Millis(100), Event::Misfortune);
+        world.schedule(Millis(100), Event::InjectFaults);
         world.schedule(Millis(1000), Event::Operator);
         if replicas > 0 {
             world.schedule(Millis(100), Event::Work);
@@ -175,11 +175,11 @@ impl World {
             settings,
             view: None,
             ip: format!("10.0.0.{}", index + 1),
-            life: 0,
+            incarnation: 0,
             clock_ahead: 0,
             paused_until: Millis::ZERO,
             disk_fails_until: Millis::ZERO,
-            disk_stands_until: Millis::ZERO,
+            disk_stalls_until: Millis::ZERO,
             saved: 0,
             following: None,
             offset: 0,
@@ -263,24 +263,26 @@ impl World {
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Tick { node, life } => {
-                if self.nodes[node].life == life && self.nodes[node].machine.is_some() {
+            Event::Tick { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation && self.nodes[node].machine.is_some()
+                {
                     self.tick(node);
                 }
             }
-            Event::Connect { from, life, target, ip, bus_port } => {
-                if self.nodes[from].life == life && self.nodes[from].machine.is_some() {
+            Event::Connect { from, incarnation, target, ip, bus_port } => {
+                if self.nodes[from].incarnation == incarnation && self.nodes[from].machine.is_some()
+                {
                     self.connect(from, target, ip, bus_port);
                 }
             }
-            Event::Paused { node, life } => {
-                if self.nodes[node].life == life {
+            Event::Paused { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation {
                     let offset = self.nodes[node].offset;
                     self.step(node, Input::WritesPaused { offset });
                 }
             }
-            Event::Loaded { node, life } => {
-                if self.nodes[node].life == life {
+            Event::Loaded { node, incarnation } => {
+                if self.nodes[node].incarnation == incarnation {
                     self.load(node);
                 }
             }
@@ -292,12 +294,13 @@ impl World {
                     paused => self.schedule(paused, Event::Arrive { to, frame }),
                 }
             }
-            Event::Saved { node, life, save } => {
-                if self.nodes[node].life == life && self.nodes[node].machine.is_some() {
+            Event::Saved { node, incarnation, save } => {
+                if self.nodes[node].incarnation == incarnation && self.nodes[node].machine.is_some()
+                {
                     self.save(node, save);
                 }
             }
-            Event::Leads { node, life } if self.nodes[node].life == life => {
+            Event::Leads { node, incarnation } if self.nodes[node].incarnation == incarnation => {
                 self.step(node, Input::Leads);
             }
             Event::Leads { .. } => {}
@@ -307,33 +310,35 @@ impl World {
                 }
             }
             Event::Restart { node } => self.start(node),
-            Event::Mend => self.network.mend(),
-            Event::Misfortune => self.misfortune(),
+            Event::HealPartition => self.network.heal_partition(),
+            Event::InjectFaults => self.inject_faults(),
             Event::Operator => {
                 self.operate();
                 self.operate_migrations();
             }
-            Event::Parcel { client, to_source } => self.arrive(client, to_source),
-            Event::Told { node, life, job, told } => self.told(node, life, job, told),
+            Event::Packet { client, to_source } => self.arrive(client, to_source),
+            Event::Told { node, incarnation, job, told } => self.told(node, incarnation, job, told),
             Event::Write => self.write(),
             Event::Work => self.work(),
-            Event::Acknowledged { to, life, from, term, offset } => {
-                let is_there = self.nodes[to].life == life && self.nodes[to].machine.is_some();
+            Event::Acknowledged { to, incarnation, from, term, offset } => {
+                let is_there =
+                    self.nodes[to].incarnation == incarnation && self.nodes[to].machine.is_some();
                 match self.pause_left(to) {
                     _ if !is_there => {}
                     Millis::ZERO => self.acknowledged(to, (from, term), offset),
-                    paused => {
-                        self.schedule(paused, Event::Acknowledged { to, life, from, term, offset })
-                    }
+                    paused => self.schedule(
+                        paused,
+                        Event::Acknowledged { to, incarnation, from, term, offset },
+                    ),
                 }
             }
         }
     }
 
     fn tick(&mut self, node: usize) {
-        let (paused, life) = (self.pause_left(node), self.nodes[node].life);
+        let (paused, incarnation) = (self.pause_left(node), self.nodes[node].incarnation);
         if paused > Millis::ZERO {
-            return self.schedule(paused, Event::Tick { node, life });
+            return self.schedule(paused, Event::Tick { node, incarnation });
         }
         self.report_replication(node);
         self.step(node, Input::Tick);
@@ -349,7 +354,7 @@ impl World {
 
     fn reaches(&self, end: End) -> bool {
         let node = &self.nodes[end.node];
-        node.life == end.life && node.machine.is_some()
+        node.incarnation == end.incarnation && node.machine.is_some()
     }
 
     fn local_now(&self, node: usize) -> Millis {
@@ -359,8 +364,8 @@ impl World {
     fn schedule_tick(&mut self, node: usize) {
         let Some(machine) = &self.nodes[node].machine else { return };
         let after = machine.next_deadline().since(self.local_now(node)).0.clamp(1, 100);
-        let life = self.nodes[node].life;
-        self.schedule(Millis(after), Event::Tick { node, life });
+        let incarnation = self.nodes[node].incarnation;
+        self.schedule(Millis(after), Event::Tick { node, incarnation });
     }
 
     fn start(&mut self, node: usize) {
@@ -368,7 +373,7 @@ impl World {
             return;
         }
         let now = self.local_now(node);
-        let power_failed = self.faults.power_fails && self.nodes[node].life > 0;
+        let power_failed = self.faults.power_fails && self.nodes[node].incarnation > 0;
         let file = self.nodes[node].disk.after_crash(power_failed, &mut self.rng);
         let saved = nodes_conf::parse(file.as_deref().unwrap_or(""), now, false)
             .unwrap_or_else(|error| self.fail(&format!("node {node} cannot read: {error:?}")));
@@ -376,7 +381,7 @@ impl World {
         let machine = Machine::new(self.nodes[node].settings.clone(), saved, rng, now);
         self.note(format!("node {node} starts as {}", machine.my_id()));
         let sim = &mut self.nodes[node];
-        sim.life += 1;
+        sim.incarnation += 1;
         sim.machine = Some(machine);
         sim.following = None;
         sim.held = Held::default();
@@ -387,8 +392,8 @@ impl World {
         match self.nodes[node].loads_for {
             Millis::ZERO => self.load(node),
             span => {
-                let life = self.nodes[node].life;
-                self.schedule(span, Event::Loaded { node, life });
+                let incarnation = self.nodes[node].incarnation;
+                self.schedule(span, Event::Loaded { node, incarnation });
             }
         }
         self.schedule_tick(node);

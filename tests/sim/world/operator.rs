@@ -31,11 +31,11 @@ impl World {
         let cx = AdminContext { keys: &NoKeys, tls: false };
         let answer = machine.admin(now, command, cx, &mut actions);
         let (awaited, failed) = (machine.awaited_save(), self.tally.saves_failed);
-        let life = self.nodes[node].life;
+        let incarnation = self.nodes[node].incarnation;
         self.perform(node, actions);
         let waits = |world: &World| {
             let it = &world.nodes[node];
-            it.life == life && it.machine.is_some() && awaited > Some(it.saved)
+            it.incarnation == incarnation && it.machine.is_some() && awaited > Some(it.saved)
         };
         while waits(self) {
             self.run(Millis(1));

@@ -15,14 +15,14 @@ pub(super) struct Save {
 impl World {
     /// Starts a save. The data may reach the disk before the node learns that the save is done.
     pub(super) fn begin_save(&mut self, node: usize, save: Save) {
-        let stands = self.nodes[node].disk_stands_until.since(self.now);
+        let stands = self.nodes[node].disk_stalls_until.since(self.now);
         // The first save is synchronous, as in the server: no peer sees a node's ID before that.
         if save.number == 1 || (stands == Millis::ZERO && self.rng.chance(0.5)) {
             self.nodes[node].disk.write(save.text.clone(), save.sync);
         }
         let after = stands + Millis(1 + self.rng.below(3));
-        let life = self.nodes[node].life;
-        self.schedule(after, Event::Saved { node, life, save });
+        let incarnation = self.nodes[node].incarnation;
+        self.schedule(after, Event::Saved { node, incarnation, save });
     }
 
     pub(super) fn save(&mut self, node: usize, Save { number, text, sync }: Save) {

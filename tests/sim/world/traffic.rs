@@ -50,8 +50,8 @@ impl World {
             return;
         };
         let (link, far_link) = (self.network.new_link(), self.network.new_link());
-        let here = End { node: from, life: self.nodes[from].life, link };
-        let there = End { node: to, life: self.nodes[to].life, link: far_link };
+        let here = End { node: from, incarnation: self.nodes[from].incarnation, link };
+        let there = End { node: to, incarnation: self.nodes[to].incarnation, link: far_link };
         self.network.open([here, there], self.now);
         let (near, far) = (self.nodes[from].ip.clone(), self.nodes[to].ip.clone());
         let accepted =

@@ -21,7 +21,7 @@ impl World {
                 (0..self.nodes.len()).filter(|_| self.rng.chance(0.4)).collect();
             let one_way = self.rng.chance(0.2);
             self.partition(&group, one_way);
-        } else if self.rng.chance(faults.mend) {
+        } else if self.rng.chance(faults.heal_partition) {
             self.cut.clear();
         }
         if self.rng.chance(faults.pause) {
@@ -64,7 +64,7 @@ impl World {
         }
     }
 
-    pub fn mend(&mut self) {
+    pub fn heal_partition(&mut self) {
         self.cut.clear();
     }
 
@@ -79,7 +79,7 @@ impl World {
             return;
         }
         node.is_up = false;
-        node.life += 1;
+        node.incarnation += 1;
         node.paused_until = Millis::ZERO;
         if let Kind::Sentinel { machine, .. } = &mut node.kind {
             *machine = None;

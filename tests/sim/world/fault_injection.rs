@@ -9,9 +9,9 @@ use crate::faults::Faults;
 
 impl World {
     /// Injects random faults. Runs ten times a second.
-    pub(super) fn misfortune(&mut self) {
-        self.schedule(Millis(100), Event::Misfortune);
-        self.look_who_serves();
+    pub(super) fn inject_faults(&mut self) {
+        self.schedule(Millis(100), Event::InjectFaults);
+        self.check_exclusive_service();
         let faults = self.faults.clone();
         let tenth = |rate: f64| rate / 10.0;
         if self.rng.chance(tenth(faults.partition)) {
@@ -21,7 +21,7 @@ impl World {
             self.tally.partitions += 1;
             self.network.partition(self.nodes.len(), &group, faults.one_way);
             let span = 1 + self.rng.below(faults.partition_max.0 + 1);
-            self.schedule(Millis(span), Event::Mend);
+            self.schedule(Millis(span), Event::HealPartition);
         }
         for node in self.running() {
             let mut up_to = |span: Millis| Millis(1 + self.rng.below(span.0 + 1));
@@ -74,8 +74,8 @@ impl World {
         self.note("healed".to_owned());
         self.faults = Faults::none();
         self.operator_moves_slots = false;
-        self.moving.is_on = false;
-        self.network.mend();
+        self.migrations.is_on = false;
+        self.network.heal_partition();
         for node in 0..self.nodes.len() {
             self.nodes[node].paused_until = Millis::ZERO;
             self.nodes[node].disk_fails_until = Millis::ZERO;

@@ -16,7 +16,7 @@ const RETRY: Millis = Millis(50);
 
 /// A message on a migration's link.
 #[derive(Clone, Debug)]
-pub enum Parcel {
+pub enum Packet {
     Establish(Box<Route>),
     /// The snapshot of the slots. The simulator copies the keys when it is delivered.
     Copy,
@@ -34,11 +34,11 @@ struct Link {
     source: (usize, u64),
     target: (usize, u64),
     slots: SlotSet,
-    parcels: [VecDeque<Parcel>; 2],
+    packets: [VecDeque<Packet>; 2],
 }
 
 #[derive(Debug, Default)]
-pub struct Moving {
+pub struct Migrations {
     /// Whether an operator starts atomic slot migrations and clients write to the slots.
     pub is_on: bool,
     links: BTreeMap<u64, Link>,
@@ -48,7 +48,7 @@ pub struct Moving {
 impl World {
     /// Starts the writes and the migrations.
     pub fn move_whole_slots(&mut self) {
-        self.moving.is_on = true;
+        self.migrations.is_on = true;
         self.schedule(WRITE_EVERY, Event::Write);
     }
 
@@ -59,7 +59,7 @@ impl World {
 
     /// A client writes a new key to a random slot, on the node that serves it.
     pub(super) fn write(&mut self) {
-        if self.moving.is_on {
+        if self.migrations.is_on {
             self.schedule(WRITE_EVERY, Event::Write);
         }
         let slot = World::written_slots().nth(self.rng.index(SLOTS)).expect("one of them");
@@ -86,7 +86,7 @@ impl World {
     /// An operator migrates some of the written slots, with their neighbours. It often starts
     /// several migrations at once, as a tool does when it drains a node.
     pub(super) fn operate_migrations(&mut self) {
-        if self.moving.is_on {
+        if self.migrations.is_on {
             (0..=self.rng.index(4)).for_each(|_| self.begin_migration());
         }
     }
@@ -115,13 +115,13 @@ impl World {
         match order {
             Order::Export(job, Errand::Begin(route)) => self.open_transfer(node, job, *route),
             Order::Export(job, errand) => {
-                let found = self.moving.links.iter().find(|(_, link)| link.job == job);
+                let found = self.migrations.links.iter().find(|(_, link)| link.job == job);
                 let Some(client) = found.map(|(client, _)| *client) else { return };
                 match errand {
-                    Errand::Drain => self.carry(client, Parcel::Rest),
+                    Errand::Drain => self.carry(client, Packet::Rest),
                     Errand::Grant(epoch) => {
-                        self.carry(client, Parcel::ToTarget(Heard::Epoch(epoch)));
-                        self.carry(client, Parcel::ToTarget(Heard::Granted));
+                        self.carry(client, Packet::ToTarget(Heard::Epoch(epoch)));
+                        self.carry(client, Packet::ToTarget(Heard::Granted));
                     }
                     Errand::Stop => self.end_transfer(client),
                     Errand::Begin(_) | Errand::Halt(_) => {}
@@ -134,13 +134,13 @@ impl World {
                     Word::RequestPause => Told::WantsPause,
                     Word::RequestFailover => Told::WantsSlots,
                 };
-                self.carry(client, Parcel::ToSource(told));
+                self.carry(client, Packet::ToSource(told));
             }
             Order::Refuse { client, reason } => {
-                self.carry(client, Parcel::ToSource(Told::Refused(reason)));
+                self.carry(client, Packet::ToSource(Told::Refused(reason)));
             }
             Order::Close { client } => {
-                self.carry(client, Parcel::ToSource(Told::Lost("closed".to_owned())));
+                self.carry(client, Packet::ToSource(Told::Lost("closed".to_owned())));
             }
             Order::Tell(_) | Order::Ask(..) => {} // there are no replicas here
         }
@@ -158,61 +158,61 @@ impl World {
         let there = self.running().into_iter().find(|other| self.nodes[*other].ip == route.host);
         let Some(target) = there else {
             let told = Told::Lost("connection refused".to_owned());
-            let life = self.nodes[node].life;
-            return self.schedule(Millis(1), Event::Told { node, life, job, told });
+            let incarnation = self.nodes[node].incarnation;
+            return self.schedule(Millis(1), Event::Told { node, incarnation, job, told });
         };
-        self.moving.count += 1;
-        let client = self.moving.count;
+        self.migrations.count += 1;
+        let client = self.migrations.count;
         let link = Link {
             job,
-            source: (node, self.nodes[node].life),
-            target: (target, self.nodes[target].life),
+            source: (node, self.nodes[node].incarnation),
+            target: (target, self.nodes[target].incarnation),
             slots: route.slots.clone(),
-            parcels: Default::default(),
+            packets: Default::default(),
         };
-        self.moving.links.insert(client, link);
-        self.carry(client, Parcel::Establish(Box::new(route)));
+        self.migrations.links.insert(client, link);
+        self.carry(client, Packet::Establish(Box::new(route)));
     }
 
     /// Sends a message on a link.
-    fn carry(&mut self, client: u64, parcel: Parcel) {
-        let Some(link) = self.moving.links.get_mut(&client) else { return };
-        let to_source = matches!(parcel, Parcel::ToSource(_));
-        link.parcels[usize::from(to_source)].push_back(parcel);
+    fn carry(&mut self, client: u64, packet: Packet) {
+        let Some(link) = self.migrations.links.get_mut(&client) else { return };
+        let to_source = matches!(packet, Packet::ToSource(_));
+        link.packets[usize::from(to_source)].push_back(packet);
         let delay = Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
-        self.schedule(delay, Event::Parcel { client, to_source });
+        self.schedule(delay, Event::Packet { client, to_source });
     }
 
     /// Delivers the next message in one direction, or retries later if the receiver is unreachable.
     pub(super) fn arrive(&mut self, client: u64, to_source: bool) {
-        let Some(link) = self.moving.links.get(&client) else { return };
+        let Some(link) = self.migrations.links.get(&client) else { return };
         let (from, to) =
             if to_source { (link.target, link.source) } else { (link.source, link.target) };
-        let lives = |(node, life): (usize, u64)| {
-            self.nodes[node].life == life && self.nodes[node].machine.is_some()
+        let lives = |(node, incarnation): (usize, u64)| {
+            self.nodes[node].incarnation == incarnation && self.nodes[node].machine.is_some()
         };
         if !lives(from) || !lives(to) {
             return self.end_transfer(client);
         }
         let wait = self.pause_left(to.0);
         if wait > Millis::ZERO || !self.network.can_pass(from.0, to.0) {
-            return self.schedule(wait.max(RETRY), Event::Parcel { client, to_source });
+            return self.schedule(wait.max(RETRY), Event::Packet { client, to_source });
         }
-        let Some(link) = self.moving.links.get_mut(&client) else { return };
-        let Some(parcel) = link.parcels[usize::from(to_source)].pop_front() else { return };
+        let Some(link) = self.migrations.links.get_mut(&client) else { return };
+        let Some(packet) = link.packets[usize::from(to_source)].pop_front() else { return };
         let (job, source, target) = (link.job, link.source.0, link.target.0);
-        match parcel {
-            Parcel::Establish(route) => self.establish(client, job, source, target, *route),
-            Parcel::Copy => {
+        match packet {
+            Packet::Establish(route) => self.establish(client, job, source, target, *route),
+            Packet::Copy => {
                 self.copy_keys(client);
                 self.hear(target, client, Heard::SnapshotEof);
             }
-            Parcel::Rest => {
+            Packet::Rest => {
                 self.copy_keys(client);
                 self.hear(target, client, Heard::Paused);
             }
-            Parcel::ToTarget(word) => self.hear(target, client, word),
-            Parcel::ToSource(told) => {
+            Packet::ToTarget(word) => self.hear(target, client, word),
+            Packet::ToSource(told) => {
                 let is_over = matches!(told, Told::Lost(_) | Told::Refused(_));
                 let wants_pause = told == Told::WantsPause;
                 self.step(source, Input::Migration { job, told });
@@ -220,7 +220,7 @@ impl World {
                     self.step(source, Input::Migration { job, told: Told::IsNear });
                 }
                 if is_over {
-                    self.moving.links.remove(&client);
+                    self.migrations.links.remove(&client);
                 }
             }
         }
@@ -232,14 +232,14 @@ impl World {
         let establish = Command::Establish { client, job, source: id, slots, ranges };
         let answer = self.admin(target, &Admin::Migration(establish));
         match answer {
-            Err(error) => self.carry(client, Parcel::ToSource(Told::Refused(error.to_string()))),
+            Err(error) => self.carry(client, Packet::ToSource(Told::Refused(error.to_string()))),
             Ok(_) => {
-                self.carry(client, Parcel::ToTarget(Heard::Ack));
+                self.carry(client, Packet::ToTarget(Heard::Ack));
                 self.step(
                     source,
                     Input::Migration { job, told: Told::Reached(Stage::Replicating) },
                 );
-                self.carry(client, Parcel::Copy);
+                self.carry(client, Packet::Copy);
             }
         }
     }
@@ -253,7 +253,7 @@ impl World {
 
     /// Copies the source's keys to the target.
     fn copy_keys(&mut self, client: u64) {
-        let Some(link) = self.moving.links.get(&client) else { return };
+        let Some(link) = self.migrations.links.get(&client) else { return };
         let (source, target, slots) = (link.source.0, link.target.0, link.slots.clone());
         for slot in slots.iter() {
             let keys = self.nodes[source].keys.get(&slot).cloned();
@@ -266,19 +266,22 @@ impl World {
 
     /// Closes a link and notifies each end that is still running.
     fn end_transfer(&mut self, client: u64) {
-        let Some(link) = self.moving.links.remove(&client) else { return };
+        let Some(link) = self.migrations.links.remove(&client) else { return };
         let gone = || "the link is gone".to_owned();
-        let ((source, life), job) = (link.source, link.job);
-        self.schedule(Millis(1), Event::Told { node: source, life, job, told: Told::Lost(gone()) });
-        let (target, life) = link.target;
-        if self.nodes[target].life == life && self.nodes[target].machine.is_some() {
+        let ((source, incarnation), job) = (link.source, link.job);
+        self.schedule(
+            Millis(1),
+            Event::Told { node: source, incarnation, job, told: Told::Lost(gone()) },
+        );
+        let (target, incarnation) = link.target;
+        if self.nodes[target].incarnation == incarnation && self.nodes[target].machine.is_some() {
             self.hear(target, client, Heard::Broken(gone()));
         }
     }
 
     /// Delivers a link's local event, unless its node has restarted since.
-    pub(super) fn told(&mut self, node: usize, life: u64, job: JobId, told: Told) {
-        if self.nodes[node].life == life {
+    pub(super) fn told(&mut self, node: usize, incarnation: u64, job: JobId, told: Told) {
+        if self.nodes[node].incarnation == incarnation {
             self.step(node, Input::Migration { job, told });
         }
     }

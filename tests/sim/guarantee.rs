@@ -11,53 +11,53 @@ use crate::{DEFAULT_SEEDS, for_each_seed};
 const SECOND: Millis = Millis(1000);
 
 /// A cluster with two replicas per shard, in which a write needs one replica's acknowledgement.
-fn promising(seed: u64) -> World {
+fn with_guarantee(seed: u64) -> World {
     waiting_for(seed, 1, 2)
 }
 
 fn waiting_for(seed: u64, replicas: usize, replicas_each: usize) -> World {
     let mut world = World::keeping_data(seed, Shape { primaries: 3, replicas_each }, replicas);
     world.create_cluster();
-    world.run_until("the guarantee is active", Millis::from_secs(30), World::keeps_its_word);
+    world.run_until("the guarantee is active", Millis::from_secs(30), World::is_guarantee_active);
     world
 }
 
 #[test]
 fn the_best_replica_takes_over_with_every_acknowledged_write() {
-    let mut world = promising(1);
+    let mut world = with_guarantee(1);
     let answers = world.tally.answers;
     world.run(SECOND);
     assert!(world.tally.answers > answers + 50, "writes are acknowledged");
     world.crash_for(0, Millis::from_secs(10));
     world.run_until("the guarantee is active again", Millis::from_secs(8), |world| {
-        world.running().len() == 8 && world.keeps_its_word() && world.tally.takeovers == 1
+        world.running().len() == 8 && world.is_guarantee_active() && world.tally.takeovers == 1
     });
     world.run_until("the cluster converges", Millis::from_secs(60), |world| {
-        world.has_converged() && world.keeps_its_word()
+        world.has_converged() && world.is_guarantee_active()
     });
 }
 
 #[test]
 fn a_quickly_restarted_primary_is_replaced_by_a_more_up_to_date_replica() {
-    let mut world = promising(2);
+    let mut world = with_guarantee(2);
     world.crash_for(0, Millis(50));
     world.run_until("a replica is promoted", Millis::from_secs(5), |world| {
-        world.tally.takeovers == 1 && world.keeps_its_word() && world.running().len() == 9
+        world.tally.takeovers == 1 && world.is_guarantee_active() && world.running().len() == 9
     });
 }
 
 #[test]
 fn a_shard_resumes_after_a_clean_shutdown_of_all_members() {
-    let mut world = promising(3);
+    let mut world = with_guarantee(3);
     [0, 3, 6].into_iter().for_each(|node| world.shut_down_for(node, Millis::from_secs(1)));
     world.run_until("the guarantee is active again", Millis::from_secs(30), |world| {
-        world.has_converged() && world.keeps_its_word()
+        world.has_converged() && world.is_guarantee_active()
     });
 }
 
 /// Injects faults of every kind, then heals. Acknowledged writes must survive, and service resume.
 fn survive(seed: u64) -> Tally {
-    let mut world = promising(seed);
+    let mut world = with_guarantee(seed);
     world.faults = Faults { address_changes: false, ..Faults::swarm(world.rng.next_u64()) };
     world.run(Millis::from_secs(20));
     world.heal();
@@ -73,7 +73,7 @@ fn recover(world: &mut World, patience: Millis) {
         world.give_up(node, &Admin::GiveUpData);
     }
     world.run_until("the cluster converges", Millis::from_secs(90), |world| {
-        world.has_converged() && world.keeps_its_word()
+        world.has_converged() && world.is_guarantee_active()
     });
 }
 
@@ -97,7 +97,7 @@ fn begin_without_a_replica(seed: u64) {
     world.run(before);
     world.network.partition(world.nodes.len(), &[replica].into(), false);
     world.run(away);
-    world.network.mend();
+    world.network.heal_partition();
     if world.rng.chance(0.7) {
         world.crash_for(primary, Millis::from_secs(4));
     }

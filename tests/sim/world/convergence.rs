@@ -7,7 +7,7 @@ use redpoll::cluster::flags::NodeFlags;
 use redpoll::cluster::state::State;
 
 use super::World;
-use crate::checkers::serve_apart;
+use crate::checkers::serve_exclusively;
 
 impl World {
     /// All running nodes have the same owner for every slot.
@@ -30,11 +30,11 @@ impl World {
     pub fn has_converged(&self) -> bool {
         let everyone = self.running();
         everyone.len() == self.nodes.len()
-            && everyone.iter().all(|node| self.is_content(*node))
+            && everyone.iter().all(|node| self.is_converged_at(*node))
             && self.agree()
     }
 
-    fn is_content(&self, node: usize) -> bool {
+    fn is_converged_at(&self, node: usize) -> bool {
         let machine = self.machine(node);
         let table = machine.table();
         let unwell = NodeFlags::FAILING | NodeFlags::NOADDR | NodeFlags::HANDSHAKE;
@@ -69,14 +69,14 @@ impl World {
     /// Fails if two primaries accept writes to the same slot. Runs that move slots disable this
     /// check, because a slot may have two owners until the move has propagated. It is also skipped
     /// after a clock jump, which leases do not tolerate.
-    pub(super) fn look_who_serves(&self) {
-        if !self.serve_apart || self.nodes.iter().any(|node| node.clock_ahead != 0) {
+    pub(super) fn check_exclusive_service(&self) {
+        if !self.serve_exclusively || self.nodes.iter().any(|node| node.clock_ahead != 0) {
             return;
         }
         let serving = self.running().into_iter().filter(|node| self.takes_writes(*node));
         let owned: Vec<(usize, SlotSet)> =
             serving.map(|node| (node, self.machine(node).table().me().slots.clone())).collect();
-        if serve_apart(&owned).is_ok() {
+        if serve_exclusively(&owned).is_ok() {
             return;
         }
         // A promoted replica owns slots before it serves them, so check the views too.
@@ -85,7 +85,7 @@ impl World {
             (node, slots.iter().filter(|slot| view.is_mine(*slot)).collect())
         };
         let serving: Vec<(usize, SlotSet)> = owned.into_iter().map(served).collect();
-        if let Err(violation) = serve_apart(&serving) {
+        if let Err(violation) = serve_exclusively(&serving) {
             self.fail(&violation);
         }
     }

@@ -38,7 +38,7 @@ fn a_primary_partitioned_with_a_minority_steps_down_when_it_returns() {
         let others = [world.sentinels()[1], world.sentinels()[2]];
         let named = others.map(|place| world.primary_of(place).expect("one"));
         assert!(named[0] != 0 && named[0] == named[1]);
-        world.mend();
+        world.heal_partition();
         world.run_until("it follows the new one", Millis::from_secs(30), World::has_converged);
         assert_eq!(world.server(0).follows, Some(named[0]));
     });

@@ -92,7 +92,7 @@ fn the_smaller_side_of_a_partition_stops_serving() {
     world.run_until("the minority is down", Millis::from_secs(5), |world| {
         (0..2).all(|node| !world.machine(node).is_ok())
     });
-    world.network.mend();
+    world.network.heal_partition();
     world.run_until("the cluster converges", Millis::from_secs(30), World::has_converged);
 }
 
@@ -127,7 +127,7 @@ fn all_is_served(world: &World) -> bool {
 fn stalled_disks_neither_cause_nor_block_a_failover() {
     let mut world = created(5, 1);
     for node in [0, 5, 6] {
-        world.nodes[node].disk_stands_until = world.now + Millis::from_secs(10);
+        world.nodes[node].disk_stalls_until = world.now + Millis::from_secs(10);
     }
     let syncs = world.tally.syncs;
     // A new epoch makes every node save.
