@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use tracing::{debug, info};
 
 use super::bus_link::{Direction, LinkId, Opened};
-use super::exchange::Action;
 use super::flags::NodeFlags;
 use super::frame::{Header, HeartbeatKind};
+use super::io::Action;
 use super::machine::Machine;
 use super::node::{Address, Node};
 use crate::base::{Millis, NodeId};
@@ -143,7 +143,7 @@ impl Machine {
         node.address = address;
         node.flags -= NodeFlags::NOADDR;
         if self.table.me().primary == Some(id) {
-            self.follow(id);
+            self.replicate_from(id);
         }
         // Persist this: a node whose own address changed, and that loses its peers' new addresses,
         // can never rejoin them.

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use super::exchange::Action;
 use super::frame::Body;
+use super::io::Action;
 use super::machine::Machine;
 use crate::base::{Millis, NodeId};
 

@@ -2,9 +2,9 @@
 
 use tracing::{debug, info, warn};
 
-use super::exchange::Action;
 use super::flags::NodeFlags;
 use super::frame::HeartbeatKind;
+use super::io::Action;
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId};

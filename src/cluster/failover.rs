@@ -7,8 +7,8 @@
 use tracing::{info, warn};
 
 use super::bus_link::LinkId;
-use super::exchange::Action;
 use super::frame::{Body, HeartbeatKind};
+use super::io::Action;
 use super::machine::Machine;
 use crate::base::{Millis, NodeId};
 

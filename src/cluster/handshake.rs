@@ -137,7 +137,7 @@ impl Machine {
             if role.contains(NodeFlags::REPLICA) { NodeFlags::REPLICA } else { NodeFlags::PRIMARY };
         self.save();
         self.pending.state = true;
-        self.hear(header.sender, header);
+        self.apply_header(header.sender, header);
         false
     }
 }

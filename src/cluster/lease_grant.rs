@@ -52,7 +52,7 @@ impl Machine {
         }
     }
 
-    /// Moves the grant for the slots of `owner` to `new_primary`, which owns them now. The newer grant
+    /// Moves the grant for the slots of `owner` to their new primary. The newer grant wins.
     /// wins.
     pub(super) fn transfer_lease_grant(&mut self, owner: NodeId, new_primary: NodeId) {
         let lease_grant = self.table.get(owner).and_then(|owner| owner.lease_grant);

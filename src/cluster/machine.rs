@@ -18,7 +18,7 @@
 //!   depends on the save, so a vote is never sent before it is persisted.
 //! - If [`Machine::awaited_save`] names a save, the driver defers the reply to the admin command
 //!   until that save completes. If the save fails, it replies with an error instead.
-//! - The driver answers a `StopFollowing` with one `Leads`, once replication has switched role.
+//! - The driver answers a `StopReplicating` with one `Promoted`, once replication has switched role.
 //! - It answers every `Connect` with one `Connected` or `ConnectFailed`, within the node timeout.
 //! - It assigns link IDs and never reuses one. It reports the end of a link with one `Closed`,
 //!   whichever side closed it; after a `CloseLink` that report is optional. Frames for a closed
@@ -47,9 +47,9 @@ use super::address_discovery::AddressProbes;
 use super::bus_link::{Direction, Links};
 use super::candidate::Candidacy;
 use super::empty_primary::TakeoverWait;
-use super::exchange::{Action, Input};
 use super::failover::ManualFailover;
 use super::frame::KINDS;
+use super::io::{Action, Input};
 use super::lease::Lease;
 use super::migration::Jobs;
 use super::node_table::NodeTable;
@@ -175,7 +175,7 @@ impl Machine {
         }
         machine.recall_grants(saved.grants);
         machine.announce();
-        machine.follow_saved_primary();
+        machine.resume_replication();
         machine
     }
 
@@ -229,7 +229,7 @@ impl Machine {
             Input::Replication { offset, data_age } => self.note_replication(offset, data_age),
             Input::WritesPaused { offset } => self.writes_paused(offset),
             Input::Saved { number, is_done } => self.saved(number, is_done),
-            Input::Leads => self.leads(),
+            Input::Promoted => self.on_promoted(),
             Input::Migration { job, told } => self.told_of_job(job, told),
         }
         self.finish(out);

@@ -4,7 +4,7 @@
 //!
 //! - [`frame`]: the wire format of the cluster bus.
 //! - [`node`], [`node_table`], [`nodes_conf`]: this node's knowledge of the cluster, and its file.
-//! - [`machine`], [`exchange`]: the state machine, and its inputs and actions.
+//! - [`machine`], [`io`]: the state machine, and its inputs and actions.
 //! - `clock`, `cron`, `receive`, `send`: time, periodic tasks, incoming frames and outgoing frames.
 //! - `persisted_state`: the state that must be on disk before a peer learns of it.
 //! - `lease`, `lease_grant`: how long a primary may accept writes.
@@ -27,13 +27,13 @@ mod clock;
 mod cron;
 pub mod election;
 mod empty_primary;
-pub mod exchange;
 mod failover;
 mod failure;
 pub mod flags;
 pub mod frame;
 mod gossip;
 pub mod handshake;
+pub mod io;
 mod lease;
 mod lease_grant;
 pub mod machine;
@@ -58,7 +58,7 @@ pub mod view;
 
 pub use admin::{Admin, AdminContext, AdminError, LocalKeys};
 pub use bus_link as link;
-pub use exchange::{Action, Input};
+pub use io::{Action, Input};
 pub use machine::Machine;
 pub use redirect::{ClientFacts, CommandFacts, KeyFacts, Refusal};
 pub use settings::{EndpointType, Settings};

@@ -15,8 +15,8 @@
 
 use tracing::debug;
 
-use super::exchange::Action;
 use super::flags::NodeFlags;
+use super::io::Action;
 use super::machine::Machine;
 use super::nodes_conf::Saved;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, SlotSet};
@@ -187,7 +187,7 @@ impl Machine {
     }
 
     /// Records that replication has switched to the primary role.
-    pub(super) fn leads(&mut self) {
+    pub(super) fn on_promoted(&mut self) {
         if let Some(pending_claim) = &mut self.ledger.pending_claim {
             pending_claim.is_replica = false;
         }

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use tracing::{debug, info, warn};
 
 use super::bus_link::{Direction, LinkId};
-use super::exchange::Action;
 use super::flags::{MessageFlags, NodeFlags};
 use super::frame::{Body, Extension, Frame, Header, Heartbeat, HeartbeatKind, kind_of};
 use super::handshake::NODES_MAX;
+use super::io::Action;
 use super::machine::Machine;
 use crate::base::epoch::ceiling;
 use crate::base::{Epoch, Millis, NodeId};
@@ -34,7 +34,7 @@ impl Machine {
         }
         let sender = self.sender_of(link, &frame.header);
         if let Some(sender) = sender {
-            self.hear(sender, &frame.header);
+            self.apply_header(sender, &frame.header);
         }
         match (sender, frame.body) {
             (_, Body::Heartbeat(heartbeat)) => {
@@ -54,7 +54,7 @@ impl Machine {
                 self.on_update(node, config_epoch, &slots);
             }
             (Some(sender), Body::MfStart) => self.manual_failover_requested(sender, link),
-            (Some(from), Body::Letter(letter)) => self.receive_shard_message(from, letter),
+            (Some(from), Body::ShardMessage(letter)) => self.receive_shard_message(from, letter),
             (Some(_), Body::Module | Body::Unknown(_)) => {}
         }
     }
@@ -86,7 +86,7 @@ impl Machine {
     }
 
     /// Applies the header fields of a frame from a known node, whatever the frame's type.
-    pub(super) fn hear(&mut self, sender: NodeId, header: &Header) {
+    pub(super) fn apply_header(&mut self, sender: NodeId, header: &Header) {
         let now = self.now;
         let Some(node) = self.table.get_mut(sender) else { return };
         node.data_received = now;

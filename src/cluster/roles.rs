@@ -2,10 +2,10 @@
 
 use tracing::info;
 
-use super::exchange::Action;
 use super::failover::ManualFailover;
 use super::flags::NodeFlags;
 use super::frame::Header;
+use super::io::Action;
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId};
@@ -128,15 +128,15 @@ impl Machine {
         self.end_lease();
         self.save_soon();
         self.pending.state = true;
-        self.follow(primary);
+        self.replicate_from(primary);
         self.send_pongs(|_| true); // the next pings may be far off
     }
 
     /// Asks the driver to replicate from the primary's current address.
-    pub(super) fn follow(&mut self, primary: NodeId) {
+    pub(super) fn replicate_from(&mut self, primary: NodeId) {
         let Some(node) = self.table.get(primary) else { return };
         let (ip, port) = (node.address.ip.clone(), node.address.client_port(self.settings.tls_bus));
-        self.outbox.push(Action::FollowPrimary { node: primary, ip, port });
+        self.outbox.push(Action::ReplicateFrom { node: primary, ip, port });
     }
 
     /// Takes this node's replication offset. Other nodes leave a replica with offset 0 out of
@@ -150,9 +150,9 @@ impl Machine {
     }
 
     /// Resumes replication after a restart, if `nodes.conf` lists this node as a replica.
-    pub(super) fn follow_saved_primary(&mut self) {
+    pub(super) fn resume_replication(&mut self) {
         if let Some(primary) = self.table.me().primary {
-            self.follow(primary);
+            self.replicate_from(primary);
         }
     }
 
@@ -184,7 +184,7 @@ impl Machine {
             node.flags |= NodeFlags::MIGRATE_TO;
         }
         self.attach(me, None);
-        self.outbox.push(Action::StopFollowing);
+        self.outbox.push(Action::StopReplicating);
         self.save();
         self.pending.state = true;
     }

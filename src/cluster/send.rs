@@ -1,7 +1,6 @@
 //! Outgoing frames: headers, heartbeats with their gossip, and broadcasts.
 
 use super::bus_link::{Direction, LinkId};
-use super::exchange::Action;
 use super::failover::is_paused;
 use super::flags::{MessageFlags, NodeFlags};
 use super::frame::{
@@ -9,6 +8,7 @@ use super::frame::{
     Message,
 };
 use super::handshake::NODES_MAX;
+use super::io::Action;
 use super::machine::Machine;
 use super::node::{Node, UNANSWERED_MAX};
 use crate::base::{Millis, NodeId};

@@ -8,9 +8,9 @@
 
 use tracing::{info, warn};
 
-use super::exchange::Action;
 use super::flags::{MessageFlags, NodeFlags};
 use super::frame::{Body, Frame};
+use super::io::Action;
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId, SlotSet};
@@ -117,7 +117,7 @@ impl Machine {
         if self.data.noted.as_ref() != Some(notes) {
             let notes = notes.clone();
             self.data.noted = Some(notes.clone());
-            self.hold(Action::Noted(notes));
+            self.hold(Action::HardStateSaved(notes));
         }
         for (to, letter) in messages {
             self.send_shard_message(to, letter);
@@ -132,7 +132,7 @@ impl Machine {
             || self.table.get(from).is_some_and(|node| node.primary == Some(primary))
             || self.shares_shard(from, self.my_id());
         if is_in_shard || matches!(letter, Letter::Word { .. } | Letter::No { .. }) {
-            self.outbox.push(Action::Letter { from, letter });
+            self.outbox.push(Action::ShardMessage { from, letter });
         }
     }
 
@@ -142,7 +142,7 @@ impl Machine {
             return;
         };
         let Some(link) = node.outbound.filter(|_| !self.is_silent()) else { return };
-        let mut frame = Frame { header: self.header(), body: Body::Letter(letter) };
+        let mut frame = Frame { header: self.header(), body: Body::ShardMessage(letter) };
         if self.data.output.is_noted {
             self.outbox.push(Action::Send { link, frame: frame.encode() });
         } else {

@@ -199,8 +199,8 @@ impl LargeCluster {
                     let input = Input::Saved { number, is_done: true };
                     self.schedule(SAVE_DELAY, Event::Reply { node, input });
                 }
-                Action::StopFollowing => {
-                    self.schedule(DELAY, Event::Reply { node, input: Input::Leads });
+                Action::StopReplicating => {
+                    self.schedule(DELAY, Event::Reply { node, input: Input::Promoted });
                 }
                 Action::Connect { node: target, ip, bus_port } => {
                     let octets: Vec<usize> =

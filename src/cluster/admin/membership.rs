@@ -4,8 +4,8 @@ use tracing::{info, warn};
 
 use super::{AdminContext, AdminError, Failover};
 use crate::base::{ConfigEpoch, Epoch, NodeId, ReplId};
-use crate::cluster::exchange::Action;
 use crate::cluster::flags::NodeFlags;
+use crate::cluster::io::Action;
 use crate::cluster::machine::Machine;
 use crate::cluster::node::Address;
 use crate::resp::Value;

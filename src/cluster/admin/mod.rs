@@ -10,7 +10,7 @@ mod slots;
 #[cfg(test)]
 mod tests;
 
-use super::exchange::Action;
+use super::io::Action;
 use super::machine::Machine;
 use super::migration::{self, JobError};
 pub use super::slots::moves::{Notice, judge, notice};

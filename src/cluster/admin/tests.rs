@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::base::{ConfigEpoch, Rng};
-use crate::cluster::exchange::Input;
+use crate::cluster::io::Input;
 use crate::cluster::nodes_conf;
 use crate::cluster::settings::{EndpointType, Settings};
 

@@ -220,7 +220,7 @@ fn decode_gossip(reader: &mut Reader<'_>) -> Result<GossipEntry, FrameError> {
 fn decode_shard_message(reader: &mut Reader<'_>) -> Body {
     let text = reader.take(reader.rest()).ok().and_then(|text| std::str::from_utf8(text).ok());
     let letter = text.and_then(|text| text.parse().ok());
-    letter.map_or(Body::Unknown(SHARD_MESSAGE), Body::Letter)
+    letter.map_or(Body::Unknown(SHARD_MESSAGE), Body::ShardMessage)
 }
 
 fn decode_message(reader: &mut Reader<'_>, bytes: &Bytes) -> Result<Message, FrameError> {

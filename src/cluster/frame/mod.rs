@@ -175,7 +175,7 @@ pub enum Body {
     /// A module's message. Its contents are ignored.
     Module,
     /// A shard message, from one member of a shard to another.
-    Letter(Letter),
+    ShardMessage(Letter),
     /// A frame of unknown type, which is ignored.
     Unknown(u16),
 }
@@ -235,7 +235,7 @@ impl Body {
             Body::Update { .. } => Kind::Update,
             Body::MfStart => Kind::MfStart,
             Body::Module => Kind::Module,
-            Body::Letter(_) => return SHARD_MESSAGE,
+            Body::ShardMessage(_) => return SHARD_MESSAGE,
             Body::Unknown(number) => return *number,
         };
         kind as u16

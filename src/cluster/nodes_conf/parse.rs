@@ -91,7 +91,7 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
     if let Some(update) = latest {
         let fail = |problem| ConfError { line: update.line, problem };
         vars.read(&update.pairs).map_err(fail)?;
-        follow(&mut lines, &update.pairs).map_err(fail)?;
+        apply_update(&mut lines, &update.pairs).map_err(fail)?;
     }
     if lines.is_empty() && vars.current_epoch == Epoch(0) {
         return Ok(None);
@@ -104,7 +104,7 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
 }
 
 /// Applies the config epochs and slots of an in-place update to the node lines.
-fn follow(lines: &mut [Line], pairs: &[&str]) -> Result<(), ConfProblem> {
+fn apply_update(lines: &mut [Line], pairs: &[&str]) -> Result<(), ConfProblem> {
     for pair in pairs.chunks(2) {
         let [in_place::NODE, claims] = pair else { continue };
         let parts: Vec<&str> = claims.splitn(3, ':').collect();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::base::{Millis, Rng};
-use crate::cluster::exchange::Input;
+use crate::cluster::io::Input;
 use crate::cluster::machine::Machine;
 use crate::cluster::nodes_conf;
 use crate::cluster::settings::{EndpointType, Settings};

@@ -178,7 +178,7 @@ fn the_best_replica_requests_votes_at_once_and_wins_with_a_majority_of_different
     assert!(me.is_primary() && me.slot_count == 100);
     assert_eq!(me.config_epoch, ConfigEpoch(6));
     assert!(fixture.saved_durably_first());
-    assert!(fixture.actions.iter().any(|action| matches!(action, Action::StopFollowing)));
+    assert!(fixture.actions.iter().any(|action| matches!(action, Action::StopReplicating)));
     let news = fixture.sent_to('d').remove(0);
     assert_eq!((news.header.config_epoch, news.header.primary), (ConfigEpoch(6), None));
 }

@@ -184,7 +184,7 @@ impl Fuzzer {
                     let is_done = self.rng.chance(0.9);
                     self.take(Input::Saved { number, is_done });
                 }
-                Action::StopFollowing => self.take(Input::Leads),
+                Action::StopReplicating => self.take(Input::Promoted),
                 Action::Connect { node, ip, bus_port } if self.rng.chance(0.7) => {
                     let (link, local_ip) = (self.fixture.new_link(), "10.0.0.1".to_owned());
                     self.links.push(link);
@@ -195,7 +195,7 @@ impl Fuzzer {
                 Action::Send { frame, .. } => {
                     Frame::decode(&frame).expect("what a machine sends can be read");
                 }
-                Action::FollowPrimary { node, .. } => {
+                Action::ReplicateFrom { node, .. } => {
                     assert_ne!(
                         node,
                         self.fixture.machine.my_id(),
@@ -270,9 +270,9 @@ fn only_a_node_of_the_shard_may_ask_for_a_shard_vote() {
         let rank = Rank { term: Some(term), offset: 0 };
         for letter in [Letter::Stand { term, rank, is_called: true }, Letter::TakeOver] {
             let mut fixture = Fixture::with(&text, Settings::default());
-            fixture.receive(fixture.header_of(sender), Body::Letter(letter));
-            let is_letter = |action: &Action| matches!(action, Action::Letter { .. });
-            assert_eq!(fixture.actions.iter().any(is_letter), is_passed_on, "{sender}");
+            fixture.receive(fixture.header_of(sender), Body::ShardMessage(letter));
+            let is_message = |action: &Action| matches!(action, Action::ShardMessage { .. });
+            assert_eq!(fixture.actions.iter().any(is_message), is_passed_on, "{sender}");
         }
     }
 }

@@ -18,9 +18,9 @@ use bytes::Bytes;
 
 use super::admin::{Admin, AdminContext, AdminError};
 use super::bus_link::{LinkId, Opened};
-use super::exchange::{Action, Input};
 use super::flags::{MessageFlags, NodeFlags};
 use super::frame::{Body, Extension, Frame, GossipEntry, Header, Heartbeat, HeartbeatKind};
+use super::io::{Action, Input};
 use super::machine::Machine;
 use super::node::Node;
 use super::nodes_conf;
@@ -115,7 +115,7 @@ impl Fixture {
         answer
     }
 
-    /// Answers the `Persist` and `StopFollowing` actions from index `first` on, as a driver would.
+    /// Answers the `Persist` and `StopReplicating` actions from index `first` on, as a driver would.
     fn answer_from(&mut self, first: usize) {
         let mut at = first;
         while let Some(action) = self.actions.get(at) {
@@ -125,7 +125,7 @@ impl Fixture {
                 Action::Persist { number, .. } if self.disk != Disk::Stalls => {
                     Input::Saved { number: *number, is_done }
                 }
-                Action::StopFollowing => Input::Leads,
+                Action::StopReplicating => Input::Promoted,
                 _ => continue,
             };
             self.machine.step(self.now, answer, &mut self.actions);

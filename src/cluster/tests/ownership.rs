@@ -89,7 +89,7 @@ fn a_primary_that_lost_its_last_slot_becomes_a_replica_if_it_can() {
         let me = fixture.machine.table().me();
         assert_eq!(me.primary, can_replicate.then_some(id('d')));
         let follows = |action: &Action| {
-            matches!(action, Action::FollowPrimary { node, port: 6379, .. }
+            matches!(action, Action::ReplicateFrom { node, port: 6379, .. }
                 if *node == id('d'))
         };
         assert_eq!(fixture.actions.iter().any(follows), can_replicate);

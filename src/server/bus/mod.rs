@@ -66,7 +66,7 @@ pub(super) enum BusError {
 }
 
 /// The owner of `nodes.conf`: the control thread until the bus starts, then the writer thread.
-enum Record {
+enum FileOwner {
     Local(NodesFile),
     Writer(NodesConfWriter),
 }
@@ -77,7 +77,7 @@ pub(super) struct Bus {
     replicator: Option<Replicator>,
     machine: Machine,
     /// `None` only while the file is being passed to the writer thread.
-    record: Option<Record>,
+    file_owner: Option<FileOwner>,
     answers: Vec<Answer>,
     links: BTreeMap<LinkId, LinkTasks>,
     next_link: u64,
@@ -126,7 +126,7 @@ impl Bus {
             replicator: None,
             view: first_view.expect("the first step publishes a view"),
             machine,
-            record: Some(Record::Local(file)),
+            file_owner: Some(FileOwner::Local(file)),
             answers: Vec::new(),
             links: BTreeMap::new(),
             next_link: 0,
@@ -178,7 +178,7 @@ impl Bus {
     /// Performs the first save synchronously, because a new node must persist its ID before any
     /// peer sees it. Then starts the writer thread for all later saves.
     fn save_at_start(&mut self) -> Result<(), BusError> {
-        let Some(Record::Local(mut file)) = self.record.take() else { return Ok(()) };
+        let Some(FileOwner::Local(mut file)) = self.file_owner.take() else { return Ok(()) };
         let is_save = |action: &Action| matches!(action, Action::Persist { .. });
         let first = self.actions.iter().position(is_save).map(|at| self.actions.remove(at));
         if let Some(Action::Persist { number, sync }) = first {
@@ -188,7 +188,7 @@ impl Bus {
             self.machine.step(unix_millis(), saved, &mut self.actions);
         }
         let writer = NodesConfWriter::start(file, self.sender.clone()).map_err(BusError::Thread)?;
-        self.record = Some(Record::Writer(writer));
+        self.file_owner = Some(FileOwner::Writer(writer));
         Ok(())
     }
 
@@ -244,7 +244,7 @@ impl Bus {
             }
             Event::Received { .. } | Event::Drained => return,
             Event::WritesPaused { offset } => Input::WritesPaused { offset },
-            Event::Leads => Input::Leads,
+            Event::Promoted => Input::Promoted,
             Event::Migration { job, told } => Input::Migration { job, told },
             Event::Saved { number, failure } => return self.saved(number, failure),
         };
@@ -297,7 +297,7 @@ impl Bus {
     pub(super) fn stop(mut self) {
         self.save_final_hard_state();
         drop(self.events);
-        if let Some(Record::Writer(writer)) = self.record {
+        if let Some(FileOwner::Writer(writer)) = self.file_owner {
             writer.order(Save { number: 0, text: self.machine.saved_text(), sync: true });
             writer.stop();
         }

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::connect::{self, Target};
 use super::nodes_conf_writer::Save;
-use super::{Bus, Event, Record};
+use super::{Bus, Event, FileOwner};
 use crate::base::Slot;
 use crate::cluster::frame::Message;
 use crate::cluster::link::LinkId;
@@ -43,7 +43,7 @@ impl Bus {
         for action in std::mem::take(&mut self.actions) {
             match action {
                 Action::Persist { number, sync } => {
-                    if let Some(Record::Writer(writer)) = &self.record {
+                    if let Some(FileOwner::Writer(writer)) = &self.file_owner {
                         writer.order(Save { number, text: self.machine.saved_text(), sync });
                     }
                 }
@@ -59,10 +59,10 @@ impl Bus {
                 Action::DropSlotKeys(slots) => self.drop_keys(slots.iter()),
                 Action::DropAllKeys => self.drop_keys(Slot::all()),
                 Action::Deliver { message, shard } => self.deliver(&message, shard),
-                Action::FollowPrimary { ip: host, port, .. } => {
+                Action::ReplicateFrom { ip: host, port, .. } => {
                     self.order(Order::Follow { host, port, waiting: None });
                 }
-                Action::StopFollowing => {
+                Action::StopReplicating => {
                     let (done, leads) = oneshot::channel();
                     self.order(Order::Lead { done: Some(done), waiting: None });
                     tokio::task::spawn_local(report_promoted(leads, self.sender.clone()));
@@ -73,8 +73,10 @@ impl Bus {
                     tokio::task::spawn_local(report_paused(paused, self.sender.clone()));
                 }
                 Action::ResumeWrites => self.order(Order::ResumeWrites),
-                Action::Noted(notes) => self.for_member.push_back(shard::Input::Noted(notes)),
-                Action::Letter { from, letter } => {
+                Action::HardStateSaved(notes) => {
+                    self.for_member.push_back(shard::Input::Noted(notes))
+                }
+                Action::ShardMessage { from, letter } => {
                     self.for_member.push_back(shard::Input::Heard { from, letter });
                 }
                 Action::RequestShardVotes { is_called } => {
@@ -164,10 +166,10 @@ async fn report_paused(paused: oneshot::Receiver<u64>, events: Sender<Event>) {
     }
 }
 
-/// Waits until replication has switched to the primary role, and sends [`Event::Leads`].
+/// Waits until replication has switched to the primary role, and sends [`Event::Promoted`].
 async fn report_promoted(leads: oneshot::Receiver<()>, events: Sender<Event>) {
     if leads.await.is_ok() {
-        drop(events.send(Event::Leads).await);
+        drop(events.send(Event::Promoted).await);
     }
 }
 

@@ -33,21 +33,21 @@ impl World {
                 }
                 Action::CloseLink(link) => self.close(link),
                 Action::Send { link, frame } => self.send(node, link, frame),
-                Action::FollowPrimary { node: primary, .. } => {
+                Action::ReplicateFrom { node: primary, .. } => {
                     self.nodes[node].following = Some(primary);
                     self.follow_data(node);
                     self.nodes[node].primary_seen = self.now;
                 }
-                Action::StopFollowing => {
+                Action::StopReplicating => {
                     self.tally.takeovers += 1;
                     self.nodes[node].inherited = Some(self.nodes[node].offset);
                     self.nodes[node].following = None;
                     self.lead(node);
                     let incarnation = self.nodes[node].incarnation;
-                    self.schedule(Millis(1), Event::Leads { node, incarnation });
+                    self.schedule(Millis(1), Event::Promoted { node, incarnation });
                 }
-                Action::Noted(notes) => self.data(node).hear(shard::Input::Noted(notes)),
-                Action::Letter { from, letter } => {
+                Action::HardStateSaved(notes) => self.data(node).hear(shard::Input::Noted(notes)),
+                Action::ShardMessage { from, letter } => {
                     self.data(node).hear(shard::Input::Heard { from, letter });
                 }
                 Action::RequestShardVotes { is_called } => {

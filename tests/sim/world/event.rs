@@ -40,7 +40,7 @@ pub(super) enum Event {
         incarnation: u64,
         save: Save,
     },
-    Leads {
+    Promoted {
         node: usize,
         incarnation: u64,
     },

@@ -264,14 +264,12 @@ impl World {
     fn happen(&mut self, event: Event) {
         match event {
             Event::Tick { node, incarnation } => {
-                if self.nodes[node].incarnation == incarnation && self.nodes[node].machine.is_some()
-                {
+                if self.is_alive(node, incarnation) {
                     self.tick(node);
                 }
             }
             Event::Connect { from, incarnation, target, ip, bus_port } => {
-                if self.nodes[from].incarnation == incarnation && self.nodes[from].machine.is_some()
-                {
+                if self.is_alive(from, incarnation) {
                     self.connect(from, target, ip, bus_port);
                 }
             }
@@ -295,15 +293,16 @@ impl World {
                 }
             }
             Event::Saved { node, incarnation, save } => {
-                if self.nodes[node].incarnation == incarnation && self.nodes[node].machine.is_some()
-                {
+                if self.is_alive(node, incarnation) {
                     self.save(node, save);
                 }
             }
-            Event::Leads { node, incarnation } if self.nodes[node].incarnation == incarnation => {
-                self.step(node, Input::Leads);
+            Event::Promoted { node, incarnation }
+                if self.nodes[node].incarnation == incarnation =>
+            {
+                self.step(node, Input::Promoted);
             }
-            Event::Leads { .. } => {}
+            Event::Promoted { .. } => {}
             Event::Closed { end } => {
                 if self.reaches(end) {
                     self.step(end.node, Input::Closed { link: end.link });
@@ -321,8 +320,7 @@ impl World {
             Event::Write => self.write(),
             Event::Work => self.work(),
             Event::Acknowledged { to, incarnation, from, term, offset } => {
-                let is_there =
-                    self.nodes[to].incarnation == incarnation && self.nodes[to].machine.is_some();
+                let is_there = self.is_alive(to, incarnation);
                 match self.pause_left(to) {
                     _ if !is_there => {}
                     Millis::ZERO => self.acknowledged(to, (from, term), offset),
@@ -350,6 +348,11 @@ impl World {
     /// that an event at the very end of the pause also waits and cannot overtake earlier ones.
     fn pause_left(&self, node: usize) -> Millis {
         (self.nodes[node].paused_until + Millis(1)).since(self.now)
+    }
+
+    /// Whether this incarnation of the node is still running.
+    fn is_alive(&self, node: usize, incarnation: u64) -> bool {
+        self.nodes[node].incarnation == incarnation && self.nodes[node].machine.is_some()
     }
 
     fn reaches(&self, end: End) -> bool {

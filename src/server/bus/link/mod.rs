@@ -52,7 +52,7 @@ pub(in crate::server) enum Event {
         offset: u64,
     },
     /// Replication has switched to the primary role.
-    Leads,
+    Promoted,
     /// An event from the connection of an atomic slot migration.
     Migration {
         job: JobId,

@@ -75,8 +75,8 @@ pub enum Input {
         number: u64,
         is_done: bool,
     },
-    /// [`Action::StopFollowing`] is done: replication has switched to the primary role.
-    Leads,
+    /// [`Action::StopReplicating`] is done: replication has switched to the primary role.
+    Promoted,
     /// An event from the connection of an atomic slot migration.
     Migration {
         job: JobId,
@@ -115,13 +115,13 @@ pub enum Action {
         shard: bool,
     },
     /// Start replicating from this primary.
-    FollowPrimary {
+    ReplicateFrom {
         node: NodeId,
         ip: String,
         port: u16,
     },
     /// Stop replicating and become a primary, keeping the dataset.
-    StopFollowing,
+    StopReplicating,
     /// Pause writes, expiry and eviction for a manual failover, at most until `until`. The driver
     /// answers with [`Input::WritesPaused`] once no write is in progress.
     PauseWrites {
@@ -129,9 +129,9 @@ pub enum Action {
     },
     ResumeWrites,
     /// Notify the shard member that this hard state is now on disk.
-    Noted(Notes),
+    HardStateSaved(Notes),
     /// Pass a shard message from another member to the local member.
-    Letter {
+    ShardMessage {
         from: NodeId,
         letter: Letter,
     },
