@@ -10,8 +10,8 @@
 //!
 //! Slots are `n`, `a-b`, and on this node's own line `[n->-id]` (migrating) and `[n-<-id]`
 //! (importing). The parser reads files of Redis 7.0 (no keys), Redis 7.2 and Valkey 8. The output
-//! has the keys of Redis 7.2. Further `vars` lines may follow, see [`in_place`]. This module does no
-//! I/O: the driver reads and writes the file.
+//! has the keys of Redis 7.2. Further `vars` lines may follow, see [`in_place`]. This module does
+//! no I/O: the driver reads and writes the file.
 
 mod in_place;
 mod parse;
