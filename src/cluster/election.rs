@@ -19,7 +19,7 @@ use crate::base::NodeId;
 pub enum Refusal {
     /// Only primaries with slots vote.
     NoVoter,
-    /// The candidate's epoch is behind ours.
+    /// The candidate's epoch is lower than this node's current epoch.
     OldEpoch,
     AlreadyVoted,
     /// The candidate is no replica of a known primary.

@@ -18,7 +18,8 @@
 //!   depends on the save, so a vote is never sent before it is persisted.
 //! - If [`Machine::awaited_save`] names a save, the driver defers the reply to the admin command
 //!   until that save completes. If the save fails, it replies with an error instead.
-//! - The driver answers a `StopReplicating` with one `Promoted`, once replication has switched role.
+//! - The driver answers a `StopReplicating` with one `Promoted`, once replication has switched
+//!   role.
 //! - It answers every `Connect` with one `Connected` or `ConnectFailed`, within the node timeout.
 //! - It assigns link IDs and never reuses one. It reports the end of a link with one `Closed`,
 //!   whichever side closed it; after a `CloseLink` that report is optional. Frames for a closed

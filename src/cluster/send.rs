@@ -188,7 +188,7 @@ impl Machine {
         }
         let gossip = self.gossip_for(peer);
         let extensions = self.extensions_for(peer);
-        header.message_flags |= MessageFlags::EXT_DATA; // also says that we read extensions
+        header.message_flags |= MessageFlags::EXT_DATA; // also advertises extension support
         let body = Body::Heartbeat(Heartbeat { kind, gossip, extensions });
         self.send_frame(link, &Frame { header, body });
     }

@@ -104,7 +104,7 @@ impl Machine {
             self.pending.lost.insert(slot);
         }
         if let Some(target) = migrating.filter(|_| !is_empty && to == me) {
-            self.table.migrating.insert(slot, target); // still ours, and not empty yet
+            self.table.migrating.insert(slot, target); // still owned here, and not empty
         }
         let emptied = was_mine && to != me && self.table.me().slot_count == 0;
         if emptied && self.settings.allow_replica_migration && self.settings.can_replicate {

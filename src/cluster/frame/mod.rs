@@ -89,7 +89,7 @@ impl Kind {
         Kind::PublishShard,
     ];
 
-    /// `None` for a type we do not know.
+    /// `None` for an unknown type.
     #[must_use]
     pub fn from_wire(number: u16) -> Option<Kind> {
         Kind::ALL.get(usize::from(number)).copied()

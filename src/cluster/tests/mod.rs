@@ -115,7 +115,8 @@ impl Fixture {
         answer
     }
 
-    /// Answers the `Persist` and `StopReplicating` actions from index `first` on, as a driver would.
+    /// Answers the `Persist` and `StopReplicating` actions from index `first` on, as a driver
+    /// would.
     fn answer_from(&mut self, first: usize) {
         let mut at = first;
         while let Some(action) = self.actions.get(at) {

@@ -297,12 +297,11 @@ impl World {
                     self.save(node, save);
                 }
             }
-            Event::Promoted { node, incarnation }
-                if self.nodes[node].incarnation == incarnation =>
-            {
-                self.step(node, Input::Promoted);
+            Event::Promoted { node, incarnation } => {
+                if self.is_alive(node, incarnation) {
+                    self.step(node, Input::Promoted);
+                }
             }
-            Event::Promoted { .. } => {}
             Event::Closed { end } => {
                 if self.reaches(end) {
                     self.step(end.node, Input::Closed { link: end.link });
