@@ -363,7 +363,7 @@ impl World {
             let replicas = replicas.collect();
             let Kind::Server(server) = &mut self.nodes[place].kind else { unreachable!() };
             server.replicas = replicas;
-            if server.data.doneme() {
+            if server.data.is_some() {
                 self.work(place);
                 continue;
             }
