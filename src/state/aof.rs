@@ -1,5 +1,5 @@
-//! What everybody may know of the append-only file. Its thread alone writes it, except for what is
-//! asked of that thread.
+//! Shared status of the append-only file (AOF). Only the AOF thread updates it; other threads read
+//! it and leave requests for that thread.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
@@ -9,15 +9,16 @@ use super::control::Waiting;
 use crate::base::Millis;
 use crate::replication::Reach;
 
-/// What is done with writes.
+/// Whether writes go to the AOF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// Nothing.
+    /// The AOF is off.
     #[default]
     Off,
-    /// They are collected while the first base is written: until it is there, nothing is safe.
+    /// The first base is being written. Writes are collected, but none is durable until it is
+    /// complete.
     Beginning,
-    /// They are written.
+    /// Writes are appended to the AOF.
     On,
 }
 
@@ -34,40 +35,40 @@ pub enum Flush {
     Waived,
 }
 
-/// See the module's head.
+/// The AOF's status and statistics, and the pending requests to its thread.
 #[derive(Debug)]
 pub struct Aof {
     phase: AtomicU8,
     /// Bytes of base and incremental files.
     pub size: AtomicU64,
-    /// What that was after the latest rewrite; after a start, bytes of the base.
+    /// The size after the latest rewrite. After a restart, the size of the base.
     pub base_size: AtomicU64,
-    /// How far the log is in the file.
+    /// The replication log offset up to which the AOF is written.
     pub written: AtomicU64,
-    /// How much of what was kept aside of the log is: see [`Reach::aside`].
+    /// The same for replica-local writes: see [`Reach::aside`].
     pub written_aside: AtomicU64,
     rewriting: AtomicBool,
     scheduled: AtomicBool,
     /// When the rewrite under way began, in Unix milliseconds.
     pub rewrite_began: AtomicU64,
-    /// Seconds that the latest rewrite took; -1: there was none.
+    /// The duration of the latest rewrite in seconds, or -1 if there was none.
     pub rewrite_seconds: AtomicI64,
     pub rewrite_failed: AtomicBool,
     pub rewrites: AtomicU64,
-    /// Rewrites that failed since the latest that did not.
+    /// The number of consecutive failed rewrites.
     pub failures: AtomicU64,
     /// When `appendonly` was last turned off, in Unix milliseconds.
     pub off_since: AtomicU64,
-    /// There is a snapshot of a later moment, while nothing is written to the files.
+    /// A snapshot has been saved since the AOF stopped being written, so it is newer.
     pub has_newer_snapshot: AtomicBool,
     /// The process exits after a snapshot of its final dataset.
     pub has_final_snapshot: AtomicBool,
     flush: Mutex<Flush>,
     pub is_syncing: AtomicBool,
     pub delayed_syncs: AtomicU64,
-    /// Why it cannot be written, as the system says it.
+    /// The system's error text while the AOF cannot be written.
     failure: Mutex<Option<String>>,
-    /// Who waits for the dataset to be loaded again.
+    /// The clients that wait for DEBUG LOADAOF.
     reloads: Mutex<Vec<Waiting>>,
 }
 
@@ -98,12 +99,12 @@ impl Default for Aof {
     }
 }
 
-/// What became of asking for a rewrite.
+/// The outcome of a request for an AOF rewrite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asked {
     Started,
     Scheduled,
-    /// One is under way.
+    /// A rewrite is already in progress.
     Refused,
 }
 
@@ -117,7 +118,7 @@ impl Aof {
         self.phase.store(phase as u8, Ordering::Release);
     }
 
-    /// Bytes up to `end` that are not in the file.
+    /// The number of bytes up to `end` that are not yet in the AOF.
     #[must_use]
     pub fn behind(&self, end: Reach) -> u64 {
         let left =
@@ -145,7 +146,7 @@ impl Aof {
         }
     }
 
-    /// Asks for a rewrite: at once, or when what is `busy` is done.
+    /// Requests a rewrite. If `busy`, the rewrite is scheduled for later instead of started.
     pub fn ask_for_rewrite(&self, busy: bool) -> Asked {
         if !busy {
             if self.rewriting.swap(true, Ordering::AcqRel) {
@@ -161,7 +162,7 @@ impl Aof {
         Asked::Scheduled
     }
 
-    /// Asks for the dataset to be loaded from the file again.
+    /// Requests that the dataset be reloaded from the AOF.
     pub fn ask_for_reload(&self, from: Option<Waiting>) {
         self.reloads.lock().extend(from);
     }
@@ -171,7 +172,7 @@ impl Aof {
         !self.reloads.lock().is_empty()
     }
 
-    /// Those who asked for that.
+    /// Takes the clients that requested a reload.
     #[must_use]
     pub fn take_reloads(&self) -> Vec<Waiting> {
         std::mem::take(&mut *self.reloads.lock())
@@ -191,12 +192,12 @@ impl Aof {
 
     pub fn rewrite_begins(&self, now: Millis) {
         self.rewrite_began.store(now.0, Ordering::Release);
-        // In this order: at no moment there seems to be nothing to do.
+        // In this order, so that a reader never sees both flags clear.
         self.rewriting.store(true, Ordering::Release);
         self.scheduled.store(false, Ordering::Release);
     }
 
-    /// It cannot begin now: it is asked for again.
+    /// Reschedules a rewrite that cannot start now.
     pub fn rewrite_is_put_off(&self) {
         self.scheduled.store(true, Ordering::Release);
         self.rewriting.store(false, Ordering::Release);
@@ -215,12 +216,12 @@ impl Aof {
         self.rewriting.store(false, Ordering::Release);
     }
 
-    /// It was ended by somebody who has no use for it: no failure, as in Redis.
+    /// Records a cancelled rewrite. As in Redis, that does not count as a failure.
     pub fn rewrite_is_given_up(&self) {
         self.rewriting.store(false, Ordering::Release);
     }
 
-    /// Notes why the file cannot be written, or that it can.
+    /// Sets or clears the reason why the AOF cannot be written.
     pub fn set_failure(&self, failure: Option<String>) {
         *self.failure.lock() = failure;
     }

@@ -1,8 +1,8 @@
-//! What connections have asked of the control plane.
+//! The queue of requests to the control plane.
 //!
-//! Each has a line of its own, and the lines are served in turn: a transaction of thousands of such
-//! commands holds up nobody but itself. All of them together are bounded; who comes when there is
-//! no room is told so.
+//! Each connection has its own queue, and the queues are served round-robin. A transaction with
+//! thousands of control commands therefore delays only itself. The total is bounded: when the queue
+//! is full, a client's request fails with an error.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll, Waker};
@@ -12,30 +12,30 @@ use parking_lot::Mutex;
 use super::Ask;
 use crate::spec::CmdError;
 
-/// Requests that may wait, of about 200 bytes each.
+/// The maximum number of queued requests. Each takes about 200 bytes.
 const WAITING_MAX: usize = 100_000;
 const NO_ROOM: CmdError =
     CmdError::text("ERR too many commands wait for the control plane, try again later");
 
-/// See the module's head.
+/// A bounded queue of control requests that is fair among connections.
 #[derive(Debug, Default)]
 pub struct Asks(Mutex<Inner>);
 
-/// A connection, or the server itself.
+/// A client ID, or `None` for the server itself.
 type Asker = Option<u64>;
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// None is empty.
+    /// The queue of each requester. Empty queues are removed.
     lines: BTreeMap<Asker, VecDeque<Ask>>,
-    /// Whose line is served next.
+    /// The round-robin order of the requesters.
     turns: VecDeque<Asker>,
     waiting: usize,
     reader: Option<Waker>,
 }
 
 impl Asks {
-    /// Leaves a request, or answers it if there is no room.
+    /// Enqueues a request. If the queue is full, a client's request gets an error reply instead.
     pub fn post(&self, ask: Ask) {
         let mut inner = self.0.lock();
         if inner.waiting >= WAITING_MAX
@@ -63,7 +63,7 @@ impl Asks {
         self.0.lock().take()
     }
 
-    /// The next request.
+    /// Takes the next request, or registers the waker if there is none.
     pub fn poll_take(&self, cx: &Context<'_>) -> Poll<Ask> {
         let mut inner = self.0.lock();
         match inner.take() {
@@ -79,8 +79,8 @@ impl Asks {
 impl Inner {
     fn take(&mut self) -> Option<Ask> {
         let asker = self.turns.pop_front()?;
-        let line = self.lines.get_mut(&asker).expect("who has a turn has a line");
-        let ask = line.pop_front().expect("no line is empty");
+        let line = self.lines.get_mut(&asker).expect("each scheduled requester has a queue");
+        let ask = line.pop_front().expect("empty queues are removed");
         if line.is_empty() {
             self.lines.remove(&asker);
         } else {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_much_holds_up_nobody_else() {
+    fn busy_client_does_not_delay_other_clients() {
         let asks = Asks::default();
         let [busy, other] =
             [1, 2].map(|id| Arc::new(ClientShared::new(id, Origin::here(), Millis(1))));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_when_there_is_no_room_is_told_so() {
+    fn full_queue_rejects_client_requests() {
         let asks = Asks::default();
         let client = Arc::new(ClientShared::new(1, Origin::here(), Millis(1)));
         (0..=WAITING_MAX as u64).for_each(|ticket| asks.post(ask(&client, ticket)));
@@ -138,7 +138,7 @@ mod tests {
         };
         assert_eq!((*ticket, &*refusal), (WAITING_MAX as u64, &NO_ROOM));
         asks.post(Ask { request: Request::KeepNotes, from: None });
-        assert_eq!(asks.0.lock().waiting, WAITING_MAX + 1, "the server itself is heard");
+        assert_eq!(asks.0.lock().waiting, WAITING_MAX + 1, "internal requests are never rejected");
         assert!(asks.take().is_some() && asks.take().is_some());
         asks.post(ask(&client, 7));
         assert_eq!(asks.0.lock().waiting, WAITING_MAX);

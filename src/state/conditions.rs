@@ -1,5 +1,5 @@
-//! Process-wide conditions that decide whether commands are admitted, as one word that a batch
-//! reads once.
+//! Node conditions that affect the admission of commands. They form one atomic bit set, which each
+//! batch reads once.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
@@ -8,7 +8,7 @@ use bitflags::bitflags;
 use crate::base::Millis;
 
 bitflags! {
-    /// What is currently the matter with this node. None set is the normal case and costs one load.
+    /// Abnormal states of this node. Normally none is set, and checking that costs one load.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Condition: u32 {
         /// The dataset is being loaded.
@@ -24,40 +24,40 @@ bitflags! {
         /// The process is about to end, or waits for replicas to catch up before it does: nothing
         /// is written.
         const SHUTTING_DOWN = 1 << 5;
-        /// DEBUG SET-SKIP-CHECKSUM-VALIDATION 1: RESTORE believes its payloads.
+        /// DEBUG SET-SKIP-CHECKSUM-VALIDATION 1: RESTORE does not verify its payload's checksum.
         const CHECKSUMS_SKIPPED = 1 << 6;
-        /// A full copy is being loaded beside the data, which is served meanwhile.
+        /// A full sync is being loaded into a temporary keyspace, while the old data is served.
         const ASYNC_LOADING = 1 << 16;
-        /// DEBUG SET-ACTIVE-EXPIRE 0: expired keys go only when somebody looks at them.
+        /// DEBUG SET-ACTIVE-EXPIRE 0: expired keys are deleted only when they are accessed.
         const NO_ACTIVE_EXPIRE = 1 << 7;
-        /// DEBUG PAUSE-CRON 1: the same.
+        /// DEBUG PAUSE-CRON 1: also stops active expiry.
         const CRON_PAUSED = 1 << 17;
         /// The append-only file cannot be written.
         const AOF_FAILS = 1 << 13;
-        /// The append-only file is too far behind the log.
+        /// The append-only file lags too far behind the replication log.
         const AOF_BEHIND = 1 << 14;
         /// The last background save failed, and `stop-writes-on-bgsave-error` is set.
         const SAVE_FAILED = 1 << 15;
-        /// This node follows a primary.
+        /// This node is a replica.
         const REPLICA = 1 << 8;
         /// A replica that clients may not write to.
         const READ_ONLY = 1 << 9;
-        /// A replica without its primary, which is not to serve old data.
+        /// A replica whose link to its primary is down, with `replica-serve-stale-data no`.
         const STALE = 1 << 10;
-        /// Fewer replicas are up to date than writes need.
+        /// Fewer replicas are up to date than `min-replicas-to-write` requires.
         const FEW_REPLICAS = 1 << 11;
-        /// The role is being handed over: nothing is written.
+        /// A manual failover is in progress, so writes are paused.
         const HANDOVER = 1 << 12;
-        /// A primary of a cluster that has not heard from the others for so long that one may have
-        /// taken over: writes wait until it has, or the cluster is down.
+        /// This cluster primary's lease has expired, so a replica may have replaced it. Writes wait
+        /// until a majority responds or the cluster is down.
         const UNSURE = 1 << 18;
-        /// A primary whose group has not let it lead: others may have what it lacks.
+        /// This primary has not won its shard's election, so other members may have newer data.
         const LEADERLESS = 1 << 19;
-        /// Slots are changing hands: what concerns them waits, see [`Server::held`](super::Server).
+        /// Some slots are paused for an ownership transfer: see [`Server::held`](super::Server).
         const SLOTS_HELD = 1 << 20;
-        /// What is written has an end: this is asked again inside the gate.
+        /// The replication log must not grow. These are checked again under the keyspace lock.
         const WRITES_WAIT = Self::HANDOVER.bits() | Self::SHUTTING_DOWN.bits();
-        /// Any of these: the dataset stands as it is, nothing is removed by expiry or eviction.
+        /// Any of these freezes the dataset: no key is removed by expiry or eviction.
         const STANDSTILL =
             Self::WRITES_WAIT.bits() | Self::PAUSE_WRITES.bits() | Self::PAUSE_ALL.bits();
     }
@@ -67,8 +67,8 @@ bitflags! {
 #[derive(Debug)]
 pub struct Conditions {
     bits: AtomicU32,
-    /// When [`Condition::UNSURE`] comes about by itself, in Unix milliseconds. A process that was
-    /// stopped finds it over, whichever of its threads runs first.
+    /// The lease's expiry in Unix milliseconds, from which [`Condition::UNSURE`] applies. After the
+    /// process has been suspended, any thread detects the expiry by itself.
     lease: AtomicU64,
 }
 
@@ -85,21 +85,22 @@ impl Conditions {
         Condition::from_bits_truncate(self.bits.load(Ordering::Acquire))
     }
 
-    /// What has come about by the time `now`.
+    /// The conditions that apply at `now` because time has passed: an expired lease.
     #[inline]
     #[must_use]
     pub fn due(&self, now: Millis) -> Condition {
         if now.0 < self.lease.load(Ordering::Relaxed) { Condition::empty() } else { self.lapse() }
     }
 
-    /// Whoever renews the lease takes this back and wakes those who wait.
+    /// Records the lease's expiry. The control plane clears the condition and wakes the waiting
+    /// clients when it renews the lease.
     #[cold]
     fn lapse(&self) -> Condition {
         self.set(Condition::UNSURE, true);
         Condition::UNSURE
     }
 
-    /// Until when writes are taken; only the control plane says so.
+    /// Sets the time until which writes are accepted. Only the control plane calls this.
     pub fn set_lease(&self, until: Millis) {
         self.lease.store(until.0, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
-//! What commands ask of the control plane: everything that is not keys.
+//! Control requests: the operations that commands delegate to the control plane.
 //!
-//! A handler never performs these itself: it posts an [`Ask`] and the connection waits for the
-//! answer, while its worker serves others.
+//! A handler never performs these itself. It posts an [`Ask`], and the connection waits for the
+//! reply while its worker serves other clients.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::resp::Value;
 use crate::shard::Errand;
 use crate::spec::CmdError;
 
-/// Something only the control plane can do, by who does it there.
+/// An operation that only the control plane can perform, grouped by the component that handles it.
 #[derive(Debug)]
 pub enum Request {
     Config(ConfigRequest),
@@ -24,13 +24,13 @@ pub enum Request {
         facts: LocalFacts,
     },
     Replication(ReplicationRequest),
-    /// What a sentinel alone can answer.
+    /// A request to the sentinel state machine.
     Sentinel(crate::sentinel::Request),
-    /// What the member of the shard remembers is to be saved.
+    /// Persist the shard member's hard state.
     KeepNotes,
-    /// What a sentinel wants of the member of its group that this server is.
+    /// A sentinel's request to this server's shard member.
     Errand(Errand),
-    /// FAILOVER GIVE-UP-DATA: this server leads its group with what it has.
+    /// FAILOVER GIVE-UP-DATA: become primary without shard votes, accepting data loss.
     GiveUpData,
     Snapshot(SnapshotRequest),
     Memory(MemoryRequest),
@@ -41,7 +41,7 @@ pub enum Request {
     Shutdown(Shutdown),
 }
 
-/// What CONFIG commands want done.
+/// A request from a CONFIG command.
 #[derive(Debug)]
 pub enum ConfigRequest {
     /// Several settings, all or nothing.
@@ -52,12 +52,12 @@ pub enum ConfigRequest {
     Rewrite,
 }
 
-/// What is wanted of this node's part in replication.
+/// A request that concerns this node's replication role.
 #[derive(Debug)]
 pub enum ReplicationRequest {
-    /// REPLICAOF: the primary to follow, or none.
+    /// REPLICAOF: the primary to replicate from, or `None` for NO ONE.
     Follow(Option<(String, u16)>),
-    /// The node follows this primary by now, or none, whoever wanted that.
+    /// A notification that this node's primary has changed, for whatever reason.
     Follows(Option<(String, u16)>),
     /// FAILOVER.
     HandOver(HandOver),
@@ -65,20 +65,20 @@ pub enum ReplicationRequest {
     RenameHistory,
 }
 
-/// What is wanted of snapshots.
+/// A request to save or reload a snapshot.
 #[derive(Debug)]
 pub enum SnapshotRequest {
-    /// SAVE: answered when the dataset is on the disk.
+    /// SAVE: the reply is sent when the dataset is on disk.
     Save,
     /// FLUSHALL: cancels a running BGSAVE and, with save points, saves the empty dataset.
     SaveFlushed,
     /// BGSAVE.
     SaveInBackground(Start),
-    /// DEBUG RELOAD: the dataset goes to the disk and comes back.
+    /// DEBUG RELOAD: saves the dataset and loads it again.
     Reload(Reload),
 }
 
-/// What is wanted of the allocator.
+/// A request to the allocator.
 #[derive(Clone, Copy, Debug)]
 pub enum MemoryRequest {
     /// MEMORY MALLOC-STATS.
@@ -87,7 +87,7 @@ pub enum MemoryRequest {
     Purge,
 }
 
-/// What ACL commands want done.
+/// A request from an ACL command.
 #[derive(Debug)]
 pub enum AclRequest {
     SetUser {
@@ -103,7 +103,7 @@ pub enum AclRequest {
     },
 }
 
-/// Words that no log may hold.
+/// Arguments that must never appear in the server log.
 pub struct Secrets(pub Vec<Vec<u8>>);
 
 impl std::fmt::Debug for Secrets {
@@ -112,8 +112,8 @@ impl std::fmt::Debug for Secrets {
     }
 }
 
-/// What the data plane saw of the keys while it posted a CLUSTER subcommand: the control plane
-/// looks at no keys itself.
+/// Facts about the keyspace, collected when a CLUSTER subcommand is posted. The control plane never
+/// accesses keys itself.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalFacts {
     /// Keys in the one slot that the subcommand names.
@@ -131,21 +131,21 @@ impl LocalKeys for LocalFacts {
     }
 }
 
-/// When a snapshot that was asked for is begun.
+/// When a requested background save starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     Now,
-    /// When the append-only file is no longer rewritten.
+    /// As soon as no AOF rewrite is running.
     WhenPossible,
-    /// When the transaction is over that asked for it.
+    /// After the transaction that requested it.
     Later,
 }
 
-/// How CLIENT PAUSE holds commands back.
+/// The options of CLIENT PAUSE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause {
     pub until: Millis,
-    /// Only commands that write wait, or all do.
+    /// Pause only write commands instead of all commands.
     pub writes_only: bool,
 }
 
@@ -160,7 +160,7 @@ pub struct Reload {
     pub merge: bool,
 }
 
-/// What FAILOVER asks for.
+/// The options of FAILOVER.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandOver {
     Start { target: Option<(String, u16)>, timeout: Option<Millis>, force: bool },
@@ -176,14 +176,14 @@ pub struct Shutdown {
     pub abort: bool,
 }
 
-/// A request and who waits for its answer.
+/// A control request, and the client that waits for its reply, if any.
 #[derive(Debug)]
 pub struct Ask {
     pub request: Request,
     pub from: Option<Waiting>,
 }
 
-/// A connection that waits for an answer.
+/// A handle for sending a deferred reply to a waiting client.
 #[derive(Debug)]
 pub struct Waiting {
     pub client: Arc<ClientShared>,
@@ -196,17 +196,17 @@ impl Waiting {
     }
 }
 
-/// The ways to the control plane.
+/// The queues to the control plane.
 #[derive(Clone, Debug, Default)]
 pub struct Control {
     pub asks: Arc<Asks>,
-    /// What nobody waits for an answer to.
+    /// Pub/sub messages for the cluster bus, which need no reply.
     pub outbox: Arc<Outbox>,
 }
 
 impl Control {
-    /// Posts a request. When the control plane is gone the process is ending and nobody waits any
-    /// more.
+    /// Posts a request. If the control plane has stopped, the process is exiting and no reply
+    /// comes.
     pub fn post(&self, ask: Ask) {
         self.asks.post(ask);
     }

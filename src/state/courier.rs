@@ -1,8 +1,8 @@
-//! The way of MIGRATE's keys to another node.
+//! The interface through which MIGRATE sends keys to another node.
 
 use crate::base::Millis;
 
-/// Where the keys go and as whom.
+/// The target of a MIGRATE, with its credentials and timeout.
 #[derive(Clone, Copy, Debug)]
 pub struct Address<'a> {
     pub host: &'a [u8],
@@ -14,15 +14,15 @@ pub struct Address<'a> {
     pub timeout: Millis,
 }
 
-/// What became of a delivery.
+/// The outcome of sending a MIGRATE's requests.
 #[derive(Debug, Default)]
 pub struct Receipt {
-    /// For each request, as far as answers came: whether the other node has done it.
+    /// For each request that got a reply: whether the target executed it successfully.
     pub done: Vec<bool>,
     pub failure: Option<Failure>,
 }
 
-/// Why not everything is there. `Display` is the error's text.
+/// The reason why a MIGRATE failed. `Display` gives the error reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     #[error("IOERR error or timeout connecting to the client")]
@@ -35,12 +35,11 @@ pub enum Failure {
     Refused(String),
 }
 
-/// Carries requests to another node and waits for its answers, with the calling thread standing
-/// still.
+/// A blocking client that sends requests to another node and waits for the replies.
 pub trait Courier: std::fmt::Debug + Send + Sync {
-    /// `requests` are whole commands as they go over the wire.
+    /// Sends `requests`, which are complete RESP-encoded commands.
     fn deliver(&self, to: Address<'_>, requests: &[Vec<u8>]) -> Receipt;
 
-    /// Closes connections that were not used for long.
+    /// Closes connections that have been idle for long.
     fn tidy(&self);
 }

@@ -1,7 +1,8 @@
-//! The libraries of functions that were loaded.
+//! The loaded function libraries (FUNCTION LOAD).
 //!
-//! All have one interpreter, so one function runs at a time. Whoever calls one has the locks of its
-//! keys already, and whoever has the interpreter never waits for locks: nobody waits in a circle.
+//! All libraries share one interpreter, so one function runs at a time. A caller locks its keys
+//! before it takes the interpreter, and never waits for locks while it holds the interpreter. No
+//! deadlock is therefore possible.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +14,14 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use crate::script::header::ScriptFlags;
 use crate::script::{Libraries, Random};
 
-/// The texts of some libraries.
+/// The source code of some libraries.
 pub type Sources = Vec<Arc<[u8]>>;
 
-/// See the module's head.
+/// The function libraries with their interpreter, and metadata that is readable without locking.
 pub struct Functions {
     libraries: Mutex<Option<Box<Libraries>>>,
     random: Arc<Random>,
-    /// For those who must not wait for a function that runs.
+    /// A copy of the sources for readers that must not wait for a running function.
     sources: ArcSwap<Sources>,
     /// The flags of each function, by its name in lower case.
     flags: ArcSwap<BTreeMap<Vec<u8>, ScriptFlags>>,
@@ -47,7 +48,8 @@ impl Functions {
         }
     }
 
-    /// The libraries, when no function runs. Functions may have so many bytes.
+    /// Locks the libraries, waiting for a running function, and sets the interpreter's memory
+    /// limit.
     pub fn lock(&self, memory_max: u64) -> MappedMutexGuard<'_, Libraries> {
         let memory_max = usize::try_from(memory_max).unwrap_or(usize::MAX);
         MutexGuard::map(self.libraries.lock(), |libraries| {
@@ -58,7 +60,7 @@ impl Functions {
         })
     }
 
-    /// Notes what libraries there are now.
+    /// Updates the lock-free metadata after the libraries have changed.
     pub fn publish(&self, libraries: &Libraries) {
         let sources = libraries.all().map(|library| Arc::clone(&library.code)).collect();
         self.sources.store(Arc::new(sources));
@@ -71,7 +73,7 @@ impl Functions {
         self.interpreter_bytes.store(libraries.memory(), Ordering::Relaxed);
     }
 
-    /// The texts of all libraries.
+    /// The source code of all libraries.
     #[must_use]
     pub fn sources(&self) -> Arc<Sources> {
         self.sources.load_full()
@@ -94,13 +96,13 @@ impl Functions {
         self.functions.load(Ordering::Relaxed)
     }
 
-    /// Bytes of the libraries' texts.
+    /// The size of the libraries' source code in bytes.
     #[must_use]
     pub fn source_bytes(&self) -> usize {
         self.sources.load().iter().map(|source| source.len()).sum()
     }
 
-    /// Bytes that the interpreter has.
+    /// The interpreter's memory usage in bytes.
     #[must_use]
     pub fn interpreter_bytes(&self) -> usize {
         self.interpreter_bytes.load(Ordering::Relaxed)

@@ -1,5 +1,4 @@
-//! Latency distribution of one command on one worker: cheap to record, mergeable, a few percent
-//! exact.
+//! Latency histogram of one command on one worker. It is cheap to record and can be merged.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,20 +1,21 @@
-//! The threads that touch keys besides the workers: each has a lane of the keyspace's gate.
+//! Assignment of the keyspace lock's per-thread shards (lanes) to the threads that are not workers.
 
-/// Threads that load a dataset side by side, at most.
+/// The maximum number of threads that load a dataset in parallel.
 pub const LOADERS_MAX: usize = 8;
-/// Long scripts that run side by side, at most.
+/// The maximum number of long scripts that run in parallel.
 pub const SCRIPTS_MAX: usize = 4;
 
-/// Who a lane is for. A worker's lane has the worker's number; these come behind.
+/// The thread that uses a shard of the keyspace lock. Each worker uses the shard with its own
+/// number, and these come after.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     Replication,
     Janitor,
     FullCopy,
-    /// The thread that writes the append-only file, and the one that walks for it.
+    /// The AOF thread, and the thread that iterates over the snapshot for a rewrite.
     AppendOnly,
     Saver,
-    /// Who hands slots to another node: one at a time.
+    /// The thread that exports slots to another node. Only one uses the shard at a time.
     Export,
     /// One of [`SCRIPTS_MAX`].
     Script(usize),
@@ -23,7 +24,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// The lane's number where there are so many workers.
+    /// The shard's number in a process with `workers` workers.
     #[must_use]
     pub const fn number(self, workers: usize) -> usize {
         workers
@@ -39,20 +40,20 @@ impl Lane {
             }
     }
 
-    /// How many lanes there are.
+    /// The total number of shards.
     #[must_use]
     pub const fn count(workers: usize) -> usize {
         Lane::Loader(LOADERS_MAX).number(workers)
     }
 
-    /// How many of them, the first ones, are for threads that look whether slots are claimed before
-    /// they lock any (see [`crate::keyspace::claims`]).
+    /// The number of leading shards whose threads check for slot reservations before they lock a
+    /// slot (see [`crate::keyspace::claims`]).
     #[must_use]
     pub const fn looking(workers: usize) -> usize {
         Lane::FullCopy.number(workers)
     }
 
-    /// How many of them are for threads with statistics of their own: all but those that load.
+    /// The number of leading shards whose threads have their own statistics: all but the loaders.
     #[must_use]
     pub const fn counted(workers: usize) -> usize {
         Lane::Loader(0).number(workers)

@@ -1,5 +1,5 @@
-//! What the janitor does so that nobody waits for it: freeing large values, emptying slots that are
-//! lost.
+//! Lazy freeing: work that the background thread does so that no client waits for it. It frees
+//! large values and empties slots that this node has lost.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,11 +10,12 @@ use crate::base::Slot;
 use crate::keyspace::Garbage;
 use crate::types::Kind;
 
-/// Values handed to the janitor at a time, so that others can help with the rest.
+/// The background thread takes this many values at a time, so that other threads can help free the
+/// rest.
 const PORTION_MAX: usize = 64;
 
-/// The janitor's inbox. Garbage is memory that nobody can reach any more, so it is bounded by what
-/// the keyspace held.
+/// The background thread's work queue. Garbage is memory that is no longer reachable, so it is
+/// bounded by what the keyspace held.
 #[derive(Default)]
 pub struct LazyFree {
     waiting: Mutex<Chores>,
@@ -25,7 +26,7 @@ pub struct LazyFree {
     arrived: Condvar,
 }
 
-/// What the janitor has to do.
+/// Pending work for the background thread.
 #[derive(Default)]
 pub struct Chores {
     /// Removed values, to be dropped.
@@ -40,8 +41,8 @@ impl Chores {
     }
 }
 
-/// What INFO counts it as: the keys of a database, a collection, and as in Redis no string, however
-/// long.
+/// The number of objects that INFO counts for this garbage: a table's keys, or one collection. As
+/// in Redis, a string never counts, however long it is.
 fn objects(garbage: &Garbage) -> usize {
     match garbage {
         Garbage::Entry(entry) => usize::from(entry.view().kind() != Kind::String),
@@ -50,7 +51,7 @@ fn objects(garbage: &Garbage) -> usize {
 }
 
 impl LazyFree {
-    /// Leaves values to be freed.
+    /// Queues values to be freed.
     pub fn throw(&self, garbage: Vec<Garbage>) {
         let bytes: usize = garbage.iter().map(Garbage::bytes).sum();
         let objects = garbage.iter().map(objects).sum();
@@ -60,13 +61,13 @@ impl LazyFree {
         self.arrived.notify_one();
     }
 
-    /// Leaves slots to be emptied.
+    /// Queues slots to be emptied.
     pub fn drop_slots(&self, slots: impl Iterator<Item = Slot>) {
         self.waiting.lock().lost_slots.extend(slots);
         self.arrived.notify_one();
     }
 
-    /// Takes some of what there is to do, waiting up to `patience` for something.
+    /// Takes a portion of the pending work, waiting up to `patience` if there is none.
     pub fn collect(&self, patience: Duration) -> Chores {
         let mut waiting = self.waiting.lock();
         if waiting.is_empty() {
@@ -75,13 +76,13 @@ impl LazyFree {
         let from = waiting.garbage.len().saturating_sub(PORTION_MAX);
         let garbage = waiting.garbage.split_off(from);
         if waiting.garbage.is_empty() {
-            // The room that a whole database took here is not kept.
+            // Release the capacity that flushing a whole database needed.
             waiting.garbage.shrink_to(PORTION_MAX);
         }
         Chores { garbage, lost_slots: std::mem::take(&mut waiting.lost_slots) }
     }
 
-    /// Frees one value that was left here.
+    /// Frees one value that was taken from this queue.
     pub fn free(&self, garbage: Garbage) {
         let (bytes, objects) = (garbage.bytes(), objects(&garbage));
         drop(garbage);
@@ -90,26 +91,26 @@ impl LazyFree {
         self.pending_bytes.fetch_sub(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Frees a value that waits, on behalf of the janitor; false if there is none.
+    /// Frees one queued value on the calling thread. Returns false if there is none.
     pub fn free_one(&self) -> bool {
         let Some(garbage) = self.waiting.lock().garbage.pop() else { return false };
         self.free(garbage);
         true
     }
 
-    /// Bytes thrown and not yet freed.
+    /// Bytes queued and not yet freed.
     #[must_use]
     pub fn pending_bytes(&self) -> u64 {
         self.pending_bytes.load(Ordering::Relaxed)
     }
 
-    /// Objects thrown and not yet freed.
+    /// Objects queued and not yet freed.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// Objects freed since this was asked last.
+    /// Objects freed since the last call.
     pub fn take_freed(&self) -> u64 {
         self.freed.swap(0, Ordering::Relaxed)
     }
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_freed_is_counted_as_in_redis() {
+    fn freed_objects_are_counted_as_in_redis() {
         let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
         let mut list = List::default();
         (0..100).for_each(|_| list.push(End::Back, b"element", &limits));

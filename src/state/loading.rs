@@ -1,10 +1,10 @@
-//! How far loading the dataset is, for INFO.
+//! Progress of loading the dataset, for INFO.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::Millis;
 
-/// See the module's head. All zero when nothing is loaded.
+/// Shared counters for the load in progress. `began` is zero when no load is running.
 #[derive(Debug, Default)]
 pub struct Loading {
     began: AtomicU64,
@@ -12,7 +12,7 @@ pub struct Loading {
     loaded: AtomicU64,
 }
 
-/// What is known of a load under way.
+/// The progress of a running load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     pub began: Millis,
@@ -28,7 +28,7 @@ impl Loading {
         self.began.store(now.0.max(1), Ordering::Release);
     }
 
-    /// So many bytes have been loaded.
+    /// Sets the number of bytes loaded so far.
     pub fn reach(&self, loaded: u64) {
         self.loaded.store(loaded, Ordering::Relaxed);
     }
@@ -37,7 +37,7 @@ impl Loading {
         self.began.store(0, Ordering::Release);
     }
 
-    /// `None` when nothing is loaded.
+    /// `None` when no load is running.
     #[must_use]
     pub fn progress(&self) -> Option<Progress> {
         let began = self.began.load(Ordering::Acquire);

@@ -1,4 +1,4 @@
-//! The way to the threads that run long scripts.
+//! The work queue of the long-script threads.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,13 +11,13 @@ use super::Client;
 use crate::keyspace::Work;
 use crate::resp::OwnedRequest;
 
-/// A request that is to run where nobody waits for its end but its client.
+/// A request that is offloaded to a long-script thread.
 #[derive(Debug)]
 pub struct LongCall {
     /// A stand-in for the connection, with what EXEC is to run.
     pub client: Client,
     pub request: OwnedRequest,
-    /// Of the answer that the connection waits for.
+    /// The ticket of the reply that the connection waits for.
     pub ticket: u64,
     pub work: Work,
 }
@@ -26,14 +26,14 @@ pub struct LongCall {
 #[derive(Debug, Default)]
 struct Queue {
     calls: VecDeque<LongCall>,
-    /// The last gets the next call: what that needs is still in its core's caches.
+    /// Idle threads. The last one gets the next call, because its CPU caches are still warm.
     idle: Vec<Thread>,
 }
 
-/// See the module's head.
+/// The queue through which workers offload requests to the long-script threads.
 #[derive(Debug, Default)]
 pub struct LongScripts {
-    /// Whether there are such threads.
+    /// Whether long-script threads are running.
     are_served: AtomicBool,
     queue: Mutex<Queue>,
 }
@@ -45,9 +45,9 @@ impl LongScripts {
         self.are_served.load(Ordering::Relaxed)
     }
 
-    /// Says whether there are threads for them.
+    /// Opens or closes the queue, and wakes the idle threads.
     pub fn serve(&self, on: bool) {
-        let mut queue = self.queue.lock(); // nobody is between looking and waiting
+        let mut queue = self.queue.lock(); // no thread is between its check and its wait
         self.are_served.store(on, Ordering::Relaxed);
         queue.idle.drain(..).for_each(|thread| thread.unpark());
     }
@@ -62,13 +62,13 @@ impl LongScripts {
         }
     }
 
-    /// Waits for the next call; `None` when they are no longer served.
+    /// Waits for the next call. Returns `None` once the queue is closed.
     #[must_use]
     pub fn take(&self) -> Option<LongCall> {
         let me = thread::current();
         loop {
             let mut queue = self.queue.lock();
-            // A thread may wake without a reason.
+            // Wake-ups may be spurious.
             queue.idle.retain(|idle| idle.id() != me.id());
             if !self.are_served() {
                 return None;
@@ -82,7 +82,7 @@ impl LongScripts {
         }
     }
 
-    /// Lets a thread wait for a moment in which it can do nothing.
+    /// Parks the calling thread for at most `moment`.
     pub fn rest(&self, moment: Duration) {
         thread::park_timeout(moment);
     }

@@ -1,4 +1,4 @@
-//! The process's use of memory and CPU: the latest reading, and how long `maxmemory` was exceeded.
+//! Memory and CPU usage of the process: the latest sample, and how long `maxmemory` was exceeded.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,13 +11,13 @@ use crate::base::Millis;
 use crate::keyspace::Keyspace;
 use crate::replication::Log;
 
-/// A reading during which more bytes than this came or went is not to be trusted: whether it has
-/// seen them cannot be told.
+/// A sample is unreliable if more bytes than this were allocated or freed while it was taken,
+/// because it may or may not include them.
 const MOVED_MAX: u64 = 256 * 1024;
-/// Readings made at most to get one that can be trusted.
+/// The maximum number of attempts to take a reliable sample.
 const ATTEMPTS: usize = 5;
 
-/// What the allocator and the system say of the process, in bytes and seconds.
+/// Resource usage as reported by the allocator and the system, in bytes and seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Resources {
     pub allocated: u64,
@@ -32,25 +32,25 @@ pub struct Resources {
     pub cpu_system_seconds: f64,
 }
 
-/// The latest reading. Made by the control plane at every tick, and by anyone who needs to know
-/// better.
+/// The latest resource sample. The control plane refreshes it on every tick, and other threads do
+/// when they need a newer one.
 #[derive(Debug, Default)]
 pub struct Gauge {
     latest: Mutex<Resources>,
-    /// Asks the allocator how much it has given out; absent where nobody can tell.
+    /// Queries the allocator for the allocated bytes. Unset if no such query is available.
     probe: OnceLock<fn() -> u64>,
     read_at: AtomicU64,
-    /// How long the latest reading between ticks took, in microseconds.
+    /// The duration of the latest sample between ticks, in microseconds.
     cost_micros: AtomicU64,
     exceeded: Exceeded,
-    /// [`Resources::system`] of the latest reading, readable without the mutex.
+    /// [`Resources::system`] of the latest sample, readable without the mutex.
     system: AtomicU64,
 }
 
 /// When and for how long more than `maxmemory` was used, in milliseconds.
 #[derive(Debug, Default)]
 struct Exceeded {
-    /// Zero if it is not now.
+    /// When the limit was exceeded, or zero if it is not exceeded now.
     since: AtomicU64,
     before: AtomicU64,
 }
@@ -61,9 +61,9 @@ impl Gauge {
         *self.latest.lock()
     }
 
-    /// Notes what `read` finds. Neither garbage that waits to be freed nor what the log keeps for
-    /// its readers is taken for used: evicting keys would not free it any sooner, and would add to
-    /// the log.
+    /// Takes a sample with `read` and corrects the memory accounting. Garbage that awaits freeing
+    /// and log data retained for readers do not count as used. Evicting keys would not free them
+    /// any sooner, and would add to the log.
     pub fn update(
         &self,
         now: Millis,
@@ -97,12 +97,13 @@ impl Gauge {
         (self.system.load(Ordering::Relaxed) / 4).max(1 << 30)
     }
 
-    /// Who is to be asked between ticks.
+    /// Installs the function that queries the allocator between ticks.
     pub fn ask(&self, probe: fn() -> u64) {
         self.probe.get_or_init(|| probe);
     }
 
-    /// Asks the allocator unless the latest reading is younger than `age`; whether it did.
+    /// Queries the allocator unless the latest sample is younger than `age`. Returns whether it
+    /// did.
     pub fn read_if_older(
         &self,
         age: Millis,
@@ -114,7 +115,7 @@ impl Gauge {
         let Some(probe) = self.probe.get().filter(|_| now.since(Millis(read_at)) >= age) else {
             return false;
         };
-        // Of several that find it old, one asks.
+        // If several threads find the sample old, only one refreshes it.
         let claim = |at| (at == read_at).then_some(now.0);
         let is_claimed =
             self.read_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok();
@@ -125,7 +126,7 @@ impl Gauge {
         is_claimed
     }
 
-    /// How long a reading takes: with many cores the allocator has many figures to add up.
+    /// The duration of a sample. With many cores, the allocator has many counters to sum.
     #[must_use]
     pub fn cost(&self) -> Duration {
         Duration::from_micros(self.cost_micros.load(Ordering::Relaxed))
@@ -148,13 +149,13 @@ impl Gauge {
         }
     }
 
-    /// Begins to count anew for how long that is so.
+    /// Resets the time for which `maxmemory` was exceeded.
     pub fn forget_exceeded(&self) {
         self.exceeded.since.store(0, Ordering::Relaxed);
         self.exceeded.before.store(0, Ordering::Relaxed);
     }
 
-    /// For how long `maxmemory` was exceeded: in all, and this time.
+    /// How long `maxmemory` has been exceeded: in total, and in the current period.
     #[must_use]
     pub fn exceeded_for(&self, now: Millis) -> (Millis, Millis) {
         let since = self.exceeded.since.load(Ordering::Relaxed);

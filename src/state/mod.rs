@@ -1,8 +1,8 @@
-//! L5: what the whole process shares: the keyspace, the settings in force, who is connected, what
-//! was counted. Plain shared data; it decides nothing and performs nothing.
+//! Process-wide shared state (layer 5): the keyspace, the active settings, clients and statistics.
+//! This is plain shared data; it makes no decisions and performs no I/O.
 //!
-//! Hot counters are per worker, written by their owner alone and only read by others, so that
-//! counting a command never bounces a cache line between cores.
+//! Hot counters are per worker. Only their owner writes them, so counting a command never bounces a
+//! cache line between cores.
 
 pub mod acl;
 pub mod aof;

@@ -1,4 +1,4 @@
-//! MONITOR: who sees every command.
+//! The clients in MONITOR mode.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ pub struct Monitors {
 }
 
 impl Monitors {
-    /// Adds a connection, which is not there yet.
+    /// Adds a connection that is not yet a monitor.
     pub fn add(&self, client: &Arc<ClientShared>) {
         let mut clients = self.clients.write();
         clients.push(Arc::clone(client));
@@ -31,14 +31,14 @@ impl Monitors {
         self.count.store(clients.len(), Ordering::Relaxed);
     }
 
-    /// One load.
+    /// The number of monitors. Costs one atomic load.
     #[inline]
     #[must_use]
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Shows a line to all of them.
+    /// Sends a line to all monitors.
     pub fn show(&self, line: Vec<u8>) {
         let line = Arc::new(Value::Simple(line.into()));
         self.clients.read().iter().for_each(|client| client.post(Mail::Push(Arc::clone(&line))));

@@ -1,8 +1,8 @@
-//! Messages published here that the control plane is to send to the cluster's other nodes.
+//! The outbox for pub/sub messages that the control plane sends to the cluster's other nodes.
 //!
-//! Clients can publish faster than the bus can send. What waits is bounded: who has published while
-//! the outbox is full publishes no more until it is that connection's turn again. Nothing is lost
-//! by that, and each publisher's messages stay in order.
+//! Clients can publish faster than the bus can send, so the outbox applies backpressure. A client
+//! that publishes while it is full must wait for its turn before it publishes again. No message is
+//! lost, and each publisher's messages stay in order.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use parking_lot::Mutex;
 
 use super::{ClientShared, Mail};
 
-/// From so many bytes on the outbox is full. A connection sees that when it has run what it had
-/// read, so this may be exceeded by that much for each.
+/// The outbox is full at this size. A connection notices that only after running the input that it
+/// has read, so each connection may exceed the limit by that much.
 const FULL_BYTES: usize = 1024 * 1024;
-/// It is open again when only so many wait.
+/// The outbox reopens below this size.
 const OPEN_BYTES: usize = FULL_BYTES / 2;
-/// What a message takes besides its text.
+/// The overhead of a message in addition to its channel and payload.
 const MESSAGE_BYTES: usize = 128;
-/// Handed over in one go.
+/// The number of bytes that the control plane takes at a time.
 const TURN_BYTES: usize = 64 * 1024;
-/// Connections that may go on after each of these.
+/// The number of waiting connections that are woken each time.
 const CALLED_MAX: usize = 16;
 
 /// A message for subscribers at other nodes.
@@ -31,7 +31,7 @@ const CALLED_MAX: usize = 16;
 pub struct Published {
     pub channel: Bytes,
     pub message: Bytes,
-    /// Only for the nodes of this one's shard.
+    /// Send only to the nodes of this node's shard.
     pub shard: bool,
 }
 
@@ -41,7 +41,7 @@ impl Published {
     }
 }
 
-/// See the module's head.
+/// A bounded queue of published messages for the cluster bus.
 #[derive(Debug, Default)]
 pub struct Outbox {
     is_full: AtomicBool,
@@ -54,14 +54,14 @@ struct Inner {
     bytes: usize,
     /// Connections that have published while it was full.
     crowding: BTreeSet<u64>,
-    /// Connections that may not go on, first come first served, and who they are.
+    /// The waiting connections in arrival order, and the set of their IDs.
     line: VecDeque<Arc<ClientShared>>,
     in_line: BTreeSet<u64>,
     reader: Option<Waker>,
 }
 
 impl Outbox {
-    /// Leaves a message of this connection.
+    /// Enqueues a message from `client`.
     pub fn post(&self, client: u64, published: Published) {
         let mut inner = self.inner.lock();
         inner.bytes += published.cost();
@@ -84,8 +84,8 @@ impl Outbox {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Whether this connection has to wait, because it has published too much or, with `publishes`,
-    /// is about to. Then it gets [`Mail::Wake`] when it may go on.
+    /// Whether this connection must wait, because it has published into a full outbox or, with
+    /// `publishes`, is about to. If so, it gets [`Mail::Wake`] when it may continue.
     #[cold]
     pub fn holds_up(&self, client: &Arc<ClientShared>, publishes: bool) -> bool {
         let mut inner = self.inner.lock();
@@ -99,7 +99,7 @@ impl Outbox {
         true
     }
 
-    /// The next messages, oldest first, and lets some of those go on who wait.
+    /// Takes the next messages, oldest first, and wakes some waiting publishers if there is space.
     pub fn poll_take(&self, cx: &Context<'_>) -> Poll<Vec<Published>> {
         let mut inner = self.inner.lock();
         let (mut taken, mut bytes) = (Vec::new(), 0);
@@ -146,7 +146,7 @@ mod tests {
         Published { channel: Bytes::from_static(b"news"), message: text.into(), shard: false }
     }
 
-    /// Whether the connection was told to go on.
+    /// Whether the connection has been woken.
     fn was_called(client: &ClientShared) -> bool {
         let mut mail = VecDeque::new();
         client.collect(Waker::noop(), &mut mail);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn who_publishes_too_much_waits_and_nothing_is_lost() {
+    fn fast_publisher_waits_and_no_message_is_lost() {
         let (outbox, cx) = (Outbox::default(), &Context::from_waker(Waker::noop()));
         let clients: Vec<_> = (0..100).map(client).collect();
         let (mut posted, mut taken) = (0, 0);
@@ -190,12 +190,12 @@ mod tests {
         }
         assert_eq!(taken, posted);
         let left = clients.iter().filter(|it| waiting.contains(&it.id) && !was_called(it)).count();
-        assert_eq!(left, 0, "nobody waits for an empty outbox");
+        assert_eq!(left, 0, "no client waits for an empty outbox");
         assert!(posted > 10_000);
     }
 
     #[test]
-    fn who_has_not_published_does_not_wait() {
+    fn client_that_has_not_published_does_not_wait() {
         let outbox = Outbox::default();
         outbox.post(1, message(1, FULL_BYTES));
         assert!(outbox.is_full());

@@ -1,5 +1,5 @@
-//! Keys that clients of a writable replica have given an expiry here. Its primary knows nothing of
-//! that, so the replica removes them itself, and tells nobody but its append-only file.
+//! Replica-local expiries: TTLs that clients set on a writable replica. The primary does not know
+//! of them, so the replica deletes these keys itself and records that only in its AOF.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::watches::Name;
 use crate::base::Millis;
 
-/// The keys by the time at which each is to be looked at.
+/// The keys with a replica-local expiry, ordered by expiry time.
 #[derive(Debug, Default)]
 pub struct OwnExpiries {
     inner: Mutex<Inner>,
@@ -24,7 +24,7 @@ struct Inner {
 }
 
 impl OwnExpiries {
-    /// Notes that a key is to be looked at then. Call it with the key's slot locked.
+    /// Schedules a key to be checked at `at`. Call it with the key's slot locked.
     pub fn note(&self, name: Name, at: Millis) {
         let mut inner = self.inner.lock();
         if let Some(before) = inner.times.insert(name.clone(), at) {
@@ -34,7 +34,7 @@ impl OwnExpiries {
         self.count.store(inner.times.len(), Ordering::Relaxed);
     }
 
-    /// The key is gone, or does not expire any more.
+    /// Removes a key that was deleted or no longer expires.
     pub fn forget(&self, name: &Name) {
         if self.is_empty() {
             return;
@@ -46,7 +46,7 @@ impl OwnExpiries {
         self.count.store(inner.times.len(), Ordering::Relaxed);
     }
 
-    /// Takes out one whose time is over.
+    /// Removes and returns one key whose time has passed.
     pub fn take_due(&self, now: Millis) -> Option<Name> {
         if self.is_empty() {
             return None;
@@ -72,7 +72,7 @@ impl OwnExpiries {
         self.len() == 0
     }
 
-    /// Forgets all: the dataset is another, or this is a primary now.
+    /// Removes all keys, after the dataset was replaced or this node was promoted.
     pub fn clear(&self) {
         let mut inner = self.inner.lock();
         *inner = Inner::default();

@@ -1,5 +1,5 @@
-//! What is known of snapshots: the one being made or loaded, and how earlier ones ended. Written by
-//! the control plane and the threads that save and load, read by INFO and admission.
+//! Snapshot status: the running save or load, and the outcome of earlier ones. The control plane
+//! and the saving and loading threads write it. INFO and the admission checks read it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,12 +7,12 @@ use parking_lot::Mutex;
 
 use crate::base::Millis;
 
-/// How saving went so far.
+/// The status and history of saves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Saves {
     /// When the save under way began.
     pub began: Option<Millis>,
-    /// It runs in the background: nobody waits for its end.
+    /// The running save is a background save, so no client waits for it.
     pub in_background: bool,
     /// When the dataset was last saved, or was known to need no saving.
     pub last_saved: Millis,
@@ -23,11 +23,11 @@ pub struct Saves {
     pub last_secs: Option<u64>,
     /// Saves begun.
     pub count: u64,
-    /// What writers captured during the last one, in bytes.
+    /// The bytes that writers copied (copy-on-write) during the last save.
     pub last_captured_bytes: u64,
 }
 
-/// How far the walk of a snapshot is.
+/// The progress of the running snapshot iteration.
 #[derive(Debug, Default)]
 pub struct Progress {
     pub keys_done: AtomicU64,
@@ -35,16 +35,16 @@ pub struct Progress {
     pub captured_bytes: AtomicU64,
 }
 
-/// What the latest file that was loaded held, so far.
+/// Statistics of the latest file that was loaded, or is being loaded.
 #[derive(Debug, Default)]
 pub struct Loaded {
-    /// Memory in use where the file was made.
+    /// The memory usage of the server that wrote the file.
     pub used_memory: AtomicU64,
     pub keys_loaded: AtomicU64,
     pub keys_expired: AtomicU64,
 }
 
-/// See the module's head.
+/// Shared status of saving and loading snapshots.
 #[derive(Debug, Default)]
 pub struct Persistence {
     pub saves: Mutex<Saves>,
@@ -52,7 +52,7 @@ pub struct Persistence {
     pub loaded: Loaded,
     /// How often FLUSHALL has run.
     pub flushes: AtomicU64,
-    /// Changes counted since the start that the last save has.
+    /// The number of changes since startup that the last save includes.
     saved_changes: AtomicU64,
 }
 

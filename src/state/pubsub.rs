@@ -1,8 +1,8 @@
-//! Who listens to which channel.
+//! Pub/sub subscriptions and message delivery.
 //!
-//! Side tables that any thread may read: a publisher leaves a message in the box of each
-//! subscriber, whose own thread writes it out. Shard channels have a table of their own: the same
-//! name means another channel there.
+//! Any thread may read these tables. A publisher posts a message to each subscriber's mailbox, and
+//! the subscriber's own thread sends it. Shard channels are a separate namespace with their own
+//! table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::base::{Slot, glob};
 use crate::cluster::ClusterView;
 use crate::resp::Value;
 
-/// What a connection subscribes to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Medium {
     Channel,
@@ -50,8 +50,8 @@ impl Subscriptions {
         }
     }
 
-    /// The number that a (un)subscription's message tells: channels and patterns together, shard
-    /// channels by themselves.
+    /// The count in a subscribe or unsubscribe reply. Channels and patterns are counted together,
+    /// shard channels separately.
     #[must_use]
     pub fn count(&self, medium: Medium) -> usize {
         match medium {
@@ -65,7 +65,7 @@ impl Subscriptions {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
 
-    /// Forgets a shard channel that its node no longer serves; whether it was subscribed.
+    /// Removes a shard channel that this node no longer serves. Returns whether it was subscribed.
     pub fn forget_shard_channel(&mut self, channel: &[u8]) -> bool {
         self.shard_channels.remove(channel)
     }
@@ -77,7 +77,7 @@ struct Subscribers(Vec<Arc<ClientShared>>);
 
 impl Subscribers {
     fn place(&self, id: u64) -> Result<usize, usize> {
-        // Who came last is often who subscribes, and who ends.
+        // Fast path: the subscriber is often the newest connection.
         match self.0.last() {
             Some(last) if last.id < id => Err(self.0.len()),
             _ => self.0.binary_search_by_key(&id, |client| client.id),
@@ -90,7 +90,7 @@ impl Subscribers {
         }
     }
 
-    /// Takes a connection out; whether nobody is left.
+    /// Removes a connection. Returns whether no subscriber is left.
     fn remove(&mut self, id: u64) -> bool {
         if let Ok(place) = self.place(id) {
             self.0.remove(place);
@@ -98,7 +98,7 @@ impl Subscribers {
         self.0.is_empty()
     }
 
-    /// Hands a message to each; how many there are.
+    /// Delivers a message to each subscriber and returns their number.
     fn deliver(
         &self,
         message: &Arc<Value>,
@@ -166,7 +166,7 @@ impl PubSub {
         true
     }
 
-    /// Ends all subscriptions of a connection that goes.
+    /// Ends all subscriptions of a closing connection.
     pub fn leave(&self, own: &mut Subscriptions, client: &ClientShared) {
         for medium in [Medium::Channel, Medium::Pattern, Medium::ShardChannel] {
             for name in own.of(medium).clone() {
@@ -187,7 +187,8 @@ impl PubSub {
         self.patterns.write().retain(|_, subscribers| keeps(subscribers));
     }
 
-    /// The table of channels; patterns are all looked at for every message.
+    /// The hash table for a kind of channel. Patterns have none, because each message is matched
+    /// against all of them.
     fn table(&self, medium: Medium) -> Option<&DashMap<Bytes, Subscribers>> {
         match medium {
             Medium::Channel => Some(&self.channels),
@@ -196,14 +197,14 @@ impl PubSub {
         }
     }
 
-    /// Whether nobody listens to anything but shard channels.
+    /// Whether there are no subscriptions other than to shard channels.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         self.channels.is_empty() && self.patterns.read().is_empty()
     }
 
-    /// Leaves a message with every subscriber of a channel and of a pattern that matches it;
-    /// `deliver` may take it instead. How many there are.
+    /// Calls `deliver` for each subscriber of the channel or of a matching pattern. Returns the
+    /// number of deliveries.
     pub fn publish(
         &self,
         channel: &Bytes,
@@ -238,9 +239,9 @@ impl PubSub {
         subscribers.deliver(&message, &mut deliver)
     }
 
-    /// Ends the subscriptions to the shard channels of slots that this node does not serve. Whoever
-    /// may have subscribed while a change was told calls it again, which costs nothing if nobody
-    /// has.
+    /// Ends the subscriptions to shard channels whose slots this node does not serve. A connection
+    /// that may have subscribed during a change of the view calls this again. That is free if there
+    /// was no new subscription.
     pub fn drop_shard_channels(&self, view: &ClusterView) {
         let mut dropped_for = self.dropped_for.lock();
         if *dropped_for == Some(view.version) {
@@ -292,7 +293,7 @@ impl PubSub {
     }
 }
 
-/// Leaves a message in the subscriber's box.
+/// Posts a message to a subscriber's mailbox.
 pub fn post(client: &Arc<ClientShared>, message: Arc<Value>) {
     client.post(Mail::Push(message));
 }

@@ -1,4 +1,4 @@
-//! Who is connected.
+//! The client registry: all open connections, their number and their memory usage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ pub struct Registry {
     next_id: AtomicU64,
     count: AtomicUsize,
     per_worker: Box<[AtomicUsize]>,
-    /// Bytes that all of them take.
+    /// The total memory usage of all connections, in bytes.
     memory: AtomicU64,
     evictions: Mutex<()>,
-    /// Evicting has turned out useless; forgotten at the next tick.
+    /// Client eviction found no victim. Cleared on the next tick.
     in_vain: AtomicBool,
 }
 
@@ -50,7 +50,7 @@ impl Registry {
         self.next_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Connections there are, those still being set up included.
+    /// The number of connections, including those still being set up.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
@@ -65,18 +65,18 @@ impl Registry {
         self.count().saturating_sub(killed)
     }
 
-    /// Counts one connection more, unless there are `max` already.
+    /// Counts a new connection, unless there are `max` already.
     pub fn admit(&self, max: usize) -> bool {
         let admit = |count| (count < max).then_some(count + 1);
         self.count.fetch_update(Ordering::AcqRel, Ordering::Acquire, admit).is_ok()
     }
 
-    /// Takes back an [`Registry::admit`] whose connection was then refused.
+    /// Reverts a [`Registry::admit`] whose connection was then refused.
     pub fn dismiss(&self) {
         self.count.fetch_sub(1, Ordering::AcqRel);
     }
 
-    /// The worker with the fewest connections, counted as having one more.
+    /// Assigns a new connection to the worker with the fewest, and returns that worker.
     pub fn assign(&self) -> usize {
         let load = |worker: &usize| self.per_worker[*worker].load(Ordering::Relaxed);
         let least = (0..self.per_worker.len()).min_by_key(load).expect("at least one worker");
@@ -102,7 +102,7 @@ impl Registry {
         self.forget(client, || self.dismiss());
     }
 
-    /// Forgets a connection of this node's own making, which was neither admitted nor assigned.
+    /// Removes an internal connection, which was neither admitted nor assigned.
     pub fn withdraw(&self, client: &ClientShared) {
         self.forget(client, || {});
     }
@@ -116,7 +116,8 @@ impl Registry {
         drop(closing.and_then(|mut closing| closing.remove(&client.id)));
     }
 
-    /// Counts what a connection takes by now; how much more that is. Its own thread calls this.
+    /// Updates a connection's share of the total memory usage and returns the growth. Only the
+    /// connection's own thread calls this.
     #[inline]
     pub fn weigh(&self, client: &ClientShared) -> i64 {
         let weight = client.memory();
@@ -129,7 +130,8 @@ impl Registry {
         weight as i64 - before as i64
     }
 
-    /// Counts a connection no longer: it ends. False if it was not counted any more.
+    /// Stops counting the memory of a closing connection. Returns false if that had already
+    /// happened.
     pub fn disown(&self, client: &ClientShared) -> bool {
         let first = !client.disowned.swap(true, Ordering::Relaxed);
         let weight = client.weight.swap(0, Ordering::Relaxed);
@@ -137,25 +139,25 @@ impl Registry {
         first
     }
 
-    /// Bytes that all connections take.
+    /// The total memory usage of all connections, in bytes.
     #[must_use]
     pub fn memory(&self) -> u64 {
         self.memory.load(Ordering::Relaxed)
     }
 
-    /// The right to evict connections, unless somebody has it or it was found useless.
+    /// Takes the client eviction lock, unless another thread holds it or eviction is suspended.
     #[must_use]
     pub fn lock_evictions(&self) -> Option<MutexGuard<'_, ()>> {
         let useful = !self.in_vain.load(Ordering::Relaxed);
         useful.then(|| self.evictions.try_lock()).flatten()
     }
 
-    /// Nobody is left who may be evicted.
+    /// Suspends client eviction because no evictable client is left.
     pub fn give_up_evictions(&self) {
         self.in_vain.store(true, Ordering::Relaxed);
     }
 
-    /// Evicting is worth another try.
+    /// Resumes client eviction.
     pub fn retry_evictions(&self) {
         self.in_vain.store(false, Ordering::Relaxed);
     }
@@ -177,7 +179,7 @@ impl Registry {
         self.those(|_| true)
     }
 
-    /// The connections that are wanted, oldest first.
+    /// The connections that match `wanted`, oldest first.
     #[must_use]
     pub fn those(&self, mut wanted: impl FnMut(&ClientShared) -> bool) -> Vec<Arc<ClientShared>> {
         let found = self.by_id.iter().filter(|client| wanted(client));
@@ -197,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_are_admitted_than_there_may_be() {
+    fn admission_stops_at_the_limit() {
         let clients = Registry::new(1);
         assert!(!clients.admit(0));
         assert!(clients.admit(2) && clients.admit(2));

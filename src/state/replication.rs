@@ -1,8 +1,8 @@
-//! This node's part in replication, and what follows from it for commands.
+//! This node's replication role, and the node conditions that derive from it.
 //!
-//! `replication/role/` has the rules by which it changes; the replication thread alone changes it,
-//! while no command runs. Feeders enter and leave the replicas they serve, and everybody may look.
-//! The lock is never held across the gate.
+//! `replication/role/` has the rules for changing the role. Only the replication thread changes it,
+//! while no command runs. Replica senders add and remove their replicas, and any thread may read
+//! the role. Never acquire the keyspace lock while holding the role's mutex.
 
 use std::sync::atomic::Ordering;
 
@@ -14,42 +14,42 @@ use crate::base::number::parse_i64;
 use crate::base::{Millis, ReplId};
 use crate::replication::{Phase, Replica, Role, Standing};
 
-/// The role, where everybody can look.
+/// The replication role, shared by all threads.
 #[derive(Debug)]
 pub struct Replication(Mutex<Role>);
 
 impl Replication {
-    /// A primary with a history of its own.
+    /// A primary with the replication ID `name`.
     #[must_use]
     pub fn new(name: ReplId) -> Replication {
         Replication(Mutex::new(Role::new(name)))
     }
 
-    /// The role as it is now. Hold it shortly, and take no other lock meanwhile.
+    /// Locks the role. Hold the guard briefly, and take no other lock meanwhile.
     pub fn lock(&self) -> MutexGuard<'_, Role> {
         self.0.lock()
     }
 
-    /// Whether this node follows a primary.
+    /// Whether this node is a replica.
     #[must_use]
     pub fn is_replica(&self) -> bool {
         self.lock().is_replica()
     }
 }
 
-/// A point of a history.
+/// A position in a replication stream: a replication ID and an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryPoint {
     pub id: ReplId,
-    /// Bytes of the history up to it.
+    /// The replication offset.
     pub offset: u64,
     /// The database that the stream has selected there.
     pub db: u8,
 }
 
 impl Server {
-    /// Has effects logged if somebody wants them. Call it under the exclusive gate, so that it
-    /// holds for whole batches.
+    /// Turns the replication log on if it has a consumer, and off otherwise. Call it under the
+    /// exclusive lock, so that the change applies to whole batches.
     pub fn log_if_wanted(&self) {
         let settings = self.settings.load();
         let (has_file, is_awaited) = (settings.appendonly, settings.min_replicas_to_ack > 0);
@@ -58,8 +58,8 @@ impl Server {
         self.log.set_logging(logging);
     }
 
-    /// The point of its history that the dataset is at, for a snapshot; `None` if nobody could go
-    /// on from it. Ask under the exclusive gate.
+    /// The dataset's replication position, to store in a snapshot. `None` if no partial resync
+    /// could continue from it. Call it under the exclusive lock.
     #[must_use]
     pub fn history_point(&self) -> Option<HistoryPoint> {
         let role = self.replication.lock();
@@ -70,15 +70,17 @@ impl Server {
         is_known.then(|| HistoryPoint { id, offset: self.log.end(), db })
     }
 
-    /// The database that a stream has selected, as a snapshot says. The primary may have more
-    /// databases than there are here: such a one cannot be selected, as if the stream had tried.
+    /// Parses the stream's selected database from a snapshot's auxiliary field. The primary may
+    /// have more databases than this node. One that does not exist here gives 0, as if its SELECT
+    /// had failed.
     #[must_use]
     pub fn stream_db(&self, said: &[u8]) -> u8 {
         let db = parse_i64(said).and_then(|db| u8::try_from(db).ok());
         db.filter(|&db| usize::from(db) < self.keyspace.databases()).unwrap_or(0)
     }
 
-    /// How many replicas there are that understand what they are told of slots that arrive.
+    /// The number of online redpoll replicas. Only they understand the stream's records about slot
+    /// imports.
     #[must_use]
     pub fn count_kin(&self) -> usize {
         let role = self.replication.lock();
@@ -86,7 +88,7 @@ impl Server {
         role.replicas.values().filter(is_kin).count()
     }
 
-    /// Where this node stands when somebody asks for the stream.
+    /// The replication IDs and the backlog's range, for deciding a PSYNC.
     #[must_use]
     pub fn standing(&self) -> Standing {
         let role = self.replication.lock();
@@ -94,7 +96,7 @@ impl Server {
         Standing { identity: role.identity, kept_after, end: self.log.end() }
     }
 
-    /// Derives from role, link and replicas what commands are refused for.
+    /// Updates the node conditions that depend on the role, the primary link and the replicas.
     pub fn refresh_role(&self, now: Millis) {
         let settings = self.settings.load();
         let role = self.replication.lock();

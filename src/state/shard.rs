@@ -1,8 +1,7 @@
-//! The member of its shard that this node is, where every thread can have it. `shard/` has the
-//! rule.
+//! Shared access to this node's shard member. The protocol itself is in `shard/`.
 //!
-//! Whoever has the member reads the log's end meanwhile, and answers of writes that it lets go are
-//! let go before anybody else has it. Gate before member before role before log.
+//! The log's end offset is read, and replies to newly committed writes are released, while the
+//! member's mutex is held. Lock order: keyspace lock, member, role, log.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -11,7 +10,7 @@ use super::Server;
 use crate::replication::journal::encode;
 use crate::shard::{Member, Record};
 
-/// See the head of this file.
+/// The shard member behind a mutex, with a notification for when its hard state is persisted.
 #[derive(Debug)]
 pub struct Shard {
     member: Mutex<Member>,
@@ -24,12 +23,12 @@ impl Shard {
         Shard { member: Mutex::new(member), noted: Notify::new() }
     }
 
-    /// The member's notes are on the disk: whoever waits for that looks again.
+    /// Wakes the tasks that wait for the member's hard state to be persisted.
     pub fn tell_noted(&self) {
         self.noted.notify_waiters();
     }
 
-    /// Waits until a restart would forget nothing.
+    /// Waits until the member's hard state is persisted.
     pub async fn wait_until_noted(&self) {
         loop {
             let noted = self.noted.notified();
@@ -42,7 +41,8 @@ impl Shard {
 }
 
 impl Server {
-    /// Does something with the member, which is told how far the log goes; `None` outside clusters.
+    /// Runs `work` with the member and the log's end offset, then publishes the commit offset.
+    /// Returns `None` if this process has no member.
     pub fn with_member<R>(&self, work: impl FnOnce(&mut Member, u64) -> R) -> Option<R> {
         let mut member = self.shard.get()?.member.lock();
         let result = work(&mut member, self.log.end());
@@ -52,16 +52,16 @@ impl Server {
         Some(result)
     }
 
-    /// Appends a record of the shard to the log, for who has the member.
+    /// Appends a membership entry to the replication log. The caller holds the member's mutex.
     pub fn write_record(&self, member: &mut Member, record: &Record) {
         let (mut command, text) = (Vec::new(), record.to_string());
         encode(&mut command, [&b"PING"[..], text.as_bytes()].into_iter());
         let end = self.log.append_if_active(&command);
-        tracing::info!(%record, end, "who counts in this shard");
+        tracing::info!(%record, end, "shard membership entry appended");
         member.wrote(end);
     }
 
-    /// Has the stream to a replica that was just linked say who counts.
+    /// Appends the current membership entry again, so that a newly connected replica receives it.
     pub fn introduce_shard(&self) {
         self.with_member(|member, _| {
             if let Some(record) = member.introduction().cloned() {

@@ -1,4 +1,4 @@
-//! What is done with the keys of each slot: always counted, since it costs one line of cache for a
+//! Per-slot statistics. They are always collected, because that costs only one cache line per
 //! command.
 
 use std::sync::OnceLock;
@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use super::stats::{Counter, Stats};
 use crate::base::Slot;
 
-/// What one slot's commands took on one worker.
+/// The time and traffic of one slot's commands on one worker.
 #[derive(Debug, Default)]
 pub struct SlotStats {
     pub nanos: Counter,
@@ -14,7 +14,7 @@ pub struct SlotStats {
     pub bytes_out: Counter,
 }
 
-/// The same on all workers.
+/// The time and traffic of one slot's commands, summed over all workers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotUse {
     pub nanos: u64,
@@ -22,7 +22,7 @@ pub struct SlotUse {
     pub bytes_out: u64,
 }
 
-/// Slots whose counters are made together, when the first of them is used.
+/// Counters are allocated in blocks of this many slots, on first use.
 const SLOTS_TOGETHER: usize = 256;
 
 /// The counters of all slots on one worker.
@@ -34,7 +34,7 @@ impl BySlot {
         BySlot((0..Slot::COUNT / SLOTS_TOGETHER).map(|_| OnceLock::new()).collect())
     }
 
-    /// The counters of a slot, for the worker whose they are.
+    /// The counters of a slot. Only the owning worker calls this.
     #[inline]
     #[must_use]
     pub fn of(&self, slot: Slot) -> &SlotStats {
@@ -49,7 +49,7 @@ impl BySlot {
 }
 
 impl Stats {
-    /// What was done with the keys of a slot.
+    /// The statistics of a slot.
     #[must_use]
     pub fn slot(&self, slot: Slot) -> SlotUse {
         let mut all = SlotUse::default();
@@ -61,7 +61,7 @@ impl Stats {
         all
     }
 
-    /// Begins to count anew what is done with the keys of a slot.
+    /// Resets the statistics of a slot.
     pub fn reset_slot(&self, slot: Slot) {
         for one in self.workers().iter().filter_map(|worker| worker.by_slot.known(slot)) {
             [&one.nanos, &one.bytes_in, &one.bytes_out].into_iter().for_each(Counter::reset);

@@ -1,7 +1,7 @@
-//! WATCH: which keys somebody wants to be told of when they change.
+//! The registry of keys watched with WATCH.
 //!
 //! A key is watched and touched under its slot's lock, so a writer that starts after WATCH has
-//! answered finds the watch. Without watches a writer pays one load.
+//! replied finds the watch. Without watches, a writer pays one atomic load.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ impl Name {
     }
 }
 
-/// What a connection's EXEC asks: has a watched key changed?
+/// A connection's flag that a watched key has changed. EXEC checks it.
 #[derive(Debug, Default)]
 pub struct Watcher(AtomicBool);
 
@@ -42,7 +42,7 @@ impl Watcher {
 #[derive(Debug, Default)]
 pub struct Watching {
     pub watcher: Arc<Watcher>,
-    /// Whether there was a key of this name.
+    /// The watched keys, each with whether it existed when WATCH ran.
     pub keys: BTreeMap<Name, bool>,
 }
 
@@ -50,7 +50,7 @@ pub struct Watching {
 #[derive(Debug, Default)]
 pub struct Watches {
     count: AtomicUsize,
-    /// Those of each key in the order of their addresses, so that one is found among many.
+    /// The watchers of each key, sorted by address for binary search.
     watchers: DashMap<Name, Vec<Arc<Watcher>>>,
 }
 
@@ -92,7 +92,7 @@ impl Watches {
         self.count.fetch_sub(watching.keys.len(), Ordering::Relaxed);
     }
 
-    /// Tells a key's watchers that it changed.
+    /// Marks a key's watchers as touched.
     pub fn touch(&self, db: u8, key: &[u8]) {
         if let Some(watchers) = self.watchers.get(&Name::new(db, key)) {
             watchers.iter().for_each(|watcher| watcher.touch());
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_watchers_of_the_key_are_told_and_none_is_left_behind() {
+    fn only_the_keys_watchers_are_touched_and_none_is_leaked() {
         let watches = Watches::default();
         let (mut one, mut other) = (Watching::default(), Watching::default());
         watches.add(&mut one, name(b"a"), true);

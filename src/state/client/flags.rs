@@ -1,9 +1,9 @@
-//! What a connection is and has asked for.
+//! Client flags: a connection's role, state and options.
 
 use bitflags::bitflags;
 
 bitflags! {
-    /// What a connection is and has asked for.
+    /// A connection's role, state and options.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct ClientFlags: u32 {
         /// READONLY: reads may be served from a replica.
@@ -36,19 +36,19 @@ bitflags! {
         const UNBLOCKABLE = 1 << 13;
         /// ASKING: the next command may touch an importing slot.
         const ASKING_NEXT = 1 << 14;
-        /// Its user may not do everything.
+        /// The client's user has restricted permissions.
         const LIMITED = 1 << 15;
-        /// Gets the replication stream.
+        /// A replica's connection, which receives the replication stream.
         const REPLICA = 1 << 20;
-        /// Brings the replication stream: the link to this node's primary.
+        /// The link to this node's primary, which delivers the replication stream.
         const PRIMARY = 1 << 21;
-        /// If it is blocked, its next command waits for the end of CLIENT PAUSE.
+        /// With BLOCKED: the next command is postponed, for example by CLIENT PAUSE.
         const POSTPONED = 1 << 25;
-        /// If it waits for keys, then until a certain time at most.
+        /// The wait for keys has a timeout.
         const TIMED = 1 << 27;
-        /// Brings slots from another node, which are not this node's yet.
+        /// The source of a slot migration, which sends slots that this node does not own yet.
         const IMPORTS = 1 << 28;
-        /// It has ended: nothing that is sent to it arrives.
+        /// The connection has closed, so messages to it are lost.
         const GONE = 1 << 26;
         /// CLIENT TRACKING ON, with its options.
         const TRACKING = 1 << 16;
@@ -56,7 +56,7 @@ bitflags! {
         const OPT_IN = 1 << 18;
         const OPT_OUT = 1 << 19;
         const NO_LOOP = 1 << 22;
-        /// CLIENT CACHING: the next command is the exception that is no CLIENT subcommand.
+        /// CLIENT CACHING applies to the next command that is not a CLIENT subcommand.
         const CACHING = 1 << 23;
     }
 }

@@ -1,4 +1,4 @@
-//! The box in which other threads leave messages for a connection.
+//! A connection's mailbox, through which other threads send it messages.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,40 +12,40 @@ use crate::replication::Reach;
 use crate::resp::Value;
 use crate::spec::CmdError;
 
-/// Messages that an empty mailbox keeps room for.
+/// The capacity that an empty mailbox retains.
 const MAIL_KEPT: usize = 4;
 
 /// A message for a connection.
 #[derive(Debug)]
 pub enum Mail {
-    /// The answer to what the connection is waiting for; `ticket` tells it from a late one.
+    /// A deferred reply. `ticket` distinguishes it from a late reply to an earlier request.
     Answer { ticket: u64, answer: Result<Value, CmdError> },
     /// Out-of-band data: pub/sub messages, invalidations.
     Push(Arc<Value>),
-    /// A blocking command was served: its reply, encoded in the connection's protocol, and where
-    /// the log ends that has what the command brought about.
+    /// A blocking command was served. `reply` is encoded in the connection's protocol, and
+    /// `logged_to` is the replication log position after the command's changes.
     Served { ticket: u64, reply: Bytes, logged_to: Option<Reach> },
-    /// The writes that the connection waits for are safe.
+    /// The writes that the connection waits for are durable.
     Durable { ticket: u64 },
-    /// The connection's user has changed, or is gone: look again.
+    /// The connection's ACL user has been changed or deleted.
     UserChanged,
     /// CLIENT PAUSE has ended.
     Wake,
-    /// Somebody has left the slots that the connection waits for.
+    /// A slot reservation that the connection waits for has ended.
     Free,
-    /// What a blocking command waits for may be served elsewhere or be gone: look again.
+    /// The connection must recheck its wait: its keys may have moved, or the settings changed.
     Recheck,
     /// A shard channel it had subscribed to is no longer served here.
     ShardChannelGone(Bytes),
     /// Close now.
     Kill,
-    /// This node is a replica now: nobody may wait for keys to be written.
+    /// This node has become a replica, so clients can no longer wait for writes.
     Demoted,
-    /// What had this ticket is over: CLIENT UNBLOCK, perhaps with an error.
+    /// CLIENT UNBLOCK has ended the wait with this ticket, optionally with an error.
     Unblock { ticket: u64, with_error: bool },
 }
 
-/// Messages that have arrived, and whom to wake.
+/// A connection's pending messages, and the waker of its task.
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     /// No mail has come since the box was emptied and its waker registered.
@@ -77,11 +77,11 @@ impl Mailbox {
         }
     }
 
-    /// Moves the messages that have arrived into `mail`, which is empty, and has `waker` woken by
-    /// the next one.
+    /// Moves the pending messages into `mail`, which must be empty, and registers `waker` for the
+    /// next one.
     ///
-    /// Without mail this is one load: the connection's task has one waker for life, so what was
-    /// registered once need not be compared again.
+    /// Without messages this is one atomic load. The connection's task keeps one waker for life, so
+    /// a registered waker need not be compared again.
     #[inline]
     pub fn collect(&self, waker: &Waker, mail: &mut VecDeque<Mail>) {
         if self.quiet.load(Ordering::Acquire) {
@@ -112,7 +112,7 @@ impl Mailbox {
         pushes
     }
 
-    /// No message will be read any more.
+    /// Closes the mailbox and drops its messages.
     pub fn close(&self) {
         let mut inner = self.inner.lock();
         inner.closed = true;

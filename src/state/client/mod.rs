@@ -1,5 +1,5 @@
-//! One connection: the part only its own thread touches, and the part that others may read or write
-//! to.
+//! Client state: the part that only the connection's own thread uses, and the part that is shared
+//! with other threads.
 
 mod flags;
 mod mail;
@@ -21,33 +21,33 @@ use crate::config::Caller;
 use crate::replication::{Announced, Ask, Reach};
 use crate::resp::Proto;
 
-/// What the connection's own thread knows of it.
+/// The state of a connection that only its own thread accesses.
 #[derive(Debug)]
 pub struct Client {
     pub shared: Arc<ClientShared>,
     pub db: u8,
     pub proto: Proto,
-    /// Has logged in, or was let in without.
+    /// The client has authenticated, or needed no password.
     pub authenticated: bool,
-    /// Whose connection it is; `None` for one that nothing is forbidden to.
+    /// The connection's ACL user. `None` means that no restrictions apply.
     pub user: Option<Arc<User>>,
     /// The version of the table of users that `user` was looked up in.
     pub user_version: u64,
     pub flags: ClientFlags,
-    /// Where the log ended after this connection's latest write.
+    /// The replication log position after this connection's latest write.
     pub logged_to: Reach,
     /// What MULTI has queued.
     pub transaction: Transaction,
     /// What WATCH watches.
     pub watching: Watching,
     pub subscriptions: Subscriptions,
-    /// What REPLCONF has said.
+    /// The options that a replica announced with REPLCONF.
     pub announced: Box<Announced>,
-    /// What SYNC or PSYNC has asked for: the connection is to leave its session.
+    /// A pending SYNC or PSYNC request, which turns the connection into a replica link.
     pub sync: Option<Ask>,
-    /// The primary wants to hear how far this node is: so far.
+    /// The offset to acknowledge in response to the primary's REPLCONF GETACK.
     pub acknowledge: Option<u64>,
-    /// Whose changed keys CLIENT TRACKING tells of in broadcasting mode.
+    /// The key prefixes that CLIENT TRACKING follows in broadcasting mode.
     pub prefixes: BTreeSet<Box<[u8]>>,
 }
 
@@ -80,8 +80,8 @@ impl Client {
         Client { db, proto, ..Client::new(shared, true) }
     }
 
-    /// A stand-in that runs the next command elsewhere, with what EXEC is to run. What is said for
-    /// one command is said for that.
+    /// Creates a stand-in that runs the next command on another thread. The queued transaction, the
+    /// watches and the flags that apply to one command move to the stand-in.
     #[must_use]
     pub fn send_another(&mut self) -> Client {
         const REPLIES: ClientFlags = ClientFlags::REPLY_OFF
@@ -108,21 +108,21 @@ impl Client {
         other
     }
 
-    /// A connection that has not logged in: it is the default user's.
+    /// Resets the connection to the default user, as if it had never authenticated.
     pub fn log_out(&mut self, default: &Arc<User>) {
         self.authenticated = default.is_open();
         self.become_user(Arc::clone(default));
     }
 
-    /// Makes it the connection of a user, or of what has become of its user.
+    /// Switches the connection to a user, or to a new version of its user.
     pub fn become_user(&mut self, user: Arc<User>) {
         self.set(ClientFlags::LIMITED, !user.is_unrestricted());
         self.shared.details.lock().user = user.name.to_vec();
         self.user = Some(user);
     }
 
-    /// Whether it brings what was decided when it was first run: what this node's primary says, or
-    /// its own append-only file.
+    /// Whether the connection replays commands that were already admitted once: the primary's
+    /// replication stream, or this node's AOF.
     #[inline]
     #[must_use]
     pub fn is_trusted(&self) -> bool {
@@ -137,14 +137,14 @@ impl Client {
         self.flags.intersects(ClientFlags::PRIMARY.union(ClientFlags::IMPORTS))
     }
 
-    /// Whether it may send what needs a login. The default user may have lost its password since
-    /// it came.
+    /// Whether the client may send commands that require authentication. The default user's
+    /// password may have been removed since the client connected.
     #[must_use]
     pub fn is_let_in(&self) -> bool {
         self.authenticated || self.user.as_ref().is_some_and(|user| user.is_open())
     }
 
-    /// Whether its user may still listen to all that it listens to.
+    /// Whether the client's user still has access to all its subscribed channels and patterns.
     #[must_use]
     pub fn may_listen_on(&self) -> bool {
         let Some(user) = &self.user else { return true };
@@ -154,7 +154,7 @@ impl Client {
         })
     }
 
-    /// Whether RESP2 lets it do nothing but manage its subscriptions.
+    /// Whether the client is in RESP2 subscriber mode, where it can only manage subscriptions.
     #[must_use]
     pub fn only_listens(&self) -> bool {
         self.flags.contains(ClientFlags::SUBSCRIBED) && self.proto == Proto::Resp2
@@ -166,13 +166,13 @@ impl Client {
         if self.shared.loopback { Caller::Local } else { Caller::Remote }
     }
 
-    /// Sets or clears `flag`, also where other threads look.
+    /// Sets or clears `flag`, also in the copy that other threads read.
     pub fn set(&mut self, flag: ClientFlags, on: bool) {
         self.flags.set(flag, on);
         self.shared.flags.store(self.flags.bits(), Ordering::Relaxed);
     }
 
-    /// Ends MULTI; what it has queued.
+    /// Leaves the MULTI state and returns the queued transaction.
     pub fn take_transaction(&mut self) -> Transaction {
         self.set(ClientFlags::MULTI, false);
         let transaction = std::mem::take(&mut self.transaction);
@@ -187,7 +187,7 @@ impl Client {
         self.shared.queued_bytes.store(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Whether what a command that runs now says is not wanted.
+    /// Whether CLIENT REPLY suppresses the reply of the current command.
     #[must_use]
     pub fn is_muted(&self) -> bool {
         self.flags.intersects(ClientFlags::REPLY_OFF.union(ClientFlags::REPLY_SKIP))

@@ -1,4 +1,4 @@
-//! What other threads may see of a connection.
+//! The shared part of a client's state.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::acl::DEFAULT_USER;
 use crate::base::Millis;
 use crate::resp::{Proto, Value};
 
-/// What other threads may see of a connection, and the box in which they leave messages for it.
+/// The state of a connection that other threads may read, and its mailbox.
 #[derive(Debug)]
 pub struct ClientShared {
     pub id: u64,
@@ -37,12 +37,12 @@ pub struct ClientShared {
     /// Requests queued since MULTI, and their bytes.
     pub queued: AtomicU64,
     pub queued_bytes: AtomicU64,
-    /// CLIENT TRACKING: the connection that is told instead, 0 for none; whether that is gone, and
-    /// whether this one was told so.
+    /// CLIENT TRACKING REDIRECT: the target's ID (0 for none), whether the target has closed, and
+    /// whether this client has been notified of that.
     pub redirect: AtomicU64,
     pub redirect_broken: AtomicBool,
     pub redirect_told: AtomicBool,
-    /// What the registry has counted for it, unless it is no longer counted.
+    /// The memory that the registry has counted for this client, unless it is `disowned`.
     pub(in crate::state) weight: AtomicU64,
     pub(in crate::state) disowned: AtomicBool,
     killed: AtomicBool,
@@ -76,7 +76,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Of a session that has no socket.
+    /// The origin of a session that has no socket.
     #[must_use]
     pub fn here() -> Origin {
         Origin {
@@ -132,8 +132,8 @@ impl ClientShared {
         }
     }
 
-    /// Bytes that the connection takes, as of what it last published: buffers, what MULTI has
-    /// queued, itself.
+    /// The connection's memory usage as last published: its buffers, its queued transaction and
+    /// this struct.
     #[must_use]
     pub fn memory(&self) -> u64 {
         let parts = [&self.query_capacity, &self.output_bytes, &self.queued_bytes];
@@ -141,7 +141,8 @@ impl ClientShared {
         buffers + size_of::<ClientShared>() as u64
     }
 
-    /// The connection that hears of changed keys in its place; 0 for none, -1 if it does not track.
+    /// The ID of the client that receives this one's invalidations: 0 without a redirect, -1 if
+    /// tracking is off.
     #[must_use]
     pub fn redirects_to(&self) -> i64 {
         match self.flags().contains(ClientFlags::TRACKING) {
@@ -150,7 +151,7 @@ impl ClientShared {
         }
     }
 
-    /// Shows others the command that the connection sent last, by its number in the command table.
+    /// Publishes the connection's latest command, by its index in the command table.
     #[inline]
     pub fn note_command(&self, index: usize) {
         self.last_command.store(index as u32, Ordering::Relaxed);
@@ -190,7 +191,7 @@ impl ClientShared {
         self.mailbox.take_pushes()
     }
 
-    /// No message will be read any more.
+    /// Closes the mailbox and drops its messages.
     pub fn close_mailbox(&self) {
         self.mailbox.close();
     }

@@ -1,12 +1,13 @@
-//! The durability gate: how far the log is safe, and who waits for it to be.
+//! The durability tracker: how far the replication log is durable, and the clients that wait for
+//! it.
 //!
-//! WAIT, WAITAOF, `appendfsync always` and `min-replicas-to-ack` are one mechanism: a connection
-//! needs some offset of the log to be on disk here, or acknowledged by so many replicas. Those who
-//! learn that an offset is safe tell it here; whoever that satisfies gets a message. Workers never
-//! block on it.
+//! WAIT, WAITAOF, `appendfsync always` and `min-replicas-to-ack` share one mechanism. A connection
+//! needs a log offset to be on the local disk, or acknowledged by a number of replicas. The threads
+//! that learn of such progress report it here, and each satisfied connection gets a message.
+//! Workers never block on the tracker.
 //!
-//! A worker's connections wait in a line of their own. The worker is woken once for all of them,
-//! and sends them word itself: on its own thread that takes no system call and no busy lock.
+//! Each worker has its own wait queue. A worker is woken once for all its satisfied connections and
+//! notifies them itself. On its own thread, that needs no system call and no contended lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,22 +20,22 @@ use parking_lot::{Condvar, Mutex};
 use super::{ClientShared, Mail};
 use crate::replication::Reach;
 
-/// What has to be safe, and how.
+/// A durability requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Need {
-    /// Everything up to this.
+    /// The position up to which the requirement applies.
     pub reach: Reach,
     /// On the disk of this node.
     pub on_disk: bool,
-    /// Applied by so many replicas.
+    /// Applied by this many replicas.
     pub replicas: usize,
-    /// On the disks of so many replicas.
+    /// On the disks of this many replicas.
     pub replica_disks: usize,
-    /// On so many members of the shard that no failover loses it.
+    /// Committed: on enough members of the shard that no failover can lose it.
     pub is_kept: bool,
 }
 
-/// What one replica has told.
+/// The offsets that one replica has acknowledged.
 #[derive(Clone, Copy, Debug, Default)]
 struct Acknowledged {
     applied: u64,
@@ -48,34 +49,34 @@ struct Pending {
     ticket: u64,
 }
 
-/// Those who wait, of one worker.
+/// One worker's queue of waiting connections.
 #[derive(Debug, Default)]
 struct Line {
     pending: Vec<Pending>,
-    /// Those whose needs are met, and who have not been sent word.
+    /// Connections whose requirement is met and that have not been notified yet.
     met: Vec<Pending>,
-    /// Of the task that sends them word; if there is none, whoever opens the gate does.
+    /// Wakes the worker's task that notifies them. Without one, the reporting thread does it.
     waker: Option<Waker>,
 }
 
-/// As an offset on the disk: nothing is there, not even the beginning.
+/// A value of the on-disk offset: nothing is on disk, not even offset zero.
 const NOTHING: u64 = u64::MAX;
 
-/// See the module's head.
+/// The durable offsets of the replication log, and the connections that wait for them.
 #[derive(Debug)]
 pub struct Durability {
-    /// Or [`NOTHING`].
+    /// The log offset that is fsynced locally, or [`NOTHING`].
     on_disk: AtomicU64,
-    /// As [`Reach::aside`]: each of the two is met by itself.
+    /// The same for replica-local writes ([`Reach::aside`]), which are tracked independently.
     aside_on_disk: AtomicU64,
     replicas: Mutex<BTreeMap<u64, Acknowledged>>,
-    /// Up to where the shard keeps everything; where nothing is promised, any offset.
+    /// The shard's commit offset, or `u64::MAX` without the durability guarantee.
     kept: AtomicU64,
-    /// One for each worker, the last one for who has none.
+    /// One queue per worker, and a last one for connections without a worker.
     lines: Vec<Mutex<Line>>,
-    /// Connections in all lines whose needs are not met.
+    /// The number of connections in all queues whose requirement is not met.
     waiting: AtomicUsize,
-    /// How many the disk's thread waits for.
+    /// The number of waiting connections at which the AOF thread's group commit proceeds.
     wanted: AtomicUsize,
     gathering: Mutex<()>,
     gathered: Condvar,
@@ -97,19 +98,20 @@ impl Durability {
         }
     }
 
-    /// Everything is on disk up to `reach`. Never goes back, except when a file is begun anew.
+    /// Records that everything up to `reach` is on disk. The position only decreases when a new AOF
+    /// is started.
     pub fn synced(&self, reach: Reach) {
         self.on_disk.store(reach.offset, Ordering::SeqCst);
         self.aside_on_disk.store(reach.aside, Ordering::SeqCst);
         self.settle();
     }
 
-    /// Another history was begun: nothing of its log is on disk, whatever was of the one before.
+    /// Resets the on-disk offset after the replication log was restarted.
     pub fn begin_anew(&self) {
         self.on_disk.store(NOTHING, Ordering::SeqCst);
     }
 
-    /// What writes have to wait for has changed: whoever waits looks again.
+    /// Makes all waiting connections recheck their requirements, after a change of settings.
     pub fn recheck(&self) {
         for line in &self.lines {
             let waiting: Vec<_> =
@@ -118,8 +120,8 @@ impl Durability {
         }
     }
 
-    /// Replica number `replica` has applied the log up to `applied` and has it on its disk up to
-    /// `on_disk`. Neither goes back.
+    /// Records that `replica` has applied the log up to `applied` and fsynced it up to `on_disk`.
+    /// Neither offset ever decreases.
     pub fn acknowledged(&self, replica: u64, applied: u64, on_disk: u64) {
         {
             let mut replicas = self.replicas.lock();
@@ -130,19 +132,19 @@ impl Durability {
         self.settle();
     }
 
-    /// The shard keeps everything up to `offset`.
+    /// Advances the commit offset.
     pub fn keep(&self, offset: u64) {
         if self.kept.fetch_max(offset, Ordering::SeqCst) < offset {
             self.settle();
         }
     }
 
-    /// Another term begins: nothing of it is kept yet.
+    /// Resets the commit offset for a new term, in which nothing is committed yet.
     pub fn begin_term(&self) {
         self.kept.store(0, Ordering::SeqCst);
     }
 
-    /// A replica is gone and counts no more.
+    /// Removes a disconnected replica's acknowledgements.
     pub fn forget_replica(&self, replica: u64) {
         self.replicas.lock().remove(&replica);
     }
@@ -161,7 +163,7 @@ impl Durability {
     pub fn is_on_disk(&self, reach: Reach) -> bool {
         let on_disk = self.on_disk.load(Ordering::SeqCst);
         let in_log = on_disk != NOTHING && on_disk >= reach.offset;
-        // What is aside alone does not go with the log.
+        // A requirement for replica-local writes only does not depend on the log's offset.
         let is_aside = reach.offset == 0 && reach.aside > 0;
         (in_log || is_aside) && self.aside_on_disk.load(Ordering::SeqCst) >= reach.aside
     }
@@ -194,7 +196,7 @@ impl Durability {
     /// Sends the connection [`Mail::Durable`] once `need` is met, perhaps at once.
     pub fn enter(&self, need: Need, client: &Arc<ClientShared>, ticket: u64) {
         let mut line = self.lines[client.worker.min(self.lines.len() - 1)].lock();
-        // Under the lock: whoever makes it safe from now on looks at those who wait after us.
+        // Checked under the queue's lock, so any later progress will find this entry.
         if self.is_met(&need) {
             drop(line);
             client.post(Mail::Durable { ticket });
@@ -209,7 +211,7 @@ impl Durability {
         }
     }
 
-    /// The connection waits no longer, although it was not sent word.
+    /// Removes a connection that stops waiting before it was notified.
     pub fn leave(&self, client: u64, ticket: u64) {
         let is_it = |one: &Pending| one.client.id == client && one.ticket == ticket;
         for line in &self.lines {
@@ -218,7 +220,7 @@ impl Durability {
         }
     }
 
-    /// Ends the wait of a connection, unless its need is met; the ticket of what it waited for.
+    /// Cancels a connection's wait and returns its ticket, unless its requirement is already met.
     #[must_use]
     pub fn take_out(&self, client: u64) -> Option<u64> {
         self.lines.iter().find_map(|line| {
@@ -229,14 +231,14 @@ impl Durability {
         })
     }
 
-    /// Connections whose needs are not met.
+    /// The number of connections whose requirement is not met.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.load(Ordering::SeqCst)
     }
 
-    /// Waits until so many connections wait: for `patience` at most, and only as long as somebody
-    /// comes within every `step`.
+    /// Group commit: waits until `wanted` connections are waiting. Returns early after `patience`,
+    /// or when a whole `step` passes without a change.
     pub fn gather(&self, wanted: usize, step: Duration, patience: Duration) {
         let mut gathering = self.gathering.lock();
         self.wanted.store(wanted, Ordering::SeqCst);
@@ -254,8 +256,8 @@ impl Durability {
         self.wanted.store(usize::MAX, Ordering::SeqCst);
     }
 
-    /// Sends word to those of worker `index` whose needs are met, and has `waker` woken when there
-    /// are more.
+    /// Notifies the satisfied connections of worker `index`, and registers `waker` for further
+    /// ones.
     pub fn serve(&self, index: usize, waker: &Waker) {
         let met = {
             let mut line = self.lines[index].lock();
@@ -265,7 +267,7 @@ impl Durability {
         send_word(met);
     }
 
-    /// Takes those whose needs are met out of the lines, and sees that they are sent word.
+    /// Removes the satisfied connections from the queues and has them notified.
     fn settle(&self) {
         for line in &self.lines {
             let mut line = line.lock();

@@ -24,7 +24,7 @@ fn a_need_is_met_by_disks_and_replicas_together() {
 }
 
 #[test]
-fn what_is_aside_of_the_log_is_safe_by_itself() {
+fn replica_local_writes_become_durable_independently() {
     let gate = Durability::new(0);
     let need = |offset, aside| {
         let reach = Reach { offset, aside };
@@ -49,7 +49,7 @@ fn client(id: u64, worker: usize) -> Arc<ClientShared> {
     Arc::new(ClientShared::new(id, origin, Millis(1)))
 }
 
-/// Tickets of the word that a connection was sent.
+/// The tickets of the notifications that a connection has received.
 fn word(client: &ClientShared) -> Vec<u64> {
     let mut mail = VecDeque::new();
     client.collect(Waker::noop(), &mut mail);
@@ -65,7 +65,7 @@ fn on_disk(offset: u64) -> Need {
 }
 
 #[test]
-fn a_worker_is_woken_once_for_all_that_wait_and_sends_them_word_itself() {
+fn worker_is_woken_once_and_notifies_its_own_connections() {
     #[derive(Default)]
     struct Woken(AtomicUsize);
     impl std::task::Wake for Woken {
@@ -85,7 +85,7 @@ fn a_worker_is_woken_once_for_all_that_wait_and_sends_them_word_itself() {
     gate.synced(Reach::in_log(20));
     assert_eq!((woken.0.load(Ordering::SeqCst), gate.waiting()), (1, 1));
     assert_eq!(word(&stranger), [14], "it belongs to no worker");
-    assert_eq!(word(&first), [0; 0], "nobody but its worker tells it");
+    assert_eq!(word(&first), [0; 0], "only its worker notifies it");
     assert_eq!(gate.take_out(2), None, "its need is met");
     gate.serve(0, &waker);
     assert_eq!((word(&first), word(&second)), (vec![11], vec![12]));
@@ -97,7 +97,7 @@ fn a_worker_is_woken_once_for_all_that_wait_and_sends_them_word_itself() {
 }
 
 #[test]
-fn the_disk_waits_until_as_many_have_come_as_it_wants() {
+fn group_commit_waits_for_the_wanted_number_of_clients() {
     const LONG: Duration = Duration::from_secs(3600);
     let gate = Durability::new(0);
     gate.enter(on_disk(1), &client(1, 0), 1);
@@ -106,7 +106,7 @@ fn the_disk_waits_until_as_many_have_come_as_it_wants() {
     gate.gather(2, LONG, Duration::from_millis(1));
     std::thread::scope(|scope| {
         let gathering = scope.spawn(|| gate.gather(3, LONG, LONG));
-        // Whoever comes from now on has to tell it.
+        // From now on, arriving connections must wake the waiting thread.
         while gate.wanted.load(Ordering::SeqCst) != 3 {
             std::thread::yield_now();
         }

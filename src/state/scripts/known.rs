@@ -1,4 +1,4 @@
-//! A script's text, and what is known about it.
+//! A cached script: its source and its profile.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -6,18 +6,18 @@ use crate::base::Millis;
 use crate::script::header::ScriptFlags;
 use crate::script::{Habits, Sha};
 
-/// A script that somebody has sent.
+/// A script in the script cache.
 #[derive(Debug)]
 pub struct KnownScript {
     pub sha: Sha,
     pub text: Box<[u8]>,
-    /// Where it begins behind its first line, if that says what it may do.
+    /// The start of the body in `text`, after the `#!` line if there is one.
     pub start: usize,
     pub flags: ScriptFlags,
     pub habits: Habits,
     /// Kept until SCRIPT FLUSH.
     pub(super) is_loaded: AtomicBool,
-    /// It is not kept any more, though a thread may have it at hand.
+    /// The script has left the cache, although a thread may still hold a reference.
     pub(super) is_forgotten: AtomicBool,
     /// When it last ran, in Unix milliseconds.
     pub(super) used: AtomicU64,
@@ -43,14 +43,14 @@ impl KnownScript {
         &self.text[self.start..]
     }
 
-    /// Whether it is still kept; then it is noted that it runs.
+    /// Records a use and returns whether the script is still cached.
     #[must_use]
     pub fn may_run_again(&self, now: Millis) -> bool {
         self.note_use(now);
         !self.is_forgotten.load(Ordering::Relaxed)
     }
 
-    /// Notes that it runs. Seconds are enough, and spare others the line of memory.
+    /// Records a use, at most once a second, to avoid contention on the cache line.
     pub(super) fn note_use(&self, now: Millis) {
         if now.0 > self.used.load(Ordering::Relaxed) + 1000 {
             self.used.store(now.0, Ordering::Relaxed);

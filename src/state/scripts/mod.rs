@@ -1,7 +1,7 @@
-//! The scripts that clients have sent, and the interpreters that run them.
+//! The script cache, the Lua interpreters and the state of running scripts.
 //!
-//! Each thread that runs commands has an interpreter of its own, made when it first needs one. It
-//! is taken out while a script runs, so nobody waits for it.
+//! Each thread that runs commands has its own interpreter, created on first use. The thread takes
+//! the interpreter out of its mutex while a script runs, so no other thread blocks on it.
 
 mod known;
 
@@ -17,25 +17,25 @@ use crate::keyspace::Work;
 use crate::script::header::ScriptFlags;
 use crate::script::{Interpreter, Random, Sha};
 
-/// Scripts that are kept although nobody asked for that: those that were run by their text.
+/// The maximum number of cached scripts that came from EVAL rather than SCRIPT LOAD.
 const UNASKED_MAX: usize = 500;
 
-/// What a thread runs scripts with.
+/// One thread's scripting state.
 #[repr(align(128))]
 struct Lane {
     interpreter: Mutex<Option<Box<Lease>>>,
     running: Running,
-    /// Bytes that its interpreter has.
+    /// The interpreter's memory usage in bytes.
     memory: AtomicUsize,
 }
 
-/// A script that runs, as others see it.
+/// The state of a running script that other threads can see.
 #[derive(Debug, Default)]
 pub struct Running {
-    /// When it began, in Unix milliseconds; 0: none runs.
+    /// The start time in Unix milliseconds, or 0 if no script is running.
     since: AtomicU64,
     state: AtomicU8,
-    /// The request, if it takes long.
+    /// The request's arguments. Recorded only if the script runs for long.
     call: Mutex<Vec<Box<[u8]>>>,
 }
 
@@ -43,10 +43,10 @@ const WROTE: u8 = 1 << 0;
 const KILLED: u8 = 1 << 1;
 const BY_PRIMARY: u8 = 1 << 2;
 const FUNCTION: u8 = 1 << 3;
-/// What was called is noted, since it takes long.
+/// The request has been recorded in `Running::call`.
 const DESCRIBED: u8 = 1 << 4;
 
-/// What runs.
+/// Whether a script or a function is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     Script,
@@ -63,12 +63,12 @@ impl From<Form> for Work {
 }
 
 impl Running {
-    /// Notes that a command that writes was called: now it must come to its end.
+    /// Records that the script has written, so SCRIPT KILL can no longer stop it.
     pub fn note_write(&self) {
         self.state.fetch_or(WROTE, Ordering::Relaxed);
     }
 
-    /// Notes what was called, unless that is done.
+    /// Records the request's arguments, unless they are already recorded.
     pub fn describe<'a>(&self, words: impl Iterator<Item = &'a [u8]>) {
         if self.state.load(Ordering::Relaxed) & DESCRIBED == 0 {
             *self.call.lock() = words.map(Box::from).collect();
@@ -90,27 +90,27 @@ impl Running {
     }
 }
 
-/// Why a script is not ended.
+/// The reason why SCRIPT KILL or FUNCTION KILL fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unkillable {
-    /// None runs for so long that others are told.
+    /// Nothing has run for longer than the busy threshold.
     NotBusy,
-    /// What runs for so long is of the other form.
+    /// A function is busy when a script was to be killed, or the reverse.
     Other,
     Wrote,
     ByPrimary,
 }
 
-/// See the module's head.
+/// The script cache and the scripting state of all threads.
 pub struct Scripts {
     known: RwLock<BTreeMap<Sha, Arc<KnownScript>>>,
     /// Bytes of the scripts' texts.
     text_bytes: AtomicUsize,
     lanes: Box<[Lane]>,
     random: Arc<Random>,
-    /// How often everything was forgotten: interpreters from before are not used again.
+    /// The number of SCRIPT FLUSH calls. Interpreters from before the latest are discarded.
     flushes: AtomicU64,
-    /// The process ends, and so do all scripts.
+    /// The process is exiting, so all scripts are killed.
     is_ending: AtomicBool,
 }
 
@@ -120,17 +120,17 @@ impl std::fmt::Debug for Scripts {
     }
 }
 
-/// An interpreter that was lent to a script, and what others see of that.
+/// An interpreter that a thread has taken out to run a script.
 pub struct Lease {
     pub interpreter: Interpreter,
-    /// The script that was last asked for by its digest, with that as it was written. Most ask for
-    /// the same again, which then touches nothing that other threads write.
+    /// The script last requested by digest, with the digest as the client wrote it. Most clients
+    /// repeat the same script, which then touches no memory that other threads write.
     pub latest: Option<([u8; 40], Arc<KnownScript>)>,
     flushes: u64,
 }
 
 impl Scripts {
-    /// For so many threads.
+    /// Creates the state for `threads` threads.
     #[must_use]
     pub fn new(threads: usize) -> Scripts {
         let lane = || Lane {
@@ -156,19 +156,19 @@ impl Scripts {
         Some(Arc::clone(script))
     }
 
-    /// Whether a script that is kept has always been quick.
+    /// Whether a cached script has always been quick.
     #[must_use]
     pub fn is_quick(&self, sha: &Sha) -> bool {
         self.known.read().get(sha).is_some_and(|script| script.habits.is_quick())
     }
 
-    /// The flags of a script that is kept.
+    /// The flags of a cached script.
     #[must_use]
     pub fn flags(&self, sha: &Sha) -> Option<ScriptFlags> {
         self.known.read().get(sha).map(|script| script.flags)
     }
 
-    /// Keeps a script, until it is flushed if it was loaded on purpose.
+    /// Caches a script. With `is_loaded` (SCRIPT LOAD), it stays until SCRIPT FLUSH.
     pub fn keep(&self, script: KnownScript, is_loaded: bool, now: Millis) -> Arc<KnownScript> {
         let mut known = self.known.write();
         let sha = script.sha;
@@ -185,7 +185,7 @@ impl Scripts {
         script
     }
 
-    /// Forgets the script that was not used for longest, if too many are kept unasked.
+    /// Evicts the least recently used EVAL script if there are too many.
     fn forget_oldest(&self, known: &mut BTreeMap<Sha, Arc<KnownScript>>, spared: &Sha) {
         if known.len() <= UNASKED_MAX {
             return;
@@ -204,8 +204,8 @@ impl Scripts {
         }
     }
 
-    /// Forgets all scripts, and what interpreters have kept; the scripts are returned, to be
-    /// dropped by whoever has time.
+    /// Empties the cache and discards the interpreters. Returns the scripts, so that the caller can
+    /// choose where to drop them.
     pub fn flush(&self) -> Vec<Arc<KnownScript>> {
         let mut known = self.known.write();
         self.flushes.fetch_add(1, Ordering::Relaxed);
@@ -217,25 +217,25 @@ impl Scripts {
         std::mem::take(&mut *known).into_values().collect()
     }
 
-    /// How many scripts are kept.
+    /// The number of cached scripts.
     #[must_use]
     pub fn count(&self) -> usize {
         self.known.read().len()
     }
 
-    /// Bytes of the scripts that are kept.
+    /// The size of the cached scripts in bytes.
     #[must_use]
     pub fn text_bytes(&self) -> usize {
         self.text_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes that interpreters have.
+    /// The memory usage of all interpreters in bytes.
     #[must_use]
     pub fn interpreter_bytes(&self) -> usize {
         self.lanes.iter().map(|lane| lane.memory.load(Ordering::Relaxed)).sum()
     }
 
-    /// Takes a thread's interpreter; a new one if it has none. Its scripts may have so many bytes.
+    /// Takes a thread's interpreter, creating it if necessary, and sets its memory limit.
     #[must_use]
     pub fn lend(&self, lane: usize, memory_max: u64) -> Box<Lease> {
         let flushes = self.flushes.load(Ordering::Relaxed);
@@ -287,7 +287,7 @@ impl Scripts {
         }
     }
 
-    /// The request of a function that has run for some time, and for how many milliseconds.
+    /// The request of a long-running function, and its run time in milliseconds.
     #[must_use]
     pub fn running_function(&self, now: Millis) -> Option<(Vec<Box<[u8]>>, u64)> {
         self.lanes.iter().find_map(|Lane { running, .. }| {
@@ -298,16 +298,17 @@ impl Scripts {
         })
     }
 
-    /// Has the scripts and functions ended that have not written.
+    /// Kills the running scripts and functions that have not written, before a role change.
     pub fn end_readers(&self, now: Millis) {
         for form in [Form::Script, Form::Function] {
             if self.kill(now, Millis(1), form).is_ok() {
-                tracing::info!("scripts ended: the role changes");
+                tracing::info!("killed read-only scripts for a role change");
             }
         }
     }
 
-    /// Has every script ended, and each that begins from now on: the process ends.
+    /// Kills every running script and every script that starts later, because the process is
+    /// exiting.
     pub fn end_all(&self) {
         self.is_ending.store(true, Ordering::SeqCst);
         for lane in &self.lanes {
@@ -315,16 +316,16 @@ impl Scripts {
         }
     }
 
-    /// Whether scripts end halfway: nobody shall hear what they have changed.
+    /// Whether scripts are being killed midway. Their partial writes must not be propagated.
     #[must_use]
     pub fn are_ending(&self) -> bool {
         self.is_ending.load(Ordering::Relaxed)
     }
 
-    /// Has the scripts or functions ended that have run for so long by now.
+    /// Kills the scripts or functions that have run for at least `threshold`.
     ///
     /// # Errors
-    /// If there are none, or none that may be ended.
+    /// If there is none, or none may be killed.
     pub fn kill(&self, now: Millis, threshold: Millis, form: Form) -> Result<(), Unkillable> {
         let mut outcome = Err(Unkillable::NotBusy);
         for Lane { running, .. } in &self.lanes {
@@ -348,7 +349,7 @@ impl Scripts {
     }
 }
 
-/// What is answered if nothing else can be ended, either.
+/// Makes `reason` the error, unless another script has been killed.
 fn worse(outcome: Result<(), Unkillable>, reason: Unkillable) -> Result<(), Unkillable> {
     outcome.or(Err(reason))
 }

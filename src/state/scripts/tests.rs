@@ -1,4 +1,4 @@
-//! What is kept of scripts, and which of them can be ended.
+//! Tests of the script cache and of SCRIPT KILL.
 
 use super::*;
 use crate::script::header::ScriptFlags;
@@ -10,7 +10,7 @@ fn script(number: u16) -> KnownScript {
 }
 
 #[test]
-fn scripts_that_nobody_asked_to_keep_are_forgotten_in_the_order_of_their_use() {
+fn eval_scripts_are_evicted_in_lru_order() {
     let scripts = Scripts::new(1);
     scripts.keep(script(9_000), true, Millis(1_000));
     for number in 0..=500 {

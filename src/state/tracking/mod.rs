@@ -1,13 +1,12 @@
-//! Client-side caching: which connection has which keys in its cache, and what tells it that they
-//! are no longer good.
+//! Client-side caching (CLIENT TRACKING): the table of cached keys, and invalidation messages.
 //!
-//! A key is remembered under its slot's lock right after it was read, and a writer looks here under
-//! the lock of the key it changed: so nobody keeps what is outdated. The table is bounded by
-//! `tracking-table-max-keys`; what is forgotten counts as changed, by nobody. Databases make no
-//! difference, as in Redis. Without a connection that tracks, a writer pays one load.
+//! A key is recorded under its slot's lock right after it was read, and a writer checks the table
+//! under the same lock. No invalidation is therefore missed. `tracking-table-max-keys` bounds the
+//! table, and a key evicted from it is invalidated. As in Redis, the table ignores database
+//! numbers. When no client tracks, a writer pays one atomic load.
 //!
-//! Connections in broadcasting mode are not in the table: they hear of every key that begins with
-//! one of their prefixes, once for each batch.
+//! Clients in broadcasting mode are not in the table. They get an invalidation for every changed
+//! key with one of their prefixes, once per batch.
 
 mod readers;
 
@@ -26,12 +25,12 @@ use crate::resp::{Proto, Value};
 pub use readers::Ids;
 use readers::Readers;
 
-/// The channel on which connections that speak RESP2 hear of changes for others.
+/// The channel on which RESP2 connections receive redirected invalidations.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
-/// Keys that were pushed out and are told of in one message.
+/// The maximum number of keys evicted from the table that one message invalidates.
 const PUSHED_OUT_AT_ONCE: usize = 1024;
 
-/// Who changed a key if it was no connection: its time was over, or there was no more room.
+/// The client ID for changes that no client made, such as expiry and eviction.
 pub const NOBODY: u64 = 0;
 
 /// A changed key, and the connection that changed it.
@@ -40,23 +39,23 @@ pub type Changed = (Box<[u8]>, u64);
 /// Connections by their ids.
 type Listeners = BTreeMap<u64, Arc<ClientShared>>;
 
-/// Who has what in its cache.
+/// The tracking table, the broadcast prefixes and the redirects.
 #[derive(Debug, Default)]
 pub struct Tracking {
     clients: AtomicUsize,
     readers: Readers,
-    /// Who hears of every key with a prefix.
+    /// The broadcasting clients of each prefix.
     prefixes: RwLock<BTreeMap<Box<[u8]>, Listeners>>,
-    /// Who has another connection told instead, by that one's id.
+    /// The clients that redirect their invalidations, by the target's ID.
     redirecting: DashMap<u64, Listeners>,
 }
 
-/// What a connection asks for with CLIENT TRACKING ON.
+/// The options of CLIENT TRACKING ON.
 #[derive(Debug)]
 pub struct Wish {
     /// BCAST, OPTIN, OPTOUT and NOLOOP.
     pub flags: ClientFlags,
-    /// The connection to tell instead; 0 for none.
+    /// The ID of the client that receives the invalidations instead, or 0.
     pub redirect: u64,
     pub prefixes: Vec<Box<[u8]>>,
 }
@@ -76,7 +75,7 @@ impl Tracking {
         self.clients.load(Ordering::Relaxed)
     }
 
-    /// Keys remembered, their readers, and prefixes.
+    /// The numbers of tracked keys, of their readers and of prefixes.
     #[must_use]
     pub fn totals(&self) -> (usize, usize, usize) {
         let (keys, items) = self.readers.totals();
@@ -92,7 +91,7 @@ impl Tracking {
         client.set(wish.flags.union(ClientFlags::TRACKING), true);
         self.redirect(&client.shared, wish.redirect);
         if wish.redirect != 0 && target(clients, wish.redirect).is_none() {
-            // It ended a moment ago, perhaps without having seen this one.
+            // The target has just closed, possibly before it could see this redirect.
             redirect_is_broken(&client.shared, wish.redirect);
         }
         if wish.prefixes.is_empty() {
@@ -129,7 +128,7 @@ impl Tracking {
         }
     }
 
-    /// Has `target` told what `client` wants to hear; 0: itself.
+    /// Redirects the invalidations of `client` to `target`. Zero ends the redirect.
     fn redirect(&self, client: &Arc<ClientShared>, target: u64) {
         let before = client.redirect.swap(target, Ordering::Relaxed);
         client.redirect_broken.store(false, Ordering::Relaxed);
@@ -146,8 +145,8 @@ impl Tracking {
         }
     }
 
-    /// A connection ends: those hear of it that had it told instead of themselves, since what is on
-    /// its way to it is lost.
+    /// Handles a closing connection. Clients that redirect to it are notified, because their
+    /// pending invalidations are lost.
     pub fn stop(&self, client: &mut Client) {
         self.turn_off(client);
         client.set(ClientFlags::GONE, true);
@@ -164,14 +163,14 @@ impl Tracking {
         self.readers.add(key, reader, |id| clients.get(id).is_some());
     }
 
-    /// Forgets a key if there are more than `max`, which is 0 if any number may be; those who have
-    /// read it must hear of it.
+    /// Evicts one key if the table has more than `max` (0 means unlimited). The caller must send
+    /// invalidations to the returned readers.
     #[must_use]
     pub fn take_surplus(&self, max: u64) -> Option<(Arc<[u8]>, Ids)> {
         if max == 0 { None } else { self.readers.take_surplus(max as usize) }
     }
 
-    /// Forgets keys until there are no more than `max`, and tells those who have read them.
+    /// Evicts keys until at most `max` remain, and sends invalidations to their readers.
     pub fn shrink(&self, clients: &Registry, max: u64) {
         loop {
             let mut by_reader = BTreeMap::<u64, Vec<Arc<[u8]>>>::new();
@@ -190,13 +189,13 @@ impl Tracking {
         }
     }
 
-    /// Forgets a key, and hands out those who have read it.
+    /// Removes a key and returns its readers.
     #[must_use]
     pub fn take_readers(&self, key: &[u8]) -> Ids {
         self.readers.take(key)
     }
 
-    /// Tells everybody who tracks that nothing is as it was. Call it with the keyspace to oneself.
+    /// Invalidates all keys for every tracking client. Call it under the exclusive lock.
     pub fn forget_all(&self, clients: &Registry) {
         if self.clients() == 0 {
             return;
@@ -215,16 +214,16 @@ impl Tracking {
         self.readers.clear();
     }
 
-    /// Whether anybody hears of every key with some prefix.
+    /// Whether any client is in broadcasting mode.
     #[must_use]
     pub fn broadcasts(&self) -> bool {
         !self.prefixes.read().is_empty()
     }
 
-    /// Tells of changed keys those who asked for their prefixes.
+    /// Sends invalidations for the changed keys to the clients that track their prefixes.
     pub fn broadcast(&self, clients: &Registry, mut changed: Vec<Changed>) {
         changed.sort_unstable();
-        // What nobody did comes first, and is told to all.
+        // Changes by `NOBODY` sort first and survive, so that NOLOOP does not suppress them.
         changed.dedup_by(|one, other| one.0 == other.0);
         let all = self.prefixes.read();
         let mut by_prefix = BTreeMap::<&[u8], (&Listeners, Vec<&Changed>)>::new();
@@ -252,8 +251,8 @@ impl Tracking {
     }
 }
 
-/// Those of `all` that `key` begins with, the longest first: as many looks as there are, and no
-/// more than the key has bytes besides.
+/// The entries of `all` that are prefixes of `key`, longest first. This takes one lookup per match,
+/// plus at most one per byte of the key.
 fn prefixes_of<'a, T>(
     all: &'a BTreeMap<Box<[u8]>, T>,
     key: &'a [u8],
@@ -272,14 +271,13 @@ fn prefixes_of<'a, T>(
     })
 }
 
-/// Whether a connection does not want to hear of its own change.
+/// Whether NOLOOP suppresses the invalidation for a change made by client `by`.
 #[must_use]
 pub fn is_own_echo(client: &ClientShared, by: u64) -> bool {
     client.id == by && client.flags().contains(ClientFlags::NO_LOOP)
 }
 
-/// What says which keys have changed, in the forms that it is told in: made once for all who hear
-/// of it.
+/// An invalidation message. Its RESP2 and RESP3 forms are each built once for all recipients.
 #[derive(Debug)]
 pub struct Notice {
     keys: Value,
@@ -293,7 +291,7 @@ impl Notice {
         Notice::saying(Value::Array(keys.map(Value::bulk).collect()))
     }
 
-    /// Nothing is as it was.
+    /// The invalidation of all keys.
     #[must_use]
     pub fn of_all() -> Notice {
         Notice::saying(Value::Null)
@@ -303,7 +301,8 @@ impl Notice {
         Notice { keys, push: OnceCell::new(), message: OnceCell::new() }
     }
 
-    /// What tells a connection that tracks, and the connection that is to get it.
+    /// Resolves a tracking client's redirect. Returns the recipient and the message in its
+    /// protocol.
     #[must_use]
     pub fn address(
         &self,
@@ -332,7 +331,7 @@ impl Notice {
         Arc::new(Value::Push(head.chain([self.keys.clone()]).collect()))
     }
 
-    /// Tells a connection that tracks.
+    /// Sends the invalidation to a tracking client, or to its redirect target.
     pub fn send(&self, clients: &Registry, client: &Arc<ClientShared>) {
         if let Some((target, message)) = self.address(clients, client) {
             target.post(Mail::Push(message));
@@ -344,13 +343,12 @@ fn speaks_resp3(client: &ClientShared) -> bool {
     client.details.lock().proto == Proto::Resp3
 }
 
-/// The connection that is told instead of another, unless it has ended.
+/// The redirect target with this ID, unless it has closed.
 fn target(clients: &Registry, id: u64) -> Option<Arc<ClientShared>> {
     clients.get(id).filter(|target| !target.flags().contains(ClientFlags::GONE))
 }
 
-/// Nobody hears any more what a connection has sent to `target`: tells it so, once, if it can be
-/// told.
+/// Marks a client's redirect to `target` as broken, and notifies it once if it uses RESP3.
 fn redirect_is_broken(client: &ClientShared, target: u64) {
     client.redirect_broken.store(true, Ordering::Relaxed);
     if speaks_resp3(client) && !client.redirect_told.swap(true, Ordering::Relaxed) {
@@ -360,7 +358,7 @@ fn redirect_is_broken(client: &ClientShared, target: u64) {
     }
 }
 
-/// Those of `readers` who still want to hear of what they have read.
+/// The clients among `readers` that still track the keys that they read.
 pub fn listeners(
     clients: &Registry,
     readers: impl IntoIterator<Item = u64>,

@@ -1,7 +1,7 @@
-//! Who has read which key.
+//! The tracking table: the clients that have read each key.
 //!
-//! Keys are spread over shards by their slot. Ids of connections that are gone stay until the key
-//! changes, or until its readers would take more room: then they are dropped first.
+//! Keys are sharded by slot. The ID of a closed connection stays until the key changes, or until
+//! the key's list of readers would have to grow.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use crate::base::Slot;
 
 const SHARDS: usize = 64;
-/// Up to so many readers of a key nobody looks which are gone.
+/// Lists of fewer readers than this are never searched for closed connections.
 const READERS_KEPT: usize = 64;
 
 /// Ids of connections, in ascending order.
@@ -24,18 +24,18 @@ pub type Ids = SmallVec<[u64; 2]>;
 pub struct Readers {
     shards: Box<[Mutex<Shard>]>,
     keys: AtomicUsize,
-    /// Readers of all keys.
+    /// The total number of readers over all keys.
     items: AtomicUsize,
-    /// The shard from which a key is pushed out next.
+    /// The shard from which the next key is evicted.
     next: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct Shard {
     by_key: HashMap<Arc<[u8]>, Entry>,
-    /// All keys, so that any can be found without looking for one.
+    /// All keys, so that one can be picked by index for eviction.
     keys: Vec<Arc<[u8]>>,
-    /// The key that is pushed out next.
+    /// The index of the key to evict next.
     next: usize,
 }
 
@@ -64,7 +64,7 @@ impl Readers {
         (self.keys.load(Ordering::Relaxed), self.items.load(Ordering::Relaxed))
     }
 
-    /// Adds a reader of a key. `is_there` says whether another one still is.
+    /// Adds a reader of a key. `is_there` checks whether another reader is still connected.
     pub fn add(&self, key: &[u8], reader: u64, is_there: impl Fn(u64) -> bool) {
         let mut shard = self.shard(key).lock();
         let Some(entry) = shard.by_key.get_mut(key) else {
@@ -81,7 +81,7 @@ impl Readers {
             let before = readers.len();
             readers.retain(|id| is_there(*id));
             self.items.fetch_sub(before - readers.len(), Ordering::Relaxed);
-            // There is room for as many again before this is done once more.
+            // Reserve as much again, which amortizes the cost of this cleanup.
             readers.reserve(readers.len().max(READERS_KEPT));
             place = readers.partition_point(|&id| id < reader);
         }
@@ -89,7 +89,7 @@ impl Readers {
         self.items.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Forgets a key; those who have read it.
+    /// Removes a key and returns its readers.
     #[must_use]
     pub fn take(&self, key: &[u8]) -> Ids {
         let readers = self.shard(key).lock().remove(key);
@@ -97,7 +97,7 @@ impl Readers {
         readers
     }
 
-    /// Forgets some key if there are more than `max`.
+    /// Evicts an arbitrary key if there are more than `max`.
     #[must_use]
     pub fn take_surplus(&self, max: usize) -> Option<(Arc<[u8]>, Ids)> {
         if self.keys.load(Ordering::Relaxed) <= max {
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_is_forgotten_is_handed_out_with_its_readers_once() {
+    fn evicted_key_is_returned_once_with_its_readers() {
         let readers = Readers::default();
         for key in 0..1000_u32 {
             readers.add(&key.to_le_bytes(), u64::from(key), |_| true);
@@ -176,9 +176,9 @@ mod tests {
     }
 
     #[test]
-    fn readers_that_are_gone_take_no_more_room_than_those_that_are_there() {
+    fn closed_readers_do_not_accumulate() {
         let readers = Readers::default();
-        // Of all who come, the latest ten are there.
+        // Only the latest ten readers are still connected.
         (0..100_000).for_each(|id| readers.add(b"k", id, |other| other + 10 > id));
         assert!(readers.totals().1 <= 2 * READERS_KEPT + 10, "{:?}", readers.totals());
         assert!(readers.take(b"k").ends_with(&[99_998, 99_999]));

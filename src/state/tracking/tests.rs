@@ -1,4 +1,4 @@
-//! Which prefixes a key has.
+//! Test of the prefix lookup for broadcasting mode.
 
 use std::collections::BTreeMap;
 
