@@ -35,6 +35,8 @@ pub struct Blocking<'a> {
     /// What to answer when one of the keys is deleted or becomes something else; only who waits for
     /// a group is told of all of that.
     pub if_gone: Option<CmdError>,
+    /// When to run the command again even if no key has changed (XREADGROUP CLAIM).
+    pub retry_at: Option<Millis>,
 }
 
 impl<'a> Blocking<'a> {
@@ -46,7 +48,16 @@ impl<'a> Blocking<'a> {
         deadline: Option<Millis>,
         otherwise: Reply,
     ) -> Blocking<'a> {
-        Blocking { kind, keys, deadline, otherwise, request: None, group: None, if_gone: None }
+        Blocking {
+            kind,
+            keys,
+            deadline,
+            otherwise,
+            request: None,
+            group: None,
+            if_gone: None,
+            retry_at: None,
+        }
     }
 }
 
@@ -60,6 +71,7 @@ pub struct Wanted {
     pub request: Option<OwnedRequest>,
     pub group: Option<Box<[u8]>>,
     pub if_gone: Option<CmdError>,
+    pub retry_at: Option<Millis>,
 }
 
 /// Keys that somebody waits for, each once, in the order in which they became ready.
@@ -107,10 +119,10 @@ impl Ctx<'_> {
         let mut seen = BTreeSet::new();
         let new = what.keys.iter().filter(|key| seen.insert(key.bytes));
         let names = new.map(|key| self.name_of(key)).collect();
-        let Blocking { kind, deadline, otherwise, request, group, if_gone, .. } = what;
+        let Blocking { kind, deadline, otherwise, request, group, if_gone, retry_at, .. } = what;
         let group = group.map(Box::from);
         self.effects.wanted =
-            Some(Wanted { kind, names, deadline, otherwise, request, group, if_gone });
+            Some(Wanted { kind, names, deadline, otherwise, request, group, if_gone, retry_at });
         Ok(Reply::Later)
     }
 

@@ -3,6 +3,7 @@
 use super::Ctx;
 use crate::config::Settings;
 use crate::keyspace::Keyspace;
+use crate::types::stream::IdmpLimits;
 use crate::types::{Limits, PackLimits};
 
 impl Ctx<'_> {
@@ -34,5 +35,9 @@ pub fn limits_of(settings: &Settings, keyspace: &Keyspace) -> Limits {
         list_node: i64::from(settings.list_max_listpack_size),
         stream_node_bytes: settings.stream_node_max_bytes,
         stream_node_entries: settings.stream_node_max_entries,
+        stream_idmp: IdmpLimits {
+            duration_secs: settings.stream_idmp_duration,
+            max_size: settings.stream_idmp_maxsize,
+        },
     }
 }

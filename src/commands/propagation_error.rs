@@ -12,22 +12,43 @@ use crate::spec::{CmdError, Flags, Group};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
-/// How a command has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Failure {
-    /// There is none of this name, or it does not take such arguments.
-    Foreign,
-    /// Most likely it found other data than where it was first run.
-    Refused,
-}
+/// Error texts that report the state of the data, besides the variants in [`is_caused_by_data`].
+const DATA_ERRORS: &[&str] = &[
+    "BUSYGROUP ",
+    "INVALIDOBJ ",
+    "NOGROUP ",
+    "WRONGTYPE ",
+    "ERR A key with a condition must hold a string",
+    "ERR could not decode requested zset member",
+    "ERR hash value is not ",
+    "ERR HLL encoding is not sparse",
+    "ERR IID already exists",
+    "ERR No such message in stream",
+    "ERR One or more scores can't be converted",
+    "ERR resulting score is not a number",
+    "ERR The entries_added specified in XSETID is smaller",
+    "ERR The ID specified in XADD is equal or smaller",
+    "ERR The ID specified in XSETID is smaller",
+    "ERR The specified key does not exist",
+    "ERR The stream has exhausted",
+    "ERR The XGROUP subcommand requires the key to exist",
+];
 
-impl Failure {
-    fn of(error: &CmdError) -> Failure {
-        match error {
-            CmdError::Syntax | CmdError::WrongArity { .. } => Failure::Foreign,
-            _ if unknown_name(error).is_some() => Failure::Foreign,
-            _ => Failure::Refused,
+/// Whether a command was understood, and failed because it found other data than on its first run.
+/// The AOF of a writable replica can hold such commands. Any other error counts as a command that
+/// was not understood, because an unknown option can produce any parse error.
+fn is_caused_by_data(command: &str, error: &CmdError) -> bool {
+    match error {
+        CmdError::WrongType
+        | CmdError::NoSuchKey
+        | CmdError::BusyKey
+        | CmdError::IndexOutOfRange
+        | CmdError::Overflow
+        | CmdError::NanOrInfinity => true,
+        CmdError::NotInteger | CmdError::NotFloat => {
+            ["incr", "decr", "incrby", "decrby", "incrbyfloat"].contains(&command)
         }
+        _ => DATA_ERRORS.iter().any(|start| error.to_string().starts_with(start)),
     }
 }
 
@@ -70,7 +91,7 @@ impl Ctx<'_> {
             tracing::error!(command, code, source, "propagation-error-behavior: exiting");
             std::process::exit(1);
         }
-        let is_foreign = Failure::of(error) == Failure::Foreign;
+        let is_foreign = !is_caused_by_data(command, error);
         let goes_on = if from_file { !is_foreign } else { !is_foreign && !self.is_exact_copy() };
         if !goes_on && self.changes_data(command) {
             self.server.replication.lock().unrunnable = Some(command.to_owned());

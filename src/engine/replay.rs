@@ -1,7 +1,8 @@
-//! Running what the append-only file holds, as its commands were once run.
+//! Replay of the append-only file.
 //!
-//! Nothing refuses them, nobody is answered, expired keys are there as they were then. Errors mean
-//! nothing, as they meant nothing then: what changed no data is not in the file.
+//! The commands skip admission checks, get no replies, and see expired keys. A write that fails
+//! ends the replay, unless the data that it found explains the failure: see
+//! `commands/propagation_error.rs`.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub enum Stuck {
     /// for.
     #[error("a command that waits")]
     Waits,
-    #[error("{0} does not take such arguments here: a newer server has written it")]
+    #[error("{0} does not take such arguments here: a newer server or other settings wrote it")]
     Foreign(String),
 }
 
@@ -54,6 +55,17 @@ impl Replay {
         let Some(command) = table.find(name) else { return false };
         command.subcommands.is_empty()
             || subcommand.is_none_or(|name| table.find_subcommand(command, name).is_some())
+    }
+
+    /// The type that a write command of Redis 8.8 works on, if redpoll does not have that type.
+    #[must_use]
+    pub fn unsupported_type(command: &[u8]) -> Option<&'static str> {
+        match command.to_ascii_uppercase().as_slice() {
+            b"ARSET" | b"ARMSET" | b"ARINSERT" | b"ARRING" | b"ARSEEK" | b"ARDEL"
+            | b"ARDELRANGE" => Some("array"),
+            b"VADD" | b"VREM" | b"VSETATTR" => Some("vectorset"),
+            _ => None,
+        }
     }
 
     /// Runs complete commands.

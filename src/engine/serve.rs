@@ -33,9 +33,11 @@ enum Attempt {
 }
 
 impl Attempt {
-    /// The place behind which others may still be served.
-    fn leaves_off_at(self, place: &Place) -> Place {
-        if self == Attempt::Nothing { place.end_of_line() } else { place.clone() }
+    /// The place behind which other waiters of the key may still be served.
+    fn leaves_off_at(self, server: &Server, name: &Name, place: &Place) -> Place {
+        let skips_line =
+            self == Attempt::Nothing && !(place.is_of_group() && server.waiters.has_claimers(name));
+        if skips_line { place.end_of_line() } else { place.clone() }
     }
 }
 
@@ -52,7 +54,7 @@ pub(super) fn under_locks(cx: &mut Ctx<'_>, clock: &Clock) -> bool {
             if attempt == Attempt::NeedsLocks {
                 return false;
             }
-            last = Some(attempt.leaves_off_at(&waiter.place));
+            last = Some(attempt.leaves_off_at(cx.server, &name, &waiter.place));
         }
         cx.effects.ready.take_first();
     }
@@ -71,7 +73,7 @@ pub(super) fn apart(worker: &mut Worker, mut ready: Ready) {
                 (attempt, std::mem::take(&mut cx.effects.ready))
             });
             let (attempt, found) = found.unwrap_or((Attempt::Over, Ready::default()));
-            last = Some(attempt.leaves_off_at(&waiter.place));
+            last = Some(attempt.leaves_off_at(&worker.server, &name, &waiter.place));
             ready.extend(found);
         }
     }
@@ -209,7 +211,11 @@ fn run_again(
     cx.woken_by = before;
     std::mem::swap(cx.client, &mut guest);
     let pushes = std::mem::replace(&mut cx.effects.pushes, outer_pushes);
-    if cx.effects.wanted.take().is_some() {
+    if let Some(wanted) = cx.effects.wanted.take() {
+        if waiter.retry.as_ref().zip(wanted.retry_at).is_some_and(|(retry, at)| retry.advance(at)) {
+            // The waiter's own thread sets its timer.
+            waiter.client.post(Mail::Recheck);
+        }
         pushes.into_iter().for_each(|push| waiter.client.post(Mail::Push(push)));
         return Attempt::Nothing;
     }

@@ -18,11 +18,12 @@ use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, Clock, Encode, Pass, Walk};
 use crate::persist::aof::CommandEncoder;
-use crate::persist::rdb::Dialect;
 use crate::persist::rdb::file::{Hints, Needs, RecordEncoder};
+use crate::persist::rdb::{Dialect, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED};
 use crate::state::conditions::Condition;
 use crate::state::functions::Sources;
 use crate::state::{Lane, Server};
+use crate::types::stream::any_extended;
 
 /// How often it is looked whether another walk has ended.
 const RETRY: Duration = Duration::from_millis(20);
@@ -67,6 +68,8 @@ pub(super) struct Dataset {
     server: Arc<Server>,
     walk: Walk,
     needs: Needs,
+    /// Whether a stream may have been extended when the snapshot began.
+    has_extended_streams: bool,
     functions: Arc<Sources>,
 }
 
@@ -94,7 +97,8 @@ pub(super) fn begin(server: &Arc<Server>, pass: &Pass<'_>, wanted: &Wanted) -> O
     progress.keys_total.store(total, Ordering::Relaxed);
     progress.captured_bytes.store(0, Ordering::Relaxed);
     let functions = if wanted.functions { server.functions.sources() } else { Arc::default() };
-    Some(Dataset { server: Arc::clone(server), walk, needs, functions })
+    let has_extended_streams = any_extended();
+    Some(Dataset { server: Arc::clone(server), walk, needs, has_extended_streams, functions })
 }
 
 /// As [`begin`], as soon as that is possible; blocks. `note` runs while nobody touches the
@@ -146,11 +150,16 @@ impl Dataset {
         &self.needs
     }
 
-    /// Whether some hash has fields that expire. May be true in vain.
-    pub(super) fn has_expiring_elements(&self, lane: Lane) -> bool {
-        // In this order nothing is missed: what is gone from the keyspace the walk knows of.
-        self.server.keyspace.has_expiring_elements(self.server.lane(lane))
-            || self.walk.lost_expiring_elements()
+    /// The RDB version that the records will need; it may be newer than necessary. `lane` is the
+    /// calling thread's.
+    pub(super) fn version(&self, lane: Lane) -> u16 {
+        if self.has_extended_streams {
+            return VERSION_EXTENDED_STREAM;
+        }
+        // In this order nothing is missed: the walk knows what has left the keyspace.
+        let is_timed = self.server.keyspace.has_expiring_elements(self.server.lane(lane))
+            || self.walk.lost_expiring_elements();
+        if is_timed { VERSION_TIMED } else { VERSION }
     }
 
     /// Hands everything to `sink`, which may block. `lane` is the calling thread's; `None` if it

@@ -22,6 +22,8 @@ struct Tally {
     expires: u64,
     expired: u64,
     functions: u64,
+    /// Keys of types that a node refuses.
+    unsupported: u64,
     /// The key being read, and its value's type.
     reading: Option<(Vec<u8>, u8)>,
 }
@@ -44,6 +46,14 @@ impl Sink for Tally {
         self.keys += 1;
         self.expires += u64::from(record.expiry.is_some());
         self.expired += u64::from(record.expiry.is_some_and(|at| at.is_over(self.now)));
+        Ok(())
+    }
+
+    /// Reports the key and reads on, so that one run lists all such keys.
+    fn unsupported(&mut self, db: u8, key: &[u8], type_name: &str) -> Result<(), Fault> {
+        self.unsupported += 1;
+        let (key, type_name) = (key.to_vec(), type_name.to_owned());
+        println!("[unsupported] {}", Fault::UnsupportedKey { db, key, type_name });
         Ok(())
     }
 
@@ -76,6 +86,7 @@ pub fn run(path: &Path) -> ExitCode {
         expires: 0,
         expired: 0,
         functions: 0,
+        unsupported: 0,
         reading: None,
     };
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_entropy()));
@@ -85,7 +96,10 @@ pub fn run(path: &Path) -> ExitCode {
         Ok(outcome) => {
             let told = if outcome.is_checked { "Checksum OK" } else { "Checksum not compared" };
             println!("[offset {}] {told}", outcome.bytes);
-            println!("[offset {}] \\o/ RDB looks OK! \\o/", outcome.bytes);
+            match tally.unsupported {
+                0 => println!("[offset {}] \\o/ RDB looks OK! \\o/", outcome.bytes),
+                count => println!("--- {count} UNSUPPORTED KEYS: a node refuses this file ---"),
+            }
         }
         Err(error) => describe(error, &tally),
     }
@@ -95,7 +109,7 @@ pub fn run(path: &Path) -> ExitCode {
     if tally.functions > 0 {
         println!("[info] {} function libraries", tally.functions);
     }
-    if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if outcome.is_ok() && tally.unsupported == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn describe(error: &RdbError, tally: &Tally) {

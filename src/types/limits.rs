@@ -1,5 +1,6 @@
 //! Up to which size collections stay packed, and the seed of those that are not.
 
+use super::stream::IdmpLimits;
 use crate::base::KeyHasher;
 
 /// A packed form holds at most so many entries, none longer than so many bytes.
@@ -28,6 +29,8 @@ pub struct Limits {
     pub stream_node_bytes: usize,
     /// `stream-node-max-entries`, 0 = no bound
     pub stream_node_entries: usize,
+    /// `stream-idmp-duration`, `stream-idmp-maxsize`
+    pub stream_idmp: IdmpLimits,
 }
 
 impl Limits {
@@ -42,6 +45,7 @@ impl Limits {
             list_node: -2,
             stream_node_bytes: 4096,
             stream_node_entries: 100,
+            stream_idmp: IdmpLimits::DEFAULT,
         }
     }
 }

@@ -211,7 +211,7 @@ fn a_copy_that_cannot_be_read_replaces_nothing() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
     for (content, reason) in [
         (&b"\x00\x01a\x01b\x7f\x01v\x01x"[..], "value type 127 is not known here"),
-        (b"\x00\x01a\x01b\x07\x01k\x44\x00", "the module AAAAAAAAB, which is not here"),
+        (b"\x00\x01a\x01b\x07\x01k\x44\x00", "key 'k' in database 0 has the type AAAAAAAAB"),
         (b"\xfe\x14\x00\x01a\x01b", "there is no database 20 here"),
     ] {
         for mode in ["disabled", "swapdb"] {

@@ -17,7 +17,7 @@ use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::Request;
 use crate::state::control::LocalFacts;
 
-pub use moves::{hear_of_moves, tell_of_moves};
+pub use moves::{hear_of_moves, tell_of_moves, track_slot_import};
 
 pub const COMMANDS: &[&Command] = &[
     &session::ASKING,

@@ -2,8 +2,9 @@
 
 use super::{local_facts, refused};
 use crate::base::number::parse_i64;
-use crate::base::{Millis, Slot};
+use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::SetSlot;
+use crate::cluster::migration::{Command as Migration, Record};
 use crate::cluster::{Admin, ClusterView};
 use crate::commands::{Ctx, Reply};
 use crate::replication::journal::encode;
@@ -91,6 +92,19 @@ pub fn hear_of_moves(server: &Server, states: &[u8]) {
         let request = Request::Cluster { command: Admin::HearSetSlot(slot, action), facts };
         server.control.post(Ask { request, from: None });
     }
+}
+
+/// Records a slot import that a Valkey primary announced in a full sync. If this replica is
+/// promoted before the import ends, it drops the incomplete copy of those slots.
+pub fn track_slot_import(server: &Server, job: JobId, slots: SlotSet) {
+    let Some(view) = server.cluster.as_ref().map(|view| view.load()) else { return };
+    // The snapshot does not name the source. If the slots' owner is not known yet, the job's name
+    // stands in for it: it is the ID of no node.
+    let owner = slots.iter().find_map(|slot| view.owner(slot)).map(|owner| view.node(owner).id);
+    let Some(source) = owner.or_else(|| NodeId::from_text(&job.to_text()).ok()) else { return };
+    let command = Admin::Migration(Migration::Follow(Record::Establish { job, source, slots }));
+    let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
+    server.control.post(Ask { request: Request::Cluster { command, facts }, from: None });
 }
 
 fn read_states(states: &[u8]) -> impl Iterator<Item = (Slot, SetSlot)> {

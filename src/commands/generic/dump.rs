@@ -7,6 +7,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::{Clock, Expiry, Key, Recording};
 use crate::persist::rdb::Object;
 use crate::persist::rdb::dump::{self, DumpError};
+use crate::persist::rdb::{Fault, RdbError};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags,
     KeySpec, Plan,
@@ -213,6 +214,10 @@ fn put(
     let read = if believed { dump::read_unchecked } else { dump::read };
     let loaded = read(payload, &cx.limits()).map_err(|error| match error {
         DumpError::Footer => BAD_FOOTER,
+        DumpError::Value(RdbError { fault: Fault::UnsupportedType(name), .. }) => {
+            let detail = format!("' has the type {name}, which redpoll does not support");
+            CmdError::echoing(&[b"ERR Bad data format: key '", key.bytes, detail.as_bytes()])
+        }
         DumpError::Value(_) => BAD_VALUE,
     })?;
     let expiry = (ttl > 0).then(|| deadline(ttl, options.absolute, cx.now));

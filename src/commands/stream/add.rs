@@ -2,13 +2,14 @@
 
 use smallvec::SmallVec;
 
+use super::idempotency::{self, EXPLICIT_ID, IDMP_ARG, Message};
 use super::ids::{self, Wanted};
 use super::propagate;
 use super::references::REFERENCES_ARG;
 use super::reply::write_id;
 use super::trim::{TRIM_ARGS, Trim, TrimOptions, XTRIM_EVENT};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::config::Settings;
+use crate::keyspace::Key;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -42,6 +43,7 @@ pub const XADD: Command = Command::new(
             Arg::key("key"),
             Arg::word("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
             REFERENCES_ARG,
+            IDMP_ARG,
             Arg::block("trim", TRIM_ARGS).optional(),
             Arg::one_of("id_or_auto", &[Arg::word("auto_id", "*"), Arg::string("id")]),
             Arg::block("field_value", &[Arg::string("field"), Arg::string("value")]).multiple(),
@@ -62,7 +64,8 @@ pub const XADD: Command = Command::new(
 );
 
 /// What stands before an entry's fields.
-struct Options {
+struct Options<'a> {
+    message: Option<Message<'a>>,
     may_create: bool,
     trim: Option<Trim>,
     id: Wanted,
@@ -70,32 +73,35 @@ struct Options {
     is_plain: bool,
 }
 
-impl Options {
+impl<'a> Options<'a> {
     #[inline]
-    fn read(args: &mut Args<'_>, settings: &Settings) -> CmdResult<Options> {
-        let (mut trim, mut may_create) = (TrimOptions::default(), true);
+    fn read(args: &mut Args<'a>, cx: &Ctx<'_>) -> CmdResult<Options<'a>> {
+        let (mut trim, mut may_create, mut message) = (TrimOptions::default(), true, None);
         let id = loop {
             if args.take_word("NOMKSTREAM") {
                 may_create = false;
-            } else if !trim.take(args)? {
+            } else if !trim.take(args)? && !Message::take(args, &mut message)? {
                 break ids::read_wanted(args.bytes()?)?;
             }
         };
-        let is_plain = matches!(id, Wanted::Exactly(_)) && !trim.are_newer();
-        let trim = trim.finish(settings)?;
+        if message.is_some() && id != Wanted::Next && !idempotency::is_replayed(cx) {
+            return Err(EXPLICIT_ID);
+        }
+        let is_plain = matches!(id, Wanted::Exactly(_)) && !trim.are_newer() && message.is_none();
+        let trim = trim.finish(cx.settings)?;
         if args.left() == 0 || !args.left().is_multiple_of(2) {
             return Err(args.wrong_arity());
         }
         if id == Wanted::Exactly(StreamId::MIN) {
             return Err(ZERO_ID);
         }
-        Ok(Options { may_create, trim, id, is_plain })
+        Ok(Options { message, may_create, trim, id, is_plain })
     }
 }
 
 fn xadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    let Options { may_create, trim, id, is_plain } = Options::read(args, cx.settings)?;
+    let Options { mut message, may_create, trim, id, is_plain } = Options::read(args, cx)?;
     let mut fields: SmallVec<[(&[u8], &[u8]); INLINE_FIELDS]> = SmallVec::new();
     let mut bytes = 0;
     while args.left() > 0 {
@@ -106,7 +112,13 @@ fn xadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if bytes >= listpack::MAX_BYTES {
         return Err(TOO_LARGE);
     }
-    let (limits, now) = (cx.limits(), cx.now.0);
+    if let Some(message) = &mut message {
+        message.derive_id(&fields);
+        if answer_duplicate(cx, &key, message, id)? {
+            return Ok(Reply::Written);
+        }
+    }
+    let (limits, now) = (cx.limits(), cx.now);
     let mut stream = if may_create {
         cx.db.get_or_create::<Stream>(&key)?
     } else {
@@ -115,9 +127,14 @@ fn xadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             None => return Ok(Reply::Nil),
         }
     };
-    let id = choose_id(&stream, id, now)?;
+    let id = choose_id(&stream, id, now.0)?;
     if !stream.append(id, &fields, &limits) {
         return Err(NOT_GREATER);
+    }
+    idempotency::expire_records(&mut stream, now);
+    let is_first_message = message.is_some() && stream.idempotency().is_none();
+    if let Some(message) = &message {
+        message.record(&mut stream, id, limits.stream_idmp);
     }
     let trimmed = trim.map(|trim| trim.apply(&mut stream));
     drop(stream);
@@ -127,11 +144,45 @@ fn xadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let as_sent = is_plain && trimmed.as_ref().is_none_or(|trimmed| trimmed.as_asked);
     if !as_sent && propagate::is_logged(cx) {
-        propagate::add(cx, &key, id, trimmed.as_ref().map(|trimmed| &trimmed.exact), &fields);
+        let exact = trimmed.as_ref().map(|trimmed| &trimmed.exact);
+        propagate::add(cx, &key, id, exact.filter(|_| message.is_none()), &fields);
+        if let Some(message) = &message {
+            if is_first_message {
+                idempotency::propagate_limits(cx, &key, limits.stream_idmp);
+            }
+            // The record needs its entry, which the trim may remove.
+            message.propagate_record(cx, &key, id);
+            exact.into_iter().for_each(|exact| propagate::trim(cx, &key, exact));
+        }
         trimmed.iter().for_each(|trimmed| trimmed.losses.propagate(cx, &key));
     }
     write_id(cx.out, id);
     Ok(Reply::Written)
+}
+
+/// Replies with the original entry's ID if the message is a duplicate; returns whether it is.
+fn answer_duplicate(
+    cx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    message: &Message<'_>,
+    wanted: Wanted,
+) -> CmdResult<bool> {
+    let (limits, now, is_replayed) =
+        (cx.limits().stream_idmp, cx.now, idempotency::is_replayed(cx));
+    let Some(mut stream) = cx.db.get_mut::<Stream>(key)? else { return Ok(false) };
+    let Some(id) = message.original(&stream, wanted, is_replayed, now) else { return Ok(false) };
+    stream
+        .change_idempotency(limits, |state| state.duplicates = state.duplicates.saturating_add(1));
+    // After XSETID has lowered the last ID, a replica would take the original's ID for a new one.
+    let is_past = id <= stream.ids().last && id != StreamId::MIN;
+    drop(stream);
+    cx.noted(key, None);
+    cx.propagate_nothing();
+    if is_past {
+        message.propagate_duplicate(cx, key, id);
+    }
+    write_id(cx.out, id);
+    Ok(true)
 }
 
 /// The entry's id. Whether it is past all others is left to the stream.

@@ -131,7 +131,12 @@ impl<'a> Claim<'a> {
     /// Claims one entry, if it may be claimed, and writes it.
     fn take(&mut self, stream: &mut Stream, id: StreamId, out: &mut Encoder) {
         let group = stream.group(self.group).expect("the group was looked up");
-        let pending = group.pending_entry(id).map(|pending| pending.delivery);
+        let pending = group.pending_entry(id);
+        // A released entry can be claimed at once.
+        let is_busy = pending.is_some_and(|pending| {
+            pending.consumer.is_some() && pending.delivery.idle(self.now) < self.min_idle
+        });
+        let pending = pending.map(|pending| pending.delivery);
         if stream.get(id).is_none() {
             if stream.change_group(self.group, |group| group.acknowledge(id)) == Some(true) {
                 self.gone.push(id);
@@ -139,12 +144,12 @@ impl<'a> Claim<'a> {
             return;
         }
         let old = match pending {
-            Some(old) if self.now.0.saturating_sub(old.at.0) < self.min_idle => return,
-            Some(old) => old.count,
-            None if self.force => 1,
+            Some(_) if is_busy => return,
+            Some(old) => old,
+            None if self.force => Delivery { at: self.now, count: 1 },
             None => return,
         };
-        let once_more = old.wrapping_add(u64::from(!self.just_id));
+        let once_more = if self.just_id { old.count } else { old.repeated(self.now).count };
         let count = self.retries.unwrap_or(once_more);
         self.created |= group::see(stream, self.group, self.consumer, self.now);
         let delivery = Delivery { at: self.delivered, count };
@@ -170,6 +175,10 @@ impl<'a> Claim<'a> {
         if moved || !self.claimed.is_empty() || !self.gone.is_empty() {
             let touched = self.claimed.len() + self.gone.len();
             cx.noted_by(key, None, touched.max(1));
+        }
+        if !self.claimed.is_empty() && (self.force || self.delivered < self.now) {
+            // A blocked XREADGROUP CLAIM may get these entries earlier than it has planned.
+            cx.wake(key);
         }
         if !is_logged(cx) {
             return;

@@ -8,7 +8,7 @@ use crate::resp::Encoder;
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec,
 };
-use crate::types::stream::{self, Consumer};
+use crate::types::stream::{self, Consumer, Idempotency, IdmpLimits};
 use crate::types::{Collection, Stream, StreamId};
 
 /// Entries of each list in FULL unless COUNT says otherwise.
@@ -63,10 +63,13 @@ pub const XINFO_STREAM: Command = Command::new(
 );
 
 fn xinfo_stream(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let key = args.key()?;
+    let (key, defaults, now) = (args.key()?, cx.limits().stream_idmp, cx.now);
     let stream = cx.db.get::<Stream>(&key)?.ok_or(CmdError::NoSuchKey)?;
     match args.left() {
-        0 => describe(stream, cx.out),
+        0 => {
+            begin(stream, 3, defaults, now, cx.out);
+            describe(stream, cx.out);
+        }
         1 | 3 if args.take_word("FULL") => {
             let mut count = FULL_COUNT;
             if args.left() > 0 {
@@ -78,6 +81,7 @@ fn xinfo_stream(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                     wanted => usize::try_from(wanted).unwrap_or(FULL_COUNT),
                 };
             }
+            begin(stream, 2, defaults, now, cx.out);
             describe_in_full(stream, count, cx.out);
         }
         _ => return Err(unknown_option(args, "XINFO")),
@@ -86,10 +90,11 @@ fn xinfo_stream(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 /// Begins a reply of `more` pairs after those that every description of a stream begins with.
-fn begin(stream: &Stream, more: usize, out: &mut Encoder) {
+fn begin(stream: &Stream, more: usize, defaults: IdmpLimits, now: Millis, out: &mut Encoder) {
     let ids = stream.ids();
     let nodes = stream.nodes().len() as i64;
-    out.map(7 + more);
+    let is_extended = stream.is_extended();
+    out.map(if is_extended { 13 } else { 7 } + more);
     number(out, "length", stream.len() as i64);
     number(out, "radix-tree-keys", nodes);
     number(out, "radix-tree-nodes", nodes + 1);
@@ -100,10 +105,22 @@ fn begin(stream: &Stream, more: usize, out: &mut Encoder) {
     number(out, "entries-added", ids.entries_added as i64);
     name(out, "recorded-first-entry-id");
     write_id(out, ids.first);
+    // Clients written for Redis 7 may reject unknown fields, so other streams do without these.
+    if !is_extended {
+        return;
+    }
+    let state = stream.idempotency();
+    let limits = state.map_or(defaults, Idempotency::limits);
+    let (producers, records) = state.map_or((0, 0), |state| state.tracked(now));
+    number(out, "idmp-duration", limits.duration_secs.into());
+    number(out, "idmp-maxsize", limits.max_size.into());
+    number(out, "pids-tracked", producers as i64);
+    number(out, "iids-tracked", records as i64);
+    number(out, "iids-added", state.map_or(0, |state| state.added as i64));
+    number(out, "iids-duplicates", state.map_or(0, |state| state.duplicates as i64));
 }
 
 fn describe(stream: &Stream, out: &mut Encoder) {
-    begin(stream, 3, out);
     number(out, "groups", stream.groups().len() as i64);
     let first = stream.range(StreamId::MIN, StreamId::MAX).next();
     for (label, entry) in [("first-entry", first), ("last-entry", stream.last())] {
@@ -116,13 +133,13 @@ fn describe(stream: &Stream, out: &mut Encoder) {
 }
 
 fn describe_in_full(stream: &Stream, count: usize, out: &mut Encoder) {
-    begin(stream, 2, out);
     name(out, "entries");
     write_entries(out, stream.range(StreamId::MIN, StreamId::MAX).take(count));
     name(out, "groups");
     out.array(stream.groups().len());
+    let is_extended = stream.is_extended();
     for (label, group) in stream.groups() {
-        out.map(7);
+        out.map(7 + usize::from(is_extended));
         name(out, "name");
         out.bulk(label);
         name(out, "last-delivered-id");
@@ -130,12 +147,15 @@ fn describe_in_full(stream: &Stream, count: usize, out: &mut Encoder) {
         number_or_null(out, "entries-read", group.entries_read.map(|read| read as i64));
         number_or_null(out, "lag", stream.lag(group));
         number(out, "pel-count", group.pending_len() as i64);
+        if is_extended {
+            number(out, "nacked-count", group.released_len() as i64);
+        }
         name(out, "pending");
         out.array(group.pending_len().min(count));
         for pending in group.pending_in(StreamId::MIN..=StreamId::MAX).take(count) {
             out.array(4);
             write_id(out, pending.id);
-            out.bulk(pending.consumer);
+            out.bulk(pending.consumer.unwrap_or_default());
             out.int(pending.delivery.at.0 as i64);
             out.int(pending.delivery.count as i64);
         }

@@ -5,8 +5,10 @@ mod claim;
 mod delete;
 mod edit;
 mod group;
+mod idempotency;
 mod ids;
 mod info;
+mod nack;
 mod pending;
 mod propagate;
 mod range;
@@ -23,6 +25,7 @@ pub const COMMANDS: &[&Command] = &[
     &delete::XACKDEL,
     &add::XADD,
     &claim::XAUTOCLAIM,
+    &idempotency::XCFGSET,
     &claim::XCLAIM,
     &edit::XDEL,
     &delete::XDELEX,
@@ -33,12 +36,14 @@ pub const COMMANDS: &[&Command] = &[
     &group::XGROUP_DESTROY,
     &group::XGROUP_HELP,
     &group::XGROUP_SETID,
+    &idempotency::XIDMPRECORD,
     &info::XINFO,
     &info::XINFO_CONSUMERS,
     &info::XINFO_GROUPS,
     &info::XINFO_HELP,
     &info::XINFO_STREAM,
     &range::XLEN,
+    &nack::XNACK,
     &pending::XPENDING,
     &range::XRANGE,
     &read::XREAD,

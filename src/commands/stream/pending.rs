@@ -158,18 +158,20 @@ fn summarize(group: &stream::Group, out: &mut Encoder) {
 
 fn list(group: &stream::Group, filter: &Filter<'_>, now: Millis, out: &mut Encoder) {
     let ids = filter.start..=filter.end;
-    let idle = |pending: &Pending<'_>| now.0.saturating_sub(pending.delivery.at.0);
+    // A released entry has no idle time, and passes every IDLE filter.
+    let idle = |pending: &Pending<'_>| pending.consumer.map(|_| pending.delivery.idle(now));
     let begun = out.begin_deferred();
     let mut count = 0;
     let mut write = |pending: Pending<'_>| {
         out.array(4);
         out.bulk(&pending.id.text());
-        out.bulk(pending.consumer);
-        out.int(idle(&pending) as i64);
+        out.bulk(pending.consumer.unwrap_or_default());
+        out.int(idle(&pending).map_or(-1, |idle| idle as i64));
         out.int(pending.delivery.count as i64);
         count += 1;
     };
-    let long_enough = |pending: &Pending<'_>| idle(pending) >= filter.min_idle;
+    let long_enough =
+        |pending: &Pending<'_>| idle(pending).is_none_or(|idle| idle >= filter.min_idle);
     match filter.consumer {
         None => {
             group.pending_in(ids).filter(long_enough).take(filter.count).for_each(&mut write);

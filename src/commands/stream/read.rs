@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::ids;
 use super::reply::{ByStream, write_entries};
 use crate::base::Millis;
-use crate::commands::{Args, Blocking, Command, Ctx, Reply, Within, keys};
+use crate::commands::{Args, Blocking, Command, Ctx, Reply, keys};
 use crate::keyspace::Key;
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::spec::{
@@ -23,6 +23,11 @@ const NOT_FOR_GROUP: CmdError = CmdError::text(
 const NOT_FOR_NO_ACK: CmdError = CmdError::text(
     "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.",
 );
+const NOT_FOR_CLAIM: CmdError = CmdError::text(
+    "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.",
+);
+const NO_MIN_IDLE: CmdError = CmdError::text("ERR min-idle-time is not an integer or out of range");
+const NEGATIVE_MIN_IDLE: CmdError = CmdError::text("ERR min-idle-time must be a positive integer");
 const NOT_FOR_NEW: CmdError = CmdError::text(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
     <consumer> option.",
@@ -51,6 +56,8 @@ pub struct Reading<'a> {
     /// Whose group, and who.
     pub reader: Option<(&'a [u8], &'a [u8])>,
     pub no_ack: bool,
+    /// CLAIM: also take pending entries that have been idle for so many milliseconds.
+    pub min_idle: Option<u64>,
     pub count: usize,
     /// BLOCK: until when to wait, `None` for ever.
     pub wait: Option<Option<Millis>>,
@@ -62,6 +69,7 @@ impl<'a> Reading<'a> {
     /// If an option makes no sense, or a stream has no id.
     pub fn read(args: &mut Args<'a>, now: Millis, by_group: bool) -> CmdResult<Reading<'a>> {
         let (mut count, mut wait, mut reader, mut no_ack) = (usize::MAX, None, None, false);
+        let mut min_idle = None;
         loop {
             let token = args.token().ok_or(CmdError::Syntax)?;
             match token.upper() {
@@ -75,6 +83,11 @@ impl<'a> Reading<'a> {
                     reader = Some((args.bytes()?, args.bytes()?));
                 }
                 b"GROUP" if args.left() > 1 => return Err(NOT_FOR_GROUP),
+                b"CLAIM" if args.left() > 0 && by_group => {
+                    let millis = args.int().map_err(|_| NO_MIN_IDLE)?;
+                    min_idle = Some(u64::try_from(millis).map_err(|_| NEGATIVE_MIN_IDLE)?);
+                }
+                b"CLAIM" if args.left() > 0 => return Err(NOT_FOR_CLAIM),
                 b"NOACK" if by_group => no_ack = true,
                 b"NOACK" => return Err(NOT_FOR_NO_ACK),
                 _ => return Err(CmdError::Syntax),
@@ -89,27 +102,25 @@ impl<'a> Reading<'a> {
         let streams = args.left() / 2;
         let keys: CmdResult<SmallVec<[Key<'a>; 4]>> = (0..streams).map(|_| args.key()).collect();
         let streams = keys?.into_iter().map(|key| Ok((key, args.bytes()?)));
-        Ok(Reading { reader, no_ack, count, wait, streams: streams.collect::<CmdResult<_>>()? })
+        Ok(Reading {
+            reader,
+            no_ack,
+            min_idle,
+            count,
+            wait,
+            streams: streams.collect::<CmdResult<_>>()?,
+        })
     }
 }
 
 impl Reading<'_> {
-    /// # Errors
-    /// If a script asks to wait.
-    pub fn check_caller(&self, cx: &Ctx<'_>, args: &Args<'_>) -> CmdResult<()> {
-        if self.wait.is_none() || cx.within != Within::Script {
-            return Ok(());
-        }
-        let text = b" command is not allowed with BLOCK option from scripts";
-        Err(CmdError::echoing(&[b"ERR ", args.request().arg(0), text]))
-    }
-
     /// Waits for new entries if BLOCK says so.
     pub fn wait(
         &self,
         cx: &mut Ctx<'_>,
         request: Option<OwnedRequest>,
         if_gone: Option<CmdError>,
+        retry_at: Option<Millis>,
     ) -> CmdResult<Reply> {
         let Some(deadline) = self.wait else { return Ok(Reply::NilArray) };
         let keys: SmallVec<[Key<'_>; 4]> = self.streams.iter().map(|(key, _)| *key).collect();
@@ -122,6 +133,7 @@ impl Reading<'_> {
             request,
             group: self.reader.map(|(group, _)| group),
             if_gone,
+            retry_at,
         })
     }
 }
@@ -142,7 +154,7 @@ pub fn find_keys(request: RawRequest<'_>, found: &mut keys::Found) -> CmdResult<
     let mut at = 1;
     while let Some(word) = request.get(at) {
         at += match word.to_ascii_uppercase().as_slice() {
-            b"COUNT" | b"BLOCK" => 2,
+            b"COUNT" | b"BLOCK" | b"CLAIM" => 2,
             b"GROUP" => 3,
             b"NOACK" => 1,
             b"STREAMS" if at + 1 < request.len() => {
@@ -187,7 +199,6 @@ pub const XREAD: Command = Command::new(
 
 fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let reading = Reading::read(args, cx.now, false)?;
-    reading.check_caller(cx, args)?;
     let mut positions: SmallVec<[StreamId; 4]> = SmallVec::new();
     for (key, id) in &reading.streams {
         if cx.skips(key) {
@@ -217,7 +228,7 @@ fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if reply.count == 0 {
         let request = reading.streams.iter().any(|(_, id)| *id == b"$");
         let request = request.then(|| resolve(args.request(), &positions));
-        return reading.wait(cx, request, None);
+        return reading.wait(cx, request, None, None);
     }
     reply.end(cx.out);
     Ok(Reply::Written)

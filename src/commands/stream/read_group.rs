@@ -1,16 +1,18 @@
-//! XREADGROUP: new entries for a group, or what one of its consumers has yet to acknowledge.
+//! XREADGROUP: a group's new entries, with CLAIM also its idle pending entries, or a consumer's
+//! own pending entries.
 
 use super::group::{self, CREATE_CONSUMER_EVENT};
 use super::ids;
 use super::propagate::{Reader, position};
 use super::read::{Reading, STREAMS_ARG, find_keys, has_news, read_keys};
-use super::reply::{ByStream, write_entry, write_id};
+use super::reply::{ByStream, write_claimed, write_entry, write_id};
 use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Followers, Reply};
 use crate::keyspace::Key;
 use crate::resp::Encoder;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
-use crate::types::stream::Delivery;
+use crate::state::conditions::Condition;
+use crate::types::stream::{Delivery, Pending};
 use crate::types::{Stream, StreamId};
 
 const NO_LAST_ID: CmdError = CmdError::text(
@@ -28,6 +30,24 @@ const NO_NEWEST: CmdError = CmdError::text(
 const STREAM_GONE: CmdError = CmdError::text("UNBLOCKED the stream key no longer exists");
 const GROUP_GONE: CmdError =
     CmdError::text("NOGROUP the consumer group this client was blocked on no longer exists");
+
+/// A blocked CLAIM runs without admission checks when its timer fires. It claims nothing while one
+/// of these conditions refuses or delays writes, and tries again after [`POSTPONEMENT`].
+const WRITES_RESTRICTED: Condition = Condition::STANDSTILL
+    .union(Condition::SLOTS_HELD)
+    .union(Condition::UNSURE)
+    .union(Condition::LEADERLESS)
+    .union(Condition::CLUSTER_DOWN)
+    .union(Condition::LOADING)
+    .union(Condition::READ_ONLY)
+    .union(Condition::FEW_REPLICAS)
+    .union(Condition::AOF_FAILS)
+    .union(Condition::AOF_BEHIND)
+    .union(Condition::SAVE_FAILED);
+const POSTPONEMENT: u64 = 100;
+/// A blocked CLAIM looks for deliveries that did not wake it once per minimum idle time, but not
+/// more often than this.
+const RESCAN_INTERVAL_MIN: u64 = 1000;
 
 /// What to give the consumer of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +78,7 @@ pub const XREADGROUP: Command = Command::new(
                 .token("GROUP"),
             Arg::int("count").token("COUNT").optional(),
             Arg::int("milliseconds").token("BLOCK").optional(),
+            Arg::int("min-idle-time").token("CLAIM").since("8.4.0").optional(),
             Arg::word("noack", "NOACK").optional(),
             STREAMS_ARG,
         ],
@@ -69,7 +90,6 @@ pub const XREADGROUP: Command = Command::new(
 
 fn xreadgroup(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let reading = Reading::read(args, cx.now, true)?;
-    reading.check_caller(cx, args)?;
     let (name, _) = reading.reader.expect("reading by group names one");
     let mut wanted = Vec::with_capacity(reading.streams.len());
     cx.propagate_nothing();
@@ -96,49 +116,105 @@ fn xreadgroup(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         });
     }
     let mut reply = ByStream::begin(cx.out);
+    let mut retry_at = None;
     for ((key, _), &from) in reading.streams.iter().zip(&wanted) {
         if cx.skips(key) {
             continue;
+        }
+        let mut idle = Vec::new();
+        if let Some(min_idle) = reading.min_idle.filter(|_| from == From::New) {
+            let next = find_idle(cx, &reading, key, min_idle, &mut idle)?;
+            retry_at = Some(next.min(retry_at.unwrap_or(next)));
         }
         let has_waited = cx.woken_by.is_some();
         let stream = cx.db.get::<Stream>(key)?;
         let position = stream.and_then(|stream| stream.group(name));
         let position = position.map_or(StreamId::MAX, |group| group.last_delivered);
         let has_news = |stream| has_news(stream, position, has_waited);
-        let news = from != From::New || stream.is_some_and(has_news);
+        let news = from != From::New || !idle.is_empty() || stream.is_some_and(has_news);
         if news {
             reply.push(cx.out, key.bytes);
-            serve(cx, &reading, key, from)?;
+            serve(cx, &reading, key, from, idle)?;
         }
     }
     if reply.count == 0 {
-        return reading.wait(cx, None, Some(STREAM_GONE));
+        return reading.wait(cx, None, Some(STREAM_GONE), retry_at);
     }
     reply.end(cx.out);
     Ok(Reply::Written)
 }
 
-/// Gives the consumer entries of one stream.
-fn serve(cx: &mut Ctx<'_>, reading: &Reading<'_>, key: &Key<'_>, from: From) -> CmdResult<()> {
+/// Puts the entries that CLAIM can take from one stream into `idle`, longest idle first. Returns
+/// when to look again if there are none.
+fn find_idle(
+    cx: &mut Ctx<'_>,
+    reading: &Reading<'_>,
+    key: &Key<'_>,
+    min_idle: u64,
+    idle: &mut Vec<(StreamId, Delivery)>,
+) -> CmdResult<Millis> {
+    let (name, consumer) = reading.reader.expect("reading by group names one");
+    let (now, has_waited) = (cx.now, cx.woken_by.is_some());
+    let after = |at: Millis, millis: u64| Millis(at.0.saturating_add(millis));
+    if has_waited && cx.server.conditions.load().intersects(WRITES_RESTRICTED) {
+        return Ok(after(now, POSTPONEMENT));
+    }
+    let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
+    let created = !has_waited && group::see(&mut stream, name, consumer, now);
+    stream.change_group(name, |group| group.index_deliveries());
+    let mut next = after(now, min_idle.max(RESCAN_INTERVAL_MIN));
+    let pending = stream.group(name).expect("the group was looked up").longest_idle();
+    // Deleted entries stay pending. The first comparison rejects trimmed ones cheaply.
+    let exists = |id| id >= stream.ids().first && stream.get(id).is_some();
+    for Pending { id, delivery, .. } in
+        pending.filter(|pending| exists(pending.id)).take(reading.count)
+    {
+        if delivery.idle(now) < min_idle {
+            next = next.min(after(delivery.at, min_idle));
+            break;
+        }
+        idle.push((id, delivery));
+    }
+    drop(stream);
+    if created {
+        cx.noted(key, Some(CREATE_CONSUMER_EVENT));
+        Reader { key: key.bytes, group: name, consumer }.created(cx);
+    }
+    Ok(next)
+}
+
+/// Gives the consumer entries of one stream. `idle` are those that it claims before new ones.
+fn serve(
+    cx: &mut Ctx<'_>,
+    reading: &Reading<'_>,
+    key: &Key<'_>,
+    from: From,
+    idle: Vec<(StreamId, Delivery)>,
+) -> CmdResult<()> {
     let (name, consumer) = reading.reader.expect("reading by group names one");
     let now = cx.now;
     let mut stream = cx.db.get_mut::<Stream>(key)?.expect("it was there a moment ago");
     let created = group::see(&mut stream, name, consumer, now);
     let (mut given, logged) = (Vec::new(), cx.followers.contains(Followers::LOGGED));
-    let mut again = Vec::new();
+    let mut again = idle;
     match from {
         From::New => {
             let position = stream.group(name).map_or(StreamId::MAX, |group| group.last_delivered);
             let owner = (!reading.no_ack).then_some(consumer);
             let out = &mut *cx.out;
             let begun = out.begin_deferred();
-            let count = stream.deliver(name, owner, position, reading.count, now, |entry| {
-                write_entry(out, entry);
+            claim(&mut stream, (name, consumer), &mut again, now, out);
+            let room = reading.count - again.len();
+            let count = stream.deliver(name, owner, position, room, now, |entry| {
+                match reading.min_idle {
+                    Some(_) => write_claimed(out, entry, 0, 0),
+                    None => write_entry(out, entry),
+                }
                 if logged {
                     given.push(entry.id);
                 }
             });
-            out.end_array(begun, count);
+            out.end_array(begun, again.len() + count);
         }
         From::History(after) => {
             again = repeat(&mut stream, (name, consumer), after, reading.count, now, cx.out);
@@ -152,6 +228,9 @@ fn serve(cx: &mut Ctx<'_>, reading: &Reading<'_>, key: &Key<'_>, from: From) -> 
         reader.created(cx);
     }
     cx.noted(key, None);
+    if logged {
+        again.iter().for_each(|&(id, delivery)| reader.was_given(cx, id, delivery, last));
+    }
     if !given.is_empty() {
         if !reading.no_ack {
             let delivery = Delivery { at: now, count: 1 };
@@ -159,10 +238,26 @@ fn serve(cx: &mut Ctx<'_>, reading: &Reading<'_>, key: &Key<'_>, from: From) -> 
         }
         reader.moved(cx, last, read);
     }
-    if logged {
-        again.iter().for_each(|&(id, delivery)| reader.was_given(cx, id, delivery, last));
-    }
     Ok(())
+}
+
+/// Assigns idle entries to a consumer, writes them, and updates their deliveries in `idle`.
+fn claim(
+    stream: &mut Stream,
+    (name, consumer): (&[u8], &[u8]),
+    idle: &mut [(StreamId, Delivery)],
+    now: Millis,
+    out: &mut Encoder,
+) {
+    for (id, delivery) in idle {
+        let entry = stream.get(*id).expect("only existing entries are claimed");
+        write_claimed(out, &entry, delivery.idle(now), delivery.count);
+        *delivery = delivery.repeated(now);
+        stream.change_group(name, |group| {
+            group.assign(*id, consumer, *delivery);
+            group.note_active(consumer, now);
+        });
+    }
 }
 
 /// Delivers once more what is pending for a consumer, and gives what that makes of it. Of an entry
@@ -191,7 +286,7 @@ fn repeat(
         write_entry(out, &entry);
         let group = stream.group(name).expect("the group was looked up");
         let count = group.pending_entry(id).map_or(0, |pending| pending.delivery.count);
-        let delivery = Delivery { at: now, count: count.wrapping_add(1) };
+        let delivery = Delivery { at: now, count }.repeated(now);
         stream.change_group(name, |group| group.set_delivery(id, delivery));
         repeated.push((id, delivery));
     }

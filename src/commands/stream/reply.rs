@@ -13,6 +13,19 @@ pub fn write_id(out: &mut Encoder, id: StreamId) {
 /// An id and a list of fields and values in turn.
 pub fn write_entry(out: &mut Encoder, entry: &Entry<'_>) {
     out.array(2);
+    write_id_and_fields(out, entry);
+}
+
+/// An entry in the reply of XREADGROUP CLAIM: with its idle time and its earlier deliveries.
+pub fn write_claimed(out: &mut Encoder, entry: &Entry<'_>, idle: u64, deliveries: u64) {
+    out.array(4);
+    write_id_and_fields(out, entry);
+    out.int(idle as i64);
+    out.int(deliveries as i64);
+}
+
+#[inline]
+fn write_id_and_fields(out: &mut Encoder, entry: &Entry<'_>) {
     write_id(out, entry.id);
     let fields = entry.fields.clone();
     out.array(fields.len() * 2);

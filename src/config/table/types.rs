@@ -40,6 +40,14 @@ macro_rules! types {
 
             /// The most entries of a stream's node. Zero is no limit.
             stream_node_max_entries: usize = 100, Int(0..=i64::MAX), AtRuntime;
+
+            /// For how many seconds a stream recognizes a repeated message of XADD IDMP or
+            /// IDMPAUTO. A stream keeps the value that it first used; XCFGSET changes it.
+            stream_idmp_duration: u32 = 100, Int(1..=86_400), AtRuntime;
+
+            /// How many messages of each producer a stream remembers for XADD IDMP and IDMPAUTO.
+            /// A stream keeps the value that it first used; XCFGSET changes it.
+            stream_idmp_maxsize: u32 = 100, Int(1..=10_000), AtRuntime;
         } }
     };
 }

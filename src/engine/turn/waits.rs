@@ -77,7 +77,10 @@ impl Session {
 
     fn is_waiting_for_keys(&mut self, worker: &mut Worker, nudge: Option<Nudge>) -> bool {
         let Some(Wait::Keys(wait)) = &self.wait else { return false };
-        let is_over = wait.deadline.is_some_and(|deadline| deadline <= worker.clock.time().0);
+        let now = worker.clock.time().0;
+        let is_over = wait.deadline.is_some_and(|deadline| deadline <= now);
+        let is_due = wait.waiter.retry.as_ref().is_some_and(|retry| retry.take_if_due(now));
+        let nudge = nudge.max(is_due.then_some(Nudge::Recheck));
         let outcome = match nudge {
             Some(Nudge::Unblock(true)) => Err(UNBLOCKED),
             Some(Nudge::Demoted) => Err(DEMOTED),

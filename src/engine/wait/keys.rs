@@ -8,7 +8,7 @@ use crate::base::Millis;
 use crate::commands::{Ctx, Registered, Reply, Wanted};
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::state::Server;
-use crate::state::waiters::{Call, Line, Waiter};
+use crate::state::waiters::{Call, Line, Retry, Waiter};
 use crate::types::Kind;
 
 /// A connection's wait for one of some keys.
@@ -48,9 +48,15 @@ impl KeyWait {
             names: wanted.names,
             place: cx.server.waiters.place_in(line),
             call: Mutex::new(Some(call)),
+            retry: wanted.retry_at.map(Retry::at),
         });
         cx.server.waiters.enter(&waiter);
         KeyWait { waiter, deadline: wanted.deadline, otherwise: wanted.otherwise }
+    }
+
+    /// The earlier of the deadline and the next retry.
+    pub fn alarm(&self) -> Option<Millis> {
+        self.deadline.into_iter().chain(self.waiter.retry.as_ref().and_then(Retry::time)).min()
     }
 
     /// Ends the wait without being served; false if it is being served after all.

@@ -46,10 +46,10 @@ impl Wait {
         client.set(ClientFlags::BLOCKED, true);
     }
 
-    /// When it ends whatever happens.
+    /// When the session must run again even if it gets no mail.
     pub fn deadline(&self) -> Option<Millis> {
         match self {
-            Wait::Keys(wait) => wait.deadline,
+            Wait::Keys(wait) => wait.alarm(),
             Wait::Safety(wait) => wait.deadline,
             Wait::Claim(until) => *until,
             Wait::Answer(_) | Wait::Pause => None,

@@ -1,8 +1,9 @@
 //! The dataset as commands: a base without an RDB.
 //!
 //! Collections come in commands of at most [`ITEMS_MAX`] elements each; an expiry comes last. A
-//! pending stream entry that was deleted is added as a placeholder, claimed, and deleted again.
-//! Only a stream whose ids contradict each other is written as one RESTORE.
+//! deleted stream entry that is still pending or has an idempotency record is added as a
+//! placeholder, referred to, and deleted again. Only a stream whose ids contradict each other is
+//! written as one RESTORE.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::base::Millis;
 use crate::base::number::format_double;
 use crate::keyspace::{Encode, EntryRef};
 use crate::persist::rdb::{Object, dump};
-use crate::types::stream::{Group, StreamId};
+use crate::types::stream::{Delivery, Group, Idempotency, StreamId};
 use crate::types::{Collection, Hash, Stream, ValueRef};
 
 /// Elements of one command.
@@ -105,7 +106,7 @@ impl CommandEncoder {
     }
 
     fn stream(&mut self, key: &[u8], stream: &Stream, pause: &mut dyn FnMut(&mut Vec<u8>)) {
-        let deleted = deleted_pending(stream);
+        let deleted = deleted_references(stream);
         if !is_expressible(stream, &deleted) {
             let payload = dump::write(Object::Stream(stream), false);
             self.words(&[b"RESTORE", key, b"0", &payload]).end(pause);
@@ -135,12 +136,32 @@ impl CommandEncoder {
         for (name, group) in stream.groups() {
             self.group(key, name, group, pause);
         }
+        if let Some(state) = stream.idempotency() {
+            self.idempotency(key, state, pause);
+        }
         // XDEL raises the highest deleted id, and XTRIM does not.
         self.chunked([b"XDEL", key], deleted.range(..=ids.max_deleted), pause, |out, id| {
             out.id(*id);
         });
         if deleted.last().is_some_and(|id| *id > ids.max_deleted) {
             self.words(&[b"XTRIM", key, b"MAXLEN"]).number(stream.len() as i64).end(pause);
+        }
+    }
+
+    /// No command sets the counters: as in Redis, they restart from the records that are written.
+    fn idempotency(
+        &mut self,
+        key: &[u8],
+        state: &Idempotency,
+        pause: &mut dyn FnMut(&mut Vec<u8>),
+    ) {
+        let limits = state.limits();
+        self.words(&[b"XCFGSET", key, b"IDMP-DURATION"]).number(limits.duration_secs.into());
+        self.word(b"IDMP-MAXSIZE").number(limits.max_size.into()).end(pause);
+        for (name, producer) in state.producers() {
+            for (iid, id) in producer.records() {
+                self.words(&[b"XIDMPRECORD", key, name, iid]).id(id).end(pause);
+            }
         }
     }
 
@@ -162,20 +183,32 @@ impl CommandEncoder {
             self.words(&[b"XGROUP", b"CREATECONSUMER", key, name, consumer.name()]).end(pause);
         }
         for pending in group.pending_in(StreamId::MIN..=StreamId::MAX) {
-            self.words(&[b"XCLAIM", key, name, pending.consumer, b"0"]).id(pending.id);
+            let Some(consumer) = pending.consumer else { continue };
+            self.words(&[b"XCLAIM", key, name, consumer, b"0"]).id(pending.id);
             self.word(b"TIME").number(pending.delivery.at.0 as i64);
             self.word(b"RETRYCOUNT").number(pending.delivery.count as i64);
             self.words(&[b"JUSTID", b"FORCE"]).end(pause);
         }
+        for released in group.released() {
+            let count = released.delivery.count.min(Delivery::COUNT_MAX);
+            self.words(&[b"XNACK", key, name, b"FAIL", b"IDS", b"1"]).id(released.id);
+            self.word(b"RETRYCOUNT").number(count as i64).word(b"FORCE").end(pause);
+        }
     }
 }
 
-/// The ids that are pending in a group although their entries were deleted or trimmed. XCLAIM
-/// refuses such an id.
-fn deleted_pending(stream: &Stream) -> BTreeSet<StreamId> {
+/// The ids that are pending or have an idempotency record although their entries were deleted or
+/// trimmed. XCLAIM, XNACK and XIDMPRECORD refuse such an id.
+fn deleted_references(stream: &Stream) -> BTreeSet<StreamId> {
     let all = StreamId::MIN..=StreamId::MAX;
     let pending = stream.groups().flat_map(|(_, group)| group.pending_in(all.clone()));
-    pending.map(|pending| pending.id).filter(|id| stream.get(*id).is_none()).collect()
+    let producers = stream.idempotency().into_iter().flat_map(Idempotency::producers);
+    let recorded = producers.flat_map(|(_, producer)| producer.records().map(|(_, id)| id));
+    pending
+        .map(|pending| pending.id)
+        .chain(recorded)
+        .filter(|id| stream.get(*id).is_none())
+        .collect()
 }
 
 /// Whether XADD, XSETID, XDEL and XTRIM can rebuild the stream. XSETID and RESTORE can leave ids

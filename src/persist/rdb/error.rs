@@ -35,8 +35,14 @@ pub enum Fault {
     Version(u16),
     #[error("there is no database {0} here: see the setting databases")]
     Database(u64),
-    #[error("the key belongs to the module {0}, which is not here")]
-    Module(String),
+    /// A value outside a file: an array, a vector set or another module's type.
+    #[error("redpoll does not support the type {0}")]
+    UnsupportedType(String),
+    #[error(
+        "key '{}' in database {db} has the type {type_name}, which redpoll does not support",
+        .key.escape_ascii()
+    )]
+    UnsupportedKey { db: u8, key: Vec<u8>, type_name: String },
     #[error("a function of a release candidate of 7.0")]
     OldFunction,
     #[error("the checksum is {computed:016x}, but {stored:016x} is noted")]

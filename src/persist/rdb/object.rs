@@ -2,12 +2,12 @@
 
 use std::io::Read;
 
-use super::file::modules;
 use super::stream::Layout;
+use super::unsupported::Unsupported;
 use super::zset::Scores;
 use super::{
-    Dialect, Fault, RdbError, Reader, VERSION, VERSION_TIMED, Writer, hash, list, set, stream,
-    string, zset,
+    Dialect, Fault, RdbError, Reader, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED, Writer,
+    hash, list, set, stream, string, zset,
 };
 use crate::base::Millis;
 use crate::keyspace::{Entry, EntryRef, NewStr, StrRef};
@@ -40,10 +40,11 @@ pub(super) enum ValueType {
     HashTimed = 24,
     HashListpackTimed = 25,
     Stream4 = 26,
+    Stream5 = 27,
 }
 
 impl ValueType {
-    const ALL: [ValueType; 23] = [
+    const ALL: [ValueType; 24] = [
         ValueType::String,
         ValueType::List,
         ValueType::Set,
@@ -67,21 +68,26 @@ impl ValueType {
         ValueType::HashTimed,
         ValueType::HashListpackTimed,
         ValueType::Stream4,
+        ValueType::Stream5,
     ];
 
     /// The oldest version of the format that has a type.
     pub(super) fn version(byte: u8) -> u16 {
-        let timed = [ValueType::HashTimed, ValueType::HashListpackTimed];
-        if timed.into_iter().any(|known| known as u8 == byte) { VERSION_TIMED } else { VERSION }
+        match ValueType::from_byte(byte, Dialect::Redis) {
+            Some(ValueType::HashTimed | ValueType::HashListpackTimed) => VERSION_TIMED,
+            Some(ValueType::Stream5) => VERSION_EXTENDED_STREAM,
+            _ => VERSION,
+        }
     }
 
     /// Whose it is, if only one of them has it.
     fn dialect(self) -> Option<Dialect> {
         match self {
             ValueType::HashTimedValkey => Some(Dialect::Valkey),
-            ValueType::HashTimed | ValueType::HashListpackTimed | ValueType::Stream4 => {
-                Some(Dialect::Redis)
-            }
+            ValueType::HashTimed
+            | ValueType::HashListpackTimed
+            | ValueType::Stream4
+            | ValueType::Stream5 => Some(Dialect::Redis),
             _ => None,
         }
     }
@@ -92,14 +98,6 @@ impl ValueType {
         };
         ValueType::ALL.into_iter().find(is_it)
     }
-}
-
-/// The byte of a value that a module made.
-pub(super) const MODULE: u8 = 7;
-
-/// Whether a byte stands for a value's type, though perhaps for one that is not here.
-pub(super) fn is_value_type(byte: u8, dialect: Dialect) -> bool {
-    byte == MODULE || ValueType::from_byte(byte, dialect).is_some()
 }
 
 /// A value to be written.
@@ -224,6 +222,7 @@ fn value_type(object: Object<'_>, dialect: Dialect) -> ValueType {
         }
         Object::Hash(hash) if hash.as_listpack().is_some() => ValueType::HashListpack,
         Object::Hash(_) => ValueType::Hash,
+        Object::Stream(stream) if stream.is_extended() => ValueType::Stream5,
         Object::Stream(_) => ValueType::Stream2,
     }
 }
@@ -260,14 +259,11 @@ pub fn read_object<R: Read>(
         ValueType::HashTimedValkey => Loaded::Hash(hash::read_timed_valkey(reader, limits)?),
         ValueType::HashTimed => Loaded::Hash(hash::read_timed_pairs(reader, limits)?),
         ValueType::HashListpackTimed => Loaded::Hash(hash::read_timed_listpack(reader, limits)?),
-        ValueType::Stream1 => Loaded::Stream(stream::read(reader, Layout::One)?),
-        ValueType::Stream2 => Loaded::Stream(stream::read(reader, Layout::Two)?),
-        ValueType::Stream3 => Loaded::Stream(stream::read(reader, Layout::Three)?),
-        ValueType::Stream4 => {
-            let stream = stream::read(reader, Layout::Three)?;
-            skip_producers(reader)?;
-            Loaded::Stream(stream)
-        }
+        ValueType::Stream1 => Loaded::Stream(stream::read(reader, Layout::One, limits)?),
+        ValueType::Stream2 => Loaded::Stream(stream::read(reader, Layout::Two, limits)?),
+        ValueType::Stream3 => Loaded::Stream(stream::read(reader, Layout::Three, limits)?),
+        ValueType::Stream4 => Loaded::Stream(stream::read(reader, Layout::Four, limits)?),
+        ValueType::Stream5 => Loaded::Stream(stream::read(reader, Layout::Five, limits)?),
     };
     if loaded.is_empty_collection() {
         return Err(reader.error(Fault::Empty));
@@ -275,29 +271,15 @@ pub fn read_object<R: Read>(
     Ok(loaded)
 }
 
-/// What a stream of Redis 8.6 remembers of producers that number their messages, so that none is
-/// added twice: for how long and of how many, the producers with their messages' numbers and ids,
-/// and two counts. Nobody can send such messages here.
-fn skip_producers<R: Read>(reader: &mut Reader<R>) -> Result<(), RdbError> {
-    let lengths = |reader: &mut Reader<R>| reader.length().and_then(|_| reader.length());
-    lengths(reader)?;
-    for _ in 0..reader.length()? {
-        reader.string()?;
-        for _ in 0..reader.length()? {
-            reader.string()?;
-            lengths(reader)?;
-        }
-    }
-    lengths(reader).map(drop)
-}
-
-/// Why there is no value of a type that is not known.
+/// The error for a value type that cannot be loaded. It names the type only if the value is
+/// well formed.
 fn refuse<R: Read>(reader: &mut Reader<R>, value_type: u8) -> RdbError {
-    if value_type != MODULE {
+    let Some(unsupported) = Unsupported::from_byte(value_type, reader.dialect) else {
         return reader.error(Fault::UnknownType(value_type));
-    }
-    match reader.length() {
-        Ok(id) => reader.error(Fault::Module(modules::name(id))),
+    };
+    let name = unsupported.read_name(reader);
+    match name.and_then(|name| unsupported.skip(reader).map(|()| name)) {
+        Ok(name) => reader.error(Fault::UnsupportedType(name)),
         Err(error) => error,
     }
 }

@@ -1,20 +1,27 @@
-//! Streams: nodes, remembered ids, and groups with what is pending.
+//! Streams: nodes, IDs, consumer groups and idempotency state. "2+" is layout 2 and later.
 //!
 //! ```text
-//! nodes | entries | last id | (2, 3: first id | greatest deleted id | entries added) | groups
-//! group    = name | last delivered id | (2, 3: entries read) | pending | consumers
-//! pending  = 16-byte id, time, deliveries, each
-//! consumer = name | seen | (3: active) | 16-byte ids, each pending for its group, too
+//! nodes | entries | last id | (2+: first id | greatest deleted id | entries added) | groups
+//!       | (4+: idempotency)
+//! group       = name | last delivered id | (2+: entries read) | pending | consumers
+//!             | (5: 16-byte ids of the released entries, in the order of their release)
+//! pending     = 16-byte id, time, deliveries, each
+//! consumer    = name | seen | (3+: active) | 16-byte ids, each pending for its group, too
+//! idempotency = duration | maximum size | producers | records added | duplicates
+//! producer    = name | (idempotent id | entry id), each
 //! ```
+//!
+//! An [extended](Stream::is_extended) stream is written in layout 5, any other in layout 2.
 
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::ops::RangeInclusive;
 
 use super::object::Pause;
 use super::{Fault, RdbError, Reader, Writer};
 use crate::base::Millis;
-use crate::types::stream::{Delivery, Group, Ids, StreamId};
-use crate::types::{Collection, Stream};
+use crate::types::stream::{Delivery, Group, Idempotency, IdmpLimits, Ids, StreamId};
+use crate::types::{Collection, Limits, Stream};
 
 /// How a number is written that is not known.
 const UNKNOWN: u64 = u64::MAX;
@@ -26,9 +33,12 @@ pub(super) enum Layout {
     One,
     Two,
     Three,
+    Four,
+    Five,
 }
 
 pub(super) fn write(writer: &mut Writer, stream: &Stream, pause: &mut Pause<'_>) {
+    let layout = if stream.is_extended() { Layout::Five } else { Layout::Two };
     writer.length(stream.nodes().len() as u64);
     for (id, node) in stream.nodes() {
         writer.string(&id.to_bytes());
@@ -44,8 +54,29 @@ pub(super) fn write(writer: &mut Writer, stream: &Stream, pause: &mut Pause<'_>)
     writer.length(stream.groups().len() as u64);
     for (name, group) in stream.groups() {
         writer.string(name);
-        write_group(writer, group, pause);
+        write_group(writer, group, layout, pause);
     }
+    if layout >= Layout::Four {
+        write_idempotency(writer, stream.idempotency(), pause);
+    }
+}
+
+fn write_idempotency(writer: &mut Writer, state: Option<&Idempotency>, pause: &mut Pause<'_>) {
+    let limits = state.map_or(IdmpLimits::DEFAULT, Idempotency::limits);
+    writer.length(limits.duration_secs.into());
+    writer.length(limits.max_size.into());
+    writer.length(state.map_or(0, Idempotency::producers_len) as u64);
+    for (name, producer) in state.into_iter().flat_map(Idempotency::producers) {
+        writer.string(name);
+        writer.length(producer.records().len() as u64);
+        for (iid, id) in producer.records() {
+            writer.string(iid);
+            write_id(writer, id);
+            writer.breathe(pause);
+        }
+    }
+    writer.length(state.map_or(0, |state| state.added));
+    writer.length(state.map_or(0, |state| state.duplicates));
 }
 
 fn write_id(writer: &mut Writer, id: StreamId) {
@@ -53,7 +84,7 @@ fn write_id(writer: &mut Writer, id: StreamId) {
     writer.length(id.seq);
 }
 
-fn write_group(writer: &mut Writer, group: &Group, pause: &mut Pause<'_>) {
+fn write_group(writer: &mut Writer, group: &Group, layout: Layout, pause: &mut Pause<'_>) {
     write_id(writer, group.last_delivered);
     writer.length(group.entries_read.unwrap_or(UNKNOWN));
     writer.length(group.pending_len() as u64);
@@ -67,14 +98,28 @@ fn write_group(writer: &mut Writer, group: &Group, pause: &mut Pause<'_>) {
     for consumer in group.consumers() {
         writer.string(consumer.name());
         writer.out.extend(consumer.seen.0.to_le_bytes());
+        if layout >= Layout::Three {
+            writer.out.extend(consumer.active.map_or(NEVER, |at| at.0 as i64).to_le_bytes());
+        }
         writer.length(consumer.pending_len() as u64);
         for id in consumer.pending() {
             writer.out.extend(id.to_bytes());
         }
     }
+    if layout >= Layout::Five {
+        writer.length(group.released_len() as u64);
+        for released in group.released() {
+            writer.out.extend(released.id.to_bytes());
+            writer.breathe(pause);
+        }
+    }
 }
 
-pub(super) fn read<R: Read>(reader: &mut Reader<R>, layout: Layout) -> Result<Stream, RdbError> {
+pub(super) fn read<R: Read>(
+    reader: &mut Reader<R>,
+    layout: Layout,
+    limits: &Limits,
+) -> Result<Stream, RdbError> {
     let mut stream = Stream::default();
     for _ in 0..reader.length()? {
         let id = reader.string()?.try_into();
@@ -103,7 +148,37 @@ pub(super) fn read<R: Read>(reader: &mut Reader<R>, layout: Layout) -> Result<St
             return Err(reader.error(Fault::Duplicate));
         }
     }
+    if layout >= Layout::Four {
+        let state = read_idempotency(reader)?;
+        // Redis writes its settings into every stream. Dropping them where they equal this node's
+        // keeps the stream readable by older servers.
+        if !state.is_unused() || state.limits() != limits.stream_idmp {
+            stream.change_idempotency(state.limits(), |own| *own = state);
+        }
+    }
     Ok(stream)
+}
+
+fn read_idempotency<R: Read>(reader: &mut Reader<R>) -> Result<Idempotency, RdbError> {
+    let mut read_limit = |range: RangeInclusive<u32>| {
+        let limit = u32::try_from(reader.length()?).ok().filter(|limit| range.contains(limit));
+        limit.ok_or_else(|| reader.error(Fault::Malformed("stream idempotency limit")))
+    };
+    let duration_secs = read_limit(IdmpLimits::DURATION_SECS)?;
+    let max_size = read_limit(IdmpLimits::MAX_SIZE)?;
+    let mut state = Idempotency::new(IdmpLimits { duration_secs, max_size });
+    for _ in 0..reader.length()? {
+        let producer = reader.string()?;
+        for _ in 0..reader.length()? {
+            let (iid, id) = (reader.string()?, read_id(reader)?);
+            if state.find(&producer, &iid, Millis::ZERO).is_some() {
+                return Err(reader.error(Fault::Duplicate));
+            }
+            state.record(&producer, &iid, id);
+        }
+    }
+    (state.added, state.duplicates) = (reader.length()?, reader.length()?);
+    Ok(state)
 }
 
 fn read_id<R: Read>(reader: &mut Reader<R>) -> Result<StreamId, RdbError> {
@@ -138,8 +213,16 @@ fn read_group<R: Read>(
     for _ in 0..reader.length()? {
         read_consumer(reader, layout, &mut group, &mut pending)?;
     }
+    let released = if layout >= Layout::Five { reader.length()? } else { 0 };
+    for _ in 0..released {
+        let id = StreamId::from_bytes(reader.array()?);
+        let Some(delivery) = pending.remove(&id) else {
+            return Err(reader.error(Fault::Malformed("released entry")));
+        };
+        group.release(id, delivery.count);
+    }
     if !pending.is_empty() {
-        return Err(reader.error(Fault::Malformed("pending entry that is nobody's")));
+        return Err(reader.error(Fault::Malformed("pending entry without a consumer")));
     }
     Ok(group)
 }
@@ -156,7 +239,7 @@ fn read_consumer<R: Read>(
     if !group.add_consumer(&name, seen) {
         return Err(reader.error(Fault::Duplicate));
     }
-    let active = if layout == Layout::Three {
+    let active = if layout >= Layout::Three {
         let at = i64::from_le_bytes(reader.array()?);
         (at != NEVER).then(|| Millis(u64::try_from(at).unwrap_or(0)))
     } else {

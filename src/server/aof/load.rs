@@ -64,6 +64,11 @@ pub(super) enum LoadError {
     },
     #[error("{path} has a command that is not known here: {name}, at byte {offset}")]
     Unknown { path: String, name: String, offset: u64 },
+    #[error(
+        "{path} has the command {name} at byte {offset}: key '{key}' has the type {type_name}, \
+        which redpoll does not support"
+    )]
+    Unsupported { path: String, name: String, offset: u64, key: String, type_name: &'static str },
     #[error("{path} has a command that cannot be run from a file, before byte {offset}")]
     Stuck {
         path: String,
@@ -239,8 +244,7 @@ impl Loader<'_> {
                     let arg = |index: usize| args.get(index).map(|range| &bytes[range.clone()]);
                     let name = arg(0).unwrap_or_default();
                     if !Replay::knows(name, arg(1)) {
-                        let name = name.escape_ascii().to_string();
-                        return Err(LoadError::Unknown { path: shown(), name, offset });
+                        return Err(unknown_command(shown(), offset, name, arg(1)));
                     }
                     batch.extend_from_slice(bytes);
                 }
@@ -264,6 +268,15 @@ impl Loader<'_> {
             offset,
             cause,
         })
+    }
+}
+
+fn unknown_command(path: String, offset: u64, name: &[u8], key: Option<&[u8]>) -> LoadError {
+    let type_name = Replay::unsupported_type(name);
+    let name = name.escape_ascii().to_string();
+    match type_name.zip(key.map(|key| key.escape_ascii().to_string())) {
+        Some((type_name, key)) => LoadError::Unsupported { path, name, offset, key, type_name },
+        None => LoadError::Unknown { path, name, offset },
     }
 }
 

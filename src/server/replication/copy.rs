@@ -16,8 +16,8 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use super::role::change_within;
 use crate::base::{Millis, ReplId, Rng, SlotSet};
 use crate::engine::unix_millis;
-use crate::persist::rdb::Dialect;
 use crate::persist::rdb::file::{FileWriter, Header, ReplicationPoint};
+use crate::persist::rdb::{Dialect, VERSION};
 use crate::replication::role::Input;
 use crate::replication::sync::Filter;
 use crate::replication::transfer::{Mark, random_mark};
@@ -211,8 +211,8 @@ impl Copies {
         // A stream says of which version it is before it comes to what needs a later one: Redis 7.0
         // refuses the version, but ends over the value. What came after the moment may have it say
         // more than is needed.
-        let is_timed = form.filter.is_none() && dataset.has_expiring_elements(Lane::FullCopy);
-        let header = Header { is_timed, dialect: form.dialect, ..header(&self.server, point) };
+        let version = if form.filter.is_none() { dataset.version(Lane::FullCopy) } else { VERSION };
+        let header = Header { version, dialect: form.dialect, ..header(&self.server, point) };
         let fan = Fan { events: events.to_vec(), buffer: Vec::new() };
         let checksum = self.server.settings.load().rdbchecksum;
         let mut file = FileWriter::start(fan, checksum, &header)?;

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{Read, Seek};
 use std::sync::atomic::Ordering;
 
-use crate::base::Millis;
-use crate::commands::cluster::hear_of_moves;
+use crate::base::{JobId, Millis, Slot, SlotSet};
+use crate::commands::cluster::{hear_of_moves, track_slot_import};
 use crate::commands::limits_of;
 use crate::keyspace::{Held, Keyspace, Pass};
 use crate::persist::rdb::file::{Loading, Record, Sink, load};
@@ -27,6 +27,8 @@ pub(super) struct Copied {
 struct CopyHost<'a> {
     server: &'a Server,
     db: u8,
+    /// The slot imports that the primary has in progress.
+    imports: Vec<(JobId, SlotSet)>,
 }
 
 impl Host for CopyHost<'_> {
@@ -35,6 +37,15 @@ impl Host for CopyHost<'_> {
             b"repl-stream-db" => self.db = self.server.stream_db(value),
             b"cluster-slot-states" => hear_of_moves(self.server, value),
             _ => {}
+        }
+    }
+
+    fn slot_import(&mut self, job: &[u8], slots: SlotSet) {
+        // Imports do not overlap, so there are no more of them than slots.
+        if let Ok(job) = JobId::from_text(job)
+            && self.imports.len() < Slot::COUNT
+        {
+            self.imports.push((job, slots));
         }
     }
 
@@ -111,9 +122,10 @@ fn fill_into<R: Read>(
     keyspace: &Keyspace,
     source: Source<R>,
 ) -> Result<Copied, RdbError> {
-    let mut host = CopyHost { server, db: 0 };
+    let mut host = CopyHost { server, db: 0, imports: Vec::new() };
     let Filled { outcome, .. } = fill(server, keyspace, source, &mut host)?;
     tracing::info!(keys = outcome.keys, "full copy loaded");
+    host.imports.into_iter().for_each(|(job, slots)| track_slot_import(server, job, slots));
     let loaded = &server.persistence.loaded;
     loaded.keys_loaded.store(outcome.keys, Ordering::Relaxed);
     loaded.keys_expired.store(0, Ordering::Relaxed);

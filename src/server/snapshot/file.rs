@@ -12,8 +12,8 @@ use crate::REDIS_VERSION;
 use crate::engine::unix_millis;
 use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, Pass};
-use crate::persist::rdb::Dialect;
 use crate::persist::rdb::file::{FileWriter, Header, Needs, ReplicationPoint, put_version};
+use crate::persist::rdb::{Dialect, VERSION};
 use crate::server::data_file::{self, Paced, Successor};
 use crate::server::walk::{self, Dataset, Form, Urgency, Wanted, give_way};
 use crate::state::replication::HistoryPoint;
@@ -162,7 +162,7 @@ pub(in crate::server) fn header(server: &Server) -> Header {
         used_memory: server.read_memory(unix_millis()).allocated,
         replication: None,
         is_aof_base: false,
-        is_timed: false,
+        version: VERSION,
         dialect: Dialect::Redis,
     }
 }

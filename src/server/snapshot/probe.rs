@@ -19,6 +19,11 @@ impl Sink for Probe {
         Err(Fault::Refused("one key is enough".to_owned()))
     }
 
+    fn unsupported(&mut self, _: u8, _: &[u8], _: &str) -> Result<(), Fault> {
+        self.holds_keys = true;
+        Err(Fault::Refused("one key is enough".to_owned()))
+    }
+
     fn function(&mut self, _: Vec<u8>) -> Result<(), Fault> {
         Ok(())
     }

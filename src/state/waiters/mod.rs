@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use super::watches::Name;
 use super::{ClientShared, Mail};
+use crate::base::Millis;
 use crate::replication::Reach;
 use crate::resp::{OwnedRequest, Proto, Value};
 use crate::spec::CmdError;
@@ -39,6 +40,40 @@ pub struct Waiter {
     pub place: Place,
     /// What to run for it; `None` once the wait is over.
     pub call: Mutex<Option<Call>>,
+    /// Set if the waiter claims idle entries of a stream.
+    pub retry: Option<Retry>,
+}
+
+/// The time at which a waiter's command runs again even if no key has changed.
+#[derive(Debug)]
+pub struct Retry(AtomicU64);
+
+impl Retry {
+    const UNSET: u64 = u64::MAX;
+
+    #[must_use]
+    pub fn at(time: Millis) -> Retry {
+        Retry(AtomicU64::new(time.0))
+    }
+
+    #[must_use]
+    pub fn time(&self) -> Option<Millis> {
+        Some(Millis(self.0.load(Ordering::Relaxed))).filter(|time| time.0 != Retry::UNSET)
+    }
+
+    /// Sets the time if it is unset or later than `time`; returns whether it changed.
+    pub fn advance(&self, time: Millis) -> bool {
+        self.0.fetch_min(time.0, Ordering::Relaxed) > time.0
+    }
+
+    /// Unsets the time if it has come; returns whether it has.
+    pub fn take_if_due(&self, now: Millis) -> bool {
+        let is_due = self.time().is_some_and(|time| time <= now);
+        if is_due {
+            self.0.store(Retry::UNSET, Ordering::Relaxed);
+        }
+        is_due
+    }
 }
 
 /// Those who take from the same.
@@ -116,6 +151,8 @@ pub struct Waiters {
     arrivals: AtomicU64,
     queues: DashMap<Name, Queue>,
     by_client: DashMap<u64, Arc<Waiter>>,
+    /// How many waiters of each key have a [`Retry`].
+    claimers: DashMap<Name, usize>,
 }
 
 impl Waiters {
@@ -138,6 +175,9 @@ impl Waiters {
         self.count.fetch_add(1, Ordering::Relaxed);
         self.by_client.insert(waiter.client.id, Arc::clone(waiter));
         for name in &waiter.names {
+            if waiter.retry.is_some() {
+                *self.claimers.entry(name.clone()).or_default() += 1;
+            }
             let mut queue = self.queues.entry(name.clone()).or_default();
             queue.insert(waiter.place.clone(), Arc::clone(waiter));
         }
@@ -152,6 +192,12 @@ impl Waiters {
                 queue.remove(&waiter.place);
             }
             self.queues.remove_if(name, |_, queue| queue.is_empty());
+            if waiter.retry.is_some() {
+                self.claimers.remove_if_mut(name, |_, count| {
+                    *count -= 1;
+                    *count == 0
+                });
+            }
         }
     }
 
@@ -162,6 +208,13 @@ impl Waiters {
         waiter.call.lock().take()?;
         self.leave(&waiter);
         Some(waiter.ticket)
+    }
+
+    /// Whether a waiter of the key claims idle entries. It may then get an entry although the
+    /// waiter ahead of it in its line gets none.
+    #[must_use]
+    pub fn has_claimers(&self, name: &Name) -> bool {
+        self.claimers.contains_key(name)
     }
 
     /// Whether anybody waits for a key.

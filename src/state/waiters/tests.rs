@@ -12,6 +12,7 @@ fn enter(waiters: &Waiters, id: u64, line: Line, names: &[Name]) -> Arc<Waiter> 
         if_gone: None,
     };
     let waiter = Arc::new(Waiter {
+        retry: None,
         client: Arc::new(ClientShared::new(id, Origin::here(), Millis(1))),
         ticket: 100 + id,
         names: names.to_vec(),

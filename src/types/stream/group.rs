@@ -1,8 +1,9 @@
-//! Consumer groups: who was given which entry and has not acknowledged it yet.
+//! Consumer groups and their pending entries lists.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use super::claim_order::ClaimOrder;
 use super::{Ids, StreamId};
 use crate::base::Millis;
 use crate::types::sorted::SortedMap;
@@ -11,11 +12,14 @@ use crate::types::sorted::SortedMap;
 const PENDING_BYTES: usize = 80;
 /// What a consumer takes besides its name, about.
 const CONSUMER_BYTES: usize = 160;
+/// [`Slot::consumer`] of an entry that XNACK has released.
+pub(super) const RELEASED: u32 = u32::MAX;
 
 /// A group of consumers that share a stream's entries.
 ///
 /// # Invariants (asserted by [`Group::check`])
-/// - An entry is pending for exactly one consumer, and in that consumer's set.
+/// - An entry is pending for exactly one consumer and in that consumer's set, or it is released and
+///   in the claim order's list of released entries.
 #[derive(Clone, Debug, Default)]
 pub struct Group {
     /// Entries after this one are new to the group.
@@ -28,9 +32,10 @@ pub struct Group {
     free: Vec<usize>,
     /// Names to places in `consumers`, in the order that replies list them.
     names: BTreeMap<Box<[u8]>, usize>,
+    claim_order: Option<Box<ClaimOrder>>,
 }
 
-/// One who reads for the group.
+/// A consumer of a group.
 #[derive(Clone, Debug)]
 pub struct Consumer {
     name: Box<[u8]>,
@@ -41,10 +46,16 @@ pub struct Consumer {
     pending: SortedMap<StreamId, ()>,
 }
 
-#[derive(Clone, Debug)]
-struct Slot {
-    consumer: usize,
-    delivery: Delivery,
+/// The state of a pending entry.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    /// The owner's index in `consumers`, or [`RELEASED`].
+    pub consumer: u32,
+    /// Orders deliveries within one millisecond, once the group has a claim order.
+    pub tie_breaker: u32,
+    /// The delivery time; for a released entry, the sequence number of its release.
+    pub stamp: u64,
+    count: u64,
 }
 
 /// When an entry was last delivered, and how often.
@@ -54,11 +65,29 @@ pub struct Delivery {
     pub count: u64,
 }
 
+impl Delivery {
+    /// The delivery count that XNACK FATAL sets. Further deliveries do not raise it.
+    pub const COUNT_MAX: u64 = i64::MAX as u64;
+
+    /// The delivery that follows this one at `now`.
+    #[must_use]
+    pub fn repeated(self, now: Millis) -> Delivery {
+        Delivery { at: now, count: self.count.saturating_add(1).min(Delivery::COUNT_MAX) }
+    }
+
+    /// Milliseconds since the delivery.
+    #[must_use]
+    pub fn idle(self, now: Millis) -> u64 {
+        now.0.saturating_sub(self.at.0)
+    }
+}
+
 /// An entry that waits for its acknowledgement.
 #[derive(Clone, Copy, Debug)]
 pub struct Pending<'a> {
     pub id: StreamId,
-    pub consumer: &'a [u8],
+    /// `None` if the entry is released. Its delivery time is 0 then.
+    pub consumer: Option<&'a [u8]>,
     pub delivery: Delivery,
 }
 
@@ -151,7 +180,11 @@ impl Group {
         let consumer = self.consumers[place].take()?;
         self.free.push(place);
         for id in consumer.pending() {
-            self.pending.remove(&id);
+            if let Some((_, slot)) = self.pending.remove(&id)
+                && let Some(order) = &mut self.claim_order
+            {
+                order.remove(id, slot);
+            }
         }
         Some(consumer.pending.len())
     }
@@ -162,10 +195,64 @@ impl Group {
     /// If there is no such consumer.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivery: Delivery) {
         let place = *self.names.get(consumer).expect("an entry is given to a known consumer");
-        if let Some(old) = self.pending.insert(id, Slot { consumer: place, delivery }) {
-            self.at_mut(old.consumer).pending.remove(&id);
+        self.deliver_to(place, id, delivery);
+    }
+
+    #[inline]
+    fn deliver_to(&mut self, place: usize, id: StreamId, delivery: Delivery) {
+        let Delivery { at, count } = delivery;
+        let tie_breaker = self.claim_order.as_mut().map_or(0, |order| order.next_sequence() as u32);
+        self.put(id, Slot { consumer: place as u32, tie_breaker, stamp: at.0, count });
+    }
+
+    /// Makes an entry pending without an owner, and the last of the released entries.
+    pub fn release(&mut self, id: StreamId, count: u64) {
+        let stamp = self.claim_order.get_or_insert_default().next_sequence();
+        self.put(id, Slot { consumer: RELEASED, tie_breaker: 0, stamp, count });
+    }
+
+    /// Sets the state of a pending entry, and updates its consumer's set and the claim order.
+    #[inline]
+    fn put(&mut self, id: StreamId, slot: Slot) {
+        let old = self.pending.insert(id, slot);
+        if let Some(order) = &mut self.claim_order {
+            old.into_iter().for_each(|old| order.remove(id, old));
+            order.insert(id, slot);
         }
-        self.at_mut(place).pending.insert(id, ());
+        let previous = old.map_or(RELEASED, |old| old.consumer);
+        if previous == slot.consumer {
+            return;
+        }
+        if previous != RELEASED {
+            self.at_mut(previous as usize).pending.remove(&id);
+        }
+        if slot.consumer != RELEASED {
+            self.at_mut(slot.consumer as usize).pending.insert(id, ());
+        }
+    }
+
+    /// Released entries in the order of their release.
+    pub fn released(&self) -> impl Iterator<Item = Pending<'_>> {
+        let ids = self.claim_order.iter().flat_map(|order| order.released());
+        ids.filter_map(|id| self.pending_entry(id))
+    }
+
+    #[must_use]
+    pub fn released_len(&self) -> usize {
+        self.claim_order.as_ref().map_or(0, |order| order.released_len())
+    }
+
+    /// Prepares [`Group::longest_idle`]. The first call builds an index, which the group then
+    /// maintains.
+    pub fn index_deliveries(&mut self) {
+        self.claim_order.get_or_insert_default().index_deliveries(&self.pending);
+    }
+
+    /// Released entries, then the other pending entries by delivery time. Call
+    /// [`Group::index_deliveries`] first.
+    pub fn longest_idle(&self) -> impl Iterator<Item = Pending<'_>> {
+        let delivered = self.claim_order.iter().flat_map(|order| order.delivered());
+        self.released().chain(delivered.filter_map(|id| self.pending_entry(id)))
     }
 
     /// Notes that entries became pending for a consumer.
@@ -175,17 +262,24 @@ impl Group {
         }
     }
 
-    /// Changes when and how often a pending entry was delivered; false if it is not pending.
+    /// Changes when and how often a pending entry was delivered; false if no consumer owns it.
     pub fn set_delivery(&mut self, id: StreamId, delivery: Delivery) -> bool {
-        let Some(slot) = self.pending.get_mut(&id) else { return false };
-        slot.delivery = delivery;
+        let slot = self.pending.get(&id).filter(|slot| slot.consumer != RELEASED);
+        let Some(place) = slot.map(|slot| slot.consumer as usize) else { return false };
+        self.deliver_to(place, id, delivery);
         true
     }
 
-    /// The entry is pending no more; false if it was not.
+    /// Removes an entry from the pending entries list; false if it was not pending.
     pub fn acknowledge(&mut self, id: StreamId) -> bool {
         let Some((_, slot)) = self.pending.remove(&id) else { return false };
-        self.at_mut(slot.consumer).pending.remove(&id).is_some()
+        if let Some(order) = &mut self.claim_order {
+            order.remove(id, slot);
+        }
+        if slot.consumer != RELEASED {
+            self.at_mut(slot.consumer as usize).pending.remove(&id);
+        }
+        true
     }
 
     #[must_use]
@@ -214,13 +308,19 @@ impl Group {
     }
 
     fn describe(&self, id: StreamId, slot: &Slot) -> Pending<'_> {
-        Pending { id, consumer: self.at(slot.consumer).name(), delivery: slot.delivery }
+        let (consumer, at) = match slot.consumer {
+            RELEASED => (None, Millis::ZERO),
+            place => (Some(self.at(place as usize).name()), Millis(slot.stamp)),
+        };
+        Pending { id, consumer, delivery: Delivery { at, count: slot.count } }
     }
 
     /// About how many bytes the group takes. O(1).
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
-        self.pending.len() * PENDING_BYTES + self.consumers.len() * CONSUMER_BYTES
+        self.pending.len() * PENDING_BYTES
+            + self.consumers.len() * CONSUMER_BYTES
+            + self.claim_order.as_ref().map_or(0, |order| order.heap_bytes())
     }
 
     /// Asserts the invariants.
@@ -232,10 +332,12 @@ impl Group {
         assert!(self.free.iter().all(|&place| self.consumers[place].is_none()));
         assert_eq!(self.names.len() + self.free.len(), self.consumers.len());
         let of_consumers: usize = self.consumers().map(|consumer| consumer.pending.len()).sum();
-        assert_eq!(of_consumers, self.pending.len());
-        for (id, slot) in self.pending.iter() {
-            assert!(self.at(slot.consumer).pending.get(id).is_some(), "{id} is its consumer's");
+        assert_eq!(of_consumers + self.released_len(), self.pending.len());
+        for (id, slot) in self.pending.iter().filter(|(_, slot)| slot.consumer != RELEASED) {
+            let consumer = self.at(slot.consumer as usize);
+            assert!(consumer.pending.get(id).is_some(), "{id} is its consumer's");
         }
+        self.claim_order.iter().for_each(|order| order.check(&self.pending));
         self.pending.check();
     }
 }

@@ -3,8 +3,11 @@
 //! Entries live in nodes of Redis' byte form ([`node`]), ordered by the id of the first entry ever
 //! put in each.
 
+mod claim_order;
+mod extended;
 mod group;
 mod id;
+mod idempotency;
 mod node;
 mod trim;
 
@@ -16,8 +19,10 @@ use super::memory::allocated;
 use super::packed::{Form, Malformed, Pack};
 use super::{Collection, Kind, Limits};
 use crate::base::Millis;
+pub use extended::any_extended;
 pub use group::{Consumer, Delivery, Group, Pending};
 pub use id::{IdText, Ids, StreamId};
+pub use idempotency::{Idempotency, IdmpLimits, content_id};
 pub use node::{Added, Fields};
 use node::{Node, Place, Summary};
 pub use trim::{Keep, Trim};
@@ -33,7 +38,7 @@ const GROUP_BYTES: usize = 200;
 /// - Every node has a live entry; live entries ascend over all nodes, none is past `last_id`.
 ///   A deleted entry may be past later ones, because XSETID can lower the last id.
 /// - `len` counts the live entries and `first_id` is the first one's, 0-0 if there is none.
-/// - `group_bytes` is what all groups take.
+/// - `bytes` is the size of the nodes, the groups and the idempotency state.
 #[derive(Clone, Default)]
 pub struct Stream(Box<Inner>);
 
@@ -42,11 +47,14 @@ struct Inner {
     /// Clones share the nodes until one of them changes one.
     nodes: BTreeMap<StreamId, Arc<Pack>>,
     len: usize,
-    node_bytes: usize,
+    bytes: usize,
     ids: Ids,
     groups: BTreeMap<Box<[u8]>, Group>,
-    group_bytes: usize,
+    idempotency: Option<Box<Idempotency>>,
 }
+
+// A larger stream would move into the next allocation size class.
+const _: () = assert!(size_of::<Inner>() <= 128);
 
 /// A live entry.
 #[derive(Clone, Debug)]
@@ -65,10 +73,9 @@ impl Collection for Stream {
     /// What trees take is estimated.
     fn heap_bytes(&self) -> usize {
         allocated(size_of::<Inner>())
-            + self.0.node_bytes
+            + self.0.bytes
             + self.0.nodes.len() * NODE_BYTES
             + self.0.groups.len() * GROUP_BYTES
-            + self.0.group_bytes
     }
 
     #[inline]
@@ -118,7 +125,7 @@ impl Stream {
         if !inner.append_to_last(id, fields, limits) {
             let mut pack = node::new(fields);
             node::append(&mut pack, Summary { id, live: 0, same: true }, id, fields);
-            inner.node_bytes += pack.heap_bytes();
+            inner.bytes += pack.heap_bytes();
             inner.nodes.insert(id, Arc::new(pack));
         }
         if inner.len == 0 {
@@ -210,7 +217,7 @@ impl Stream {
         let inner = &mut *self.0;
         let group = inner.groups.get_mut(name).expect("entries are delivered to a known group");
         let Some(start) = after.next() else { return 0 };
-        inner.group_bytes -= group.heap_bytes();
+        inner.bytes -= group.heap_bytes();
         let mut delivered = 0;
         for entry in range(&inner.nodes, start, StreamId::MAX).take(count) {
             group.note_read(entry.id, inner.ids, inner.len);
@@ -223,7 +230,7 @@ impl Stream {
         if let Some(consumer) = consumer.filter(|_| delivered > 0) {
             group.note_active(consumer, now);
         }
-        inner.group_bytes += group.heap_bytes();
+        inner.bytes += group.heap_bytes();
         delivered
     }
 
@@ -245,9 +252,9 @@ impl Stream {
     ) -> Option<R> {
         let inner = &mut *self.0;
         let group = inner.groups.get_mut(name)?;
-        inner.group_bytes -= group.heap_bytes();
+        inner.bytes -= group.heap_bytes();
         let result = change(group);
-        inner.group_bytes += group.heap_bytes();
+        inner.bytes += group.heap_bytes();
         Some(result)
     }
 
@@ -256,7 +263,7 @@ impl Stream {
         let btree_map::Entry::Vacant(place) = self.0.groups.entry(name.into()) else {
             return false;
         };
-        self.0.group_bytes += group.heap_bytes();
+        self.0.bytes += group.heap_bytes();
         place.insert(group);
         true
     }
@@ -264,8 +271,34 @@ impl Stream {
     /// Removes a group; false if there is none of that name.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let removed = self.0.groups.remove(name);
-        self.0.group_bytes -= removed.as_ref().map_or(0, Group::heap_bytes);
+        self.0.bytes -= removed.as_ref().map_or(0, Group::heap_bytes);
         removed.is_some()
+    }
+
+    /// The idempotency state; `None` until the stream first needs it.
+    #[must_use]
+    pub fn idempotency(&self) -> Option<&Idempotency> {
+        self.0.idempotency.as_deref()
+    }
+
+    /// Changes the idempotency state, which is created with `limits` if the stream has none.
+    pub fn change_idempotency(
+        &mut self,
+        limits: IdmpLimits,
+        change: impl FnOnce(&mut Idempotency),
+    ) {
+        let inner = &mut *self.0;
+        inner.bytes -= inner.idempotency.as_deref().map_or(0, Idempotency::heap_bytes);
+        let state = inner.idempotency.get_or_insert_with(|| Box::new(Idempotency::new(limits)));
+        change(state);
+        inner.bytes += state.heap_bytes();
+    }
+
+    /// Whether the stream has state that only Redis 8.8 and later can read: idempotency state or
+    /// released entries. O(groups).
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        self.0.idempotency.is_some() || self.0.groups.values().any(|group| group.released_len() > 0)
     }
 
     /// The nodes that a dump holds, in order.
@@ -286,7 +319,7 @@ impl Stream {
         }
         let pack = Pack::from_bytes(Form::Listpack, bytes);
         inner.len += live;
-        inner.node_bytes += pack.heap_bytes();
+        inner.bytes += pack.heap_bytes();
         inner.nodes.insert(id, Arc::new(pack));
         inner.ids.last = last;
         inner.ids.entries_added += live as u64;
@@ -320,11 +353,13 @@ impl Stream {
             len += live;
             bytes += pack.heap_bytes();
         }
-        assert_eq!((len, bytes), (inner.len, inner.node_bytes));
+        bytes += inner.groups.values().map(Group::heap_bytes).sum::<usize>();
+        bytes += self.idempotency().map_or(0, Idempotency::heap_bytes);
+        assert_eq!((len, bytes), (inner.len, inner.bytes));
         assert_eq!(first.unwrap_or_default(), inner.ids.first);
         assert!(last.is_none_or(|last| last <= inner.ids.last));
         inner.groups.values().for_each(Group::check);
-        assert_eq!(inner.groups.values().map(Group::heap_bytes).sum::<usize>(), inner.group_bytes);
+        self.idempotency().into_iter().for_each(Idempotency::check);
     }
 }
 
@@ -347,7 +382,7 @@ impl Inner {
                 pack.heap_bytes()
             }),
         };
-        self.node_bytes = self.node_bytes - before + after;
+        self.bytes = self.bytes - before + after;
         room.is_some()
     }
 
@@ -355,12 +390,12 @@ impl Inner {
     fn delete(&mut self, node_id: StreamId, places: &[usize]) {
         let pack = self.nodes.get_mut(&node_id).expect("entries are deleted from a node");
         self.len -= places.len();
-        self.node_bytes -= pack.heap_bytes();
+        self.bytes -= pack.heap_bytes();
         if Node::of(node_id, pack).live == places.len() {
             self.nodes.remove(&node_id);
         } else {
             node::delete(Arc::make_mut(pack), node_id, places);
-            self.node_bytes += pack.heap_bytes();
+            self.bytes += pack.heap_bytes();
         }
     }
 

@@ -155,7 +155,7 @@ fn a_pending_entry_has_one_owner() {
     assert_eq!(names, [&b"a"[..], b"one"]);
     let owners: Vec<_> =
         group.pending_in(id(2, 0)..=id(3, 0)).map(|one| (one.id.ms, one.consumer)).collect();
-    assert_eq!(owners, [(2, &b"a"[..]), (3, &b"one"[..])]);
+    assert_eq!(owners, [(2, Some(&b"a"[..])), (3, Some(&b"one"[..]))]);
     assert_eq!(group.pending_in(id(3, 0)..=id(2, 0)).count(), 0);
     assert!(group.acknowledge(id(1, 0)) && !group.acknowledge(id(1, 0)));
     assert!(

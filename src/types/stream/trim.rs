@@ -80,7 +80,7 @@ impl Stream {
             if group.acknowledge(id) {
                 each(name);
             }
-            inner.group_bytes = inner.group_bytes - before + group.heap_bytes();
+            inner.bytes = inner.bytes - before + group.heap_bytes();
         }
     }
 }
@@ -116,7 +116,7 @@ impl Inner {
                     live().for_each(|place| gone(place.id));
                 }
                 self.len -= node.live;
-                self.node_bytes -= pack.heap_bytes();
+                self.bytes -= pack.heap_bytes();
                 self.nodes.pop_first();
                 self.find_first();
                 continue;

@@ -135,7 +135,17 @@ impl Value {
     pub fn timeless(&self) -> Value {
         const NAMES: [&str; 4] = ["seen-time", "idle", "radix-tree-keys", "radix-tree-nodes"];
         /// Not every version has these at all.
-        const NEWER: [&str; 2] = ["inactive", "active-time"];
+        const NEWER: [&str; 9] = [
+            "inactive",
+            "active-time",
+            "nacked-count",
+            "idmp-duration",
+            "idmp-maxsize",
+            "pids-tracked",
+            "iids-tracked",
+            "iids-added",
+            "iids-duplicates",
+        ];
         let is_newer = |value: &Value| match value {
             Value::Bulk(name) => NEWER.iter().any(|known| known.as_bytes() == name),
             _ => false,
@@ -148,6 +158,8 @@ impl Value {
         const RECENT: i64 = 1_000_000_000_000;
         match self {
             Value::Int(RECENT..) => Value::Int(RECENT),
+            // A delivery count overflows in Redis 7.0, and saturates in later versions.
+            Value::Int(count) if *count < -RECENT => Value::Int(RECENT),
             // An entry of XPENDING: id, consumer, idle time, count.
             Value::Array(items)
                 if matches!(
@@ -155,7 +167,7 @@ impl Value {
                     [Value::Bulk(_), Value::Bulk(_), Value::Int(_), Value::Int(_)]
                 ) =>
             {
-                Value::Array(vec![items[0].clone(), items[1].clone(), items[3].clone()])
+                Value::Array(vec![items[0].clone(), items[1].clone(), items[3].timeless()])
             }
             Value::Array(items) => {
                 let after_open = |at: usize| at % 2 == 1 && is_open(&items[at - 1]);

@@ -257,7 +257,7 @@ fn what_is_pending_belongs_to_one_consumer() {
     let good = body(&[consumer(b"a", &[]), consumer(b"b", &[&id])]);
     assert!(matches!(read(&sealed(&good), &limits(512)), Ok(Loaded::Stream(_))));
     let nobody = fault(&body(&[consumer(b"a", &[])]));
-    assert!(matches!(nobody, Fault::Malformed("pending entry that is nobody's")));
+    assert!(matches!(nobody, Fault::Malformed("pending entry without a consumer")));
     for both in [&[&id[..], &id][..], &[&id, &[0; 16]]] {
         let twice = fault(&body(&[consumer(b"a", both)]));
         assert!(matches!(twice, Fault::Malformed("pending entry of a consumer")));

@@ -4,8 +4,9 @@ use std::io::{ErrorKind, Read};
 
 use super::summed::Summed;
 use super::{CHECKSUM_SINCE, Note, RawRecord, Usage, modules, opcode, skim};
-use crate::base::Millis;
-use crate::persist::rdb::object::{MODULE, is_value_type};
+use crate::base::{Millis, Slot, SlotSet};
+use crate::persist::rdb::object::ValueType;
+use crate::persist::rdb::unsupported::Unsupported;
 use crate::persist::rdb::{
     Dialect, Fault, Loaded, RdbError, Reader, VERSION_MAX, VERSION_VALKEY, read_object,
 };
@@ -54,6 +55,20 @@ pub trait Sink {
     fn looks_over(&self) -> bool {
         false
     }
+
+    /// A key of a type that redpoll cannot hold. `type_name` is what TYPE replies on the server
+    /// that wrote it: `array`, `vectorset`, or another module's type. Return `Ok` to skip the key;
+    /// it does not count in [`Outcome::keys`].
+    ///
+    /// # Errors
+    /// By default [`Fault::UnsupportedKey`], which ends the load.
+    fn unsupported(&mut self, db: u8, key: &[u8], type_name: &str) -> Result<(), Fault> {
+        Err(Fault::UnsupportedKey { db, key: key.to_vec(), type_name: type_name.to_owned() })
+    }
+
+    /// Slots that the Valkey node was importing in the migration `job`. Its keys in these slots
+    /// are an incomplete copy of another node's keys. Called before the first key.
+    fn slot_import(&mut self, _job: &[u8], _slots: SlotSet) {}
 
     /// A function library's source.
     ///
@@ -188,12 +203,30 @@ impl<R: Read> Walk<'_, R> {
                 opcode::KEY_META if reader.dialect == Dialect::Redis => {
                     modules::skip_of_key(reader)?;
                 }
+                opcode::SLOT_IMPORT if reader.dialect == Dialect::Valkey => self.slot_import()?,
                 value_type @ 0..opcode::SLOT_INFO => {
                     self.key(value_type, expiry.take(), usage.take())?;
                 }
                 other => self.remark(other)?,
             }
         }
+    }
+
+    fn slot_import(&mut self) -> Result<(), RdbError> {
+        let reader = &mut self.reader;
+        let (job, mut slots) = (reader.string()?, SlotSet::empty());
+        let mut listed = 0;
+        for _ in 0..reader.length()? {
+            let (first, last) = (reader.length()?, reader.length()?);
+            // The ranges do not overlap, which bounds the work.
+            if first > last || last >= Slot::COUNT as u64 || listed >= Slot::COUNT as u64 {
+                return Err(reader.error(Fault::Malformed("slot import")));
+            }
+            listed += last - first + 1;
+            (first as u16..=last as u16).filter_map(Slot::new).for_each(|slot| slots.insert(slot));
+        }
+        self.sink.slot_import(&job, slots);
+        Ok(())
     }
 
     /// Reads what is neither a key nor belongs to one.
@@ -244,8 +277,8 @@ impl<R: Read> Walk<'_, R> {
         expiry: Option<Millis>,
         usage: Option<Usage>,
     ) -> Result<(), RdbError> {
-        if !is_value_type(value_type, self.reader.dialect) {
-            return Err(self.reader.error(Fault::UnknownType(value_type)));
+        if ValueType::from_byte(value_type, self.reader.dialect).is_none() {
+            return self.unsupported_key(value_type);
         }
         if !self.hand_over(value_type, expiry, usage)? {
             self.decode(value_type, expiry, usage)?;
@@ -255,6 +288,21 @@ impl<R: Read> Walk<'_, R> {
             told.map_err(|fault| self.reader.error(fault))?;
         }
         Ok(())
+    }
+
+    /// Skips a key that cannot be loaded, if its type is known and the sink allows that.
+    #[cold]
+    fn unsupported_key(&mut self, value_type: u8) -> Result<(), RdbError> {
+        let reader = &mut self.reader;
+        let unsupported = Unsupported::from_byte(value_type, reader.dialect);
+        let unsupported =
+            unsupported.ok_or_else(|| reader.error(Fault::UnknownType(value_type)))?;
+        let key = reader.string()?;
+        self.sink.reading(&key, value_type);
+        let type_name = unsupported.read_name(reader)?;
+        self.sink.unsupported(self.db, &key, &type_name).map_err(|fault| reader.error(fault))?;
+        unsupported.skip(reader)?;
+        self.sink.progress(reader.position()).map_err(|fault| reader.error(fault))
     }
 
     /// Hands the next key over as it stands; whether that was possible.
@@ -286,7 +334,7 @@ impl<R: Read> Walk<'_, R> {
         expiry: Option<Millis>,
         usage: Option<Usage>,
     ) -> Result<(), RdbError> {
-        if self.sink.looks_over() && value_type != MODULE {
+        if self.sink.looks_over() {
             self.outcome.keys += 1;
             return skim::pass(value_type, &mut self.reader);
         }

@@ -42,6 +42,8 @@ const CHECKSUM_SINCE: u16 = 5;
 mod opcode {
     /// In files of Redis, what modules note of the next key.
     pub const KEY_META: u8 = 243;
+    /// In files of Valkey, a slot import in progress: its name and its slot ranges.
+    pub const SLOT_IMPORT: u8 = 243;
     /// Three lengths: a hint.
     pub const SLOT_INFO: u8 = 244;
     /// A library's source.

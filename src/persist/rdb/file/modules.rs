@@ -35,7 +35,8 @@ pub(super) fn skip_of_key<R: Read>(reader: &mut Reader<R>) -> Result<(), RdbErro
     Ok(())
 }
 
-fn skip_items<R: Read>(reader: &mut Reader<R>) -> Result<(), RdbError> {
+/// Skips tagged items up to their end marker.
+pub(in super::super) fn skip_items<R: Read>(reader: &mut Reader<R>) -> Result<(), RdbError> {
     loop {
         match reader.length()? {
             item::END => return Ok(()),

@@ -4,14 +4,17 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use crc_fast::{CrcAlgorithm, Digest, checksum, checksum_combine};
 
 use super::opcode;
 use crate::base::{Millis, ReplId};
 use crate::keyspace::{Clock, Encode, EntryRef, Recording};
-use crate::persist::rdb::{Dialect, Object, VERSION_TIMED, Writer, write_object};
+use crate::persist::rdb::{
+    Dialect, Object, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED, Writer, write_object,
+};
+use crate::types::Stream;
 
 /// What a file says of itself before the first key.
 #[derive(Clone, Debug)]
@@ -25,8 +28,8 @@ pub struct Header {
     pub replication: Option<ReplicationPoint>,
     /// The file is the base of an append-only file: expired keys are kept when it is loaded.
     pub is_aof_base: bool,
-    /// There are hashes with expiring fields, as far as that is known before they are written.
-    pub is_timed: bool,
+    /// The RDB version that the records need, as far as that is known before they are written.
+    pub version: u16,
     /// In which the records are.
     pub dialect: Dialect,
 }
@@ -43,20 +46,22 @@ pub struct ReplicationPoint {
 /// What records need whoever reads them to know; shared by all encoders of a walk.
 #[derive(Clone, Debug, Default)]
 pub struct Needs {
-    /// There was a hash with expiring fields, in Redis' form.
-    timed: Arc<AtomicBool>,
+    /// The newest version that a record has needed; 0 if all fit [`VERSION`].
+    version: Arc<AtomicU16>,
 }
 
 impl Needs {
     fn note(&self, entry: EntryRef<'_>) {
         if entry.next_element_expiry() < Millis::MAX {
-            self.timed.store(true, Ordering::Relaxed);
+            self.version.fetch_max(VERSION_TIMED, Ordering::Relaxed);
+        } else if entry.get::<Stream>().is_some_and(Stream::is_extended) {
+            self.version.fetch_max(VERSION_EXTENDED_STREAM, Ordering::Relaxed);
         }
     }
 
     /// The version that is needed, unless it is that of all files.
     fn version(&self) -> Option<u16> {
-        self.timed.load(Ordering::Relaxed).then_some(VERSION_TIMED)
+        Some(self.version.load(Ordering::Relaxed)).filter(|&version| version > VERSION)
     }
 }
 
@@ -84,8 +89,10 @@ impl<W: Write> FileWriter<W> {
     /// Those of `out`, here and in every other method. The file is spoilt then.
     pub fn start(out: W, checksum: bool, header: &Header) -> io::Result<FileWriter<W>> {
         let digest = checksum.then(|| Digest::new(CrcAlgorithm::Crc64Redis));
-        let is_timed = header.is_timed && header.dialect == Dialect::Redis;
-        let head = if is_timed { head(VERSION_TIMED) } else { header.dialect.head() };
+        // Valkey's dialect has expiring fields but no extended streams. With Redis' version in the
+        // header, a Valkey replica refuses the file before it meets such a stream.
+        let is_valkey = header.dialect == Dialect::Valkey && header.version <= VERSION_TIMED;
+        let head = if is_valkey { header.dialect.head() } else { head(header.version) };
         let mut file = FileWriter { out, head, digest, db: None, bytes: 0 };
         file.out.write_all(file.head.as_bytes())?;
         let mut text = Writer::new(false);

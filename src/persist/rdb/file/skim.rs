@@ -7,6 +7,7 @@
 use std::io::Read;
 
 use crate::persist::rdb::object::ValueType;
+use crate::persist::rdb::stream::Layout;
 use crate::persist::rdb::{Dialect, Fault, RdbError, Reader, special};
 
 /// Bytes of an entry's id, and of a time.
@@ -132,49 +133,50 @@ impl<S: Source> Skim<S> {
                 self.skip(TIME_BYTES)?;
                 self.string()
             }
-            ValueType::Stream1 => self.stream(0, 0, 0),
-            ValueType::Stream2 => self.stream(5, 1, 0),
-            ValueType::Stream3 => self.stream(5, 1, TIME_BYTES),
-            ValueType::Stream4 => {
-                self.stream(5, 1, TIME_BYTES)?;
-                self.producers()
-            }
+            ValueType::Stream1 => self.stream(Layout::One),
+            ValueType::Stream2 => self.stream(Layout::Two),
+            ValueType::Stream3 => self.stream(Layout::Three),
+            ValueType::Stream4 => self.stream(Layout::Four),
+            ValueType::Stream5 => self.stream(Layout::Five),
         }
     }
 
-    /// A stream whose layout has so many more numbers of its own and of each group than the
-    /// first one, and so many more bytes of each consumer.
-    fn stream(&mut self, numbers: u64, of_group: u64, of_consumer: u64) -> Option<()> {
-        self.each(|skim| {
-            skim.string()?;
-            skim.string()
+    /// A stream; [`crate::persist::rdb::stream`] describes the layouts.
+    fn stream(&mut self, layout: Layout) -> Option<()> {
+        self.each(|node| {
+            node.string()?;
+            node.string()
         })?;
-        self.lengths(3 + numbers)?;
+        self.lengths(if layout >= Layout::Two { 8 } else { 3 })?;
         self.each(|group| {
             group.string()?;
-            group.lengths(2 + of_group)?;
+            group.lengths(if layout >= Layout::Two { 3 } else { 2 })?;
             group.each(|pending| {
                 pending.skip(ID_BYTES + TIME_BYTES)?;
                 pending.length().map(drop)
             })?;
             group.each(|consumer| {
                 consumer.string()?;
-                consumer.skip(TIME_BYTES + of_consumer)?;
-                let pending = consumer.length()?;
-                consumer.skip(pending.checked_mul(ID_BYTES)?)
-            })
-        })
+                consumer.skip(if layout >= Layout::Three { 2 * TIME_BYTES } else { TIME_BYTES })?;
+                consumer.ids()
+            })?;
+            if layout >= Layout::Five { group.ids() } else { Some(()) }
+        })?;
+        if layout >= Layout::Four { self.idempotency() } else { Some(()) }
     }
 
-    /// What a stream remembers of producers that number their messages, see
-    /// [`crate::persist::rdb::object`].
-    fn producers(&mut self) -> Option<()> {
+    fn ids(&mut self) -> Option<()> {
+        let count = self.length()?;
+        self.skip(count.checked_mul(ID_BYTES)?)
+    }
+
+    fn idempotency(&mut self) -> Option<()> {
         self.lengths(2)?;
         self.each(|producer| {
             producer.string()?;
-            producer.each(|message| {
-                message.string()?;
-                message.lengths(2)
+            producer.each(|record| {
+                record.string()?;
+                record.lengths(2)
             })
         })?;
         self.lengths(2)

@@ -195,7 +195,7 @@ fn damage_is_told_by_its_kind() {
     assert_eq!(fault(b"VALKEY08_\xff"), "not an RDB file");
     assert_eq!(fault(b"VALKEY081\xff"), "version 81 of the format is not known here");
     assert_eq!(fault(b"VALKEY010\xff"), "version 10 of the format is not known here");
-    assert_eq!(fault(b"REDIS0014\xff"), "version 14 of the format is not known here");
+    assert_eq!(fault(b"REDIS0015\xff"), "version 15 of the format is not known here");
     assert_eq!(fault(b"REDIS0000\xff"), "version 0 of the format is not known here");
     let body = |body: &[u8]| [b"REDIS0011", body, b"\xff", &[0; 8]].concat();
     assert_eq!(fault(&body(b"")), "accepted");
@@ -206,7 +206,7 @@ fn damage_is_told_by_its_kind() {
     assert_eq!(fault(&body(b"\x00\x01k\x01v\x00\x01k\x01v")), "an element occurs twice");
     assert_eq!(fault(&body(b"\x16\x01k")), "value type 22 is not known here");
     assert_eq!(fault(&body(b"\xf2")), "value type 242 is not known here");
-    let module = "the key belongs to the module AAAAAAAAB, which is not here";
+    let module = "key 'k' in database 0 has the type AAAAAAAAB, which redpoll does not support";
     assert_eq!(fault(&body(b"\x07\x01k\x44\x00")), module);
 }
 
@@ -230,7 +230,7 @@ fn what_is_not_for_us_is_skipped() {
 #[test]
 fn what_is_new_in_version_13_is_read_as_far_as_it_is_known() {
     let stream = b"\x1a\x01s\x00\x00\x05\x00\x00\x00\x00\x00\x02\x00";
-    let producers = b"\x40\x64\x01\x01\x01p\x02\x01a\x05\x01\x01b\x05\x02\x07\x03";
+    let producers = b"\x40\x64\x02\x01\x01p\x02\x01a\x05\x01\x01b\x05\x02\x07\x03";
     let noted = b"\xf3\x01abcd\x02\x05\x05\x01x\x00\x00\x01k\x01v";
     let bytes = [b"REDIS0013", &stream[..], producers, noted, b"\xff", &[0; 8]].concat();
     let (seen, outcome) = read(&bytes).unwrap();
@@ -248,7 +248,7 @@ fn header() -> Header {
         used_memory: 1 << 40,
         replication: Some(ReplicationPoint { db: 3, id, offset: 12_345_678_901 }),
         is_aof_base: true,
-        is_timed: false,
+        version: crate::persist::rdb::VERSION,
         dialect: Dialect::Redis,
     }
 }

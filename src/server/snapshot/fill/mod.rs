@@ -19,7 +19,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use parking_lot::Mutex;
 
 use self::placing::Placing;
-use crate::base::Slot;
+use crate::base::{Slot, SlotSet};
 use crate::commands::limits_of;
 use crate::commands::scripting::function::install;
 use crate::keyspace::Keyspace;
@@ -41,6 +41,9 @@ const KEY_BYTES_MIN: u64 = 4;
 pub(in crate::server) trait Host {
     /// What the file says of itself.
     fn aux(&mut self, _name: &[u8], _value: &[u8]) {}
+
+    /// See [`Sink::slot_import`].
+    fn slot_import(&mut self, _job: &[u8], _slots: SlotSet) {}
 
     /// Whether keys whose time is over are put in place all the same. Asked at the beginning, and
     /// again when the file has said something of itself.
@@ -210,6 +213,10 @@ impl Sink for Deal<'_> {
     fn aux(&mut self, name: &[u8], value: &[u8]) {
         self.host.aux(name, value);
         self.placing.keep_expired.store(self.host.keeps_expired(), Ordering::Relaxed);
+    }
+
+    fn slot_import(&mut self, job: &[u8], slots: SlotSet) {
+        self.host.slot_import(job, slots);
     }
 
     fn counts(&mut self, db: u8, keys: u64, _: u64) {

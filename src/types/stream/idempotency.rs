@@ -1,0 +1,286 @@
+//! Idempotent production (XADD IDMP): which entry each recent message of a producer became.
+//!
+//! A record expires `duration_secs` after the time in its entry's ID, or when its producer has
+//! `max_size` newer records. Records leave in the order in which they were added. Lookups ignore
+//! expired records; the next XADD frees them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+
+use super::extended::Token;
+use super::{Added, StreamId};
+use crate::base::Millis;
+use crate::types::sorted::SortedMap;
+
+/// Approximate sizes, without the names.
+const RECORD_BYTES: usize = 112;
+const PRODUCER_BYTES: usize = 480;
+
+/// How long and how many records a stream keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IdmpLimits {
+    pub duration_secs: u32,
+    /// Records per producer.
+    pub max_size: u32,
+}
+
+impl IdmpLimits {
+    pub const DEFAULT: IdmpLimits = IdmpLimits { duration_secs: 100, max_size: 100 };
+    pub const DURATION_SECS: RangeInclusive<u32> = 1..=86_400;
+    pub const MAX_SIZE: RangeInclusive<u32> = 1..=10_000;
+
+    fn is_expired(self, entry_ms: u64, now: Millis) -> bool {
+        entry_ms.saturating_add(u64::from(self.duration_secs) * 1000) <= now.0
+    }
+}
+
+type Name = Arc<[u8]>;
+
+/// The records of one producer. It has at least one.
+#[derive(Clone, Debug, Default)]
+pub struct Producer {
+    /// Idempotent IDs with their entries, oldest first.
+    queue: VecDeque<(Name, StreamId)>,
+    entries: BTreeMap<Name, StreamId>,
+}
+
+impl Producer {
+    /// Idempotent IDs with their entries, oldest first.
+    pub fn records(&self) -> impl ExactSizeIterator<Item = (&[u8], StreamId)> {
+        self.queue.iter().map(|(iid, id)| (&**iid, *id))
+    }
+
+    fn oldest_ms(&self) -> Option<u64> {
+        self.queue.front().map(|(_, id)| id.ms)
+    }
+
+    /// Removes the record at a position of the queue; returns the bytes that it took.
+    fn remove(&mut self, position: usize) -> usize {
+        let Some((iid, _)) = self.queue.remove(position) else { return 0 };
+        self.entries.remove(&iid);
+        RECORD_BYTES + iid.len()
+    }
+}
+
+/// A stream's idempotency limits, records and counters.
+#[derive(Clone, Debug)]
+pub struct Idempotency {
+    limits: IdmpLimits,
+    /// Records that were ever added.
+    pub added: u64,
+    /// Messages that were recognized as duplicates.
+    pub duplicates: u64,
+    /// Clones share a producer until one of them changes it.
+    producers: SortedMap<Name, Arc<Producer>>,
+    /// Producers by the time of their oldest record.
+    by_age: SortedMap<(u64, Name), ()>,
+    records: usize,
+    bytes: usize,
+    _token: Token,
+}
+
+impl Idempotency {
+    #[must_use]
+    pub fn new(limits: IdmpLimits) -> Idempotency {
+        Idempotency {
+            limits,
+            added: 0,
+            duplicates: 0,
+            producers: SortedMap::default(),
+            by_age: SortedMap::default(),
+            records: 0,
+            bytes: 0,
+            _token: Token::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn limits(&self) -> IdmpLimits {
+        self.limits
+    }
+
+    /// Sets the limits. If they change, all records are dropped, as in Redis.
+    pub fn set_limits(&mut self, limits: IdmpLimits) {
+        if limits != self.limits {
+            let (added, duplicates) = (self.added, self.duplicates);
+            *self = Idempotency { added, duplicates, ..Idempotency::new(limits) };
+        }
+    }
+
+    /// Whether no record was ever added.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.records == 0 && self.added == 0 && self.duplicates == 0
+    }
+
+    /// The entry that a message became, unless its record has expired.
+    #[must_use]
+    pub fn find(&self, producer: &[u8], iid: &[u8], now: Millis) -> Option<StreamId> {
+        let id = self.producers.get(producer)?.entries.get(iid).copied();
+        id.filter(|id| !self.limits.is_expired(id.ms, now))
+    }
+
+    /// Records that a message became the entry `id`, in place of any earlier record of it.
+    pub fn record(&mut self, producer: &[u8], iid: &[u8], id: StreamId) {
+        let max_size = self.limits.max_size as usize;
+        self.added = self.added.saturating_add(1);
+        self.bytes += RECORD_BYTES + iid.len();
+        self.edit(producer, |producer| {
+            let mut freed = 0;
+            if producer.entries.contains_key(iid) {
+                let position = producer.queue.iter().position(|(known, _)| **known == *iid);
+                freed += position.map_or(0, |position| producer.remove(position));
+            }
+            if producer.queue.len() >= max_size {
+                freed += producer.remove(0);
+            }
+            let iid = Name::from(iid);
+            producer.entries.insert(Arc::clone(&iid), id);
+            producer.queue.push_back((iid, id));
+            freed
+        });
+    }
+
+    /// Frees the expired records of at most `max_producers` producers.
+    pub fn expire(&mut self, now: Millis, max_producers: usize) {
+        let limits = self.limits;
+        for _ in 0..max_producers {
+            let due = self.by_age.first().filter(|((ms, _), ())| limits.is_expired(*ms, now));
+            let Some(name) = due.map(|((_, name), ())| Arc::clone(name)) else { return };
+            self.edit(&name, |producer| {
+                let mut freed = 0;
+                while producer.oldest_ms().is_some_and(|ms| limits.is_expired(ms, now)) {
+                    freed += producer.remove(0);
+                }
+                freed
+            });
+        }
+    }
+
+    /// Changes a producer, which is created if it is missing and dropped if it becomes empty.
+    /// `change` returns the bytes of the records that it removed.
+    fn edit(&mut self, name: &[u8], change: impl FnOnce(&mut Producer) -> usize) {
+        if self.producers.get(name).is_none() {
+            self.producers.insert(name.into(), Arc::default());
+            self.bytes += PRODUCER_BYTES + name.len();
+        }
+        let producer = Arc::make_mut(self.producers.get_mut(name).expect("it was just added"));
+        let before = producer.oldest_ms();
+        self.records -= producer.queue.len();
+        self.bytes -= change(producer);
+        self.records += producer.queue.len();
+        let after = producer.oldest_ms();
+        if after != before {
+            let name = Name::from(name);
+            if let Some(ms) = before {
+                self.by_age.remove(&(ms, Arc::clone(&name)));
+            }
+            if let Some(ms) = after {
+                self.by_age.insert((ms, name), ());
+            }
+        }
+        if after.is_none() {
+            self.producers.remove(name);
+            self.bytes -= PRODUCER_BYTES + name.len();
+        }
+    }
+
+    /// The numbers of producers and of records that remain at `now`. O(expired records).
+    #[must_use]
+    pub fn tracked(&self, now: Millis) -> (usize, usize) {
+        let is_expired = |ms| self.limits.is_expired(ms, now);
+        let (mut producers, mut records) = (self.producers.len(), self.records);
+        let due = self.by_age.iter().take_while(|((ms, _), ())| is_expired(*ms));
+        for producer in due.filter_map(|((_, name), ())| self.producers.get(&**name)) {
+            let expired = producer.records().take_while(|(_, id)| is_expired(id.ms)).count();
+            records -= expired;
+            producers -= usize::from(expired == producer.queue.len());
+        }
+        (producers, records)
+    }
+
+    /// Producers in the order of their names, including expired ones that are not yet freed.
+    pub fn producers(&self) -> impl Iterator<Item = (&[u8], &Producer)> {
+        self.producers.iter().map(|(name, producer)| (&**name, &**producer))
+    }
+
+    #[must_use]
+    pub fn producers_len(&self) -> usize {
+        self.producers.len()
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        size_of::<Idempotency>() + self.bytes
+    }
+
+    /// Asserts that the indexes and totals agree with the records.
+    pub(super) fn check(&self) {
+        let (mut records, mut bytes) = (0, 0);
+        for (name, producer) in self.producers.iter() {
+            let oldest = producer.oldest_ms().expect("a producer has a record");
+            assert!(self.by_age.get(&(oldest, Arc::clone(name))).is_some());
+            assert_eq!(producer.entries.len(), producer.queue.len());
+            assert!(producer.queue.len() <= self.limits.max_size as usize);
+            records += producer.queue.len();
+            bytes += PRODUCER_BYTES + name.len();
+            bytes += producer.records().map(|(iid, _)| RECORD_BYTES + iid.len()).sum::<usize>();
+        }
+        assert_eq!((records, bytes), (self.records, self.bytes));
+        assert_eq!(self.by_age.len(), self.producers.len());
+    }
+}
+
+/// The idempotent ID that IDMPAUTO derives from an entry's fields, in any order. It equals the one
+/// that Redis derives on little-endian machines, so records that Redis made stay effective.
+#[must_use]
+pub fn content_id(fields: Added<'_>) -> [u8; 16] {
+    let (mut low, mut high, mut xor) = (0_u64, 0_u64, 0_u128);
+    for (name, value) in fields {
+        let hash = hash_parts([name, &(name.len() as u64).to_le_bytes(), value]);
+        low = low.wrapping_add(hash as u64);
+        high = high.wrapping_add((hash >> 64) as u64);
+        xor ^= hash;
+    }
+    low ^= ((xor >> 64) as u64).rotate_left(1);
+    high ^= (xor as u64).rotate_left(1);
+    (u128::from(high) << 64 | u128::from(low)).to_le_bytes()
+}
+
+/// XXH3-128 of the concatenated parts. The streaming state is slow to set up for short input.
+fn hash_parts(parts: [&[u8]; 3]) -> u128 {
+    if parts.iter().map(|part| part.len()).sum::<usize>() <= 256 {
+        return xxh3_128(&parts.concat());
+    }
+    let mut state = Xxh3::new();
+    parts.iter().for_each(|part| state.update(part));
+    state.digest128()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_expire_exactly_at_the_duration_and_free_their_memory() {
+        let mut records = Idempotency::new(IdmpLimits { duration_secs: 2, max_size: 2 });
+        let empty = records.heap_bytes();
+        records.record(b"p", b"a", StreamId::new(1000, 0));
+        records.record(b"p", b"b", StreamId::new(1500, 0));
+        records.record(b"q", b"a", StreamId::new(1000, 1));
+        assert_eq!(records.find(b"p", b"a", Millis(2999)), Some(StreamId::new(1000, 0)));
+        assert_eq!(records.find(b"p", b"a", Millis(3000)), None);
+        assert_eq!(records.tracked(Millis(2999)), (2, 3));
+        assert_eq!(records.tracked(Millis(3000)), (1, 1));
+        records.record(b"p", b"a", StreamId::new(3000, 0));
+        records.check();
+        assert_eq!(records.tracked(Millis(3000)), (1, 2));
+        records.expire(Millis(5000), 1);
+        assert_eq!(records.producers_len(), 1);
+        records.expire(Millis(5000), 1);
+        records.check();
+        assert_eq!((records.heap_bytes(), records.added), (empty, 4));
+    }
+}
