@@ -96,6 +96,7 @@ fn call_takes_options_anywhere_and_passes_other_words_on() {
     assert_eq!(call(&[&node, "--only-primaries", "DBSIZE"]), [0]);
     assert!(call(&[&node, "DBSIZE", "--cluster-only-replicas"]).is_empty());
     assert_eq!(call(&["DBSIZE", "-p", &cluster.nodes[0].port().to_string()]), [0]);
+    assert!(done(&["help", "call"]).contains("--only-primaries"));
     assert_eq!(run(&["call", &node, "--only-typos", "DBSIZE"]).code, 2);
 
     call(&[&node, "RPUSH", "list", "-1", "-inf", "--other", "redis://a:b@c", "--", "-y", "--"]);

@@ -22,8 +22,8 @@ fn set(node: &TestServer, setting: &str) {
     assert!(node.client().run(&format!("CONFIG SET {setting}")).is_ok());
 }
 
-fn move_into_a_full_node(target: Kind) {
-    let cluster = TestCluster::of(&[Redpoll, target]);
+fn move_into_a_full_node(source: Kind, target: Kind) {
+    let cluster = TestCluster::of(&[source, target]);
     let nodes = cluster.addresses();
     fill(&cluster, 100);
     set(&cluster.nodes[1], "maxmemory 1 maxmemory-policy noeviction");
@@ -36,7 +36,7 @@ fn move_into_a_full_node(target: Kind) {
     }
     let jobs = cluster.nodes[0].client().run("CLUSTER GETSLOTMIGRATIONS").items();
     assert_eq!(jobs.len(), 1, "the tool did not try again");
-    if target == Redpoll {
+    if (source, target) == (Redpoll, Redpoll) {
         let fields = jobs[0].items();
         assert!(fields[19].text().contains("out of memory"), "the source knows why: {fields:?}");
     }
@@ -51,14 +51,35 @@ fn move_into_a_full_node(target: Kind) {
 
 #[test]
 fn move_into_a_full_redpoll_node_fails_with_the_cause() {
-    move_into_a_full_node(Redpoll);
+    move_into_a_full_node(Redpoll, Redpoll);
 }
 
 #[test]
-fn move_into_a_full_valkey_node_fails_with_the_cause() {
+fn move_into_a_full_node_from_or_to_valkey_fails_with_the_cause() {
     if Valkey91.is_installed() {
-        move_into_a_full_node(Valkey91);
+        move_into_a_full_node(Redpoll, Valkey91);
+        move_into_a_full_node(Valkey91, Redpoll);
     }
+}
+
+#[test]
+fn target_that_evicts_keys_for_the_slots_is_reported() {
+    let cluster = TestCluster::start(2);
+    let nodes = cluster.addresses();
+    fill(&cluster, 500);
+    let reshard =
+        |from: &str, to: &str| run(&["reshard", from, "--to", to, "--range", "3300", "-y"]);
+    let (mut target, value) = (cluster.nodes[1].client(), "v".repeat(10_000));
+    for key in 0..1000 {
+        assert!(target.run(&format!("SET {{a}}{key} {value}")).is_ok());
+    }
+    let info = target.run("INFO memory").text();
+    let used = info.lines().find_map(|line| line.strip_prefix("used_memory:")).expect("a field");
+    set(&cluster.nodes[1], &format!("maxmemory-policy allkeys-random maxmemory {used}"));
+    let there = reshard(&nodes[0], &nodes[1]);
+    assert!(there.code == 0 && there.err.contains("evicted"), "{there:?}");
+    let back = reshard(&nodes[1], &nodes[0]);
+    assert!(back.code == 0 && back.err.is_empty(), "{back:?}");
 }
 
 fn interrupt(tool: &Child) {

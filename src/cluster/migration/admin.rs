@@ -1,5 +1,4 @@
-//! What operators, sources and primaries say about migrations, as data: read from the arguments of
-//! their commands.
+//! The migration commands of operators, sources and primaries, parsed from their arguments.
 
 use super::{JobError, Stage};
 use crate::base::number::parse_i64;
@@ -7,33 +6,33 @@ use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::nodes_conf::ranges;
 
-/// Slots that are to go to one node.
+/// The slots that MIGRATESLOTS sends to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
     pub ranges: Vec<(Slot, Slot)>,
     pub slots: SlotSet,
-    /// As the operator wrote it.
+    /// The node id as the operator wrote it.
     pub target: String,
-    /// What the migration is to be called; `None`: as chance will have it.
+    /// The name of the migration; `None` for a random one.
     pub name: Option<JobId>,
 }
 
-/// What a source says on its link, besides keys.
+/// A control message from the source of a migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     Ack,
     SnapshotEof,
-    /// Everything that the source will ever send is here, and safe.
+    /// The source has sent its last change, and all changes are durable here.
     Paused,
-    /// The source's epoch: what the target claims has to beat it.
+    /// The source's config epoch. The target must claim the slots with a higher one.
     Epoch(ConfigEpoch),
-    /// The replicas have heard of it, too.
+    /// The source has granted the slots, and this node's replicas know of it.
     Granted,
-    /// It is gone, or what it has sent could not be run.
+    /// The source has disconnected, or one of its commands has failed.
     Broken(String),
 }
 
-/// What a target tells its replicas.
+/// An import event that a target propagates to its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     Establish { job: JobId, source: NodeId, slots: SlotSet },
@@ -46,20 +45,20 @@ pub enum Record {
 pub enum Command {
     Migrate(Vec<Block>),
     Report,
-    /// These, or all.
+    /// Cancels the named exports, or all.
     Cancel(Vec<String>),
-    /// In Redis' way: these slots are to come to this node.
+    /// Redis' form: this node fetches the slots.
     Import(SlotSet),
-    /// Ends what was asked for so: one, or all.
+    /// Cancels one import of that form, or all.
     CancelImports(Option<String>),
-    /// What has become of one, or of all.
+    /// Reports the state of one import of that form, or of all.
     ReportImports(Option<String>),
-    /// Has these, or all, wait or go on.
+    /// Pauses or resumes the named exports, or all.
     Halt {
         jobs: Vec<String>,
         on: bool,
     },
-    /// A source wants to bring slots by this connection.
+    /// A source starts an import on this connection.
     Establish {
         client: u64,
         job: JobId,
@@ -71,14 +70,14 @@ pub enum Command {
         client: u64,
         word: Heard,
     },
-    /// This node's primary tells of a migration to it.
+    /// This node's primary has propagated an import event.
     Follow(Record),
-    /// All keys are gone.
+    /// The dataset was flushed.
     Flushed,
 }
 
 impl Record {
-    /// The words of the command that has it.
+    /// The command that propagates the event.
     #[must_use]
     pub fn words(&self, message: &str) -> Vec<String> {
         let mut words = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned()];
@@ -117,7 +116,7 @@ impl Fields {
     /// once.
     ///
     /// # Errors
-    /// If that is not what it says.
+    /// If the arguments have another form.
     pub fn read(words: &[&[u8]]) -> Result<Fields, AdminError> {
         let (mut job, mut source, mut state) = (None, None, None);
         let (mut found, mut at) = (Vec::new(), 0);
@@ -153,7 +152,7 @@ impl Fields {
     }
 }
 
-/// Reads pairs of slots up to the next word that is no number; how many words they are.
+/// Reads slot pairs up to the first non-numeric argument, and counts the arguments used.
 fn read_ranges(words: &[&[u8]]) -> Result<(Vec<(Slot, Slot)>, usize), AdminError> {
     let numbers = words.iter().take_while(|word| parse_i64(word).is_some()).count();
     let slot = |word: &[u8]| {
@@ -191,7 +190,7 @@ impl Command {
     /// Reads `IMPORT s e [s e …]`, `STATUS` or `CANCEL` with `ID id` or `ALL`.
     ///
     /// # Errors
-    /// If that is not what it says.
+    /// If the arguments have another form.
     pub fn pull(words: &[&[u8]]) -> Result<Command, AdminError> {
         let [verb, rest @ ..] = words else { return Err(AdminError::Syntax) };
         if verb.eq_ignore_ascii_case(b"import") {
@@ -220,7 +219,7 @@ impl Command {
     /// Reads `SLOTSRANGE s e [s e …] NODE id [NAME id]`, once or more often.
     ///
     /// # Errors
-    /// If that is not what it says.
+    /// If the arguments have another form.
     pub fn migrate(words: &[&[u8]]) -> Result<Command, AdminError> {
         let (mut blocks, mut rest) = (Vec::new(), words);
         while let Some((first, more)) = rest.split_first() {

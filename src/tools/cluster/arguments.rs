@@ -116,7 +116,8 @@ impl Line<'_> {
     }
 
     fn positional(&mut self, word: OsString) {
-        if let Some(subcommand) = self.command.find_subcommand(&word) {
+        let subcommand = self.command.find_subcommand(&word);
+        if let Some(subcommand) = subcommand.filter(|_| self.command.get_name() != "help") {
             self.command = subcommand;
             self.rewritten.push(word);
         } else {
@@ -202,6 +203,7 @@ mod tests {
         let cases = [
             ("call h:1 PING --cluster-only-masters", "call --cluster-only-masters -- h:1 PING"),
             ("-a call call h:1 -y PING -p 7", "-a=call call -y -p 7 -- h:1 PING"),
+            ("help call", "help call"),
             ("call -yp 7 PING --user=u", "call -yp 7 --user=u -- PING"),
             ("call h:1 X -1 -inf -yes --x - -a", "call -- h:1 X -1 -inf -yes --x - -a"),
             ("call h:1 --json -- SET --json --", "call --json -- h:1 SET --json --"),

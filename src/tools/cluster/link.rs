@@ -168,7 +168,8 @@ impl Link {
             match reply.error() {
                 None => Ok(Poll::Done(reply)),
                 Some(text) if text.starts_with(b"LOADING ") => {
-                    let progress = self.loaded_bytes()?;
+                    let progress = self.info_number("persistence", "loading_loaded_bytes")?;
+                    let progress = progress.unwrap_or(0);
                     Ok(Poll::Pending { progress, reason: format!("it has read {progress} bytes") })
                 }
                 Some(text) => Err(self.refusal(command, text)),
@@ -176,12 +177,18 @@ impl Link {
         })
     }
 
-    /// How much of its dataset a loading node has read; 0 if it does not report that.
-    fn loaded_bytes(&mut self) -> Result<u64, ToolError> {
-        let reply = self.call(&["INFO", "persistence"])?;
+    /// A numeric field of INFO; `None` if the node lacks it or refuses the command.
+    ///
+    /// # Errors
+    /// If the connection breaks.
+    pub(super) fn info_number(
+        &mut self,
+        section: &str,
+        field: &str,
+    ) -> Result<Option<u64>, ToolError> {
+        let reply = self.call(&["INFO", section])?;
         let info = String::from_utf8_lossy(reply.text().unwrap_or_default());
-        let field = info.lines().find_map(|line| line.strip_prefix("loading_loaded_bytes:"));
-        Ok(field.and_then(|bytes| bytes.parse().ok()).unwrap_or(0))
+        Ok(info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok()))
     }
 
     /// [`Link::ask`] for a command whose answer is text.

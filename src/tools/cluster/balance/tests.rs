@@ -139,6 +139,23 @@ fn few_used_slots_do_not_drag_thousands_of_empty_ones_along() {
 
 proptest! {
     #[test]
+    fn a_second_rebalance_moves_nothing_among_heavy_and_empty_slots(
+        lengths in prop::collection::vec(0..60usize, 2..7),
+        sizes in prop::collection::vec(
+            prop_oneof![30 => Just(0u64), 60 => 0..50u64, 1 => 0..20_000u64], 360),
+    ) {
+        let mut slots = owned(&lengths);
+        slots.iter_mut().zip(sizes).for_each(|(owned, size)| owned.size = size);
+        let shares = shares(&vec![1.0; lengths.len()]);
+        let precision = Precision { threshold: 2.0, target: 1.0 };
+        let moves = balance(&slots, &shares, precision);
+        let largest = |moves| after(&slots, moves, lengths.len()).into_iter().max();
+        prop_assert!(largest(&moves) <= largest(&[]));
+        moves.iter().for_each(|one| slots[one.slot.index()].owner = one.to);
+        prop_assert_eq!(balance(&slots, &shares, precision), []);
+    }
+
+    #[test]
     fn all_are_within_the_threshold_or_as_near_as_slots_allow(
         owners in prop::collection::vec(0..6u8, 400),
         sizes in prop::collection::vec(prop_oneof![0..20u64, 0..2000u64], 400),

@@ -171,10 +171,11 @@ pub(super) fn migrate(
 }
 
 /// Why a job failed. Valkey and older redpoll targets close the connection without telling the
-/// source why, but they record the cause in their own list of jobs.
+/// source why, and a Valkey source does not repeat the reason that it gets. The target's own list
+/// of jobs has the cause.
 fn cause(links: &mut Links, job: &Job, target: &Address) -> String {
     let mut why = job.text("message");
-    if why.starts_with("Connection lost") {
+    if why.starts_with("Connection lost") || why.starts_with("Failed to process command") {
         let recorded = wait_for("the target to record the cause", CAUSE_LIMIT, || {
             let jobs = Job::list(links.to(target)?)?;
             Ok(match jobs.iter().find(|theirs| theirs.text("name") == job.text("name")) {

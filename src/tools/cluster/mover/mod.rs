@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 pub(super) use self::atomic::{Job, describe, travelling};
 use self::classic::KeyMover;
 use self::endpoints::Replicas;
-use self::outcome::{Outcome, still_running};
+use self::outcome::{Evictions, Outcome, still_running};
 use self::pace::Pace;
 use self::progress::{Progress, StepProgress};
 use self::steps::Step;
@@ -116,6 +116,7 @@ pub(super) fn carry_out(
     };
     let phases = [Reason::Begun, Reason::Travels, Reason::Asked].into_iter().map(phase);
     let phases: Vec<VecDeque<Step>> = phases.collect::<Result<_, _>>()?;
+    let evictions = Evictions::read(session, picture, moves);
     let work = Work {
         session,
         options,
@@ -135,6 +136,7 @@ pub(super) fn carry_out(
             (0..threads).for_each(|_| drop(scope.spawn(|| work.run())));
         });
     }
+    evictions.warn(session);
     let outcome = Outcome { session, addresses: &work.addresses, replicas: &work.replicas, moves };
     let failure = work.failure.lock().take();
     let result = match failure {

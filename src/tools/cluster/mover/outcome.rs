@@ -1,5 +1,6 @@
 //! The result of slot moves according to the nodes: verifies a success, describes a failure.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::atomic::travelling;
@@ -11,7 +12,7 @@ use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::member::Member;
 use crate::tools::cluster::picture::{Node, Picture};
 use crate::tools::cluster::wait::{Poll, wait_for};
-use crate::tools::cluster::{Session, ranges};
+use crate::tools::cluster::{Session, ranges, show};
 
 /// How long gossip may bring no news to the primaries. It needs a second or two.
 const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
@@ -102,6 +103,37 @@ impl Outcome<'_> {
         let picture = pictures.find_map(Result::ok);
         picture.ok_or_else(|| ToolError::Failed("no node answers any more".to_owned()))
     }
+}
+
+/// The eviction counters of the targets. A full target with an eviction policy accepts the slots,
+/// and drops keys to make room for them.
+pub(super) struct Evictions(BTreeMap<Address, u64>);
+
+impl Evictions {
+    pub(super) fn read(session: &Session, picture: &Picture, moves: &[Move]) -> Evictions {
+        let targets: BTreeSet<NodeId> = moves.iter().map(|one| one.to).collect();
+        let counter = |target: NodeId| {
+            let address = &picture.node(target)?.me.address;
+            Some((address.clone(), evicted_keys(session, address)?))
+        };
+        Evictions(targets.into_iter().filter_map(counter).collect())
+    }
+
+    /// Warns of each target that has evicted keys since the counters were read.
+    pub(super) fn warn(&self, session: &Session) {
+        for (node, before) in &self.0 {
+            let count = evicted_keys(session, node).unwrap_or(0).saturating_sub(*before);
+            if count > 0 {
+                show::notice(&show::warning(&format!(
+                    "{node} is at its maxmemory, and evicted {count} keys while the slots moved"
+                )));
+            }
+        }
+    }
+}
+
+fn evicted_keys(session: &Session, node: &Address) -> Option<u64> {
+    session.link(node).ok()?.info_number("stats", "evicted_keys").ok()?
 }
 
 /// The sentence about atomic migrations that outlive the tool.
