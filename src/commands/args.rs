@@ -1,4 +1,4 @@
-//! A command's arguments, read once from left to right.
+//! Argument parsing: a cursor that reads a command's arguments from left to right.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use crate::keyspace::Key;
 use crate::resp::RawRequest;
 use crate::spec::{CmdError, CmdResult, Plan};
 
-/// The block of its own that a big argument was received in.
+/// The separate buffer in which a big argument was received.
 pub type Block<'a> = &'a Arc<Vec<u8>>;
 
-/// A cursor over the arguments after the command's name (and subcommand's).
+/// A cursor over the arguments after the command and subcommand names.
 ///
-/// Arity was checked before; reading past the end is a syntax error, which is what a missing option
-/// value is to Redis.
+/// The arity has already been checked. Reading past the end is a syntax error, which is how Redis
+/// reports a missing option value.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
     request: RawRequest<'a>,
@@ -36,7 +36,7 @@ impl<'a> Args<'a> {
         Args { request, keys, command, position }
     }
 
-    /// The command these belong to.
+    /// The command that these arguments belong to.
     #[inline]
     #[must_use]
     pub fn command(&self) -> &'static Registered {
@@ -57,7 +57,7 @@ impl<'a> Args<'a> {
         self.request
     }
 
-    /// Arguments not yet read.
+    /// The number of unread arguments.
     #[inline]
     #[must_use]
     pub fn left(&self) -> usize {
@@ -68,7 +68,7 @@ impl<'a> Args<'a> {
     ///
     /// # Panics
     /// If it is not one of the command's keys: the declaration and the handler disagree.
-    // Returned through memory, a key would be read before all of it was written.
+    // Inlined: a key returned through memory would stall on store forwarding.
     #[inline(always)]
     pub fn key(&mut self) -> CmdResult<Key<'a>> {
         let bytes = self.bytes()?;
@@ -86,7 +86,7 @@ impl<'a> Args<'a> {
         Ok(arg)
     }
 
-    /// The next argument with the block it was received in, if it is big.
+    /// The next argument and, if it is big, the buffer in which it was received.
     #[inline]
     pub fn value(&mut self) -> CmdResult<(&'a [u8], Option<Block<'a>>)> {
         let bytes = self.bytes()?;
@@ -107,7 +107,7 @@ impl<'a> Args<'a> {
         i32::try_from(self.int()?).map_err(|_| OUT_OF_RANGE)
     }
 
-    /// The next argument as an option word, if there is one.
+    /// The next argument as an option token, if there is one.
     #[inline]
     pub fn token(&mut self) -> Option<Token<'a>> {
         let token = self.peek()?;
@@ -115,14 +115,14 @@ impl<'a> Args<'a> {
         Some(token)
     }
 
-    /// The next argument as an option word, without reading on.
+    /// The next argument as an option token, without advancing.
     #[inline]
     #[must_use]
     pub fn peek(&self) -> Option<Token<'a>> {
         self.request.get(self.position).map(Token::new)
     }
 
-    /// Reads the next argument if it is `word`, whatever its case.
+    /// Consumes the next argument if it equals `word`, ignoring case.
     #[inline]
     pub fn take_word(&mut self, word: &str) -> bool {
         let next = self.request.get(self.position);
@@ -144,20 +144,20 @@ impl<'a> Args<'a> {
         if self.left() == 0 { Ok(()) } else { Err(CmdError::Syntax) }
     }
 
-    /// The error for a subcommand's arguments that make no sense together.
+    /// The error for an invalid combination of a subcommand's arguments.
     #[must_use]
     pub fn unknown_form(&self) -> CmdError {
         CmdError::unknown_form(self.command.spec.container(), self.request.arg(1))
     }
 
-    /// The error for an argument count that only the handler can judge.
+    /// The arity error, for argument counts that only the handler can validate.
     #[must_use]
     pub fn wrong_arity(&self) -> CmdError {
         CmdError::WrongArity { command: self.command.spec.name }
     }
 }
 
-/// An option word.
+/// An argument that is matched against option names, ignoring case.
 #[derive(Clone, Copy)]
 pub struct Token<'a> {
     raw: &'a [u8],
@@ -165,7 +165,7 @@ pub struct Token<'a> {
 }
 
 impl<'a> Token<'a> {
-    /// No option is longer.
+    /// An upper bound on the length of an option name.
     const LEN_MAX: usize = 24;
 
     #[inline]
@@ -178,21 +178,22 @@ impl<'a> Token<'a> {
         Token { raw, upper }
     }
 
-    /// In upper case, to match on; empty for a word too long to be an option.
+    /// The token in upper case, for matching. Empty if it is too long to be an option.
     #[inline]
     #[must_use]
     pub fn upper(&self) -> &[u8] {
         if self.raw.len() <= Token::LEN_MAX { &self.upper[..self.raw.len()] } else { b"" }
     }
 
-    /// As it was sent.
+    /// The token as the client sent it.
     #[must_use]
     pub fn raw(&self) -> &'a [u8] {
         self.raw
     }
 }
 
-/// An option that may be given once; rivals share one, so that a second is a syntax error.
+/// An option that may be given once. Mutually exclusive options share one `Once`, so that the
+/// second is a syntax error.
 #[derive(Debug)]
 pub struct Once<T>(Option<T>);
 

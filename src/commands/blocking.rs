@@ -1,9 +1,9 @@
-//! Waiting for keys: what BLPOP and its kin do when there is nothing to take.
+//! Blocking on keys: how BLPOP and related commands wait for data.
 //!
-//! A blocking command is its plain form with [`Ctx::block`] where that would answer "nothing". When
-//! one of its keys has become ready, the same handler is run again for the waiting connection, on
-//! the thread of whoever made it ready and before that one's next command; [`Ctx::skips`] then
-//! passes over the other keys.
+//! A blocking command calls [`Ctx::block`] where its non-blocking form would reply with nil. When
+//! one of its keys becomes ready, the same handler runs again for the blocked client. It runs on
+//! the thread of the client that made the key ready, before that client's next command.
+//! [`Ctx::skips`] then tells the handler to ignore the other keys.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -17,23 +17,23 @@ use crate::spec::{CmdError, CmdResult};
 use crate::state::watches::Name;
 use crate::types::Kind;
 
-/// What a connection waits for.
+/// A handler's request to block its client on some keys.
 #[derive(Debug)]
 pub struct Blocking<'a> {
-    /// What a key must hold to be of use.
+    /// The type that a key must hold to unblock the client.
     pub kind: Kind,
     pub keys: &'a [Key<'a>],
-    /// When to give up; `None`: never.
+    /// When the wait times out; `None` means never.
     pub deadline: Option<Millis>,
-    /// The reply when the time is over, and at once where nobody may wait.
+    /// The reply on timeout. It is sent at once where blocking is not allowed.
     pub otherwise: Reply,
-    /// What to run instead of the request as it was sent, when its meaning depends on the time it
-    /// came (`$`).
+    /// The request to run on wake-up instead of the original one, if the original's meaning depends
+    /// on when it was received (`$`).
     pub request: Option<OwnedRequest>,
-    /// The group of a stream's readers that shares what comes.
+    /// The consumer group whose members share new stream entries.
     pub group: Option<&'a [u8]>,
-    /// What to answer when one of the keys is deleted or becomes something else; only who waits for
-    /// a group is told of all of that.
+    /// The error to send when one of the keys is deleted or changes its type. Only clients blocked
+    /// on a consumer group are notified of all such changes.
     pub if_gone: Option<CmdError>,
     /// When to run the command again even if no key has changed (XREADGROUP CLAIM).
     pub retry_at: Option<Millis>,
@@ -61,7 +61,7 @@ impl<'a> Blocking<'a> {
     }
 }
 
-/// A [`Blocking`] on its way from the handler to the engine.
+/// The owned form of a [`Blocking`], which the handler passes to the engine.
 #[derive(Debug)]
 pub struct Wanted {
     pub kind: Kind,
@@ -74,7 +74,8 @@ pub struct Wanted {
     pub retry_at: Option<Millis>,
 }
 
-/// Keys that somebody waits for, each once, in the order in which they became ready.
+/// Ready keys that have blocked clients, without duplicates, in the order in which they became
+/// ready.
 #[derive(Debug, Default)]
 pub struct Ready {
     queue: VecDeque<Name>,
@@ -111,7 +112,7 @@ impl Ready {
 }
 
 impl Ctx<'_> {
-    /// Has the connection wait, or answers that there is nothing where it may not.
+    /// Blocks the client. Where blocking is not allowed, returns the timeout reply at once.
     pub fn block(&mut self, what: Blocking<'_>) -> CmdResult<Reply> {
         if !self.may_block {
             return Ok(what.otherwise);
@@ -126,7 +127,7 @@ impl Ctx<'_> {
         Ok(Reply::Later)
     }
 
-    /// Whether a command that is run again passes over this key: it is not the one that is ready.
+    /// Whether a woken command must ignore this key because another key woke it.
     #[must_use]
     pub fn skips(&self, key: &Key<'_>) -> bool {
         self.woken_by.as_ref().is_some_and(|name| *name.key != *key.bytes)
@@ -134,14 +135,14 @@ impl Ctx<'_> {
 }
 
 impl Args<'_> {
-    /// The next argument as a timeout in seconds, which may have a fraction: the point in time when
-    /// it ends; `None` for 0, which is never.
+    /// Reads the next argument as a timeout in seconds, which may be fractional. Returns the
+    /// deadline, or `None` for 0, which means no timeout.
     ///
     /// # Errors
-    /// If it is no number, negative, or beyond all time.
+    /// If the timeout is not a number, is negative or is too large.
     pub fn deadline(&mut self, now: Millis) -> CmdResult<Option<Millis>> {
         const NO_NUMBER: CmdError = CmdError::text("ERR timeout is not a float or out of range");
-        // What no clock can hold is called negative by Redis, too.
+        // Redis also reports a timeout that overflows as negative.
         const NEGATIVE: CmdError = CmdError::text("ERR timeout is negative");
         let text = self.bytes()?;
         let Some(seconds) = parse_double(text) else {

@@ -1,4 +1,4 @@
-//! What a handler works with, and what it answers.
+//! The handler context (`Ctx`), a batch's side effects, and the handler's reply type.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,7 +23,7 @@ use super::blocking::{Ready, Wanted};
 use super::follow::Followers;
 use super::{KeptBack, Table, WantedDurable, Within};
 
-/// A handler's answer. Small replies are values; large ones are streamed into [`Ctx::out`].
+/// A handler's reply. Small replies are values; large ones are streamed into [`Ctx::out`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
     Ok,
@@ -36,12 +36,12 @@ pub enum Reply {
     Simple(&'static str),
     /// The handler wrote its reply into [`Ctx::out`].
     Written,
-    /// The answer comes later; the connection waits for it (see [`Ctx::ask`]).
+    /// The reply is deferred, and the connection waits for it (see [`Ctx::ask`]).
     Later,
 }
 
 impl Reply {
-    /// Writes the reply, unless it was written already or comes later.
+    /// Writes the reply, unless it was already written or is deferred.
     #[inline]
     pub fn encode(self, out: &mut Encoder) {
         match self {
@@ -57,122 +57,123 @@ impl Reply {
     }
 }
 
-/// What a batch's commands have brought about, collected for what follows a change.
+/// The side effects of a batch's commands, collected for the engine to act on.
 #[derive(Default)]
 pub struct Effects {
     /// Changes to the dataset, as INFO's `rdb_changes_since_last_save` counts them.
     pub changes: u64,
-    /// Number of the request the connection now waits for; see [`Ctx::ask`].
+    /// The ticket of the deferred reply that the connection waits for; see [`Ctx::ask`].
     pub awaiting: Option<u64>,
-    /// Answers that a transaction waits for.
+    /// The deferred replies that a transaction waits for.
     pub gaps: Vec<Gap>,
-    /// The reply of the command that ran last was dropped: what is answered later is dropped, too.
+    /// The last command's reply was suppressed, so its deferred reply is suppressed too.
     pub muted: bool,
-    /// The connection shall wait for keys; see [`Ctx::block`].
+    /// The connection must block on keys; see [`Ctx::block`].
     pub wanted: Option<Wanted>,
-    /// The connection shall wait for its writes to be safe; see [`Ctx::wait_durable`].
+    /// The connection must wait until its writes are durable; see [`Ctx::wait_durable`].
     pub wanted_durable: Option<WantedDurable>,
-    /// Changed keys that somebody waits for, in the order of their changes.
+    /// Changed keys that have blocked clients, in the order of the changes.
     pub ready: Ready,
-    /// Those who waited and were served, with their replies.
+    /// The blocked clients that were served, with their replies.
     pub served: Vec<Served>,
-    /// What the batch so far means to replicas and the append-only file.
+    /// The commands that the batch propagates to replicas and the AOF.
     pub journal: Journal,
-    /// How far the log went when it had got the batch.
+    /// The replication log's position after the batch was appended.
     pub logged_to: Option<Reach>,
     /// The command now running is propagated even if it changes nothing.
     pub forced: bool,
-    /// What replicas and the append-only file get instead of the command now running; `None`: the
-    /// command as it was sent.
+    /// The commands to propagate instead of the running command. `None` propagates the command as
+    /// it was sent.
     pub instead: Option<Vec<OwnedRequest>>,
-    /// The users as they will be when what the transaction asked for is done.
+    /// The ACL users as they will be once the transaction's pending changes are applied.
     pub users: Option<Arc<Users>>,
-    /// Changed keys that those hear of who track all keys with some prefix.
+    /// Changed keys to report to clients that track prefixes (`BCAST` mode).
     pub broadcast: Vec<Changed>,
-    /// What a script tells others when it has ended; `None`: they are told at once.
+    /// Messages deferred until the running script ends. With `None`, they are sent at once.
     pub kept_back: Option<KeptBack>,
-    /// What the connection is told once the command that is running has been answered.
+    /// Push messages to send to this client after the running command's reply.
     pub pushes: Vec<Arc<Value>>,
-    /// Nothing has come of the command: it is to run again.
+    /// The command had no effect and must be retried.
     pub anew: Option<Anew>,
-    /// The command was answered by where its keys have gone: that is to be safe first, lest one who
-    /// succeeds this node still has them.
+    /// The reply is an ASK redirect for keys that were migrated. Their deletion must be durable
+    /// before it is sent, or a promoted replica could still serve them.
     pub sends_after_keys: bool,
-    /// How many commands were run for the connection, those of a transaction among them.
+    /// The number of commands run for the connection, including those inside a transaction.
     pub calls: u64,
 }
 
-/// What is to happen before a command runs again.
+/// The condition under which a command is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Anew {
-    /// It gets the keyspace to itself: it takes locks that are not held.
+    /// Retry with the exclusive lock, because the command needs locks that are not held.
     Alone,
-    /// It goes to a thread for long scripts.
+    /// Retry on a long-script thread.
     Apart { work: Work },
-    /// What somebody claims is free again.
+    /// Retry when this slot reservation has ended.
     After(Claim),
 }
 
-/// An answer that comes later, within a reply that has been written.
+/// A placeholder for a deferred reply inside a reply that has already been written.
 #[derive(Clone, Copy, Debug)]
 pub struct Gap {
     pub ticket: u64,
-    /// Where in the output it belongs.
+    /// The position in the output at which the reply is inserted.
     pub place: Mark,
 }
 
-/// Everything a handler may touch, made once per batch.
+/// The context that a handler runs in. The engine creates one per batch.
 pub struct Ctx<'a> {
-    /// The number of the thread: its gate, its counters.
+    /// The thread's index, which selects its shard of the keyspace lock and its counters.
     pub lane: usize,
-    /// The batch's one clock reading, Unix time.
+    /// The Unix time, read once per batch.
     pub now: Millis,
     /// The same reading in microseconds.
     pub unix_micros: u64,
-    /// The same reading of the monotonic clock.
+    /// The monotonic clock at the same moment.
     pub began: Instant,
-    /// Reads the monotonic clock: for how long something takes, and nothing else.
+    /// Reads the monotonic clock. Use it only to measure durations.
     pub read_clock: fn() -> Instant,
-    /// The slots of the batch's keys.
+    /// The locked slots of the batch's keys.
     pub db: Held<'a>,
     pub out: &'a mut Encoder,
     pub client: &'a mut Client,
     pub server: &'a Server,
-    /// The commands that there are.
+    /// The command table.
     pub table: &'static Table,
     pub settings: &'a Settings,
-    /// What is the matter with the node.
+    /// The node's current conditions, such as out of memory or loading.
     pub conditions: Condition,
     /// The cluster as the data plane sees it; `None` when cluster mode is off.
     pub view: Option<&'a Arc<ClusterView>>,
     pub stats: &'a WorkerStats,
     pub rng: &'a mut Rng,
-    /// Made by who entered, who looks at them afterwards.
+    /// Owned by the caller that took the locks, which acts on them after the batch.
     pub effects: &'a mut Effects,
-    /// Who wants to hear of changes; looked at under the locks, so that nobody is missed.
+    /// The kinds of observers to notify of changes. Read under the locks, so that none is missed.
     pub followers: Followers,
     /// The transaction that EXEC runs.
     pub execution: Option<&'a Execution>,
-    /// Whether commands may make the connection wait: not inside others.
+    /// Whether commands may block the connection. False for nested commands.
     pub may_block: bool,
-    /// Whether the connection's command may go to a thread for long scripts.
+    /// Whether the command may be offloaded to a long-script thread.
     pub may_leave: bool,
-    /// What runs the command that is running.
+    /// Whether the running command is at top level, in a transaction or in a script.
     pub within: Within,
-    /// The key that a waiting command is run again for.
+    /// The ready key for which a blocked command is being run again.
     pub woken_by: Option<Name>,
-    /// Source of tickets, which tell the answer a connection waits for from one it no longer does.
+    /// The ticket counter. Tickets distinguish the deferred reply that a connection waits for from
+    /// stale ones.
     pub tickets: &'a mut u64,
 }
 
 impl Ctx<'_> {
-    /// Whether the command has to wait for the end of a claim on what it works on beside its keys,
-    /// which `find` looks for. Ask before anything has come of the command.
+    /// Whether the command must wait for a slot reservation that covers data other than its keys.
+    /// `find` looks for that reservation. Call this before the command has any effect.
     pub fn is_kept_out(&mut self, find: impl FnOnce(&Claims) -> Option<Claim>) -> bool {
-        // The others wait for the locks.
+        // The other threads block on the slot locks instead.
         let looks = self.lane < Lane::looking(self.server.identity.worker_threads);
         let claims = self.server.keyspace.gate().claims();
-        // A claim that is seen by who has everything is one that waits.
+        // A reservation that the holder of the exclusive lock sees is still pending.
         if !looks || !claims.are_there() || self.db.is_whole() {
             return false;
         }
@@ -180,8 +181,8 @@ impl Ctx<'_> {
         self.effects.anew.is_some()
     }
 
-    /// The longest string that a command may make. What the primary or the file says was made under
-    /// other settings, so it is held to the default at least.
+    /// The maximum length of a string that a command may create. Commands from the primary or the
+    /// AOF ran under other settings, so their limit is at least the default.
     #[must_use]
     pub fn string_len_max(&self) -> u64 {
         self.settings.proto_max_bulk_len.max(if self.client.carries_dataset() {
@@ -191,10 +192,10 @@ impl Ctx<'_> {
         })
     }
 
-    /// Posts a request to the control plane; the connection waits and gets its answer as the reply.
+    /// Posts a request to the control plane. The connection waits for the deferred reply.
     ///
     /// # Errors
-    /// In a script, which cannot go on without the answer.
+    /// In a script, which cannot wait for a deferred reply.
     pub fn ask(&mut self, request: Request) -> Result<Reply, CmdError> {
         match (&request, self.within) {
             (_, Within::Script) => return Err(CmdError::NotFromScript),

@@ -1,4 +1,4 @@
-//! Waiting for writes to be safe, as commands ask for it.
+//! Durability waits that commands request, such as WAIT and WAITAOF.
 
 use super::{Ctx, Reply};
 use crate::base::Millis;
@@ -9,23 +9,24 @@ use crate::state::Request;
 use crate::state::conditions::Condition;
 use crate::state::durability::{Durability, Need};
 
-/// What WAITAOF answers who wants this node's file, if there is none.
+/// WAITAOF's error if `numlocal` is set and the AOF is disabled.
 pub const NO_FILE: CmdError =
     CmdError::text("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
 
-/// What comes of a wait.
+/// The action to take when a durability wait ends.
 #[derive(Debug)]
 pub enum Report {
-    /// WAIT: how many replicas have applied it.
+    /// WAIT: reply with the number of replicas that have applied the writes.
     Replicas,
-    /// WAITAOF: whether it is on disk here, and on the disks of how many replicas.
+    /// WAITAOF: reply with whether the writes are on the local disk, and on how many replicas'
+    /// disks.
     Disks,
-    /// Replicas had to hear of this first: now it is asked of the control plane.
+    /// Post this request to the control plane, now that the replicas have been informed.
     Ask(Box<Request>),
 }
 
 impl Report {
-    /// Writes how safe everything up to `reach` is.
+    /// Writes the reply that reports the durability of the writes up to `reach`.
     pub fn write(self, out: &mut Encoder, gate: &Durability, reach: Reach) {
         let (applied, on_disk) = gate.replicas_at(reach.offset);
         match self {
@@ -40,7 +41,7 @@ impl Report {
     }
 }
 
-/// A wait that a command asks for, on its way to the engine.
+/// A durability wait that a handler passes to the engine.
 #[derive(Debug)]
 pub struct WantedDurable {
     pub need: Need,
@@ -48,12 +49,12 @@ pub struct WantedDurable {
     pub report: Report,
 }
 
-/// What has replicas acknowledge at once.
+/// The command that makes replicas acknowledge their offset immediately.
 pub const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 
 impl Ctx<'_> {
-    /// Waits for this connection's writes to be safe, and tells how safe they are: at once if they
-    /// are safe enough, or where nobody may wait.
+    /// Waits until `need` is met, then performs `report`. Does not wait if it is already met or if
+    /// blocking is not allowed.
     pub fn wait_durable(
         &mut self,
         need: Need,
@@ -68,7 +69,8 @@ impl Ctx<'_> {
             report.write(self.out, gate, need.reach);
             return Ok(Reply::Written);
         }
-        // While a role is handed over the log stands still: they acknowledge by themselves, soon.
+        // Nothing may be appended to the replication log during a manual failover. The replicas'
+        // periodic acknowledgements arrive soon anyway.
         let is_still = self.server.conditions.load().contains(Condition::HANDOVER);
         if need.replicas + need.replica_disks > 0 && !is_still {
             self.server.log.append_if_active(GETACK);

@@ -1,15 +1,15 @@
-//! When a key expires, as clients say it: the options of SET and GETEX, the arguments of SETEX and
-//! of the EXPIRE family, all with one arithmetic.
+//! Expiry arguments: the options of SET and GETEX, and the arguments of SETEX and the EXPIRE
+//! family.
 //!
-//! Whatever a client says becomes a point in Unix time here, at once, so that replicas and the
-//! append-only file agree with the primary however late they hear of it.
+//! Every form is converted to an absolute Unix time at once. Replicas and the AOF therefore agree
+//! with the primary, however late they apply the command.
 
 use super::Args;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::spec::{CmdError, CmdResult};
 
-/// How a number is to be read as a point in time.
+/// The unit and origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
     /// `EX`
@@ -23,7 +23,7 @@ pub enum When {
 }
 
 impl When {
-    /// The option word's meaning; the word is in upper case.
+    /// Parses an option name, which must be in upper case.
     #[inline]
     #[must_use]
     pub fn named(word: &[u8]) -> Option<When> {
@@ -36,11 +36,10 @@ impl When {
         }
     }
 
-    /// The point in time that the number `text` names; it may lie in the past, but not `text` below
-    /// 1.
+    /// Converts the positive number `text` to an absolute time, which may be in the past.
     ///
     /// # Errors
-    /// `text` is no integer, not positive, or too large.
+    /// `text` is not an integer, is not positive, or is too large.
     #[inline]
     pub fn positive(self, text: &[u8], now: Millis, command: &'static str) -> CmdResult<Millis> {
         let amount = parse_i64(text).ok_or(CmdError::NotInteger)?;
@@ -50,17 +49,17 @@ impl When {
         self.resolve(amount, now).ok_or(CmdError::InvalidExpire { command })
     }
 
-    /// The point in time that the number `text` names, negative ones allowed: those are long past,
-    /// and all the same.
+    /// Converts the number `text` to an absolute time. Negative numbers are allowed; times before
+    /// the Unix epoch become 0.
     ///
     /// # Errors
-    /// `text` is no integer or too large.
+    /// `text` is not an integer or is too large.
     pub fn any(self, text: &[u8], now: Millis, command: &'static str) -> CmdResult<Millis> {
         let amount = parse_i64(text).ok_or(CmdError::NotInteger)?;
         self.resolve(amount, now).ok_or(CmdError::InvalidExpire { command })
     }
 
-    /// `None` beyond what a signed 64-bit number of milliseconds can say.
+    /// Returns `None` if the time in milliseconds overflows an `i64`.
     #[inline]
     fn resolve(self, amount: i64, now: Millis) -> Option<Millis> {
         let millis = match self {
@@ -76,25 +75,25 @@ impl When {
     }
 }
 
-/// What a command shall do to a key's expiry.
+/// The option that says how a command changes a key's expiry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ExpiryOption<'a> {
-    /// Nothing was said.
+    /// No option was given.
     #[default]
-    Unsaid,
+    Unspecified,
     /// `KEEPTTL`
     Keep,
     /// `PERSIST`
     Persist,
-    /// A point in time, its number not yet read: other mistakes are reported first.
+    /// A new expiry time. The number is parsed later, because other errors take precedence.
     Until { when: When, amount: &'a [u8] },
 }
 
 impl<'a> ExpiryOption<'a> {
-    /// Takes the option `word` if it is one of those that name a point in time.
+    /// Consumes the option `word` and its number if it is EX, PX, EXAT or PXAT.
     ///
     /// # Errors
-    /// A syntax error if its number is missing or a rival option was given.
+    /// A syntax error if the number is missing or a conflicting option was given.
     #[inline]
     pub fn take(&mut self, word: &[u8], args: &mut Args<'a>) -> CmdResult<bool> {
         let Some(when) = When::named(word) else {
@@ -104,14 +103,14 @@ impl<'a> ExpiryOption<'a> {
         Ok(true)
     }
 
-    /// Chooses `option`. The same one may come twice, and the last counts.
+    /// Selects `option`. The same option may be repeated, and the last one wins.
     ///
     /// # Errors
-    /// A syntax error if a rival option was given.
+    /// A syntax error if a conflicting option was given.
     #[inline]
     pub fn choose(&mut self, option: ExpiryOption<'a>) -> CmdResult<()> {
         let agrees = match (*self, option) {
-            (ExpiryOption::Unsaid, _) => true,
+            (ExpiryOption::Unspecified, _) => true,
             (ExpiryOption::Until { when, .. }, ExpiryOption::Until { when: again, .. }) => {
                 when == again
             }
@@ -124,7 +123,7 @@ impl<'a> ExpiryOption<'a> {
         Ok(())
     }
 
-    /// The point in time, if one was named.
+    /// The absolute expiry time, if one was given.
     ///
     /// # Errors
     /// As [`When::positive`].
@@ -167,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_below_one_are_for_those_who_ask_for_any() {
+    fn only_any_accepts_numbers_below_one() {
         for when in ALL {
             assert_eq!(when.positive(b"-1", NOW, "set"), invalid());
             assert_eq!(when.positive(b"", NOW, "set"), Err(CmdError::NotInteger));
@@ -180,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn rivals_are_refused_and_repetition_is_not() {
+    fn conflicting_options_are_refused_and_repeated_ones_are_not() {
         let until = |when| ExpiryOption::Until { when, amount: b"1" };
         let options: Vec<ExpiryOption<'_>> =
             [ExpiryOption::Keep, ExpiryOption::Persist].into_iter().chain(ALL.map(until)).collect();
         for first in &options {
             for second in &options {
-                let mut chosen = ExpiryOption::Unsaid;
-                chosen.choose(*first).expect("nothing to contradict");
+                let mut chosen = ExpiryOption::Unspecified;
+                chosen.choose(*first).expect("the first option has no conflict");
                 assert_eq!(chosen.choose(*second).is_ok(), first == second);
             }
         }

@@ -1,7 +1,8 @@
-//! What a script tells others before it has ended.
+//! Messages that are deferred until a script ends.
 //!
-//! A script that may have to start anew cannot take back a message. So messages, events and the
-//! lines of MONITOR are kept until it has ended; nobody could have seen anything else of it before.
+//! A script may be rolled back and restarted, but a sent message cannot be recalled. Pub/sub
+//! messages, keyspace events and MONITOR lines are therefore deferred until the script ends. Its
+//! other effects are not visible before then either.
 
 use bytes::Bytes;
 
@@ -12,24 +13,24 @@ use crate::resp::{OwnedRequest, RawRequest};
 use crate::spec::Event;
 use crate::state::watches::Name;
 
-/// So much is kept at most.
+/// The limits on deferred messages.
 const MESSAGES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 1 << 20;
 
 enum Message {
     Event(Name, Event),
-    /// For those who monitor.
+    /// A line for MONITOR clients.
     Line(Vec<u8>),
     Published {
         channel: Bytes,
         message: Bytes,
         shard: bool,
-        /// What replicas get.
+        /// The command to propagate to replicas.
         request: Option<OwnedRequest>,
     },
 }
 
-/// See the module's head.
+/// The pub/sub messages, keyspace events and MONITOR lines that a running script has deferred.
 #[derive(Default)]
 pub struct KeptBack {
     messages: Vec<Message>,
@@ -37,7 +38,7 @@ pub struct KeptBack {
 }
 
 impl KeptBack {
-    /// Whether there is no room for more.
+    /// Whether a limit has been reached.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.messages.len() >= MESSAGES_MAX || self.bytes >= BYTES_MAX
@@ -50,7 +51,7 @@ impl KeptBack {
 }
 
 impl Ctx<'_> {
-    /// Publishes an event of a key that somebody may want to hear of.
+    /// Publishes a keyspace event, or defers it while a script runs.
     #[cold]
     pub(super) fn notify(&mut self, name: Name, event: Event) {
         match &mut self.effects.kept_back {
@@ -62,7 +63,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Shows a line to those who monitor.
+    /// Sends a line to MONITOR clients, or defers it while a script runs.
     #[cold]
     pub(super) fn show_line(&mut self, line: Vec<u8>) {
         match &mut self.effects.kept_back {
@@ -74,8 +75,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Keeps a published message back; false if it is to be delivered now. `request` is what
-    /// replicas are to get of it.
+    /// Defers a published message. Returns false if the caller must deliver it now. `request` is
+    /// the command to propagate to replicas.
     pub(super) fn keep_back(
         &mut self,
         (channel, message): (&Bytes, &Bytes),
@@ -90,8 +91,8 @@ impl Ctx<'_> {
         true
     }
 
-    /// The script starts anew: forgets what was kept back, but for what had expired, which it did
-    /// whatever becomes of the script.
+    /// Discards the deferred messages because the script restarts. Expiry events are still
+    /// published, since the rollback does not undo expirations.
     pub fn forget_kept_back(&mut self) {
         self.settle_incidents();
         let kept = self.effects.kept_back.take().unwrap_or_default();
@@ -102,7 +103,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Tells everything that was kept back, and keeps nothing back from now on.
+    /// Sends all deferred messages and stops deferring.
     pub fn tell_kept_back(&mut self) {
         let kept = self.effects.kept_back.take().unwrap_or_default();
         for message in kept.messages {

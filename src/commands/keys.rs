@@ -1,4 +1,4 @@
-//! Which arguments of a request are keys: derived from the command's key specs.
+//! Key extraction: finds a request's key arguments from the command's key specs.
 
 use smallvec::SmallVec;
 
@@ -10,16 +10,16 @@ use crate::spec::{Begin, CmdError, CmdResult, Find, Flags, KeyFlags, KeySpec};
 /// A request with more keys than this keeps them on the heap.
 const INLINE_KEYS: usize = 16;
 
-/// The keys of one request: argument indexes with what the command does to them.
+/// The keys of one request, as argument indexes with access flags.
 pub type Found = SmallVec<[(u32, KeyFlags); INLINE_KEYS]>;
 
-/// The error COMMAND GETKEYS and routing give when the arguments make no sense as keys.
+/// The error of COMMAND GETKEYS and routing for invalid key arguments.
 pub const INVALID: CmdError = CmdError::text("ERR Invalid arguments specified for command");
 
 /// Finds the request's keys, in the order of the key specs.
 ///
 /// # Errors
-/// [`INVALID`] when a key count is missing, no number, or larger than the arguments there are.
+/// [`INVALID`] if a key count is missing, is not a number, or exceeds the number of arguments.
 pub fn find(command: &Registered, request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     if let Some(find_keys) = command.find_keys {
         // A key finder relies on the arity, which `redis.acl_check_cmd` does not check.
@@ -34,8 +34,8 @@ pub fn find(command: &Registered, request: RawRequest<'_>, found: &mut Found) ->
     Ok(())
 }
 
-/// What Redis falls back to when a number of keys makes no sense to the key specs: an older way
-/// that reads the number as C does, names a destination last, and knows no flags.
+/// Redis' legacy key extraction, its fallback when the key specs reject a key count. It parses the
+/// count like `atoi`, lists the destination last, and reports no flags.
 fn find_leniently(
     command: &Registered,
     request: RawRequest<'_>,
@@ -54,7 +54,7 @@ fn find_leniently(
     let (number, first) = counted.ok_or(INVALID)?;
     let number = request.get(usize::from(number)).map_or(0, leading_number);
     if number == 0 || number > request.len().saturating_sub(first) {
-        // Redis does not ask for keys what will be refused anyway.
+        // Redis extracts no keys from a request that the handler will reject anyway.
         let may_lack = command.flags.contains(Flags::NO_MANDATORY_KEYS);
         return if may_lack { Ok(()) } else { Err(INVALID) };
     }
@@ -63,8 +63,8 @@ fn find_leniently(
     Ok(())
 }
 
-/// Where a request's keys stand among its arguments, in this order. None if they make no sense as
-/// keys: that is the handler's to refuse, in the command's own words.
+/// The argument indexes of a request's keys, in ascending order. Empty if the key arguments are
+/// invalid; the handler then rejects them with the command's own error.
 pub fn in_order(
     command: &Registered,
     request: RawRequest<'_>,
@@ -77,8 +77,8 @@ pub fn in_order(
     found.into_iter().map(|(index, _)| index as usize)
 }
 
-/// The same without a search, where keys follow each other at even steps, as nearly all do. The
-/// request has as many arguments as its command wants.
+/// A fast path for [`in_order`] when the keys are evenly spaced, as they are for nearly all
+/// commands. The request's arity must already be valid.
 #[inline(always)]
 pub fn in_a_row(
     command: &Registered,
@@ -99,7 +99,8 @@ pub fn in_a_row(
     }))
 }
 
-/// Where keys begin and end that follow their number, if there are no others and it makes sense.
+/// The argument range of the keys that follow a `numkeys` argument. `None` if the command has other
+/// keys or the count is invalid.
 fn counted(command: &Registered, request: RawRequest<'_>) -> Option<(usize, usize)> {
     let ([only], None) = (command.spec.keys, command.find_keys) else { return None };
     let (Begin::Index(at), Find::Count { index, first, step: 1 }) = (only.begin, only.find) else {
@@ -144,7 +145,7 @@ pub fn find_by_spec(spec: &KeySpec, request: RawRequest<'_>, found: &mut Found) 
     Ok(())
 }
 
-/// The number that a text begins with, as C's `atoi` reads it; 0 if that is none, or negative.
+/// Parses the leading number like C's `atoi`. Returns 0 if there is none or it is negative.
 fn leading_number(text: &[u8]) -> usize {
     let text = text.trim_ascii_start();
     let text = text.strip_prefix(b"+").unwrap_or(text);
@@ -154,7 +155,7 @@ fn leading_number(text: &[u8]) -> usize {
     })
 }
 
-/// The argument at which the search begins; `None` if the request has no such place.
+/// The index at which the search for keys starts, or `None` if the request has no such argument.
 fn begin(begin: Begin, request: RawRequest<'_>) -> Option<usize> {
     match begin {
         Begin::Index(index) => Some(usize::from(index)),
@@ -180,7 +181,7 @@ fn range_end(first: usize, last_key: i16, limit: u16, count: usize) -> usize {
     if limit <= 1 {
         return count.saturating_sub(back);
     }
-    // Only the first part of what is left: the keys of XREAD, whose other half are ids.
+    // Only the first part of the remaining arguments are keys. In XREAD, the second half are IDs.
     let left = count.saturating_sub(first);
     (first + left / usize::from(limit)).saturating_sub(back)
 }

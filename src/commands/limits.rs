@@ -1,4 +1,4 @@
-//! What the collections need to know when they grow, taken from the settings.
+//! Encoding limits for collections, derived from the settings.
 
 use super::Ctx;
 use crate::config::Settings;
@@ -7,7 +7,7 @@ use crate::types::stream::IdmpLimits;
 use crate::types::{Limits, PackLimits};
 
 impl Ctx<'_> {
-    /// The limits in force. Cheap to make: no heap, a few words.
+    /// The current limits. This is cheap: it copies a few machine words and does not allocate.
     #[inline]
     #[must_use]
     pub fn limits(&self) -> Limits {

@@ -1,9 +1,9 @@
-//! L6: the commands: one folder per family, each command a [`Command`] const right above its
-//! handler.
+//! L6: the commands. Each family has a directory, and each command is a [`Command`] constant right
+//! above its handler.
 //!
-//! A handler sees one [`Ctx`] and its [`Args`]; it knows nothing of sockets, batches or locks. It
-//! reports what it changed through [`Ctx::changed`], from which everything that follows a change
-//! derives.
+//! A handler gets a [`Ctx`] and its [`Args`], and does not deal with sockets, batches or locks. It
+//! reports its changes through [`Ctx::changed`], which drives propagation and all change
+//! notifications.
 
 mod account;
 pub mod acl;
@@ -61,17 +61,17 @@ use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CommandSpec};
 use crate::types::ValueRef;
 
-/// Runs a command; on an error whatever it had written to the reply is dropped.
+/// A command's handler. If it returns an error, any partial reply is discarded.
 pub type Handler = fn(&mut Ctx<'_>, &mut Args<'_>) -> Result<Reply, CmdError>;
 
-/// Finds the keys of a command whose key specs cannot tell them; pushes argument indexes.
+/// Finds the keys of a command whose key specs cannot describe them; pushes argument indexes.
 pub type KeyFinder = fn(RawRequest<'_>, &mut keys::Found) -> Result<(), CmdError>;
 
 /// Names the commands whose permission a request needs in place of its own command's: any one of
 /// them is enough. `None` for a request that is checked as usual.
 pub type RightsFinder = fn(RawRequest<'_>) -> Option<&'static [&'static str]>;
 
-/// A declaration and the code behind it.
+/// A command's declaration and its handler.
 #[derive(Debug)]
 pub struct Command {
     pub spec: CommandSpec,
@@ -98,14 +98,14 @@ impl Command {
         Command { spec, run, find_keys: None, find_rights: None }
     }
 
-    /// With its own key finder, for grammars that key specs cannot express.
+    /// Adds a custom key finder, for grammars that key specs cannot express.
     #[must_use]
     pub const fn with_keys(mut self, find_keys: KeyFinder) -> Command {
         self.find_keys = Some(find_keys);
         self
     }
 
-    /// With forms that need the permission of another command.
+    /// Adds a finder for the forms of the command that need another command's permission.
     #[must_use]
     pub const fn with_rights(mut self, find_rights: RightsFinder) -> Command {
         self.find_rights = Some(find_rights);

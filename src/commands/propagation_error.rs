@@ -1,8 +1,8 @@
-//! What this node's primary or its own append-only file says and what fails here all the same: the
-//! data are not what they were when it was first run, or it is not understood.
+//! Failures of commands from the primary or the AOF (`propagation-error-behavior`).
 //!
-//! A replica that nobody else changes differs from its primary from then on: so it is to take a
-//! new copy.
+//! Such a command fails if the dataset differs from the one it first ran on, or if this version
+//! does not support it. A replica that only its primary modifies has then diverged, so it needs a
+//! full sync.
 
 use std::sync::atomic::Ordering;
 
@@ -52,7 +52,7 @@ fn is_caused_by_data(command: &str, error: &CmdError) -> bool {
     }
 }
 
-/// The name that an error says there is no command of.
+/// The command name in an "unknown command" or "unknown subcommand" error.
 fn unknown_name(error: &CmdError) -> Option<String> {
     let text = error.to_string();
     let rest = ["ERR unknown command '", "ERR unknown subcommand '"]
@@ -62,9 +62,9 @@ fn unknown_name(error: &CmdError) -> Option<String> {
 }
 
 impl Ctx<'_> {
-    /// Counts a failure of a command whose client is the primary or the file, and ends the process
-    /// if `propagation-error-behavior` says so. Otherwise the client is done if what it says later
-    /// makes no sense without this: see `unrunnable` in [`crate::replication::role::Role`].
+    /// Counts the failure of a command from the primary or the AOF, and exits if
+    /// `propagation-error-behavior` requires it. Otherwise, stops reading that source if its later
+    /// commands depend on this one: see `unrunnable` in [`crate::replication::role::Role`].
     #[cold]
     pub fn propagation_failed(&mut self, command: &str, error: &CmdError) {
         let unknown = unknown_name(error);
@@ -74,15 +74,22 @@ impl Ctx<'_> {
         let source = if from_file { "append-only file" } else { "primary" };
         let text = error.to_string();
         let code = text.split(' ').next().unwrap_or_default();
-        // The first ones tell all that a log can.
+        // Log with exponential backoff: the first failures are the informative ones.
         if count.is_power_of_two() {
-            tracing::warn!(command, code, source, count, "what cannot fail has failed");
+            tracing::warn!(
+                command,
+                code,
+                source,
+                count,
+                "command from the primary or the AOF failed"
+            );
         }
         let behavior = self.settings.propagation_error_behavior;
         let is_fatal = match (behavior, from_file) {
             (PropagationError::Ignore, _) | (PropagationError::PanicOnReplicas, true) => false,
             (PropagationError::Panic, true) => true,
-            // What clients may write here may well be in the way of the primary's commands.
+            // On a writable replica, local writes can legitimately make the primary's commands
+            // fail.
             (PropagationError::Panic | PropagationError::PanicOnReplicas, false) => {
                 self.settings.replica_read_only
             }
@@ -99,14 +106,15 @@ impl Ctx<'_> {
         }
     }
 
-    /// Whether nothing but the primary's commands changes the data here.
+    /// Whether only the primary's commands change this node's dataset.
     fn is_exact_copy(&self) -> bool {
         let evicts = self.settings.maxmemory > 0 && !self.settings.replica_ignore_maxmemory;
         self.settings.replica_read_only && !evicts
     }
 
-    /// Whether the data may differ without a command: one that is not known may do anything. A
-    /// library of functions is none of them, and that of a newer primary would never be taken.
+    /// Whether skipping a command may make the dataset diverge. An unknown command may do anything.
+    /// Function libraries do not count: a full sync could not load a newer primary's library
+    /// either.
     fn changes_data(&self, name: &str) -> bool {
         let known = self.table.all().iter().find(|command| command.spec.name == name);
         known.is_none_or(|command| {

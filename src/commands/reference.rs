@@ -1,4 +1,4 @@
-//! The reference page of all commands, printed from their declarations.
+//! The generator of `docs/commands.md`, the command reference.
 
 use super::{Registered, Table};
 use crate::spec::{Arg, ArgFlags, ArgKind, CommandSpec};
@@ -13,7 +13,7 @@ lists. What Redis 7.0 does not have is marked **beyond 7.0**, with the version o
 that it comes from. In the syntax, `[ ]` is optional, `|` separates alternatives, `...` repeats.
 ";
 
-/// The newest Redis whose commands are all meant to be here.
+/// The Redis version that redpoll uses as its compatibility baseline.
 const BASE_VERSION: (u32, u32) = (7, 0);
 
 /// The text of `docs/commands.md`.
@@ -72,7 +72,7 @@ fn is_beyond(version: &str) -> bool {
     version > BASE_VERSION
 }
 
-/// The arguments, however deep, that Redis 7.0 does not have.
+/// The arguments, at any nesting depth, that Redis 7.0 does not have.
 fn beyond(args: &[Arg]) -> Vec<String> {
     let mut found = Vec::new();
     for arg in args {
@@ -85,7 +85,7 @@ fn beyond(args: &[Arg]) -> Vec<String> {
     found
 }
 
-/// An argument as a syntax line shows it.
+/// Formats an argument for a syntax line.
 fn shown(arg: &Arg) -> String {
     let children = |between: &str| arg.children.iter().map(shown).collect::<Vec<_>>().join(between);
     let optional = arg.flags.contains(ArgFlags::OPTIONAL);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn syntax_says_what_is_optional_and_what_repeats() {
+    fn syntax_marks_optional_and_repeated_arguments() {
         assert_eq!(syntax_of("mset"), "key value [key value ...]");
         assert_eq!(syntax_of("lpos"), "key element [RANK rank] [COUNT num-matches] [MAXLEN len]");
         assert_eq!(syntax_of("hpersist"), "key FIELDS numfields field [field ...]");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_beyond_redis_is_marked() {
+    fn additions_after_redis_7_0_are_marked() {
         assert!(is_beyond("7.2.0") && is_beyond("9.0.0") && !is_beyond("7.0.15"));
         let marked = entry(Table::get().find(b"delifeq").expect("a command"));
         assert!(marked.contains("Since 9.0.0 (**beyond 7.0**)"), "{marked}");

@@ -1,4 +1,4 @@
-//! Client-side caching: remembering what is read, telling of what is changed.
+//! Client-side caching: tracking the keys that clients read, and sending invalidation messages.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::state::tracking::{self, Ids, NOBODY, Notice};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 impl Ctx<'_> {
-    /// Remembers the keys that a command has read, if the connection tracks what it reads.
+    /// Records the keys that a command has read, if tracking is on for the connection.
     #[inline]
     pub fn track(&mut self, command: &'static Registered, keys: &[Key<'_>]) {
         if self.client.flags.contains(ClientFlags::TRACKING) {
@@ -39,13 +39,14 @@ impl Ctx<'_> {
         while let Some((key, readers)) =
             tracking.take_surplus(self.settings.tracking_table_max_keys)
         {
-            self.tell_readers(&key, readers, NOBODY);
+            self.invalidate_for_readers(&key, readers, NOBODY);
         }
     }
 
-    /// Tells those who have a changed key in their caches. `by`: the connection that changed it.
+    /// Invalidates a changed key in the caches of tracking clients. `by` is the ID of the client
+    /// that changed it.
     pub(super) fn invalidate(&mut self, key: &[u8], by: u64) {
-        self.tell_readers(key, self.server.tracking.take_readers(key), by);
+        self.invalidate_for_readers(key, self.server.tracking.take_readers(key), by);
         if self.server.tracking.broadcasts() {
             let changed = &mut self.effects.broadcast;
             // A script can change one key any number of times. Duplicates go before the list grows.
@@ -58,19 +59,19 @@ impl Ctx<'_> {
         }
     }
 
-    fn tell_readers(&mut self, key: &[u8], readers: Ids, by: u64) {
+    fn invalidate_for_readers(&mut self, key: &[u8], readers: Ids, by: u64) {
         if readers.is_empty() {
             return;
         }
         let notice = Notice::of([key].into_iter());
         for client in tracking::listeners(&self.server.clients, readers) {
             if !tracking::is_own_echo(&client, by) {
-                self.tell_tracker(&client, &notice);
+                self.send_invalidation(&client, &notice);
             }
         }
     }
 
-    /// Tells everybody who tracks that nothing is as it was.
+    /// Tells all tracking clients to flush their caches.
     pub fn invalidate_all(&mut self) {
         if !self.followers.contains(Followers::TRACKED) {
             return;
@@ -79,12 +80,12 @@ impl Ctx<'_> {
         let notice = Notice::of_all();
         for client in self.server.clients.all() {
             if client.flags().contains(ClientFlags::TRACKING) {
-                self.tell_tracker(&client, &notice);
+                self.send_invalidation(&client, &notice);
             }
         }
     }
 
-    /// As [`Ctx::invalidate_all`], unless nobody can have anything in its cache.
+    /// As [`Ctx::invalidate_all`], but does nothing if no client can have a cached key.
     pub fn invalidate_what_was_read(&mut self) {
         if self.server.tracking.totals() != (0, 0, 0) {
             self.invalidate_all();
@@ -93,7 +94,7 @@ impl Ctx<'_> {
 
     /// Sends an invalidation behind the replies that precede the change: that of the running
     /// command, and those of the blocked clients that this batch has served.
-    fn tell_tracker(&mut self, client: &Arc<ClientShared>, notice: &Notice) {
+    fn send_invalidation(&mut self, client: &Arc<ClientShared>, notice: &Notice) {
         let Some((target, message)) = notice.address(&self.server.clients, client) else { return };
         if target.id == self.client.shared.id {
             self.effects.pushes.push(message);
@@ -105,7 +106,7 @@ impl Ctx<'_> {
     }
 }
 
-/// Tells of a key that was changed outside of any command.
+/// Invalidates a key that changed outside any command.
 pub(super) fn invalidate(server: &Server, key: &[u8]) {
     let readers = server.tracking.take_readers(key);
     if !readers.is_empty() {
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_connection_hears_of_its_changes_after_the_reply() {
+    fn writer_gets_its_invalidation_after_the_reply() {
         let mut local = Local::default();
         told(&mut local, "HELLO 3");
         assert_eq!(told(&mut local, "CLIENT TRACKING ON"), "+OK");
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_for_lack_of_room_counts_as_changed() {
+    fn key_evicted_from_the_tracking_table_is_invalidated() {
         let settings = Settings { tracking_table_max_keys: 2, ..Settings::default() };
         let mut local = Local::with_settings(settings);
         told(&mut local, "HELLO 3");
@@ -155,9 +156,9 @@ mod tests {
         assert_eq!(local.server.tracking.totals(), (2, 2, 0));
     }
 
-    /// Also to who does not want to hear of its own changes: this is none.
+    /// This includes NOLOOP clients, because they did not cause the change.
     #[test]
-    fn what_nobody_changed_is_told_to_all() {
+    fn invalidation_without_a_writer_reaches_all_clients() {
         let settings = Settings { tracking_table_max_keys: 1, ..Settings::default() };
         let mut local = Local::with_settings(settings);
         told(&mut local, "HELLO 3");
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_limit_holds_at_once() {
+    fn a_lower_limit_applies_at_once() {
         let local = Local::default();
         let mut reader = local.another(1);
         told(&mut reader, "HELLO 3");
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn exchanged_databases_are_told_of() {
+    fn swapdb_invalidates_caches() {
         let mut local = Local::default();
         told(&mut local, "HELLO 3");
         told(&mut local, "CLIENT TRACKING ON");
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_who_is_told_instead_is_told_once() {
+    fn broken_redirect_is_reported_once() {
         let mut local = Local::default();
         let ear = local.another(1);
         let id = ear.client().shared.id;
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_choice_outlives_commands_about_the_connection() {
+    fn client_caching_survives_connection_commands() {
         let mut local = Local::default();
         told(&mut local, "HELLO 3");
         told(&mut local, "CLIENT TRACKING ON OPTIN");

@@ -1,37 +1,36 @@
-//! What the state of the node forbids: memory, disks, replication, loading; and what waits for the
-//! end of a pause.
+//! Admission checks on the node's state: memory, disk, replication, loading and pauses.
 
 use super::Refusal;
 use crate::commands::{Ctx, Registered};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 
-/// Something that may be the matter with the node, and whom it concerns.
+/// An admission check, with the node conditions that activate it.
 struct Gate {
-    /// Without any of these everybody passes.
+    /// The check is skipped unless one of these conditions is set.
     on: Condition,
     pass: fn(&Ctx<'_>, Flags) -> CmdResult<()>,
 }
 
-/// In the order in which refusals win.
+/// The checks, in order of precedence of their errors.
 const GATES: &[Gate] = &[
-    Gate { on: Condition::OUT_OF_MEMORY, pass: memory_is_left },
-    Gate { on: Condition::SAVE_FAILED, pass: disk_takes_snapshots },
-    Gate { on: Condition::AOF_FAILS.union(Condition::AOF_BEHIND), pass: disk_takes_writes },
-    Gate { on: Condition::FEW_REPLICAS, pass: replicas_are_enough },
-    Gate { on: Condition::READ_ONLY, pass: primary_is_here },
-    Gate { on: Condition::STALE, pass: data_is_fresh },
-    Gate { on: Condition::LEADERLESS, pass: group_agrees },
-    Gate { on: Condition::LOADING, pass: dataset_is_loaded },
-    Gate { on: Condition::ASYNC_LOADING, pass: dataset_is_not_replaced },
+    Gate { on: Condition::OUT_OF_MEMORY, pass: check_memory },
+    Gate { on: Condition::SAVE_FAILED, pass: check_last_save },
+    Gate { on: Condition::AOF_FAILS.union(Condition::AOF_BEHIND), pass: check_aof },
+    Gate { on: Condition::FEW_REPLICAS, pass: check_min_replicas },
+    Gate { on: Condition::READ_ONLY, pass: check_read_only },
+    Gate { on: Condition::STALE, pass: check_stale },
+    Gate { on: Condition::LEADERLESS, pass: check_shard_quorum },
+    Gate { on: Condition::LOADING, pass: check_loading },
+    Gate { on: Condition::ASYNC_LOADING, pass: check_async_loading },
 ];
 
 /// Conditions under which some commands wait.
 const PAUSES: Condition =
     Condition::STANDSTILL.union(Condition::UNSURE).union(Condition::SLOTS_HELD);
 
-/// Conditions under which anybody is asked at all: those of the gates, and of pauses.
-const SUSPICIOUS: Condition = {
+/// All conditions that activate a check or a pause.
+const CHECKED_CONDITIONS: Condition = {
     let (mut any, mut at) = (PAUSES, 0);
     while at < GATES.len() {
         any = any.union(GATES[at].on);
@@ -40,17 +39,18 @@ const SUSPICIOUS: Condition = {
     any
 };
 
-/// Whether no gate and no pause can concern a command with these flags.
+/// Whether a command with these flags can skip all checks and pauses.
 #[inline]
 pub(super) fn are_open(cx: &Ctx<'_>, flags: Flags) -> bool {
-    !cx.conditions.intersects(SUSPICIOUS) && !flags.contains(Flags::PROTECTED)
+    !cx.conditions.intersects(CHECKED_CONDITIONS) && !flags.contains(Flags::PROTECTED)
 }
 
-/// Whether a command may run now; `flags` are those of all that it will run. What comes from this
-/// node's primary passes all gates. Only what no gate refuses waits for the end of a pause.
+/// Checks whether a command may run now. `flags` combines the flags of all commands that it will
+/// run. Commands from this node's primary pass all checks. A command waits for a pause only if no
+/// check refuses it.
 pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<(), Refusal> {
     if cx.client.is_trusted() {
-        disk_takes_the_stream(cx, flags);
+        exit_if_replica_cannot_persist(cx, flags);
         return Ok(());
     }
     debug_is_enabled(cx, command).map_err(Refusal::Condition)?;
@@ -60,8 +60,8 @@ pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<
     if is_paused(flags, cx.conditions) { Err(Refusal::Paused) } else { Ok(()) }
 }
 
-/// Whether a command may run that is asked for more than its own flags say, now that it is known
-/// what it will do.
+/// Repeats the checks for a command that turns out to need more than its own flags declare, such as
+/// a script with declared flags.
 pub(in crate::commands) fn check_declared(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     if cx.client.is_trusted() {
         return Ok(());
@@ -70,8 +70,9 @@ pub(in crate::commands) fn check_declared(cx: &Ctx<'_>, flags: Flags) -> CmdResu
     concerned.try_for_each(|gate| (gate.pass)(cx, flags))
 }
 
-/// Whether a command may run that another one calls, which has waited for the end of any pause. The
-/// last gate is asked first: what holds whatever a command needs wins over what it needs.
+/// Runs the checks for a nested command. The outer command has already waited for any pause. The
+/// checks run in reverse order, so that conditions that affect all commands take precedence over
+/// those that depend on a command's flags.
 pub(in crate::commands) fn check_inside(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     if cx.client.is_trusted() {
         return Ok(());
@@ -83,25 +84,25 @@ pub(in crate::commands) fn check_inside(cx: &Ctx<'_>, flags: Flags) -> CmdResult
 /// Whether a command with these flags has to wait.
 fn is_paused(flags: Flags, conditions: Condition) -> bool {
     let pauses = Flags::WRITE.union(Flags::MAY_REPLICATE);
-    let is_unsure =
+    let is_lease_expired =
         conditions.contains(Condition::UNSURE) && !conditions.contains(Condition::CLUSTER_DOWN);
-    // A script that declares nothing may write, too.
+    // A script without declared flags may write too.
     let may_write = flags.contains(Flags::WRITE)
         || flags.contains(Flags::MAY_REPLICATE.union(Flags::NO_MANDATORY_KEYS));
     conditions.contains(Condition::PAUSE_ALL)
-        || (is_unsure && may_write)
+        || (is_lease_expired && may_write)
         || (conditions.intersects(Condition::STANDSTILL) && flags.intersects(pauses))
 }
 
-/// A replica whose disk does not take what its primary has it write ends, as Redis does, unless it
-/// was told to go on.
-fn disk_takes_the_stream(cx: &Ctx<'_>, flags: Flags) {
+/// Exits if this replica cannot persist its primary's writes, as Redis does, unless
+/// `replica-ignore-disk-write-errors` is set.
+fn exit_if_replica_cannot_persist(cx: &Ctx<'_>, flags: Flags) {
     let fails = cx.conditions.intersects(Condition::AOF_FAILS.union(Condition::SAVE_FAILED));
     let is_stream =
         cx.conditions.contains(Condition::REPLICA) && !cx.conditions.contains(Condition::LOADING);
-    let goes_on = cx.settings.replica_ignore_disk_write_errors;
-    if fails && is_stream && flags.contains(Flags::WRITE) && !goes_on {
-        tracing::error!("the primary's writes cannot be kept on the disk: exiting");
+    let ignores_errors = cx.settings.replica_ignore_disk_write_errors;
+    if fails && is_stream && flags.contains(Flags::WRITE) && !ignores_errors {
+        tracing::error!("replica is unable to write the primary's commands to disk: exiting");
         std::process::exit(1);
     }
 }
@@ -127,18 +128,18 @@ fn refuse(flags: Flags, any_of: Flags, error: CmdError) -> CmdResult<()> {
     if flags.intersects(any_of) { Err(error) } else { Ok(()) }
 }
 
-fn memory_is_left(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
-    // During a standstill nothing could be evicted: that may be another matter when it is over.
+fn check_memory(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+    // Eviction is suspended while writes are paused. It may free enough memory afterwards.
     if cx.conditions.intersects(Condition::STANDSTILL) {
         return Ok(());
     }
     refuse(flags, Flags::DENY_OOM, CmdError::OutOfMemory)
 }
 
-/// What a disk that takes no writes makes fail.
+/// The flags of the commands that are refused while disk writes fail.
 const WRITTEN: Flags = Flags::WRITE.union(Flags::TELLS_HEALTH);
 
-fn disk_takes_snapshots(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+fn check_last_save(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     refuse(flags, WRITTEN, SAVE_FAILED)
 }
 
@@ -150,37 +151,37 @@ const SAVE_FAILED: CmdError = CmdError::text(
      error.",
 );
 
-fn disk_takes_writes(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+fn check_aof(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     if !flags.intersects(WRITTEN) {
         return Ok(());
     }
     let failure = cx.server.aof.failure();
-    let failure = failure.as_deref().unwrap_or("the disk does not keep up");
+    let failure = failure.as_deref().unwrap_or("the disk cannot keep up with the writes");
     Err(CmdError::owned(format!("MISCONF Errors writing to the AOF file: {failure}")))
 }
 
-fn replicas_are_enough(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+fn check_min_replicas(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     refuse(flags, Flags::WRITE, CmdError::FewReplicas)
 }
 
-fn primary_is_here(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+fn check_read_only(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     refuse(flags, Flags::WRITE, CmdError::ReadOnly)
 }
 
-fn data_is_fresh(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+fn check_stale(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     if flags.contains(Flags::STALE) { Ok(()) } else { Err(CmdError::PrimaryDown) }
 }
 
-/// Clients take this code for a server that is about to have its data, and ask again.
-fn group_agrees(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
-    let told = "LOADING This server waits for the others of its group, which may have newer data";
-    refuse(flags, Flags::READONLY.union(Flags::WRITE), CmdError::text(told))
+/// Clients treat LOADING as a temporary error and retry.
+fn check_shard_quorum(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+    let message = "LOADING Waiting for the other shard members, which may have newer data";
+    refuse(flags, Flags::READONLY.union(Flags::WRITE), CmdError::text(message))
 }
 
-fn dataset_is_loaded(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+fn check_loading(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     if flags.contains(Flags::LOADING) { Ok(()) } else { Err(CmdError::Loading) }
 }
 
-fn dataset_is_not_replaced(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+fn check_async_loading(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     refuse(flags, Flags::NO_ASYNC_LOADING, CmdError::Loading)
 }

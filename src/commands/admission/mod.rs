@@ -1,9 +1,9 @@
-//! What a request has to pass before it runs, in the order in which refusals win.
+//! Admission checks that a request must pass before it runs, in order of precedence.
 //!
-//! What needs nothing but the request and the connection is asked here: arity, authentication,
-//! permission. The rest is asked under the locks of the request's slots: whether they are served
-//! here ([`routing`]), since that may only be decided there, and whether the node is in a state to
-//! run it ([`gates`]).
+//! Arity, authentication and ACL permissions depend only on the request and the connection, and are
+//! checked first. The other checks run under the locks of the request's slots: whether this node
+//! serves the slots ([`routing`]), which is only stable under those locks, and whether the node's
+//! state allows the command ([`gates`]).
 
 pub(super) mod gates;
 pub mod routing;
@@ -18,18 +18,18 @@ use crate::spec::{CmdError, CmdResult, Flags, Plan};
 use crate::state::conditions::Condition;
 use crate::state::{Client, ClientFlags};
 
-/// Bytes of an unknown command's name and of its arguments that its error repeats.
+/// How many bytes of an unknown command's name, and of its arguments, the error quotes.
 const ECHO_MAX: usize = 128;
 
-/// What the previous request called its command, and which that was.
+/// The previous request's command name and the command that it resolved to.
 #[derive(Clone, Copy)]
 pub struct Latest<'a> {
     pub name: &'a [u8],
     pub command: &'static Registered,
 }
 
-/// The command or subcommand a request names. Pipelines repeat the latest one's, which costs less
-/// than a call.
+/// Looks up the command or subcommand of a request. Pipelines often repeat the previous command,
+/// and comparing with it is cheaper than a table lookup.
 #[inline(always)]
 pub fn look_up(
     table: &'static Table,
@@ -49,14 +49,14 @@ pub fn look_up(
     table.find_subcommand(found, request.arg(1)).ok_or_else(|| unknown_subcommand(request))
 }
 
-/// What the first lines of an HTTP request begin with.
-const HTTP_WORDS: [&[u8]; 2] = [b"post", b"host:"];
+/// The first tokens of the lines that identify an HTTP request.
+const HTTP_TOKENS: [&[u8]; 2] = [b"post", b"host:"];
 
-/// Whether a request is really a browser's, which a page has talked into sending it here. Nothing
-/// after it may run.
+/// Whether a request is HTTP, which indicates a cross-protocol scripting attack through a browser.
+/// No later request on the connection may run.
 #[cold]
 pub fn is_http(request: RawRequest<'_>) -> bool {
-    HTTP_WORDS.iter().any(|word| request.arg(0).eq_ignore_ascii_case(word))
+    HTTP_TOKENS.iter().any(|word| request.arg(0).eq_ignore_ascii_case(word))
 }
 
 #[cold]
@@ -80,13 +80,13 @@ fn unknown_subcommand(request: RawRequest<'_>) -> CmdError {
     CmdError::echoing(&[b"ERR unknown subcommand '", name, b"'. Try ", &container, b" HELP."])
 }
 
-/// At most so many bytes, and none from the first zero byte on.
+/// Truncates to `max` bytes and at the first zero byte.
 fn echo(bytes: &[u8], max: usize) -> &[u8] {
     let bytes = &bytes[..bytes.len().min(max)];
     bytes.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-/// What needs no key: arity, authentication, permission.
+/// Runs the checks that need no locks: arity, authentication and ACL permissions.
 #[inline]
 pub fn before_keys(
     command: &'static Registered,
@@ -103,7 +103,7 @@ pub fn before_keys(
     if client.flags.intersects(RESTRICTED) { is_allowed(command, request, client) } else { Ok(()) }
 }
 
-/// Flags of connections that may not send everything.
+/// The flags of connections that may not run every command.
 const RESTRICTED: ClientFlags = ClientFlags::LIMITED
     .union(ClientFlags::MULTI)
     .union(ClientFlags::SUBSCRIBED)
@@ -134,17 +134,17 @@ fn is_allowed(
     Ok(())
 }
 
-/// Why a request is not run.
+/// The reason why a request does not run.
 pub enum Refusal {
     /// Another node serves its keys.
     Elsewhere(CmdError),
-    /// It makes no sense, or not now.
+    /// The request is invalid, or the node's state does not allow it.
     Condition(CmdError),
-    /// It is to run later: commands are held back, or those are that write.
+    /// The request must wait, because all commands or all writes are paused.
     Paused,
 }
 
-/// A request that asks to run.
+/// A request that awaits admission.
 #[derive(Clone, Copy)]
 pub struct Asked<'a> {
     pub command: &'static Registered,
@@ -153,8 +153,8 @@ pub struct Asked<'a> {
     pub flags: Flags,
 }
 
-/// Whether a command may run here and now; `keys` are those that say where it is served. Ask under
-/// their locks.
+/// Checks whether a command may run on this node now. `keys` determine its routing. Call this while
+/// holding their locks.
 #[inline]
 pub fn under_locks(cx: &mut Ctx<'_>, asked: Asked<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     if gates::are_open(cx, asked.flags) && routing::is_simply_served(cx, keys) {
@@ -169,14 +169,14 @@ fn examine(cx: &mut Ctx<'_>, asked: Asked<'_>, keys: &[Key<'_>]) -> Result<(), R
     let flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
     routing::check(cx, flags, keys).map_err(Refusal::Elsewhere)?;
     gates::check(cx, asked.command, flags)?;
-    if cx.conditions.contains(Condition::SLOTS_HELD) && is_held(cx, flags, keys) {
+    if cx.conditions.contains(Condition::SLOTS_HELD) && is_paused(cx, flags, keys) {
         return Err(Refusal::Paused);
     }
     Ok(())
 }
 
-/// The flags of a request, in which its scripts count as what they declare. For EXEC they are read
-/// now, since a function may have been replaced after it was queued.
+/// A request's flags, including the flags that its scripts declare. For EXEC they are read now,
+/// since a function may have been replaced after it was queued.
 fn flags_with_scripts(cx: &Ctx<'_>, asked: Asked<'_>) -> Flags {
     let of = |command, request| scripting::flags::of_request(cx.server, command, request);
     let own = of(asked.command, *asked.request);
@@ -187,21 +187,22 @@ fn flags_with_scripts(cx: &Ctx<'_>, asked: Asked<'_>) -> Flags {
         .fold(own, Flags::with)
 }
 
-/// Whether a command concerns slots that are changing hands. One that names no keys may write any.
+/// Whether a command touches slots that are paused for an ownership transfer. A write without keys
+/// may touch any slot.
 #[cold]
-fn is_held(cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
+fn is_paused(cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
     if cx.client.is_trusted() {
         return false;
     }
     let held = cx.server.held.load();
     let writes = flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
-    let roams = flags.intersects(Flags::WRITE.union(Flags::NO_MANDATORY_KEYS));
-    let is_held =
+    let may_touch_any_key = flags.intersects(Flags::WRITE.union(Flags::NO_MANDATORY_KEYS));
+    let is_paused =
         |key: &Key<'_>| held.all.contains(key.slot) || (writes && held.writes.contains(key.slot));
-    if keys.is_empty() { writes && roams } else { keys.iter().any(is_held) }
+    if keys.is_empty() { writes && may_touch_any_key } else { keys.iter().any(is_paused) }
 }
 
-/// Appends the request's keys, hashed, to the group's.
+/// Hashes the request's keys and appends them to the batch's keys.
 #[inline]
 pub fn add_keys<'a, A>(
     command: &'static Registered,

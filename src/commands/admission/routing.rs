@@ -1,8 +1,9 @@
-//! Cluster routing of one request, asked inside the gate.
+//! Cluster routing of one request, checked under the keyspace lock.
 //!
-//! The view is loaded after the worker has entered its gate. Whoever takes a slot away publishes
-//! the view without it and then passes every gate once: after that no batch runs that still
-//! believed in the slot, so a hand-over is exact without an ownership mark in each slot.
+//! A worker loads the cluster view after it has taken its shard of the keyspace lock. To remove a
+//! slot, the control plane publishes a view without it, then acquires and releases every shard of
+//! the lock once. After this barrier, no running batch uses the old view. An ownership transfer is
+//! therefore exact without an ownership flag in each slot.
 
 use crate::base::Slot;
 use crate::cluster::redirect::{Refusal, decide};
@@ -13,7 +14,7 @@ use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
-/// Serves a request with these flags and keys here, or says where else.
+/// Checks that this node serves a request with these flags and keys.
 ///
 /// # Errors
 /// MOVED, ASK, TRYAGAIN, CROSSSLOT or CLUSTERDOWN.
@@ -22,7 +23,7 @@ pub fn check(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<()> 
     if is_simply_served(cx, keys) { Ok(()) } else { decide_slowly(cx, flags, keys) }
 }
 
-/// Whether every request with these keys is served here, whatever its flags are.
+/// Whether this node serves every request with these keys, regardless of its flags.
 #[inline]
 pub(super) fn is_simply_served(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
     let (Some(view), [first, rest @ ..]) = (cx.view, keys) else {
@@ -51,7 +52,7 @@ fn decide_slowly(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<
     })
 }
 
-/// The same for a request that is about a slot, whatever keys it has.
+/// As [`check`], for a request that addresses a slot instead of keys.
 ///
 /// # Errors
 /// As [`check`].

@@ -93,7 +93,7 @@ pub const BITFIELD: Command = Command::new(
 )
 .with_keys(find_key);
 
-/// The key, which is only read if there is nothing but GET.
+/// Finds the key, which is read-only if all operations are GET.
 fn find_key(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     let mut index = 2;
     let only_reads = loop {
@@ -216,7 +216,7 @@ fn write(cx: &mut Ctx<'_>, key: &Key<'_>, steps: &[Step]) -> CmdResult<Reply> {
         let mut changed = 0;
         for step in steps {
             let (reply, has_changed) = step.run(bytes);
-            // Of a string that grows, every part that is written counts as changed.
+            // If the string grows, every successful write counts as a change.
             let counts = has_changed || needed > len && step.writes() && reply.is_some();
             changed += usize::from(counts);
             match reply {
@@ -229,8 +229,8 @@ fn write(cx: &mut Ctx<'_>, key: &Key<'_>, steps: &[Step]) -> CmdResult<Reply> {
     if changed > 0 {
         cx.changed_by(key, Event::string("setbit"), changed);
     } else if needed > len {
-        // It only grew, as what was to be written there did not fit. Redis forgets to report that;
-        // its replicas then differ from it.
+        // The string grew, but the write failed with an overflow. Redis does not propagate this
+        // case, so its replicas diverge.
         cx.propagate_always();
     }
     Ok(Reply::Written)

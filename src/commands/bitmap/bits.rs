@@ -1,10 +1,11 @@
-//! Algorithms over the bits of a string: bit 0 is the highest bit of the first byte.
+//! Bit algorithms on strings. Bit 0 is the highest bit of the first byte.
 //!
-//! All of them go word by word. Ranges are half-open, in bits, and lie within the string.
+//! They all process one machine word at a time. Ranges are half-open, count bits, and lie within
+//! the string.
 
 use std::ops::Range;
 
-/// How many bits of `bytes` are set. The compiler makes vector instructions of it: 16 GB/s.
+/// Counts the set bits. The compiler vectorizes this loop: 16 GB/s.
 #[must_use]
 pub fn count(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
@@ -32,7 +33,7 @@ pub fn find_in(bytes: &[u8], range: Range<usize>, bit: bool) -> Option<usize> {
     if range.is_empty() {
         return None;
     }
-    // Flipped where needed, so that a set bit is looked for.
+    // Invert the bytes when searching for 0, so that the search is always for a set bit.
     let flip = if bit { 0 } else { 0xFF };
     let first_byte = range.start / 8;
     let first = (bytes[first_byte] ^ flip) & (0xFF >> (range.start % 8));
@@ -46,12 +47,12 @@ pub fn find_in(bytes: &[u8], range: Range<usize>, bit: bool) -> Option<usize> {
     (found < range.end).then_some(found)
 }
 
-/// The first set bit of `bytes`, each of them flipped by `flip`.
+/// The first set bit of `bytes` after each byte is XORed with `flip`.
 fn find_set(bytes: &[u8], flip: u8) -> Option<usize> {
     let flip_word = u64::from_ne_bytes([flip; 8]);
     let (words, rest) = bytes.as_chunks::<8>();
     let (blocks, _) = words.as_chunks::<16>();
-    // Long runs without any are skipped by blocks, whose words are joined without a branch.
+    // Skip long runs without a match in blocks, whose words are ORed together without branches.
     let differs = |so_far: u64, word: &[u8; 8]| so_far | (u64::from_ne_bytes(*word) ^ flip_word);
     let skipped = blocks.iter().take_while(|block| block.iter().fold(0, differs) == 0).count() * 16;
     for (index, word) in words.iter().enumerate().skip(skipped) {
@@ -64,17 +65,17 @@ fn find_set(bytes: &[u8], flip: u8) -> Option<usize> {
     Some((words.len() * 8 + index) * 8 + (byte ^ flip).leading_zeros() as usize)
 }
 
-/// Bit number `offset`; those behind the end are clear.
+/// The bit at `offset`. Bits past the end are 0.
 #[inline]
 #[must_use]
 pub fn get(bytes: &[u8], offset: usize) -> bool {
     bytes.get(offset / 8).is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
 }
 
-/// Sets or clears bit number `offset` and returns what it was.
+/// Sets or clears the bit at `offset` and returns its old value.
 ///
 /// # Panics
-/// If it lies behind the end.
+/// If `offset` is past the end.
 #[inline]
 pub fn set(bytes: &mut [u8], offset: usize, bit: bool) -> bool {
     let (byte, mask) = (&mut bytes[offset / 8], 0x80 >> (offset % 8));
@@ -83,17 +84,17 @@ pub fn set(bytes: &mut [u8], offset: usize, bit: bool) -> bool {
     was
 }
 
-/// How BITOP joins strings.
+/// A bitwise operation of BITOP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Join {
     And,
-    /// What only the target has.
+    /// The bits that are set only in the target.
     AndNot,
     Or,
     Xor,
 }
 
-/// Joins `source` into `target`; both are taken to go on with clear bits behind their ends.
+/// Combines `source` into `target`. Both are treated as padded with zeros.
 ///
 /// # Panics
 /// If `source` is longer.
@@ -111,7 +112,7 @@ pub fn join(target: &mut [u8], source: &[u8], how: Join) {
     }
 }
 
-/// Adds to `common` what both strings have.
+/// Sets in `common` the bits that are set in both strings.
 pub fn note_common(common: &mut [u8], one: &[u8], other: &[u8]) {
     let pairs = one.iter().zip(other);
     common.iter_mut().zip(pairs).for_each(|(byte, (one, other))| *byte |= one & other);
@@ -124,7 +125,7 @@ mod tests {
 
     use super::*;
 
-    /// Long runs of equal bytes, and some noise: what makes the word-wise paths take every turn.
+    /// Long runs of equal bytes with some noise, to cover every branch of the word-wise paths.
     fn strings() -> impl Strategy<Value = Vec<u8>> {
         let run = (prop_oneof![Just(0u8), Just(0xFF), any::<u8>()], 0..200usize);
         vec(run, 0..6).prop_map(|runs| {
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn bits_behind_the_end_are_clear() {
+    fn bits_past_the_end_are_clear() {
         assert!(!get(&[], 0) && !get(&[0xFF], 8) && get(&[0xFF], 7));
         assert_eq!(count_in(&[], 0..0), 0);
         assert_eq!(find_in(&[], 0..0, false), None);

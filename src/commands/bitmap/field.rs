@@ -1,4 +1,4 @@
-//! Integers of any width at any bit of a string: what BITFIELD reads and writes.
+//! BITFIELD's integers, of any width and at any bit offset in a string.
 
 /// The type of one field: `i1` to `i64`, `u1` to `u63`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -8,7 +8,7 @@ pub struct Width {
 }
 
 impl Width {
-    /// Reads a type: `i` or `u`, small, and a number without leading zeros.
+    /// Parses a type: a lower-case `i` or `u`, then a number without leading zeros.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Width> {
         let (signed, digits) = match text {
@@ -34,24 +34,25 @@ impl Width {
         (1 << (self.bits - u8::from(self.signed))) - 1
     }
 
-    /// Whether 64 bits cannot say how far `value` is below the largest. Redis then takes it for too
-    /// large, and saturates upwards.
+    /// Whether the distance from `value` to the maximum overflows an `i64`. Redis then treats the
+    /// value as too large and saturates upwards.
     fn is_out_of_reach(self, value: i64) -> bool {
         self.signed && self.bits < 64 && self.max() - i128::from(value) > i128::from(i64::MAX)
     }
 
-    /// What is left of `value` in this many bits.
+    /// Truncates `value` to this width.
     fn wrap(self, value: i128) -> i64 {
         let unused = 128 - u32::from(self.bits);
         let shifted = value << unused;
-        // Sign-extended or not by the kind of shift; either way it fits: u64 is no type.
+        // The type of shift decides on sign extension. The result fits, since `u64` is not a valid
+        // type.
         let wrapped =
             if self.signed { shifted >> unused } else { ((shifted as u128) >> unused) as i128 };
         wrapped as i64
     }
 }
 
-/// What becomes of a value that does not fit.
+/// The policy for a value that does not fit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overflow {
     #[default]
@@ -61,7 +62,7 @@ pub enum Overflow {
 }
 
 impl Overflow {
-    /// What is stored for `value`; `None` to store nothing.
+    /// The value to store, or `None` to store nothing.
     fn settle(self, value: i128, width: Width) -> Option<i64> {
         if (width.min()..=width.max()).contains(&value) {
             return Some(value as i64);
@@ -82,7 +83,7 @@ pub enum Action {
     Increment(i64, Overflow),
 }
 
-/// An action and the field it is about.
+/// An action and the field that it applies to.
 #[derive(Clone, Copy, Debug)]
 pub struct Step {
     pub width: Width,
@@ -103,15 +104,15 @@ impl Step {
         self.action != Action::Get
     }
 
-    /// The field's value; bits behind the end are clear.
+    /// The field's value. Bits past the end are 0.
     #[must_use]
     pub fn read(&self, bytes: &[u8]) -> i64 {
         let (_, window, shift) = self.window(bytes);
         self.width.wrap((window >> shift) as i128)
     }
 
-    /// Performs the action: its reply, or `None` when the value did not fit, and whether the field
-    /// has another value now.
+    /// Performs the action. Returns its reply (`None` if the value did not fit) and whether the
+    /// field changed.
     ///
     /// # Panics
     /// If it writes and `bytes` do not hold the field.
@@ -135,7 +136,7 @@ impl Step {
                 (old, self.width.max() as i64)
             }
             Action::Set(value, overflow) => {
-                // A negative number for an unsigned field is the large one of the same bits.
+                // For an unsigned field, a negative number is reinterpreted as a `u64`.
                 let value = if self.width.signed { value.into() } else { i128::from(value as u64) };
                 (old, overflow.settle(value, self.width)?)
             }
@@ -154,8 +155,8 @@ impl Step {
         target.copy_from_slice(&changed.to_be_bytes()[..target.len()]);
     }
 
-    /// The field's first byte, the sixteen bytes from there on, and how far its last bit is from
-    /// theirs.
+    /// Returns the index of the field's first byte, the 16 bytes from that index, and the distance
+    /// in bits from the field's last bit to the end of those bytes.
     fn window(&self, bytes: &[u8]) -> (usize, u128, usize) {
         let first = self.offset / 8;
         let mut window = [0; 16];
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_out_of_an_overflow() {
+    fn each_overflow_policy_gives_its_result() {
         for (width, old, by, wrapped, saturated) in [
             ("u2", 3, 1, 0, 3),
             ("u2", 0, -1, 3, 0),
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_number_of_all_saturates_upwards() {
+    fn the_minimum_integer_saturates_upwards() {
         let mut bytes = [0];
         for (value, stored) in [(i64::MIN, 0x7F), (i64::MIN + 127, 0x7F), (i64::MIN + 128, 0x80)] {
             step("i8", 0, Action::Set(value, Overflow::Saturate)).run(&mut bytes);

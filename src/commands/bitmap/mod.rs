@@ -20,7 +20,7 @@ pub const COMMANDS: &[&Command] = &[
     &write::SETBIT,
 ];
 
-/// Reads a bit's number: the string that holds it must not be longer than a string may be.
+/// Parses a bit offset, which must lie within the maximum string length.
 fn bit_offset(cx: &Ctx<'_>, text: &[u8]) -> CmdResult<usize> {
     scaled_bit_offset(cx, text, 1)
 }

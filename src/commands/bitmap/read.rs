@@ -34,7 +34,7 @@ fn getbit(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Flag(bits::get(value.text(&mut itoa::Buffer::new()), offset)))
 }
 
-/// Reads what the ends of a range count, as the number of bits in it; bytes, if nothing is said.
+/// Reads the BYTE or BIT option and returns the unit's size in bits. The default is BYTE.
 fn unit(args: &mut Args<'_>) -> CmdResult<usize> {
     match args.token() {
         None => Ok(8),
@@ -149,7 +149,7 @@ fn bitpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         _ => return Err(CmdError::text("ERR The bit argument must be 1 or 0.")),
     };
     let Some(value) = cx.db.string(&key)? else {
-        // A string that is not there is clear bits without an end.
+        // A missing key is treated as an infinite run of zeros.
         return Ok(Reply::Int(if bit { -1 } else { 0 }));
     };
     let mut digits = itoa::Buffer::new();
@@ -167,7 +167,7 @@ fn bitpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let found = bits::find_in(bytes, range.start * unit..range.end * unit, bit);
     Ok(Reply::Int(match found {
         Some(at) => at as i64,
-        // Behind the end all bits are clear, but whoever names an end does not ask for those.
+        // Bits past the end are 0, but a client that gives an explicit end excludes them.
         None if !bit && end.is_none() => bytes.len() as i64 * 8,
         None => -1,
     }))

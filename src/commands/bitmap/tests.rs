@@ -1,5 +1,5 @@
-//! The bitmap commands in-process, where redis-server 7.0 has something to say that one would not
-//! guess. The expected replies are its own.
+//! In-process tests of the bitmap commands' surprising cases. The expected replies are those of
+//! redis-server 7.0.
 
 use super::bits;
 use crate::config::Settings;
@@ -7,7 +7,7 @@ use crate::engine::testing::Local;
 use crate::resp::Value;
 
 #[test]
-fn the_order_in_which_mistakes_are_found() {
+fn errors_are_reported_in_the_order_of_redis() {
     Local::default().check(
         "
         BITCOUNT none 0 x bogus => :0
@@ -37,7 +37,7 @@ fn the_order_in_which_mistakes_are_found() {
 }
 
 #[test]
-fn ranges_and_what_lies_behind_the_end() {
+fn ranges_may_extend_past_the_end() {
     Local::default().check(
         "
         BITFIELD k SET u16 0 65535 => [:0]
@@ -77,7 +77,7 @@ fn joining_strings_of_different_lengths() {
 }
 
 #[test]
-fn fields_overflow_as_they_are_told() {
+fn fields_obey_the_overflow_policy() {
     Local::default().check(
         "
         BITFIELD k OVERFLOW FAIL INCRBY u8 0 300 => [nil]
@@ -93,7 +93,7 @@ fn fields_overflow_as_they_are_told() {
 }
 
 #[test]
-fn offsets_end_where_strings_do() {
+fn offsets_are_limited_by_the_maximum_string_length() {
     let settings = Settings { proto_max_bulk_len: 1 << 20, ..Settings::default() };
     Local::with_settings(settings).check(
         "

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, in which role and epoch.
+//! CLUSTER subcommands that change membership, roles and epochs.
 
 use super::{enabled, forward, too_many};
 use crate::cluster::Admin;

@@ -1,9 +1,9 @@
-//! Whole slots on their way to another node: what operators ask for, and what the nodes say to each
-//! other.
+//! Atomic slot migration: the operator's commands, and the `CLUSTER SYNCSLOTS` control messages
+//! between nodes.
 //!
-//! A source comes as a client: what it sends after `SYNCSLOTS ESTABLISH` are commands like any
-//! other, so that replicas and the append-only file get them in the usual way. Nothing of it is
-//! answered: this node speaks by commands of its own on the same connection.
+//! The source connects to the target as a client. After `SYNCSLOTS ESTABLISH` it sends ordinary
+//! commands, which are propagated to the target's replicas and AOF as usual. The target sends no
+//! replies. It sends its own control messages as commands on the same connection.
 
 use std::sync::Arc;
 
@@ -191,14 +191,14 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     let words = rest(args)?;
     let (word, more) = words.split_first().expect("arity");
     if cx.client.is_trusted() {
-        return hear_primary(cx, word, more);
+        return on_primary_notice(cx, word, more);
     }
     enabled(cx)?;
     let heard = match word.to_ascii_lowercase().as_slice() {
         b"establish" => return establish(cx, args.plan(), more),
         b"capa" => match epoch_in(more) {
             Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => Heard::Epoch(epoch),
-            _ => return Ok(Reply::Written), // there is none that matters
+            _ => return Ok(Reply::Written), // No capability affects the import.
         },
         b"ack" => Heard::Ack,
         b"snapshot-eof" => Heard::SnapshotEof,
@@ -212,19 +212,19 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
             "ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients"
         )));
     }
-    // From now on it is told what it is to know by commands.
+    // From now on the source gets control messages instead of replies.
     cx.client.set(ClientFlags::REPLY_OFF, true);
-    take_word(cx, heard)
+    forward_control_message(cx, heard)
 }
 
-/// `EPOCH n`, which Valkey's nodes do not say.
+/// Parses `EPOCH n`, which Valkey nodes do not send.
 fn epoch_in(words: &[&[u8]]) -> Option<ConfigEpoch> {
     let [name, epoch] = words else { return None };
     let epoch = parse_i64(epoch).filter(|_| name.eq_ignore_ascii_case(b"epoch"))?;
     u64::try_from(epoch).ok().map(ConfigEpoch)
 }
 
-/// A source wants to bring slots.
+/// Handles a source's request to start an import.
 fn establish(cx: &mut Ctx<'_>, plan: Plan, words: &[&[u8]]) -> CmdResult<Reply> {
     let refused = |error: AdminError| CmdError::owned(format!("ERR {error}"));
     let Fields { job, source, ranges, .. } = Fields::read(words).map_err(refused)?;
@@ -238,9 +238,9 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, words: &[&[u8]]) -> CmdResult<Reply> 
     cx.ask(request(Wanted::Establish { client, job, source, slots, ranges }))
 }
 
-/// Empties slots that have nothing to do with this node: what was left there must not come back
-/// with what arrives. The request may still be refused, so a replica keeps all its keys, and any
-/// node keeps those of slots without an owner.
+/// Empties the slots that another node owns and that this node is not importing, so that stale keys
+/// do not reappear among the imported ones. The request may still be refused, so a replica keeps
+/// all its keys, and any node keeps those of slots without an owner.
 fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>) -> CmdResult<()> {
     let Some(view) = cx.view.filter(|view| !view.node(view.me).is_replica) else { return Ok(()) };
     let followers = Followers::of(cx.server, cx.settings);
@@ -259,14 +259,15 @@ fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>
     Ok(())
 }
 
-/// Hands a word on when what came before it is as safe as it has to be.
-fn take_word(cx: &mut Ctx<'_>, word: Heard) -> CmdResult<Reply> {
+/// Forwards a control message to the cluster machine once the writes before it are durable enough.
+fn forward_control_message(cx: &mut Ctx<'_>, word: Heard) -> CmdResult<Reply> {
     let client = cx.client.shared.id;
     let mut need = Need { reach: cx.client.logged_to, ..Need::default() };
     match word {
         Heard::SnapshotEof | Heard::Paused => {
             need.reach = cx.server.log.reach();
-            // Of what comes last no more is asked than of any write: its clients wait.
+            // Clients are paused for the last step, so it needs no more durability than a normal
+            // write.
             let fsync = cx.settings.appendfsync;
             let is_last = word == Heard::Paused;
             let is_synced = if is_last { fsync == Fsync::Always } else { fsync != Fsync::No };
@@ -274,7 +275,7 @@ fn take_word(cx: &mut Ctx<'_>, word: Heard) -> CmdResult<Reply> {
             need.replicas = cx.settings.min_replicas_to_ack as usize;
             need.is_kept = need.replicas > 0;
             if !is_last {
-                // Those that are to hear of the grant must not be far behind then.
+                // The replicas that must learn of the grant should not lag far behind by then.
                 need.replicas = need.replicas.max(cx.server.count_kin());
             }
         }
@@ -283,7 +284,7 @@ fn take_word(cx: &mut Ctx<'_>, word: Heard) -> CmdResult<Reply> {
             let job = view.importers.iter().find(|(id, _)| *id == client).map(|(_, job)| *job);
             let kin = cx.server.count_kin();
             if let Some(job) = job.filter(|_| kin > 0) {
-                need.reach = tell_granted(cx, job);
+                need.reach = propagate_grant(cx, job);
                 need.replicas = kin;
             }
         }
@@ -297,23 +298,24 @@ fn take_word(cx: &mut Ctx<'_>, word: Heard) -> CmdResult<Reply> {
     cx.wait_durable(need, None, report)
 }
 
-/// Replicas hear of the grant before anybody hears of the claim: one that takes over knows whose
-/// slots these are.
-fn tell_granted(cx: &Ctx<'_>, job: JobId) -> Reach {
+/// Propagates the grant to the replicas before the new slot claim is announced, so that a promoted
+/// replica knows that it owns these slots.
+fn propagate_grant(cx: &Ctx<'_>, job: JobId) -> Reach {
     let (words, mut command) = (Record::Granted { job }.words(""), Vec::new());
     encode(&mut command, words.iter().map(String::as_bytes));
     Reach::in_log(cx.server.log.append_if_active(&command))
 }
 
-/// This node's primary tells of a migration to it. In a file it is history.
-fn hear_primary(cx: &mut Ctx<'_>, word: &[u8], more: &[&[u8]]) -> CmdResult<Reply> {
+/// Handles the primary's notice of an import into this shard. The notice is ignored in an AOF,
+/// where it is obsolete.
+fn on_primary_notice(cx: &mut Ctx<'_>, word: &[u8], more: &[&[u8]]) -> CmdResult<Reply> {
     let is_file = cx.server.conditions.load().contains(Condition::LOADING);
     if is_file || cx.server.cluster.is_none() {
         return Ok(Reply::Ok);
     }
     let is_establish = word.eq_ignore_ascii_case(b"establish");
     if !is_establish && !word.eq_ignore_ascii_case(b"finish") {
-        return Ok(Reply::Ok); // words of Valkey's that are for its other end
+        return Ok(Reply::Ok); // Valkey's control messages for the migration's other end.
     }
     let Ok(fields) = Fields::read(more) else { return Err(CmdError::Syntax) };
     let Fields { job, source, ranges, state } = fields;
@@ -357,7 +359,8 @@ impl Ctx<'_> {
         self.server.source_is_gone(self.client.shared.id, reason);
     }
 
-    /// All keys go, those that are on their way among them.
+    /// Notifies the running migrations that all keys are being flushed, including the migrating
+    /// ones.
     pub fn flushes_migrations(&self) {
         let concerned = |view: &Arc<crate::cluster::ClusterView>| {
             view.is_exporting || !view.importers.is_empty()
@@ -369,7 +372,7 @@ impl Ctx<'_> {
 }
 
 impl crate::state::Server {
-    /// Nothing more comes by a connection that brought slots.
+    /// Reports that an import's source connection has closed.
     pub fn source_is_gone(&self, client: u64, reason: &str) {
         let word = Heard::Broken(reason.to_owned());
         self.control.post(Ask { request: request(Wanted::Heard { client, word }), from: None });

@@ -1,5 +1,5 @@
-//! The cluster's commands. Most are read here and answered by the control plane, which alone drives
-//! the cluster machine; what concerns keys or the connection is answered here.
+//! The CLUSTER commands. Most are parsed here and executed by the control plane, which alone drives
+//! the cluster machine. Those that concern keys or the connection are executed here.
 
 mod keys;
 mod members;
@@ -181,12 +181,12 @@ fn cluster_help(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 /// # Errors
-/// If cluster mode is off: nothing here has a meaning then.
+/// If cluster mode is off.
 fn enabled(cx: &Ctx<'_>) -> CmdResult<()> {
     if cx.view.is_some() { Ok(()) } else { Err(CmdError::ClusterDisabled) }
 }
 
-/// Reads the arguments that are left and hands the subcommand to the control plane.
+/// Parses the remaining arguments and posts the subcommand to the control plane.
 fn forward(
     cx: &mut Ctx<'_>,
     args: &mut Args<'_>,
@@ -211,12 +211,12 @@ fn refused(error: AdminError) -> CmdError {
     CmdError::owned(format!("ERR {error}"))
 }
 
-/// What the control plane may have to know of the keys. Only SETSLOT needs `keys_in_slot`.
+/// The facts about the keyspace that the control plane may need. Only SETSLOT uses `keys_in_slot`.
 fn local_facts(cx: &Ctx<'_>, keys_in_slot: u64) -> LocalFacts {
     LocalFacts { keys_in_slot, is_empty: cx.server.keyspace.counts(0).0 == 0 }
 }
 
-/// More arguments than a subcommand with optional ones has.
+/// The error for too many arguments to a subcommand with optional ones.
 fn too_many(args: &Args<'_>) -> CmdError {
     CmdError::unknown_form("cluster", args.request().arg(1))
 }

@@ -1,4 +1,4 @@
-//! What replicas are told of slots that are on their way to another shard.
+//! Replication of CLUSTER SETSLOT: informing replicas of migrating and importing slots.
 
 use super::{local_facts, refused};
 use crate::base::number::parse_i64;
@@ -14,14 +14,15 @@ use crate::state::conditions::Condition;
 use crate::state::control::LocalFacts;
 use crate::state::{Ask, Request, Server};
 
-/// How long replicas have to acknowledge what they are told of a slot, if nothing is said.
-const PATIENCE: Millis = Millis(2000);
+/// The default time that replicas have to acknowledge a SETSLOT.
+const DEFAULT_TIMEOUT: Millis = Millis(2000);
 
-/// Takes `TIMEOUT <ms>` off the end; `None` for ever. It is Valkey's.
+/// Removes Valkey's trailing `TIMEOUT <ms>` option and returns the timeout. `None` means no
+/// timeout.
 pub(super) fn take_timeout(words: &mut Vec<&[u8]>) -> CmdResult<Option<Millis>> {
     let Some(at) = words.iter().skip(2).position(|word| word.eq_ignore_ascii_case(b"timeout"))
     else {
-        return Ok(Some(PATIENCE));
+        return Ok(Some(DEFAULT_TIMEOUT));
     };
     let taken = words.split_off(at + 2);
     let value = taken.get(1).ok_or(CmdError::text("ERR Missing timeout value"))?;
@@ -34,11 +35,11 @@ pub(super) fn take_timeout(words: &mut Vec<&[u8]>) -> CmdResult<Option<Millis>> 
     }
 }
 
-/// This node's primary says what it is about to do. It waits for that to be noted here, too.
+/// Handles a SETSLOT from the primary, which waits until this replica has recorded it.
 pub(super) fn hear(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> {
     let is_file = cx.server.conditions.load().contains(Condition::LOADING);
     if is_file || cx.server.cluster.is_none() {
-        return Ok(Reply::Ok); // a file says what was done long ago
+        return Ok(Reply::Ok); // A SETSLOT in the AOF is obsolete.
     }
     take_timeout(&mut words)?;
     let Admin::SetSlot(slot, action) = Admin::set_slot(&words).map_err(refused)? else {
@@ -49,18 +50,19 @@ pub(super) fn hear(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> 
     cx.ask(Request::Cluster { command, facts })
 }
 
-/// Replicas that follow what this node does to slots. Redis before 7.2 would complain of an error
-/// in the stream.
+/// The number of online replicas that support a replicated SETSLOT. Redis before 7.2 would report
+/// an error in the replication stream.
 pub(super) fn listeners(server: &Server, view: &ClusterView) -> usize {
     let role = server.replication.lock();
     let online = role.replicas.values().filter(|replica| replica.phase == Phase::Online).count();
     online.min(view.listeners)
 }
 
-/// Tells replicas what is about to be done to a slot; where the log has it.
+/// Propagates a SETSLOT to the replicas before it is applied. Returns its position in the
+/// replication log.
 pub(super) fn tell(cx: &Ctx<'_>, slot: Slot, action: &SetSlot) -> CmdResult<Reach> {
     if cx.server.conditions.load().contains(Condition::HANDOVER) {
-        return Err(CmdError::text("TRYAGAIN This node is handing its slots over to a replica"));
+        return Err(CmdError::text("TRYAGAIN A manual failover to a replica is in progress"));
     }
     Ok(append(cx.server, slot, action))
 }
@@ -71,7 +73,8 @@ fn append(server: &Server, slot: Slot, action: &SetSlot) -> Reach {
     Reach::in_log(server.log.append_if_active(&command))
 }
 
-/// Tells replicas of all slots that are on their way: one that has just come has not heard of them.
+/// Propagates the state of all migrating and importing slots, which a new replica does not know
+/// yet.
 pub fn tell_of_moves(server: &Server) {
     let Some(view) = server.cluster.as_ref().map(|view| view.load_full()) else { return };
     let is_replica = view.my_primary.is_some() || server.replication.lock().upstream.is_some();
@@ -83,8 +86,8 @@ pub fn tell_of_moves(server: &Server) {
     }
 }
 
-/// Notes what a full copy of Valkey's says of them: `<slot>><node>,` for each that leaves,
-/// `<slot><<node>,` for each that comes.
+/// Applies the slot states in a full sync from Valkey: `<slot>><node>,` for each migrating slot and
+/// `<slot><<node>,` for each importing one.
 pub fn hear_of_moves(server: &Server, states: &[u8]) {
     let known = server.cluster.is_some();
     for (slot, action) in read_states(states).filter(|_| known) {
@@ -123,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_valkey_writes_of_open_slots_is_read() {
+    fn valkey_slot_states_are_parsed() {
         let (one, other) = ("a".repeat(40), "b".repeat(40));
         let text = format!("5<{one},16383>{other},16384>{one},x<{one},7,");
         let states: Vec<(u16, SetSlot)> =

@@ -1,4 +1,4 @@
-//! What this node knows of the cluster.
+//! CLUSTER subcommands that report this node's view of the cluster.
 
 use super::forward;
 use crate::cluster::Admin;

@@ -1,8 +1,8 @@
-//! CLUSTERSCAN: one walk over the keys of all shards.
+//! CLUSTERSCAN: one scan over the keys of all shards.
 //!
-//! A cursor is `<node>-{<tag>}-<position>`. The tag hashes to the slot at which the walk stands, so
-//! that clients send it to whoever serves that slot, as they would a key. The position means
-//! something to the node of that name alone: another one begins the slot anew.
+//! A cursor is `<node>-{<tag>}-<position>`. The tag hashes to the slot being scanned, so clients
+//! route the cursor to that slot's owner as they would a key. The position is valid only on the
+//! named node. Any other node restarts the slot from its beginning.
 
 use std::sync::LazyLock;
 
@@ -44,9 +44,9 @@ pub const CLUSTERSCAN: Command = Command::new(
 );
 
 const MISMATCH: CmdError = CmdError::text("ERR Cursor slot mismatch with SLOT argument");
-/// The node in a cursor that no node's walk has made.
-const NOBODY: &str = "0";
-/// Digits of the run id that name a node.
+/// The node name in a cursor whose position belongs to no node.
+const NO_NODE: &str = "0";
+/// The number of run ID digits that form a node name.
 const NAME_LEN: usize = 8;
 
 fn clusterscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
@@ -55,8 +55,8 @@ fn clusterscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let options = Options::read(args, Extra::TypeAndSlot)?;
     let mut page = Page::new(cx.out);
     if cursor == b"0" {
-        let first = options.slot.or(Slot::new(0)).expect("the first one");
-        page.finish_at(text_of(NOBODY, first, 0).as_bytes(), cx.out);
+        let first = options.slot.or(Slot::new(0)).expect("slot 0 exists");
+        page.finish_at(text_of(NO_NODE, first, 0).as_bytes(), cx.out);
         return Ok(Reply::Written);
     }
     let (node, position) = read(cursor).ok_or(CmdError::InvalidCursor)?;
@@ -89,14 +89,14 @@ fn clusterscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     );
     let next = match (next, Slot::new(last.number() + 1)) {
         (Some((slot, position)), _) => text_of(own_name, slot, position),
-        (None, Some(following)) if options.slot.is_none() => text_of(NOBODY, following, 0),
+        (None, Some(following)) if options.slot.is_none() => text_of(NO_NODE, following, 0),
         (None, _) => "0".to_owned(),
     };
     page.finish_at(next.as_bytes(), cx.out);
     Ok(Reply::Written)
 }
 
-/// The last of the slots from `first` on that have one owner.
+/// The last slot of the contiguous range from `first` that has the same owner.
 fn last_of_run(view: &ClusterView, first: Slot) -> Slot {
     let run =
         Slot::all().skip(first.index()).take_while(|slot| view.owner(*slot) == view.owner(first));
@@ -118,7 +118,7 @@ fn read(cursor: &[u8]) -> Option<(&[u8], u64)> {
     Some((node.as_bytes(), position))
 }
 
-/// For each slot a text that hashes to it.
+/// For each slot, a hash tag that maps to it.
 static TAGS: LazyLock<Vec<[u8; 3]>> = LazyLock::new(|| {
     let letters = || (b'0'..=b'9').chain(b'A'..=b'Z').chain(b'a'..=b'z');
     let mut tags = vec![[0; 3]; Slot::COUNT];
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_cursor_is_refused() {
+    fn invalid_cursors_are_refused() {
         for text in ["", "5", "foo", "0-{b", "0-{b}-x", "0-{}-1", "{x}-{b}-1", "0-{b}-", "0-{b}-1 "]
         {
             assert_eq!(read(text.as_bytes()), None, "{text}");

@@ -1,4 +1,4 @@
-//! How a connection is served by a cluster's node: ASKING, READONLY, READWRITE.
+//! Per-connection cluster routing modes: ASKING, READONLY and READWRITE.
 
 use super::enabled;
 use crate::commands::{Args, Command, Ctx, Reply};

@@ -1,4 +1,4 @@
-//! CLUSTER SLOT-STATS: how much each slot is used.
+//! CLUSTER SLOT-STATS: per-slot usage metrics.
 
 use super::{enabled, rest, too_many};
 use crate::base::Slot;
@@ -51,8 +51,8 @@ const BAD_LIMIT: CmdError =
     CmdError::text("ERR Limit has to lie in between 1 and 16384 (maximum number of slots).");
 const TWICE: CmdError = CmdError::text("ERR Multiple filters of the same type are disallowed.");
 
-/// A slot, and its figures in the order of [`METRICS`].
-type Figures = (Slot, [u64; METRICS.len()]);
+/// A slot and its metrics, in the order of [`METRICS`].
+type SlotMetrics = (Slot, [u64; METRICS.len()]);
 
 fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     enabled(cx)?;
@@ -63,7 +63,7 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
     let words = rest(args)?;
     let all = cx.db.all_slots(args.plan())?;
     let figures = |slot| figures(cx.server, &all, slot);
-    let found: Vec<Figures> = match words.as_slice() {
+    let found: Vec<SlotMetrics> = match words.as_slice() {
         [kind, first, last] if kind.eq_ignore_ascii_case(b"slotsrange") => {
             let (first, last) = (slot(first)?, slot(last)?);
             if first > last {
@@ -75,7 +75,7 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
         }
         [kind, metric, options @ ..] if kind.eq_ignore_ascii_case(b"orderby") => {
             let order = Order::read(metric, options)?;
-            let mut found: Vec<Figures> = slots(view).map(figures).collect();
+            let mut found: Vec<SlotMetrics> = slots(view).map(figures).collect();
             order.sort(&mut found);
             found
         }
@@ -105,13 +105,13 @@ fn slots(view: &ClusterView) -> impl Iterator<Item = Slot> {
     Slot::all().filter(move |slot| view.owner(*slot) == Some(shard))
 }
 
-fn figures(server: &Server, all: &AllSlots<'_, '_>, slot: Slot) -> Figures {
+fn figures(server: &Server, all: &AllSlots<'_, '_>, slot: Slot) -> SlotMetrics {
     let (keys, bytes) = all.slot_size(slot);
     let used = server.stats.slot(slot);
     (slot, [keys as u64, bytes, used.nanos / 1000, used.bytes_in, used.bytes_out])
 }
 
-/// How ORDERBY sorts, and how many slots it tells.
+/// The ORDERBY options: metric, limit and direction.
 struct Order {
     metric: usize,
     limit: usize,
@@ -144,7 +144,7 @@ impl Order {
         Ok(Order { metric, limit, ascending })
     }
 
-    fn sort(&self, found: &mut Vec<Figures>) {
+    fn sort(&self, found: &mut Vec<SlotMetrics>) {
         found.sort_by(|(_, one), (_, other)| {
             let order = one[self.metric].cmp(&other[self.metric]);
             if self.ascending { order } else { order.reverse() }

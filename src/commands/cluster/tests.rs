@@ -6,7 +6,7 @@ fn error(text: &str) -> Value {
 }
 
 #[test]
-fn without_cluster_mode_nothing_here_works() {
+fn cluster_commands_fail_without_cluster_mode() {
     let mut local = Local::default();
     let lines = "CLUSTER INFO;CLUSTER NODES;CLUSTER KEYSLOT a;CLUSTER HELP;CLUSTER MEET a b c d;\
         CLUSTER ADDSLOTS x;CLUSTER ADDSLOTSRANGE 1 2 3;CLUSTER COUNTKEYSINSLOT x;\

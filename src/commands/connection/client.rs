@@ -20,7 +20,7 @@ pub const CLIENT: Command = Command::new(
     client,
 );
 
-/// Only reached without a subcommand, which its arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn client(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }

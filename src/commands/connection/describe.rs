@@ -24,7 +24,7 @@ const LETTERS: &[(ClientFlags, u8)] = &[
     (ClientFlags::NO_TOUCH, b'T'),
 ];
 
-/// One line, without its line break.
+/// Formats one client's line, without the line break.
 pub(in crate::commands) fn describe(table: &Table, client: &ClientShared, now: Millis) -> Vec<u8> {
     let details = client.details.lock().clone();
     let mut line = Vec::with_capacity(256);
@@ -77,7 +77,7 @@ pub(in crate::commands) fn describe(table: &Table, client: &ClientShared, now: M
     put("resp", if details.proto == Proto::Resp3 { b"3" } else { b"2" });
     put("lib-name", &details.lib_name);
     put("lib-ver", &details.lib_version);
-    // Names are checked when they are given; a user's or a path may hold anything else.
+    // Client names are validated when set, but a user name or path may contain control characters.
     line.iter_mut().filter(|byte| byte.is_ascii_control()).for_each(|byte| *byte = b'_');
     line
 }

@@ -1,4 +1,4 @@
-//! The group *connection*: commands about connections, this one and others.
+//! Connection commands, for the caller's connection and for others.
 
 mod client;
 mod describe;
@@ -39,7 +39,7 @@ pub const COMMANDS: &[&Command] = &[
     &others::CLIENT_UNPAUSE,
 ];
 
-/// What a process without keys answers, too.
+/// The subset that a process without keys, such as a sentinel, also accepts.
 pub const WITHOUT_KEYS: &[&Command] = &[
     &session::PING,
     &session::AUTH,

@@ -1,4 +1,4 @@
-//! CLIENT in-process, as Redis 7.4 has it.
+//! In-process tests of CLIENT, with the behaviour of Redis 7.4.
 
 use crate::engine::testing::{Local, show};
 
@@ -20,7 +20,7 @@ fn connections_are_killed_by_age() {
 }
 
 #[test]
-fn the_name_of_a_library_is_one_word() {
+fn library_name_cannot_contain_spaces() {
     let mut local = Local::default();
     local.check(
         "

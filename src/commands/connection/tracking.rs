@@ -1,4 +1,4 @@
-//! CLIENT TRACKING and its kin: the connection caches what it reads.
+//! Client-side caching: CLIENT TRACKING and related subcommands.
 
 use std::sync::atomic::Ordering;
 
@@ -7,7 +7,7 @@ use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::ClientFlags;
 use crate::state::tracking::Wish;
 
-/// What all of these are.
+/// The flags of all tracking subcommands.
 const FLAGS: Flags = Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE);
 
 pub const CLIENT_TRACKING: Command = Command::new(
@@ -70,7 +70,7 @@ fn redirect(cx: &Ctx<'_>, args: &mut Args<'_>, before: u64) -> CmdResult<u64> {
     known.ok_or(CmdError::text("ERR The client ID you want redirect to does not exist"))
 }
 
-/// Whether tracking can be done, or gone on with, so.
+/// Checks that the options are valid and compatible with the connection's current tracking mode.
 fn check(cx: &Ctx<'_>, wish: &Wish) -> CmdResult<()> {
     let (now, is) = (cx.client.flags, wish.flags);
     let broadcasts = is.contains(ClientFlags::BROADCAST);

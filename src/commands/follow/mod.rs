@@ -1,9 +1,9 @@
-//! What follows a change: WATCH is told, those who wait for the key are noted, the event is
-//! published.
+//! Change notification: WATCH, blocked clients, keyspace events, client-side caching and
+//! propagation.
 //!
-//! [`Ctx::changed`] is the one door. What nobody listens for costs one test of a few bits, which
-//! are read under the locks of the batch: whoever began to listen to one of its keys earlier is
-//! seen.
+//! Handlers report every change through [`Ctx::changed`]. Without observers, a change costs one
+//! test of a few bits. These bits are read under the batch's locks, so every observer that
+//! registered earlier for one of its keys is seen.
 
 use bitflags::bitflags;
 use bytes::Bytes;
@@ -22,20 +22,20 @@ use crate::state::watches::Name;
 use crate::state::{Mail, Server};
 
 bitflags! {
-    /// Who wants to hear of changes.
+    /// The kinds of observers that must be notified of changes.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Followers: u8 {
-        /// Somebody watches some key.
+        /// A client watches a key.
         const WATCHED = 1 << 0;
-        /// Somebody waits for some key.
+        /// A client is blocked on a key.
         const AWAITED = 1 << 1;
         /// `notify-keyspace-events` is not empty.
         const NOTIFIED = 1 << 2;
-        /// Somebody runs MONITOR.
+        /// A client runs MONITOR.
         const MONITORED = 1 << 3;
-        /// Replicas or an append-only file get every change.
+        /// Changes are propagated to replicas or the AOF.
         const LOGGED = 1 << 4;
-        /// Somebody caches what it has read.
+        /// A client uses client-side caching.
         const TRACKED = 1 << 5;
         /// A client of a writable replica may give keys an expiry.
         const OWN_EXPIRY = 1 << 6;
@@ -43,10 +43,10 @@ bitflags! {
 }
 
 impl Followers {
-    /// Those who are told of each change by its key; the log is written when a command has run.
+    /// The observers that are notified per changed key. Propagation happens per command instead.
     const BY_KEY: Followers = Followers::all().difference(Followers::LOGGED);
 
-    /// Who wants to hear of changes now. Ask under the locks of what may change.
+    /// The current observers. Call this while holding the locks of the keys that may change.
     #[inline]
     #[must_use]
     pub fn of(server: &Server, settings: &Settings) -> Followers {
@@ -60,7 +60,7 @@ impl Followers {
         followers
     }
 
-    /// Has incidents told that somebody wants to hear of.
+    /// Makes the keyspace report key creations and misses if those events are enabled.
     #[inline]
     pub fn instruct(self, db: &mut Held<'_>, settings: &Settings) {
         if self.contains(Followers::NOTIFIED) {
@@ -69,7 +69,8 @@ impl Followers {
         }
     }
 
-    /// Tells of one change; whether somebody waits for the key.
+    /// Notifies WATCH and keyspace event subscribers of one change. Returns whether a client is
+    /// blocked on the key.
     #[must_use]
     pub fn tell(self, server: &Server, settings: &Settings, name: &Name, event: Event) -> bool {
         if self.contains(Followers::WATCHED) {
@@ -83,15 +84,15 @@ impl Followers {
 }
 
 impl Ctx<'_> {
-    /// Reports that `key` was changed. Replication, AOF, WATCH, notifications and waking those who
-    /// wait for it derive from it.
+    /// Reports that `key` was changed. This drives replication, the AOF, WATCH, keyspace events and
+    /// the waking of blocked clients.
     #[inline]
     pub fn changed(&mut self, key: &Key<'_>, event: Event) {
         self.changed_by(key, event, 1);
     }
 
-    /// [`Ctx::changed`] by so many elements, as `rdb_changes_since_last_save` counts them: 0 for an
-    /// event that only goes with one that was counted.
+    /// As [`Ctx::changed`], but adds `count` to `rdb_changes_since_last_save`. Pass 0 for an event
+    /// that accompanies a change that was already counted.
     #[inline]
     pub fn changed_by(&mut self, key: &Key<'_>, event: Event, count: usize) {
         self.effects.changes += count as u64;
@@ -100,15 +101,14 @@ impl Ctx<'_> {
         }
     }
 
-    /// Reports a change of what is kept beside a key's value, such as who has read what of a
-    /// stream. It is propagated, and published if it has an event; WATCH and those who wait hear
-    /// nothing.
+    /// Reports a change to a key's metadata, such as a stream's consumer groups. The command is
+    /// propagated, and `event` is published. WATCH and blocked clients are not notified.
     #[inline]
     pub fn noted(&mut self, key: &Key<'_>, event: Option<Event>) {
         self.noted_by(key, event, 1);
     }
 
-    /// [`Ctx::noted`], counted as [`Ctx::changed_by`] counts.
+    /// As [`Ctx::noted`], with a `count` as in [`Ctx::changed_by`].
     #[inline]
     pub fn noted_by(&mut self, key: &Key<'_>, event: Option<Event>, count: usize) {
         self.effects.changes += count as u64;
@@ -121,7 +121,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Has those who wait for a key look at it again.
+    /// Marks a key as ready, so that the clients blocked on it check it again.
     pub fn wake(&mut self, key: &Key<'_>) {
         let name = self.name_of(key);
         if self.followers.contains(Followers::AWAITED) && self.server.waiters.awaits(&name) {
@@ -129,8 +129,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Replicas and the append-only file get this instead of the command as it was sent; several
-    /// calls are several commands.
+    /// Propagates this command to replicas and the AOF instead of the original request. Each call
+    /// adds one command.
     #[inline]
     pub fn propagate(&mut self, args: &[&[u8]]) {
         if self.followers.contains(Followers::LOGGED) {
@@ -138,25 +138,25 @@ impl Ctx<'_> {
         }
     }
 
-    /// Replicas and the append-only file get the removal of a key whose time is over.
+    /// Propagates the deletion of an expired key.
     pub fn propagate_removal(&mut self, key: &Key<'_>) {
         self.propagate(&[removal_verb(self.settings, Event::EXPIRED), key.bytes]);
     }
 
-    /// Replicas and the append-only file get the point in time at which a key goes.
+    /// Propagates a key's absolute expiry time.
     pub fn propagate_expiry(&mut self, key: &Key<'_>, at: Millis) {
         self.propagate(&[b"PEXPIREAT", key.bytes, itoa::Buffer::new().format(at.0).as_bytes()]);
     }
 
-    /// Replicas and the append-only file get the command even if it changes nothing.
+    /// Propagates the command even if it changes nothing.
     #[inline]
     pub fn propagate_always(&mut self) {
         self.effects.forced = true;
     }
 
-    /// What a client of a writable replica writes takes expired keys out of its way as on a
-    /// primary; only so what was written means the same when the append-only file is loaded. What
-    /// it reads leaves them to their primary.
+    /// On a writable replica, makes a client's write delete expired keys first, as on a primary.
+    /// Otherwise the write would have a different effect when the AOF is loaded. Reads leave the
+    /// deletion to the primary.
     #[inline]
     pub fn make_way(&mut self, flags: Flags) {
         if self.followers.contains(Followers::OWN_EXPIRY) {
@@ -164,7 +164,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Replicas and the append-only file get nothing of the command.
+    /// Suppresses the propagation of the command.
     #[inline]
     pub fn propagate_nothing(&mut self) {
         if self.followers.contains(Followers::LOGGED) {
@@ -191,7 +191,7 @@ impl Ctx<'_> {
         self.tell(name, event, self.client.shared.id);
     }
 
-    /// `by`: the connection that wanted the change.
+    /// Notifies all observers of one change. `by` is the ID of the client that caused it.
     fn tell(&mut self, name: Name, event: Event, by: u64) {
         if self.followers.contains(Followers::TRACKED) {
             self.invalidate(&name.key, by);
@@ -206,7 +206,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Tells of what lookups and insertions brought about since it was last called.
+    /// Reports the side effects of lookups and insertions since the last call: expirations, key
+    /// creations and misses.
     #[cold]
     pub fn settle_incidents(&mut self) {
         for incident in std::mem::take(&mut self.db.incidents) {
@@ -235,7 +236,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Reports that a whole database is about to change: emptied, or exchanged with another.
+    /// Reports that a whole database is about to be flushed or swapped.
     pub fn changing_all(&mut self, db: u8) {
         if self.followers.contains(Followers::WATCHED) {
             for name in self.server.watches.names(db) {
@@ -251,7 +252,7 @@ impl Ctx<'_> {
     }
 }
 
-/// How a removal that no client asked for is propagated.
+/// The command that propagates an expiration or eviction.
 fn removal_verb(settings: &Settings, event: Event) -> &'static [u8] {
     let lazily = match event {
         Event::EVICTED => settings.lazyfree_lazy_eviction,
@@ -260,18 +261,17 @@ fn removal_verb(settings: &Settings, event: Event) -> &'static [u8] {
     if lazily { b"UNLINK" } else { b"DEL" }
 }
 
-/// Tells of a key that was removed outside of any command: its time was over, or its memory was
-/// needed. Call it with its slot locked.
+/// Reports a key that was expired or evicted outside any command. Call this with its slot locked.
 pub fn removed(server: &Server, place: Place, key: &[u8], event: Event) {
     let settings = server.settings.load();
     let command = [removal_verb(&settings, event), key];
-    happened(server, &settings, (place, key), &command, event);
+    report_background_change(server, &settings, (place, key), &command, event);
 }
 
-/// Tells of a key that goes because its slot is another node's: replicas and the append-only file
-/// get its removal, WATCH and those who cache it are told, no event is published. Call it with its
+/// Reports a key that is deleted because another node owns its slot. The deletion is propagated,
+/// and WATCH and tracking clients are notified. No keyspace event is published. Call this with the
 /// slot locked.
-fn given_up(server: &Server, followers: Followers, place: Place, key: &[u8]) {
+fn report_slot_key_deleted(server: &Server, followers: Followers, place: Place, key: &[u8]) {
     if followers.contains(Followers::LOGGED) {
         server.log.append_command(place.db, &[b"DEL", key]);
     }
@@ -283,8 +283,8 @@ fn given_up(server: &Server, followers: Followers, place: Place, key: &[u8]) {
     }
 }
 
-/// Tells whoever follows changes that all keys of a slot go; how many. Call it with the keyspace to
-/// yourself.
+/// Reports the deletion of all keys in a slot. Returns their number, or 0 if no observer needed
+/// them. Call this with the exclusive lock.
 pub fn give_up_slot(
     server: &Server,
     followers: Followers,
@@ -295,27 +295,34 @@ pub fn give_up_slot(
         return 0;
     }
     let place = Place { db: all.db(), slot };
-    all.each_in_slot(slot, usize::MAX, |entry| given_up(server, followers, place, entry.key()));
+    all.each_in_slot(slot, usize::MAX, |entry| {
+        report_slot_key_deleted(server, followers, place, entry.key())
+    });
     all.slot_len(slot)
 }
 
-/// Tells of elements of a collection that were removed because their time was over. Call it with
-/// the key's slot locked.
+/// Reports expired elements that were removed from a collection. Call this with the key's slot
+/// locked.
 pub fn elements_expired(server: &Server, place: Place, key: &[u8], elements: &[Box<[u8]>]) {
     let command: Vec<&[u8]> =
         [b"HDEL", key].into_iter().chain(elements.iter().map(|element| &**element)).collect();
-    happened(server, &server.settings.load(), (place, key), &command, Event::HASH_EXPIRED);
+    report_background_change(
+        server,
+        &server.settings.load(),
+        (place, key),
+        &command,
+        Event::HASH_EXPIRED,
+    );
 }
 
-/// Tells of a collection that went with the last of its elements, which was told before. Call it
-/// with the key's slot locked.
+/// Reports a collection that was deleted with its last element, after that element's removal was
+/// reported. Call this with the key's slot locked.
 pub fn emptied(server: &Server, place: Place, key: &[u8]) {
-    happened(server, &server.settings.load(), (place, key), &[], Event::DEL);
+    report_background_change(server, &server.settings.load(), (place, key), &[], Event::DEL);
 }
 
-/// Tells of a change outside of any command, which replicas and the append-only file get as
-/// `command`, if that is not empty.
-fn happened(
+/// Reports a change outside any command, and propagates `command` unless it is empty.
+fn report_background_change(
     server: &Server,
     settings: &Settings,
     (place, key): (Place, &[u8]),
@@ -334,12 +341,12 @@ fn happened(
         tracking::invalidate(server, key);
     }
     if followers.tell(server, settings, &name, event) {
-        // Nothing can be taken from a key that is gone, but some must hear of it.
+        // A deleted key has no data to serve, but clients blocked on a consumer group get an error.
         server.waiters.groups(&name).iter().for_each(|waiter| waiter.client.post(Mail::Recheck));
     }
 }
 
-/// Publishes an event in the channels of its key and of its name.
+/// Publishes an event on its keyspace and keyevent channels.
 #[cold]
 pub(super) fn notify(server: &Server, settings: &Settings, name: &Name, event: Event) {
     let classes = settings.notify_keyspace_events;

@@ -1,4 +1,4 @@
-//! What replicas and the append-only file get of each command.
+//! Tests of the commands that are propagated to replicas and the AOF.
 
 use bytes::BytesMut;
 
@@ -10,14 +10,14 @@ use crate::replication::Logging;
 use crate::resp::client::ReplyDecoder;
 use crate::spec::Event;
 
-/// A server whose effects are logged.
+/// A server with an active replication log.
 fn logging() -> Local {
     let local = Local::default();
     local.server.log.set_logging(Logging::On);
     local
 }
 
-/// The commands logged since `from`, in one line each. Points in time are shown as `<at>`.
+/// The commands propagated since offset `from`, one line each. Absolute times appear as `<at>`.
 fn logged(local: &Local, from: u64) -> Vec<String> {
     let pieces = local.server.log.read(from, usize::MAX).expect("nothing was dropped");
     let mut bytes = BytesMut::from(pieces.concat().as_slice());
@@ -32,7 +32,7 @@ fn logged(local: &Local, from: u64) -> Vec<String> {
     lines
 }
 
-/// Runs lines of `command => what is logged`, commands of the latter separated by `|`.
+/// Runs lines of the form `command => propagated commands`, the latter separated by `|`.
 fn check(script: &str) {
     let mut local = logging();
     local.run(&["SET", "init", "1"]);
@@ -48,7 +48,7 @@ fn check(script: &str) {
 }
 
 #[test]
-fn effects_of_strings_are_absolute() {
+fn string_commands_propagate_absolute_values() {
     check(
         "
         SET a 1 => SET a 1
@@ -75,7 +75,7 @@ fn effects_of_strings_are_absolute() {
 }
 
 #[test]
-fn expiry_is_a_point_in_time_or_a_removal() {
+fn expiry_propagates_as_an_absolute_time_or_a_deletion() {
     check(
         "
         SET k v => SET k v
@@ -101,7 +101,7 @@ fn expiry_is_a_point_in_time_or_a_removal() {
 }
 
 #[test]
-fn what_chance_or_waiting_chose_is_written_out() {
+fn random_and_blocking_commands_propagate_their_result() {
     check(
         "
         RPUSH l a b c => RPUSH l a b c
@@ -117,7 +117,7 @@ fn what_chance_or_waiting_chose_is_written_out() {
     );
 }
 
-/// A unit of several effects is seen as a whole or not at all.
+/// Several propagated commands must be applied atomically.
 #[test]
 fn transactions_are_wrapped_unless_they_have_one_effect() {
     let mut local = logging();
@@ -133,9 +133,9 @@ fn transactions_are_wrapped_unless_they_have_one_effect() {
     assert_eq!(logged(&local, from), Vec::<String>::new());
 }
 
-/// Whoever finds that out: a command, or the janitor, who runs none.
+/// Both lazy expiry by a command and active expiry must send the invalidation.
 #[test]
-fn who_has_a_key_cached_hears_that_its_time_is_over() {
+fn tracking_client_is_notified_of_an_expired_key() {
     let mut reader = Local::default();
     reader.feed(b"HELLO 3\r\nCLIENT TRACKING ON\r\n");
     let told = |reader: &mut Local| reader.collect().iter().map(show).collect::<Vec<_>>();

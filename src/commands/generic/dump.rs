@@ -1,4 +1,4 @@
-//! Keys as payloads, for taking them elsewhere.
+//! DUMP and RESTORE: serialized values for moving keys between servers.
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
@@ -87,7 +87,7 @@ impl Options {
 }
 
 impl History {
-    /// The entry's access history, if this is what the clock records.
+    /// The entry's LRU/LFU metadata, if this option matches the current LRU/LFU mode.
     fn recorded(self, clock: &Clock) -> Option<u32> {
         match (self, clock.recording()) {
             (History::IdleSecs(seconds), Recording::LastUse) => Some(clock.from_idle(seconds)),
@@ -181,19 +181,19 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     put(cx, key, ttl, payload, &options)
 }
 
-/// A key whose arrival was never answered stays where it comes from, and is sent again: a value
-/// that is here already does not stand in its own way.
+/// If the source got no reply to a RESTORE, it keeps the key and sends it again. An existing key
+/// with an identical value therefore does not cause BUSYKEY.
 fn restore_again(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, ttl, payload) = (args.key()?, args.bytes()?, args.bytes()?);
     let options = Options::read(args)?;
-    if !options.replace && cx.db.write(&key).is_some() && !has_come(cx, &key, ttl, payload) {
+    if !options.replace && cx.db.write(&key).is_some() && !has_same_value(cx, &key, ttl, payload) {
         return Err(CmdError::BusyKey);
     }
     put(cx, key, ttl, payload, &options)
 }
 
-/// Whether a key has the value that it would be given.
-fn has_come(cx: &mut Ctx<'_>, key: &Key<'_>, ttl: &[u8], payload: &[u8]) -> bool {
+/// Whether the key already has the value in `payload`.
+fn has_same_value(cx: &mut Ctx<'_>, key: &Key<'_>, ttl: &[u8], payload: &[u8]) -> bool {
     let Ok(loaded) = dump::read(payload, &cx.limits()) else { return false };
     let expiry = (ttl != b"0").then_some(Millis::MAX);
     let sent = loaded.into_entry(key.bytes, expiry, 0);
@@ -239,8 +239,8 @@ fn put(
     Ok(Reply::Ok)
 }
 
-/// When a restored key goes. Beyond what a signed 64-bit number can say it is gone already, as in
-/// Redis.
+/// The expiry time of a restored key. As in Redis, a time that overflows an `i64` counts as already
+/// expired.
 fn deadline(ttl: u64, absolute: bool, now: Millis) -> Millis {
     if absolute {
         return Millis(ttl);

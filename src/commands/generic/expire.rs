@@ -1,4 +1,4 @@
-//! Setting and removing the time at which a key goes.
+//! The EXPIRE family and PERSIST: setting and removing a key's expiry.
 
 use crate::base::Millis;
 use crate::commands::expiry::When;
@@ -9,7 +9,7 @@ use crate::spec::{
     Plan,
 };
 
-/// Under which conditions a key's expiry is replaced.
+/// The conditions under which a key's expiry is replaced.
 #[derive(Clone, Copy, Debug, Default)]
 struct Conditions {
     nx: bool,
@@ -45,7 +45,7 @@ impl Conditions {
         Ok(said)
     }
 
-    /// Whether `new` may replace `old`; a key without expiry counts as living for ever.
+    /// Whether `new` may replace `old`. A key without expiry has an infinite TTL.
     fn allow(self, old: Option<Millis>, new: Millis) -> bool {
         let later = old.is_some_and(|old| new > old);
         let sooner = old.is_none_or(|old| new < old);
@@ -209,7 +209,7 @@ fn set_expiry(cx: &mut Ctx<'_>, args: &mut Args<'_>, when: When) -> CmdResult<Re
     if !allowed {
         return Ok(Reply::Flag(false));
     }
-    // Only a primary decides that a key is gone; a replica waits to be told.
+    // Only a primary deletes expired keys. A replica waits for the primary's DEL.
     if at <= cx.now && cx.db.expiry == Expiry::Delete {
         cx.db.remove(&key);
         cx.changed(&key, Event::DEL);

@@ -1,4 +1,4 @@
-//! Keys whatever they hold.
+//! Generic commands, which work on keys of any type.
 
 mod dump;
 mod expire;

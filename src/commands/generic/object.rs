@@ -1,4 +1,4 @@
-//! OBJECT: how a key is stored and used.
+//! OBJECT: a key's encoding and access metadata.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::{Recording, StrRef};
@@ -6,7 +6,7 @@ use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
 
-/// What Redis shows for the small integers that all keys share.
+/// The reference count that Redis reports for its shared small integers.
 const SHARED_REFERENCES: i64 = i32::MAX as i64;
 const SHARED_INTEGERS: std::ops::Range<i64> = 0..10_000;
 
@@ -59,7 +59,7 @@ pub const OBJECT: Command = Command::new(
     object,
 );
 
-/// Reached without a subcommand only, which arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn object(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }

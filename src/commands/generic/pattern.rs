@@ -1,9 +1,9 @@
-//! Patterns of SORT's BY and GET: which value belongs to an element.
+//! The patterns of SORT's BY and GET options, which map an element to a value.
 
 use crate::commands::Ctx;
 use crate::types::Hash;
 
-/// `#`, or a key with a `*` for the element, perhaps with `->field` for a hash.
+/// `#`, or a key name in which `*` stands for the element, optionally with `->field` for a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pattern<'a> {
     Element,
@@ -34,13 +34,13 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// Whether elements can differ in it.
+    /// Whether the pattern looks up a different key for each element.
     pub fn varies(&self) -> bool {
         matches!(self, Pattern::Key { .. })
     }
 
-    /// The element's value: itself, a string, or a field of a hash. Any slot may be asked for it,
-    /// so the whole keyspace must be held.
+    /// The value for an element: the element itself, a string or a hash field. The key may be in
+    /// any slot, so the caller must hold the exclusive lock.
     pub fn look_up(&self, cx: &mut Ctx<'_>, element: &[u8]) -> Option<Vec<u8>> {
         match *self {
             Pattern::Element => Some(element.to_vec()),

@@ -1,4 +1,4 @@
-//! Deleting keys, and asking whether they are there.
+//! Deleting keys and testing their existence.
 
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{

@@ -1,7 +1,7 @@
-//! SORT: the elements of a list, set or sorted set in an order of the client's choosing.
+//! SORT and SORT_RO for lists, sets and sorted sets.
 //!
-//! BY and GET name keys that follow from the elements, in any slot: that is why both commands run
-//! alone with the whole keyspace, and why a cluster refuses these options.
+//! BY and GET derive key names from the elements, and these keys may be in any slot. Both commands
+//! therefore take the exclusive lock, and cluster mode refuses these options.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -161,12 +161,12 @@ fn find_keys(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
 struct Query<'a> {
     by: Option<Pattern<'a>>,
     get: Vec<Pattern<'a>>,
-    /// False: in the order the elements have.
+    /// If false, the elements keep their stored order.
     sorted: bool,
     descending: bool,
     alpha: bool,
     offset: i64,
-    /// Negative: all.
+    /// A negative count means all elements.
     count: i64,
     store: Option<&'a [u8]>,
 }
@@ -194,7 +194,7 @@ impl<'a> Query<'a> {
                 b"STORE" if may_store => query.store = Some(args.bytes()?),
                 b"BY" => {
                     let pattern = Pattern::new(args.bytes()?);
-                    // A pattern that is the same for all elements is how clients ask not to sort.
+                    // Clients disable sorting with a BY pattern that has no `*`.
                     query.sorted &= pattern.varies();
                     if pattern.varies() && cx.view.is_some() {
                         return Err(BY_DENIED);
@@ -219,7 +219,7 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// The part of `len` elements that is wanted.
+    /// The range of `len` elements that LIMIT selects.
     fn window(&self, len: usize) -> Range<usize> {
         let start = usize::try_from(self.offset.max(0)).map_or(len, |offset| offset.min(len));
         let end = match usize::try_from(self.count) {
@@ -240,7 +240,7 @@ fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply
         None => Vec::new(),
         Some(entry) => {
             if entry.get::<Set>().is_some() && !query.sorted && query.store.is_some() {
-                // What is stored must not depend on the order of a table.
+                // The stored result must not depend on the hash table's order.
                 (query.sorted, query.alpha, query.by) = (true, true, None);
             }
             collect(entry, &query)?
@@ -258,7 +258,7 @@ fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply
     }
 }
 
-/// The elements as they stand; those that are wanted if they are not to be sorted.
+/// The elements in stored order. If they will not be sorted, only the LIMIT range is returned.
 fn collect(entry: EntryRef<'_>, query: &Query<'_>) -> CmdResult<Vec<Vec<u8>>> {
     let copy = |value: ValueRef<'_>| value.to_vec();
     let all = |len: usize| if query.sorted { 0..len } else { query.window(len) };
@@ -283,19 +283,19 @@ fn collect(entry: EntryRef<'_>, query: &Query<'_>) -> CmdResult<Vec<Vec<u8>>> {
     Ok(elements)
 }
 
-/// Bytes up to which each element has its own copy of its weight.
+/// The maximum length of a weight that is copied per element. Longer ones are shared.
 const COPIED_WEIGHT_MAX: usize = 256;
 
-/// What an element is sorted by.
+/// An element's sort key.
 enum Weight {
     Number(f64),
     Text(Option<Rc<[u8]>>),
 }
 
-/// Sorts. Numbers that are equal are told apart by the elements' bytes.
+/// Sorts the elements. Equal numeric weights are ordered by the elements' bytes.
 fn arrange(cx: &mut Ctx<'_>, elements: Vec<Vec<u8>>, query: &Query<'_>) -> CmdResult<Vec<Vec<u8>>> {
     let mut weighed = Vec::with_capacity(elements.len());
-    // Equal elements have equal weights, and share a long one: it would be copied for each of them.
+    // Duplicate elements share one copy of a long weight, to bound memory.
     let mut long_weights: BTreeSet<Rc<[u8]>> = BTreeSet::new();
     let mut share = |text: Vec<u8>| {
         if query.by.is_none() || text.len() <= COPIED_WEIGHT_MAX {
@@ -332,7 +332,8 @@ fn arrange(cx: &mut Ctx<'_>, elements: Vec<Vec<u8>>, query: &Query<'_>) -> CmdRe
     Ok(weighed.into_iter().map(|(_, element)| element).collect())
 }
 
-/// Reads a score as C does: blanks may precede it, a NUL ends it, nothing at all is zero.
+/// Parses a score like C's `strtod`: leading whitespace is skipped, a NUL ends it, and the empty
+/// string is 0.
 fn score(text: &[u8]) -> Option<f64> {
     let end = text.iter().position(|&byte| byte == 0).unwrap_or(text.len());
     if end == 0 {
@@ -343,7 +344,7 @@ fn score(text: &[u8]) -> Option<f64> {
     parse_double(text.get(start..end)?)
 }
 
-/// What is shown of one element.
+/// Passes one element's output values to `put`: one per GET pattern, or the element itself.
 fn columns(
     cx: &mut Ctx<'_>,
     element: &[u8],

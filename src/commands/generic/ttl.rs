@@ -1,4 +1,4 @@
-//! Asking when a key goes.
+//! TTL, PTTL, EXPIRETIME and PEXPIRETIME.
 
 use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Reply};

@@ -1,4 +1,4 @@
-//! Finding keys without naming them.
+//! Keyspace iteration: KEYS, SCAN and RANDOMKEY.
 
 use crate::base::glob;
 use crate::commands::scan::{Extra, Options, Page, read_cursor};
@@ -126,9 +126,9 @@ mod tests {
     use crate::engine::testing::Local;
     use crate::replication::Logging;
 
-    /// Alone, and in a transaction, which has the keyspace to itself.
+    /// Covers top-level commands and transactions, which hold the exclusive lock.
     #[test]
-    fn expired_keys_that_a_walk_meets_are_removed_and_replicas_told() {
+    fn scan_deletes_expired_keys_and_propagates_the_deletion() {
         for script in [
             "SCAN 0 COUNT 100 => [\"0\" [\"live\"]]",
             "MULTI => +OK\nSCAN 0 COUNT 100 => +QUEUED\nEXEC => [[\"0\" [\"live\"]]]",
@@ -139,7 +139,7 @@ mod tests {
             local.pass(Millis(2));
             local.check(script);
             local.check("DBSIZE => :1");
-            let log = local.server.log.read(0, usize::MAX).expect("all is kept").concat();
+            let log = local.server.log.read(0, usize::MAX).expect("the log is complete").concat();
             let removal = b"*2\r\n$3\r\nDEL\r\n$4\r\ngone\r\n";
             assert!(log.windows(removal.len()).any(|part| part == removal));
         }

@@ -1,4 +1,4 @@
-//! Adding places.
+//! GEOADD.
 
 use smallvec::SmallVec;
 
@@ -78,7 +78,7 @@ fn geoadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Int(if count_changes { changed as i64 } else { added }))
 }
 
-/// Replicas get the scores.
+/// Propagates the command as a ZADD with the computed scores.
 fn propagate(
     cx: &mut Ctx<'_>,
     args: &mut Args<'_>,

@@ -1,4 +1,4 @@
-//! Places on the globe: sorted sets whose scores are geohashes.
+//! Geospatial commands, on sorted sets whose scores are geohashes.
 
 mod add;
 mod place;
@@ -30,7 +30,7 @@ const UNIT: Arg = Arg::one_of(
     &[Arg::word("m", "M"), Arg::word("km", "KM"), Arg::word("ft", "FT"), Arg::word("mi", "MI")],
 );
 
-/// How many metres a unit of length is.
+/// The number of metres in a unit of length.
 ///
 /// # Errors
 /// If there is no such unit.

@@ -1,4 +1,4 @@
-//! Where members are, and how far from each other.
+//! GEOPOS, GEOHASH and GEODIST.
 
 use super::{READ, UNIT, metres_per};
 use crate::commands::{Args, Command, Ctx, Reply};

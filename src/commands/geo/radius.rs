@@ -1,4 +1,4 @@
-//! The older commands, whose centre and radius have fixed places.
+//! The GEORADIUS family, whose centre and radius are positional arguments.
 
 use super::request::{Form, Request, member_place, read_circle, read_point};
 use super::{READ, UNIT};
@@ -30,7 +30,7 @@ const WITH_HASH: Arg = Arg::word("withhash", "WITHHASH").optional();
 const STORE: Arg = Arg::new("key", ArgKind::Key(1)).token("STORE").optional();
 const STORE_DIST: Arg = Arg::new("key", ArgKind::Key(2)).token("STOREDIST").optional();
 
-/// What the declarations share.
+/// The common part of the declarations.
 const AROUND: CommandSpec = CommandSpec {
     complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the \
         circular area delimited by center and radius and M is the number of items inside the \
@@ -213,12 +213,12 @@ fn georadiusbymember_ro(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Repl
 
 fn around_member(cx: &mut Ctx<'_>, args: &mut Args<'_>, form: Form) -> CmdResult<Reply> {
     let (key, member) = (args.key()?, args.bytes()?);
-    cx.db.get::<Zset>(&key)?; // counts as one look at the key, whatever follows
+    cx.db.get::<Zset>(&key)?; // Counts as the command's only access to the key.
     let centre = member_place(cx, &key, member)?;
     let circle = if centre.is_some() {
         Some(read_circle(args)?)
     } else {
-        // Without the key nobody looks at the radius, but the options count.
+        // If the key is missing, the radius is not parsed, but the options still are.
         let _unread = (args.bytes()?, args.bytes()?);
         None
     };
@@ -248,7 +248,7 @@ fn find_keys_around_member(request: RawRequest<'_>, found: &mut Found) -> CmdRes
     find_keys(AROUND_MEMBER, 5, request, found)
 }
 
-/// As declared, and the destination that counts, which is the last.
+/// Finds the declared keys and the effective destination, which is the last one given.
 fn find_keys(
     specs: &[KeySpec],
     options: usize,
@@ -256,7 +256,7 @@ fn find_keys(
     found: &mut Found,
 ) -> CmdResult<()> {
     for spec in specs {
-        // A word without a key behind it is the handler's to refuse.
+        // The handler rejects an option that lacks its key.
         let _ = keys::find_by_spec(spec, request, found);
     }
     let (mut at, mut destination) = (options, None);

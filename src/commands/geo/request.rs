@@ -1,4 +1,5 @@
-//! What the searching commands have in common: options, and what is done with what is found.
+//! Shared parts of the geo search commands: option parsing, and replying with or storing the
+//! results.
 
 use super::place::{put_distance, put_point};
 use super::{metres_per, shape};
@@ -14,12 +15,12 @@ const NO_MEMBER: CmdError = CmdError::text("ERR could not decode requested zset 
 const NOT_A_COUNT: CmdError = CmdError::text("ERR COUNT must be > 0");
 const ANY_OF_ALL: CmdError = CmdError::text("ERR the ANY argument requires COUNT argument");
 
-/// Which options a command has.
+/// The command variant, which determines the valid options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// GEOSEARCH: centre and shape are options.
     Search,
-    /// GEOSEARCHSTORE: too, and what is stored.
+    /// GEOSEARCHSTORE: as GEOSEARCH, plus STOREDIST.
     SearchStore,
     /// GEORADIUS: STORE and STOREDIST.
     Radius,
@@ -32,11 +33,11 @@ impl Form {
     }
 }
 
-/// A search, read in full.
+/// A fully parsed search.
 #[derive(Default)]
 pub struct Request<'a> {
     centre: Option<Point>,
-    /// Its centre was given, be it a member of a key that is not there.
+    /// How the centre was given. Set even if it is a member of a missing key.
     centred: Option<Centred>,
     /// The shape, and the metres per unit that it was given in.
     shape: Option<(Shape, f64)>,
@@ -55,14 +56,14 @@ pub struct Request<'a> {
 enum Centred {
     Member,
     Point,
-    /// It follows from the shape.
+    /// The centre is derived from the shape.
     Shape,
 }
 
 /// Reads a longitude and a latitude.
 ///
 /// # Errors
-/// If they are no numbers, or not on the map.
+/// If they are not numbers or are out of range.
 pub fn read_point(args: &mut Args<'_>) -> CmdResult<Point> {
     let mut read = || parse_double(args.bytes()?).ok_or(CmdError::NotFloat);
     let (longitude, latitude) = (read()?, read()?);
@@ -74,7 +75,7 @@ pub fn read_point(args: &mut Args<'_>) -> CmdResult<Point> {
 /// Reads a radius and its unit.
 ///
 /// # Errors
-/// If it is no number, or negative, or the unit unknown.
+/// If the radius is not a number or is negative, or the unit is unknown.
 pub fn read_circle(args: &mut Args<'_>) -> CmdResult<(Shape, f64)> {
     const NOT_A_RADIUS: CmdError = CmdError::text("ERR need numeric radius");
     const NEGATIVE: CmdError = CmdError::text("ERR radius cannot be negative");
@@ -99,7 +100,7 @@ fn read_box(args: &mut Args<'_>) -> CmdResult<(Shape, f64)> {
     Ok((Shape::Box { width: width * metres, height: height * metres }, metres))
 }
 
-/// Reads a number of corners, and these.
+/// Reads a vertex count and the vertices.
 fn read_polygon(args: &mut Args<'_>) -> CmdResult<Polygon> {
     const NOT_A_COUNT: CmdError = CmdError::text("ERR invalid number of vertices");
     const TOO_FEW: CmdError =
@@ -111,7 +112,7 @@ fn read_polygon(args: &mut Args<'_>) -> CmdResult<Polygon> {
     Polygon::new(corners?).ok_or(TOO_FEW)
 }
 
-/// The place of a member; None if there is no such key.
+/// The position of a member, or `None` if the key does not exist.
 ///
 /// # Errors
 /// If the key has no such member.
@@ -123,7 +124,7 @@ pub fn member_place(cx: &mut Ctx<'_>, key: &Key<'_>, member: &[u8]) -> CmdResult
 }
 
 impl<'a> Request<'a> {
-    /// Around a centre, which is missing if the key is.
+    /// A search around `centre`, which is `None` if the key does not exist.
     pub fn around(centre: Option<Point>, shape: Option<(Shape, f64)>) -> Request<'a> {
         Request { centre, shape, ..Request::default() }
     }
@@ -162,7 +163,7 @@ impl<'a> Request<'a> {
         self.check(args, form)
     }
 
-    /// An option that says where to search.
+    /// Reads an option that defines the centre or the shape.
     fn read_area(
         &mut self,
         cx: &mut Ctx<'_>,
@@ -201,7 +202,7 @@ impl<'a> Request<'a> {
         matches!(self.shape, None | Some((Shape::Polygon(_), _)))
     }
 
-    /// What no option can see by itself.
+    /// Validates the combination of options.
     fn check(&self, args: &Args<'_>, form: Form) -> CmdResult<()> {
         let stored = form == Form::SearchStore || self.destination.is_some();
         if stored && (self.distances || self.hashes || self.coordinates) {
@@ -229,14 +230,14 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// What is asked for, in order.
+    /// Runs the search and returns the results in the requested order.
     fn find<'z>(&self, zset: &'z Zset) -> Vec<shape::Found<'z>> {
         let Some((centre, (area, metres))) = self.centre.zip(self.shape.as_ref()) else {
             return Vec::new();
         };
         let limit = if self.any { self.count } else { usize::MAX };
         let mut found = shape::find(zset, centre, area, limit);
-        // Some of all means the nearest, unless any will do.
+        // COUNT without ANY implies ascending order, so that the nearest members are returned.
         let by_default = (self.count > 0 && !self.any).then_some(false);
         if let Some(descending) = self.descending.or(by_default) {
             shape::sort(&mut found, descending);
@@ -248,7 +249,7 @@ impl<'a> Request<'a> {
         found
     }
 
-    /// Replies what is found.
+    /// Runs the search and writes the results.
     pub fn answer(&self, cx: &mut Ctx<'_>, key: &Key<'_>) -> CmdResult<Reply> {
         let Some(zset) = cx.db.view::<Zset>(key)? else {
             return Ok(Reply::EmptyArray);
@@ -275,7 +276,7 @@ impl<'a> Request<'a> {
         Ok(Reply::Written)
     }
 
-    /// Stores what is found in place of what was there, and replies how much that is.
+    /// Runs the search, overwrites `target` with the results, and replies with their number.
     pub fn store(
         &self,
         cx: &mut Ctx<'_>,
@@ -306,8 +307,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Replicas and the append-only file get what came of a search that older versions do not know:
-/// scores and members in turn.
+/// Propagates the result of a search that older Redis versions do not support. `members` alternates
+/// scores and members.
 fn propagate(cx: &mut Ctx<'_>, target: &Key<'_>, members: &[Vec<u8>]) {
     cx.propagate(&[b"DEL", target.bytes]);
     if !members.is_empty() {

@@ -1,4 +1,4 @@
-//! Searching around a place or a member.
+//! GEOSEARCH and GEOSEARCHSTORE.
 
 use super::request::{Form, Request};
 use super::{READ, UNIT};

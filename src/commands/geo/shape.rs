@@ -1,4 +1,4 @@
-//! What a search finds.
+//! The search for the members within a shape.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -14,8 +14,8 @@ pub struct Found<'a> {
     pub distance: f64,
 }
 
-/// The members within a shape around a centre, in the order of the squares that cover it; `limit`
-/// at most.
+/// At most `limit` members within a shape around a centre, in the order of the geohash cells that
+/// cover it.
 pub fn find<'a>(zset: &'a Zset, centre: Point, shape: &Shape, limit: usize) -> Vec<Found<'a>> {
     let mut found = Vec::new();
     for scores in shape.cover(centre) {
@@ -35,7 +35,7 @@ pub fn find<'a>(zset: &'a Zset, centre: Point, shape: &Shape, limit: usize) -> V
     found
 }
 
-/// Nearest first, or last.
+/// Sorts by distance from the centre.
 pub fn sort(found: &mut [Found<'_>], descending: bool) {
     found.sort_by(|one, other| {
         let order = one.distance.partial_cmp(&other.distance).unwrap_or(Ordering::Equal);

@@ -1,4 +1,4 @@
-//! The commands of places in-process. The expected replies are those of redis-server 7.0.
+//! In-process tests of the geo commands. The expected replies are those of redis-server 7.0.
 
 use crate::engine::testing::Local;
 
@@ -102,7 +102,7 @@ fn searches() {
 }
 
 #[test]
-fn searches_that_make_no_sense() {
+fn invalid_searches_are_refused() {
     let mut local = Local::default();
     local.check(
         "
@@ -140,7 +140,7 @@ fn searches_that_make_no_sense() {
 }
 
 #[test]
-fn what_is_found_is_stored() {
+fn search_results_are_stored() {
     let mut local = Local::default();
     local.check(
         r#"
@@ -170,7 +170,7 @@ fn what_is_found_is_stored() {
 }
 
 #[test]
-fn the_older_commands_read_in_their_own_order() {
+fn georadius_validates_arguments_in_its_own_order() {
     let mut local = Local::default();
     local.check(
         r#"
@@ -223,7 +223,7 @@ fn positions_are_numbers_in_resp3() {
 
 /// Expected replies are those of Valkey 9.1.
 #[test]
-fn a_polygon_holds_what_is_between_its_edges() {
+fn polygon_search_finds_the_members_inside() {
     let places = "GEOADD p 0 0 O 10 10 T 1 1 A 5 5 B 3 1 C 20 20 F => :6";
     let mut local = Local::default();
     local.check(places);

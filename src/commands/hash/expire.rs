@@ -1,4 +1,4 @@
-//! Letting fields expire, and keeping them from it.
+//! Hash field expiry: the HEXPIRE family and HPERSIST.
 
 use super::fields::{
     BAD_COUNT, BAD_NUMBER, FIELDS_ARG, HEXPIRE_EVENT, HPERSIST_EVENT, read_fields, read_time,
@@ -12,7 +12,7 @@ use crate::spec::{
 };
 use crate::types::Hash;
 
-/// What is answered for each field.
+/// The per-field reply codes.
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
 const NOT_MET: i64 = 0;
@@ -28,7 +28,7 @@ const CONDITION_ARG: Arg = Arg::one_of(
 )
 .optional();
 
-/// What the declarations of HEXPIRE and its kin share.
+/// The common part of the HEXPIRE family's declarations.
 const SETS_EXPIRY: CommandSpec = CommandSpec {
     since: "7.4.0",
     complexity: "O(N) where N is the number of specified fields",
@@ -106,7 +106,7 @@ fn hpexpireat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     set_expiry(cx, args, When::AtMillis)
 }
 
-/// On what the new expiry of a field depends.
+/// The NX, XX, GT or LT condition for setting a field's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
     None,
@@ -128,7 +128,7 @@ impl Condition {
         given.map_or(Condition::None, |(_, condition)| condition)
     }
 
-    /// A field that does not expire lives longer than any other.
+    /// A field without expiry has an infinite TTL.
     fn allows(self, old: Option<Millis>, new: Millis) -> bool {
         match self {
             Condition::None => true,
@@ -146,7 +146,7 @@ fn set_expiry(cx: &mut Ctx<'_>, args: &mut Args<'_>, when: When) -> CmdResult<Re
     let at = read_time(args, when, cx.now)?;
     let condition = Condition::read(args);
     let fields = read_fields(args, BAD_COUNT)?;
-    // Only a primary decides that a field is gone; a replica waits to be told.
+    // Only a primary deletes expired fields. A replica waits for the primary's HDEL.
     let past = at <= cx.now && cx.db.expiry == Expiry::Delete;
     cx.out.array(fields.len());
     let Some(mut hash) = cx.db.get_mut::<Hash>(&key)? else {

@@ -1,4 +1,4 @@
-//! What the commands about the lifetimes of fields have in common: `FIELDS numfields field …`.
+//! Shared parts of the field expiry commands, including the `FIELDS numfields field …` syntax.
 
 use smallvec::SmallVec;
 
@@ -9,22 +9,22 @@ use crate::commands::{Args, Ctx};
 use crate::keyspace::Key;
 use crate::spec::{Arg, CmdError, CmdResult, Event};
 
-/// What a field's new expiry is called to those who listen.
+/// The keyspace event for setting a field's expiry.
 pub const HEXPIRE_EVENT: Event = Event::hash("hexpire");
 pub const HPERSIST_EVENT: Event = Event::hash("hpersist");
 
 pub const MISSING_FIELDS: CmdError =
     CmdError::text("ERR Mandatory argument FIELDS is missing or not at the right position");
-/// What HEXPIRE and its kin say of a number of fields that makes no sense …
+/// The HEXPIRE family's error for an invalid field count.
 pub const BAD_COUNT: CmdError =
     CmdError::text("ERR Parameter `numFields` should be greater than 0");
-/// … and what the others say.
+/// The other commands' error for an invalid field count.
 pub const BAD_NUMBER: CmdError = CmdError::text("ERR Number of fields must be a positive integer");
 const MISMATCH: CmdError =
     CmdError::text("ERR The `numfields` parameter must match the number of arguments");
 const NEGATIVE: CmdError = CmdError::text("ERR invalid expire time, must be >= 0");
 
-/// The latest time that a command may give a field, as in Redis: 46 bits.
+/// The maximum expiry time of a field. As in Redis, it has 46 bits.
 const EXPIRY_MAX: Millis = Millis((1 << 46) - 1);
 
 pub const FIELDS_ARG: Arg =
@@ -32,10 +32,11 @@ pub const FIELDS_ARG: Arg =
 
 pub type Fields<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// Reads `FIELDS numfields` and all that follows.
+/// Reads `FIELDS numfields` and the fields.
 ///
 /// # Errors
-/// If the word is missing, or the number is not that of the fields; `bad_number` if it is none.
+/// If FIELDS is missing or the count does not match the fields; `bad_number` if the count is not a
+/// positive integer.
 pub fn read_fields<'a>(args: &mut Args<'a>, bad_number: CmdError) -> CmdResult<Fields<'a>> {
     if !args.take_word("FIELDS") {
         return Err(MISSING_FIELDS);
@@ -47,10 +48,10 @@ pub fn read_fields<'a>(args: &mut Args<'a>, bad_number: CmdError) -> CmdResult<F
     (0..args.left()).map(|_| args.bytes()).collect()
 }
 
-/// Reads when fields are to expire.
+/// Reads the fields' expiry time.
 ///
 /// # Errors
-/// If it is no number, negative, or too late.
+/// If it is not a number, is negative or is too large.
 pub fn read_time(args: &mut Args<'_>, when: When, now: Millis) -> CmdResult<Millis> {
     let (command, text) = (args.command().spec.name, args.bytes()?);
     if parse_i64(text).ok_or(CmdError::NotInteger)? < 0 {
@@ -68,7 +69,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Propagates a command about some fields of a key.
+    /// Propagates `head` followed by `FIELDS numfields field …`, unless there are no fields.
     pub(super) fn propagate_fields(&mut self, head: &[&[u8]], fields: &[&[u8]]) {
         if !fields.is_empty() {
             let count = fields.len().to_string();
@@ -77,7 +78,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// Propagates that fields are gone.
+    /// Propagates the deletion of fields as HDEL.
     pub(super) fn propagate_removed(&mut self, key: &Key<'_>, fields: &[&[u8]]) {
         if !fields.is_empty() {
             self.propagate(&[&[b"HDEL", key.bytes], fields].concat());

@@ -1,4 +1,4 @@
-//! Counting in hash values.
+//! HINCRBY and HINCRBYFLOAT.
 
 use crate::base::LongDouble;
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -82,7 +82,7 @@ fn hincrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.changed(&key, Event::hash("hincrbyfloat"));
     cx.propagate(&[b"HSET", key.bytes, field, &new]);
     if let Some(at) = expiry {
-        // HSET has the field live for ever.
+        // The propagated HSET clears the field's expiry, so set it again.
         let at = at.0.to_string();
         cx.propagate_fields(&[b"HPEXPIREAT", key.bytes, at.as_bytes()], &[field]);
     }

@@ -1,4 +1,4 @@
-//! Reading and setting fields together with their lifetimes.
+//! HGETEX, HSETEX and HGETDEL: reading or writing fields together with their expiry.
 
 use super::fields::{
     BAD_NUMBER, FIELDS_ARG, Fields, HEXPIRE_EVENT, HPERSIST_EVENT, read_fields, read_time,
@@ -26,11 +26,11 @@ const MILLISECONDS: Arg = Arg::int("milliseconds").token("PX");
 const AT_SECONDS: Arg = Arg::new("unix-time-seconds", ArgKind::UnixTime).token("EXAT");
 const AT_MILLISECONDS: Arg = Arg::new("unix-time-milliseconds", ArgKind::UnixTime).token("PXAT");
 
-/// What becomes of the fields' lifetimes.
+/// The option that says how the fields' expiry changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lifetime {
-    /// HGETEX leaves them alone, HSETEX ends them.
-    Unsaid,
+    /// No option: HGETEX keeps the expiry, and HSETEX clears it.
+    Unspecified,
     /// `KEEPTTL`
     Keep,
     /// `PERSIST`
@@ -39,7 +39,7 @@ enum Lifetime {
 }
 
 impl Lifetime {
-    /// Takes one of the options that name a point in time.
+    /// Consumes an EX, PX, EXAT or PXAT option, if one is next.
     fn take(args: &mut Args<'_>, now: Millis) -> CmdResult<Option<Lifetime>> {
         let Some(when) = args.peek().and_then(|token| When::named(token.upper())) else {
             return Ok(None);
@@ -49,7 +49,7 @@ impl Lifetime {
     }
 }
 
-/// What stands between HSETEX' key and its fields.
+/// The options between HSETEX's key and its fields.
 struct Options {
     lifetime: Lifetime,
     /// Whether all of the fields have to exist, or none of them may.
@@ -59,9 +59,10 @@ struct Options {
 }
 
 impl Options {
-    /// Reads all up to FIELDS.
+    /// Reads the options up to FIELDS.
     fn read(args: &mut Args<'_>, now: Millis) -> CmdResult<Options> {
-        let mut options = Options { lifetime: Lifetime::Unsaid, all_exist: None, key_exists: None };
+        let mut options =
+            Options { lifetime: Lifetime::Unspecified, all_exist: None, key_exists: None };
         loop {
             let mut said = Lifetime::take(args, now)?;
             if said.is_none() {
@@ -83,7 +84,7 @@ impl Options {
                 }
             }
             if let Some(lifetime) = said {
-                if options.lifetime != Lifetime::Unsaid {
+                if options.lifetime != Lifetime::Unspecified {
                     return Err(RIVAL_LIFETIMES);
                 }
                 options.lifetime = lifetime;
@@ -130,7 +131,7 @@ fn hgetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let lifetime = if args.take_word("PERSIST") {
         Lifetime::Persist
     } else {
-        Lifetime::take(args, cx.now)?.unwrap_or(Lifetime::Unsaid)
+        Lifetime::take(args, cx.now)?.unwrap_or(Lifetime::Unspecified)
     };
     let fields = read_fields(args, BAD_NUMBER)?;
     cx.propagate_nothing();
@@ -151,13 +152,13 @@ fn hgetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             expire(cx, &key, &found, at)?;
         }
         Lifetime::Persist => persist(cx, &key, &fields)?,
-        Lifetime::Keep | Lifetime::Unsaid => {}
+        Lifetime::Keep | Lifetime::Unspecified => {}
     }
     Ok(Reply::Written)
 }
 
-/// Whether a field that may live until then is gone: only a primary decides that, a replica waits
-/// to be told.
+/// Whether a field with this expiry time must be deleted now. Only a primary deletes expired
+/// fields; a replica waits for its HDEL.
 fn is_past(cx: &Ctx<'_>, at: Millis) -> bool {
     at <= cx.now && cx.db.expiry == Expiry::Delete
 }
@@ -172,7 +173,7 @@ fn write_values(hash: Option<&Hash>, fields: &[&[u8]], out: &mut Encoder) {
     }
 }
 
-/// Has fields that are there expire; those whose time is over go at once.
+/// Sets the expiry of existing fields, or deletes them if the time has passed.
 fn expire(cx: &mut Ctx<'_>, key: &Key<'_>, fields: &[&[u8]], at: Millis) -> CmdResult<()> {
     if fields.is_empty() {
         return Ok(());
@@ -276,7 +277,7 @@ fn hsetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut hash = cx.db.get_or_create::<Hash>(&key)?;
     set_pairs(&mut hash, &pairs, keep, &limits);
     let fields: Fields<'_> = pairs.chunks_exact(2).map(|pair| pair[0]).collect();
-    // HSET has its fields live for ever.
+    // The propagated HSET clears the fields' expiry, so KEEPTTL must set it again.
     let kept = fields.iter().filter(|_| keep);
     let kept = kept.filter_map(|&field| Some((field, hash.expiry(field).flatten()?)));
     let kept: Vec<(&[u8], Millis)> = kept.collect();
@@ -344,8 +345,8 @@ fn hgetdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Answers with the fields' values, and removes them one after the other: one that is named twice
-/// is gone the second time.
+/// Replies with the fields' values and deletes them one by one. A repeated field is nil the second
+/// time.
 fn take(cx: &mut Ctx<'_>, key: &Key<'_>, fields: &[&[u8]]) -> CmdResult<()> {
     let Some(mut hash) = cx.db.get_mut::<Hash>(key)? else {
         write_values(None, fields, cx.out);

@@ -1,4 +1,4 @@
-//! Fields by chance.
+//! HRANDFIELD.
 
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
 use crate::resp::{Encoder, Proto};

@@ -1,10 +1,10 @@
-//! The commands about lifetimes of fields in-process, as Redis 7.4 and 8 have them.
+//! In-process tests of the field expiry commands, with the behaviour of Redis 7.4 and 8.
 
 use crate::base::Millis;
 use crate::engine::testing::Local;
 
 #[test]
-fn fields_are_given_times_one_by_one() {
+fn expiry_is_set_per_field() {
     Local::default().check(
         "
         HEXPIRE h 10 FIELDS 1 a => [:-2]
@@ -53,7 +53,7 @@ fn a_time_that_is_past_removes_the_field() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn invalid_arguments_get_specific_errors() {
     Local::default().check(
         "
         HSET h a 1 => :1
@@ -113,7 +113,7 @@ fn another_kind_of_value_is_refused_before_mistakes_in_the_arguments() {
 }
 
 #[test]
-fn a_field_that_is_taken_is_gone_at_once() {
+fn hgetdel_deletes_each_field_at_once() {
     Local::default().check(
         "
         HSET h a 1 b 2 c 3 d 4 => :4
@@ -180,7 +180,7 @@ fn an_expired_field_is_gone_for_every_command() {
 }
 
 #[test]
-fn lifetimes_of_fields_are_absolute() {
+fn field_expiry_propagates_as_an_absolute_time() {
     let lines = Local::logged(
         "
         HSET h a 1 b 2 c 3
@@ -225,7 +225,7 @@ fn lifetimes_of_fields_are_absolute() {
 }
 
 #[test]
-fn an_expired_field_is_not_counted_on() {
+fn increment_ignores_an_expired_field() {
     for (command, expected) in [("HINCRBY", ":1"), ("HINCRBYFLOAT", "\"1\"")] {
         let mut local = Local::default();
         local.check("HSET h a 41 b 1 => :2\nHPEXPIRE h 1 FIELDS 1 a => [:1]");

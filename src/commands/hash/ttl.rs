@@ -1,4 +1,4 @@
-//! Asking when fields go.
+//! HTTL and related commands, which report the expiry of fields.
 
 use super::fields::{BAD_NUMBER, FIELDS_ARG, read_fields};
 use crate::base::Millis;

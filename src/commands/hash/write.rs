@@ -6,7 +6,7 @@ use crate::spec::{
 };
 use crate::types::Hash;
 
-/// What every command that sets a field is called to those who listen.
+/// The keyspace event of every command that sets a field.
 const HSET_EVENT: Event = Event::hash("hset");
 
 pub const HSET: Command = Command::new(
@@ -64,7 +64,7 @@ fn hmset(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Sets the pairs that follow the key; how many of their fields are new.
+/// Sets the field-value pairs after the key. Returns the number of new fields.
 fn set_pairs(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<i64> {
     let key = args.key()?;
     if !args.left().is_multiple_of(2) {

@@ -1,4 +1,4 @@
-//! Adding elements.
+//! PFADD.
 
 use super::{PFADD_EVENT, refuse, store};
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -55,7 +55,7 @@ fn pfadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         store(cx, &key, hll);
         cx.changed_by(&key, PFADD_EVENT, changed);
     } else {
-        // Looked at for writing, it is a raw string from now on.
+        // As in Redis, a write access converts the string to the raw encoding.
         cx.db.edit_string(&key, 0, |_| ())?;
     }
     Ok(Reply::Flag(changed > 0))
@@ -67,7 +67,7 @@ enum Existing {
     Sparse(Vec<u8>),
 }
 
-/// How many registers were raised.
+/// Adds the remaining arguments. Returns the number of register updates.
 fn add_dense(hll: &mut [u8], args: &mut Args<'_>) -> CmdResult<usize> {
     let mut changed = 0;
     while args.left() > 0 {

@@ -1,4 +1,4 @@
-//! Estimating how many elements were added.
+//! PFCOUNT: cardinality estimation.
 
 use super::refuse;
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -45,10 +45,10 @@ fn pfcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         None => hyperloglog::count(bytes).map_err(refuse)?,
     };
     if cx.db.expiry == Expiry::Hide {
-        // A replica's bytes are its primary's.
+        // A replica does not cache the count: its value must stay identical to the primary's.
         return Ok(Reply::Int(count as i64));
     }
-    // Even where nothing is written, it is a raw string from now on.
+    // The string gets the raw encoding even if nothing is written.
     cx.db.edit_string(&key, 0, |bytes| {
         if cached.is_none() {
             hyperloglog::cache_count(bytes, count);
@@ -60,7 +60,7 @@ fn pfcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Int(count as i64))
 }
 
-/// The count of all keys together is not cached anywhere.
+/// Counts the union of several keys. The result is not cached.
 fn count_union(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut registers = Box::new([0; REGISTERS]);
     let mut digits = itoa::Buffer::new();

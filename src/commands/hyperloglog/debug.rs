@@ -1,4 +1,4 @@
-//! Looking inside.
+//! Debugging commands for HyperLogLog internals, such as PFDEBUG.
 
 use super::{refuse, store};
 use crate::commands::{Args, Command, Ctx, Reply};

@@ -1,4 +1,4 @@
-//! Joining several into one.
+//! PFMERGE.
 
 use super::{PFADD_EVENT, refuse, store};
 use crate::commands::keys::Found;
@@ -54,7 +54,7 @@ fn pfmerge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// As declared, but without sources too.
+/// Finds the declared keys, and also accepts a request without sources.
 fn find_keys(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     let [target, sources] = [0, 1].map(|spec| PFMERGE.spec.keys[spec].flags);
     let flags = |index| if index == 1 { target } else { sources };

@@ -1,4 +1,4 @@
-//! HyperLogLogs: strings that tell how many distinct elements were added.
+//! HyperLogLog commands, on strings that estimate the number of distinct elements added.
 
 mod add;
 mod count;
@@ -13,10 +13,10 @@ use crate::types::hyperloglog::HllError;
 pub const COMMANDS: &[&Command] =
     &[&add::PFADD, &count::PFCOUNT, &debug::PFDEBUG, &merge::PFMERGE, &debug::PFSELFTEST];
 
-/// What every change to the registers is called, in the class of strings.
+/// The keyspace event for any change to the registers. Its class is string.
 const PFADD_EVENT: Event = Event::string("pfadd");
 
-/// What a string that is no HyperLogLog, or a damaged one, is refused with.
+/// The error reply for a string that is not a HyperLogLog or is corrupt.
 fn refuse(error: HllError) -> CmdError {
     match error {
         HllError::NotOne => {
@@ -26,7 +26,7 @@ fn refuse(error: HllError) -> CmdError {
     }
 }
 
-/// Stores a HyperLogLog; the key keeps its lifetime.
+/// Stores a HyperLogLog. The key keeps its expiry.
 fn store(cx: &mut Ctx<'_>, key: &Key<'_>, hll: Vec<u8>) {
     let value = if hll.len() > INLINE_MAX { NewStr::Owned(hll) } else { NewStr::Raw(&hll) };
     cx.db.set_string(key, value, Lifetime::Keep);

@@ -58,7 +58,7 @@ fn elements_are_added_and_counted() {
 }
 
 #[test]
-fn a_look_makes_the_string_raw() {
+fn access_converts_the_string_to_raw() {
     check(
         r#"
         SET c HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f\xff => +OK
@@ -73,7 +73,7 @@ fn a_look_makes_the_string_raw() {
 }
 
 #[test]
-fn several_are_merged() {
+fn pfmerge_merges_several_keys() {
     check(
         r#"
         PFADD p a b c => :1
@@ -125,7 +125,7 @@ fn pfdebug_looks_inside() {
 }
 
 #[test]
-fn damage_is_found_when_it_matters() {
+fn corruption_is_detected_on_use() {
     check(
         r#"
         PFADD p a b c => :1

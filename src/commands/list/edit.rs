@@ -1,4 +1,4 @@
-//! Changing what is in a list.
+//! In-place list edits, such as LSET, LREM and LTRIM.
 
 use super::{position, removed, window};
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -98,7 +98,7 @@ fn ltrim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     list.remove_range(0..kept.start, &limits);
     let is_empty = list.is_empty();
     drop(list);
-    // Redis tells of it even if nothing had to go.
+    // Redis publishes the event even if no element was removed.
     removed(cx, &key, "ltrim", (len - kept.len(), is_empty));
     Ok(Reply::Ok)
 }

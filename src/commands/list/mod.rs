@@ -1,5 +1,4 @@
-//! Lists: pushing to and popping from both ends, moving elements from list to list, waiting for
-//! them.
+//! List commands: push, pop, move and their blocking forms.
 
 mod blocking;
 mod edit;
@@ -41,7 +40,7 @@ pub const COMMANDS: &[&Command] = &[
     &push::RPUSHX,
 ];
 
-/// The words for the two ends, as [`read_end`] reads them.
+/// The tokens for the two ends, as [`read_end`] parses them.
 const ENDS: &[Arg] = &[Arg::word("left", "LEFT"), Arg::word("right", "RIGHT")];
 
 fn read_end(args: &mut Args<'_>) -> CmdResult<End> {
@@ -52,7 +51,7 @@ fn read_end(args: &mut Args<'_>) -> CmdResult<End> {
     }
 }
 
-/// What pushing at that end is called.
+/// The keyspace event for a push at `end`.
 const fn pushed(end: End) -> Event {
     Event::list(match end {
         End::Front => "lpush",
@@ -60,7 +59,7 @@ const fn pushed(end: End) -> Event {
     })
 }
 
-/// Reports that so many elements were removed, and deletes a list without any.
+/// Reports the removal of `count` elements, and deletes the list if it is empty.
 #[inline]
 fn removed(cx: &mut Ctx<'_>, key: &Key<'_>, event: &'static str, (count, is_empty): (usize, bool)) {
     cx.changed_by(key, Event::list(event), count);
@@ -70,7 +69,7 @@ fn removed(cx: &mut Ctx<'_>, key: &Key<'_>, event: &'static str, (count, is_empt
     }
 }
 
-/// What popping from that end is called.
+/// The name of the keyspace event for a pop from `end`.
 const fn popped(end: End) -> &'static str {
     match end {
         End::Front => "lpop",
@@ -86,14 +85,14 @@ const fn pop_name(end: End) -> &'static [u8] {
     }
 }
 
-/// The element that a client calls `index`: negative ones count from the end.
+/// Resolves a client's index. Negative indexes count from the end.
 fn position(index: i64, len: usize) -> Option<usize> {
     let index = if index < 0 { index + len as i64 } else { index };
     usize::try_from(index).ok().filter(|&index| index < len)
 }
 
-/// The elements from `start` to `stop`, both of which may count from the end, as far as there are
-/// such.
+/// Resolves the inclusive range from `start` to `stop` and clamps it to the list. Negative indexes
+/// count from the end.
 fn window(start: i64, stop: i64, len: usize) -> Range<usize> {
     let len = len as i64;
     let from_front = |index: i64| if index < 0 { index + len } else { index };

@@ -1,4 +1,4 @@
-//! Taking elements from a list's ends.
+//! LPOP, RPOP and LMPOP.
 
 use smallvec::SmallVec;
 
@@ -15,7 +15,7 @@ use crate::types::{Collection, End, Limits, List};
 const KEY_COUNT: CmdError = CmdError::text("ERR numkeys should be greater than 0");
 const ELEMENT_COUNT: CmdError = CmdError::text("ERR count should be greater than 0");
 
-/// What LPOP and RPOP have in common.
+/// The common part of the declarations of LPOP and RPOP.
 const POP: CommandSpec = CommandSpec {
     since: "1.0.0",
     complexity: "O(N) where N is the number of elements returned",
@@ -29,7 +29,7 @@ const POP: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-/// A key whose list gives elements away.
+/// The key flags of a list that is popped from.
 pub(super) const TAKEN: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 
 pub const LPOP: Command = Command::new(
@@ -91,7 +91,8 @@ fn pop_several(cx: &mut Ctx<'_>, key: &Key<'_>, args: &mut Args<'_>, end: End) -
     Ok(Reply::Written)
 }
 
-/// Writes `count` elements, which there are, as an array and removes them; whether none is left.
+/// Pops `count` elements, which must exist, and writes them as an array. Returns whether the list
+/// is now empty.
 fn take(
     mut list: CollectionMut<'_, List>,
     end: End,
@@ -131,7 +132,7 @@ fn lmpop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(if wanted.pop(cx)? { Reply::Written } else { Reply::NilArray })
 }
 
-/// Keys whose number stands in argument `index`.
+/// The key spec for keys whose count is in argument `index`.
 pub(super) const fn counted_keys(index: u16) -> KeySpec {
     KeySpec {
         begin: Begin::Index(index),
@@ -141,7 +142,7 @@ pub(super) const fn counted_keys(index: u16) -> KeySpec {
     }
 }
 
-/// What LMPOP is asked for.
+/// The parsed arguments of LMPOP and BLMPOP.
 pub(super) struct Wanted<'a> {
     pub keys: SmallVec<[Key<'a>; 4]>,
     end: End,
@@ -167,8 +168,8 @@ impl<'a> Wanted<'a> {
         Ok(Wanted { keys, end, count: count.unwrap_or(1) })
     }
 
-    /// Pops from the first key that holds a list, or from the one that is ready, and writes both;
-    /// false if there is none.
+    /// Pops from the first key that holds a list, or from the ready key after a wake-up. Writes the
+    /// key and the elements. Returns false if there is no such key.
     pub fn pop(&self, cx: &mut Ctx<'_>) -> CmdResult<bool> {
         let limits = cx.limits();
         for key in &self.keys {

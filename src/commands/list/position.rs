@@ -1,4 +1,4 @@
-//! LPOS: where an element is.
+//! LPOS: the index of an element.
 
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec};
@@ -56,15 +56,15 @@ fn lpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// What is looked for, and how.
+/// The element and options of an LPOS search.
 struct Search<'a> {
     needle: Needle<'a>,
     backwards: bool,
-    /// Matches to pass over.
+    /// The number of matches to skip.
     skipped: usize,
     /// Zero: all.
     count: Option<usize>,
-    /// Elements to look at; zero: all.
+    /// The maximum number of elements to compare; 0 means all.
     looked_at: usize,
 }
 
@@ -78,7 +78,8 @@ impl<'a> Search<'a> {
                     let rank = args.int()?;
                     search.backwards = rank < 0;
                     search.skipped = match rank {
-                        // Redis negates it, and it stays what it is.
+                        // Redis negates the rank, which overflows for this value and leaves it
+                        // unchanged.
                         i64::MIN => 0,
                         _ => rank.unsigned_abs().checked_sub(1).ok_or(NO_RANK)? as usize,
                     };
@@ -117,7 +118,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Redis says of what is no number at all that it is negative.
+/// Reads a non-negative integer. Redis reports a non-number with the error for negative values.
 fn not_negative(args: &mut Args<'_>) -> Option<usize> {
     usize::try_from(args.int().ok()?).ok()
 }

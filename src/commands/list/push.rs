@@ -1,4 +1,4 @@
-//! Putting elements into a list.
+//! Commands that add elements to a list.
 
 use super::pushed;
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -7,7 +7,7 @@ use crate::spec::{
 };
 use crate::types::{Collection, End, List, Needle};
 
-/// What the four commands that push have in common.
+/// The common part of the four push commands' declarations.
 const PUSH: CommandSpec = CommandSpec {
     complexity: "O(1) for each element added, so O(N) to add N elements when the command is \
         called with multiple arguments.",

@@ -12,7 +12,7 @@ use crate::spec::{
 };
 use crate::types::{Collection, End, Kind, List};
 
-/// What all that move an element have in common.
+/// The common part of the move commands' declarations.
 pub(super) const MOVE: CommandSpec = CommandSpec {
     complexity: "O(1)",
     group: Group::List,
@@ -65,7 +65,7 @@ fn rpoplpush(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(if shift.run(cx)? { Reply::Written } else { Reply::Nil })
 }
 
-/// From where an element goes to where.
+/// The source and destination of a move.
 pub(super) struct Shift<'a> {
     pub source: Key<'a>,
     pub destination: Key<'a>,

@@ -1,5 +1,5 @@
-//! The list commands in-process, where redis-server 7.0 has something to say that one would not
-//! guess. The expected replies are its own.
+//! In-process tests of the list commands' surprising cases. The expected replies are those of
+//! redis-server 7.0.
 
 use crate::config::Settings;
 use crate::engine::testing::Local;
@@ -134,7 +134,7 @@ fn several_keys_are_tried_in_turn() {
     ));
 }
 
-/// A list of many nodes, whatever end it is used from.
+/// Uses a list of many nodes from both ends.
 #[test]
 fn long_lists_keep_their_order() {
     let settings = Settings { list_max_listpack_size: 3, ..Settings::default() };

@@ -1,4 +1,4 @@
-//! MONITOR, and what it shows.
+//! MONITOR and the format of its lines.
 
 mod secrets;
 
@@ -37,11 +37,11 @@ fn monitor(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Commands that monitors do not see: those that tell secrets or are about the server.
+/// Commands with these flags are hidden from MONITOR: they contain secrets or are administrative.
 const UNSEEN: Flags = Flags::SKIP_MONITOR.union(Flags::ADMIN);
 
 impl Ctx<'_> {
-    /// Shows a command that has run to those who monitor.
+    /// Sends an executed command to MONITOR clients.
     #[inline]
     pub fn show(&mut self, command: &'static Registered, request: RawRequest<'_>) {
         if self.followers.contains(Followers::MONITORED) && !command.flags.intersects(UNSEEN) {
@@ -49,14 +49,14 @@ impl Ctx<'_> {
         }
     }
 
-    /// Shows a command before those that it runs.
+    /// Sends a command to MONITOR clients before the nested commands that it runs.
     pub fn show_first(&mut self, command: &'static Registered, request: RawRequest<'_>) {
         if self.followers.contains(Followers::MONITORED) {
             self.show_line(self.line(request, &command.secrets_in(request)));
         }
     }
 
-    /// Where a command comes from.
+    /// The origin of a command: `lua`, a Unix socket or the client's address.
     fn source(&self) -> String {
         let peer = &self.client.shared.peer;
         match self.client.flags.contains(ClientFlags::UNIX_SOCKET) {

@@ -1,9 +1,8 @@
-//! Which arguments of a request nobody may see where commands are shown or written down: MONITOR,
-//! the slow log.
+//! Redaction of secret arguments in MONITOR and the slow log.
 //!
-//! That follows from the declarations, not from how a command went: passwords are declared as
-//! `password`, rules of users, which may hold one, as `rule`, settings and their values as
-//! `parameter_value`.
+//! The secrets are derived from a command's declaration, not from its execution. Passwords are
+//! declared as `password`, ACL rules (which may contain one) as `rule`, and settings with their
+//! values as `parameter_value`.
 
 use smallvec::SmallVec;
 
@@ -12,22 +11,22 @@ use crate::config::Setting;
 use crate::resp::RawRequest;
 use crate::spec::Arg;
 
-/// Places among a request's arguments.
+/// Argument indexes in a request.
 pub type Places = SmallVec<[usize; 4]>;
 
-/// Where a command has its secrets.
+/// The positions of a command's secret arguments.
 #[derive(Debug, Default)]
 pub struct Secrets {
-    /// Everything behind the command's name.
+    /// All arguments after the command name are secret.
     all: bool,
-    /// So many arguments after each of these words.
+    /// Option tokens, each with the number of secret arguments that follow it.
     after: Vec<(&'static str, usize)>,
-    /// The values of secret settings, each after its name.
+    /// The arguments are name-value pairs, and the values of secret settings are secret.
     settings: bool,
 }
 
 impl Registered {
-    /// Where one of this command's requests has secrets.
+    /// The indexes of the secret arguments in a request for this command.
     #[must_use]
     pub fn secrets_in(&self, request: RawRequest<'_>) -> Places {
         let Secrets { all, after, settings } = &self.secrets;
@@ -89,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_found_whether_the_request_makes_sense_or_not() {
+    fn secrets_are_found_in_valid_and_invalid_requests() {
         for (line, expected) in [
             ("AUTH pw", "AUTH *"),
             ("AUTH user pw more", "AUTH * * *"),

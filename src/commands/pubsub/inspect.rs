@@ -1,4 +1,4 @@
-//! PUBSUB: who listens to what.
+//! PUBSUB: introspection of channels and subscribers.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::spec::{Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Flags, Group};

@@ -1,7 +1,8 @@
-//! The group *pubsub*: channels, patterns of channels, and channels that belong to a slot.
+//! Pub/sub commands for channels, patterns and shard channels.
 //!
-//! A connection's own subscriptions are in its `Client`, everybody's in `state::pubsub`. Messages
-//! reach subscribers through their mailboxes; in a cluster the bus carries them to other nodes.
+//! A connection's own subscriptions are in its `Client`, and the global index is in
+//! `state::pubsub`. Messages reach subscribers through their mailboxes. In a cluster, the bus
+//! carries them to other nodes.
 
 mod inspect;
 pub(super) mod publish;
@@ -29,7 +30,7 @@ pub const COMMANDS: &[&Command] = &[
     &inspect::PUBSUB_SHARDNUMSUB,
 ];
 
-/// What a process without keys answers, too.
+/// The subset that a process without keys, such as a sentinel, also accepts.
 pub const WITHOUT_KEYS: &[&Command] = &[
     &subscribe::SUBSCRIBE,
     &subscribe::UNSUBSCRIBE,

@@ -57,8 +57,8 @@ pub const SPUBLISH: Command = Command::new(
 fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Reply> {
     let channel = Bytes::copy_from_slice(args.bytes()?);
     let message = Bytes::copy_from_slice(args.bytes()?);
-    // What is done on a replica only its file hears of, which has no use for messages. In a cluster
-    // they go to all nodes another way.
+    // Replica-local writes only go to the AOF, which does not need messages. In a cluster, the bus
+    // delivers messages instead of replication.
     let is_propagated = cx.view.is_none() && !cx.server.log.is_aside();
     let is_logged = is_propagated && cx.followers.contains(Followers::LOGGED);
     let request = is_logged.then(|| args.request());
@@ -71,7 +71,7 @@ fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Repl
     Ok(Reply::Int(deliver(cx, channel, message, shard) as i64))
 }
 
-/// How many connections would get a message.
+/// The number of connections that would receive a message.
 fn count(cx: &Ctx<'_>, channel: &Bytes, message: &Bytes, shard: bool) -> usize {
     let pubsub = &cx.server.pubsub;
     let nothing = |_: &Arc<ClientShared>, _| {};
@@ -81,15 +81,15 @@ fn count(cx: &Ctx<'_>, channel: &Bytes, message: &Bytes, shard: bool) -> usize {
     }
 }
 
-/// Leaves a message with all who listen; how many connections of this node do.
+/// Delivers a message to all subscribers. Returns the number of receivers on this node.
 pub(in crate::commands) fn deliver(
     cx: &mut Ctx<'_>,
     channel: Bytes,
     message: Bytes,
     shard: bool,
 ) -> usize {
-    // Its own copy comes before the reply, which is where a client that publishes to itself looks;
-    // not in the middle of a transaction's, and not where no reply is wanted.
+    // A client that publishes to its own subscription expects the message before the reply. That
+    // does not apply inside a transaction's reply, or when replies are off.
     let before_reply = cx.may_block && !cx.client.is_muted();
     let (me, out) = (cx.client.shared.id, &mut *cx.out);
     let deliver = |client: &Arc<ClientShared>, message: Arc<Value>| {

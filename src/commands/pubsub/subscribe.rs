@@ -11,7 +11,7 @@ use crate::spec::{
 use crate::state::ClientFlags;
 use crate::state::pubsub::{Medium, Subscriptions};
 
-/// What all of these are.
+/// The flags of all subscription commands.
 const FLAGS: Flags = Flags::PUBSUB
     .union(Flags::NO_SCRIPT)
     .union(Flags::LOADING)
@@ -116,8 +116,8 @@ pub const SUNSUBSCRIBE: Command = Command::new(
     |cx, args| end(cx, args, Medium::ShardChannel),
 );
 
-/// What the messages about a subscription begin with.
-fn word(medium: Medium, begins: bool) -> &'static [u8] {
+/// The first element of a subscription confirmation.
+fn confirmation_kind(medium: Medium, begins: bool) -> &'static [u8] {
     match (medium, begins) {
         (Medium::Channel, true) => b"subscribe",
         (Medium::Channel, false) => b"unsubscribe",
@@ -128,7 +128,8 @@ fn word(medium: Medium, begins: bool) -> &'static [u8] {
     }
 }
 
-/// Writes that a subscription began or ended; `name` is `None` when there was nothing to end.
+/// Writes the confirmation of a subscribe or unsubscribe. `name` is `None` if there was nothing to
+/// unsubscribe from.
 pub fn write_change(
     out: &mut Encoder,
     (medium, begins): (Medium, bool),
@@ -136,7 +137,7 @@ pub fn write_change(
     own: &Subscriptions,
 ) {
     out.push(3);
-    out.bulk(word(medium, begins));
+    out.bulk(confirmation_kind(medium, begins));
     match name {
         Some(name) => out.bulk(name),
         None => out.null(),
@@ -186,7 +187,7 @@ fn end(cx: &mut Ctx<'_>, args: &mut Args<'_>, medium: Medium) -> CmdResult<Reply
 }
 
 impl Ctx<'_> {
-    /// Writes the messages that have come so far: none may follow the end of its subscription.
+    /// Writes the pending messages, so that none arrives after its unsubscribe confirmation.
     pub fn receive(&mut self) {
         for message in self.client.shared.take_pushes() {
             self.out.value(&message);

@@ -1,4 +1,4 @@
-//! FAILOVER: a primary hands its role to a replica.
+//! FAILOVER: a coordinated failover from a primary to one of its replicas.
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
@@ -34,7 +34,7 @@ pub const FAILOVER: Command = Command::new(
     failover,
 );
 
-/// What was asked for.
+/// The parsed options of FAILOVER.
 #[derive(Default, PartialEq)]
 struct Options {
     target: Option<(String, u16)>,
@@ -93,7 +93,7 @@ fn options(args: &mut Args<'_>) -> CmdResult<Options> {
     Ok(options)
 }
 
-/// Whether the role can be handed over as asked.
+/// Checks that a failover with these options can start.
 fn check(role: &Role, options: &Options) -> CmdResult<()> {
     if role.failover != Failover::None {
         return Err(CmdError::text("ERR FAILOVER already in progress."));

@@ -1,4 +1,4 @@
-//! Primaries and replicas: who follows whom, and the commands they speak with each other.
+//! Replication commands: role changes, and the handshake between a replica and its primary.
 
 mod failover;
 mod replconf;

@@ -1,4 +1,4 @@
-//! REPLCONF: what a replica says of itself, and how far it is.
+//! REPLCONF: a replica's handshake options and acknowledgements, and sentinel requests.
 
 use crate::base::NodeId;
 use crate::base::number::parse_i64;
@@ -40,7 +40,7 @@ fn is_sentinel_request(request: RawRequest<'_>) -> bool {
     request.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"shard-errand"))
 }
 
-/// Bytes of an announced address.
+/// The maximum length of an announced address.
 const IP_MAX: usize = 255;
 
 fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
@@ -49,7 +49,7 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     if args.left() == 2 && is_sentinel_request(args.request()) {
         args.bytes()?;
-        return take_errand(cx, args.bytes()?);
+        return forward_sentinel_request(cx, args.bytes()?);
     }
     while args.left() > 0 {
         let (name, value) = (args.bytes()?, args.bytes()?);
@@ -75,7 +75,7 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 announced.is_redpoll |= value.eq_ignore_ascii_case(b"redpoll");
             }
             b"shard-member" => return greet(cx, value),
-            // How far a replica is: its feeder reads that. Here nobody is one.
+            // A replica's sender reads the ACKs. A client that gets here is not a replica.
             b"ack" => return Ok(Reply::Written),
             b"getack" => {
                 if cx.client.flags.contains(ClientFlags::PRIMARY) {
@@ -102,7 +102,8 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// A member of this node's shard, which has given its word for a term, wants to follow.
+/// Handles the handshake of a shard member that wants to replicate from this node. The value holds
+/// its node ID and voted term.
 fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     let text = std::str::from_utf8(value).ok().and_then(|text| text.split_once(' '));
     let (id, word) = text.ok_or(CmdError::Syntax)?;
@@ -121,7 +122,9 @@ fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     let (term, answer) = match greeting {
         Some((Greeting::Leads(term), end, _)) => (Some(term), format!("LEADS {term} {end}")),
         Some((Greeting::Later, ..)) => {
-            return Err(CmdError::text("NOTLEADING This node may not lead its shard now"));
+            return Err(CmdError::text(
+                "NOTLEADING This node is not the elected leader of its shard",
+            ));
         }
         Some((Greeting::Free, _, Some(word))) => (None, format!("FREE {word}")),
         Some((Greeting::Free, ..)) | None => (None, "FREE".to_owned()),
@@ -131,13 +134,13 @@ fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// A sentinel brings something to the member of the group that this server is.
-fn take_errand(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
-    let errand = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-    cx.ask(Request::Errand(errand.ok_or(CmdError::Syntax)?))
+/// Forwards a sentinel request to this server's shard member.
+fn forward_sentinel_request(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
+    let request = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+    cx.ask(Request::Errand(request.ok_or(CmdError::Syntax)?))
 }
 
-/// The first number of a version `x.y.z`.
+/// The major number of a version `x.y.z`.
 fn version(value: &[u8]) -> CmdResult<u32> {
     let text = String::from_utf8_lossy(value);
     let numbers: Vec<Option<u8>> = text.split('.').map(|part| part.parse().ok()).collect();

@@ -72,7 +72,7 @@ fn sync(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Whether this node can serve a replica now, and this connection be one.
+/// Checks that this node can serve a replica now, and that this connection can become one.
 fn may_sync(cx: &Ctx<'_>) -> CmdResult<()> {
     let role = cx.server.replication.lock();
     if role.failover == Failover::InProgress {
@@ -83,7 +83,9 @@ fn may_sync(cx: &Ctx<'_>) -> CmdResult<()> {
     }
     drop(role);
     if cx.server.cluster.as_ref().is_some_and(|view| view.load().awaits_successor()) {
-        return Err(CmdError::text("LOADING Waiting for a replica to take over: no data here"));
+        return Err(CmdError::text(
+            "LOADING Waiting for a replica to take over: this node has no data",
+        ));
     }
     if !cx.out.is_empty() {
         return Err(CmdError::text("ERR SYNC and PSYNC are invalid with pending output"));
@@ -95,7 +97,7 @@ fn may_sync(cx: &Ctx<'_>) -> CmdResult<()> {
     Ok(())
 }
 
-/// Has the connection leave its session for the stream.
+/// Turns the connection into a replica link, which ends its normal command session.
 fn leave(cx: &mut Ctx<'_>, ask: Ask) {
     cx.client.set(ClientFlags::REPLICA, true);
     cx.client.sync = Some(ask);

@@ -1,6 +1,6 @@
-//! SENTINEL's subcommands that tell what this sentinel knows.
+//! Declarations of the SENTINEL subcommands that report state.
 //!
-//! What they do is the sentinel machine's, see `sentinel::admin`; here they are declared.
+//! The sentinel machine implements them: see `sentinel::admin`.
 
 use super::{ASKED, forward};
 use crate::commands::Command;

@@ -1,6 +1,6 @@
-//! What a sentinel can be asked: SENTINEL, and what means something else there than on a server.
+//! A sentinel's commands: SENTINEL, and the commands that behave differently than on a data node.
 //!
-//! All of it is answered by the control plane, which drives the sentinel machine.
+//! The control plane, which drives the sentinel machine, executes all of them.
 
 mod ask;
 mod change;
@@ -43,7 +43,7 @@ const COMMANDS: &[&Command] = &[
     &ROLE,
 ];
 
-/// Everything that a sentinel can be asked.
+/// The command families of a sentinel.
 pub const FAMILIES: &[Family] = &[
     connection::WITHOUT_KEYS,
     acl::COMMANDS,
@@ -52,7 +52,7 @@ pub const FAMILIES: &[Family] = &[
     COMMANDS,
 ];
 
-/// The channel on which sentinels say who they are.
+/// The channel on which sentinels announce themselves.
 const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
 
 const HELP: &[&str] = &[
@@ -107,7 +107,7 @@ const HELP: &[&str] = &[
     "    Prints this help.",
 ];
 
-/// What the subcommands have in common.
+/// The common part of the subcommands' declarations.
 const ASKED: CommandSpec =
     CommandSpec { group: Group::Sentinel, flags: Flags::ADMIN, ..CommandSpec::BASE };
 
@@ -123,7 +123,7 @@ pub const SENTINEL: Command = Command::new(
     sentinel,
 );
 
-/// Only reached without a subcommand, which its arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn sentinel(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }
@@ -145,7 +145,7 @@ pub const SENTINEL_HELP: Command = Command::new(
     },
 );
 
-/// Hands a subcommand over as it came.
+/// Forwards a subcommand to the control plane without parsing it.
 fn forward(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let name = args.command().spec.subcommand().expect("a subcommand's handler");
     let mut words = vec![name.as_bytes().to_vec()];
@@ -164,7 +164,7 @@ pub const PUBLISH: Command = Command::new(
     publish,
 );
 
-/// Nobody but other sentinels publishes here.
+/// A sentinel accepts only the hello messages of other sentinels.
 fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.bytes()? != HELLO_CHANNEL {
         let text = "ERR Only HELLO messages are accepted by Sentinel instances.";

@@ -1,4 +1,4 @@
-//! COMMAND: what the server can do, as clients and proxies ask it.
+//! COMMAND: command metadata for clients and proxies.
 
 use crate::base::glob;
 use crate::commands::{Args, Command, Ctx, Registered, Reply, Table, help};
@@ -105,7 +105,7 @@ fn describe(out: &mut Encoder, table: &Table, command: &Registered) {
     spec.tips.iter().for_each(|tip| out.bulk(tip.as_bytes()));
     out.set(spec.keys.len());
     spec.keys.iter().for_each(|key| describe_key(out, key));
-    // A set when there are none, an array otherwise: so it is in RESP3.
+    // In RESP3, Redis sends an empty set if there are no subcommands, and an array otherwise.
     match command.subcommands.len() {
         0 => out.set(0),
         count => out.array(count),
@@ -172,7 +172,7 @@ fn number(out: &mut Encoder, name: &str, value: i64) {
     out.int(value);
 }
 
-/// The map under `spec`.
+/// Writes the `spec` map of a key spec.
 fn numbers(out: &mut Encoder, values: &[(&str, i64)]) {
     out.bulk(b"spec");
     out.map(values.len());
@@ -233,7 +233,7 @@ fn command_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Which commands COMMAND LIST names, subcommands among them.
+/// The FILTERBY option of COMMAND LIST. It also applies to subcommands.
 enum Filter<'a> {
     None,
     Nothing,

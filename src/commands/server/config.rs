@@ -1,4 +1,4 @@
-//! CONFIG: settings while the server runs.
+//! CONFIG: reading and changing settings at run time.
 
 use super::info;
 use crate::commands::{Args, Command, Ctx, Reply, help};
@@ -19,7 +19,7 @@ pub const CONFIG: Command = Command::new(
     config,
 );
 
-/// Only reached without a subcommand, which its arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn config(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }

@@ -1,8 +1,8 @@
-//! DEBUG DIGEST and DIGEST-VALUE: a fingerprint of the dataset that equals Redis' for equal data,
-//! so that two servers can be compared whatever made them.
+//! DEBUG DIGEST and DIGEST-VALUE: a dataset fingerprint that equals Redis' for equal data, so that
+//! any two servers can be compared.
 //!
-//! A digest is 20 bytes. Where order does not matter (keys, members, fields) the SHA-1 of each part
-//! is added by exclusive or; where it does, the sum is hashed again after each.
+//! A digest is 20 bytes. For unordered parts (keys, members, fields), the SHA-1 of each is XORed
+//! into it. For ordered parts, the digest is also hashed again after each one.
 
 use sha1::{Digest as _, Sha1};
 
@@ -19,13 +19,13 @@ use crate::types::{StreamId, ValueRef};
 struct Digest([u8; 20]);
 
 impl Digest {
-    /// Adds a part whose place among the others does not matter.
+    /// Adds an unordered part.
     fn add(&mut self, part: &[u8]) {
         let hash: [u8; 20] = Sha1::digest(part).into();
         self.0.iter_mut().zip(hash).for_each(|(own, byte)| *own ^= byte);
     }
 
-    /// Adds a part that comes next.
+    /// Adds the next part of an ordered sequence.
     fn mix(&mut self, part: &[u8]) {
         self.add(part);
         self.0 = Sha1::digest(self.0).into();
@@ -63,7 +63,7 @@ pub(super) fn digest(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     Ok(Reply::Written)
 }
 
-/// The digests of the values of some keys, zeros for those that are not there.
+/// The digests of the given keys' values. A missing key's digest is all zeros.
 pub(super) fn digest_value(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.out.array(args.left());
     while args.left() > 0 {
@@ -77,7 +77,7 @@ pub(super) fn digest_value(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<R
     Ok(Reply::Written)
 }
 
-/// The digest of one value, for who has it by itself.
+/// The digest of a single value, in hexadecimal.
 #[must_use]
 pub fn value_digest(entry: EntryRef<'_>) -> String {
     let mut one = Digest::default();

@@ -1,4 +1,4 @@
-//! COMMAND DOCS: summaries and grammars.
+//! COMMAND DOCS: summaries and argument syntax.
 
 use crate::commands::{Args, Command, Ctx, Registered, Reply, Table};
 use crate::resp::Encoder;

@@ -1,4 +1,4 @@
-//! COMMAND GETKEYS and GETKEYSANDFLAGS: which arguments of a request are keys.
+//! COMMAND GETKEYS and GETKEYSANDFLAGS: key extraction for a given request.
 
 use crate::commands::{Args, Command, Ctx, Reply, Table, keys};
 use crate::resp::OwnedRequest;
@@ -28,13 +28,13 @@ fn command_getkeys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// The request that the arguments are, and its keys.
+/// Builds a request from the arguments and finds its keys.
 fn find(table: &'static Table, args: &mut Args<'_>) -> CmdResult<(OwnedRequest, keys::Found)> {
     let request = OwnedRequest::from_args(args.request().args().skip(2));
     let raw = request.as_raw();
     let command =
         table.find_named_in(raw).ok_or(CmdError::text("ERR Invalid command specified"))?;
-    // Shard channels are routed like keys, but are none.
+    // Shard channels are routed like keys, but are not keys.
     if !command.has_keys || command.flags.contains(Flags::SHARD_CHANNELS) {
         return Err(CmdError::text("ERR The command has no key arguments"));
     }

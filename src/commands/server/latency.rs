@@ -1,4 +1,4 @@
-//! LATENCY: spikes of named events, and how long commands take.
+//! LATENCY: latency monitor events and per-command histograms.
 
 use crate::commands::{Args, Command, Ctx, Registered, Reply, help};
 use crate::resp::Encoder;
@@ -20,7 +20,7 @@ pub const LATENCY: Command = Command::new(
     latency,
 );
 
-/// Only reached without a subcommand, which its arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn latency(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }
@@ -138,7 +138,7 @@ const GRAPH_WIDTH: usize = 80;
 /// Levels a bar can have.
 const GRAPH_LEVELS: u64 = 8;
 
-/// A bar per sample, from the lowest to the highest, with how long ago each was below.
+/// Draws one bar per sample, scaled between the lowest and highest, with its age below.
 fn draw(name: &str, spikes: &Spikes, now: u64) -> String {
     let skip = spikes.samples.len().saturating_sub(GRAPH_WIDTH);
     let samples: Vec<_> = spikes.samples.iter().skip(skip).copied().collect();
@@ -275,7 +275,7 @@ pub(super) fn counts_of(stats: &Stats, index: usize) -> [u64; BUCKETS] {
     counts
 }
 
-/// Cumulative counts up to each power of two of microseconds that adds some.
+/// Writes the cumulative counts at each power of two of microseconds where the count increases.
 fn write_histogram(out: &mut Encoder, counts: &[u64; BUCKETS]) {
     let total: u64 = counts.iter().sum();
     let mut points: Vec<(u64, u64)> = Vec::new();

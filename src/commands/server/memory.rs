@@ -1,4 +1,4 @@
-//! MEMORY: where the bytes are.
+//! MEMORY: memory usage reports.
 
 use std::sync::atomic::Ordering;
 
@@ -23,7 +23,7 @@ pub const MEMORY: Command = Command::new(
     memory,
 );
 
-/// Only reached without a subcommand, which its arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn memory(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }
@@ -44,7 +44,7 @@ pub const MEMORY_USAGE: Command = Command::new(
     memory_usage,
 );
 
-/// Exact, so SAMPLES has nothing to choose.
+/// The result is exact, so SAMPLES is validated and ignored.
 fn memory_usage(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     while let Some(token) = args.token() {
@@ -57,7 +57,7 @@ fn memory_usage(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             _ => return Err(CmdError::Syntax),
         }
     }
-    // The entry, what hangs off it, and its place in a bucket.
+    // Count the entry, its separate allocations, and its pointer in a bucket.
     let share = size_of::<u64>();
     let bytes = cx.db.peek(&key).map(|entry| entry.total_bytes() + share);
     Ok(bytes.map_or(Reply::Nil, |bytes| Reply::Int(bytes as i64)))
@@ -168,7 +168,7 @@ fn memory_doctor(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Below this many bytes ratios say nothing.
+/// Below this memory usage, MEMORY DOCTOR's ratios are meaningless.
 const DOCTOR_MIN: u64 = 5 * 1024 * 1024;
 
 pub const MEMORY_MALLOC_STATS: Command = Command::new(

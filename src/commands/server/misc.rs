@@ -45,7 +45,7 @@ pub const LOLWUT: Command = Command::new(
 
 fn lolwut(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut columns = 66;
-    // As in Redis, the word alone means nothing.
+    // As in Redis, VERSION without a value is not treated as the option.
     if args.left() > 1 && args.take_word("VERSION") {
         args.int()?;
         if args.left() > 0 {

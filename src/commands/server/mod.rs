@@ -1,4 +1,4 @@
-//! The server as a whole.
+//! Server administration commands.
 
 mod aof;
 mod command;
@@ -76,7 +76,7 @@ pub const COMMANDS: &[&Command] = &[
     &slowlog::SLOWLOG_RESET,
 ];
 
-/// What a process without keys answers, too.
+/// The subset that a process without keys, such as a sentinel, also accepts.
 pub const WITHOUT_KEYS: &[&Command] = &[
     &command::COMMAND,
     &command::COMMAND_COUNT,

@@ -1,4 +1,4 @@
-//! MODULE: there are none, and none can be loaded.
+//! MODULE: redpoll has no modules and cannot load any.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group};
@@ -7,7 +7,7 @@ const NOT_LOADED: CmdError = CmdError::text("ERR redpoll does not load modules")
 const NO_SUCH: CmdError =
     CmdError::text("ERR Error unloading module: no such module with that name");
 
-/// What the subcommands share that change something.
+/// The flags of the subcommands that load or unload a module.
 const CHANGE: Flags = Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::NO_ASYNC_LOADING);
 
 pub const MODULE: Command = Command::new(
@@ -24,7 +24,7 @@ pub const MODULE: Command = Command::new(
     module,
 );
 
-/// Only reached without a subcommand, which its arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn module(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }

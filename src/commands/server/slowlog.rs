@@ -1,9 +1,9 @@
-//! SLOWLOG: the latest commands that took long.
+//! SLOWLOG: the most recent slow commands.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 
-/// Entries SLOWLOG GET shows unless told otherwise.
+/// The default number of entries that SLOWLOG GET returns.
 const SHOWN: usize = 10;
 
 pub const SLOWLOG: Command = Command::new(
@@ -19,7 +19,7 @@ pub const SLOWLOG: Command = Command::new(
     slowlog,
 );
 
-/// Only reached without a subcommand, which its arity refuses.
+/// Unreachable in practice: the arity check rejects a call without a subcommand.
 fn slowlog(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }

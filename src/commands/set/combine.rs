@@ -17,8 +17,8 @@ const TOO_MANY_KEYS: CmdError =
     CmdError::text("ERR Number of keys can't be greater than number of args");
 const NEGATIVE_LIMIT: CmdError = CmdError::text("ERR LIMIT can't be negative");
 
-/// Up to so many sets, a union's members are looked up in the sets before theirs; past that they
-/// are cheaper to remember.
+/// Up to this many sets, a union removes duplicates by looking each member up in the earlier sets.
+/// With more, building a temporary set is cheaper.
 const UNION_LOOKUPS_MAX: usize = 4;
 
 const READ: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
@@ -26,7 +26,7 @@ const INTER_COMPLEXITY: &str = "O(N*M) worst case where N is the cardinality of 
     and M is the number of sets.";
 const UNION_COMPLEXITY: &str = "O(N) where N is the total number of elements in all given sets.";
 
-/// What the commands that answer with a set have in common.
+/// The common part of the declarations of SINTER, SUNION and SDIFF.
 const COMBINE: CommandSpec = CommandSpec {
     since: "1.0.0",
     complexity: UNION_COMPLEXITY,
@@ -39,7 +39,7 @@ const COMBINE: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-/// What the commands that store one have in common.
+/// The common part of the STORE variants' declarations.
 const STORE: CommandSpec = CommandSpec {
     since: "1.0.0",
     complexity: UNION_COMPLEXITY,
@@ -179,14 +179,14 @@ enum Operation {
 }
 
 type Keys<'a> = SmallVec<[Key<'a>; 8]>;
-/// A key that is not there is an empty set.
+/// The operand sets. `None` is a missing key, which counts as an empty set.
 type Sets<'a> = SmallVec<[Option<&'a Set>; 8]>;
 
 fn read_keys<'a>(args: &mut Args<'a>, count: usize) -> CmdResult<Keys<'a>> {
     (0..count).map(|_| args.key()).collect()
 }
 
-/// Records the use of all keys, and refuses other kinds of value.
+/// Records an access to each key, and refuses keys of another type.
 fn use_all(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> CmdResult<()> {
     for key in keys {
         cx.db.get::<Set>(key)?;
@@ -254,7 +254,7 @@ fn intersection<'a>(sets: &[Option<&'a Set>]) -> impl Iterator<Item = ValueRef<'
     let smallest = sets.iter().copied().min_by_key(|set| set.map_or(0, Collection::len)).flatten();
     let mut others: SmallVec<[&Set; 8]> = sets.iter().copied().flatten().collect();
     others.retain(|other| !smallest.is_some_and(|smallest| std::ptr::eq(*other, smallest)));
-    // The smallest first: it is the likeliest to lack a member.
+    // Check the smallest set first: it is the most likely to lack a member.
     others.sort_unstable_by_key(|other| other.len());
     let members = smallest.into_iter().flat_map(Set::iter);
     members.filter(move |&member| others.iter().all(|other| other.contains_value(member)))
@@ -268,8 +268,9 @@ fn difference<'a>(sets: &[Option<&'a Set>]) -> impl Iterator<Item = ValueRef<'a>
     members.filter(move |&member| !others.iter().any(|other| other.contains_value(member)))
 }
 
-/// Whether to take the members of the other sets out of a copy of the first. This is Redis' rule,
-/// and it shows: a set that had other members than integers is no intset any more.
+/// Whether to compute the difference by removing members from a copy of the first set. This is
+/// Redis' heuristic, and clients can observe it: a copy that had non-integer members does not
+/// become an intset again.
 fn is_cheaper_to_remove(sets: &[Option<&Set>]) -> bool {
     let first = sets[0].map_or(0, Collection::len);
     let there = sets.iter().flatten().count();
@@ -298,7 +299,7 @@ fn union<'a>(sets: &[Option<&'a Set>]) -> impl Iterator<Item = ValueRef<'a>> {
     })
 }
 
-/// All members in a set of their own.
+/// Builds the union as a new set.
 fn sum(sets: &[Option<&Set>], limits: &Limits) -> Set {
     collect(sets.iter().flatten().flat_map(|set| set.iter()), limits)
 }

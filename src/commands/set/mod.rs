@@ -1,4 +1,4 @@
-//! Sets: members, members by chance, and what several sets have in common or not.
+//! Set commands: membership, random members, and set algebra.
 
 mod combine;
 mod random;

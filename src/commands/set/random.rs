@@ -1,4 +1,4 @@
-//! Members by chance.
+//! SPOP and SRANDMEMBER.
 
 use super::write::removed;
 use crate::commands::{Args, Command, Ctx, Followers, Reply, bulk_value};

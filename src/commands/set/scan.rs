@@ -1,4 +1,4 @@
-//! Walking a set in steps.
+//! SSCAN.
 
 use crate::commands::scan::{self, Extra};
 use crate::commands::{Args, Command, Ctx, Reply};

@@ -1,5 +1,5 @@
-//! The set commands in-process, where redis-server 7.0 has something to say that one would not
-//! guess. The expected replies are its own.
+//! In-process tests of the set commands' surprising cases. The expected replies are those of
+//! redis-server 7.0.
 
 use std::collections::BTreeSet;
 
@@ -131,7 +131,7 @@ fn counts_of_random_members() {
     );
 }
 
-/// Whatever its form, a set gives each member away once.
+/// In every encoding, SPOP returns each member once.
 #[test]
 fn popped_members_are_distinct_and_gone() {
     let mut local = Local::default();
@@ -168,7 +168,7 @@ fn resp3_has_sets() {
     assert!(is_set(&local.run(&["SPOP", "s", "1"])));
 }
 
-/// Which way a difference is made shows in the encoding of what is left.
+/// The algorithm used for a difference determines the result's encoding.
 #[test]
 fn a_difference_may_keep_the_encoding_of_the_first_set() {
     Local::default().check(

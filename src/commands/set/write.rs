@@ -80,7 +80,7 @@ fn srem(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Int(count as i64))
 }
 
-/// Reports that so many members were removed, and deletes a set without any.
+/// Reports the removal of `count` members, and deletes the set if it is empty.
 #[inline]
 pub(super) fn removed(
     cx: &mut Ctx<'_>,

@@ -1,4 +1,4 @@
-//! EXEC: runs what was queued, as one.
+//! EXEC: runs the queued commands atomically.
 
 use std::time::Instant;
 
@@ -37,7 +37,8 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::NilArray);
     }
     if cx.may_leave && takes_long(cx, execution) {
-        // It will have everything, and so the interpreter of functions.
+        // The transaction will hold the exclusive lock, and therefore the functions' interpreter
+        // too.
         cx.effects.anew = Some(Anew::Apart { work: Work::Scripts });
         return Ok(Reply::Written);
     }
@@ -65,8 +66,8 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Whether scripts are among what was queued, which could take any time: then all of it runs where
-/// nobody waits for that, unless something in it is about the connection.
+/// Whether to offload the transaction to a long-script thread. That is so if it contains a script,
+/// which may run for any time, and no keyless command, which could concern the connection.
 fn takes_long(cx: &Ctx<'_>, execution: &Execution) -> bool {
     let queued = &execution.transaction.queued;
     let command = |queued: &Queued| cx.table.by_index(queued.command);
@@ -76,7 +77,7 @@ fn takes_long(cx: &Ctx<'_>, execution: &Execution) -> bool {
         && queued.iter().filter_map(command).all(may_move)
 }
 
-/// Whether a watched key has changed, or gone because its time was over.
+/// Whether a watched key has changed or expired.
 fn is_outdated(cx: &mut Ctx<'_>, execution: &Execution) -> bool {
     let mut gone = false;
     for (name, _) in execution.watching.keys.iter().filter(|&(_, &existed)| existed) {
@@ -86,15 +87,15 @@ fn is_outdated(cx: &mut Ctx<'_>, execution: &Execution) -> bool {
     gone || execution.watching.watcher.is_touched()
 }
 
-/// Runs one request, if the user may still do what it says.
+/// Runs one queued request, if the user still has permission for it.
 fn run(
     cx: &mut Ctx<'_>,
     queued: &Queued,
     exec: &'static Registered,
     lap: &mut Instant,
 ) -> CmdResult<Reply> {
-    let command = cx.table.by_index(queued.command).expect("it was queued by its number");
-    // SELECT may have come before.
+    let command = cx.table.by_index(queued.command).expect("a queued command has a valid index");
+    // An earlier SELECT in the transaction may have changed the database.
     let inner = Inner::bind(cx, cx.client.db, command, queued.request.as_raw());
     let inner = inner.expect("EXEC has the locks of all its keys");
     cx.renew_rights();

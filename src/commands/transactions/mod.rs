@@ -1,9 +1,8 @@
-//! The group *transactions*: MULTI queues, EXEC runs the queue as one, WATCH makes that depend on
-//! keys staying as they are.
+//! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 //!
-//! The engine queues requests between MULTI and EXEC, locks the slots of all their keys for EXEC
-//! (and those of the watched keys, so that nothing comes between the look at them and the run) and
-//! then calls EXEC's handler like any other.
+//! The engine queues the requests between MULTI and EXEC. For EXEC it locks the slots of all their
+//! keys and of the watched keys, so that nothing can change between the WATCH check and the
+//! execution. It then calls EXEC's handler like any other.
 
 mod exec;
 mod queue;

@@ -4,7 +4,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::ClientFlags;
 
-/// What all commands about transactions are but EXEC.
+/// The flags of all transaction commands except EXEC.
 pub(super) const FLAGS: Flags = Flags::NO_SCRIPT
     .union(Flags::LOADING)
     .union(Flags::STALE)
@@ -58,7 +58,7 @@ fn discard(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 impl Ctx<'_> {
-    /// Forgets what is queued and watched.
+    /// Discards the queued commands and unwatches all keys.
     pub fn end_transaction(&mut self) {
         drop(self.client.take_transaction());
         self.unwatch();

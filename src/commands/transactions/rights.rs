@@ -1,7 +1,7 @@
-//! What a transaction's user may do while it runs.
+//! ACL permissions inside a running transaction.
 //!
-//! The control plane changes users, and does what EXEC asks of it when EXEC has ended. What is
-//! queued behind such a change runs with the rights that it will leave all the same.
+//! Only the control plane changes users, and it applies a transaction's ACL commands after EXEC has
+//! ended. Commands queued after such a change must nevertheless run with the new permissions.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use crate::commands::Ctx;
 use crate::state::control::AclRequest;
 
 impl Ctx<'_> {
-    /// The users as the command that runs has to see them.
+    /// The users as the running command must see them, including the transaction's pending changes.
     pub(in crate::commands) fn users(&self) -> Arc<Users> {
         self.effects.users.clone().unwrap_or_else(|| self.server.acl.users())
     }
 
-    /// Notes what a change of the users that was asked for means to the rest of the transaction.
+    /// Applies a pending ACL change to the copy of the users that the rest of the transaction sees.
     pub(in crate::commands) fn foresee(&mut self, change: &AclRequest) {
         let (users, acl) = (self.users(), &self.server.acl);
         let changed = match change {
             AclRequest::SetUser { name, rules } => {
-                // What makes no sense changes nothing, and is refused later.
+                // Invalid rules change nothing. The control plane rejects them later.
                 users.with_rules(name, &rules.0, acl.new_users(self.settings)).ok()
             }
             AclRequest::DelUser(names) => Some(users.without(names).0),
@@ -29,8 +29,8 @@ impl Ctx<'_> {
         self.effects.users = Some(changed.map_or(users, Arc::new));
     }
 
-    /// Gives the connection the rights that its user has by now: somebody else may have changed
-    /// them, or what ran before in this transaction. Whose user is gone may do nothing.
+    /// Refreshes the connection's permissions, which another client or an earlier command of this
+    /// transaction may have changed. If its user was deleted, the connection has no permissions.
     pub(super) fn renew_rights(&mut self) {
         let acl = &self.server.acl;
         if self.effects.users.is_none() && acl.version() == self.client.user_version {
@@ -50,19 +50,18 @@ mod tests {
     use crate::state::Mail;
     use crate::state::control::{AclRequest, Request};
 
-    /// A connection of a user who may do everything.
+    /// A connection whose user has all permissions.
     fn local() -> Local {
         let mut local = Local::default();
         let new = local.server.acl.new_users(&local.server.settings());
         let rules = ["on", "nopass", "~*", "&*", "+@all"];
-        let users =
-            local.server.acl.users().with_rules(b"u", &rules, new).expect("they make sense");
+        let users = local.server.acl.users().with_rules(b"u", &rules, new).expect("valid rules");
         local.server.put_users(users);
         local.check("AUTH u x => +OK\nSET k v => +OK");
         local
     }
 
-    /// What EXEC answers, when the control plane has done what was asked of it.
+    /// EXEC's reply, after the control plane's requests have been handled.
     fn exec(local: &mut Local) -> String {
         let mut replies = local.feed(b"EXEC\r\n");
         while let Some(ask) = local.asks.take() {
@@ -71,13 +70,13 @@ mod tests {
                 (&local.server, local.server.acl.new_users(&local.server.settings()));
             let users = match change {
                 AclRequest::SetUser { name, rules } => {
-                    server.acl.users().with_rules(&name, &rules.0, new).expect("they make sense")
+                    server.acl.users().with_rules(&name, &rules.0, new).expect("valid rules")
                 }
                 AclRequest::DelUser(names) => server.acl.users().without(&names).0,
                 other => panic!("{other:?}"),
             };
             server.put_users(users);
-            let ticket = ask.from.expect("somebody waits").ticket;
+            let ticket = ask.from.expect("a client waits for the reply").ticket;
             replies = local.deliver(Mail::Answer { ticket, answer: Ok(crate::resp::Value::ok()) });
         }
         show(&replies[0])
@@ -89,7 +88,7 @@ mod tests {
                            subcommand";
 
     #[test]
-    fn a_right_that_a_transaction_takes_away_is_gone_for_its_rest() {
+    fn permission_revoked_in_a_transaction_is_denied_for_its_rest() {
         let mut local = local();
         local.check("MULTI => +OK\nGET k => +QUEUED\nACL SETUSER u -get => +QUEUED");
         local.check("GET k => +QUEUED\nACL SETUSER u +get => +QUEUED\nGET k => +QUEUED");
@@ -98,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn whose_user_a_transaction_removes_does_nothing_more() {
+    fn transaction_that_deletes_its_user_runs_nothing_more() {
         let mut local = local();
         local.check("MULTI => +OK\nACL DELUSER u => +QUEUED\nDEL k => +QUEUED");
         assert_eq!(exec(&mut local), format!("[+OK {REFUSED}]"));
@@ -107,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_that_was_taken_away_by_others_is_gone() {
+    fn permission_revoked_by_another_client_is_denied() {
         let mut local = local();
         local.check("MULTI => +OK\nGET k => +QUEUED");
         let new = local.server.acl.new_users(&local.server.settings());

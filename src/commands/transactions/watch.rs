@@ -28,7 +28,7 @@ fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if cx.client.flags.contains(ClientFlags::MULTI) {
         return Err(CmdError::text("ERR WATCH inside MULTI is not allowed"));
     }
-    // A key that changed already decides: further ones cannot change the outcome.
+    // A watched key has already changed, so more keys cannot affect the outcome.
     if cx.client.watching.watcher.is_touched() {
         return Ok(Reply::Ok);
     }
@@ -36,7 +36,7 @@ fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         let key = args.key()?;
         let existed = cx.db.exists(&key);
         if !cx.db.incidents.is_empty() {
-            // That it was found expired is no change from now on.
+            // Report a lazy expiry now, so that it does not count as a change to the watched key.
             cx.settle_incidents();
         }
         let name = cx.name_of(&key);

@@ -1,8 +1,8 @@
-//! MIGRATE: keys go to another node, and are gone here exactly when they are there.
+//! MIGRATE: moves keys to another node, and deletes each one only after the target has accepted it.
 //!
-//! The keys' slots stay locked from the dump to the deletion, so that nobody can change a key on
-//! its way. The thread stands still meanwhile, so it is one of those for long scripts: only who
-//! needs these slots waits.
+//! The keys' slots stay locked from the dump to the deletion, so no client can change a key in
+//! transit. The thread blocks meanwhile, so the command runs on a long-script thread. Only clients
+//! that need these slots wait.
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
@@ -22,11 +22,11 @@ use crate::state::courier::{Address, Failure, Receipt};
 const KEY_AND_KEYS: CmdError = CmdError::text(
     "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
 );
-/// The place of the one key that is not named by KEYS.
+/// The index of the single key, in the form without KEYS.
 const KEY_INDEX: usize = 3;
-/// Where the options begin.
+/// The index of the first option.
 const OPTIONS_INDEX: usize = 6;
-/// The time for a step when the client gives none.
+/// The timeout of each step if the client gives none.
 const TIMEOUT: Millis = Millis(1000);
 
 pub const MIGRATE: Command = Command::new(
@@ -91,7 +91,8 @@ pub const MIGRATE: Command = Command::new(
 )
 .with_keys(find_keys);
 
-/// The key, or those after KEYS. A password may be called like an option.
+/// Finds the single key, or the keys after KEYS. Option values are skipped, since a password may
+/// look like an option.
 fn find_keys(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     let mut index = OPTIONS_INDEX;
     let flags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
@@ -121,7 +122,7 @@ struct Options<'a> {
     copy: bool,
     replace: bool,
     auth: Option<(Option<&'a [u8]>, &'a [u8])>,
-    /// The keys are what follows.
+    /// KEYS was given: the remaining arguments are keys.
     keys: bool,
 }
 
@@ -192,9 +193,9 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
 }
 
-/// The keys that exist, and the commands that make them on the other node.
+/// Returns the keys that exist, and the RESTORE commands that create them on the target.
 fn pack<'a>(cx: &mut Ctx<'_>, keys: Vec<Key<'a>>, replace: bool) -> (Vec<Key<'a>>, Vec<Vec<u8>>) {
-    // A node that imports the slot serves nobody else before the slot is its own.
+    // An importing node redirects a plain RESTORE until it owns the slot.
     let command: &[u8] = if cx.view.is_some() { b"RESTORE-ASKING" } else { b"RESTORE" };
     let (mut present, mut requests) =
         (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));

@@ -8,15 +8,15 @@ use crate::replication::Logging;
 use crate::resp::Value;
 use crate::state::courier::Courier;
 
-/// Notes what it is given and answers what it was told to.
+/// A mock MIGRATE client that records its requests and returns preset replies.
 #[derive(Debug, Default)]
-struct Pigeon {
+struct MockClient {
     carried: Mutex<Vec<String>>,
     done: Vec<bool>,
     failure: Option<Failure>,
 }
 
-impl Courier for Arc<Pigeon> {
+impl Courier for Arc<MockClient> {
     fn deliver(&self, to: Address<'_>, requests: &[Vec<u8>]) -> Receipt {
         let mut carried = self.carried.lock();
         carried.push(format!("{} {} {:?}", to.db, to.timeout.0, to.auth.is_some()));
@@ -27,11 +27,11 @@ impl Courier for Arc<Pigeon> {
     fn tidy(&self) {}
 }
 
-fn with(pigeon: Pigeon) -> (Local, Arc<Pigeon>) {
-    let (mut local, pigeon) = (Local::default(), Arc::new(pigeon));
-    local.server.courier.set(Box::new(Arc::clone(&pigeon))).expect("none yet");
+fn with(mock: MockClient) -> (Local, Arc<MockClient>) {
+    let (mut local, mock) = (Local::default(), Arc::new(mock));
+    local.server.courier.set(Box::new(Arc::clone(&mock))).expect("none yet");
     assert_eq!(local.run(&["MSET", "a", "1", "b", "2"]), Value::ok());
-    (local, pigeon)
+    (local, mock)
 }
 
 fn run(local: &mut Local, line: &str) -> Value {
@@ -40,10 +40,10 @@ fn run(local: &mut Local, line: &str) -> Value {
 }
 
 #[test]
-fn only_what_arrived_is_deleted() {
+fn only_restored_keys_are_deleted() {
     let failure = Some(Failure::Refused("ERR no".to_owned()));
-    let (mut local, pigeon) =
-        with(Pigeon { done: vec![false, true], failure, ..Pigeon::default() });
+    let (mut local, mock) =
+        with(MockClient { done: vec![false, true], failure, ..MockClient::default() });
     let answer = run(&mut local, "MIGRATE h 1 _ 3 0 REPLACE AUTH keys KEYS a none b");
     assert_eq!(
         answer.error().expect("an error"),
@@ -51,7 +51,7 @@ fn only_what_arrived_is_deleted() {
     );
     assert_eq!(run(&mut local, "EXISTS a"), Value::Int(1));
     assert_eq!(run(&mut local, "EXISTS b"), Value::Int(0));
-    let carried = pigeon.carried.lock();
+    let carried = mock.carried.lock();
     assert_eq!(carried[0], "3 1000 true");
     assert!(carried[1].starts_with(r"*5\r\n$7\r\nRESTORE\r\n$1\r\na\r\n$1\r\n0\r\n"));
     assert!(carried[2].ends_with(r"$7\r\nREPLACE\r\n"));
@@ -59,29 +59,29 @@ fn only_what_arrived_is_deleted() {
 }
 
 #[test]
-fn replicas_are_told_of_all_that_left_at_once() {
-    let (mut local, _) = with(Pigeon { done: vec![true, true], ..Pigeon::default() });
+fn migrated_keys_propagate_as_one_deletion() {
+    let (mut local, _) = with(MockClient { done: vec![true, true], ..MockClient::default() });
     local.server.log.set_logging(Logging::On);
     assert_eq!(run(&mut local, "MIGRATE h 1 _ 0 0 KEYS a none b"), Value::ok());
     assert_eq!(local.log(), ["SELECT 0", "DEL a b"]);
 }
 
 #[test]
-fn a_copy_stays() {
-    let (mut local, pigeon) = with(Pigeon { done: vec![true], ..Pigeon::default() });
+fn copy_keeps_the_source_key() {
+    let (mut local, mock) = with(MockClient { done: vec![true], ..MockClient::default() });
     assert_eq!(run(&mut local, "PEXPIRE a 5000"), Value::Int(1));
     assert_eq!(run(&mut local, "MIGRATE h 1 a 0 7 COPY"), Value::ok());
     assert_eq!(run(&mut local, "EXISTS a"), Value::Int(1));
     assert_eq!(run(&mut local, "MIGRATE h 1 a 0 7"), Value::ok());
     assert_eq!(run(&mut local, "EXISTS a"), Value::Int(0));
-    let carried = pigeon.carried.lock();
+    let carried = mock.carried.lock();
     assert_eq!(carried[0], "0 7 false");
     assert!(carried[1].starts_with(r"*4\r\n$7\r\nRESTORE\r\n$1\r\na\r\n$4\r\n"), "a lifetime");
 }
 
 #[test]
-fn requests_that_make_no_sense_go_nowhere() {
-    let (mut local, pigeon) = with(Pigeon::default());
+fn invalid_requests_send_nothing() {
+    let (mut local, mock) = with(MockClient::default());
     for (line, answer) in [
         ("MIGRATE h 1 none 0 1", "NOKEY"),
         ("MIGRATE h 1 _ 0 1 KEYS", "NOKEY"),
@@ -99,5 +99,5 @@ fn requests_that_make_no_sense_go_nowhere() {
         let got = run(&mut local, line);
         assert_eq!(got.text().or(got.error()), Some(answer.as_bytes()), "{line}");
     }
-    assert!(pigeon.carried.lock().is_empty());
+    assert!(mock.carried.lock().is_empty());
 }

@@ -1,5 +1,5 @@
-//! DEBUG HTSTATS, HTSTATS-KEY, LISTPACK, QUICKLIST and SDSLEN: what Redis tells, or prints, of the
-//! structures behind a key or a database; here told of ours, in as many of its words as fit.
+//! DEBUG HTSTATS, HTSTATS-KEY, LISTPACK, QUICKLIST and SDSLEN. They describe redpoll's data
+//! structures, in Redis' wording where it fits.
 
 use std::fmt::Write;
 
@@ -31,12 +31,13 @@ pub fn table_of_database(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
     Ok(Reply::Written)
 }
 
-/// What is said of a hash table. There are no chains to tell of.
+/// Formats the statistics of a hash table. These tables have no chains to report.
 fn table(elements: usize) -> String {
     let mut text = String::from("Hash table 0 stats (main hash table):\n");
     match elements {
         0 => text.push_str("No stats available for empty dictionaries\n"),
-        _ => writeln!(text, " number of elements: {elements}").expect("a string takes any text"),
+        _ => writeln!(text, " number of elements: {elements}")
+            .expect("writing to a String cannot fail"),
     }
     text
 }
@@ -63,13 +64,13 @@ pub fn quicklist(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let list = entry(cx, args)?.get::<List>().ok_or(NO_QUICKLIST)?;
     let mut text = String::from("Quicklist of nodes with");
     for pack in list.listpacks() {
-        write!(text, " {}", pack.len()).expect("a string takes any text");
+        write!(text, " {}", pack.len()).expect("writing to a String cannot fail");
     }
     cx.out.simple(&(text + " bytes"));
     Ok(Reply::Written)
 }
 
-/// A key lies in one block with its expiry and, unless that is long, its value.
+/// A key shares one allocation with its expiry and, unless it is long, its value.
 pub fn text_len(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let name = args.bytes()?;
     let key = cx.db.key(name);

@@ -1,4 +1,5 @@
-//! DEBUG: what test tools rely on. Off unless `enable-debug-command` allows it.
+//! DEBUG: the subcommands that test tools rely on. Disabled unless `enable-debug-command` allows
+//! it.
 
 mod crash;
 mod inside;
@@ -17,7 +18,7 @@ use crate::state::Request;
 use crate::state::conditions::Condition;
 use crate::state::control::{Reload, ReplicationRequest, SnapshotRequest};
 
-/// What DEBUG can do; the word it is called by, and how many words follow.
+/// The subcommands: name, allowed number of arguments, and handler.
 const ACTIONS: &[(&str, std::ops::RangeInclusive<usize>, Action)] = &[
     ("HELP", 0..=0, |cx, _| {
         help::write(cx.out, HELP);
@@ -87,7 +88,7 @@ fn debug(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
 }
 
-/// Stops the whole data plane, as it stops all of Redis; the control plane goes on.
+/// Blocks the whole data plane, as it blocks all of Redis. The control plane keeps running.
 fn sleep(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let text = std::str::from_utf8(args.bytes()?).unwrap_or_default();
     let seconds: f64 = text.parse().unwrap_or(0.0);
@@ -96,7 +97,7 @@ fn sleep(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Nobody waits for longer than an hour for a test.
+/// The cap on DEBUG SLEEP. No test needs more than an hour.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 /// Options come in any order.
@@ -123,14 +124,14 @@ fn set_active_expire(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     Ok(Reply::Ok)
 }
 
-/// What is done periodically to data is the removal of what has expired.
+/// Pauses active expiry, the only periodic task that changes data.
 fn pause_cron(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let on = parse_i64(args.bytes()?).unwrap_or(0) != 0;
     cx.server.conditions.set(Condition::CRON_PAUSED, on);
     Ok(Reply::Ok)
 }
 
-/// Replicas and the append-only file get a command that is not run here.
+/// Propagates a command to replicas and the AOF without running it locally.
 fn replicate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let words: CmdResult<Vec<&[u8]>> = (0..args.left()).map(|_| args.bytes()).collect();
     cx.propagate(&words?);
@@ -138,7 +139,7 @@ fn replicate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Makes keys for a test; replicas hear nothing of them, and in a cluster they may be of any slot.
+/// Creates test keys. They are not propagated, and in a cluster they may be in any slot.
 fn populate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     const OUT_OF_RANGE: CmdError = CmdError::text("ERR value is out of range, must be positive");
     let size = |args: &mut Args<'_>| {
@@ -162,7 +163,7 @@ fn populate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Understood and of no effect: no element is too long for a node that it has to itself.
+/// Validates the argument but has no effect: a list node can hold one element of any length.
 fn packed_threshold(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     const TOO_LARGE: CmdError =
         CmdError::text("ERR argument must be a memory value bigger than 1 and smaller than 4gb");

@@ -1,4 +1,4 @@
-//! DEBUG OBJECT: what a key's value looks like inside.
+//! DEBUG OBJECT: the internal representation of a key's value.
 
 use std::fmt::Write;
 
@@ -26,7 +26,7 @@ pub fn object(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// What Redis says of a list's nodes.
+/// The `ql_*` fields that Redis reports for a list's nodes.
 fn list_nodes(cx: &Ctx<'_>, entry: EntryRef<'_>) -> Option<String> {
     let list = entry.get::<List>()?;
     let (nodes, bytes) = list.listpacks().fold((0, 0), |(n, sum), pack| (n + 1, sum + pack.len()));
@@ -39,6 +39,6 @@ fn list_nodes(cx: &Ctx<'_>, entry: EntryRef<'_>) -> Option<String> {
         cx.settings.list_max_listpack_size,
         i32::from(cx.settings.list_compress_depth != 0),
     )
-    .expect("a string takes any text");
+    .expect("writing to a String cannot fail");
     Some(text)
 }

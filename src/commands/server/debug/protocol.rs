@@ -9,7 +9,8 @@ const UNKNOWN_TYPE: CmdError = CmdError::text(
     string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false",
 );
 const NOT_IN_RESP2: CmdError = CmdError::text("ERR RESP2 is not supported by this command");
-/// The encoder has no word for attributes: nothing else sends any.
+/// A pre-encoded RESP3 attribute. The encoder does not support attributes, since nothing else sends
+/// them.
 const ATTRIBUTE: &[u8] = b"|1\r\n$14\r\nkey-popularity\r\n*2\r\n$7\r\nkey:123\r\n:90\r\n";
 
 #[expect(clippy::approx_constant, reason = "this is what Redis says, not pi")]

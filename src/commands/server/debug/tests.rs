@@ -26,7 +26,7 @@ fn replies_of_each_type_are_those_of_redis() {
 }
 
 #[test]
-fn keys_are_made_for_tests_and_those_that_are_there_stay() {
+fn populate_creates_keys_and_keeps_existing_ones() {
     let mut local = local();
     local.check(
         "
@@ -66,7 +66,7 @@ fn checksums_of_payloads_may_be_left_unchecked() {
 }
 
 #[test]
-fn structures_are_told_of() {
+fn internal_structures_are_described() {
     local().check(
         "
         SET s hello => +OK
