@@ -1,7 +1,10 @@
 //! redpoll: a sharded, replicated cache cluster that speaks the Redis protocol.
 //!
-//! The modules stand in reading order, each importing only those above it; `ARCHITECTURE.md` is the
-//! map.
+//! The modules are public only for the project's own tests and benchmarks. They are not a supported
+//! API, and may change in any release.
+//!
+//! They are listed in reading order, and each imports only those above it. `ARCHITECTURE.md` gives
+//! an overview.
 
 pub mod base;
 pub mod spec;
@@ -33,5 +36,5 @@ pub mod tools;
 #[global_allocator]
 static ALLOCATOR: base::checked::CheckedAllocator = base::checked::CheckedAllocator;
 
-/// The Redis version we say we are where tools choose their paths by it.
+/// The Redis version that redpoll reports, by which clients and tools choose their behaviour.
 pub const REDIS_VERSION: &str = "7.4.0";

@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use redpoll::REDIS_VERSION;
 use redpoll::server::{self, Mode, ReportingAllocator};
 
-/// The allocator whose figures INFO reports.
+/// The allocator whose statistics INFO reports.
 #[cfg(not(feature = "checked-allocator"))]
 #[global_allocator]
 static ALLOCATOR: ReportingAllocator<tikv_jemallocator::Jemalloc> =
@@ -36,20 +36,20 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Watch groups of a primary and its replicas, and replace a primary that is gone:
-    /// `redpoll sentinel file.conf [--directive value ...]`.
+    /// Monitor primaries and their replicas, and fail over when a primary is down: `redpoll
+    /// sentinel file.conf [--directive value ...]`.
     Sentinel {
-        /// A configuration file, in which the state is kept, too; then directives.
+        /// A configuration file, which also stores the sentinel's state; then directives.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Check append-only files, and cut off what is spoilt.
+    /// Check append-only files, and optionally truncate a corrupt end.
     CheckAof {
-        /// `[--fix | --truncate-to-timestamp SECONDS] FILE`: a manifest, or a file by itself.
+        /// `[--fix | --truncate-to-timestamp SECONDS] FILE`: a manifest, or a single file.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Check a snapshot: whether a node would load it, and what is in it.
+    /// Check that an RDB file can be loaded, and summarize its content.
     CheckRdb {
         file: std::path::PathBuf,
     },
@@ -63,7 +63,7 @@ enum Command {
     Completions {
         shell: clap_complete::Shell,
     },
-    /// Write manual pages into a folder.
+    /// Write manual pages into a directory.
     Manual {
         folder: std::path::PathBuf,
     },

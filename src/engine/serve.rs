@@ -1,8 +1,9 @@
-//! Serving those who wait in blocking commands.
+//! Serving of blocked clients (BLPOP and related commands).
 //!
-//! The command that made a key ready serves those who wait for it, first come first served, before
-//! the next command of its connection: under the locks it holds if these are enough, and otherwise
-//! right after with locks of their own. The waiter's thread only hears the outcome.
+//! The thread whose command made a key ready serves the clients blocked on it, in arrival order,
+//! before it runs that connection's next command. It does so under the locks that it holds if they
+//! suffice, and otherwise right afterwards under separate locks. The blocked client's own thread
+//! only receives the reply.
 
 use std::sync::Arc;
 
@@ -21,14 +22,14 @@ use crate::state::waiters::{Call, Place, Served, Waiter};
 use crate::state::watches::Name;
 use crate::state::{Client, Mail, Server};
 
-/// What became of an attempt to serve somebody.
+/// The outcome of an attempt to serve a blocked client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attempt {
-    /// It is answered, or its wait was over.
+    /// The client got its reply, or was no longer blocked.
     Over,
-    /// There is nothing for it.
+    /// The key has nothing for this client.
     Nothing,
-    /// It needs slots that are not locked.
+    /// The client's command needs slots that are not locked.
     NeedsLocks,
 }
 
@@ -41,10 +42,12 @@ impl Attempt {
     }
 }
 
-/// Serves those who wait for what the commands so far made ready; false if that needs other locks.
+/// Serves the clients blocked on keys that have become ready. Returns false if that needs other
+/// locks.
 #[cold]
 pub(super) fn under_locks(cx: &mut Ctx<'_>, clock: &Clock) -> bool {
-    // What has expired since the group began, as in a long transaction, is nobody's.
+    // Refresh the time, so that a key that expired during a long batch or transaction is not
+    // served.
     (cx.now, cx.unix_micros) = clock.time();
     cx.db.now = cx.now;
     while let Some(name) = cx.effects.ready.first().cloned() {
@@ -61,7 +64,7 @@ pub(super) fn under_locks(cx: &mut Ctx<'_>, clock: &Clock) -> bool {
     true
 }
 
-/// Serves those who wait for `ready`, each with locks of its own.
+/// Serves the clients blocked on the `ready` keys, each under separate locks.
 #[cold]
 pub(super) fn apart(worker: &mut Worker, mut ready: Ready) {
     while let Some(name) = ready.take_first() {
@@ -79,8 +82,8 @@ pub(super) fn apart(worker: &mut Worker, mut ready: Ready) {
     }
 }
 
-/// Looks again whether a waiting connection is still waiting in the right place, and whether
-/// something became ready that nobody served.
+/// Checks whether a blocked client must be redirected, and whether one of its keys became ready
+/// without being served.
 #[cold]
 pub(super) fn recheck(worker: &mut Worker, waiter: &Arc<Waiter>) {
     for name in &waiter.names {
@@ -93,7 +96,7 @@ pub(super) fn recheck(worker: &mut Worker, waiter: &Arc<Waiter>) {
     }
 }
 
-/// Answers a waiter whose keys are served by another node by now.
+/// Redirects a blocked client whose keys have moved to another node.
 fn redirect_away(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, name: &Name) {
     let mut slot = waiter.call.lock();
     let Some(call) = slot.as_ref() else { return };
@@ -107,8 +110,8 @@ fn redirect_away(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, name: &Name) {
     }
 }
 
-/// Runs `work` with the slots of a waiter's keys and of `name` locked; `None` if the wait is over,
-/// or the slots are claimed.
+/// Runs `work` with the slots of `name` and of the blocked client's keys locked. Returns `None` if
+/// the client is no longer blocked or the slots are reserved.
 fn with_locks_of<R>(
     worker: &mut Worker,
     waiter: &Waiter,
@@ -148,7 +151,7 @@ fn with_locks_of<R>(
     }
 }
 
-/// Has a waiting connection look at its keys again when those have left who work on them for long.
+/// Makes a blocked client recheck its keys when a slot reservation ends.
 #[cold]
 fn look_again_after(server: &Server, waiter: &Waiter, claim: &Claim) {
     let client = Arc::clone(&waiter.client);
@@ -163,7 +166,7 @@ fn attempt(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, name: &Name) -> Attempt {
     if !cx.db.may_touch(name.db, &name.key) {
         return Attempt::NeedsLocks;
     }
-    // Taken out while it runs, and put back if it has to wait on.
+    // The call is taken out while it runs, and put back if the client stays blocked.
     let mut slot = waiter.call.lock();
     let Some(call) = slot.take() else { return Attempt::Over };
     let ready = cx.db.key_in(name.db, &name.key);
@@ -186,7 +189,7 @@ fn attempt(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, name: &Name) -> Attempt {
     attempt
 }
 
-/// Runs a waiter's command, and has it answered unless there is nothing for it.
+/// Runs a blocked client's command again, and replies unless the command would still block.
 fn run_again(
     cx: &mut Ctx<'_>,
     waiter: &Arc<Waiter>,
@@ -194,7 +197,7 @@ fn run_again(
     name: &Name,
     inner: &Inner<'_>,
 ) -> Attempt {
-    // The handler sees the waiting connection; its own one comes back right after.
+    // The handler must see the blocked client, so swap it in for the duration of the call.
     let mut guest = Client::guest(Arc::clone(&waiter.client), call.db, call.proto);
     std::mem::swap(cx.client, &mut guest);
     let before = cx.woken_by.replace(name.clone());
@@ -230,8 +233,9 @@ fn answer_error(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, proto: Proto, error: &Cm
     answer(cx, waiter, out, Vec::new());
 }
 
-/// Has the outcome sent to a waiter whose call was taken out, once the log has it. `pushes` are
-/// the invalidations that its command caused for it; they follow the reply.
+/// Queues the reply for a blocked client whose call was taken out. The reply is sent once the
+/// replication log has the command's changes. `pushes` are the invalidations that the command
+/// caused for this client; they follow the reply.
 fn answer(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, out: Encoder, pushes: Vec<Arc<Value>>) {
     cx.server.waiters.leave(waiter);
     if out.is_over_limit() {

@@ -1,4 +1,4 @@
-//! Users: the control plane changes the table, and reads and writes the files it is kept in.
+//! ACL management on the control plane: changes to the user table, and the ACL file.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -33,7 +33,7 @@ pub(super) enum UsersError {
     Lines(FileError),
 }
 
-/// Why the ACL file could not be loaded. `Display` is what ACL LOAD answers.
+/// Why the ACL file could not be loaded. `Display` gives the reply of ACL LOAD.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error("Error loading ACLs, opening file '{path}': {}", reason(.cause))]
@@ -42,16 +42,16 @@ pub(super) enum LoadError {
     Content(#[from] FileError),
 }
 
-/// What the system says, without the number that Rust adds.
+/// The system's error text, without the error number that Rust appends.
 fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-/// Puts the users in force that the settings declare. The settings no longer hold them after that.
+/// Installs the users that the configuration declares, and removes their lines from the settings.
 ///
 /// # Errors
-/// If they make no sense, or their file cannot be read.
+/// If the rules are invalid or the ACL file cannot be read.
 pub(super) fn load_at_start(server: &Server, settings: &Settings) -> Result<(), UsersError> {
     if !settings.user.is_empty() && !settings.aclfile.is_empty() {
         return Err(UsersError::TwoPlaces);
@@ -62,7 +62,7 @@ pub(super) fn load_at_start(server: &Server, settings: &Settings) -> Result<(), 
         let new = server.acl.new_users(settings);
         let users = server.acl.users().with_lines(&settings.user, new);
         server.put_users(users.map_err(UsersError::Lines)?);
-        // Each change copies the settings.
+        // Drop the lines, because every change of a setting copies all settings.
         server.put_in_force(Arc::new(Settings { user: Lines::default(), ..settings.clone() }));
     }
     look_at_password(server, settings);
@@ -79,22 +79,22 @@ fn load(server: &Server, settings: &Settings) -> Result<Users, LoadError> {
     Ok(server.acl.users().from_text(&text, &shown, password, new)?)
 }
 
-/// What is said of the default user goes before `requirepass`, which its operator should know.
+/// Warns if rules for the default user override `requirepass`, or if that is not UTF-8.
 fn look_at_password(server: &Server, settings: &Settings) {
     let users = server.acl.users();
     let user = users.default_user();
     if let Some(password) = &settings.requirepass
         && (user.no_password || !user.accepts(password))
     {
-        tracing::warn!("requirepass does not count: the users' rules name the default user");
+        tracing::warn!("requirepass is ignored: ACL rules define the default user");
     }
     if settings.requirepass.as_ref().is_some_and(|password| str::from_utf8(password).is_err()) {
         tracing::warn!("requirepass is not UTF-8: clients that type it may send other bytes");
     }
 }
 
-/// Gives the default user the password that a CONFIG SET of these settings said. One that is as it
-/// was counts, too: the user's rules may have been changed since. Taking away none changes nothing.
+/// Sets the default user's password if CONFIG SET named `requirepass`. An unchanged value counts
+/// too, because the user's rules may have changed since. Clearing an unset password has no effect.
 pub(super) fn follow_password(
     server: &Server,
     pairs: &[(&[u8], &[u8])],
@@ -110,7 +110,7 @@ pub(super) fn follow_password(
     }
 }
 
-/// Serves one ACL command; what takes a disk is answered by the scribe.
+/// Executes one ACL request. ACL SAVE is completed by the file writer thread.
 pub(super) fn serve(
     server: &Arc<Server>,
     scribe: &Scribe,
@@ -137,11 +137,11 @@ pub(super) fn serve(
         AclRequest::Load => match load(server, &settings) {
             Ok(users) => {
                 replace_users(server, users, waiting, Value::ok());
-                tracing::info!("users loaded");
+                tracing::info!("ACL file loaded");
                 return look_at_password(server, &settings);
             }
             Err(error) => {
-                tracing::warn!(%error, "users not loaded");
+                tracing::warn!(%error, "could not load the ACL file");
                 Err(refused(&error))
             }
         },
@@ -174,7 +174,7 @@ fn save(text: &[u8], settings: &Settings) -> Result<Value, CmdError> {
     match replace(path, text, New::Private, true) {
         Ok(()) => Ok(Value::ok()),
         Err(error) => {
-            tracing::warn!(%error, "users not saved");
+            tracing::warn!(%error, "could not save the ACL file");
             Err(CmdError::text(
                 "ERR There was an error trying to save the ACLs. Please check the server logs for \
                  more information",
@@ -183,7 +183,7 @@ fn save(text: &[u8], settings: &Settings) -> Result<Value, CmdError> {
     }
 }
 
-/// Hexadecimal digits that nobody can guess.
+/// Cryptographically random hexadecimal digits.
 fn random_digits(count: usize) -> io::Result<String> {
     let mut bytes = vec![0; count.div_ceil(2)];
     File::open("/dev/urandom")?.read_exact(&mut bytes)?;
@@ -192,8 +192,8 @@ fn random_digits(count: usize) -> io::Result<String> {
     Ok(digits)
 }
 
-/// The lines that CONFIG REWRITE writes about the users as they are now; none if these have a file
-/// of their own. A default user who is as in a new server needs no line.
+/// The `user` lines for CONFIG REWRITE; none if there is an ACL file. An unmodified default user
+/// needs no line.
 pub(super) fn lines(users: &Users, catalog: &'static Catalog, settings: &Settings) -> Lines {
     if !settings.aclfile.is_empty() {
         return Lines::default();

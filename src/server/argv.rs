@@ -1,15 +1,14 @@
-//! The process's arguments as everybody on the machine can read them, in the process list.
+//! Redaction of passwords in the process's arguments, which any user can read in the process list.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 
-/// Writes stars over the secrets among the last arguments of this process, see
-/// [`secrets`](crate::config::arguments::Arguments::secrets). `arguments` are these; if they are
-/// not, nothing is changed.
+/// Overwrites the [`secrets`](crate::config::arguments::Arguments::secrets) in this process's
+/// command line with asterisks. Does nothing unless the command line ends with `arguments`.
 ///
 /// # Errors
-/// What the system reports: then the secrets can be seen.
+/// On an I/O error. The secrets then remain visible.
 pub(super) fn hide(arguments: &[&[u8]], secrets: &[(usize, usize)]) -> io::Result<()> {
     if secrets.is_empty() {
         return Ok(());
@@ -20,8 +19,8 @@ pub(super) fn hide(arguments: &[&[u8]], secrets: &[(usize, usize)]) -> io::Resul
         return Ok(());
     }
     let begin = start()? + (shown.len() - own.len()) as u64;
-    // The system shows the very bytes that the process was given. Whoever reads its own arguments
-    // later finds the stars; nobody holds a reference to them.
+    // The system shows the very bytes that the process was given. No reference to them is held, and
+    // code that reads the arguments later sees the asterisks.
     let memory = OpenOptions::new().write(true).open("/proc/self/mem")?;
     for &(index, from) in secrets {
         let before: usize = arguments[..index].iter().map(|word| word.len() + 1).sum();

@@ -1,4 +1,4 @@
-//! From the command line to a running node, and down again.
+//! Server startup and teardown: from the command line to a running node, and to its exit.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -71,7 +71,7 @@ enum StartError {
     Bus(#[from] BusError),
     #[error(transparent)]
     Notes(#[from] NotesError),
-    #[error("could not begin to watch")]
+    #[error("could not start the sentinel")]
     Watch(#[from] FileError),
     #[error("the control plane ended")]
     Control(#[from] ControlError),
@@ -88,7 +88,7 @@ pub struct Mode {
     pub may_daemonize: bool,
 }
 
-/// Runs one node or sentinel until it is told to end. `arguments` are a configuration file and
+/// Runs one node or sentinel until it is shut down. `arguments` are a configuration file and
 /// directives, as `redis-server` takes them.
 pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
     let loaded = match config_file::load(arguments, mode.is_sentinel) {
@@ -101,7 +101,8 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
     match serve(loaded, mode) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // The log may not be there yet, and who starts a node by hand looks at the terminal.
+            // Logging may not be set up yet, and an operator who starts a node by hand watches the
+            // terminal.
             let error = with_causes(&error);
             tracing::error!(%error, "exiting after a fatal error");
             eprintln!("redpoll: {error}");
@@ -110,7 +111,7 @@ pub fn run(arguments: &[OsString], mode: Mode) -> ExitCode {
     }
 }
 
-/// Everything from settings to the end of the process.
+/// Starts all components, runs the control loop, and stops them again.
 fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let Loaded { mut settings, file, watched } = loaded;
     let is_sentinel = watched.is_some();
@@ -183,7 +184,8 @@ fn detach(settings: &Settings, mode: Mode) -> Result<(), StartError> {
     Ok(())
 }
 
-/// What the server remembers as a member of its group. In a cluster `nodes.conf` has that.
+/// Opens the hard state file of a standalone server's shard member. In a cluster, `nodes.conf`
+/// holds that state.
 fn notes_of(settings: &Settings, is_sentinel: bool) -> Result<Option<NotesFile>, NotesError> {
     let is_alone = !settings.cluster_enabled && !is_sentinel;
     is_alone.then(|| NotesFile::open(settings)).transpose()
@@ -203,8 +205,8 @@ fn run_control(control: ControlLoop) -> Result<(), StartError> {
     Ok(result?)
 }
 
-/// Says whom this node follows and whether there is a dataset to be loaded, before anybody can look
-/// at the keys or take it for a primary.
+/// Sets the initial role and the loading flag. This precedes serving, so no client sees an empty
+/// dataset or mistakes a replica for a primary.
 fn take_position(server: &Server, loads_aof: bool) {
     server.refresh_role(server.identity.started);
     let follows = follow_at_start(server);
@@ -216,9 +218,9 @@ fn take_position(server: &Server, loads_aof: bool) {
     }
 }
 
-/// Makes the node the replica that its settings, or in a cluster `nodes.conf`, say it is; whether
-/// they do. What is loaded then is a replica's, with which its primary may go on. The link is
-/// opened when the dataset is loaded.
+/// Makes the node a replica if its settings or `nodes.conf` name a primary, and returns whether
+/// they do. The dataset is then loaded as a replica's, so that a partial resync is possible. The
+/// link opens after loading.
 fn follow_at_start(server: &Server) -> bool {
     let Some((host, port)) = primary_at_start(server) else { return false };
     replication::follow(server, host, port);
@@ -266,7 +268,7 @@ fn build(
     let lanes = Lane::count(worker_threads);
     let keyspace = Keyspace::new(databases, KeyHasher::seeded(&mut rng), lanes);
     let stats = Stats::new(Lane::counted(worker_threads), Table::get().all().len());
-    // Before the bus is started, requests are served already.
+    // Requests are served before the bus has started.
     let is_down = view.as_ref().is_some_and(|view| view.state != State::Ok);
     let server =
         Server::new(identity, settings, keyspace, stats, control, view, &Table::get().catalog);
@@ -275,19 +277,19 @@ fn build(
         drop(server.shard.set(Shard::new(bus.member())));
     }
     server.memory.ask(resources::allocated);
-    let couriers = server.courier.set(Box::new(Courier::default()));
-    couriers.expect("a fresh server has no courier");
+    let installed = server.courier.set(Box::new(Courier::default()));
+    installed.expect("a new server has no MIGRATE client");
     server
 }
 
-/// Kernel, release and machine, as far as the system tells.
+/// The kernel's name and release, and the architecture.
 fn os_name() -> String {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let (kind, release) = (read("/proc/sys/kernel/ostype"), read("/proc/sys/kernel/osrelease"));
     format!("{kind} {release} {}", std::env::consts::ARCH)
 }
 
-/// The ways to the worker threads, and the threads.
+/// The workers' handles and their threads.
 type Workers = (Arc<[WorkerHandle]>, Vec<JoinHandle<()>>);
 
 fn start_workers(server: &Arc<Server>, replicator: &Replicator) -> Result<Workers, StartError> {
@@ -303,7 +305,7 @@ fn start_workers(server: &Arc<Server>, replicator: &Replicator) -> Result<Worker
     Ok((handles.into(), threads))
 }
 
-/// What this process can be asked, under the names that `rename-command` gives it.
+/// Installs this process's command table, with `rename-command` applied.
 fn install_commands(is_sentinel: bool, settings: &Settings) -> Result<(), RenameError> {
     let families = if is_sentinel { commands::sentinel::FAMILIES } else { FAMILIES };
     let renames: Vec<(&[u8], &[u8])> = settings
@@ -325,17 +327,17 @@ fn enter_dir(settings: &mut Settings) -> Result<(), StartError> {
     })
 }
 
-/// `pidfile`. A node without it serves its clients as well.
+/// Writes `pidfile`. A failure is not fatal.
 fn write_pid(settings: &Settings) {
     if let Some(path) = settings.pidfile.as_deref().map(OsStr::from_bytes) {
         let text = format!("{}\n", std::process::id());
         if let Err(error) = fs::write(path, text) {
-            tracing::warn!(%error, ?path, "could not write the pid file");
+            tracing::warn!(%error, path = %path.display(), "could not write the pid file");
         }
     }
 }
 
-/// Removes what only a running node has.
+/// Removes the pid file and the Unix socket.
 fn clean_up(settings: &Settings) {
     for path in [&settings.pidfile, &settings.unixsocket].into_iter().flatten() {
         if let Err(error) = fs::remove_file(OsStr::from_bytes(path)) {

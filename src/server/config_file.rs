@@ -1,4 +1,4 @@
-//! Reading the configuration at the start, and writing changed settings back into its file.
+//! Loading of the configuration at startup, and CONFIG REWRITE.
 
 use std::ffi::OsString;
 use std::fs;
@@ -15,14 +15,14 @@ use crate::config::{Setting, Settings, disk, rewrite};
 use crate::resp::Value;
 use crate::spec::CmdError;
 
-/// Where a sentinel differs from a server unless it is told otherwise.
+/// The defaults in which a sentinel differs from a server.
 const SENTINEL_DEFAULTS: &[u8] = b"port 26379\nprotected-mode no\nworker-threads 1";
 
-/// What the command line and the files it names say.
+/// The configuration from the command line and the files that it names.
 pub(super) struct Loaded {
     pub settings: Settings,
     pub file: Option<ConfigFile>,
-    /// What a sentinel is to watch; `None` for a server.
+    /// The `sentinel` directives, or `None` for a server.
     pub watched: Option<Vec<SentinelLine>>,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Loaded {
 pub(super) struct ConfigFile {
     /// Absolute: the process changes its directory.
     pub path: PathBuf,
-    /// Settings that files it includes name.
+    /// The settings that included files define.
     included: Vec<&'static Setting>,
 }
 
@@ -46,10 +46,10 @@ pub(super) enum ConfigError {
     Load(#[from] LoadError),
 }
 
-/// Reads the file, the standard input and the directives that the arguments name, in this order.
+/// Reads the file, the standard input and the command line's directives, in this order.
 ///
 /// # Errors
-/// If something cannot be read or a line is wrong; `Display` is what to show.
+/// If an input cannot be read or a line is invalid. `Display` gives the message for the user.
 pub(super) fn load(arguments: &[OsString], is_sentinel: bool) -> Result<Loaded, ConfigError> {
     let words: Vec<&[u8]> = arguments.iter().map(|word| word.as_bytes()).collect();
     let arguments = Arguments::sort(&words);
@@ -65,14 +65,14 @@ pub(super) fn load(arguments: &[OsString], is_sentinel: bool) -> Result<Loaded, 
     Ok(Loaded { settings: loaded.settings, file, watched: None })
 }
 
-/// The same for a sentinel, whose own directives stand in the same texts.
+/// Parses a sentinel's configuration, which mixes `sentinel` directives with ordinary settings.
 fn load_sentinel(mut parts: Vec<Part>, path: Option<PathBuf>) -> Result<Loaded, ConfigError> {
     parts.insert(0, Part { origin: Origin::CommandLine, text: SENTINEL_DEFAULTS.to_vec() });
     let loaded = file::load_sentinel(&parts, &mut disk::open_included)?;
     let file = path.map(|path| ConfigFile { path, included: loaded.included });
     let (save, replicaof) = (Vec::new(), None);
     let (appendonly, cluster_enabled) = (false, false);
-    // It keeps no data, whatever a file that was a server's says.
+    // A sentinel stores no data, even if its file was copied from a server.
     let settings = Settings { save, appendonly, replicaof, cluster_enabled, ..loaded.settings };
     Ok(Loaded { settings, file, watched: Some(loaded.sentinel_lines) })
 }
@@ -109,7 +109,7 @@ fn cannot_open(path: &Path, cause: io::Error) -> ConfigError {
 }
 
 impl ConfigFile {
-    /// CONFIG REWRITE.
+    /// Performs CONFIG REWRITE, logs the outcome and returns the reply.
     pub(super) fn rewrite_and_tell(&self, settings: &Settings) -> Result<Value, CmdError> {
         let path = self.path.display();
         self.rewrite(settings).map_err(|error| {
@@ -120,10 +120,10 @@ impl ConfigFile {
         Ok(Value::ok())
     }
 
-    /// Writes the settings in force into the file: all of it or nothing.
+    /// Writes the active settings to the file atomically.
     ///
     /// # Errors
-    /// If the file cannot be read or written; it is then as it was.
+    /// If the file cannot be read or written. It is then unchanged.
     fn rewrite(&self, settings: &Settings) -> io::Result<()> {
         let text = current_text(&self.path)?.unwrap_or_default();
         let text = rewrite::rewrite(&text, settings, &self.included);

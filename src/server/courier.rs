@@ -1,7 +1,8 @@
-//! Connections to other nodes for MIGRATE: opened when needed, kept for a while, used by one thread
-//! at a time.
+//! MIGRATE's connection pool. Connections are opened on demand, kept for a while, and used by one
+//! thread at a time.
 //!
-//! The sockets block: the thread that migrates holds the keys' slots and must not do anything else.
+//! The sockets block, because the migrating thread holds the keys' slot locks and must not do
+//! anything else.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
@@ -15,36 +16,36 @@ use crate::engine::unix_time;
 use crate::resp::client::encode_command;
 use crate::state::courier::{self, Address, Failure, Receipt};
 
-/// Connections that are kept, and for how long without use.
+/// The maximum number of idle connections. Each is kept for `IDLE_MAX`.
 const CONNECTIONS_MAX: usize = 64;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Bytes per write.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// A longer answer is none to the commands that are sent here.
+/// No valid reply to the commands sent here is longer than this.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
-/// A connection, what database it is on and when it was used last.
+/// A pooled connection, with its selected database and the time of its last use.
 #[derive(Debug)]
 struct Connection {
     socket: BufReader<Socket>,
     db: Option<i64>,
-    /// How long the socket waits.
+    /// The socket's current read and write timeout.
     timeout: Option<Millis>,
     used: Duration,
 }
 
 type Name = (Vec<u8>, Vec<u8>);
 
-/// See the head of this file.
+/// A blocking MIGRATE client with a pool of idle connections, by host and port.
 #[derive(Debug, Default)]
 pub(super) struct Courier {
     idle: Mutex<BTreeMap<Name, Connection>>,
 }
 
-/// Why a delivery broke off, with what had come back by then.
+/// An interrupted transfer, with the replies received until then.
 struct Broken {
     receipt: Receipt,
-    /// Nothing was answered and nothing timed out: a kept connection may just have been closed.
+    /// No reply came and nothing timed out, so the peer may just have closed a pooled connection.
     retry: bool,
 }
 
@@ -80,7 +81,7 @@ impl courier::Courier for Courier {
 }
 
 impl Courier {
-    /// The kept connection of that name, if there is one.
+    /// Takes the pooled connection to this address, if there is one.
     fn take(&self, name: &Name) -> Option<Connection> {
         courier::Courier::tidy(self);
         self.idle.lock().remove(name)
@@ -102,7 +103,7 @@ fn failed(failure: Failure) -> Receipt {
 
 fn connect(to: &Address<'_>) -> Result<Connection, Failure> {
     let host = std::str::from_utf8(to.host).map_err(|_| Failure::Connect)?;
-    // A port that is none is refused by the other side, as port 0 is.
+    // An invalid port becomes port 0, to which the connection is refused.
     let port = std::str::from_utf8(to.port).ok().and_then(|port| port.parse::<u16>().ok());
     let opened = Socket::dial(host, port.unwrap_or_default(), to.timeout.to_duration());
     let socket = opened.map_err(|error| {
@@ -139,7 +140,7 @@ fn converse(
     let mut out = BufWriter::with_capacity(bytes.min(CHUNK_BYTES), connection.socket.get_mut());
     let mut parts = std::iter::once(&preface).chain(requests);
     let written = parts.try_for_each(|part| out.write_all(part)).and_then(|()| out.flush());
-    // What could not be written must not be tried again when the buffer goes.
+    // Discard the unwritten bytes, or dropping the buffer would try to write them again.
     drop(out.into_parts());
     written.map_err(|error| broken(Receipt::default(), Failure::Write, &error))?;
     let greetings = usize::from(to.auth.is_some()) + usize::from(select);
@@ -148,7 +149,7 @@ fn converse(
     Ok(receipt)
 }
 
-/// Reads the answers to the greetings and to the requests.
+/// Reads the replies to AUTH and SELECT (`greetings`) and to the requests.
 fn collect(
     connection: &mut Connection,
     to: &Address<'_>,
@@ -172,7 +173,8 @@ fn collect(
         if number < greetings {
             welcome &= refusal.is_none();
         } else {
-            // After a refused AUTH or SELECT a key may have gone anywhere: it stays here, too.
+            // After a failed AUTH or SELECT the key may be in the wrong place, so the source keeps
+            // it.
             receipt.done.push(welcome && refusal.is_none());
         }
     }
@@ -181,12 +183,12 @@ fn collect(
 
 fn broken(receipt: Receipt, failure: Failure, error: &io::Error) -> Broken {
     let retry = !matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock);
-    tracing::debug!(%error, answers = receipt.done.len(), "MIGRATE broke off");
+    tracing::debug!(%error, answers = receipt.done.len(), "MIGRATE was interrupted");
     let failure = receipt.failure.or(Some(failure));
     Broken { receipt: Receipt { done: receipt.done, failure }, retry }
 }
 
-/// One answer without its line end. None of the commands sent is answered by more than a line.
+/// Reads one reply without its line ending. All commands sent here have one-line replies.
 fn read_line(socket: &mut BufReader<Socket>, timeout: Duration) -> io::Result<String> {
     let until = unix_time() + timeout;
     let mut line = Vec::new();

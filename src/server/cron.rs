@@ -1,4 +1,4 @@
-//! What the control plane does every tick: samples, idle connections, memory.
+//! The server cron: the control plane's periodic work on statistics, idle clients and memory.
 
 use std::sync::atomic::Ordering;
 
@@ -9,7 +9,7 @@ use crate::engine::evict_clients;
 use crate::state::memory::Resources;
 use crate::state::{ClientFlags, Mail, Server};
 
-/// Idle connections are looked for this often.
+/// The interval between checks for idle connections.
 const IDLE_CHECK_EVERY: Millis = Millis(1000);
 
 /// Time-driven work of the control plane.
@@ -18,7 +18,8 @@ pub(super) struct Cron {
     idle_checked: Millis,
     /// Allocated at the first tick.
     startup_bytes: u64,
-    /// `jemalloc-bg-thread` as the allocator was last told; `None` before the first tick.
+    /// The value of `jemalloc-bg-thread` last passed to the allocator, or `None` before the first
+    /// tick.
     frees_in_background: Option<bool>,
     hoard: Hoard,
 }
@@ -49,7 +50,7 @@ impl Cron {
         self.hoard.tick();
     }
 
-    /// Notes how much is used, the peak, and whether `maxmemory` is exceeded.
+    /// Samples memory usage, and records the peak and whether `maxmemory` is exceeded.
     fn watch_memory(&mut self, server: &Server, now: Millis) {
         let read = |_: &Resources| resources::read(self.startup_bytes);
         let resources =
@@ -86,8 +87,8 @@ fn close_idle(server: &Server, now: Millis) {
     }
 }
 
-/// Whether `timeout` ends a connection that has sent nothing for `silent_for`. One that waits for
-/// an answer, or listens, has nothing to say.
+/// Whether `timeout` closes a connection that has sent nothing for `silent_for`. Blocked clients,
+/// subscribers, monitors, and replication and migration links are exempt.
 fn is_to_close(client: ClientFlags, silent_for: Millis, timeout: Millis) -> bool {
     let exempt = ClientFlags::BLOCKED
         .union(ClientFlags::SUBSCRIBED)

@@ -1,4 +1,4 @@
-//! The working directory, in which all files without a path are.
+//! The working directory (`dir`), against which all relative paths resolve.
 
 use std::env;
 use std::ffi::OsStr;
@@ -7,10 +7,10 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use crate::config::{SetError, Settings};
 
-/// Enters the directory that the settings name; they have its full path then.
+/// Changes to the configured directory and stores its absolute path in the settings.
 ///
 /// # Errors
-/// What the system reports; the directory is what it was.
+/// On an I/O error. The working directory is then unchanged.
 pub(super) fn enter(settings: &mut Settings) -> io::Result<()> {
     env::set_current_dir(OsStr::from_bytes(&settings.dir))?;
     settings.dir = env::current_dir()?.into_os_string().into_vec();
@@ -36,7 +36,7 @@ pub(super) fn change(before: &Settings, after: &mut Settings) -> Result<(), SetE
     })
 }
 
-/// Back to where it was: something else about the change was refused.
+/// Returns to the previous directory after another part of the change was rejected.
 pub(super) fn go_back(before: &Settings, after: &Settings) {
     if before.dir != after.dir
         && let Err(error) = env::set_current_dir(OsStr::from_bytes(&before.dir))

@@ -1,8 +1,7 @@
-//! The housekeeping thread: removes what has expired, frees what was unlinked and helps to evict,
-//! away from the workers.
+//! The background thread: runs active expiry, lazy freeing and part of eviction, off the workers.
 //!
-//! It takes slot locks like a worker, one slot at a time and each for a bounded number of buckets,
-//! so that a worker never waits long for it.
+//! It takes slot locks like a worker, one slot at a time and for a bounded number of buckets, so a
+//! worker never waits long for it.
 
 use std::io;
 use std::sync::Arc;
@@ -21,14 +20,15 @@ use crate::engine::{Bailiff, Turn};
 use crate::keyspace::{Held, Table};
 use crate::state::{Lane, Server};
 
-/// Sweeping begins this often, and takes at most its share of that time.
+/// The interval of active expiry cycles. Each cycle uses only a share of it.
 const ROUND: Duration = Duration::from_millis(100);
-/// When so many keys of lost slots were told of, the others get a turn.
+/// While lost slots are emptied, the exclusive lock is released after the deletion of this many
+/// keys has been reported.
 const KEYS_TOLD: usize = 250;
-/// Taking a slot's table takes as long as telling of so many keys.
+/// Detaching a slot's table costs as much as reporting this many deleted keys.
 const KEYS_PER_SLOT: usize = 4;
 
-/// The thread, until it is stopped.
+/// A handle to the background thread.
 pub(super) struct Janitor {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
@@ -42,31 +42,32 @@ impl Janitor {
     pub(super) fn start(server: Arc<Server>) -> io::Result<Janitor> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let thread = std::thread::Builder::new().name("janitor".to_owned()).spawn(move || {
-            let lane = server.lane(Lane::Janitor);
-            let (mut sweep, mut bailiff) = (Sweep::new(lane), Bailiff::default());
-            let (mut rng, mut is_full) = (Rng::from_entropy(), false);
-            let mut hoard = Hoard::default();
-            let mut round = sweep.clock().read();
-            while !stopped.load(Ordering::Acquire) {
-                let left = round.saturating_duration_since(sweep.clock().read());
-                do_chores(&server, if is_full { Duration::ZERO } else { left });
-                // Chores may come all the time: they are no reason to sweep more.
-                let now = sweep.clock().read();
-                if now >= round {
-                    sweep.turn(&server, ROUND);
-                    hoard.tick();
-                    round = now + ROUND;
+        let thread =
+            std::thread::Builder::new().name("background".to_owned()).spawn(move || {
+                let lane = server.lane(Lane::Janitor);
+                let (mut sweep, mut bailiff) = (Sweep::new(lane), Bailiff::default());
+                let (mut rng, mut is_full) = (Rng::from_entropy(), false);
+                let mut hoard = Hoard::default();
+                let mut round = sweep.clock().read();
+                while !stopped.load(Ordering::Acquire) {
+                    let left = round.saturating_duration_since(sweep.clock().read());
+                    do_chores(&server, if is_full { Duration::ZERO } else { left });
+                    // Lazy-free work may wake this thread often, which must not add expiry cycles.
+                    let now = sweep.clock().read();
+                    if now >= round {
+                        sweep.turn(&server, ROUND);
+                        hoard.tick();
+                        round = now + ROUND;
+                    }
+                    is_full = bailiff.help(Turn {
+                        server: &server,
+                        settings: &server.settings.load(),
+                        lane,
+                        clock: sweep.clock(),
+                        rng: &mut rng,
+                    });
                 }
-                is_full = bailiff.help(Turn {
-                    server: &server,
-                    settings: &server.settings.load(),
-                    lane,
-                    clock: sweep.clock(),
-                    rng: &mut rng,
-                });
-            }
-        })?;
+            })?;
         Ok(Janitor { stop, thread })
     }
 
@@ -77,11 +78,11 @@ impl Janitor {
     }
 }
 
-/// Frees what was left here, and empties lost slots.
+/// Frees queued garbage and empties lost slots.
 fn do_chores(server: &Server, patience: Duration) {
     let chores = server.garbage.collect(patience);
     chores.garbage.into_iter().for_each(|garbage| server.garbage.free(garbage));
-    // Those that others have freed for want of memory are among them.
+    // This includes objects that other threads freed because they needed the memory.
     server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
     for table in empty(server, &chores.lost_slots) {
         drop(table);
@@ -89,13 +90,14 @@ fn do_chores(server: &Server, patience: Duration) {
     }
 }
 
-/// Takes the keys of slots that went to another node, and did not come back meanwhile.
+/// Detaches the tables of slots that went to another node and have not come back.
 fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
     let mut tables = Vec::new();
     let mut lost = lost.iter();
     while let Some(published) = server.cluster.as_ref().filter(|_| lost.len() > 0) {
         give_way();
-        // Every command that began while the slots were ours has ended once this is granted.
+        // Once this lock is granted, every command that began while this node owned the slots has
+        // ended.
         let _alone = server.keyspace.gate().exclusive();
         let view = published.load();
         let followers = Followers::of(server, &server.settings.load());
@@ -116,7 +118,7 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
     tables
 }
 
-/// Whether the keys of a slot are nothing to this node.
+/// Whether this node has no use for a slot's keys any more.
 fn is_lost(view: &ClusterView, slot: Slot) -> bool {
     // A replica has the keys that its primary has.
     let is_replica = view.my_primary.is_some();
@@ -130,7 +132,7 @@ mod tests {
     use crate::base::Millis;
     use crate::cluster::{Action, Input, Machine, Settings, nodes_conf};
 
-    /// What the node called a sees: another one has the slots 100 to 199.
+    /// The view of node a, where node b owns slots 100 to 199.
     fn view(me: &str, slots: &str) -> Arc<ClusterView> {
         let text = format!(
             "{{a}} 10.0.0.1:6379@16379 myself,{me} 0 0 1 connected {slots}\n\

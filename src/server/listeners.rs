@@ -19,18 +19,17 @@ const ACCEPTING_WORKER: usize = 0;
 pub(super) struct Listeners {
     reception: Reception,
     descriptors: Descriptors,
-    /// Set to true, it closes the TCP sockets opened so far.
+    /// Setting this to true stops the current TCP acceptors.
     stop_tcp: watch::Sender<bool>,
-    /// Nothing is to listen on their addresses any more as soon as that is wanted: the worker that
-    /// accepts may be busy.
+    /// Handles that close the TCP sockets at once, even if the accepting worker is busy.
     tcp: Vec<Closer>,
     /// Never set: the Unix socket stays open for the life of the process.
     stop_unix: watch::Sender<bool>,
 }
 
 impl Listeners {
-    /// Starts accepting on `listeners`. Everything that the node needs from the start has to be
-    /// open by now: `maxclients` is lowered to what is left.
+    /// Starts accepting on `listeners`. All files that the node needs from the start must be open
+    /// by now, because `maxclients` is lowered to fit the remaining descriptors.
     pub(super) fn start(
         server: Arc<Server>,
         workers: Arc<[WorkerHandle]>,
@@ -63,12 +62,12 @@ impl Listeners {
         started
     }
 
-    /// Follows a change of `maxclients`, `port` or `bind`. The old sockets close only when the new
-    /// ones are open, except that addresses cannot be bound twice: those in both are closed first.
+    /// Applies a change of `maxclients`, `port` or `bind`. The old sockets are closed first,
+    /// because an address cannot be bound twice.
     ///
     /// # Errors
-    /// If there cannot be so many clients, or the new sockets cannot be opened; the old ones are
-    /// open again then.
+    /// If the descriptor limit does not allow that many clients, or the new sockets cannot be
+    /// opened. The old addresses are then reopened.
     pub(super) fn change(&mut self, before: &Settings, after: &Settings) -> Result<(), SetError> {
         self.descriptors
             .allow(before, after)
@@ -83,12 +82,12 @@ impl Listeners {
                 Ok(())
             }
             Err(error) => {
-                tracing::warn!(error = %with_causes(&error), "cannot listen as asked");
+                tracing::warn!(error = %with_causes(&error), "could not bind new addresses");
                 let port_changed = before.port != after.port;
                 match listen::open_tcp(before, before.port, before.tcp_backlog as i32) {
                     Ok(listeners) => self.accept_on_tcp(listeners),
                     Err(error) => {
-                        tracing::error!(error = %with_causes(&error), "cannot listen any more");
+                        tracing::error!(error = %with_causes(&error), "could not listen again");
                     }
                 }
                 let argument = if port_changed { "port" } else { "bind" };

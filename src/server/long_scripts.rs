@@ -1,4 +1,4 @@
-//! The threads for long scripts.
+//! Startup and shutdown of the long-script threads.
 
 use std::io;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub(super) fn start(server: &Arc<Server>) -> io::Result<()> {
     Ok(())
 }
 
-/// Has all scripts ended: the process does, whatever they are about. What they have changed is not
-/// written down. Nobody waits for the threads, since a command may take long, too.
+/// Kills all scripts because the process is exiting. Their partial writes are not persisted. The
+/// threads are not joined, because a single command may also take long.
 pub(super) fn stop(server: &Server) {
     server.long_scripts.serve(false);
     server.scripts.end_all();

@@ -1,5 +1,5 @@
-//! L8: the only async code: sockets, threads, clocks, signals and files around the engine and the
-//! machines.
+//! The I/O layer (layer 8): sockets, threads, clocks, signals and files around the engine and the
+//! state machines. It contains all async code.
 
 mod accept;
 mod acl;

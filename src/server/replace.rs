@@ -1,4 +1,4 @@
-//! Replacing a file's content in one step, without changing whose file it is.
+//! Atomic replacement of a file's content that preserves its owner and mode.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use crate::base::text;
 
-/// Who may read a file that was not there.
+/// The permissions of a file that did not exist before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum New {
-    /// Whoever the process's umask lets.
+    /// As the process's umask allows.
     Shared,
-    /// Its owner alone: there are secrets in it.
+    /// Owner only, because the file holds secrets.
     Private,
 }
 
@@ -107,7 +107,7 @@ fn rename_over(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<
     written
 }
 
-/// The file that a path means, be it there or not.
+/// Resolves symbolic links to the final path, which need not exist.
 fn target(path: &Path) -> io::Result<PathBuf> {
     /// As many as the system follows.
     const LINKS_MAX: usize = 40;
@@ -121,7 +121,8 @@ fn target(path: &Path) -> io::Result<PathBuf> {
     Err(io::Error::other("too many symbolic links"))
 }
 
-/// A new file: what a crash left, or somebody put there, is not written to.
+/// Creates a new file. An existing one, left by a crash or planted by another user, is removed
+/// first.
 fn create(path: &Path, is_shared: bool) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -131,8 +132,8 @@ fn create(path: &Path, is_shared: bool) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
 }
 
-/// Gives a file the owner, group and mode of another. Where the group cannot be given, it gets no
-/// rights: they would be another group's.
+/// Copies the owner, group and mode of `old`. If the group cannot be set, the group's permissions
+/// are cleared, because they would apply to a different group.
 fn take_after(file: &File, old: &Metadata) -> io::Result<()> {
     let own = file.metadata()?;
     let mut mode = old.mode() & 0o7777;
@@ -140,7 +141,7 @@ fn take_after(file: &File, old: &Metadata) -> io::Result<()> {
         mode &= !0o070;
     }
     if own.uid() != old.uid() && fchown(file, Some(old.uid()), None).is_err() {
-        tracing::debug!("a file that was written anew could not be given to its former owner");
+        tracing::debug!("could not preserve the owner of a replaced file");
     }
     file.set_permissions(Permissions::from_mode(mode))
 }
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_stays_whose_it_was_and_a_link_a_link() {
+    fn replacement_preserves_mode_and_symbolic_links() {
         let folder = tempfile::tempdir().expect("a folder");
         let (file, link) = (folder.path().join("real"), folder.path().join("link"));
         fs::write(&file, "old").expect("writable");

@@ -1,4 +1,4 @@
-//! Readings of the process: the allocator's figures and what `/proc` says. The allocator's shim.
+//! Resource usage from jemalloc and `/proc`, and control of the allocator.
 
 use std::ffi::CStr;
 use std::sync::LazyLock;
@@ -17,19 +17,19 @@ use crate::types::blocks;
 const PAGE_BYTES: u64 = 4096;
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// How many ticks of a thread pass between two looks at what is kept for it: 5 seconds.
+/// The number of ticks between checks of a thread's allocator cache: 5 seconds.
 const TICKS_PER_LOOK: u32 = 50;
-/// A thread that has allocated and freed less than this since the last look is quiet.
+/// A thread that has allocated and freed less than this since the last check is quiet.
 const QUIET_BYTES: u64 = 1 << 20;
 
-/// The machine's memory; zero if the system does not tell.
+/// The machine's memory, or zero if it is unknown.
 static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     total.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0) * 1024
 });
 
-/// A reading; what cannot be read stays zero. About 100 microseconds.
+/// Takes a sample, in about 100 microseconds. Values that cannot be read stay zero.
 pub(super) fn read(startup: u64) -> Resources {
     let mut resources = Resources { startup, system: *SYSTEM_BYTES, ..Resources::default() };
     let allocator = || -> Result<(usize, usize, usize), tikv_jemalloc_ctl::Error> {
@@ -60,8 +60,7 @@ pub(super) fn read(startup: u64) -> Resources {
     resources
 }
 
-/// Bytes in use of those that the allocator has given out; zero if it does not tell. About 20
-/// microseconds.
+/// The allocated bytes that are in use, or zero if unknown. Takes about 20 microseconds.
 pub(super) fn allocated() -> u64 {
     let figure = epoch::advance().and_then(|_| stats::allocated::read());
     figure.map_or(0, |bytes| (bytes as u64).saturating_sub(blocks::idle_bytes()))
@@ -103,7 +102,7 @@ fn purge_for(waiting: Option<Waiting>) -> io::Result<()> {
     std::thread::Builder::new().name("purge".to_owned()).spawn(work).map(drop)
 }
 
-/// Gives memory that is free but not returned back to the system.
+/// Returns the allocator's free pages to the system.
 fn purge() {
     let failed = command(c"arena.4096.purge"); // 4096 stands for all arenas.
     if failed != 0 {
@@ -111,16 +110,15 @@ fn purge() {
     }
 }
 
-/// `jemalloc-bg-thread`: whether threads of the allocator's own give free memory back to the
-/// system, within about ten seconds. Otherwise whoever allocates does it in passing, so an idle
-/// node keeps it.
+/// `jemalloc-bg-thread`: whether jemalloc's own threads return free memory to the system, within
+/// about ten seconds. Otherwise that happens only during allocations, so an idle node keeps it.
 pub(super) fn free_in_background(is_wanted: bool) {
     if let Err(error) = background_thread::write(is_wanted) {
         tracing::warn!(%error, is_wanted, "the allocator's threads were not started or stopped");
     }
 }
 
-/// Has the allocator do something that takes no input and gives no output; zero if it did.
+/// Calls a `mallctl` that has no input and no output. Returns zero on success.
 #[expect(unsafe_code, reason = "the allocator's control call has no safe form")]
 fn command(name: &CStr) -> i32 {
     let none = std::ptr::null_mut();
@@ -129,18 +127,18 @@ fn command(name: &CStr) -> i32 {
     unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), none, std::ptr::null_mut(), none, 0) }
 }
 
-/// The blocks that the allocator keeps at hand for one thread. They are up to some megabytes, and
-/// the pages around them cannot be given back, so a thread with little to do hands them in.
+/// Flushes a quiet thread's allocator caches (tcache and slab blocks). They hold up to several
+/// megabytes, and keep the surrounding pages from being returned to the system.
 #[derive(Default)]
 pub(super) struct Hoard {
     ticks: u32,
-    /// Bytes the thread had allocated and freed at the last look, and when it last handed in.
+    /// The thread's total of allocated and freed bytes at the last check, and at the last flush.
     seen: u64,
     handed_in: u64,
 }
 
 impl Hoard {
-    /// To be called by the thread itself, ten times a second. Costs nothing while it is busy.
+    /// Called by the owning thread ten times a second. Flushes nothing while the thread is busy.
     pub(super) fn tick(&mut self) {
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(TICKS_PER_LOOK) {
@@ -155,8 +153,8 @@ impl Hoard {
             blocks::hand_in();
         }
         if is_quiet && moved != self.handed_in {
-            // Fails if the environment has told the allocator to keep nothing: all is done then.
-            // The pages are given back by others, since that can take long.
+            // This fails harmlessly if the environment has disabled the tcache. The pages are not
+            // purged here, because that can take long.
             command(c"thread.tcache.flush");
             self.handed_in = moved;
         }
@@ -164,7 +162,7 @@ impl Hoard {
     }
 }
 
-/// Bytes that the calling thread has ever allocated and freed; zero if the allocator does not tell.
+/// The total bytes that the calling thread has allocated and freed, or zero if unknown.
 fn moved_bytes() -> u64 {
     let allocated = thread::allocatedp::read().map_or(0, |bytes| bytes.get());
     let freed = thread::deallocatedp::read().map_or(0, |bytes| bytes.get());

@@ -1,5 +1,5 @@
-//! Writes files for the control loop, in the order in which it is told to. A disk may be slow, and
-//! the loop beats the cluster's heart.
+//! The file writer thread. It writes files for the control loop, in submission order. The loop
+//! sends the cluster's heartbeats, so it must not block on a slow disk.
 
 use std::io;
 use std::sync::mpsc::{Sender, channel};
@@ -7,19 +7,21 @@ use std::thread::{Builder, JoinHandle};
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The way to the thread, which ends when this is dropped and all is written.
+/// A handle to the file writer thread. Dropping it waits for the pending jobs.
 pub(super) struct Scribe {
     jobs: Option<Sender<Job>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Scribe {
+    /// Starts the thread.
+    ///
     /// # Errors
-    /// If there can be no further thread.
+    /// If the thread cannot be created.
     pub fn start() -> io::Result<Scribe> {
         let (jobs, orders) = channel::<Job>();
         let work = move || orders.into_iter().for_each(|job| job());
-        let thread = Builder::new().name("scribe".to_owned()).spawn(work)?;
+        let thread = Builder::new().name("file-writer".to_owned()).spawn(work)?;
         Ok(Scribe { jobs: Some(jobs), thread: Some(thread) })
     }
 

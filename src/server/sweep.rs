@@ -1,4 +1,4 @@
-//! Removing expired keys that nobody asks for, at a bounded share of CPU.
+//! Active expiry: deletes expired keys that no client accesses, with a bounded share of CPU time.
 
 use std::time::Duration;
 
@@ -12,16 +12,15 @@ use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::watches::Name;
 
-/// The share of one core that sweeping may take at effort 1; each further effort adds as much
-/// again.
+/// The share of one core that active expiry may use, per unit of `active-expire-effort`.
 const SHARE_PERCENT: u32 = 5;
-/// Buckets and slots visited between two looks at the clock, about 10 microseconds of work: as long
-/// as the gate and one slot's lock are held.
+/// The buckets and slots visited between two clock readings: about 10 microseconds of work. The
+/// keyspace lock and a slot's lock are held for at most that long.
 const VISITS: usize = 256;
 
-/// The sweep and its clock.
+/// The state of active expiry.
 pub(super) struct Sweep {
-    /// The thread's lane of the gate, and its counters.
+    /// The thread's shard of the keyspace lock, which also indexes its counters.
     lane: usize,
     clock: Clock,
     sweeper: Sweeper,
@@ -37,8 +36,8 @@ impl Sweep {
         &self.clock
     }
 
-    /// Goes on where the last turn stopped, until every slot was seen or the share of `every` is
-    /// used up.
+    /// Runs one cycle. It continues where the last one stopped, until it has visited every slot or
+    /// used its share of `every`.
     pub(super) fn turn(&mut self, server: &Server, every: Duration) {
         self.clock.resync();
         const RESTING: Condition =
@@ -60,13 +59,15 @@ impl Sweep {
             let pass = server.keyspace.gate().enter(self.lane, false);
             let conditions = server.conditions.load();
             if conditions.contains(Condition::REPLICA) {
-                // What its primary gave it the primary removes.
+                // A replica deletes only keys with a replica-local expiry. Its primary expires the
+                // others.
                 match self.expire_own(server, now) {
                     true => continue,
                     false => return,
                 }
             }
-            // The dataset may have begun to be loaded since this turn began, which nobody is told.
+            // Check again under the lock: a load or a pause may have begun since this cycle
+            // started.
             if conditions.intersects(Condition::STANDSTILL.union(Condition::LOADING)) {
                 return;
             }
@@ -87,9 +88,9 @@ impl Sweep {
         }
     }
 
-    /// Removes a key of a writable replica's own that has expired, without telling its replicas:
-    /// only its append-only file is told. Whether one was looked at. The caller holds a pass of the
-    /// gate.
+    /// Checks one key with a replica-local expiry, and deletes it if it has expired. The deletion
+    /// goes to the AOF but not to sub-replicas. Returns whether a key was checked. The caller holds
+    /// the keyspace lock.
     fn expire_own(&self, server: &Server, now: Millis) -> bool {
         let Some(Name { db, key: name }) = server.own_expiries.take_due(now) else { return false };
         let keyspace = &server.keyspace;
@@ -124,7 +125,7 @@ mod tests {
     use crate::engine::unix_time;
 
     #[test]
-    fn nothing_is_swept_while_writes_wait() {
+    fn active_expiry_stops_while_writes_are_paused() {
         let mut local = Local::default();
         local.check("SET k v PX 1 => +OK");
         let begun = unix_time();

@@ -1,5 +1,5 @@
-//! The data plane's threads: each has its own runtime, and a connection stays with the one it was
-//! given to.
+//! The worker threads. Each has its own runtime, and a connection stays on the worker that it was
+//! assigned to.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -20,10 +20,10 @@ use crate::engine::{Session, Worker, unix_millis};
 use crate::state::client::Origin;
 use crate::state::{Client, ClientShared, Server};
 
-/// How often a worker's clock looks at the system's.
+/// How often a worker resynchronizes its clock with the system's.
 const RESYNC_EVERY: Millis = Millis(100);
 
-/// What reaches a worker thread.
+/// An order to a worker thread.
 pub(super) enum Order {
     /// Serve this connection.
     Serve(Socket, Origin),
@@ -33,12 +33,12 @@ pub(super) enum Order {
     Stop,
 }
 
-/// The way to one worker thread.
+/// A handle to one worker thread.
 #[derive(Clone)]
 pub(super) struct WorkerHandle(UnboundedSender<Order>);
 
 impl WorkerHandle {
-    /// An order to a worker that has ended is dropped: the process is ending, too.
+    /// Sends an order. It is dropped if the worker has ended, because the process is then exiting.
     pub(super) fn order(&self, order: Order) {
         drop(self.0.send(order));
     }
@@ -56,7 +56,7 @@ pub(super) fn spawn(
     let (sender, receiver) = unbounded_channel();
     let (report, started) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
-        // It cannot leave the thread that makes it, and saves every request the queue of a
+        // A local runtime must be built on its own thread. It saves each request the queue of a
         // `LocalSet`.
         let built = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
         let runtime = match built {
@@ -96,7 +96,7 @@ async fn run(desk: Rc<Desk>, mut orders: UnboundedReceiver<Order>) {
     }
 }
 
-/// Sends word to the worker's connections when what they wait for is safe, all in one go.
+/// Notifies this worker's connections when their writes are durable, all in one wake-up.
 async fn open_gates(desk: Rc<Desk>) {
     let (server, index) = {
         let worker = desk.worker.borrow();
@@ -126,9 +126,9 @@ fn serve(socket: Socket, origin: Origin, desk: &Rc<Desk>) {
     }
 }
 
-/// Has a task serve a connection as a client's, then as a replica's if it becomes one.
+/// Spawns the task that serves a connection as a client, and later as a replica if it becomes one.
 fn converse(mut connection: Connection) {
-    // Every idle connection costs as much as this holds while it waits.
+    // Keep this future small: every idle connection pays for its size.
     let life = async move {
         poll_fn(|cx| connection.poll(cx)).await;
         if let Some(feeding) = connection.end() {

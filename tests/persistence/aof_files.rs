@@ -106,11 +106,11 @@ fn a_file_is_not_begun_in_a_folder_that_was_left() {
     let mut stalled = server.client();
     assert!(stalled.run("REPLCONF capa eof").is_ok());
     stalled.send(b"SYNC\r\n").expect("the server reads");
-    eventually("a copy is made", || server.log().contains("full copy begun"));
+    eventually("a copy is made", || server.log().contains("Starting BGSAVE for SYNC"));
     assert!(client.run("CONFIG SET appendonly yes").is_ok());
     fs::remove_dir_all(&elsewhere).expect("our own folder");
     drop(stalled);
-    eventually("it is told", || server.log().contains("the append-only file could not be begun"));
+    eventually("it is told", || server.log().contains("could not turn on the append-only file"));
     assert!(server.log().contains("could not find ."));
     assert!(!server.folder().join("appendonlydir").exists());
     assert_eq!(info(&mut client, "aof_last_bgrewrite_status"), "err");

@@ -170,10 +170,10 @@ fn full_sync_through_a_file_does_not_bring_flushed_keys_back() {
     let mut client = populate(&primary, 2);
     let mut replica = primary.client();
     replica.send(b"SYNC\r\n").expect("sent");
-    eventually("the full sync begins", || primary.log().contains("full copy begun"));
+    eventually("the full sync begins", || primary.log().contains("Starting BGSAVE for SYNC"));
     run_all(&mut client, &["FLUSHALL"]);
     let was_complete = primary.folder().join("dump.rdb").exists();
-    eventually("the file is complete", || primary.log().contains("full copy made"));
+    eventually("the file is complete", || primary.log().contains("full resync finished"));
     assert_eq!(primary.folder().join("dump.rdb").exists(), was_complete);
 }
 

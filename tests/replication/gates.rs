@@ -156,7 +156,7 @@ fn what_a_replica_has_on_its_disk_is_counted_anew_with_a_copy() {
     follow(&replica, primary.port());
     settle(&primary, &[&replica]);
     eventually("the file is begun anew", || {
-        replica.log().contains("append-only file rewritten")
+        replica.log().contains("AOF rewrite finished successfully")
             && info(&replica, "aof_rewrite_in_progress") == "0"
     });
     let mut client = primary.client();

@@ -172,7 +172,7 @@ fn several_replicas_share_one_copy() {
     expect_equal(&primary, &all);
     fill(&primary, "b:");
     expect_equal(&primary, &all);
-    let made = || primary.log().matches("full copy made").count();
+    let made = || primary.log().matches("full resync finished").count();
     eventually("it is said", || made() > 0);
     assert_eq!(made(), 1);
     assert_eq!(number(&primary, "sync_full"), 3);

@@ -131,7 +131,7 @@ fn the_last_save_does_not_wait_for_a_full_copy() {
     let mut stalled = primary.client();
     assert!(stalled.run("REPLCONF capa eof").is_ok());
     stalled.send(b"SYNC\r\n").expect("the server reads");
-    eventually("the copy is under way", || primary.log().contains("full copy begun"));
+    eventually("the copy is under way", || primary.log().contains("Starting BGSAVE for SYNC"));
     assert!(client.run("SAVE").is_error_of("ERR Background save already in progress"));
     drop(ask(&primary, &["SHUTDOWN", "SAVE", "NOW"]));
     ends(&mut primary);

@@ -1,4 +1,4 @@
-//! Whether a connection still has to wait: what ends its waits, and what it is told then.
+//! Completion of a session's waits: the events that end each wait, and the resulting reply.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::state::durability::Need;
 use crate::state::{Ask, ClientFlags, Request, Server};
 
 impl Session {
-    /// Keeps replies back until what brought them about is safe, if it has to be.
+    /// Holds replies until their writes are durable, if the settings require that.
     #[cold]
     pub(super) fn keep_back(&mut self, worker: &mut Worker, owed: Owed) {
         debug_assert!(self.wait.is_none() && !self.gaps.are_open(), "first things first");
@@ -31,7 +31,7 @@ impl Session {
         if server.durability.is_met(&need) {
             return;
         }
-        // While a role is handed over the log stands still: they acknowledge by themselves, soon.
+        // During a manual failover the log must not grow. Replicas soon acknowledge unprompted.
         let is_still = server.conditions.load().contains(Condition::HANDOVER);
         if need.replicas > 0 && !is_still {
             server.log.append_if_active(GETACK);
@@ -41,7 +41,7 @@ impl Session {
         self.wait_for_safety(server, need, deadline, Outcome::Release(replies));
     }
 
-    /// Whether the next request still has to wait, after whatever may end that.
+    /// Processes wake-ups and timeouts, and returns whether the next request must still wait.
     #[inline]
     pub(super) fn is_waiting(&mut self, worker: &mut Worker) -> bool {
         let nudge = self.nudge.take();
@@ -92,7 +92,7 @@ impl Session {
             }
             None => return true,
         };
-        // Somebody else was quicker: its outcome is in the mail.
+        // If another thread has already served this client, the reply is in the mailbox.
         let unblocked = matches!(nudge, Some(Nudge::Unblock(_)));
         if !unblocked && !wait.give_up(&worker.server) {
             return true;
@@ -150,7 +150,7 @@ impl Session {
         }
     }
 
-    /// The connection waits for the control plane's answer from now on.
+    /// Posts a request to the control plane and makes the connection wait for the reply.
     fn ask_control(&mut self, server: &Server, request: Request) {
         self.tickets += 1;
         let ticket = self.tickets;
@@ -167,7 +167,7 @@ mod tests {
     use crate::state::conditions::Condition;
 
     #[test]
-    fn the_log_stands_still_while_a_role_is_handed_over() {
+    fn wait_appends_no_getack_during_a_manual_failover() {
         let mut local = Local::default();
         local.server.log.set_logging(Logging::On);
         local.check("SET k v => +OK");

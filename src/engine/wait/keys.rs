@@ -1,4 +1,4 @@
-//! Waiting for keys, as BLPOP and its kin do.
+//! Blocking on keys, for BLPOP and related commands.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use crate::types::Kind;
 pub(in crate::engine) struct KeyWait {
     pub waiter: Arc<Waiter>,
     pub deadline: Option<Millis>,
-    /// The reply when the time is over.
+    /// The reply on timeout.
     pub otherwise: Reply,
 }
 
 impl KeyWait {
-    /// Enters a connection whose command found nothing. Call it under the locks of its keys.
+    /// Registers a connection whose command found nothing. Call it while the keys are locked.
     pub fn begin(
         cx: &mut Ctx<'_>,
         wanted: Wanted,
@@ -59,7 +59,7 @@ impl KeyWait {
         self.deadline.into_iter().chain(self.waiter.retry.as_ref().and_then(Retry::time)).min()
     }
 
-    /// Ends the wait without being served; false if it is being served after all.
+    /// Cancels the wait. Returns false if another thread has already taken the call to serve it.
     pub fn give_up(&self, server: &Server) -> bool {
         let given_up = self.waiter.call.lock().take().is_some();
         if given_up {

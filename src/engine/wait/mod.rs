@@ -1,4 +1,4 @@
-//! What a connection waits for before its next request may run.
+//! The kinds of wait that block a connection's next request.
 
 mod keys;
 mod safety;
@@ -11,10 +11,10 @@ use crate::base::Millis;
 use crate::spec::CmdError;
 use crate::state::{Client, ClientFlags, Server};
 
-/// What one is told whose wait somebody else ends.
+/// The error for a client unblocked by CLIENT UNBLOCK.
 pub(super) const UNBLOCKED: CmdError =
     CmdError::text("UNBLOCKED client unblocked via CLIENT UNBLOCK");
-/// What one is told who waits when nobody will write any more.
+/// The error for a blocked client when this node becomes a replica.
 pub(super) const DEMOTED: CmdError = CmdError::text(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
 );
@@ -22,20 +22,20 @@ pub(super) const DEMOTED: CmdError = CmdError::text(
 /// What the next request waits for.
 #[derive(Debug)]
 pub(super) enum Wait {
-    /// The answer with this ticket.
+    /// The deferred reply with this ticket.
     Answer(u64),
     /// The end of CLIENT PAUSE.
     Pause,
-    /// Slots that somebody works on for long; until then, or for as long as it takes.
+    /// The end of a slot reservation, with an optional deadline.
     Claim(Option<Millis>),
     /// One of the keys of a blocking command.
     Keys(KeyWait),
-    /// Writes to be safe.
+    /// The durability of writes.
     Safety(SafetyWait),
 }
 
 impl Wait {
-    /// Shows that the connection waits, and whether others can end that.
+    /// Sets the client flags that show that it is blocked, and whether CLIENT UNBLOCK applies.
     pub fn show(&self, client: &mut Client) {
         let can_end = match self {
             Wait::Keys(_) => true,
@@ -56,7 +56,7 @@ impl Wait {
         }
     }
 
-    /// The connection is gone: nothing shall be sent to it.
+    /// Cancels the wait of a closed connection, so that nothing is sent to it.
     pub fn abandon(&self, client: &Client, server: &Server) {
         match self {
             Wait::Keys(wait) => {
@@ -68,17 +68,16 @@ impl Wait {
     }
 }
 
-/// Why a wait has to be looked at again, the weightiest last: that must not be forgotten over
-/// another.
+/// The reason to reexamine a wait, in ascending priority. Of several reasons, the highest is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Nudge {
     Recheck,
-    /// Slots are free again.
+    /// A slot reservation has ended.
     Free,
     /// This node has become a replica.
     Demoted,
-    /// CLIENT UNBLOCK, with an error when `true`: it has ended the wait already.
+    /// CLIENT UNBLOCK has already ended the wait. `true` asks for an error reply.
     Unblock(bool),
-    /// The writes are safe.
+    /// The writes are durable.
     Safe,
 }

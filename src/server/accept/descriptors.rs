@@ -1,7 +1,7 @@
-//! How many files the process may open, and how many of these can be clients' connections.
+//! The file descriptor limit, and how many descriptors clients may use.
 //!
-//! Whoever connects can take a descriptor, so some are out of clients' reach: without one a node
-//! can write neither its `nodes.conf` nor a snapshot, and reaches no peer.
+//! Any client that connects takes a descriptor, so some are reserved. Without a free one, a node
+//! could not write `nodes.conf` or a snapshot, or connect to a peer.
 
 use std::fs;
 
@@ -11,14 +11,14 @@ use crate::config::Settings;
 use crate::config::kind::ValueError;
 use crate::state::Server;
 
-/// What a node may want to open while it runs, besides its links to peers.
+/// Descriptors reserved for files that the node opens later, not counting its links to peers.
 const KEPT: u64 = 32;
-/// Clients are refused when fewer than these are left, whoever has the others.
+/// Clients are refused when fewer descriptors than this are free, whatever uses the others.
 const LAST: u64 = 16;
 /// A peer has one link to this node, and this node one to it.
 const LINKS_PER_PEER: u64 = 2;
 
-/// What the node itself has open when it begins to listen.
+/// The number of descriptors that the node itself needs when it starts listening.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Descriptors {
     own: u64,
@@ -32,18 +32,18 @@ impl Descriptors {
         Descriptors { own: open + peers * LINKS_PER_PEER }
     }
 
-    /// How many clients there can be, up to `wanted`. Raises the limit of the process for them if
-    /// the system lets it.
+    /// The number of clients that fit, up to `wanted`. Raises the process's limit if the system
+    /// allows it.
     pub(in crate::server) fn clients_max(self, wanted: u32) -> u32 {
         let others = self.own + KEPT;
         let limit = raise_limit(u64::from(wanted) + others);
         u32::try_from(limit.saturating_sub(others)).unwrap_or(u32::MAX).min(wanted)
     }
 
-    /// Follows a change of `maxclients`.
+    /// Validates a change of `maxclients`, raising the limit if necessary.
     ///
     /// # Errors
-    /// If there cannot be so many clients.
+    /// If the descriptor limit does not allow that many clients.
     pub(in crate::server) fn allow(
         self,
         before: &Settings,
@@ -61,24 +61,24 @@ impl Descriptors {
     }
 }
 
-/// Whether a client may keep this descriptor: the system gives out the lowest that is free, so no
-/// more are left than there are above it.
+/// Whether a client may keep this descriptor. The system always assigns the lowest free one, so at
+/// most those above it are free.
 pub(super) fn may_keep(descriptor: i32) -> bool {
     let limit = Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
     u64::try_from(descriptor).is_ok_and(|descriptor| descriptor + LAST < limit)
 }
 
-/// Has the process be allowed to open `wanted` files, or as many as it can get; how many that is.
+/// Raises the open file limit to `wanted`, or as far as possible. Returns the resulting limit.
 fn raise_limit(wanted: u64) -> u64 {
     let Ok((soft, hard)) = Resource::NOFILE.get() else { return wanted };
     if soft >= wanted {
         return soft;
     }
-    // Who has the privilege may go beyond the hard limit.
+    // A privileged process may exceed the hard limit.
     for (new, hard) in [(wanted, wanted.max(hard)), (wanted.min(hard), hard)] {
         match Resource::NOFILE.set(new, hard) {
             Ok(()) => return new,
-            Err(error) => tracing::debug!(%error, new, "the limit of open files was not raised"),
+            Err(error) => tracing::debug!(%error, new, "could not raise the open file limit"),
         }
     }
     soft
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_the_system_gives_and_the_node_does_not_need() {
+    fn clients_get_the_descriptors_that_the_node_does_not_need() {
         let descriptors = Descriptors { own: 20 };
         let (soft, hard) = Resource::NOFILE.get().expect("there is a limit");
         assert_eq!(descriptors.clients_max(10), 10);
@@ -102,7 +102,7 @@ mod tests {
             let refused = descriptors.allow(&settings(1), &settings(most + 1));
             let refused = refused.expect_err("one more than there can be").to_string();
             assert!(refused.contains(&format!("between 1 and {most}")), "{refused}");
-            // What is too much already may be lowered.
+            // A value that is already too high may still be lowered.
             assert!(descriptors.allow(&settings(most + 9), &settings(most + 5)).is_ok());
         }
     }

@@ -1,4 +1,4 @@
-//! Accepting connections and giving each to the worker with the fewest.
+//! The accept loop: admits connections and assigns each to the worker with the fewest.
 
 pub(super) mod descriptors;
 
@@ -18,7 +18,7 @@ use crate::state::client::Origin;
 /// Pause after running out of file descriptors or memory, instead of spinning on the same error.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 
-/// However often it fails, the log hears of it now and then.
+/// The minimum interval between log lines about failed accepts.
 const TROUBLE_TOLD_EVERY: Duration = Duration::from_secs(10);
 
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -37,7 +37,7 @@ const PROTECTED: &[u8] =
     do one of the above things in order for the server to start accepting connections from the \
     outside.\r\n";
 
-/// Accepts from one listener until told to stop.
+/// A task that accepts from one listener until it is stopped.
 pub(super) struct Acceptor {
     pub listener: Listener,
     pub reception: Reception,
@@ -60,7 +60,7 @@ impl Acceptor {
     }
 }
 
-/// Where connections are admitted and dealt out.
+/// Admits connections and distributes them to the workers.
 #[derive(Clone)]
 pub(super) struct Reception {
     pub server: Arc<Server>,
@@ -83,7 +83,7 @@ impl Reception {
         }
     }
 
-    /// Admits a connection and hands it to a worker, or says why not and closes it.
+    /// Admits a connection and hands it to a worker, or sends an error and closes it.
     fn place(&self, socket: Socket, mut origin: Origin) {
         let settings = self.server.settings.load();
         let max = settings.maxclients as usize;
@@ -109,15 +109,15 @@ impl Reception {
     }
 }
 
-/// Accepting has failed, perhaps again and again.
+/// Rate limiting for the log lines about accept errors.
 #[derive(Default)]
 struct Trouble {
     told: Option<Instant>,
 }
 
 impl Trouble {
-    /// Out of file descriptors or memory: others have to end first. Who hung up before it was
-    /// accepted holds nobody up.
+    /// Backs off after an error such as running out of descriptors or memory, so that other
+    /// connections can close. A client that aborted before it was accepted causes no pause.
     async fn pause_after(&mut self, error: &io::Error) {
         if error.kind() == io::ErrorKind::ConnectionAborted {
             return;
@@ -133,7 +133,7 @@ impl Trouble {
 /// Best effort: the peer may be gone already.
 fn refuse(mut socket: Socket, text: &[u8]) {
     if let Err(error) = socket.write_all(text) {
-        tracing::debug!(%error, "refusal not sent");
+        tracing::debug!(%error, "could not send the error to a refused client");
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
     use crate::engine::testing::Local;
 
     #[test]
-    fn who_is_turned_away_takes_no_place() {
+    fn refused_client_is_not_counted() {
         let server = Arc::clone(&Local::default().server);
         let reception = Reception { server: Arc::clone(&server), workers: Arc::new([]) };
         let (ours, mut theirs) = UnixStream::pair().expect("two ends");

@@ -1,4 +1,4 @@
-//! Writing a base: the dataset of one moment, while it goes on changing.
+//! Writer of an AOF base file: a point-in-time snapshot, taken while the dataset keeps changing.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -26,7 +26,7 @@ pub(super) struct Written {
     pub bytes: u64,
 }
 
-/// What a base consists of: see `aof-use-rdb-preamble`.
+/// The format of a base, according to `aof-use-rdb-preamble`.
 pub(super) fn form(settings: &Settings) -> Form {
     if settings.aof_use_rdb_preamble { Form::Records(Dialect::Redis) } else { Form::Commands }
 }
@@ -37,16 +37,16 @@ pub(super) struct Job {
     pub dataset: Dataset,
     pub form: Form,
     pub path: PathBuf,
-    /// Whose mode it gets.
+    /// The file whose permissions the base inherits.
     pub model: PathBuf,
     pub stop: Arc<AtomicBool>,
 }
 
 impl Job {
-    /// Writes the base. If that fails nothing is left of it.
+    /// Writes the base. On failure the file is removed.
     ///
     /// # Errors
-    /// What the system reports, or that it was stopped.
+    /// On an I/O error, or if the job was stopped.
     pub(super) fn run(mut self) -> io::Result<Written> {
         let outcome = self.write();
         if outcome.is_err() {
@@ -115,7 +115,7 @@ impl Base {
         }
     }
 
-    /// Ends the file and has it on the disk.
+    /// Completes the file and fsyncs it.
     fn finish(self, needs: &Needs) -> io::Result<Written> {
         let file = match self {
             Base::Rdb(file) => snapshot::finish(*file, needs)?,

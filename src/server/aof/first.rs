@@ -1,19 +1,17 @@
-//! The first files of a node that was told `appendonly yes` and has none yet.
+//! Creation of the first AOF, for a node that starts with `appendonly yes` and has none yet.
 //!
-//! If it has a snapshot, that is its dataset: it is loaded, and a copy of it becomes the base. The
-//! manifest comes last, so until all is complete the snapshot is what a start finds, and nobody is
-//! served before: no write can be lost.
+//! If there is a snapshot, the node loads it, and a copy of it becomes the base. The manifest is
+//! placed last, so a restart uses the snapshot until the AOF is complete. No client is served
+//! before that, so no write can be lost. The steps are:
 //!
-//! ```text
-//! temp-appendonly.aof.base       written and synced
-//! temp-appendonly.aof.manifest   written and synced
-//! appendonly.aof.1.base.rdb      renamed
-//! appendonly.aof.manifest        renamed
-//! ```
+//! 1. Write and fsync `temp-appendonly.aof.base`.
+//! 2. Write and fsync `temp-appendonly.aof.manifest`.
+//! 3. Rename the first to `appendonly.aof.1.base.rdb`.
+//! 4. Rename the second to `appendonly.aof.manifest`.
 //!
-//! A crash between the last two leaves a base that no manifest names: it is recognized by the
-//! manifest that was prepared. Any other file without a manifest is somebody's data, of which
-//! nobody knows whether it is whole: the node does not start, rather than write over it.
+//! A crash between steps 3 and 4 leaves a base without a manifest, which the temporary manifest
+//! identifies. Any other file without a manifest holds data that may be incomplete. The node then
+//! refuses to start rather than overwrite it.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -31,10 +29,10 @@ use crate::state::Server;
 /// Bytes of a snapshot that are copied, and synced, in one go.
 const STEP_BYTES: u64 = 32 << 20;
 
-/// Loads the snapshot if there is one and begins files with what was loaded.
+/// Loads the snapshot if there is one, and creates the AOF from the loaded dataset.
 ///
 /// # Errors
-/// If the snapshot cannot be loaded, or no files be made. Everything is as it was then.
+/// If the snapshot cannot be loaded or the files cannot be created. Nothing has changed then.
 pub(super) fn begin(
     server: &Server,
     folder: &Folder,
@@ -69,19 +67,19 @@ pub(super) fn begin(
     let path = folder.file(&part.name);
     let kept = manifest.history.len();
     manifest.rebase(part, u64::MAX);
-    // Files that were outdated stay: nobody knows whether all that they have is in the snapshot.
+    // Keep outdated files: they may hold data that the snapshot lacks.
     manifest.history.truncate(kept);
     folder.prepare_manifest(&manifest)?;
     folder.rename(&temporary, &path)?;
     folder.place_manifest()?;
-    tracing::info!(from_snapshot = loaded.is_some(), "append-only file begun");
+    tracing::info!(from_snapshot = loaded.is_some(), "append-only file created");
     Ok(manifest)
 }
 
-/// Looks what there is without a manifest: finishes a beginning that was interrupted.
+/// Examines a directory without a manifest, and completes an interrupted creation.
 ///
 /// # Errors
-/// If there are files that nobody knows anything of.
+/// If the directory has data files of unknown origin.
 pub(super) fn interrupted(
     server: &Server,
     folder: &Folder,
@@ -95,7 +93,7 @@ pub(super) fn interrupted(
         folder.place_manifest()?;
         return Ok(prepared);
     }
-    // What somebody else's beginning has left.
+    // Ignore files without keys, which another server's interrupted start may have left.
     names.retain(|name| !holds_nothing(server, folder, name));
     names.first().map_or(Ok(None), |name| Err(folder.without_manifest(name)))
 }
@@ -112,13 +110,13 @@ fn holds_nothing(server: &Server, folder: &Folder, name: &[u8]) -> bool {
     }
 }
 
-/// Copies a file and has the copy survive a crash.
+/// Copies a file and fsyncs the copy.
 fn copy(mut from: &File, mut to: &File, quit: &AtomicBool) -> io::Result<()> {
     from.rewind()?;
     while io::copy(&mut from.take(STEP_BYTES), &mut to)? > 0 {
         data_file::sync_data(to)?;
         if quit.load(Ordering::Acquire) {
-            return Err(io::Error::other("the process ends"));
+            return Err(io::Error::other("the server is shutting down"));
         }
     }
     data_file::sync(to)

@@ -1,5 +1,4 @@
-//! The folder of the append-only files, and changing what is in it so that a crash at any moment
-//! leaves a folder that can be loaded.
+//! The AOF directory. Its files are changed so that a crash at any moment leaves it loadable.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, TryLockError};
@@ -11,7 +10,7 @@ use crate::config::Settings;
 use crate::persist::aof::{Manifest, ManifestError, Part};
 use crate::server::data_file;
 
-/// What is wrong with the folder.
+/// An error in accessing the AOF directory, or in its contents.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FolderError {
     #[error("could not {what} {path}")]
@@ -30,7 +29,7 @@ pub(super) enum FolderError {
     #[error("another process writes to {path}")]
     Locked { path: String },
     #[error(
-        "{path} has no manifest, but {name}: put the manifest back, or the files elsewhere if they \
+        "{path} has no manifest, but has {name}: restore the manifest, or move the files if they \
          are not to be loaded"
     )]
     NoManifest { path: String, name: String },
@@ -43,18 +42,18 @@ impl FolderError {
     }
 }
 
-/// See the module's head.
+/// The directory that holds the AOF's base, incremental files and manifest.
 #[derive(Clone, Debug)]
 pub(super) struct Folder {
     path: PathBuf,
-    /// What the names of the files begin with.
+    /// The common prefix of the file names.
     pub prefix: Vec<u8>,
-    /// Where versions before 7.0 had their single file.
+    /// The path of the single AOF of Redis versions before 7.0.
     old_file: PathBuf,
 }
 
 impl Folder {
-    /// The folder that the settings name, below the working directory.
+    /// The directory that the settings name, inside the working directory.
     ///
     /// # Errors
     /// If there is no working directory.
@@ -68,11 +67,11 @@ impl Folder {
         })
     }
 
-    /// Makes the folder if it is not there.
+    /// Creates the directory if it does not exist.
     pub(super) fn create(&self) -> Result<(), FolderError> {
         match fs::create_dir(&self.path) {
             Err(error) if !self.path.is_dir() => {
-                Err(FolderError::io("make the folder", &self.path)(error))
+                Err(FolderError::io("create the directory", &self.path)(error))
             }
             _ => Ok(()),
         }
@@ -109,19 +108,18 @@ impl Folder {
             .map_err(|cause| FolderError::Manifest { path: shown, cause })
     }
 
-    /// Puts a manifest in the place of the one before: one or the other is there at any moment,
-    /// whole and for good.
+    /// Replaces the manifest atomically and durably.
     pub(super) fn write_manifest(&self, manifest: &Manifest) -> Result<(), FolderError> {
         self.prepare_manifest(manifest)?;
         self.place_manifest()
     }
 
-    /// Gives the manifest that was prepared its name.
+    /// Renames the temporary manifest into place.
     pub(super) fn place_manifest(&self) -> Result<(), FolderError> {
         self.rename(&self.temporary("manifest"), &self.manifest())
     }
 
-    /// Writes a manifest that is not to count yet.
+    /// Writes a temporary manifest, which has no effect yet.
     pub(super) fn prepare_manifest(&self, manifest: &Manifest) -> Result<(), FolderError> {
         let temporary = self.temporary("manifest");
         let write = || {
@@ -132,7 +130,7 @@ impl Folder {
         write().map_err(FolderError::io("write", &temporary))
     }
 
-    /// Has the manifest, if there is one, say that a snapshot is newer.
+    /// Marks the manifest, if there is one, as older than the snapshot.
     pub(super) fn outdate(&self) -> Result<(), FolderError> {
         match self.read_manifest()? {
             Some(mut manifest) if !manifest.is_outdated => {
@@ -143,7 +141,7 @@ impl Folder {
         }
     }
 
-    /// The manifest that was prepared and never placed, if one was.
+    /// The temporary manifest that an interrupted replacement left, if any.
     pub(super) fn prepared_manifest(&self) -> Option<Manifest> {
         Manifest::parse(&fs::read(self.temporary("manifest")).ok()?).ok()
     }
@@ -162,43 +160,43 @@ impl Folder {
         Ok(names)
     }
 
-    /// What is wrong if there is such a file, and no manifest.
+    /// The error for a data file `name` without a manifest.
     pub(super) fn without_manifest(&self, name: &[u8]) -> FolderError {
         let name = String::from_utf8_lossy(name).into_owned();
         FolderError::NoManifest { path: self.path.display().to_string(), name }
     }
 
-    /// Whose mode new files have: who may read one of them may read all.
+    /// The file whose permissions new files inherit, so that all parts have the same.
     pub(super) fn model(&self) -> PathBuf {
         let manifest = self.manifest();
         if manifest.exists() { manifest } else { self.old_file.clone() }
     }
 
-    /// Gives a file its final name, for good.
+    /// Renames a file durably.
     pub(super) fn rename(&self, from: &Path, to: &Path) -> Result<(), FolderError> {
         data_file::place(from, to).map_err(FolderError::io("rename", from))
     }
 
-    /// Creates an empty file, or empties what a failed attempt left.
+    /// Creates an empty file, or truncates one that a failed attempt left.
     pub(super) fn create_file(&self, path: &Path) -> Result<File, FolderError> {
         let file = self.open_locked(path)?;
         file.set_len(0).map_err(FolderError::io("empty", path))?;
         Ok(file)
     }
 
-    /// Opens an incremental file to go on in it.
+    /// Opens an incremental file for appending.
     pub(super) fn open_file(&self, part: &Part) -> Result<File, FolderError> {
         self.open_locked(&self.file(&part.name))
     }
 
-    /// Keeps other processes from the file that would be gone on in, for as long as it is held.
+    /// Locks the last incremental file against other processes, until the result is dropped.
     pub(super) fn lock(&self) -> Result<Option<File>, FolderError> {
         let manifest = self.read_manifest()?.unwrap_or_default();
         let last = manifest.increments.last().map(|part| self.file(&part.name));
         last.filter(|path| path.exists()).map(|path| self.open_locked(&path)).transpose()
     }
 
-    /// Opens a file to write to it, which no other process may do: both would write to one place.
+    /// Opens a file for writing and locks it, so that two processes cannot overwrite each other.
     fn open_locked(&self, path: &Path) -> Result<File, FolderError> {
         let opened = data_file::open(path, &self.model());
         let file = opened.map_err(FolderError::io("open", path))?;
@@ -229,8 +227,8 @@ impl Folder {
         Ok(total)
     }
 
-    /// Takes over the single file of versions before 7.0, if that is all there is. The manifest
-    /// names it before it is moved, and until then it is found in its old place.
+    /// Upgrades a single-file AOF of Redis before 7.0, if there is one. The manifest is written
+    /// before the file is moved; until the move, the file is found in its old place.
     pub(super) fn upgrade(&self) -> Result<Option<Manifest>, FolderError> {
         if !self.old_file.is_file() {
             return Ok(None);
@@ -239,7 +237,7 @@ impl Folder {
         self.create()?;
         self.write_manifest(&manifest)?;
         self.move_old_file()?;
-        tracing::info!("the single append-only file of an older version was taken over");
+        tracing::info!("migrated an old-style AOF into the AOF directory");
         Ok(Some(manifest))
     }
 
@@ -254,8 +252,8 @@ impl Folder {
         self.rename(&self.old_file, &self.file(&self.prefix))
     }
 
-    /// Forgets files that are no longer needed, and removes them on a thread of their own: for a
-    /// large one that takes long.
+    /// Removes the history files from the manifest, and deletes them on a separate thread because
+    /// deleting a large file is slow.
     pub(super) fn remove_history(&self, manifest: &mut Manifest) -> Result<(), FolderError> {
         if manifest.history.is_empty() {
             return Ok(());
@@ -272,7 +270,7 @@ impl Folder {
             .name("aof-remover".to_owned())
             .spawn(move || paths.iter().for_each(|path| remove(path)));
         if let Err(error) = spawned {
-            tracing::warn!(%error, "old files are left behind");
+            tracing::warn!(%error, "could not start a thread to delete old AOF files");
         }
         Ok(())
     }

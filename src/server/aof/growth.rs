@@ -1,20 +1,20 @@
-//! When the files have grown so much that they are rewritten without anybody asking.
+//! The trigger for automatic AOF rewrites, with backoff after failures.
 
 use crate::base::Millis;
 use crate::config::Settings;
 
-/// Rewrites that may fail one after the other before there are pauses between them.
+/// The number of consecutive failed rewrites at which the backoff starts.
 const FAILURES_FREE: u64 = 3;
 const PAUSE_MAX_MINUTES: u64 = 60;
 const MINUTE: Millis = Millis(60_000);
 
-/// What the files have come to.
+/// The inputs of the decision to rewrite.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Growth {
-    /// Bytes of all files, and what that was after the latest rewrite.
+    /// The total size of the AOF in bytes, now and after the latest rewrite.
     pub size: u64,
     pub base_size: u64,
-    /// Rewrites that have failed since one did not.
+    /// The number of consecutive failed rewrites.
     pub failures: u64,
     /// Since the latest rewrite began.
     pub elapsed: Millis,
@@ -33,7 +33,7 @@ impl Growth {
     }
 }
 
-/// How long no rewrite begins by itself after so many failures in a row: twice as long each time.
+/// The exponential backoff before the next automatic rewrite, after this many consecutive failures.
 fn pause_after(failures: u64) -> Millis {
     let minutes = match failures.checked_sub(FAILURES_FREE) {
         None => 0,
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_followed_by_minutes_of_rest() {
+    fn failed_rewrites_back_off_exponentially() {
         let rests = |failures| {
             let after = |elapsed| {
                 Growth { size: 1 << 40, base_size: 1, failures, elapsed }.is_due(&settings())

@@ -1,4 +1,4 @@
-//! Loading the dataset from the append-only files when the node starts.
+//! Loading of the AOF at startup.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read, Seek};
@@ -18,14 +18,14 @@ use crate::server::data_file;
 use crate::server::snapshot::{self, Done, Host, Source, Target, fill};
 use crate::state::Server;
 
-/// Enough of a file to tell what it is.
+/// The number of bytes needed to detect a file's format.
 const HEAD_BYTES: u64 = 16;
 
 /// Bytes of commands run in one go.
 const RUN_BYTES: usize = 64 * 1024;
 
-/// Why the dataset cannot be loaded. The node does not start then: it would go on without data
-/// that its operator believes safe.
+/// Why the AOF cannot be loaded. The node then refuses to start, because it would run without data
+/// that its operator considers durable.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error(transparent)]
@@ -38,7 +38,7 @@ pub(super) enum LoadError {
         #[source]
         cause: io::Error,
     },
-    #[error("it was stopped")]
+    #[error("loading was interrupted")]
     Stopped,
     #[error("the RDB in {path} is not valid")]
     Rdb {
@@ -78,7 +78,7 @@ pub(super) enum LoadError {
     },
 }
 
-/// What is loaded from, and what has been loaded.
+/// The state of loading the AOF.
 pub(super) struct Loader<'a> {
     /// Set when the process is to end.
     quit: &'a AtomicBool,
@@ -89,12 +89,12 @@ pub(super) struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    /// `lane` is the calling thread's lane of the gate.
+    /// `lane` is the calling thread's shard of the keyspace lock.
     pub(super) fn new(server: Arc<Server>, lane: usize, quit: &AtomicBool) -> Loader<'_> {
         Loader { quit, replay: Replay::new(lane, Arc::clone(&server)), server, before: 0 }
     }
 
-    /// Loads everything; what the folder consists of then, or `None` if there are no files.
+    /// Loads all files. Returns the resulting manifest, or `None` if there is no AOF.
     pub(super) fn load(mut self, folder: &Folder) -> Result<Option<Manifest>, LoadError> {
         let found = match folder.read_manifest()? {
             Some(manifest) => Some(manifest),
@@ -117,7 +117,11 @@ impl Loader<'_> {
         self.server.loading.end();
         folder.remove_history(&mut manifest)?;
         let took = unix_time().saturating_sub(began);
-        tracing::info!(bytes = total, seconds = took.as_secs_f64(), "dataset loaded");
+        tracing::info!(
+            bytes = total,
+            seconds = took.as_secs_f64(),
+            "DB loaded from append only file"
+        );
         Ok(Some(manifest))
     }
 
@@ -158,8 +162,8 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Cuts off space that was written ahead, and what a crash left of a write into it; the size
-    /// of the file then.
+    /// Truncates preallocated space, and any torn write that a crash left in it. Returns the file's
+    /// new size.
     fn without_space(
         &self,
         path: &Path,
@@ -182,17 +186,18 @@ impl Loader<'_> {
         let mut output = Output::sealed(file, sealed, size);
         match output.finish() {
             Ok(()) => Ok(output.end()),
-            // There is no room for more than what was there.
+            // The disk has no room for the end marker, so only truncate.
             Err(_) => shorten(path, sealed).map(|()| sealed),
         }
     }
 
-    /// Whether the end of a file may be done without.
+    /// Returns `error` unless the file's end may be dropped: only in the last file, with
+    /// `aof-load-truncated`.
     fn may_be_cut(&self, is_last: bool, error: LoadError) -> Result<(), LoadError> {
         if is_last && self.server.settings.load().aof_load_truncated { Ok(()) } else { Err(error) }
     }
 
-    /// Does without the end of a file, if that may be.
+    /// Truncates an incomplete end of a file, if that is allowed.
     fn cut_off(
         &self,
         path: &Path,
@@ -226,7 +231,7 @@ impl Loader<'_> {
             let item = match item {
                 Ok(item) => item,
                 Err(error) => {
-                    // What came before it counts.
+                    // The commands before the error are still applied.
                     self.run(&mut batch, path, offset)?;
                     let path = shown();
                     let is_end = matches!(error, ScanError::Content { is_end: true, .. });
@@ -282,10 +287,10 @@ fn unknown_command(path: String, offset: u64, name: &[u8], key: Option<&[u8]>) -
 
 fn tell_of_cut(path: &Path, bytes: u64) {
     let path = path.display().to_string();
-    tracing::warn!(path, bytes, "the file was cut off: its end is dropped");
+    tracing::warn!(path, bytes, "AOF was truncated: dropped its incomplete end");
 }
 
-/// Cuts off what is behind the first `size` bytes of a file.
+/// Truncates a file to `size` bytes and fsyncs it.
 fn shorten(path: &Path, size: u64) -> Result<(), LoadError> {
     let cut = || {
         let file = File::options().write(true).open(path)?;
@@ -295,12 +300,12 @@ fn shorten(path: &Path, size: u64) -> Result<(), LoadError> {
     cut().map_err(|cause| LoadError::Read { path: path.display().to_string(), cause })
 }
 
-/// Expired keys are kept: they may be needed by what follows.
+/// Expired keys are loaded too, because later commands may depend on them.
 impl Host for Loader<'_> {
     fn progress(&mut self, bytes: u64, _: Done) -> Result<(), Fault> {
         self.server.loading.reach(self.before + bytes);
         match self.quit.load(Ordering::Acquire) {
-            true => Err(Fault::Refused("the process ends".to_owned())),
+            true => Err(Fault::Refused("the server is shutting down".to_owned())),
             false => Ok(()),
         }
     }

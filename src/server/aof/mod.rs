@@ -1,7 +1,7 @@
-//! The append-only file: loading it when the node starts, writing it, rewriting it.
+//! The append-only file (AOF): loading at startup, appending and rewriting.
 //!
-//! One thread does all of that; see [`writer`] for how it follows the log, and [`rewrite`] for how
-//! files take each other's place.
+//! The AOF thread drives all of this. [`writer`] describes how it reads the replication log, and
+//! [`rewrite`] how files are replaced.
 
 mod base;
 mod first;
@@ -36,18 +36,18 @@ use crate::state::conditions::Condition;
 pub(super) use flush::{Incomplete, needs_flush};
 pub(super) use writer::watch;
 
-/// The thread, until it is stopped.
+/// A handle to the AOF thread.
 pub(super) struct AppendOnly {
     quit: Arc<AtomicBool>,
     thread: JoinHandle<Result<(), Incomplete>>,
 }
 
 impl AppendOnly {
-    /// Starts the thread. With `load` it loads the dataset first; if that is impossible the process
-    /// ends, as it would go on without data that its operator believes safe.
+    /// Starts the thread. With `load`, it first loads the dataset. If that fails the process exits,
+    /// because it would run without data that its operator considers durable.
     ///
     /// # Errors
-    /// If there is no thread to be had, or no working directory.
+    /// If the thread cannot be spawned, or there is no working directory.
     pub(super) fn start(server: &Arc<Server>, load: bool) -> io::Result<AppendOnly> {
         let folder = Folder::of(&server.settings.load())?;
         let mut writer = Writer::new(Arc::clone(server), folder)?;
@@ -67,7 +67,7 @@ impl AppendOnly {
         Ok(AppendOnly { quit, thread })
     }
 
-    /// Ends the thread when everything is written and safe.
+    /// Stops the thread once everything is written and fsynced.
     ///
     /// # Errors
     /// If a restart would not find the whole dataset.
@@ -77,11 +77,11 @@ impl AppendOnly {
     }
 }
 
-/// Makes the folder if `appendonly` is about to be turned on. Everything else about that can be
-/// tried again later, and is.
+/// Creates the AOF directory if `appendonly` is about to be turned on. The AOF thread retries any
+/// later step that fails.
 ///
 /// # Errors
-/// If the folder cannot be made.
+/// If the directory cannot be created.
 pub(super) fn prepare(before: &Settings, after: &Settings) -> Result<(), SetError> {
     if before.appendonly || !after.appendonly {
         return Ok(());
@@ -93,7 +93,7 @@ pub(super) fn prepare(before: &Settings, after: &Settings) -> Result<(), SetErro
     })
 }
 
-/// Loads the dataset and goes on in the files it came from.
+/// Loads the dataset and continues appending to the files that it came from.
 fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result<(), LoadError> {
     let lock = writer.folder.lock()?;
     let known = writer.folder.read_manifest()?;
@@ -102,7 +102,7 @@ fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result
         let folder = writer.folder.path().display().to_string();
         tracing::warn!(
             folder,
-            "the snapshot is newer than the append-only files, which stay there"
+            "the snapshot is newer than the AOF: loading the snapshot and keeping the old files"
         );
         None
     } else {
@@ -116,12 +116,12 @@ fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result
         None => first::begin(server, &writer.folder, quit)?,
     };
     drop(lock);
-    // What was run once is not counted again.
+    // Replayed commands do not count in the statistics.
     info::reset_worker(server.stats.worker(writer.lane));
     Ok(writer.adopt(manifest)?)
 }
 
-/// Ends the process, which would go on without data that its operator believes safe.
+/// Exits the process, which would otherwise run without data that its operator considers durable.
 fn give_up(error: &LoadError) -> ! {
     tracing::error!(error = with_causes(error), "the dataset cannot be loaded: exiting");
     std::process::exit(1);

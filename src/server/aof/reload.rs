@@ -1,4 +1,4 @@
-//! DEBUG LOADAOF: the dataset goes and comes back from the files.
+//! DEBUG LOADAOF: empties the dataset and reloads it from the AOF.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -15,8 +15,8 @@ use crate::state::conditions::Condition;
 use crate::state::{Mail, Server};
 
 impl Writer {
-    /// Loads the dataset again if somebody asked for that, as soon as the files hold it. Where it
-    /// cannot be loaded the process ends, as Redis does.
+    /// Performs a requested reload once the AOF holds the dataset. If loading fails the process
+    /// exits, as Redis does.
     pub(super) fn reload_if_wanted(&mut self, quit: &AtomicBool) {
         if !self.server.aof.is_reload_wanted() {
             return;
@@ -34,7 +34,7 @@ impl Writer {
         }
     }
 
-    /// Whether the files are those of this dataset, or are not written at all.
+    /// Whether the AOF belongs to the current dataset and has its base, or is turned off.
     pub(super) fn is_complete(&self) -> bool {
         match &self.open {
             Some(open) => open.temporary.is_none() && open.incremental.follows(&self.server.log),
@@ -45,7 +45,7 @@ impl Writer {
     fn reload(&mut self, quit: &AtomicBool) -> Result<(), LoadError> {
         self.abandon_rewrite();
         let server = Arc::clone(&self.server);
-        // Whoever is inside has been let in before this; after the gate nobody writes.
+        // The exclusive lock waits for the batches admitted earlier. After that, no client writes.
         server.conditions.set(Condition::LOADING, true);
         let alone = server.keyspace.gate().exclusive();
         let end = server.log.reach();
@@ -54,9 +54,9 @@ impl Writer {
         drop(alone);
         if let Some(open) = &mut self.open {
             let written = open.incremental.write(&server.log, end, WriteForm::default());
-            // What is in use is not to be cut off beneath its writer.
+            // Trim now, so that the loader does not truncate the file under its writer.
             if let Err(error) = written.and_then(|()| open.incremental.output.trim()) {
-                tracing::error!(%error, "the end of the log was not written");
+                tracing::error!(%error, "could not write the end of the AOF before reloading");
             }
         }
         let loaded = Loader::new(Arc::clone(&server), self.lane, quit).load(&self.folder);
@@ -67,13 +67,13 @@ impl Writer {
         server.log_if_wanted();
         drop(alone);
         server.conditions.set(Condition::LOADING, false);
-        // Those who wait for keys may find what they wait for.
+        // Blocked clients may find their keys in the reloaded dataset.
         server.clients.all().iter().for_each(|client| client.post(Mail::Recheck));
         loaded.map(drop)
     }
 }
 
-/// Empties all databases, as nobody else is inside.
+/// Empties all databases. The caller holds the exclusive lock.
 fn empty(server: &Server) {
     let now = unix_millis();
     for db in server.keyspace.database_numbers() {

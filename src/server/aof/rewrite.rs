@@ -1,10 +1,13 @@
-//! Rewriting: a new base in place of the old one and all that was added to it.
+//! AOF rewrite: replaces the old base and its incremental files with a new base.
 //!
-//! The moment of the new base is one at which nobody is inside the keyspace: the walk begins there,
-//! and there the log is cut. What came before goes into the old incremental file and is synced,
-//! what comes after into a new one; only then does the manifest name the new file, so that a torn
-//! end is always that of the last file. When the base is complete, the manifest names it and all
-//! older files become history. A crash in between leaves what the manifest names: nothing is lost.
+//! 1. Under the exclusive lock, the AOF thread starts a snapshot and records the log position.
+//! 2. It writes the log up to that position to the old incremental file and fsyncs it. Later writes
+//!    go to a new incremental file.
+//! 3. Only then does it add the new file to the manifest, so that only the last file can ever have
+//!    a torn end.
+//! 4. When the base is complete, the manifest lists it, and all older files become history.
+//!
+//! After a crash at any step, the files in the manifest still hold the whole dataset.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,20 +31,20 @@ use crate::server::walk::{self, Dataset, Form, Wanted};
 use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
 
-/// A rewrite under way.
+/// An AOF rewrite in progress.
 pub(super) struct Rewrite {
-    /// Tells it from those before.
+    /// Distinguishes this rewrite's events from those of earlier ones.
     number: u64,
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
-    /// Where the base is until it is complete.
+    /// The path of the base until it is complete.
     temporary: PathBuf,
     form: Form,
     /// The number of the first incremental file that comes after the base.
     first: u64,
 }
 
-/// The dataset of a moment, and where the log stood.
+/// A snapshot of the dataset, and the log position at which it was taken.
 struct Moment {
     dataset: Dataset,
     form: Form,
@@ -49,7 +52,7 @@ struct Moment {
 }
 
 impl Writer {
-    /// Starts a rewrite that was asked for, or that is due.
+    /// Starts a rewrite that was requested, or an automatic one that is due.
     pub(super) fn rewrite_if_wanted(&mut self) {
         let server = Arc::clone(&self.server);
         let has_to_begin = self.open.is_none() && server.settings.load().appendonly;
@@ -67,12 +70,12 @@ impl Writer {
         }
         server.aof.rewrite_begins(unix_millis());
         if let Err(error) = self.start_rewrite() {
-            tracing::error!(error = %with_causes(&error), "rewrite failed");
+            tracing::error!(error = %with_causes(&error), "Background AOF rewrite failed to start");
             server.aof.rewrite_ends(unix_millis(), false);
         }
     }
 
-    /// Whether the dataset is being replaced: half of it is none.
+    /// Whether the dataset is being replaced. A partly loaded dataset must not become a base.
     pub(super) fn is_loading(&self) -> bool {
         self.server.conditions.load().contains(Condition::LOADING)
     }
@@ -95,11 +98,11 @@ impl Writer {
         self.open.is_some() && growth.is_due(&self.server.settings.load())
     }
 
-    /// Fixes the dataset that the base is to be, and notes where the log stands; `None` if another
-    /// one is walked over, the dataset is being replaced, or a long script runs.
+    /// Starts the snapshot for a base and records the log position. Returns `None` if another
+    /// snapshot is running, the dataset is being replaced, or a long script is running.
     fn moment(&self, settings: &Settings) -> Option<Moment> {
         let (server, form) = (&self.server, base::form(settings));
-        // This thread has more to do than to wait for the end of a long script.
+        // Do not wait for a long script: this thread must keep writing the AOF.
         let alone = server.keyspace.gate().exclusive_unless_claimed().ok()?;
         if self.open.is_none() && self.is_urgent() {
             server.keyspace.preempt_walk(&alone);
@@ -121,13 +124,13 @@ impl Writer {
         };
         let first = match &self.open {
             Some(_) => self.switch(&settings, moment.point)?,
-            // With the file turned off the base is all there will be.
+            // With the AOF turned off, no incremental file follows the base.
             None => u64::MAX,
         };
         self.spawn(moment, first)
     }
 
-    /// Goes on in a new incremental file with what follows `point`; its number.
+    /// Switches to a new incremental file at `point`. Returns the new file's sequence number.
     fn switch(&mut self, settings: &Settings, point: LogPoint) -> Result<u64, FolderError> {
         let log = &self.server.log;
         let open = self.open.as_mut().expect("there is a file to switch from");
@@ -146,9 +149,10 @@ impl Writer {
         self.folder.write_manifest(&manifest)?;
         open.other_bytes += open.incremental.output.end();
         open.manifest = manifest;
-        // The dataset may have been replaced after the moment: then all of this is begun anew.
+        // If the dataset was replaced after the snapshot began, this fails and the AOF starts over.
         let incremental = Incremental::new(Output::new(file, 0), log, point);
-        open.incremental = incremental.map_err(FolderError::io("follow the log into", &path))?;
+        open.incremental =
+            incremental.map_err(FolderError::io("write the replication log to", &path))?;
         self.is_safe(point.reach);
         Ok(part.seq)
     }
@@ -170,11 +174,12 @@ impl Writer {
         let thread = std::thread::Builder::new().name("aof-rewrite".to_owned()).spawn(work);
         let thread = thread.map_err(FolderError::io("start a thread for", &temporary))?;
         self.rewrite = Some(Rewrite { number, stop, thread, temporary, form: moment.form, first });
-        tracing::info!("append-only file rewriting started");
+        tracing::info!("Background append only file rewriting started");
         Ok(())
     }
 
-    /// Begins to write where nothing was written: into a temporary file until there is a base.
+    /// Turns the AOF on. Writes go to a temporary incremental file until the first base is
+    /// complete.
     pub(super) fn begin(&mut self) {
         let server = Arc::clone(&self.server);
         if self.is_resting() || self.is_loading() {
@@ -189,13 +194,13 @@ impl Writer {
         server.aof.rewrite_begins(unix_millis());
         if let Err(error) = self.try_to_begin() {
             let error = with_causes(&error);
-            tracing::error!(error, "the append-only file could not be begun");
+            tracing::error!(error, "could not turn on the append-only file");
             self.abandon_beginning();
         }
     }
 
-    /// The folder is where the settings say now: the working directory may be another one than when
-    /// files were last written, or be gone.
+    /// Resolves the AOF directory again. The working directory may have changed or been deleted
+    /// since the files were last written.
     fn find_folder(&mut self, settings: &Settings) -> Result<(), FolderError> {
         let found = Folder::of(settings);
         self.folder = found.map_err(FolderError::io("find", Path::new(".")))?;
@@ -215,13 +220,13 @@ impl Writer {
         };
         let log = &self.server.log;
         let incremental = Incremental::new(Output::new(file, 0), log, moment.point)
-            .map_err(FolderError::io("follow the log into", &path))?;
+            .map_err(FolderError::io("write the replication log to", &path))?;
         self.open = Some(Open { manifest, incremental, other_bytes: 0, temporary: Some(path) });
         self.server.aof.set_phase(Phase::Beginning);
         self.spawn(moment, u64::MAX)
     }
 
-    /// Takes the new base in use, or leaves everything as it was.
+    /// Installs the base of a finished rewrite, or leaves the AOF unchanged if the rewrite failed.
     pub(super) fn end_rewrite(&mut self, number: u64, outcome: io::Result<Written>) {
         let Some(rewrite) = self.rewrite.take_if(|rewrite| rewrite.number == number) else {
             return;
@@ -238,9 +243,9 @@ impl Writer {
             Err(error) => Err(error.to_string()),
         };
         match &taken {
-            Ok(()) => tracing::info!("append-only file rewritten"),
+            Ok(()) => tracing::info!("Background AOF rewrite finished successfully"),
             Err(error) => {
-                tracing::error!(error, "rewriting the append-only file failed");
+                tracing::error!(error, "Background AOF rewrite terminated with error");
                 if was_beginning {
                     self.abandon_beginning();
                     return;
@@ -250,7 +255,7 @@ impl Writer {
         server.aof.rewrite_ends(unix_millis(), taken.is_ok());
     }
 
-    /// Puts a base in place of all files up to the incremental one of number `first`.
+    /// Replaces all files before incremental file number `first` with a new base.
     fn take_base(
         &mut self,
         (temporary, form): (&Path, Form),
@@ -293,14 +298,14 @@ impl Writer {
         Ok(())
     }
 
-    /// With `always`: what was answered while nothing could be made safe is on the disk before
-    /// anybody is told that the beginning is over.
+    /// With `appendfsync always`, fsyncs the writes that were acknowledged while the first base was
+    /// being written. This completes before INFO reports the end of the rewrite.
     fn catch_up(&mut self) {
         let server = Arc::clone(&self.server);
         if server.settings.load().appendfsync != Fsync::Always {
             return;
         }
-        // Whoever is answered without waiting is inside, or has been.
+        // The exclusive lock waits for the last batches that reply without waiting for an fsync.
         let alone = server.keyspace.gate().exclusive();
         let end = server.log.reach();
         drop(alone);
@@ -314,7 +319,7 @@ impl Writer {
         }
     }
 
-    /// Gives the incremental file that was written while there was no base its place.
+    /// Gives its final name to the incremental file that was written during the first base.
     fn establish(&self, path: &Path, manifest: &Manifest) -> Result<Part, FolderError> {
         self.sync_now();
         let part = manifest.next_increment(&self.folder.prefix);
@@ -322,7 +327,7 @@ impl Writer {
         Ok(part)
     }
 
-    /// Drops what was written without a base; it is tried again after a pause.
+    /// Discards the files of a failed first base. The AOF thread retries after a pause.
     fn abandon_beginning(&mut self) {
         self.abandon_rewrite();
         self.rest();
@@ -331,7 +336,7 @@ impl Writer {
         self.server.aof.end_flush(Flush::Failed);
     }
 
-    /// Ends a rewrite that is under way without its base.
+    /// Cancels the running rewrite and removes its base.
     pub(super) fn abandon_rewrite(&mut self) {
         let Some(rewrite) = self.rewrite.take() else { return };
         rewrite.stop.store(true, Ordering::Release);

@@ -1,4 +1,4 @@
-//! Syncing the file beside writing it.
+//! The background fsync thread of the AOF.
 
 use std::fs::File;
 use std::io;
@@ -15,11 +15,11 @@ struct Job {
     done: Box<dyn FnOnce() + Send>,
 }
 
-/// A thread that syncs what it is given, one after the other. It ends with its owner.
+/// A thread that fsyncs files in submission order. It ends when this handle is dropped.
 pub(super) struct Syncer(Sender<Job>);
 
 impl Syncer {
-    /// Outcomes are told through `events`.
+    /// Starts the thread, which reports outcomes through `events`.
     ///
     /// # Errors
     /// If the thread cannot be created.
@@ -29,7 +29,7 @@ impl Syncer {
             for Job { file, reach, done } in jobs {
                 let outcome = data_file::sync_data(&file);
                 done();
-                // Nobody listens when the process ends.
+                // The receiver is gone if the process is exiting.
                 drop(events.send(Event::Synced(file, reach, outcome)));
             }
         };

@@ -1,7 +1,8 @@
-//! When the file is synced, and who hears of it.
+//! The AOF's fsync policy, including group commit.
 //!
-//! With `appendfsync always` one sync serves all who wait: before it, those are waited for who were
-//! answered by the latest one and write again. Otherwise a thread beside syncs now and then.
+//! With `appendfsync always`, one fsync serves all waiting clients. Before it, the AOF thread waits
+//! briefly for the clients released by the previous fsync to write again. With the other policies,
+//! a background thread fsyncs periodically.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -15,33 +16,34 @@ use crate::engine::unix_time;
 use crate::replication::Reach;
 use crate::state::aof::Phase;
 
-/// Where every write is waited for: who was answered by the latest sync may write again at once.
-/// For so long it is seen whether they do.
+/// Group commit stops waiting when no further client has written within this time.
 const GATHER_STEP: Duration = Duration::from_micros(100);
-/// For so long they are waited for without a pause.
+/// The longest time for which group commit spins instead of sleeping.
 const GATHER_BUSILY: Duration = Duration::from_micros(500);
-/// Time in which one of many who are answered at once has written again, on their side and ours: so
-/// many times their number until all of them have.
+/// The estimated time per released client, on both ends of its connection, until it has written
+/// again. Multiplied by their number, it estimates when all have.
 const TURN: Duration = Duration::from_micros(10);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// A sync that takes longer than this is counted as delayed.
 const SYNC_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Those who wait for syncs.
+/// What group commit knows from the previous fsync.
 #[derive(Debug, Default)]
 pub(super) struct Crowd {
     /// How long the latest sync took.
     took: Duration,
-    /// How many waited for it or for the next.
+    /// The number of clients that waited for it or for the next one.
     size: usize,
 }
 
 impl Writer {
-    /// Before a sync: lets those come who write again as soon as they are answered, as long as they
-    /// do. Otherwise the first of them would have a sync for themselves, and the others wait for
-    /// two. If they are back before a sync would have ended, all of them, for half of its time at
-    /// most. If they are too many for that, half of them: these are synced while the others are
-    /// answered and write again.
+    /// Group commit: before an fsync, waits for the clients released by the previous one to write
+    /// again. Otherwise the first of them would get an fsync to itself, and the others would wait
+    /// for two.
+    ///
+    /// If they can all return within the duration of one fsync, this waits for all of them, for at
+    /// most half that time. Otherwise it waits for half of them, whose writes are fsynced while the
+    /// workers serve the other half.
     pub(super) fn gather(&mut self) {
         let Crowd { took, size } = self.crowd;
         let durability = &self.server.durability;
@@ -52,18 +54,19 @@ impl Writer {
             }
             return;
         }
-        // They come too soon for this thread, and perhaps its core, to go to sleep.
+        // Spin: the clients return too soon for this thread, and perhaps its core, to sleep.
         let until = Instant::now() + took.min(GATHER_BUSILY);
         while durability.waiting() < size.div_ceil(2) && Instant::now() < until {
             std::thread::yield_now();
         }
         if durability.waiting() == 0 {
-            // They do not write again.
+            // The clients have stopped writing.
             self.crowd = Crowd::default();
         }
     }
 
-    /// Syncs what is written, or has it synced, if `appendfsync` or somebody who waits wants that.
+    /// Fsyncs the written data, inline or in the background, if `appendfsync` or a waiting client
+    /// requires it.
     pub(super) fn sync_if_due(&mut self, settings: &Settings, written: Reach, now: Duration) {
         let aof = &self.server.aof;
         if written == self.synced || aof.phase() != Phase::On {
@@ -75,13 +78,13 @@ impl Writer {
             if !held_back {
                 self.sync_now();
             }
-            // Those who are answered now, and those who have come meanwhile.
+            // Count the clients released now, and those that arrived during the fsync.
             let size = self.server.durability.waiting();
             self.crowd = Crowd { took: unix_time().saturating_sub(now), size };
             self.is_safe(written);
             return;
         }
-        // Whoever waits for the disk gets it, whatever the policy.
+        // A client that waits for the disk gets an fsync whatever the policy.
         let is_wanted =
             settings.appendfsync == Fsync::EverySecond || self.server.durability.waiting() > 0;
         if !is_wanted || held_back || now.saturating_sub(self.synced_at) < SYNC_EVERY {
@@ -96,8 +99,8 @@ impl Writer {
         }
     }
 
-    /// A file was synced beside this thread: it may be another one by now, of another history, or
-    /// one that has been synced further.
+    /// Handles a completed background fsync. Ignores it if the file has been replaced since, or has
+    /// already been fsynced further.
     pub(super) fn is_synced(&mut self, file: &Arc<File>, reach: Reach) {
         let is_ours = |open: &Open| Arc::ptr_eq(open.incremental.output.file(), file);
         let is_further = reach.offset >= self.synced.offset && reach.aside >= self.synced.aside;
@@ -106,7 +109,7 @@ impl Writer {
         }
     }
 
-    /// Syncs on a thread of its own.
+    /// Starts a background fsync.
     fn begin_sync(&self, written: Reach) {
         if let Some(open) = &self.open {
             let syncing = Arc::clone(&self.server);
@@ -117,8 +120,8 @@ impl Writer {
         }
     }
 
-    /// Syncs here. Where a sync fails nobody knows what is on the disk, and with `always` replies
-    /// promise that it is: the process ends, as Redis does.
+    /// Fsyncs inline. After a failure the disk's content is unknown, while replies under `always`
+    /// promise durability. The process therefore exits, as Redis does.
     pub(super) fn sync_now(&self) {
         let Some(open) = &self.open else { return };
         if let Err(error) = open.incremental.output.sync() {
@@ -127,7 +130,7 @@ impl Writer {
         }
     }
 
-    /// Everything is safe up to `reach`.
+    /// Records that the AOF is durable up to `reach`, which releases the waiting clients.
     pub(super) fn is_safe(&mut self, reach: Reach) {
         self.synced = reach;
         if self.server.aof.phase() != Phase::On {
@@ -139,7 +142,7 @@ impl Writer {
             return;
         }
         durability.synced(reach);
-        // The offset may have become one of a history that is gone.
+        // The log may have been restarted meanwhile, which makes this offset meaningless.
         if self.open.as_ref().is_some_and(is_stale) {
             durability.begin_anew();
         }

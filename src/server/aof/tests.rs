@@ -1,4 +1,4 @@
-//! What is on the disk when files take each other's place: see [`disk`].
+//! Crash consistency tests for the replacement of AOF files: see [`disk`].
 
 use std::os::unix::ffi::OsStrExt;
 
@@ -12,7 +12,7 @@ use crate::server::data_file::tests::disk;
 use crate::server::walk::Urgency;
 use crate::state::aof::Phase;
 
-/// Settings whose files are all in `folder`. Nothing is synced but for a reason.
+/// Settings with all files in `folder`, and without periodic fsyncs.
 fn settings(folder: &Path) -> Settings {
     let path = |name: &str| folder.join(name).as_os_str().as_bytes().to_vec();
     Settings {
@@ -25,10 +25,10 @@ fn settings(folder: &Path) -> Settings {
     }
 }
 
-/// Every manifest that was placed, with the files it named.
+/// The files listed by each manifest that was placed.
 ///
 /// # Panics
-/// If a crash could have cut off another file of it than the last: only its end may be torn.
+/// If a crash could have truncated any listed file but the last.
 fn manifests(folder: &Path) -> Vec<Vec<String>> {
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
     let placed = disk::placed_in(folder).into_iter().filter(|file| file.name.ends_with("manifest"));
@@ -48,7 +48,7 @@ fn manifests(folder: &Path) -> Vec<Vec<String>> {
 #[test]
 fn a_manifest_names_files_that_are_on_the_disk() {
     let folder = tempfile::tempdir().expect("a folder");
-    // Bases take their time, so that something is written beside them.
+    // Slow down the bases, so that writes happen while they are being written.
     let settings = Settings { rdb_key_save_delay: 50_000, ..settings(folder.path()) };
     let mut local = Local::with_settings(settings.clone());
     let server = Arc::clone(&local.server);

@@ -1,9 +1,10 @@
-//! The thread that writes the append-only file.
+//! The AOF thread's main loop.
 //!
-//! It follows the log and the settings: nobody tells it that there is something to write, or that
-//! `appendonly` was changed. With `appendfsync always` it writes and syncs whatever has come
-//! meanwhile and then says how far the log is safe, so that one sync serves all who wait. What
-//! cannot be written stays in the log and is tried again; until it succeeds writes are refused.
+//! The thread watches the replication log and the settings by itself; no other thread sends it
+//! writes or tells it that `appendonly` changed. With `appendfsync always`, it writes and fsyncs
+//! everything that has arrived, then reports the durable offset, so one fsync serves all waiting
+//! clients. Data that cannot be written stays in the log and is retried. Until that succeeds, write
+//! commands are refused.
 
 use std::fs::File;
 use std::io;
@@ -31,18 +32,18 @@ use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
 use crate::state::{Lane, Server};
 
-/// How often settings and what runs beside are looked at when there is nothing to write.
+/// How often the thread checks settings and events while there is nothing to write.
 const TICK: Duration = Duration::from_millis(100);
-/// Unless every write is waited for, what comes within this time is written together.
+/// Unless `appendfsync` is `always`, writes that arrive within this time are written together.
 const GATHER: Duration = Duration::from_millis(1);
 /// A failed write is tried again after this time.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Bytes of the log that may wait to be written. Beyond that, writes are refused.
 const BEHIND_MAX: u64 = 1024 * 1024 * 1024;
 
-/// What other threads tell this one.
+/// An event from a helper thread.
 pub(super) enum Event {
-    /// This file has been synced up to this, or not.
+    /// The outcome of a background fsync of this file up to this position.
     Synced(Arc<File>, Reach, io::Result<()>),
     /// The rewrite of this number has ended.
     Rewritten(u64, io::Result<Written>),
@@ -54,15 +55,15 @@ pub(super) struct Open {
     pub incremental: Incremental,
     /// Bytes of the other files.
     pub other_bytes: u64,
-    /// Where the incremental file is as long as there is no base to go with it.
+    /// The incremental file's temporary path, while it has no base yet.
     pub temporary: Option<PathBuf>,
 }
 
-/// See the module's head.
+/// The state of the AOF thread.
 pub(super) struct Writer {
     pub server: Arc<Server>,
     pub folder: Folder,
-    /// The lane of the gate for threads that walk.
+    /// The shard of the keyspace lock that the AOF's threads use.
     pub lane: usize,
     pub sender: Sender<Event>,
     events: Receiver<Event>,
@@ -71,11 +72,11 @@ pub(super) struct Writer {
     /// Rewrites begun so far.
     pub rewrites: u64,
     pub syncer: Syncer,
-    /// How far everything is safe.
+    /// The position up to which the AOF is fsynced.
     pub synced: Reach,
     /// When the latest sync began.
     pub synced_at: Duration,
-    /// If every write is waited for: who waits.
+    /// The state of group commit under `appendfsync always`.
     pub crowd: Crowd,
     /// When a failed write is tried again.
     retry_at: Duration,
@@ -103,7 +104,7 @@ impl Writer {
         })
     }
 
-    /// Goes on with the files that were loaded: in the last one, or in a first one.
+    /// Continues the loaded AOF in its last incremental file, creating one if there is none.
     pub(super) fn adopt(&mut self, mut manifest: Manifest) -> Result<(), FolderError> {
         let part = match manifest.increments.last() {
             Some(last) => last.clone(),
@@ -127,7 +128,7 @@ impl Writer {
         let point = LogPoint::end_of(log);
         let incremental = Incremental::new(Output::new(file, size.len()), log, point);
         drop(alone);
-        let incremental = incremental.expect("nobody has begun the log anew");
+        let incremental = incremental.expect("the log cannot restart under the exclusive lock");
         let written = incremental.written();
         let other_bytes = total.saturating_sub(size.len());
         self.open = Some(Open { manifest, incremental, other_bytes, temporary: None });
@@ -138,7 +139,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Runs until `quit` is set, and then until everything is safe.
+    /// Runs until `quit` is set, then flushes the AOF.
     ///
     /// # Errors
     /// If a restart would not find the whole dataset.
@@ -153,7 +154,8 @@ impl Writer {
                     let failing = self.is_failing().then(|| self.server.log.reach());
                     let from = failing.unwrap_or_else(|| open.incremental.written());
                     if self.server.log.wait_beyond(from, TICK) && always {
-                        // A worker on the same core goes on first: its next writes are synced, too.
+                        // Let a worker on the same core continue first, so that this fsync covers
+                        // its next writes too.
                         std::thread::yield_now();
                     }
                 }
@@ -165,7 +167,7 @@ impl Writer {
         self.finish()
     }
 
-    /// Does what is to be done now; whether there was something to write.
+    /// Runs one iteration of the loop. Returns whether anything was written.
     pub(super) fn round(&mut self, quit: &AtomicBool) -> bool {
         self.handle_events();
         self.follow_settings();
@@ -186,19 +188,20 @@ impl Writer {
         }
     }
 
-    /// Turns writing on or off as `appendonly` says; begins anew if the log did.
+    /// Turns the AOF on or off according to `appendonly`, and starts it over if the log was
+    /// restarted.
     pub(super) fn follow_settings(&mut self) {
         let wanted = self.server.settings.load().appendonly;
         let server = Arc::clone(&self.server);
         let is_stale = |open: &Open| !open.incremental.follows(&server.log);
         let was_open = self.open.is_some();
         if self.open.as_ref().is_some_and(is_stale) {
-            tracing::info!("the dataset was replaced: the append-only file is begun anew");
+            tracing::info!("the dataset was replaced: restarting the append-only file");
             self.drop_open();
             self.abandon_rewrite();
         }
         if self.open.is_none() {
-            // What is begun later begins with a dataset that has it.
+            // A later base will include these replica-local writes.
             server.log.forget_aside(u64::MAX);
         }
         if wanted && self.open.is_none() {
@@ -206,8 +209,8 @@ impl Writer {
         } else if !wanted && was_open {
             tracing::info!("append-only file turned off");
             server.aof.off_since.store(unix_millis().0, Ordering::Relaxed);
-            // In this order: who looks meanwhile, and has it turned on again, sees a rewrite until
-            // one can be seen to be wanted.
+            // In this order, a client that turns the AOF on again meanwhile sees a rewrite in
+            // progress until its own rewrite is scheduled.
             self.close();
             self.abandon_rewrite();
             server.durability.begin_anew();
@@ -216,8 +219,8 @@ impl Writer {
         self.note_newer_snapshot();
     }
 
-    /// Files to which nothing is written are not to be taken for the dataset when the node is
-    /// started with `appendonly yes` again.
+    /// Marks an inactive AOF as outdated after a newer snapshot, so that a later start with
+    /// `appendonly yes` does not load it.
     pub(super) fn note_newer_snapshot(&self) {
         let is_newer = self.server.aof.has_newer_snapshot.swap(false, Ordering::AcqRel);
         if is_newer && !self.server.settings.load().appendonly && self.open.is_none() {
@@ -231,11 +234,12 @@ impl Writer {
         let folder = folder.map_err(FolderError::io("find", Path::new(".")));
         let Err(error) = folder.and_then(|folder| folder.outdate()) else { return true };
         let error = with_causes(&error);
-        tracing::warn!(error, "old append-only files are not marked as such");
+        tracing::warn!(error, "could not mark the old append-only files as outdated");
         false
     }
 
-    /// Writes what has come and sees that it is synced; whether there was something.
+    /// Writes the pending part of the log and fsyncs it if due. Returns whether anything was
+    /// written.
     fn turn(&mut self) -> bool {
         if self.is_resting() {
             return false;
@@ -254,7 +258,7 @@ impl Writer {
         let follows = open.incremental.follows(&server.log);
         self.publish();
         match outcome {
-            // It is begun anew at once.
+            // The log was restarted, and the next round starts a new AOF.
             Err(_) if !follows => {}
             Err(error) => self.fails("write to", &error),
             Ok(()) => {
@@ -267,7 +271,7 @@ impl Writer {
         written != before
     }
 
-    /// Shows sizes, and how far the file is behind the log.
+    /// Publishes the AOF's size and written position.
     fn publish(&self) {
         let Some(open) = &self.open else { return };
         let aof = &self.server.aof;
@@ -277,12 +281,12 @@ impl Writer {
         aof.written_aside.store(aside, Ordering::Relaxed);
     }
 
-    /// Whether something failed a moment ago and is not tried again yet.
+    /// Whether the thread is backing off after a failure.
     pub(super) fn is_resting(&self) -> bool {
         unix_time() < self.retry_at
     }
 
-    /// Tries nothing for a while.
+    /// Starts backing off after a failure.
     pub(super) fn rest(&mut self) {
         self.retry_at = unix_time() + RETRY_AFTER;
     }
@@ -291,7 +295,7 @@ impl Writer {
         self.server.conditions.load().contains(Condition::AOF_FAILS)
     }
 
-    /// Refuses writes until what failed succeeds.
+    /// Records an I/O failure. Write commands are refused until a retry succeeds.
     pub(super) fn fails(&mut self, what: &'static str, error: &io::Error) {
         self.rest();
         if !self.is_failing() {
@@ -301,7 +305,7 @@ impl Writer {
         self.server.conditions.set(Condition::AOF_FAILS, true);
     }
 
-    /// What failed succeeds again; what failed to be synced was written before this.
+    /// Leaves the failed state after a successful write. First repeats any failed background fsync.
     fn works_again(&mut self, settings: &Settings, written: Reach) {
         if settings.appendfsync != Fsync::Always
             && let Some(open) = &self.open
@@ -312,7 +316,7 @@ impl Writer {
             }
             self.is_safe(written);
         }
-        tracing::info!("the append-only file is written again");
+        tracing::info!("AOF write error resolved: accepting writes again");
         self.server.conditions.set(Condition::AOF_FAILS, false);
         self.server.aof.set_failure(None);
     }
@@ -326,7 +330,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes and syncs what is left, then stops writing; false if that could not be written.
+    /// Writes and fsyncs the remainder, then stops writing. Returns false if that failed.
     pub(super) fn close(&mut self) -> bool {
         let server = Arc::clone(&self.server);
         let alone = server.keyspace.gate().exclusive();
@@ -335,13 +339,13 @@ impl Writer {
         drop(alone);
         let written = self.write_and_sync(end);
         if let Err(error) = &written {
-            tracing::error!(%error, "the end of the log was not written");
+            tracing::error!(%error, "could not write the end of the append-only file");
         }
         self.drop_open();
         written.is_ok()
     }
 
-    /// Forgets the files; one that has no base is removed.
+    /// Closes the files. An incremental file without a base is deleted.
     fn drop_open(&mut self) {
         if let Some(Open { temporary: Some(path), .. }) = self.open.take() {
             folder::remove(&path);
@@ -352,7 +356,7 @@ impl Writer {
     }
 }
 
-/// How what has come is written. Space ahead is for files that are synced at every write.
+/// The write options. Preallocation is used only when every write is fsynced.
 fn form(settings: &Settings, now: Duration, phase: Phase) -> WriteForm {
     let is_synced = settings.appendfsync == Fsync::Always && !settings.no_appendfsync_on_rewrite;
     WriteForm {
@@ -361,14 +365,14 @@ fn form(settings: &Settings, now: Duration, phase: Phase) -> WriteForm {
     }
 }
 
-/// What the system says of an error, as C's strerror does.
+/// The system's error text, as C's `strerror` gives it.
 fn system_text(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-/// Refuses writes while the file is too far behind, whatever its thread is busy with. Called by the
-/// control plane now and then.
+/// Refuses writes while the AOF lags too far behind. The control plane calls this periodically, so
+/// it works even while the AOF thread is blocked.
 pub(in crate::server) fn watch(server: &Server) {
     let is_behind = server.aof.behind(server.log.reach()) > BEHIND_MAX;
     server.conditions.set(Condition::AOF_BEHIND, is_behind);

@@ -3,14 +3,14 @@
 use crate::base::Millis;
 use crate::config::kind::BufferLimit;
 
-/// Since when more than the soft limit waits; zero if it does not.
+/// The time since which the soft limit has been exceeded, or zero.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Overdue(Millis);
 
 impl Overdue {
-    /// Whether `pending` bytes are too much: at once above the hard limit, after a while above the
-    /// soft one. Who has caught up in between gets all the time again. Limit and time are looked
-    /// up only if something is pending.
+    /// Whether `pending` bytes exceed the hard limit, or have exceeded the soft limit for too long.
+    /// Falling below the soft limit resets its timer. `look_up` is called only if output is
+    /// pending.
     #[inline]
     pub(super) fn is_too_much(
         &mut self,
@@ -43,7 +43,7 @@ mod tests {
     const LIMIT: BufferLimit = BufferLimit { hard: 1000, soft: 100, soft_seconds: 10 };
 
     #[test]
-    fn who_catches_up_gets_all_the_time_again() {
+    fn soft_limit_timer_resets_when_the_client_catches_up() {
         let mut overdue = Overdue::default();
         let mut look = |pending, at| overdue.is_too_much(pending, || (LIMIT, Millis(at)));
         assert!(!look(100, 1_000));
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hard_limit_knows_no_patience_and_zero_is_none() {
+    fn hard_limit_applies_at_once_and_zero_disables_it() {
         let at_once =
             |pending, limit| Overdue::default().is_too_much(pending, || (limit, Millis(1)));
         assert!(at_once(1000, LIMIT));

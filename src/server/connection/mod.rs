@@ -29,14 +29,14 @@ use crate::state::Mail;
 
 /// Bytes read ahead of a request that is waiting.
 const READ_AHEAD_MAX: usize = 1024 * 1024;
-/// Pending output that others are told of at once.
+/// Pending output of this size is published to other threads at once.
 const LARGE_OUTPUT: usize = 64 * 1024;
-/// More memory for requests than a worker lends to whoever is busy.
+/// A query buffer above this size is larger than those in the worker's pool.
 const USUAL_INPUT: usize = 64 * 1024;
-/// The longest a timer is set for; a wait that is longer looks at the clock in between.
+/// The longest timer. A longer wait rechecks the clock and sets another.
 const ALARM_MAX: Duration = Duration::from_secs(3600);
 
-/// What the connections of one worker share.
+/// The worker context: the state shared by the connections of one worker.
 pub(super) struct Desk {
     pub worker: RefCell<Worker>,
     pub replicator: Replicator,
@@ -52,8 +52,8 @@ impl Desk {
     }
 }
 
-/// What a connection's task has. There are many of them and most are idle, so whatever is not
-/// needed while they wait is lent to them, see [`Spares`].
+/// The state of a connection's task. Most connections are idle, so they borrow buffers only while
+/// they are active: see [`Spares`].
 pub(super) struct Connection {
     stream: Stream,
     session: Session,
@@ -62,27 +62,27 @@ pub(super) struct Connection {
     backlog: Option<Box<OutputQueue>>,
     /// Bytes or messages have come since the session last ran.
     runnable: bool,
-    /// Bytes have come since the connection was last at rest.
+    /// Bytes have arrived since the connection was last idle.
     has_read: bool,
     progress: Progress,
     /// There are replies to write in the next turn.
     put_off: bool,
-    /// Replies that had been kept back have just been let go: for all connections at once, so
-    /// that there is no need to put them off.
+    /// Held replies have just been released. That happens for all connections at once, so their
+    /// writes need no postponing.
     released: bool,
-    /// It publishes in a cluster, and did so faster than the messages could be sent.
+    /// The client has published faster than the cluster bus could send.
     publishes: bool,
-    /// It may not go on before others have had their turn.
+    /// The client is blocked by the outbox's backpressure.
     held_up: bool,
-    /// The other end sends no more, but is owed an answer.
+    /// The peer has closed its sending side, but still expects a reply.
     ended: bool,
     overdue: Overdue,
-    /// Rings when the wait is over, with the time it is set to.
+    /// The timer of the current wait, with its deadline.
     alarm: Option<(Millis, Pin<Box<Sleep>>)>,
 }
 
-/// Has the task go on when the sockets of all others have been looked at. One that wakes itself
-/// would have dozens of turns before that.
+/// Yields until the runtime has polled all other sockets. A task that simply wakes itself would get
+/// dozens of turns before that.
 fn step_back(cx: &mut Context<'_>) -> Poll<()> {
     let is_over = pin!(tokio::task::yield_now()).poll(cx).is_ready();
     debug_assert!(!is_over, "it yields once");
@@ -109,8 +109,8 @@ impl Connection {
         }
     }
 
-    /// Takes the connection, which is over, out of everything that knows of it. If it is to get
-    /// the replication stream, that is what is left to do.
+    /// Unregisters the finished connection. For a replica, returns the future that sends it the
+    /// replication stream.
     pub(super) fn end(mut self) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
         let server = Arc::clone(&self.desk.worker.borrow().server);
         self.session.end(&server);
@@ -123,7 +123,8 @@ impl Connection {
             }));
         }
         client.close_mailbox();
-        // Before the other end can notice: it may come again at once, and there is room for it.
+        // Unregister before closing, so that a client that reconnects at once fits under
+        // `maxclients`.
         server.clients.remove(&client);
         if self.progress == Progress::Closing {
             self.stream.close();
@@ -138,8 +139,8 @@ impl Connection {
             self.released = false;
             self.read_mail(cx);
             if self.runnable && !self.is_held_up() {
-                // Who is not answered, as the source of slots, would be read for as long as it
-                // sends.
+                // Yield, or a client that gets no replies, such as a migration's source, would
+                // monopolize the worker.
                 if std::mem::replace(&mut has_run, true) {
                     return step_back(cx);
                 }
@@ -165,7 +166,7 @@ impl Connection {
         }
     }
 
-    /// What has become of the connection now that it has run; `None` if it is to read on.
+    /// The task's result after the session has run, or `None` if it should read more.
     fn outcome(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
         match self.progress {
             Progress::Closing | Progress::Leaving if self.backlog.is_none() => {
@@ -186,7 +187,7 @@ impl Connection {
         }
     }
 
-    /// Reads; `None` if something has come.
+    /// Reads from the socket. Returns `None` if bytes arrived.
     fn receive(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
         match self.read(cx) {
             Poll::Pending => {
@@ -210,8 +211,8 @@ impl Connection {
         }
     }
 
-    /// Whether the connection has to wait because the control plane cannot send as fast as it
-    /// publishes. Whoever waits for something else may not be kept from hearing of it.
+    /// Whether the outbox's backpressure blocks this connection. A connection that waits for
+    /// something else is never blocked, so that it can process the end of that wait.
     #[inline]
     fn is_held_up(&mut self) -> bool {
         if self.progress == Progress::Waiting {
@@ -231,7 +232,7 @@ impl Connection {
     fn run(&mut self) {
         self.runnable = false;
         if self.session.parser().capacity() > USUAL_INPUT {
-            self.publish_sizes(); // what was read is memory that others must know of
+            self.publish_sizes(); // the query buffer counts as client memory
         }
         let mut spares = self.desk.spares.borrow_mut();
         self.session.borrow_buffers(&mut spares);
@@ -263,7 +264,7 @@ impl Connection {
         }
     }
 
-    /// Nothing more has come: gives back what only those need who have something to do.
+    /// Returns buffers to the pool, because no more input is available.
     fn rest(&mut self) {
         let parser = self.session.parser();
         parser.give_back(&mut self.desk.spares.borrow_mut());
@@ -273,7 +274,7 @@ impl Connection {
         self.publish_sizes();
     }
 
-    /// A request has come in part, or cannot run yet.
+    /// Handles buffered input that is an incomplete request or cannot run yet.
     #[cold]
     fn wait_for_rest(&mut self) {
         if std::mem::take(&mut self.has_read) {
@@ -285,16 +286,16 @@ impl Connection {
         }
     }
 
-    /// The other end has sent something or taken something: it is not idle, whatever else it does.
+    /// Records activity: the peer has sent or received something, so it is not idle.
     #[cold]
     fn note_activity(&self) {
         let (now, _) = self.desk.worker.borrow().clock.time();
         self.session.client.shared.last_active.store(now.0, Ordering::Relaxed);
     }
 
-    /// Whether replies that have just been made are to be written a turn later: when all
-    /// connections that had something to read have run. The writes then follow each other at once,
-    /// and a client with several connections is woken for the first, not for every one.
+    /// Whether to postpone writing new replies until all readable connections have run. The writes
+    /// then happen back to back, and a client with several connections is woken once instead of for
+    /// each.
     fn puts_off(&mut self, cx: &Context<'_>) -> bool {
         let news = !self.session.out().is_empty() && self.backlog.is_none();
         let waits = self.released || self.session.holds_output();
@@ -305,7 +306,7 @@ impl Connection {
         self.put_off
     }
 
-    /// Whether the session's wait is over; otherwise the task is woken when it is.
+    /// Whether the session's wait has timed out. Otherwise arms a timer to wake the task.
     fn alarm_rings(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(deadline) = self.session.deadline() else {
             self.alarm = None;
@@ -324,15 +325,14 @@ impl Connection {
         rings
     }
 
-    /// Lets others know how much the connection takes, and sees to it that all together do not take
-    /// too much.
+    /// Publishes the connection's memory usage and enforces `maxmemory-clients`.
     fn publish_sizes(&self) {
         let chunks = self.backlog.as_ref().map_or(0, |backlog| backlog.chunks());
         self.session.publish_sizes(self.pending(), chunks);
         self.desk.worker.borrow_mut().weigh(&self.session.client.shared);
     }
 
-    /// Reads what the socket has into the session's parser; 0 is the end.
+    /// Reads from the socket into the session's parser. Zero means end of file.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let parser = self.session.parser();
         parser.borrow(&mut self.desk.spares.borrow_mut());

@@ -1,4 +1,4 @@
-//! What a connection writes, and what happens if its client does not read it.
+//! A connection's output: writing replies, and buffering them for a slow client.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -39,8 +39,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes what the session says. What the socket does not take, or what is in many pieces, goes
-    /// to the backlog.
+    /// Writes the session's output. What the socket does not accept, or what is in several chunks,
+    /// goes to the backlog.
     fn send_replies(&mut self, cx: &mut Context<'_>, sent: &mut Sent) -> io::Result<()> {
         let out = self.session.out();
         let mut count = 0;
@@ -79,7 +79,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Whether more output waits than the client may leave.
+    /// Whether the pending output exceeds `client-output-buffer-limit`.
     pub(super) fn is_over_output_limit(&mut self) -> bool {
         let pending = (self.pending() + self.session.out().len()) as u64;
         let (desk, client) = (&self.desk, &self.session.client);
@@ -111,7 +111,7 @@ struct Sent {
 }
 
 impl Sent {
-    /// How many bytes the socket took; none if it has no room.
+    /// Counts a write and returns the bytes that the socket accepted: zero if it is full.
     #[inline]
     fn note(&mut self, outcome: Poll<io::Result<usize>>) -> io::Result<usize> {
         match outcome {

@@ -1,14 +1,15 @@
-//! Connections that only time can change: the control plane wakes them, and they look after
-//! themselves.
+//! The clients cron: periodic checks of connections. The control plane only wakes a connection,
+//! which then applies its soft output limit or shrinks its buffer.
 
 use std::sync::atomic::Ordering;
 
 use crate::base::Millis;
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
-/// How often all connections are looked at.
+/// How often all connections are checked.
 const TEND_EVERY: Millis = Millis(1_000);
-/// Whoever has sent nothing for so long gives back what an unfinished request does not need.
+/// After this idle time, a connection releases the buffer space that its incomplete request does
+/// not use.
 const IDLE_AFTER: Millis = Millis(2_000);
 /// Less than this is not worth waking a connection for.
 const SLACK_MIN: u64 = 1024;
@@ -18,7 +19,7 @@ pub(super) fn is_idle(client: &ClientShared, now: Millis) -> bool {
     now.since(Millis(client.last_active.load(Ordering::Relaxed))) >= IDLE_AFTER
 }
 
-/// Looks for such connections.
+/// Finds and wakes the connections that need a periodic check.
 #[derive(Debug, Default)]
 pub(in crate::server) struct Tender {
     looked: Millis,
@@ -38,7 +39,7 @@ impl Tender {
             }
             let listens = flags.contains(ClientFlags::SUBSCRIBED);
             let soft = if listens { limits.pubsub.soft } else { limits.normal.soft };
-            // It alone knows for how long.
+            // Only the connection knows how long the limit has been exceeded.
             let is_over = soft > 0 && client.output_bytes.load(Ordering::Relaxed) >= soft;
             let reserved = client.query_capacity.load(Ordering::Relaxed);
             let slack = reserved.saturating_sub(client.query_bytes.load(Ordering::Relaxed));

@@ -1,6 +1,6 @@
-//! The control plane's loop: the one place that changes settings, drives the cluster machine and
-//! ends the process. It has a thread of its own and touches no keys, so a busy data plane cannot
-//! hold it up.
+//! The control loop: the only place that changes settings, drives the cluster state machine and
+//! shuts the process down. It has its own thread and accesses no keys, so a busy data plane cannot
+//! delay it.
 
 mod pauses;
 mod settings;
@@ -37,10 +37,10 @@ use crate::state::conditions::Condition;
 use crate::state::control::Waiting;
 use crate::state::{Ask, Request, Server};
 
-/// How often time-driven work is looked at.
+/// The interval of periodic work.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Why the control plane cannot begin or go on: the process ends.
+/// A fatal error of the control plane. The process exits.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ControlError {
     #[error("could not receive signals")]
@@ -79,15 +79,15 @@ pub(super) struct ControlLoop {
 }
 
 impl ControlLoop {
-    /// Runs until the process is to end.
+    /// Runs until shutdown.
     ///
     /// # Errors
-    /// If it cannot begin, or can go on no longer.
+    /// On a fatal error at startup or later.
     pub(super) async fn run(mut self) -> Result<(), ControlError> {
         let listen_for = |kind| signal(kind).map_err(ControlError::Signals);
         let mut terminate = listen_for(SignalKind::terminate())?;
         let mut interrupt = listen_for(SignalKind::interrupt())?;
-        // A log file may be rotated, a terminal may go: neither ends a server.
+        // SIGHUP is ignored: neither log rotation nor a closed terminal stops the server.
         let mut hangup = listen_for(SignalKind::hangup())?;
         if let Some(bus) = &mut self.bus {
             bus.start(Arc::clone(&self.server), self.replicator.clone())?;
@@ -166,7 +166,8 @@ impl ControlLoop {
         Ok(true)
     }
 
-    /// Has the one whose it is serve a request; false when the process is to end.
+    /// Dispatches a request to the component that handles it. Returns false if the process must
+    /// exit.
     fn serve(&mut self, Ask { request, from: waiting }: Ask) -> Result<bool, ControlError> {
         match request {
             Request::Config(request) => self.serve_config(request, waiting)?,
@@ -221,7 +222,7 @@ impl ControlLoop {
     }
 }
 
-/// The end of a task, once; or never.
+/// Resolves once with a task's result. Never resolves if there is no task or no result.
 async fn ended<T>(task: &mut Option<oneshot::Receiver<T>>) -> T {
     let result = match task {
         Some(receiver) => receiver.await.ok(),

@@ -1,5 +1,5 @@
-//! Whose turn it is at the control loop. Peers, clients that wait for an answer and clients that
-//! publish can each bring more than it can do, so none of them may hold up the others.
+//! Weighted round-robin scheduling for the control loop. Peers, control requests and published
+//! messages can each saturate the loop, so none may starve the others.
 
 use std::task::{Context, Poll};
 
@@ -8,21 +8,21 @@ use crate::server::bus::{Bus, Event};
 use crate::server::sentinel::Watch;
 use crate::state::{Ask, Control, Published};
 
-/// What is to be done next.
+/// The next work item of the control loop.
 pub(in crate::server) enum Work {
     Event(Event),
-    /// Something happened to an instance that a sentinel watches, or time passed for it.
+    /// An event or a timer of the sentinel.
     Watched(Input),
     Ask(Ask),
     /// Messages for other nodes' subscribers.
     Messages(Vec<Published>),
 }
 
-/// How much of each is done before it is the next one's turn. Peers come first: they hold a node
-/// that is late for dead.
+/// The items per turn for peers, requests and messages. Peers get the most, because they mark a
+/// slow node as failed.
 const SHARES: [u32; 3] = [32, 8, 1];
 
-/// See the module's head.
+/// The scheduler's state: the current source, and the items that it has had in this turn.
 #[derive(Debug, Default)]
 pub(in crate::server) struct Turns {
     whose: usize,
@@ -45,7 +45,7 @@ impl Turns {
                 None => Poll::Pending,
             },
             (1, _) => control.asks.poll_take(cx).map(Work::Ask),
-            // Otherwise it says when there is room again.
+            // If the bus has no room, it wakes the loop when it has.
             (2, Some(bus)) if bus.has_room() => control.outbox.poll_take(cx).map(Work::Messages),
             _ => Poll::Pending,
         })
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_held_up_by_the_others() {
+    fn no_source_starves_the_others() {
         assert_eq!(served(&[0, 1, 2], 10 * 41), [320, 80, 10]);
         assert_eq!(served(&[0, 2], 10 * 33), [320, 0, 10]);
         assert_eq!(served(&[1, 2], 10 * 9), [0, 80, 10]);

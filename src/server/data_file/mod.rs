@@ -1,10 +1,11 @@
-//! Files that hold data: making them, and having them survive a crash of the machine.
+//! Creation and durable replacement of data files.
 //!
-//! Other users of the machine are not to read them. A file that takes another one's place has its
-//! mode, so whoever lets a group read a snapshot for its backups does so once.
+//! Data files are not readable by other users. A file that replaces another inherits its mode, so
+//! an operator who lets a backup group read the snapshot does that only once.
 //!
-//! What is written is on the disk only after a sync, and a name only after one of its folder. All
-//! syncs and renames of data files are made here, where tests can see their order.
+//! Data is durable only after an fsync of the file, and a name only after an fsync of its
+//! directory. All fsyncs and renames of data files go through this module, so tests can check their
+//! order.
 
 mod successor;
 
@@ -15,18 +16,18 @@ use std::path::Path;
 
 pub(super) use successor::Successor;
 
-/// What the server's user may do with a file, and nobody else anything.
+/// Read and write permission for the server's user only.
 const OWNER_ONLY: u32 = 0o600;
-/// Who may read and write; that is all of a mode that is handed on.
+/// The read and write bits: the only part of a mode that is inherited.
 const ACCESS: u32 = 0o666;
-/// A file that is synced while it is written is synced whenever it has grown by so much.
+/// With incremental fsync, a file is fsynced each time it has grown by this much.
 const SYNC_BYTES: u64 = 4 << 20;
 
-/// Creates a file, or empties what a failed attempt has left, with the mode of `model`: the file
-/// whose place it takes, if there is one.
+/// Creates or truncates a file, with the mode of `model`, the file that it replaces, if that
+/// exists.
 ///
 /// # Errors
-/// What the system reports.
+/// On an I/O error.
 pub(super) fn create(path: &Path, model: &Path) -> io::Result<File> {
     let file = options().create(true).truncate(true).open(path)?;
     #[cfg(test)]
@@ -35,10 +36,10 @@ pub(super) fn create(path: &Path, model: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Opens a file as it is; one that is not there is created as by [`create`].
+/// Opens an existing file unchanged, or creates it like [`create`].
 ///
 /// # Errors
-/// What the system reports.
+/// On an I/O error.
 pub(super) fn open(path: &Path, model: &Path) -> io::Result<File> {
     match options().create_new(true).open(path) {
         Ok(file) => {
@@ -58,7 +59,8 @@ fn options() -> OpenOptions {
     options
 }
 
-/// The process' umask is not asked: the model was made with one, or changed by hand since.
+/// Copies the mode of `model`. The umask is ignored: the model's mode already reflects it, or a
+/// deliberate change.
 fn hand_on_mode(file: &File, model: &Path) {
     let access = |file: &Metadata| file.permissions().mode() & ACCESS;
     let given = || {
@@ -68,14 +70,14 @@ fn hand_on_mode(file: &File, model: &Path) {
     };
     // Some file systems have no modes.
     if let Err(error) = given() {
-        tracing::debug!(%error, model = %model.display(), "a file's mode was not handed on");
+        tracing::debug!(%error, model = %model.display(), "could not copy a file's mode");
     }
 }
 
-/// Has a file survive a crash of the machine.
+/// Fsyncs a file.
 ///
 /// # Errors
-/// What the system reports: then nobody knows what is on the disk.
+/// On an I/O error. The content on disk is then unknown.
 pub(super) fn sync(file: &File) -> io::Result<()> {
     file.sync_all()?;
     #[cfg(test)]
@@ -83,10 +85,10 @@ pub(super) fn sync(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// As [`sync`], but for the times of the file: cheaper where it has not grown.
+/// Like [`sync`], but skips the file's timestamps, which is cheaper if it has not grown.
 ///
 /// # Errors
-/// As [`sync`].
+/// As for [`sync`].
 pub(super) fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data()?;
     #[cfg(test)]
@@ -94,11 +96,11 @@ pub(super) fn sync_data(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a file another name, in the place of the file that had it. That survives a crash of the
-/// machine; the file itself is to be synced before, as its name may be on the disk at once.
+/// Renames a file over `to`, durably. Fsync the file first, because the new name may reach the disk
+/// at once.
 ///
 /// # Errors
-/// What the system reports.
+/// On an I/O error.
 pub(super) fn place(from: &Path, to: &Path) -> io::Result<()> {
     #[cfg(test)]
     tests::disk::placing(from, to);
@@ -113,7 +115,7 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A file that may be synced while it is written, so that the sync at its end does not take long.
+/// A file with optional incremental fsync, which keeps the final fsync short.
 pub(super) struct Paced {
     file: File,
     syncs: bool,

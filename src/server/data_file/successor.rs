@@ -1,11 +1,11 @@
-//! A file that takes another one's place when it is complete.
+//! A temporary file that replaces another when it is complete.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// See the module's head. It is removed if it never takes that place.
+/// A temporary RDB file. It is deleted on drop unless it has been renamed into place.
 #[derive(Debug)]
 pub(in crate::server) struct Successor {
     pub file: File,
@@ -13,13 +13,13 @@ pub(in crate::server) struct Successor {
 }
 
 impl Successor {
-    /// Makes one beside `name`, whose mode it gets: a path from where the process is now, wherever
-    /// it goes meanwhile.
+    /// Creates a temporary file next to `name`, with that file's mode. The path is made absolute,
+    /// so a later change of directory does not affect it.
     ///
     /// # Errors
-    /// What the system reports.
+    /// On an I/O error.
     pub(in crate::server) fn of(name: &Path) -> io::Result<Successor> {
-        // A name of its own: one that is refused must not take the file of the one under way.
+        // Use a unique name, so that a rejected save cannot clobber the file of a running one.
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = std::env::current_dir().unwrap_or_default().join(name);
@@ -28,15 +28,15 @@ impl Successor {
         Ok(Successor { file, path })
     }
 
-    /// Gives it a name beside it, when all of it is on the disk.
+    /// Renames the file to `name` in the same directory. Fsync it first.
     ///
     /// # Errors
-    /// What the system reports.
+    /// On an I/O error.
     pub(in crate::server) fn place(&self, name: &Path) -> io::Result<()> {
         super::place(&self.path, &self.path.with_file_name(name))
     }
 
-    /// Removes what was placed under a name. Whoever has it open reads on.
+    /// Deletes the file placed as `name`. Open descriptors can still read it.
     pub(in crate::server) fn remove(&self, name: &Path) {
         remove(&self.path.with_file_name(name));
     }

@@ -1,4 +1,4 @@
-//! What a member of a group remembers, on the disk: its name, and what it has given its word for.
+//! The file `member-PORT.conf`: a standalone shard member's ID and hard state, including its vote.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -25,13 +25,14 @@ pub(in crate::server) enum NotesError {
         cause: io::Error,
     },
     #[error(
-        "{0} is corrupt: it says which answered writes this server has. Restore it, or remove it \
-         if the data of this server are to be replaced by the group's"
+        "{0} is corrupt: it records this server's shard vote. Restore it, or remove it \
+         if this server's data is to be replaced by its primary's"
     )]
     Corrupt(String),
 }
 
-/// The file, and what it says. There is none where nothing was ever promised.
+/// The hard state file and its content. The file exists only once the durability guarantee has been
+/// used.
 #[derive(Debug)]
 pub(in crate::server) struct NotesFile {
     path: PathBuf,
@@ -42,7 +43,8 @@ pub(in crate::server) struct NotesFile {
 }
 
 impl NotesFile {
-    /// Reads it, in the working directory. Servers that share that have ports of their own.
+    /// Reads the file in the working directory. Its name has the port, so servers can share a
+    /// directory.
     ///
     /// # Errors
     /// [`NotesError`]
@@ -65,12 +67,12 @@ impl NotesFile {
         Ok(file)
     }
 
-    /// There is another working directory, where it is from now on.
+    /// Recreates the file after the working directory has changed.
     pub(super) fn moved(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.exists) { self.settle() } else { Ok(()) }
     }
 
-    /// Makes the file if there is none: the name that others know must not change.
+    /// Creates the file if it does not exist, so that the member's ID survives a restart.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -82,7 +84,8 @@ impl NotesFile {
         Ok(())
     }
 
-    /// Replaces what it says, durably; false if that failed, which the log tells once.
+    /// Saves the hard state durably. Returns false on failure, and logs only the first of
+    /// consecutive failures.
     pub(super) fn save(&mut self, notes: &Notes) -> bool {
         if self.notes == *notes {
             return true;
@@ -92,7 +95,7 @@ impl NotesFile {
             && !self.is_failing
         {
             let path = self.path.display();
-            tracing::error!(%error, %path, "this server cannot remember what it agrees to");
+            tracing::error!(%error, %path, "failed to save shard vote state");
         }
         self.is_failing = written.is_err();
         if written.is_ok() {
@@ -120,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again_and_nothing_else() {
+    fn hard_state_round_trips_and_damage_is_rejected() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("member");
         let me = NodeId::random(&mut Rng::from_seed(1));

@@ -1,8 +1,8 @@
-//! The member of its group that a server outside clusters is, see `shard/`.
+//! The driver of the shard member on a server outside cluster mode. The protocol is in `shard/`.
 //!
-//! Sentinels carry its letters: one that has something to say puts it down, and whoever comes next
-//! takes it along. Runs on the control thread. Its notes are on the disk before it says anything
-//! that follows from them.
+//! Sentinels relay the member's messages: it puts them in an outbox, and the next sentinel request
+//! collects them. The driver runs on the control thread. It persists the hard state before it sends
+//! any message that depends on it.
 
 mod file;
 
@@ -23,18 +23,18 @@ use crate::state::conditions::Condition;
 /// How many shard messages wait for a sentinel at most.
 const OUTBOX_MAX: usize = 512;
 
-/// See the head of this file.
+/// The shard member's driver: persists its hard state and exchanges its messages through sentinels.
 pub(super) struct Membership {
     server: Arc<Server>,
     replicator: Replicator,
     file: NotesFile,
     sentinels: Sentinels,
-    /// For whoever comes next: the latest letter to each member.
+    /// The latest message to each member, for the next sentinel to collect.
     outbox: BTreeMap<NodeId, Letter>,
 }
 
 impl NotesFile {
-    /// The member that the server goes on as.
+    /// Restores the member from its hard state.
     pub(super) fn member(&self) -> Member {
         Member::open(self.me, self.notes.clone(), Rng::from_entropy())
     }
@@ -53,7 +53,7 @@ impl Membership {
         membership
     }
 
-    /// Time passed.
+    /// Runs the member's periodic work, if the durability guarantee is in use.
     pub(super) fn tick(&mut self) {
         let wanted = self.server.settings.load().min_replicas_to_ack;
         if wanted > 0 || self.file.notes.is_bound {
@@ -61,22 +61,22 @@ impl Membership {
         }
     }
 
-    /// Settings changed.
+    /// Applies changed settings.
     pub(super) fn reconfigure(&mut self, before: &Settings, after: &Settings) {
         let wants = |settings: &Settings| settings.min_replicas_to_ack > 0;
         let moved = if before.dir == after.dir { Ok(()) } else { self.file.moved() };
         let settled = if wants(after) { self.file.settle() } else { Ok(()) };
         if let Err(error) = moved.and(settled) {
-            tracing::error!(%error, "this server cannot remember what it agrees to");
+            tracing::error!(%error, "failed to save shard vote state");
         }
         let is_new = wants(after) != wants(before)
             || (before.replica_priority == 0) != (after.replica_priority == 0);
         if is_new && self.server.replication.is_replica() {
-            self.replicator.order(Order::Relink); // it introduces itself differently
+            self.replicator.order(Order::Relink); // its handshake has changed
         }
     }
 
-    /// Does what a sentinel wants; what it is told and takes along.
+    /// Handles a sentinel's request. The reply has the member's status and its pending messages.
     pub(super) fn serve(&mut self, errand: Errand) -> Value {
         match errand {
             Errand::Visit(visit) => {
@@ -94,12 +94,12 @@ impl Membership {
         Value::Array(lines.iter().map(|line| Value::bulk(line.as_bytes())).collect())
     }
 
-    /// An operator has this server lead with what it has.
+    /// Forces this server to lead with the data that it has, accepting data loss.
     pub(super) fn give_up_data(&mut self) {
         self.step(Some(Input::GiveUp));
     }
 
-    /// What is remembered of a server that ends.
+    /// Persists the final hard state at shutdown.
     pub(super) fn stop(mut self) {
         if self.server.settings.load().appendonly {
             await_log(&self.server);
@@ -109,12 +109,12 @@ impl Membership {
         }
     }
 
-    /// Has the member take an input, or look at how things stand.
+    /// Steps the member with a tick and then `input`, if any, and performs its actions.
     fn step(&mut self, input: Option<Input>) {
         let server = Arc::clone(&self.server);
         let (now, mut letters) = (unix_millis(), Vec::new());
         let (mut leads, mut unlinks) = (false, false);
-        // Whatever is asked of it, it knows how things are.
+        // Tick first, so that the member handles the input with current information.
         let mut inputs = VecDeque::from([None]);
         inputs.extend(input.map(Some));
         while let Some(input) = inputs.pop_front() {
@@ -128,7 +128,7 @@ impl Membership {
                         Action::Write(record) => server.write_record(member, &record),
                         Action::Lead => leads = true,
                         Action::Unlink => unlinks = true,
-                        Action::Seek => {} // whoever brought the letter knows
+                        Action::Seek => {} // the relaying sentinel runs the failover
                     }
                 }
                 (!member.is_noted()).then(|| member.notes().clone())
@@ -189,7 +189,8 @@ impl Membership {
         }
     }
 
-    /// A primary whose data may not be all serves nobody.
+    /// Updates the condition under which a primary refuses commands, because it may lack
+    /// acknowledged writes.
     fn look_at_consent(&mut self) {
         let server = &self.server;
         let lacks_words = server.with_member(|member, _| {
@@ -201,8 +202,10 @@ impl Membership {
         if server.conditions.load().contains(Condition::LEADERLESS) != is_missing {
             server.conditions.set(Condition::LEADERLESS, is_missing);
             match is_missing {
-                true => tracing::warn!("this primary serves nobody until its group lets it lead"),
-                false => tracing::info!("this server may lead its group, or follows"),
+                true => tracing::warn!("primary refuses commands until it wins the shard vote"),
+                false => tracing::info!(
+                    "accepting commands again: won the shard vote or became a replica"
+                ),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Where the ends of a connection are.
+//! The address of a connection's endpoint.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -12,12 +12,12 @@ pub(in crate::server) enum Address {
 }
 
 impl Address {
-    /// Of a Unix socket, which may have none.
+    /// The address of a Unix socket, which may be unnamed.
     pub(super) fn of_path(path: Option<&Path>) -> Address {
         Address::Path(path.map(|path| path.display().to_string()).unwrap_or_default())
     }
 
-    /// An IPv4 address that came over an IPv6 socket is told as IPv4.
+    /// The IP address. An IPv4-mapped IPv6 address is returned as IPv4.
     pub(in crate::server) fn ip(&self) -> Option<IpAddr> {
         match self {
             Address::Ip(address) => Some(address.ip().to_canonical()),

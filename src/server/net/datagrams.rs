@@ -1,4 +1,4 @@
-//! Short messages to another process on this machine.
+//! Unix datagrams to another process on this machine.
 
 use std::ffi::OsStr;
 use std::io;
@@ -6,17 +6,17 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The way to a socket that takes datagrams. One that does not read holds nobody up.
+/// A non-blocking datagram sender, so a receiver that does not read blocks nothing.
 pub(in crate::server) struct Datagrams {
     socket: UnixDatagram,
     to: SocketAddr,
 }
 
 impl Datagrams {
-    /// To the socket at a path, or to an abstract one, whose name begins with `@`.
+    /// Targets the socket at a path, or an abstract socket if the name begins with `@`.
     ///
     /// # Errors
-    /// If that is no address.
+    /// If the address is invalid.
     pub(in crate::server) fn to(address: &OsStr) -> io::Result<Datagrams> {
         let to = match address.as_bytes().strip_prefix(b"@") {
             Some(name) => SocketAddr::from_abstract_name(name)?,
@@ -27,7 +27,7 @@ impl Datagrams {
         Ok(Datagrams { socket, to })
     }
 
-    /// Sends one.
+    /// Sends one datagram.
     ///
     /// # Errors
     /// If it cannot be sent now.

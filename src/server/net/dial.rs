@@ -1,6 +1,6 @@
-//! Opening connections to other nodes: where to, and from which address.
+//! Outgoing connections to other nodes, and the choice of their source address.
 //!
-//! Peers take a node to be where its connections come from, unless it announces something else.
+//! Peers take a connection's source address for the node's address, unless it announces another.
 
 use std::cell::Cell;
 use std::io;
@@ -15,32 +15,32 @@ use super::Stream;
 use super::names::Names;
 use crate::config::Settings;
 
-/// From where this node connects to others.
+/// The policy for the source address of outgoing connections.
 #[derive(Clone, Debug, Default)]
 pub(in crate::server) struct Source {
     /// `bind-source-addr`.
     wanted: Option<IpAddr>,
-    /// Where peers are told to find it.
+    /// The addresses on which this node listens for peers.
     listens_at: Vec<IpAddr>,
 }
 
 impl Source {
-    /// As the settings say.
+    /// Reads `bind-source-addr` from the settings.
     pub(in crate::server) fn new(settings: &Settings, listens_at: Vec<IpAddr>) -> Source {
         let wanted = settings.bind_source_addr.as_deref();
         let wanted = wanted.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
         Source { wanted: wanted.filter(|ip: &IpAddr| !ip.is_unspecified()), listens_at }
     }
 
-    /// Follows a change of the settings.
+    /// Applies changed settings.
     pub(in crate::server) fn reconfigure(&mut self, settings: &Settings) {
         *self = Source::new(settings, std::mem::take(&mut self.listens_at));
     }
 
-    /// The address to connect to `to` from; `None` leaves it to the system.
+    /// The source address for connecting to `to`. `None` leaves the choice to the system.
     ///
-    /// The system does not know that this node listens on some addresses only: where it would
-    /// choose another, peers would look for us in vain.
+    /// The system does not know that this node listens on only some addresses. If it chose another,
+    /// peers could not connect back.
     fn towards(&self, to: SocketAddr) -> Option<IpAddr> {
         let fits = |ip: &IpAddr| ip.is_ipv4() == to.is_ipv4();
         if self.wanted.is_some() {
@@ -56,7 +56,7 @@ impl Source {
     }
 }
 
-/// From which address the system would connect. Nothing is sent.
+/// The source address that the system would choose. No packet is sent.
 fn route(to: SocketAddr) -> Option<IpAddr> {
     let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(any).ok()?;
@@ -64,7 +64,7 @@ fn route(to: SocketAddr) -> Option<IpAddr> {
     socket.local_addr().ok().map(|address| address.ip())
 }
 
-/// Opens connections; what one has found out about names the next one uses.
+/// Opens outgoing connections. Clones share the cache of host name lookups.
 #[derive(Clone, Default)]
 pub(in crate::server) struct Dialer {
     pub source: Source,
@@ -78,11 +78,11 @@ impl Dialer {
         Dialer { source, ..Dialer::default() }
     }
 
-    /// Connects to `host`, an address or a name, within `patience`. If a name has several
-    /// addresses, each gets its share of that.
+    /// Connects to `host`, an address or a name, within the timeout `patience`. If a name has
+    /// several addresses, each gets an equal share of the time.
     ///
     /// # Errors
-    /// If none of them answers.
+    /// If none of them accepts.
     pub(in crate::server) async fn dial(
         &self,
         host: &str,
@@ -93,10 +93,10 @@ impl Dialer {
         opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// What a name means now.
+    /// Resolves a host name.
     ///
     /// # Errors
-    /// If it means nothing, or too many others are being looked up.
+    /// If it does not resolve, or too many lookups are running.
     pub(in crate::server) async fn look_up(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
         self.names.look_up(name).await
     }
@@ -119,7 +119,7 @@ impl Dialer {
         Err(failure)
     }
 
-    /// Connects from the address that is wanted, or, where that one cannot be used, from another.
+    /// Connects from the preferred source address, or from the system's choice if that is unusable.
     async fn connect(&self, to: SocketAddr) -> io::Result<Stream> {
         let socket = || if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
         if let Some(from) = self.source.towards(to) {
@@ -141,7 +141,8 @@ impl Dialer {
         ready(socket()?.connect(to).await?)
     }
 
-    /// Peers that are gone are dialled ten times a second: the log hears of an address once.
+    /// Logs an unusable source address only once, because unreachable peers are dialled ten times a
+    /// second.
     fn tell_of_unusable(&self, from: IpAddr, error: &io::Error) {
         if self.unusable.replace(Some(from)) != Some(from) {
             tracing::warn!(%from, %error, "this machine has no such address to connect from");
@@ -160,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    /// From where a peer on 127.0.0.1 sees a node that listens there.
+    /// The source address that a peer on 127.0.0.1 sees, for a node with these settings.
     async fn seen_from(wanted: Option<&str>, listens_at: &[&str]) -> String {
         let peer = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = peer.local_addr().expect("bound").port();

@@ -1,4 +1,4 @@
-//! A socket that others connect to.
+//! Listening sockets.
 
 use std::io;
 use std::net::Shutdown;
@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, UnixListener};
 
 use super::{Address, Stream};
 
-/// A listening socket, which collects connections until somebody accepts them.
+/// A listening socket that is not attached to a runtime yet.
 #[derive(Debug)]
 pub(in crate::server) enum Listener {
     Tcp(std::net::TcpListener),
@@ -20,10 +20,10 @@ impl Listener {
         matches!(self, Listener::Tcp(_))
     }
 
-    /// Where it listens.
+    /// The local address.
     ///
     /// # Errors
-    /// If the system does not say.
+    /// If the system does not report it.
     pub(in crate::server) fn address(&self) -> io::Result<Address> {
         Ok(match self {
             Listener::Tcp(listener) => Address::Ip(listener.local_addr()?),
@@ -31,7 +31,7 @@ impl Listener {
         })
     }
 
-    /// The way to close it while another thread accepts from it.
+    /// A handle for closing the socket while another thread accepts from it.
     pub(in crate::server) fn closer(&self) -> Option<Closer> {
         match self {
             Listener::Tcp(listener) => listener.try_clone().ok().map(Closer),
@@ -39,10 +39,10 @@ impl Listener {
         }
     }
 
-    /// Has the runtime of this thread accept from it.
+    /// Registers the socket with this thread's runtime.
     ///
     /// # Errors
-    /// If that cannot have it.
+    /// If the registration fails.
     pub(in crate::server) fn attach(self) -> io::Result<Listening> {
         Ok(match self {
             Listener::Tcp(listener) => Listening::Tcp(TcpListener::from_std(listener)?),
@@ -51,12 +51,12 @@ impl Listener {
     }
 }
 
-/// A listening socket once more.
+/// A duplicate of a listening socket's descriptor, for closing it from another thread.
 #[derive(Debug)]
 pub(in crate::server) struct Closer(std::net::TcpListener);
 
 impl Closer {
-    /// From now on nothing listens there, however busy the thread is that accepts.
+    /// Stops listening at once, even if the accepting thread is busy.
     pub(in crate::server) fn close(self) {
         if let Err(error) = SockRef::from(&self.0).shutdown(Shutdown::Both) {
             tracing::debug!(%error, "a listening socket was not shut down");
@@ -72,20 +72,20 @@ pub(in crate::server) enum Listening {
 }
 
 impl Listening {
-    /// Waits for a connection, and says where it comes from.
+    /// Waits for a connection and returns it with the peer's address.
     ///
     /// # Errors
-    /// If that one is gone already, or there are no descriptors or no memory for it.
+    /// If the peer has already aborted, or descriptors or memory have run out.
     pub(in crate::server) async fn accept(&self) -> io::Result<(Stream, Address)> {
         match self {
             Listening::Tcp(listener) => {
                 let (stream, peer) = listener.accept().await?;
                 if let Err(error) = stream.set_nodelay(true) {
-                    tracing::debug!(%error, "a connection may send late");
+                    tracing::debug!(%error, "could not set TCP_NODELAY");
                 }
                 Ok((Stream::Tcp(stream), Address::Ip(peer)))
             }
-            // Who connects there has no address: both ends are shown as this one.
+            // A Unix socket's client has no address, so both ends show the server's path.
             Listening::Unix(listener) => {
                 let stream = Stream::Unix(listener.accept().await?.0);
                 let peer = stream.local()?;

@@ -1,13 +1,11 @@
-//! The transport: the only place that knows what connections run over, which is TCP or a Unix
-//! socket.
+//! The transport: the only module that knows whether a connection uses TCP or a Unix socket.
 //!
-//! - [`Stream`], a connection of a thread's runtime, which is how clients, peers and primaries are
-//!   talked to.
-//! - [`Socket`], a connection of no runtime: on its way to the thread that serves it, or used by a
-//!   thread that waits for it.
-//! - [`Dialer`] opens connections to other nodes, [`listen`] the sockets that others connect to.
+//! - [`Stream`] is an async connection on a thread's runtime, for clients, peers and primaries.
+//! - [`Socket`] is a connection without a runtime: in transit to the thread that will serve it, or
+//!   used with blocking I/O.
+//! - [`Dialer`] opens outgoing connections, and [`listen`] the listening sockets.
 //!
-//! TCP connections send what is written at once, whoever has opened them.
+//! All TCP connections, incoming and outgoing, use `TCP_NODELAY`.
 
 mod address;
 mod datagrams;

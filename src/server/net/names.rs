@@ -1,7 +1,7 @@
-//! Host names of peers, looked up beside the thread that beats.
+//! DNS lookups for peers, off the control thread, which must keep sending heartbeats.
 //!
-//! The system's own lookup may take half a minute and cannot be ended. So each has a thread, there
-//! are never many, and whoever asks for a name that is being looked up waits for the same answer.
+//! A system lookup may take half a minute and cannot be cancelled. Each lookup therefore gets its
+//! own thread, and their number is bounded. Callers that resolve the same name share one lookup.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,10 +17,10 @@ use tokio::time::Instant;
 
 /// Lookups at the same time. Further callers wait, or fail if abandoned lookups fill every place.
 const LOOKUPS_MAX: usize = 8;
-/// How long an answer is used: peers that cannot be reached are tried ten times a second.
+/// How long a result is cached. Unreachable peers are dialled ten times a second.
 const ANSWER_LIFE: Duration = Duration::from_secs(1);
 
-/// What the system said, or why it said nothing.
+/// The resolved addresses, or the system's error text.
 type Answer = Result<Vec<SocketAddr>, String>;
 
 #[derive(Clone)]
@@ -28,7 +28,7 @@ struct Lookup {
     answer: Receiver<Option<(Instant, Answer)>>,
 }
 
-/// See the module's head.
+/// A resolver that shares concurrent lookups and caches results briefly.
 #[derive(Clone)]
 pub(super) struct Names {
     lookups: Rc<RefCell<BTreeMap<String, Lookup>>>,
@@ -56,7 +56,7 @@ impl Names {
         answer.clone().map_err(io::Error::other)
     }
 
-    /// The lookup under way or just done, or a new one.
+    /// Returns the running or cached lookup of `name`, or starts a new one.
     fn ask(&self, name: &str) -> io::Result<Lookup> {
         let mut lookups = self.lookups.borrow_mut();
         lookups.retain(|_, lookup| {
@@ -75,7 +75,7 @@ impl Names {
         thread::Builder::new().name("name-lookup".to_owned()).spawn(move || {
             let found = (wanted.as_str(), 0).to_socket_addrs();
             let found = found.map(Iterator::collect).map_err(|error| error.to_string());
-            // Nobody waits any more if the process is ending.
+            // No receiver is left if the process is exiting.
             drop(told.send(Some((Instant::now(), found))));
         })?;
         let lookup = Lookup { answer };
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_name_is_looked_up_once_for_all_who_ask() {
+    async fn concurrent_callers_share_one_lookup() {
         let names = Names::default();
         let (one, other) = tokio::join!(names.look_up("localhost"), names.look_up("localhost"));
         let found = one.expect("every system has it");

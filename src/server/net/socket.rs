@@ -1,4 +1,4 @@
-//! A connection that no runtime looks after.
+//! Connections that are not attached to an async runtime.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
@@ -9,7 +9,8 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::Stream;
 
-/// See the head of this file. One that was accepted does not block, one that was dialled does.
+/// A TCP or Unix connection without a runtime. An accepted one is non-blocking, a dialled one
+/// blocks.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
@@ -17,11 +18,11 @@ pub(crate) enum Socket {
 }
 
 impl Socket {
-    /// Connects to the first address of `host`; the calling thread waits for that, and for names as
-    /// long as the system takes.
+    /// Connects to the first address of `host`. Blocks the calling thread; `limit` does not cover
+    /// the name lookup.
     ///
     /// # Errors
-    /// [`ErrorKind::NotFound`] if there is no such address, [`ErrorKind::TimedOut`] after `limit`.
+    /// [`ErrorKind::NotFound`] if the name does not resolve, [`ErrorKind::TimedOut`] after `limit`.
     pub(crate) fn dial(host: &str, port: u16, limit: Duration) -> io::Result<Socket> {
         let found = (host, port).to_socket_addrs().ok().and_then(|mut found| found.next());
         let to = found.ok_or(ErrorKind::NotFound)?;
@@ -30,20 +31,19 @@ impl Socket {
         Ok(Socket::Tcp(stream))
     }
 
-    /// Limits how long each read and write may wait; `None` is for ever.
+    /// Sets the timeout of each read and write. `None` disables it.
     ///
     /// # Errors
-    /// If the system does not take it: a limit of zero is none.
+    /// If the system rejects it, as it does a timeout of zero.
     pub(crate) fn limit_waits(&self, limit: Option<Duration>) -> io::Result<()> {
         let socket = self.options();
         socket.set_read_timeout(limit).and_then(|()| socket.set_write_timeout(limit))
     }
 
-    /// Has the system find out whether the other end is still there when nothing has come for so
-    /// long. A Unix socket's always is.
+    /// Enables TCP keepalive after `every` of silence. Does nothing on a Unix socket.
     ///
     /// # Errors
-    /// If the system does not take it.
+    /// If the system rejects the option.
     pub(in crate::server) fn keep_alive(&self, every: Duration) -> io::Result<()> {
         if let Socket::Unix(_) = self {
             return Ok(());
@@ -55,10 +55,10 @@ impl Socket {
         self.options().set_tcp_keepalive(&probes)
     }
 
-    /// Gives it to the runtime of this thread.
+    /// Registers the socket with this thread's runtime.
     ///
     /// # Errors
-    /// If that cannot have it.
+    /// If the registration fails.
     pub(in crate::server) fn attach(self) -> io::Result<Stream> {
         Ok(match self {
             Socket::Tcp(stream) => Stream::Tcp(tokio::net::TcpStream::from_std(stream)?),
@@ -96,10 +96,10 @@ impl Write for Socket {
     }
 }
 
-/// Finds out whether a port of this machine can be had.
+/// Checks whether a loopback port can be bound.
 ///
 /// # Errors
-/// If it is taken.
+/// If it is in use.
 pub(crate) fn look_for_port(port: u16) -> io::Result<()> {
     TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).map(drop)
 }

@@ -1,4 +1,4 @@
-//! A connection that a thread's runtime looks after.
+//! Async connections, attached to a thread's runtime.
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
@@ -13,7 +13,7 @@ use tokio::net::{TcpStream, UnixStream};
 use super::{Address, Socket};
 use crate::state::client::Origin;
 
-/// See the head of this file.
+/// An async TCP or Unix connection, attached to the current thread's runtime.
 #[derive(Debug)]
 pub(in crate::server) enum Stream {
     Tcp(TcpStream),
@@ -21,10 +21,10 @@ pub(in crate::server) enum Stream {
 }
 
 impl Stream {
-    /// Takes it from its runtime, so that another thread can have it.
+    /// Detaches the connection from its runtime, so that it can move to another thread.
     ///
     /// # Errors
-    /// If the runtime does not let go of it.
+    /// If the deregistration fails.
     pub(in crate::server) fn detach(self) -> io::Result<Socket> {
         Ok(match self {
             Stream::Tcp(stream) => Socket::Tcp(stream.into_std()?),
@@ -32,10 +32,10 @@ impl Stream {
         })
     }
 
-    /// This end.
+    /// The local address.
     ///
     /// # Errors
-    /// If the connection is gone.
+    /// If the connection is closed.
     pub(in crate::server) fn local(&self) -> io::Result<Address> {
         Ok(match self {
             Stream::Tcp(stream) => Address::Ip(stream.local_addr()?),
@@ -43,10 +43,10 @@ impl Stream {
         })
     }
 
-    /// The other end.
+    /// The peer's address.
     ///
     /// # Errors
-    /// If the connection is gone.
+    /// If the connection is closed.
     pub(in crate::server) fn peer(&self) -> io::Result<Address> {
         Ok(match self {
             Stream::Tcp(stream) => Address::Ip(stream.peer_addr()?),
@@ -54,7 +54,7 @@ impl Stream {
         })
     }
 
-    /// How the connection is listed; its thread is not known here.
+    /// The connection's details for the client registry. The caller fills in the worker.
     pub(in crate::server) fn origin(&self, peer: &Address) -> Origin {
         let fd = match self {
             Stream::Tcp(stream) => stream.as_raw_fd(),
@@ -98,10 +98,10 @@ impl Stream {
         }
     }
 
-    /// Writes what can be written at once.
+    /// Writes as much as possible without blocking.
     ///
     /// # Errors
-    /// If that is nothing.
+    /// If nothing can be written now.
     pub(in crate::server) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Stream::Tcp(stream) => stream.try_write(bytes),

@@ -1,9 +1,10 @@
-//! `repl-diskless-load`: a full copy is loaded while it comes, into a keyspace beside the one that
-//! is there. What is there is replaced in one moment when the copy is complete, and untouched if it
-//! never is.
+//! Diskless loading (`repl-diskless-load`): a full sync is loaded into a temporary keyspace while
+//! it arrives. That replaces the current keyspace atomically once it is complete. A failed sync
+//! leaves the current data untouched.
 //!
-//! One thread decodes; the link hands it what has been received and goes on listening to orders.
-//! If the link ends, the thread finds that its input ends too early and drops what it had.
+//! A loader thread decodes. The link passes it the received bytes, and the replication thread stays
+//! responsive to orders. If the link ends, the loader sees a truncated input and drops its
+//! keyspace.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -24,19 +25,20 @@ use crate::replication::transfer::{Body, Framing};
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
-/// Pieces that may have been received and not decoded.
+/// The maximum number of chunks received and not yet decoded.
 const PIECES_MAX: usize = 16;
 
-/// What clients are served while a copy is loaded beside the data.
+/// What clients are served while a full sync is loading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meanwhile {
-    /// The old data: it is an earlier state of what the copy is of.
+    /// The old data, which is an earlier state of the same replication ID.
     Data,
-    /// Nothing: the data is another history's, kept only in case the copy fails.
+    /// Nothing. Any old data has another replication ID, and is kept only in case the sync fails.
     Nothing,
 }
 
-/// Whether a copy of the history `id` is loaded beside the data, and what clients are served then.
+/// Whether a full sync with replication ID `id` is loaded without a file, and if so, what clients
+/// are served meanwhile.
 pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<Meanwhile> {
     let mode = server.settings.load().repl_diskless_load;
     let is_own = id.is_some_and(|id| server.replication.lock().identity.id == id);
@@ -53,18 +55,18 @@ pub(super) fn is_empty(server: &Server) -> bool {
     server.keyspace.database_numbers().all(|db| server.keyspace.counts(db).0 == 0)
 }
 
-/// A copy that is complete.
+/// A completely loaded full sync.
 pub(super) struct Loaded {
     pub keyspace: Keyspace,
     pub copied: Copied,
 }
 
-/// A copy that is being loaded. While it is there commands are refused as [`Meanwhile`] says.
+/// A diskless load in progress. While it exists, commands are admitted according to [`Meanwhile`].
 pub(super) struct Beside {
     shown: Shown,
-    /// `None` when the decoder wants no more.
+    /// The channel to the loader thread, or `None` once that needs no more input.
     pieces: Option<Sender<Bytes>>,
-    /// What it has made of the copy, if it was done before all had been received.
+    /// The loader's result, if it finished before the end of the transfer.
     early: Option<Loaded>,
     outcome: oneshot::Receiver<Result<Loaded, RdbError>>,
 }
@@ -82,16 +84,16 @@ impl Beside {
             let keyspace = shared.keyspace.beside();
             let source = Pieces { received, current: Bytes::new() };
             let filled = fill_beside(&shared, &keyspace, source);
-            // If nobody wants it any more, it goes.
+            // If the link has ended, the keyspace is dropped here.
             drop(ended.send(filled.map(|copied| Loaded { keyspace, copied })));
         };
-        std::thread::Builder::new().name("copy-loader".to_owned()).spawn(work)?;
+        std::thread::Builder::new().name("sync-loader".to_owned()).spawn(work)?;
         let shown = Shown::new(server, meanwhile, total);
         Ok(Beside { shown, pieces: Some(pieces), early: None, outcome })
     }
 
-    /// Receives the copy and loads it; with it comes what keeps commands refused until the copy is
-    /// in its place. `told` hears how much has come.
+    /// Receives and loads the full sync. Also returns the guard that keeps the loading condition
+    /// set until the data is swapped in. `told` is called with the progress.
     pub(super) async fn receive(
         mut self,
         wire: &mut Wire,
@@ -131,7 +133,7 @@ impl Beside {
             room.send(piece);
             return Ok(());
         }
-        // If it has failed, the rest is not worth receiving.
+        // The loader has ended. If it failed, there is no point in receiving the rest.
         self.pieces = None;
         self.early = Some(self.outcome(wire).await?);
         Ok(())
@@ -150,7 +152,7 @@ impl Beside {
     }
 }
 
-/// Refuses commands and shows in INFO that a copy is loaded, for as long as it lives.
+/// A guard that sets the loading condition and INFO's progress for as long as it lives.
 pub(super) struct Shown {
     server: Arc<Server>,
     condition: Condition,
@@ -162,7 +164,8 @@ impl Shown {
             Meanwhile::Data => Condition::ASYNC_LOADING,
             Meanwhile::Nothing => Condition::LOADING,
         };
-        tracing::info!(?meanwhile, "loading a full copy");
+        let serves_old_data = condition == Condition::ASYNC_LOADING;
+        tracing::info!(serves_old_data, "MASTER <-> REPLICA sync: Loading DB in memory");
         server.loading.begin(unix_millis(), total);
         server.conditions.set(condition, true);
         Shown { server: Arc::clone(server), condition }
@@ -176,7 +179,7 @@ impl Drop for Shown {
     }
 }
 
-/// What the link has received, as a file for the thread that decodes.
+/// A blocking reader over the received chunks, for the loader thread.
 struct Pieces {
     received: Receiver<Bytes>,
     current: Bytes,

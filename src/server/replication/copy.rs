@@ -1,5 +1,5 @@
-//! Full copies: one walk over the dataset for all replicas that wait, streamed to them or by way
-//! of a file.
+//! Full syncs on the primary: one snapshot for all waiting replicas, streamed (diskless) or sent
+//! through a file.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -28,16 +28,18 @@ use crate::server::walk::{self, Dataset, Urgency, Wanted};
 use crate::state::replication::HistoryPoint;
 use crate::state::{Lane, Server};
 
-/// Bytes of the copy that leave together.
+/// The size of the chunks that are passed to the replica senders.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Chunks that a replica may be behind the copy: all get it in step.
+/// The number of chunks that a replica may lag behind the snapshot. The slowest replica sets the
+/// pace for all.
 const CHUNKS_MAX: usize = 16;
 
-/// What a feeder is told of the copy that it waits for; the end of the channel is a failure.
+/// An event for a replica sender about its full sync. A channel that closes early means failure.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// The copy is of this moment: the line that says so, the log from there on, as long as it has
-    /// been restarted `era` times, and the mark that will end the copy unless it comes as a file.
+    /// The snapshot has started. `line` is the `+FULLRESYNC` reply. `reader` reads the replication
+    /// log from that offset, and is valid while the log's restart count is `era`. `mark` is the EOF
+    /// marker of a diskless sync.
     Begin {
         line: Bytes,
         reader: LogReader,
@@ -45,22 +47,22 @@ pub(super) enum Event {
         mark: Option<Mark>,
     },
     Chunk(Bytes),
-    /// All of it.
+    /// The complete RDB file.
     File(Arc<File>),
     End,
 }
 
-/// A replica that waits for a copy.
+/// A replica that waits for a full sync.
 #[derive(Debug)]
 pub(super) struct Waiting {
     since: Millis,
-    /// It takes a copy of unknown length.
+    /// The replica accepts a diskless transfer, which ends with an EOF marker.
     eof: bool,
     form: Form,
     events: Sender<Event>,
 }
 
-/// What is in a copy, and how it is written: who wants the same shares one.
+/// The content and format of a full sync. Replicas that want the same share one snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Form {
     filter: Option<Filter>,
@@ -82,7 +84,7 @@ struct State {
     is_running: bool,
 }
 
-/// Who waits for a copy, and whether one is being made.
+/// The scheduler of full syncs: the waiting replicas, and whether a snapshot is running.
 #[derive(Debug)]
 pub(in crate::server) struct Copies {
     server: Arc<Server>,
@@ -94,13 +96,13 @@ impl Copies {
         Arc::new(Copies { server, state: Mutex::default() })
     }
 
-    /// Enters a replica; its copy begins at once unless others are waited for, or it has to wait.
+    /// Queues a replica, and starts its full sync at once if that is due.
     pub(super) fn enroll(self: &Arc<Self>, waiting: Waiting) {
         self.state.lock().waiting.push(waiting);
         self.start_if_due(unix_millis());
     }
 
-    /// Starts a copy if somebody waits who has waited for long enough.
+    /// Starts a full sync if none is running and the waiting replicas have waited long enough.
     pub(in crate::server) fn start_if_due(self: &Arc<Self>, now: Millis) {
         let mut state = self.state.lock();
         state.waiting.retain(|waiting| !waiting.events.is_closed());
@@ -109,7 +111,8 @@ impl Copies {
         }
         let settings = self.server.settings.load();
         let form = state.waiting[0].form;
-        // A filtered copy must not become the snapshot's file, nor one in another form.
+        // Prefer diskless for a filtered or Valkey-format RDB, which must not become the snapshot
+        // file.
         let diskless = (settings.repl_diskless_sync || form != Form::default())
             && state.waiting.iter().all(|one| one.eof);
         let delay = Millis::from_secs(u64::from(settings.repl_diskless_sync_delay));
@@ -126,19 +129,19 @@ impl Copies {
             std::mem::take(&mut state.waiting).into_iter().partition(|one| one.form == form);
         (state.waiting, state.is_running) = (others, true);
         let copies = Arc::clone(self);
-        let thread = std::thread::Builder::new().name("full-copy".to_owned());
+        let thread = std::thread::Builder::new().name("full-sync".to_owned());
         let spawned = thread.spawn(move || {
             copies.make(served, form, diskless);
             copies.state.lock().is_running = false;
         });
         if let Err(error) = spawned {
-            tracing::error!(%error, "no thread for a full copy");
+            tracing::error!(%error, "could not start a thread for a full sync");
             state.is_running = false;
         }
     }
 }
 
-/// Making one copy, on its own thread.
+/// The production of one full sync, on its own thread.
 impl Copies {
     fn make(&self, waiting: Vec<Waiting>, form: Form, diskless: bool) {
         let mut rng = Rng::from_entropy();
@@ -147,23 +150,28 @@ impl Copies {
         let replicas = events.len();
         let flushes = self.server.persistence.flushes.load(Ordering::Relaxed);
         let Some((dataset, point)) = self.begin(&events, mark, form, &mut rng) else { return };
-        tracing::info!(replicas, offset = point.offset, diskless, "full copy begun");
+        tracing::info!(
+            replicas,
+            offset = point.offset,
+            diskless,
+            "Starting BGSAVE for SYNC (full resync)"
+        );
         let result = match mark {
             Some(mark) => self.stream(dataset, point, form, (&events, mark)),
             None => self.write_file(dataset, point, flushes).map(|file| {
                 let file = Arc::new(file);
                 let give = |one: &Sender<Event>| one.blocking_send(Event::File(Arc::clone(&file)));
-                // Whoever is gone needs none.
+                // A replica that has disconnected needs no file.
                 events.iter().for_each(|one| drop(give(one)));
             }),
         };
         match result {
-            Ok(()) => tracing::info!("full copy made"),
-            Err(error) => tracing::warn!(%error, "full copy not made"),
+            Ok(()) => tracing::info!("BGSAVE for full resync finished"),
+            Err(error) => tracing::warn!(%error, "BGSAVE for full resync failed"),
         }
     }
 
-    /// Fixes the moment that the copy is of, and tells the feeders. `None` if they are gone.
+    /// Starts the snapshot and notifies the replica senders. Returns `None` if all have ended.
     fn begin(
         &self,
         events: &[Sender<Event>],
@@ -172,7 +180,7 @@ impl Copies {
         rng: &mut Rng,
     ) -> Option<(Dataset, HistoryPoint)> {
         let server = &*self.server;
-        // What may be filtered is functions or all keys.
+        // A filter can exclude the functions, and always excludes all keys.
         let slots = form.filter.map(|_| SlotSet::empty());
         let functions = form.filter.is_none_or(|filter| filter.functions);
         let wanted = Wanted { form: walk::Form::Records(form.dialect), slots, functions };
@@ -185,7 +193,8 @@ impl Copies {
             let (id, is_primary) = (role.identity.id, role.upstream.is_none());
             drop(role);
             if is_primary {
-                // Those who get the copy do not know the database of the stream.
+                // New replicas do not know the stream's selected database, so the next write must
+                // select it.
                 server.log.forget_db();
             }
             let line = Bytes::from(format!("+FULLRESYNC {id} {offset}\r\n"));
@@ -193,14 +202,14 @@ impl Copies {
                 let reader = server.log.reader(offset).expect("the end can be read");
                 let era = server.log.restarts();
                 let begin = Event::Begin { line: line.clone(), reader, era, mark };
-                // The channel is empty: there is room, or nobody.
+                // The channel is empty, so this fails only if the sender has ended.
                 drop(one.try_send(begin));
             }
             HistoryPoint { id, offset, db }
         })
     }
 
-    /// Hands a dataset to feeders, in step.
+    /// Streams the snapshot to all replica senders, at the pace of the slowest.
     fn stream(
         &self,
         mut dataset: Dataset,
@@ -208,9 +217,9 @@ impl Copies {
         form: Form,
         (events, mark): (&[Sender<Event>], Mark),
     ) -> io::Result<()> {
-        // A stream says of which version it is before it comes to what needs a later one: Redis 7.0
-        // refuses the version, but ends over the value. What came after the moment may have it say
-        // more than is needed.
+        // The header must declare the RDB version before any value that needs it: Redis 7.0 rejects
+        // a newer version cleanly, but exits on an unknown value. Writes after the snapshot began
+        // may make the version higher than necessary.
         let version = if form.filter.is_none() { dataset.version(Lane::FullCopy) } else { VERSION };
         let header = Header { version, dialect: form.dialect, ..header(&self.server, point) };
         let fan = Fan { events: events.to_vec(), buffer: Vec::new() };
@@ -220,8 +229,8 @@ impl Copies {
         file.finish()?.finish(mark)
     }
 
-    /// Writes a dataset to a file, which becomes the snapshot unless FLUSHALL has run more often
-    /// than `flushes` by then.
+    /// Writes the snapshot to a file. That becomes the node's RDB file, unless FLUSHALL has run
+    /// since its count was `flushes`.
     fn write_file(
         &self,
         mut dataset: Dataset,
@@ -241,20 +250,20 @@ impl Copies {
         }
         successor.place(name)?;
         if settings.rdb_del_sync_files && settings.save.is_empty() && !settings.appendonly {
-            tracing::info!("the full copy's file is removed: nothing is persisted here");
+            tracing::info!("removing the RDB file of the full sync (rdb-del-sync-files)");
             successor.remove(name);
         }
         Ok(file)
     }
 }
 
-/// What a copy says of itself.
+/// The RDB header of a full sync, with its replication position.
 fn header(server: &Server, HistoryPoint { id, offset, db }: HistoryPoint) -> Header {
     let point = ReplicationPoint { db: i32::from(db), id, offset: offset as i64 };
     Header { replication: Some(point), ..snapshot::header(server) }
 }
 
-/// Writes a dataset.
+/// Writes the snapshot's functions, key counts and keys.
 fn hand_over<W: Write>(dataset: &mut Dataset, file: &mut FileWriter<W>) -> io::Result<()> {
     dataset.functions().try_for_each(|source| file.function(source))?;
     for count in dataset.counts() {
@@ -264,8 +273,8 @@ fn hand_over<W: Write>(dataset: &mut Dataset, file: &mut FileWriter<W>) -> io::R
     dataset.hand_over(Some(Lane::FullCopy), &never, |chunk| file.records(chunk.db, &chunk.bytes))
 }
 
-/// Gives what is written to all feeders in step. Those that are gone are left out; with the last
-/// of them writing ends.
+/// A writer that fans its output out to all replica senders, at the pace of the slowest. It skips
+/// senders that have ended, and fails when none is left.
 struct Fan {
     events: Vec<Sender<Event>>,
     buffer: Vec<u8>,
@@ -275,7 +284,7 @@ impl Fan {
     fn give(&mut self, event: impl Fn() -> Event) -> io::Result<()> {
         self.events.retain(|one| one.blocking_send(event()).is_ok());
         if self.events.is_empty() {
-            return Err(io::Error::other("every replica is gone"));
+            return Err(io::Error::other("all replicas have disconnected"));
         }
         Ok(())
     }
@@ -285,7 +294,7 @@ impl Fan {
         self.give(|| Event::Chunk(bytes.clone()))
     }
 
-    /// Writes the mark that ends the copy.
+    /// Writes the EOF marker and ends the transfer.
     fn finish(mut self, mark: Mark) -> io::Result<()> {
         self.buffer.extend_from_slice(&mark);
         self.hand_out()?;

@@ -1,4 +1,4 @@
-//! Taking a full copy into the keyspace.
+//! Loading of a full sync into the keyspace.
 
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -14,16 +14,16 @@ use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill};
 use crate::server::walk::give_way;
 use crate::state::Server;
 
-/// What a copy says of itself.
+/// Facts about a loaded full sync.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Copied {
-    /// The database that its stream has selected.
+    /// The database that the replication stream has selected.
     pub db: u8,
     pub keys: u64,
 }
 
-/// What is made of a copy besides its keys. Those whose time is over stay: the primary says when
-/// they are gone.
+/// The loader's callbacks for a full sync. Expired keys are loaded too, because the primary
+/// propagates their deletion.
 struct CopyHost<'a> {
     server: &'a Server,
     db: u8,
@@ -55,7 +55,7 @@ impl Host for CopyHost<'_> {
     }
 }
 
-/// Looks a copy over and keeps nothing of it.
+/// A sink that validates an RDB and keeps nothing.
 struct Review;
 
 impl Sink for Review {
@@ -81,10 +81,10 @@ impl Sink for Review {
     }
 }
 
-/// Finds out whether a copy can be kept, before anything makes room for it; how many keys it has.
+/// Validates a received RDB before the old data is dropped. Returns its number of keys.
 ///
 /// # Errors
-/// If it is cut off or spoilt, or has what is not known here.
+/// If it is truncated or corrupt, or has unsupported content.
 pub(super) fn review(server: &Server, file: &mut File) -> Result<u64, RdbError> {
     rewind(file)?;
     let settings = server.settings();
@@ -94,10 +94,10 @@ pub(super) fn review(server: &Server, file: &mut File) -> Result<u64, RdbError> 
     Ok(load(file, loading, &mut Review)?.keys)
 }
 
-/// Loads a copy into the empty keyspace.
+/// Loads a received RDB into the empty keyspace.
 ///
 /// # Errors
-/// If it is no such file, or one that cannot be kept. Part of it is there then.
+/// If the file is invalid or unsupported. The keyspace is then partly filled.
 pub(super) fn fill_from(server: &Server, file: &mut File) -> Result<Copied, RdbError> {
     let size = rewind(file)?;
     let source = Source { input: file, size, target: Target::Shared, merges: false };
@@ -124,7 +124,7 @@ fn fill_into<R: Read>(
 ) -> Result<Copied, RdbError> {
     let mut host = CopyHost { server, db: 0, imports: Vec::new() };
     let Filled { outcome, .. } = fill(server, keyspace, source, &mut host)?;
-    tracing::info!(keys = outcome.keys, "full copy loaded");
+    tracing::info!(keys = outcome.keys, "MASTER <-> REPLICA sync: Finished with success");
     host.imports.into_iter().for_each(|(job, slots)| track_slot_import(server, job, slots));
     let loaded = &server.persistence.loaded;
     loaded.keys_loaded.store(outcome.keys, Ordering::Relaxed);
@@ -132,13 +132,14 @@ fn fill_into<R: Read>(
     Ok(Copied { db: host.db, keys: outcome.keys })
 }
 
-/// Goes to the beginning of a file; its size.
+/// Rewinds a file and returns its size.
 fn rewind(file: &mut File) -> Result<u64, RdbError> {
     let begun = file.rewind().and_then(|()| Ok(file.metadata()?.len()));
     begun.map_err(|error| RdbError { at: 0, fault: Fault::Io(error) })
 }
 
-/// Tells those who watch, cache or expire keys that everything is about to be replaced.
+/// Prepares for replacing the dataset: touches watched keys, invalidates tracked keys and clears
+/// replica-local expiries.
 fn announce(server: &Server) {
     server.own_expiries.clear();
     server.tracking.forget_all(&server.clients);
@@ -166,9 +167,9 @@ pub(super) fn flush(server: &Server) {
     }
 }
 
-/// Puts a copy that was loaded beside the data in its place.
+/// Swaps in a temporary keyspace that holds a full sync.
 pub(super) fn replace(server: &Server, pass: &Pass<'_>, copy: Keyspace) {
     announce(server);
-    // Freed by another thread whatever the settings say: nobody is to wait for that.
+    // Always free lazily, whatever the settings, because all clients wait for the exclusive lock.
     server.garbage.throw(server.keyspace.replace(pass, copy));
 }

@@ -1,13 +1,11 @@
-//! The shell of replication: a thread that owns this node's role and the link to its primary,
-//! feeders that bring the stream to replicas, and full copies.
+//! The replication driver: the I/O around the rules in `replication/`.
 //!
-//! - [`thread`], a thread of its own: changes the role, keeps the link to the primary, runs its
-//!   stream.
-//! - [`feeder`], on the worker that had the connection: brings a replica up to date and keeps it
-//!   so.
-//! - [`copy`], a thread per full copy: one walk over the dataset for all replicas that wait.
+//! - [`thread`] is the replication thread. It changes the role, maintains the link to the primary
+//!   and applies its stream.
+//! - [`feeder`] is the replica sender. It runs on the worker that had the replica's connection.
+//! - [`copy`] runs a thread per full sync, with one snapshot for all waiting replicas.
 //!
-//! Roles change under the exclusive gate, so a batch runs as a whole on a primary or on a replica.
+//! Roles change under the exclusive lock, so each batch runs entirely on a primary or on a replica.
 
 mod beside;
 mod copy;
@@ -33,18 +31,18 @@ pub(super) use self::role::{follow, restore};
 pub(super) use self::thread::ReplicationThread;
 use crate::state::control::{HandOver, Waiting};
 
-/// What the replication thread is told.
+/// An order to the replication thread.
 #[derive(Debug)]
 pub(super) enum Order {
-    /// Follow this primary.
+    /// Replicate from this primary.
     Follow {
         host: String,
         port: u16,
         waiting: Option<Waiting>,
     },
-    /// Open the link to the primary anew.
+    /// Reconnect to the primary.
     Relink,
-    /// Follow nobody; begin a term of the shard if it wants that.
+    /// Become a primary, and start a shard term if the member has won one.
     Lead {
         done: Option<oneshot::Sender<()>>,
         waiting: Option<Waiting>,
@@ -56,7 +54,7 @@ pub(super) enum Order {
     RenameHistory {
         waiting: Option<Waiting>,
     },
-    /// Holds writes back; tells where the history ends then.
+    /// Pause writes and report the final replication offset.
     PauseWrites {
         done: oneshot::Sender<u64>,
     },
@@ -68,7 +66,7 @@ pub(super) enum Order {
     Stop,
 }
 
-/// The ways to everything about replication.
+/// A handle to the replication thread and the full sync scheduler.
 #[derive(Clone)]
 pub(super) struct Replicator {
     orders: UnboundedSender<Order>,
@@ -76,7 +74,7 @@ pub(super) struct Replicator {
 }
 
 impl Replicator {
-    /// An order to a thread that has ended is dropped: the process is ending, too.
+    /// Sends an order. It is dropped if the thread has ended, because the process is then exiting.
     pub(super) fn order(&self, order: Order) {
         drop(self.orders.send(order));
     }

@@ -1,4 +1,4 @@
-//! The replica's end of the wire: lines, full copies, the stream's bytes.
+//! The replica's connection to its primary: reads handshake lines, the RDB and the stream.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -18,14 +18,14 @@ use crate::shard::Overtaken;
 
 /// Read at a time.
 const READ_BYTES: usize = 256 * 1024;
-/// Synced to the disk whenever so much was received, lest the end of a copy takes long.
+/// A received RDB is fsynced after each this many bytes, which keeps the final fsync short.
 const SYNC_BYTES: usize = 8 << 20;
-/// A primary hears of this node at least so often.
+/// The interval of keepalives to the primary during a full sync.
 pub(super) const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 /// A line of the handshake is no longer than this.
 const LINE_MAX: usize = 1023;
 
-/// Why a link ended.
+/// The reason why the link to the primary ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Cut {
     #[error("the primary cannot be reached")]
@@ -34,25 +34,25 @@ pub(super) enum Cut {
     Broken(#[from] io::Error),
     #[error("the primary closed the connection")]
     Closed,
-    #[error("the primary was silent for repl-timeout")]
+    #[error("primary timeout (repl-timeout)")]
     Silent,
-    #[error("the primary sent an endless line")]
+    #[error("the primary sent an overlong line")]
     LongLine,
     #[error("the handshake failed")]
     Handshake(#[from] Failure),
-    #[error("the shard has turned to another")]
+    #[error("the shard has elected another primary")]
     Overtaken(#[from] Overtaken),
-    #[error("the primary has forgotten what was promised, and so what was written")]
+    #[error("the primary has lost its shard state and may lack acknowledged writes")]
     Forgetful,
-    #[error("what the shard's member remembers cannot be saved")]
+    #[error("failed to save shard vote state")]
     NotNoted,
-    #[error("no full copy came")]
+    #[error("the full sync's RDB transfer failed")]
     Transfer(#[from] TransferError),
-    #[error("the full copy cannot be loaded")]
+    #[error("the full sync's RDB cannot be loaded")]
     Load(#[from] crate::persist::rdb::RdbError),
     #[error("the primary is empty, and replica-refuse-empty-primary is set")]
     EmptyPrimary,
-    #[error("the stream cannot be read")]
+    #[error("protocol error in the replication stream")]
     Garbled,
     #[error("the data would differ from the primary's: {0} cannot be run here")]
     Unrunnable(String),
@@ -61,12 +61,12 @@ pub(super) enum Cut {
 }
 
 impl Cut {
-    /// Whether the shard is finding out who leads it: that does not take long.
+    /// Whether the cause is a shard election, which ends soon.
     pub(super) fn is_about_leading(&self) -> bool {
         matches!(self, Cut::Overtaken(_) | Cut::Handshake(Failure::NotLeading))
     }
 
-    /// Whether the next copy will most likely meet the same.
+    /// Whether another full sync would most likely fail in the same way.
     pub(super) fn is_lasting(&self) -> bool {
         match self {
             Cut::Unrunnable(_) => true,
@@ -79,9 +79,9 @@ impl Cut {
 /// A connection to a primary.
 pub(super) struct Wire {
     pub stream: Stream,
-    /// Received and not taken.
+    /// Bytes received and not yet consumed.
     pub buffer: BytesMut,
-    /// How long the primary may be silent.
+    /// The timeout for reads and writes.
     pub patience: Duration,
 }
 
@@ -90,7 +90,7 @@ impl Wire {
         Wire { stream, buffer: BytesMut::new(), patience }
     }
 
-    /// Reads what has come, waiting for it; how much that is.
+    /// Waits for data, up to the timeout, and returns the number of bytes read.
     pub(super) async fn read(&mut self) -> Result<usize, Cut> {
         self.buffer.reserve(READ_BYTES);
         match timeout(self.patience, self.stream.read_buf(&mut self.buffer)).await {
@@ -101,7 +101,7 @@ impl Wire {
         }
     }
 
-    /// As [`Wire::read`], without a limit.
+    /// Like [`Wire::read`], without a timeout.
     pub(super) async fn read_some(&mut self) -> Result<usize, Cut> {
         self.buffer.reserve(READ_BYTES);
         match self.stream.read_buf(&mut self.buffer).await? {
@@ -110,14 +110,13 @@ impl Wire {
         }
     }
 
-    /// Tells the primary that this node lives. What cannot be sent now is not worth waiting for.
+    /// Sends a keepalive newline to the primary, unless that would block.
     pub(super) fn show_life(&self) {
         drop(self.stream.try_write(b"\n"));
     }
 
-    /// Does what keeps this thread busy, however long, and shows life meanwhile: loading tells how
-    /// far it is now and then, but not while it empties databases, syncs a file or reads a huge
-    /// value.
+    /// Runs blocking `work` while a helper thread sends keepalives. Progress callbacks would not
+    /// suffice: none occurs while the loader empties databases, fsyncs or reads a huge value.
     pub(super) fn alive_during<R>(&self, work: impl FnOnce() -> R) -> R {
         let (busy, done) = channel::<()>();
         std::thread::scope(|scope| {
@@ -126,9 +125,9 @@ impl Wire {
                     self.show_life();
                 }
             };
-            let thread = std::thread::Builder::new().name("sign-of-life".to_owned());
+            let thread = std::thread::Builder::new().name("keepalive".to_owned());
             if let Err(error) = thread.spawn_scoped(scope, show_life) {
-                tracing::warn!(%error, "the primary hears nothing while a copy is loaded");
+                tracing::warn!(%error, "could not start the keepalive thread for a full sync");
             }
             let result = work();
             drop(busy);
@@ -141,7 +140,7 @@ impl Wire {
         written.map_err(|_| Cut::Silent)?.map_err(Cut::Broken)
     }
 
-    /// The line that came, without its end, if one is complete.
+    /// Takes the next complete line, without its line ending.
     pub(super) fn take_line(&mut self) -> Result<Option<Vec<u8>>, Cut> {
         let Some(end) = self.buffer.iter().position(|&byte| byte == b'\n') else {
             let endless = self.buffer.len() > LINE_MAX;
@@ -152,7 +151,7 @@ impl Wire {
         Ok(Some(line.strip_suffix(b"\r").unwrap_or(&line).to_vec()))
     }
 
-    /// The line before a full copy.
+    /// Reads the line that precedes the RDB, with its length or EOF marker.
     pub(super) async fn framing(&mut self) -> Result<Framing, Cut> {
         loop {
             while let Some(line) = self.take_line()? {
@@ -164,8 +163,8 @@ impl Wire {
         }
     }
 
-    /// Receives a full copy into a file that may take the place of `model`. `told` hears how much
-    /// has come.
+    /// Receives the RDB into a temporary file that can replace `model`. `told` is called with the
+    /// progress.
     pub(super) async fn receive(
         &mut self,
         framing: Framing,

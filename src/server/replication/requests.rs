@@ -1,4 +1,4 @@
-//! What commands want of this node's part in replication.
+//! Control requests that concern replication: REPLICAOF, FAILOVER and related commands.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::config::kind::PrimaryAddress;
 use crate::state::Server;
 use crate::state::control::{ReplicationRequest, Waiting};
 
-/// Serves one of them, for the control loop: the replication thread answers.
+/// Serves one request on the control loop. The replication thread sends the reply.
 pub(in crate::server) fn serve(
     server: &Server,
     replicator: &Replicator,
@@ -26,7 +26,7 @@ pub(in crate::server) fn serve(
                 None => Order::Lead { done: None, waiting },
             });
         }
-        // In a cluster the machine's state says so.
+        // In a cluster, the cluster state records the primary.
         ReplicationRequest::Follows(_) if server.cluster.is_some() => {}
         ReplicationRequest::Follows(primary) => note_primary(server, primary.as_ref()),
         ReplicationRequest::HandOver(command) => {
@@ -41,7 +41,7 @@ fn followed(server: &Server) -> Option<(String, u16)> {
     role.upstream.as_ref().map(|upstream| (upstream.host.clone(), upstream.port))
 }
 
-/// Has CONFIG GET and REWRITE say whom this node follows.
+/// Updates the `replicaof` setting, for CONFIG GET and CONFIG REWRITE.
 fn note_primary(server: &Server, primary: Option<&(String, u16)>) {
     let mut settings = Settings::clone(&server.settings.load());
     settings.replicaof =

@@ -1,5 +1,4 @@
-//! Changes this node's role and performs what follows: `replication/role/machine.rs` says what that
-//! is.
+//! The driver of role changes: steps `replication/role/machine.rs` and performs its actions.
 
 use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
@@ -10,8 +9,7 @@ use crate::state::control::ReplicationRequest;
 use crate::state::replication::HistoryPoint;
 use crate::state::{Ask, Mail, Request, Server};
 
-/// Waits until no command runs. Whether a node leads, or whom it follows, does not wait for a long
-/// script that only reads: that is ended.
+/// Takes the exclusive lock. A role change does not wait for a long read-only script, but kills it.
 fn wait_for_all(server: &Server) -> Pass<'_> {
     let gate = server.keyspace.gate();
     gate.exclusive_unless_claimed().unwrap_or_else(|_| {
@@ -20,13 +18,13 @@ fn wait_for_all(server: &Server) -> Pass<'_> {
     })
 }
 
-/// Changes the role when no command runs. `input` is told how many bytes the history has then.
+/// Changes the role under the exclusive lock. `input` gets the replication offset at that time.
 pub(super) fn change(server: &Server, input: impl FnOnce(u64) -> Input) {
     let pass = server.keyspace.gate().exclusive();
     change_within(server, &pass, input(server.log.end()));
 }
 
-/// As [`change`], for who is alone already.
+/// Like [`change`], for a caller that already holds the exclusive lock.
 pub(super) fn change_within(server: &Server, _: &Pass<'_>, input: Input) {
     let (now, mut actions) = (unix_millis(), Vec::new());
     server.replication.lock().step(now, input, &mut actions);
@@ -60,14 +58,14 @@ fn perform(server: &Server, action: Action) {
     }
 }
 
-/// Follows nobody from now on. If the shard has given this node its word, the first that the
-/// history has under its new name is the record that says so.
+/// Promotes this node to primary. If it has won a shard election, the first entry under the new
+/// replication ID is the membership entry of its term.
 pub(super) fn lead(server: &Server, name: ReplId) {
     let pass = wait_for_all(server);
     let was_replica = server.replication.is_replica();
     let end = server.log.end();
     if was_replica {
-        tracing::info!("following nobody any more");
+        tracing::info!(offset = end, "MASTER MODE enabled: promoted to primary");
         change_within(server, &pass, Input::Lead { name, end });
     }
     server.with_member(|member, _| {
@@ -84,20 +82,20 @@ pub(super) fn lead(server: &Server, name: ReplId) {
     });
 }
 
-/// Lets writes run again that were held.
+/// Resumes paused writes.
 pub(super) fn release_writes(server: &Server) {
     server.conditions.set(Condition::HANDOVER, false);
     server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
 }
 
-/// Follows a primary from now on.
+/// Makes this node a replica of the given primary.
 pub(in crate::server) fn follow(server: &Server, host: String, port: u16) {
     let pass = wait_for_all(server);
     change_within(server, &pass, Input::Follow { host, port, end: server.log.end() });
 }
 
-/// Goes on where a snapshot left off, before anybody is served: a replica asks its primary for what
-/// follows. Whether it is one.
+/// Restores a snapshot's replication position before clients are served, so that a replica can
+/// request a partial resync. Returns whether this node is a replica.
 pub(in crate::server) fn restore(server: &Server, point: HistoryPoint, new_name: ReplId) -> bool {
     let HistoryPoint { id, offset, db } = point;
     let pass = server.keyspace.gate().exclusive();
@@ -111,7 +109,7 @@ pub(in crate::server) fn restore(server: &Server, point: HistoryPoint, new_name:
     as_replica
 }
 
-/// Nothing is kept any longer for replicas that do not come back within `repl-timeout`.
+/// Releases the log retained for replicas that have not reconnected within `repl-timeout`.
 pub(super) fn forget_parted(server: &Server, now: Millis) {
     let patience = Millis::from_secs(u64::from(server.settings.load().repl_timeout));
     server.replication.lock().parted.retain(|one| now.since(one.since) <= patience);

@@ -1,4 +1,4 @@
-//! Writing to a replica that may take its time.
+//! Writes to a replica's socket, with a timeout for stalls.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -13,20 +13,20 @@ use crate::state::Server;
 
 /// Bytes written at once.
 const PIECE_BYTES: usize = 256 * 1024;
-/// How often it is looked whether a replica that takes nothing is kept.
+/// How often a stalled write is checked against the timeout.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Why a replica did not get what it was to get.
+/// The reason why a write to a replica failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unsent {
     #[error("the connection broke")]
     Broken(#[from] io::Error),
-    #[error("the replica took nothing for repl-timeout")]
+    #[error("write timeout: the replica read nothing for repl-timeout")]
     Stalled,
 }
 
-/// Writes all of `bytes`. If the replica takes none of them for `repl-timeout`, `is_kept` decides,
-/// which is told that time.
+/// Writes all of `bytes`. If the replica accepts nothing for `repl-timeout`, this fails unless
+/// `is_kept`, called with that timeout, returns true.
 pub(super) async fn send<S: AsyncWrite + Unpin>(
     server: &Server,
     stream: &mut S,

@@ -1,23 +1,24 @@
-//! What another full copy is unlikely to mend: data or commands that are not known here.
+//! Resync backoff, for failures that another full sync is unlikely to fix: unsupported data or
+//! commands.
 
 use std::time::Duration;
 
 use crate::base::Millis;
 
 const PAUSE_MAX_SECS: u64 = 300;
-/// A link that held for so long has followed.
+/// The backoff resets after this long without a failure.
 const FORGOTTEN_AFTER: Millis = Millis(15 * 60 * 1000);
 
-/// Setbacks one after the other. Each costs the primary a copy, so the pauses between them grow.
+/// Exponential backoff after consecutive failures, each of which costs the primary a full sync.
 #[derive(Debug, Default)]
 pub(super) struct Setbacks {
     count: u32,
-    /// When the pause after the latest ends.
+    /// The end of the latest pause.
     until: Millis,
 }
 
 impl Setbacks {
-    /// How long to wait after one more.
+    /// Records a failure and returns how long to wait.
     pub(super) fn pause(&mut self, now: Millis) -> Duration {
         if now.since(self.until) > FORGOTTEN_AFTER {
             self.count = 0;

@@ -1,5 +1,5 @@
-//! The replication thread: it alone changes this node's role, so that nothing of a primary's
-//! stream runs once it is followed no more.
+//! The replication thread. Only it changes this node's role, so no command from a former primary's
+//! stream can run after the change.
 
 use std::io;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::control::{HandOver, Waiting};
 
-/// How often time-driven work is looked at.
+/// The interval of periodic work.
 const TICK: Duration = Duration::from_millis(100);
-/// Replicas are counted and the backlog is looked at this often.
+/// The interval at which replicas are counted and the backlog's TTL is checked.
 const CRON_EVERY: Millis = Millis(1_000);
-/// What keeps links to replicas alive.
+/// The PING in the replication stream that keeps replicas' links alive.
 const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
 
-/// The thread, until it is stopped.
+/// A handle to the replication thread.
 pub(in crate::server) struct ReplicationThread {
     replicator: Replicator,
     thread: JoinHandle<()>,
@@ -72,7 +72,7 @@ impl ReplicationThread {
     }
 }
 
-/// Who owns the role.
+/// The state of the replication thread.
 struct Owner {
     server: Arc<Server>,
     link: PrimaryLink,
@@ -82,7 +82,7 @@ struct Owner {
     pinged: Millis,
 }
 
-/// What happened while the link was kept.
+/// The next event for the thread's main loop.
 enum Turn {
     Order(Order),
     Tick,
@@ -97,7 +97,7 @@ impl Owner {
         loop {
             let turn = if server.replication.is_replica() {
                 let mut kept = std::pin::pin!(self.link.keep());
-                // What is due now and then does not cut the link.
+                // Handle ticks inside this loop, so that they do not drop the link's future.
                 loop {
                     tokio::select! {
                         biased;
@@ -133,14 +133,14 @@ impl Owner {
     fn perform(&mut self, order: Order) {
         let waiting = match order {
             Order::Follow { host, port, waiting } => {
-                tracing::info!(host, port, "following a primary");
+                tracing::info!(host, port, "REPLICAOF enabled: replicating from a primary");
                 change(&self.server, |end| Input::Follow { host, port, end });
                 waiting
             }
             Order::Lead { done, waiting } => {
                 lead(&self.server, ReplId::random(self.link.rng()));
                 if done.is_some_and(|done| done.send(()).is_err()) {
-                    tracing::debug!("whoever had this node lead is gone");
+                    tracing::debug!("the requester of the promotion no longer waits");
                 }
                 waiting
             }
@@ -169,27 +169,29 @@ impl Owner {
             HandOver::Start { target, timeout, force } => {
                 let deadline = timeout.map(|timeout| unix_millis() + timeout);
                 self.handover = Some(Handover { target, deadline, force });
-                tracing::warn!("handing over: writes wait");
+                tracing::info!("FAILOVER requested: writes are paused");
                 change(&self.server, |_| Input::HandOver);
             }
             HandOver::Abort => {
+                tracing::info!("FAILOVER aborted by the user");
                 self.handover = None;
                 change(&self.server, |_| Input::KeepRole);
             }
         }
     }
 
-    /// Time passed on a primary.
+    /// Periodic work on a primary.
     fn tick(&mut self, now: Millis) {
         self.copies.start_if_due(now);
         match self.look_for_successor(now) {
             Next::Wait => {}
             Next::GiveUp => {
-                tracing::warn!("no replica has caught up in time: the role stays here");
+                tracing::warn!("FAILOVER aborted: no replica caught up before the timeout");
                 self.handover = None;
                 change(&self.server, |_| Input::KeepRole);
             }
             Next::HandTo(host, port) => {
+                tracing::info!(host, port, "FAILOVER: asking the target to become primary");
                 self.handover = None;
                 change(&self.server, |end| Input::HandTo { host, port, end });
                 return;
@@ -204,15 +206,15 @@ impl Owner {
         }
     }
 
-    /// Whether a handover under way can go on.
+    /// Decides the next step of a manual failover, if one is in progress.
     fn look_for_successor(&self, now: Millis) -> Next {
         let Some(handover) = &self.handover else { return Next::Wait };
-        // Nobody is inside: what is not in the log now waits.
+        // Under the exclusive lock the log's end is final, because later writes are paused.
         let _alone = self.server.keyspace.gate().exclusive();
         handover.next(now, &self.server.replication.lock(), self.server.log.end())
     }
 
-    /// Shows replicas that this node lives.
+    /// Sends the periodic PING to the replicas.
     fn ping(&mut self, now: Millis) {
         let server = &self.server;
         let period = server.settings.load().repl_ping_replica_period;
@@ -224,34 +226,34 @@ impl Owner {
         }
     }
 
-    /// `repl-backlog-ttl`.
+    /// Frees the backlog after `repl-backlog-ttl` without replicas.
     fn forget_backlog(&mut self, now: Millis) {
         let ttl = self.server.settings.load().repl_backlog_ttl;
         let role = self.server.replication.lock();
         let since = role.alone_since.filter(|_| role.backlog_after.is_some());
         drop(role);
         if ttl > 0 && since.is_some_and(|since| now.since(since) > Millis::from_secs(ttl)) {
-            tracing::info!("no replica for repl-backlog-ttl: backlog dropped");
+            tracing::info!("Replication backlog freed: no replica for repl-backlog-ttl");
             let name = ReplId::random(self.link.rng());
             change(&self.server, |_| Input::DropBacklog { name });
         }
     }
 }
 
-/// Nobody is left who could order anything when the process ends.
+/// The next order. A closed channel means that the process is exiting.
 async fn next_order(orders: &mut UnboundedReceiver<Order>) -> Order {
     orders.recv().await.unwrap_or(Order::Stop)
 }
 
-/// Performs an order that leaves role and link as they are; gives any other back.
+/// Performs an order that affects neither the role nor the link. Returns any other order.
 fn perform_aside(server: &Server, order: Order) -> Option<Order> {
     match order {
         Order::PauseWrites { done } => {
             server.conditions.set(Condition::HANDOVER, true);
-            // Whoever began before has ended when nobody is inside.
+            // The exclusive lock waits for the writes that began before the pause.
             let _alone = server.keyspace.gate().exclusive();
             if done.send(server.log.end()).is_err() {
-                tracing::debug!("nobody waits for writes to stop any more");
+                tracing::debug!("the requester of the write pause no longer waits");
             }
         }
         Order::ResumeWrites => release_writes(server),

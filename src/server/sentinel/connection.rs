@@ -1,4 +1,4 @@
-//! One connection to an instance: what is written there, and what comes back.
+//! A sentinel's connection to an instance: sends commands and reports the replies.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -12,22 +12,22 @@ use crate::resp::{ReplyDecoder, encode_command};
 use crate::sentinel::{ConnectionId, Input};
 use crate::server::net::{Dialer, Stream};
 
-/// How long it is tried to connect. Where packets vanish, a new attempt gets through sooner than
-/// one that the system repeats more and more seldom.
+/// The connect timeout. When packets are dropped, a new attempt succeeds sooner than the system's
+/// retransmissions with their growing backoff.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The longest answer that is waited for: no INFO is near it.
+/// The maximum size of a reply. No INFO reply comes near it.
 const REPLY_MAX: usize = 16 * 1024 * 1024;
 const READ_BYTES: usize = 4 * 1024;
 
-/// The way to the task of a connection, which ends when this is dropped.
+/// A handle to a connection's task. Dropping it closes the connection.
 pub(super) struct Talk {
-    /// The machine asks no more before it has had answers, so few commands wait here.
+    /// The state machine limits its pending commands, so this queue stays short.
     commands: UnboundedSender<Vec<u8>>,
     task: JoinHandle<()>,
 }
 
 impl Talk {
-    /// Connects; what comes of it, and of what is sent, `events` tell.
+    /// Starts connecting. The outcome and all replies are reported through `events`.
     pub(super) fn begin(
         id: ConnectionId,
         host: String,
@@ -50,7 +50,7 @@ impl Talk {
     }
 
     pub(super) fn send(&self, command: &[Vec<u8>]) {
-        // If the task has ended the machine is about to hear so.
+        // If the task has ended, the state machine is about to get `Input::Closed`.
         drop(self.commands.send(encode_command(command)));
     }
 }
@@ -94,7 +94,7 @@ async fn read(
             drop(events.send(Input::Received { connection: id, reply }).await);
         }
         if input.len() > REPLY_MAX {
-            return Err(io::Error::other("an answer without an end"));
+            return Err(io::Error::other("the reply is too large"));
         }
     }
 }
@@ -109,7 +109,7 @@ async fn write(
     Ok(())
 }
 
-/// Finds out what a name means.
+/// Resolves a host name and reports the result through `events`.
 pub(super) fn look_up(name: String, dialer: Dialer, events: Sender<Input>) {
     tokio::task::spawn_local(async move {
         let found = dialer.look_up(&name).await.unwrap_or_default();

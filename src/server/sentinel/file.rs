@@ -22,7 +22,7 @@ use crate::server::replace::{New, current_text, is_read_only, replace};
 /// Why a sentinel cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::server) enum FileError {
-    #[error("a sentinel needs a configuration file, be it empty: it keeps its state there")]
+    #[error("a sentinel needs a configuration file to save its state in; it may be empty")]
     None,
     #[error("error in the {place}")]
     Line {

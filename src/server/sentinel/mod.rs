@@ -1,7 +1,7 @@
-//! The shell around the sentinel machine: performs its actions in order, feeds it what happens.
+//! The sentinel driver: feeds events to the sentinel state machine and performs its actions in
+//! order.
 //!
-//! Runs on the control thread. It decides nothing; see `sentinel::machine` for the rules that it
-//! follows.
+//! It runs on the control thread and makes no decisions. The rules are in `sentinel::machine`.
 
 mod connection;
 mod file;
@@ -33,17 +33,17 @@ use crate::spec::CmdError;
 use crate::state::control::Waiting;
 use crate::state::{Server, pubsub};
 
-/// What may wait for the control loop; whoever brings more waits itself.
+/// The capacity of the event queue to the control loop. When it is full, connections wait.
 const EVENTS_MAX: usize = 128;
-/// How the process ends when an operator wants to see it crash.
+/// The exit status of SENTINEL SIMULATE-FAILURE.
 const CRASHED: i32 = 99;
 
-/// What drives the machine.
+/// The driver of the sentinel state machine.
 pub(super) struct Watch {
     server: Option<Arc<Server>>,
     machine: Machine,
     file: StateFile,
-    /// The machine's time is what has passed since then: it does not jump when the clock is set.
+    /// The origin of the state machine's monotonic time, which is immune to clock changes.
     begun: Instant,
     alarm: Option<Pin<Box<Sleep>>>,
     events: Receiver<Input>,
@@ -56,10 +56,10 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Makes the machine that the file describes, and writes its identity there.
+    /// Builds the state machine from the configuration, and saves its ID there.
     ///
     /// # Errors
-    /// If there is no file, a line of it is wrong, or it cannot be written.
+    /// If there is no file, a line is invalid, or the state cannot be saved.
     pub(super) fn open(
         settings: &Settings,
         file: Option<&ConfigFile>,
@@ -92,24 +92,24 @@ impl Watch {
         })
     }
 
-    /// Begins to watch.
+    /// Starts monitoring.
     pub(super) fn start(&mut self, server: Arc<Server>) {
         self.server = Some(server);
         self.begun = Instant::now();
         self.handle(Input::Tick);
     }
 
-    /// What happened next; time passes, too.
+    /// The next input for the state machine: an event, or a tick when its deadline has passed.
     pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Input> {
         if self.alarm.as_mut().is_some_and(|alarm| alarm.as_mut().poll(cx).is_ready()) {
             self.alarm = None;
             return Poll::Ready(Input::Tick);
         }
-        // This end keeps a sender.
+        // The channel never closes, because the driver holds a sender.
         self.events.poll_recv(cx).map(|event| event.unwrap_or(Input::Tick))
     }
 
-    /// Answers what the machine alone knows.
+    /// Passes a client's request to the state machine, which sends the reply.
     pub(super) fn ask(&mut self, request: Request, waiting: Option<Waiting>) {
         self.last_asker += 1;
         let by = Asker(self.last_asker);
@@ -153,7 +153,7 @@ impl Watch {
                 continue;
             };
             if let Err(error) = self.file.save(&lines) {
-                tracing::error!(%error, "the sentinel's state is not saved");
+                tracing::error!(%error, "could not save the sentinel's state");
                 actions = self.machine.not_saved(actions.into()).into();
             }
         }
@@ -161,7 +161,7 @@ impl Watch {
 
     fn perform(&mut self, action: Action) {
         match action {
-            Action::Persist { .. } => unreachable!("performed by whoever can go on differently"),
+            Action::Persist { .. } => unreachable!("`step` handles it, because it can fail"),
             Action::Connect { connection, host, port } => {
                 let dialer = self.dialer.clone();
                 let talk = Talk::begin(connection, host, port, dialer, self.sender.clone());
@@ -194,19 +194,19 @@ impl Watch {
             }
             Action::KillScript { job } => self.scripts.kill(job),
             Action::Crash => {
-                tracing::warn!("the simulated crash: the process ends");
+                tracing::warn!("exiting because of SENTINEL SIMULATE-FAILURE");
                 std::process::exit(CRASHED);
             }
         }
     }
 
-    /// Has the machine hear of something after the actions that are being performed.
+    /// Queues an input, to be handled after the current actions.
     fn report(&self, input: Input) {
         let sender = self.sender.clone();
         tokio::task::spawn_local(async move { drop(sender.send(input).await) });
     }
 
-    /// An event, to the log and to those who subscribe to it.
+    /// Logs an event and publishes it to subscribers.
     fn tell(&self, event::Event { level, name, text }: &event::Event) {
         match level {
             Level::Debug | Level::Verbose => tracing::debug!("{name} {text}"),

@@ -1,4 +1,4 @@
-//! The programs that the machine has run.
+//! Child processes for the sentinel's notification and reconfiguration scripts.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -9,12 +9,12 @@ use crate::sentinel::Input;
 use crate::sentinel::scripts::{JobId, ScriptEnd};
 use crate::server::process;
 
-/// Those that run; the machine bounds how many these are.
+/// The running scripts. The state machine bounds their number.
 #[derive(Default)]
 pub(super) struct Scripts(BTreeMap<JobId, Child>);
 
 impl Scripts {
-    /// Starts one. What the machine is to hear of it.
+    /// Starts a script. Returns the inputs that report the outcome to the state machine.
     pub(super) fn run(&mut self, job: JobId, words: &[String]) -> Vec<Input> {
         let Some((program, arguments)) = words.split_first() else {
             return vec![Input::ScriptEnded { job, end: ScriptEnd::Failed }];
@@ -27,7 +27,7 @@ impl Scripts {
                 vec![Input::ScriptStarted { job, pid }]
             }
             Err(error) => {
-                tracing::warn!(program, %error, "a script cannot be run");
+                tracing::warn!(program, %error, "could not start a script");
                 vec![Input::ScriptEnded { job, end: ScriptEnd::Failed }]
             }
         }
@@ -47,7 +47,7 @@ impl Scripts {
         if let Some(child) = self.0.get_mut(&job)
             && let Err(error) = child.kill()
         {
-            tracing::warn!(%error, "a script cannot be ended");
+            tracing::warn!(%error, "could not kill a script");
         }
     }
 }
@@ -59,7 +59,7 @@ fn end_of(status: ExitStatus) -> ScriptEnd {
     }
 }
 
-/// Whether somebody may run the file.
+/// Whether the path is a regular file with an execute bit.
 pub(super) fn is_executable(path: &str) -> bool {
     let may_run =
         |file: std::fs::Metadata| file.is_file() && file.permissions().mode() & 0o111 != 0;

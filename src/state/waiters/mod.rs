@@ -1,15 +1,15 @@
-//! Who waits in a blocking command, and for which keys.
+//! The registry of blocked clients and the keys that they wait for.
 //!
-//! A client is entered under the locks of its keys' slots after it has found nothing there, and a
-//! writer looks here under the lock of the key it changed: so nobody is missed. A waiter's call is
-//! taken out by whoever ends the wait, which is a writer that serves it, CLIENT UNBLOCK or its own
-//! thread (timeout, a closed connection); whoever comes second finds nothing.
+//! A client registers under its keys' slot locks after finding them empty, and a writer checks the
+//! registry under the lock of the key that it changed. No client is therefore missed. A wait is
+//! ended by taking the client's call out. A writer, CLIENT UNBLOCK and the client's own thread (on
+//! timeout or disconnection) may all try, and only the first succeeds.
 //!
-//! Those who wait for a key stand in lines, in the order of arrival. What one of a line leaves is
-//! all that the next can get, so a writer stops at the first for whom there is nothing, and pays
-//! for those it serves, not for those who wait.
+//! The clients blocked on a key form wait queues, in arrival order. Clients in one queue compete
+//! for the same data, so a writer stops at the first that gets nothing. Its cost depends on the
+//! number of clients served, not on the number blocked.
 //!
-//! Lock order: slots, then one waiter's call, then the table.
+//! Lock order: slots, then one client's call, then the table.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -28,15 +28,15 @@ use crate::resp::{OwnedRequest, Proto, Value};
 use crate::spec::CmdError;
 use crate::types::Kind;
 
-/// A connection that waits.
+/// A blocked client.
 #[derive(Debug)]
 pub struct Waiter {
     pub client: Arc<ClientShared>,
-    /// Tells its answer from a late one.
+    /// Distinguishes the reply to this wait from a late reply to an earlier one.
     pub ticket: u64,
     /// Its keys, each once.
     pub names: Vec<Name>,
-    /// Where it stands in the queue of each of them.
+    /// Its position in the queue of each of its keys.
     pub place: Place,
     /// What to run for it; `None` once the wait is over.
     pub call: Mutex<Option<Call>>,
@@ -76,14 +76,14 @@ impl Retry {
     }
 }
 
-/// Those who take from the same.
+/// A wait queue within a key: the clients that compete for the same data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Line {
     /// Elements of a collection of this kind.
     Elements(Kind),
-    /// New entries of a stream, for this group.
+    /// New entries of a stream, for this consumer group.
     Group(Box<[u8]>),
-    /// Nothing: this one reads a stream from a position of its own, and stands alone.
+    /// XREAD: each client reads from its own position and competes with no other.
     Reader,
 }
 
@@ -95,14 +95,14 @@ pub struct Place {
 }
 
 impl Place {
-    /// Behind all who can get nothing if this one cannot.
+    /// The position after all clients that can get nothing if this one gets nothing.
     #[must_use]
     pub fn end_of_line(&self) -> Place {
         let alone = self.line == Line::Reader;
         Place { line: self.line.clone(), arrival: if alone { self.arrival } else { u64::MAX } }
     }
 
-    /// Whether it has to hear when a key is gone.
+    /// Whether the client waits in a consumer group, and must be notified if the key is deleted.
     #[must_use]
     pub fn is_of_group(&self) -> bool {
         matches!(self.line, Line::Group(_))
@@ -119,7 +119,7 @@ pub struct Served {
 }
 
 impl Served {
-    /// Sends the reply. `logged_to`: how far the log goes that has what the command brought about.
+    /// Sends the reply. `logged_to` is the replication log position after the command's changes.
     pub fn send(self, logged_to: Option<Reach>) {
         let Served { waiter, reply, pushes } = self;
         waiter.client.post(Mail::Served { ticket: waiter.ticket, reply, logged_to });
@@ -135,13 +135,13 @@ pub struct Call {
     pub command: usize,
     pub db: u8,
     pub proto: Proto,
-    /// What a key must hold to be of use.
+    /// The type that a key must have to serve this command.
     pub kind: Kind,
     /// What to answer when a key it waits for is deleted or becomes something else.
     pub if_gone: Option<CmdError>,
 }
 
-/// Those who wait for one key, in the order in which they are served.
+/// The clients blocked on one key, in the order in which they are served.
 type Queue = BTreeMap<Place, Arc<Waiter>>;
 
 /// Every waiter by key, and by connection.
@@ -156,21 +156,21 @@ pub struct Waiters {
 }
 
 impl Waiters {
-    /// Connections that wait.
+    /// The number of blocked clients.
     #[inline]
     #[must_use]
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// The last place of a line. Call it, and [`Waiters::enter`], with the slots of the waiter's
-    /// keys locked.
+    /// Allocates the last position of a wait queue. Call it, and [`Waiters::enter`], with the slots
+    /// of the client's keys locked.
     #[must_use]
     pub fn place_in(&self, line: Line) -> Place {
         Place { line, arrival: self.arrivals.fetch_add(1, Ordering::Relaxed) }
     }
 
-    /// Enters a waiter.
+    /// Registers a blocked client.
     pub fn enter(&self, waiter: &Arc<Waiter>) {
         self.count.fetch_add(1, Ordering::Relaxed);
         self.by_client.insert(waiter.client.id, Arc::clone(waiter));
@@ -183,7 +183,7 @@ impl Waiters {
         }
     }
 
-    /// Takes a waiter whose call has been taken out of all queues.
+    /// Removes a client from all queues, after its call has been taken out.
     pub fn leave(&self, waiter: &Waiter) {
         self.count.fetch_sub(1, Ordering::Relaxed);
         self.by_client.remove(&waiter.client.id);
@@ -201,7 +201,7 @@ impl Waiters {
         }
     }
 
-    /// Ends the wait of a connection, unless it has been served; the ticket of what it waited for.
+    /// Cancels a client's wait and returns its ticket, unless it has already been served.
     #[must_use]
     pub fn take_out(&self, client: u64) -> Option<u64> {
         let waiter = Arc::clone(self.by_client.get(&client)?.value());
@@ -217,13 +217,13 @@ impl Waiters {
         self.claimers.contains_key(name)
     }
 
-    /// Whether anybody waits for a key.
+    /// Whether any client is blocked on a key.
     #[must_use]
     pub fn awaits(&self, name: &Name) -> bool {
         self.queues.contains_key(name)
     }
 
-    /// The first who waits for a key behind `last`, or of all.
+    /// The next client blocked on a key after position `last`, or the first one.
     #[must_use]
     pub fn next(&self, name: &Name, last: Option<&Place>) -> Option<Arc<Waiter>> {
         let queue = self.queues.get(name)?;
@@ -231,7 +231,7 @@ impl Waiters {
         queue.range((from, Bound::Unbounded)).next().map(|(_, waiter)| Arc::clone(waiter))
     }
 
-    /// Those who have to hear that a key is gone.
+    /// The consumer group clients blocked on a key, which must be notified if it is deleted.
     #[must_use]
     pub fn groups(&self, name: &Name) -> Vec<Arc<Waiter>> {
         let Some(queue) = self.queues.get(name) else { return Vec::new() };
@@ -239,14 +239,14 @@ impl Waiters {
         of_groups.cloned().collect()
     }
 
-    /// The keys of a database that somebody waits for.
+    /// The keys of a database on which clients are blocked.
     #[must_use]
     pub fn names(&self, db: u8) -> Vec<Name> {
         let of_db = self.queues.iter().filter(|entry| entry.key().db == db);
         of_db.map(|entry| entry.key().clone()).collect()
     }
 
-    /// Everybody who waits, in no order.
+    /// All blocked clients, in no particular order.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Waiter>> {
         self.by_client.iter().map(|entry| Arc::clone(entry.value())).collect()

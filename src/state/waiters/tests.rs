@@ -28,7 +28,7 @@ fn name(key: &[u8]) -> Name {
 }
 
 #[test]
-fn lines_are_served_in_the_order_of_arrival_and_a_line_is_left_as_a_whole() {
+fn queues_are_served_in_arrival_order_and_can_be_skipped_as_a_whole() {
     let waiters = Waiters::default();
     let key = name(b"k");
     let lines = [
@@ -70,7 +70,7 @@ fn a_wait_is_taken_out_once_and_leaves_nothing_behind() {
     assert_eq!((waiters.take_out(1), waiters.take_out(3)), (None, None));
     assert!(!waiters.awaits(&names[0]) && waiters.awaits(&names[1]));
     assert!(one.call.lock().is_none());
-    // Somebody is serving it: it is no longer to be had.
+    // Another thread is serving this client, so its wait can no longer be cancelled.
     let call = waiters.next(&names[1], None).expect("one is left").call.lock().take();
     assert!(call.is_some());
     assert_eq!(waiters.take_out(2), None);

@@ -1,4 +1,4 @@
-//! The incremental file that is being written.
+//! The open incremental AOF file, which is fed from the replication log.
 
 use std::io;
 
@@ -9,56 +9,57 @@ use crate::replication::{Gap, Log, LogReader, Reach};
 /// Bytes written at once.
 const WRITE_BYTES: usize = 1024 * 1024;
 
-/// A place in the log.
+/// A position in the replication log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogPoint {
     pub reach: Reach,
-    /// The database that the command after it takes for granted.
+    /// The database that is selected at this position.
     pub db: Option<u8>,
-    /// How often the log had been begun anew.
+    /// The number of times that the log had been restarted.
     pub restarts: u64,
 }
 
 impl LogPoint {
-    /// The end of the log. Ask under the exclusive gate.
+    /// The end of the log. Call it under the exclusive lock.
     pub(super) fn end_of(log: &Log) -> LogPoint {
         LogPoint { reach: log.reach(), db: log.db(), restarts: log.restarts() }
     }
 }
 
-/// How something is written.
+/// Options for one write.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WriteForm {
     /// The Unix time for annotations, if they are wanted.
     pub second: Option<u64>,
-    /// For how many bytes there should be space ahead.
+    /// The number of bytes to preallocate.
     pub ahead: u64,
 }
 
-/// A file that gets the log from some offset on, and what is kept aside of it where that happened.
+/// An incremental file. It receives the replication log from some offset on, with replica-local
+/// writes merged in at the offsets where they happened.
 pub(super) struct Incremental {
     pub output: Output,
-    /// Keeps in the log what the file has not got.
+    /// Makes the log retain what has not been written yet.
     reader: LogReader,
     /// The count of the log's restarts when this began.
     restarts: u64,
     stream: Stream,
     /// What is to be written next.
     pending: Vec<u8>,
-    /// How far the log has been read, and what is aside of it.
+    /// The position up to which the log and the replica-local writes have been read.
     read: Reach,
-    /// How much of what is aside is in the file.
+    /// The offset up to which replica-local writes are in the file.
     written_aside: u64,
 }
 
 impl Incremental {
-    /// Follows the log from `from` on.
+    /// Starts reading the log at `from`.
     ///
     /// # Errors
-    /// If the log has been begun anew since, or does not have what follows.
+    /// If the log has been restarted since, or no longer has that position.
     pub(super) fn new(output: Output, log: &Log, from: LogPoint) -> io::Result<Incremental> {
         let reader = log.patient_reader(from.reach.offset).map_err(lost)?;
-        // The dataset at that point has it.
+        // The base already includes earlier replica-local writes.
         log.forget_aside(from.reach.aside);
         let incremental = Incremental {
             output,
@@ -69,29 +70,29 @@ impl Incremental {
             read: from.reach,
             written_aside: from.reach.aside,
         };
-        // Another history has bytes at these offsets, too.
-        if incremental.follows(log) { Ok(incremental) } else { Err(begun_anew()) }
+        // After a restart of the log, the same offsets hold different data.
+        if incremental.follows(log) { Ok(incremental) } else { Err(log_restarted()) }
     }
 
-    /// How far the log, and what is aside of it, is in the file.
+    /// The position up to which the file is written.
     pub(super) fn written(&self) -> Reach {
         Reach { offset: self.reader.offset(), aside: self.written_aside }
     }
 
-    /// Whether the log still is the one that the file follows.
+    /// Whether the log has not been restarted since this file was started.
     pub(super) fn follows(&self, log: &Log) -> bool {
         self.restarts == log.restarts()
     }
 
-    /// Writes what the log has and what is aside of it, up to `end`.
+    /// Writes the log and the replica-local writes up to `end`.
     ///
     /// # Errors
-    /// What the system reports; nothing is lost, call it again.
+    /// On an I/O error. Nothing is lost, and the call can be repeated.
     pub(super) fn write(&mut self, log: &Log, end: Reach, form: WriteForm) -> io::Result<()> {
         loop {
-            // An end of another history may be behind what was read.
+            // After a restart of the log, `end` may be lower than the position already read.
             if !self.follows(log) {
-                return Err(begun_anew());
+                return Err(log_restarted());
             }
             self.fill(log, end, form.second)?;
             let is_last = !self.has_more(end);
@@ -109,16 +110,16 @@ impl Incremental {
         self.read.offset < end.offset || self.read.aside < end.aside
     }
 
-    /// Reads what there is up to `end`, but not too much of it.
+    /// Reads towards `end` into the pending buffer, up to about `WRITE_BYTES`.
     fn fill(&mut self, log: &Log, end: Reach, second: Option<u64>) -> io::Result<()> {
         while self.has_more(end) && self.pending.len() < WRITE_BYTES {
             let aside = (self.read.aside < end.aside).then(|| log.first_aside());
-            // Another history has something at these offsets, too.
+            // After a restart of the log, the same offsets hold different data.
             if !self.follows(log) {
-                return Err(begun_anew());
+                return Err(log_restarted());
             }
             let until = match aside {
-                Some(at) => at.expect("what is aside stays until it is taken").min(end.offset),
+                Some(at) => at.expect("local writes stay until they are taken").min(end.offset),
                 None => end.offset,
             };
             if self.read.offset < until {
@@ -133,7 +134,7 @@ impl Incremental {
     fn fill_from_log(&mut self, log: &Log, until: u64, second: Option<u64>) -> io::Result<()> {
         let pieces = log.read(self.read.offset, WRITE_BYTES).map_err(lost)?;
         if !self.follows(log) {
-            return Err(begun_anew());
+            return Err(log_restarted());
         }
         for piece in pieces {
             let left = usize::try_from(until - self.read.offset).unwrap_or(usize::MAX);
@@ -144,26 +145,26 @@ impl Incremental {
         Ok(())
     }
 
-    /// Takes a piece of what is aside, which happened where the log has been read to.
+    /// Takes the next chunk of replica-local writes, which belongs at the current log offset.
     fn fill_from_aside(&mut self, log: &Log, second: Option<u64>) -> io::Result<()> {
-        debug_assert_eq!(self.stream.held(), 0, "it happened between commands");
+        debug_assert_eq!(self.stream.held(), 0, "local writes lie between commands");
         let piece = log.take_aside();
         if !self.follows(log) {
-            return Err(begun_anew());
+            return Err(log_restarted());
         }
-        let piece = piece.expect("what is aside stays until it is taken");
+        let piece = piece.expect("local writes stay until they are taken");
         self.read.aside = piece.end;
         self.stream.take(&piece.into_bytes(), second, &mut self.pending);
         Ok(())
     }
 }
 
-fn lost(gap: Gap) -> io::Error {
-    io::Error::other(format!("the log is not there: {gap:?}"))
+fn lost(_: Gap) -> io::Error {
+    io::Error::other("the replication log no longer has the data to write")
 }
 
-fn begun_anew() -> io::Error {
-    io::Error::other("the log was begun anew")
+fn log_restarted() -> io::Error {
+    io::Error::other("the replication log was restarted")
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::*;
 use crate::replication::Logging;
 
 #[test]
-fn another_history_is_not_followed_into_the_file() {
+fn restarted_log_is_not_written_to_the_old_file() {
     let log = Log::default();
     let file = || Output::new(tempfile::tempfile().expect("a temporary file"), 0);
     log.append_command(0, &[b"A"]);
@@ -26,7 +26,7 @@ fn another_history_is_not_followed_into_the_file() {
     assert_eq!(old.written(), written);
 }
 
-/// What a file holds: commands of one word, each with its database.
+/// The one-word commands in a file, each with its database.
 fn content(file: &File) -> Vec<(u8, String)> {
     let mut bytes = vec![0; file.metadata().expect("it is there").len() as usize];
     file.read_exact_at(&mut bytes, 0).expect("it can be read");
@@ -42,19 +42,19 @@ fn content(file: &File) -> Vec<(u8, String)> {
     found
 }
 
-/// What happens on a replica, by the database of what is run.
+/// An event on a replica. The numbers are databases.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The primary's stream.
+    /// A command from the primary's stream.
     Stream(u8),
-    /// A transaction of it that works on two.
+    /// A transaction from the stream that uses two databases.
     Transaction(u8, u8),
     Own(u8),
-    /// The file's thread writes what there is.
+    /// The AOF thread writes what is pending.
     Write,
-    /// It goes on in another file.
+    /// The AOF switches to a new incremental file.
     Switch,
-    /// It is a primary for a while, and a replica again.
+    /// The node is promoted, or becomes a replica again.
     ChangeRole,
 }
 
@@ -70,7 +70,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A primary's stream, and where it is.
+/// A simulated primary, with the database that its stream has selected.
 struct Primary<'a> {
     log: &'a Log,
     db: Option<u8>,
@@ -146,7 +146,7 @@ proptest! {
 }
 
 #[test]
-fn what_came_aside_before_the_beginning_is_not_in_the_file() {
+fn local_writes_before_the_start_are_not_in_the_file() {
     let log = Log::default();
     log.set_logging(Logging::Aside);
     log.append_command(0, &[b"before"]);
@@ -163,6 +163,6 @@ fn what_came_aside_before_the_beginning_is_not_in_the_file() {
     assert_eq!(
         (log.first_aside(), content(open.output.file()).len()),
         (None, 1),
-        "it went with its history"
+        "the restart discards local writes"
     );
 }

@@ -1,7 +1,7 @@
-//! A file to whose end is written, with or without space ahead.
+//! An append-only output file, with optional preallocation.
 //!
-//! Whatever happens, the file holds whole writes: one that did not get through is taken back, and
-//! made again later. See [`seal`] for why there may be space behind the end, and what is in it.
+//! The file always holds whole writes: a failed write is rolled back and repeated later. [`seal`]
+//! explains the preallocated space and the checksum records in it.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -12,13 +12,13 @@ use std::sync::Arc;
 use crate::persist::aof::seal::{self, LINE_BYTES, SEAL_MAX, Seal};
 use crate::server::data_file;
 
-/// Space is made for writes of which at least so many fit into it: others it would cost more than
-/// it saves.
+/// Space is preallocated only if it holds at least this many writes of the current size. For larger
+/// writes it would cost more than it saves.
 const WRITES_MIN: u64 = 8;
-/// Where there was no room for space it is not tried again for so many writes.
+/// After preallocation fails, it is skipped for this many writes.
 const SKIP_WITHOUT_ROOM: u32 = 1000;
 
-/// What a file is asked to do.
+/// The file operations that `Output` needs. Tests substitute a simulated disk.
 pub(super) trait Medium {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     fn set_len(&self, size: u64) -> io::Result<()>;
@@ -39,27 +39,27 @@ impl Medium for File {
     }
 }
 
-/// See the module's head. It belongs to one thread; others may sync the file.
+/// A file that one thread appends to. Other threads may fsync it.
 pub(super) struct Output<M = File> {
     file: Arc<M>,
     /// Where the next write begins.
     end: u64,
-    /// Where space that was written ahead ends; `end` if there is none.
+    /// The end of the preallocated space, or `end` if there is none.
     space_end: u64,
     /// The file is not longer than this.
     size: u64,
-    /// What is written is sealed, and the file says so.
+    /// The file has the start marker for checksummed writes, and no end marker yet.
     is_sealed: bool,
-    /// Something in the space was not synced.
+    /// A write into the preallocated space has not been fsynced.
     is_unsynced: Cell<bool>,
-    /// A sync failed: what was written before it may be lost, whatever later ones say.
+    /// An fsync failed, so earlier writes may be lost even if later fsyncs succeed.
     is_doubtful: Cell<bool>,
-    /// For so many writes no space is made.
+    /// The number of upcoming writes for which preallocation is skipped.
     skip: u32,
 }
 
 impl<M: Medium> Output<M> {
-    /// Goes on behind the `size` bytes of a file.
+    /// Continues after the `size` bytes of a file.
     pub(super) fn new(file: M, size: u64) -> Output<M> {
         Output {
             file: Arc::new(file),
@@ -73,7 +73,7 @@ impl<M: Medium> Output<M> {
         }
     }
 
-    /// Goes on behind the first `end` bytes of a file, which are sealed, instead of what is there.
+    /// Continues at `end` in a file with checksummed writes, discarding what follows `end`.
     pub(super) fn sealed(file: M, end: u64, size: u64) -> Output<M> {
         Output { size, is_sealed: true, ..Output::new(file, end) }
     }
@@ -87,11 +87,11 @@ impl<M: Medium> Output<M> {
         self.end
     }
 
-    /// Writes `bytes`, whole commands, and empties them. If there are more to come and each is
-    /// synced, `ahead` is for how many bytes there should be space; 0 is none.
+    /// Writes and clears `bytes`, which hold whole commands. `ahead` is the number of bytes to
+    /// preallocate for further fsynced writes, or 0 for none.
     ///
     /// # Errors
-    /// What the system reports; `bytes` are to be written again.
+    /// On an I/O error. `bytes` must then be written again.
     pub(super) fn put(&mut self, bytes: &mut Vec<u8>, ahead: u64) -> io::Result<()> {
         let len = bytes.len() as u64;
         if len == 0 {
@@ -120,10 +120,10 @@ impl<M: Medium> Output<M> {
         outcome
     }
 
-    /// Has all that was written survive a crash.
+    /// Fsyncs everything written so far.
     ///
     /// # Errors
-    /// What the system reports, or that a sync failed before.
+    /// On an I/O error, or if an earlier fsync failed.
     pub(super) fn sync(&self) -> io::Result<()> {
         if self.is_doubtful.get() {
             return Err(io::Error::other("an earlier sync failed"));
@@ -134,15 +134,15 @@ impl<M: Medium> Output<M> {
         outcome
     }
 
-    /// Nobody has been promised that all syncs succeed.
+    /// Forgets an earlier fsync failure. For use when no client was promised durability.
     pub(super) fn forgive(&self) {
         self.is_doubtful.set(false);
     }
 
-    /// Gives back the space that was not used.
+    /// Releases the unused preallocated space.
     ///
     /// # Errors
-    /// What the system reports.
+    /// On an I/O error.
     pub(super) fn trim(&mut self) -> io::Result<()> {
         if self.size > self.end {
             self.file.set_len(self.end)?;
@@ -155,29 +155,29 @@ impl<M: Medium> Output<M> {
         Ok(())
     }
 
-    /// Somebody else may have cut the file off behind what was written.
+    /// Forgets the preallocated space, because the loader may have truncated the file.
     pub(super) fn forget_space(&mut self) {
         (self.space_end, self.size) = (self.end, u64::MAX);
     }
 
-    /// Gives back unused space and has all that was written survive a crash.
+    /// Releases the unused preallocated space and fsyncs the file.
     ///
     /// # Errors
-    /// What the system reports.
+    /// On an I/O error.
     pub(super) fn finish(&mut self) -> io::Result<()> {
         self.trim()?;
         self.sync()
     }
 
-    /// Sees that there is space for `len` bytes and their seal, and more behind them: a file ends
-    /// with space as long as something may be written into it. False if there is no room for
-    /// that, or it would be no gain.
+    /// Ensures preallocated space for `len` bytes, their checksum record and some more. A file must
+    /// end with unused space as long as it may be written into. Returns false if the disk is full
+    /// or preallocation would not pay off.
     fn has_space(&mut self, len: u64, ahead: u64) -> io::Result<bool> {
         let room = len + SEAL_MAX + LINE_BYTES;
         if self.end + room <= self.space_end {
             return Ok(true);
         }
-        // Where large writes come between small ones there would be new space after each.
+        // If large and small writes alternate, avoid preallocating again after each large one.
         if len > ahead / WRITES_MIN {
             self.skip = self.skip.max(1);
             return Ok(false);
@@ -199,13 +199,13 @@ impl<M: Medium> Output<M> {
             (self.size, self.skip) = (from, SKIP_WITHOUT_ROOM);
             return Ok(false);
         }
-        // What is written into it may be torn; that can be told if the space is really there.
+        // A torn write into the space is detectable only if the space itself is on disk.
         self.sync()?;
         self.space_end = until;
         Ok(true)
     }
 
-    /// Writes a seal of no bytes, which is there for good before anything follows it.
+    /// Writes and fsyncs a marker (a checksum record of no bytes) before anything follows it.
     fn mark(&mut self, seal: Seal) -> io::Result<()> {
         let mut text = Vec::new();
         seal.write(self.end, &mut text);
@@ -213,7 +213,7 @@ impl<M: Medium> Output<M> {
         self.sync()
     }
 
-    /// Writes all of `bytes` behind the end of the file, or nothing.
+    /// Appends all of `bytes`, or nothing.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let end = self.end + bytes.len() as u64;
         self.size = self.size.max(end);
@@ -221,7 +221,7 @@ impl<M: Medium> Output<M> {
             match self.file.set_len(self.end) {
                 Ok(()) => self.size = self.end,
                 Err(refusal) => {
-                    tracing::warn!(error = %refusal, "a short write could not be taken back");
+                    tracing::warn!(error = %refusal, "could not truncate a short AOF write");
                 }
             }
             return Err(error);

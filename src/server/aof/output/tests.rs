@@ -11,7 +11,7 @@ use crate::persist::aof::{Item, Scanner};
 const COMMAND: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const AHEAD: u64 = 4096;
 
-/// A file that is gone with the test, read from its beginning.
+/// The whole content of the file.
 fn text(output: &Output) -> Vec<u8> {
     let mut bytes = vec![0; output.file.metadata().expect("it is there").len() as usize];
     output.file.read_exact_at(&mut bytes, 0).expect("it can be read");
@@ -26,7 +26,7 @@ fn device(path: &str) -> Arc<File> {
     Arc::new(File::options().write(true).open(path).expect("every system has it"))
 }
 
-/// All commands of a file; `None` if it is not sound.
+/// All commands of a file, or `None` if it is corrupt.
 fn commands(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut scanner = Scanner::new(bytes, 0, bytes.len() as u64);
     let mut found = Vec::new();
@@ -53,10 +53,10 @@ fn space_is_there_as_long_as_it_is_wanted() {
         let bytes = text(&output);
         let size = bytes.len() as u64;
         assert!(size >= output.end() + LINE_BYTES && size < output.end() + 3 * AHEAD);
-        let found = ending(&mut Cursor::new(bytes), size).expect("it is sound");
+        let found = ending(&mut Cursor::new(bytes), size).expect("it is valid");
         assert_eq!(found, Some(Ending { sealed: output.end(), is_torn: false }), "{count}");
     }
-    // More than there is ever space for.
+    // A write larger than any preallocated space.
     output.put(&mut COMMAND.repeat(1000), AHEAD).expect("it is written");
     let end = output.end();
     assert!(text(&output).len() as u64 == end && text(&output).ends_with(&COMMAND.repeat(1000)));
@@ -67,7 +67,7 @@ fn space_is_there_as_long_as_it_is_wanted() {
     output.trim().expect("it is trimmed");
     let bytes = text(&output);
     assert_eq!(bytes.len() as u64, output.end());
-    let found = commands(&bytes).expect("it is sound").len();
+    let found = commands(&bytes).expect("it is valid").len();
     assert_eq!(found, 1 + (1..30).sum::<usize>() + 1000 + 2);
 }
 
@@ -78,14 +78,14 @@ fn space_is_not_made_again_after_each_large_write() {
         output.put(&mut COMMAND.to_vec(), AHEAD).expect("it is written");
         assert!(round == 0 || text(&output).len() as u64 == output.end(), "round {round}");
         output.put(&mut COMMAND.repeat(1000), AHEAD).expect("it is written");
-        // What is used up at once is no gain, either.
+        // A write that would use up the space at once is not worth preallocating for either.
         output.put(&mut COMMAND.repeat(100), AHEAD).expect("it is written");
         assert_eq!(text(&output).len() as u64, output.end(), "round {round}");
     }
 }
 
 #[test]
-fn what_follows_space_is_not_taken_for_a_torn_write() {
+fn write_after_trimmed_space_is_not_treated_as_torn() {
     let mut output = empty();
     output.put(&mut COMMAND.to_vec(), AHEAD).expect("it is written");
     output.put(&mut COMMAND.to_vec(), 0).expect("it is written");
@@ -104,26 +104,26 @@ fn what_follows_space_is_not_taken_for_a_torn_write() {
 fn a_sync_that_failed_is_not_forgotten() {
     let mut output = empty();
     output.put(&mut COMMAND.to_vec(), AHEAD).expect("it is written");
-    // It takes what is written, but cannot be synced.
+    // This device accepts writes but cannot be fsynced.
     let file = std::mem::replace(&mut output.file, device("/dev/null"));
     let mut more = COMMAND.to_vec();
     assert!(output.put(&mut more, AHEAD).is_err(), "what is in the space was not synced");
     assert_eq!(more, COMMAND);
     output.file = file;
-    assert!(output.put(&mut more, AHEAD).is_err(), "nobody knows what became of the first write");
+    assert!(output.put(&mut more, AHEAD).is_err(), "the first write may have been lost");
     assert!(output.sync().is_err() && output.finish().is_err());
     output.forgive();
     output.put(&mut more, AHEAD).expect("it is written");
     output.finish().expect("it is synced");
-    assert_eq!(commands(&text(&output)).expect("it is sound").len(), 2);
+    assert_eq!(commands(&text(&output)).expect("it is valid").len(), 2);
 }
 
 #[test]
-fn what_could_not_be_taken_back_is_written_over() {
+fn short_write_that_could_not_be_truncated_is_overwritten() {
     let mut output = empty();
     output.put(&mut COMMAND.to_vec(), 0).expect("it is written");
     let mut more = COMMAND.to_vec();
-    // It is full, and cannot be cut off.
+    // This device is full and cannot be truncated.
     let file = std::mem::replace(&mut output.file, device("/dev/full"));
     assert_eq!(output.put(&mut more, 0).expect_err("full").kind(), ErrorKind::StorageFull);
     FileExt::write_all_at(&*file, &[b'x'; 1000], output.end()).expect("it is written");
@@ -133,7 +133,7 @@ fn what_could_not_be_taken_back_is_written_over() {
     assert_eq!(text(&output), COMMAND.repeat(2));
 }
 
-/// Bytes that are on a disk together or not at all.
+/// The unit of atomic writes.
 const SECTOR: usize = 512;
 
 #[derive(Clone, Default)]
@@ -146,7 +146,7 @@ struct Image {
     is_space: bool,
 }
 
-/// A disk that knows what would be left of a file after a power cut at any moment.
+/// A simulated disk that records each state from which a power cut could start.
 #[derive(Default)]
 struct Disk {
     now: RefCell<Image>,
@@ -192,7 +192,8 @@ impl Medium for Disk {
 }
 
 impl Image {
-    /// What a power cut leaves: any size since the sync, and any sectors of what came.
+    /// A possible file after a power cut: any size since the last fsync, with any subset of the new
+    /// sectors.
     fn after_power_cut(&self, mut chance: impl FnMut(usize) -> usize) -> Vec<u8> {
         let mut sizes = self.sizes.clone();
         sizes.push(self.durable.len());
@@ -208,14 +209,14 @@ impl Image {
     }
 }
 
-/// Commands of what is loaded, and whether all of it was sealed; `None` if it is refused.
+/// The commands that load, and whether all were checksummed. `None` if the file is rejected.
 fn load(bytes: &[u8]) -> Option<(Vec<Vec<u8>>, bool)> {
     let ending = ending(&mut Cursor::new(bytes), bytes.len() as u64).ok()?;
     let size = ending.map_or(bytes.len(), |ending| ending.sealed as usize);
     commands(&bytes[..size]).map(|found| (found, ending.is_some()))
 }
 
-/// A command of a value that looks like space, about so long.
+/// A command whose value, of about `len` bytes, looks like preallocated space.
 fn command(number: usize, len: usize) -> Vec<u8> {
     let value = [number.to_string().into_bytes(), seal::space(0, len as u64)].concat();
     let head = format!("*2\r\n$4\r\nECHO\r\n${}\r\n", value.len());
@@ -223,8 +224,8 @@ fn command(number: usize, len: usize) -> Vec<u8> {
 }
 
 proptest! {
-    /// A power cut at any moment takes nothing of what was synced, and leaves nothing half behind
-    /// where there is space; there it is no reason to refuse the file either.
+    /// A power cut at any moment loses nothing that was fsynced. With preallocation, it also leaves
+    /// no partial write and never makes the file unloadable.
     #[test]
     fn a_power_cut_takes_only_what_was_not_synced(
         history in vec(
@@ -237,7 +238,7 @@ proptest! {
         let mut all = Vec::new();
         let mut synced = 0;
         for (number, (len, ahead, is_synced)) in history.into_iter().enumerate() {
-            // Small ones among others, and some that are large.
+            // Mostly small writes, and some large ones.
             let len = if len % 9 == 0 { 8 * len } else { len / 4 };
             let next = command(number, len);
             all.push(next.clone());

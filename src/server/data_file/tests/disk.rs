@@ -1,5 +1,5 @@
-//! What a crash of the machine would leave of a test's files: bytes that no sync has covered are
-//! lost, and a file's new name may be there at once, or only when its folder is synced.
+//! A model of what a power failure leaves of a test's files. Bytes that were not fsynced are lost.
+//! A new name may be on disk at once, or only after an fsync of its directory.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 
 /// How long files were when they were last synced, by device and inode.
 static SYNCED: Mutex<BTreeMap<(u64, u64), u64>> = Mutex::new(BTreeMap::new());
-/// Of all tests, each with the folder it was made in.
+/// The steps of all tests, each with its directory.
 static STEPS: Mutex<Vec<(PathBuf, Step)>> = Mutex::new(Vec::new());
 
-/// What changes the meaning of names.
+/// A rename, or an fsync of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     Placed(Placed),
@@ -25,7 +25,7 @@ enum Step {
 pub(in crate::server) struct Placed {
     pub name: String,
     pub content: Vec<u8>,
-    /// The files of the folder that had bytes which were not on the disk.
+    /// The files in the directory that had unsynced bytes at that time.
     pub unsynced: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ fn name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// A file is new: the one that had its inode before is forgotten.
+/// Records a new file, and forgets the previous user of its inode.
 pub(in crate::server) fn created(file: &File) {
     let file = file.metadata().expect("it is open");
     SYNCED.lock().remove(&inode(&file));
@@ -53,7 +53,7 @@ pub(in crate::server) fn placing(from: &Path, to: &Path) {
     let mut unsynced = Vec::new();
     for entry in fs::read_dir(folder).expect("it is there") {
         let entry = entry.expect("it can be read");
-        // Others may remove what nobody needs any more.
+        // Another thread may delete obsolete files meanwhile.
         let Ok(file) = entry.metadata() else { continue };
         let on_disk = SYNCED.lock().get(&inode(&file)).copied().unwrap_or(0);
         if file.is_file() && on_disk != file.len() {
@@ -70,10 +70,10 @@ pub(in crate::server) fn folder_synced(folder: &Path) {
     STEPS.lock().push((folder.to_owned(), Step::FolderSynced));
 }
 
-/// The files that were given names in a folder, in order.
+/// The files that were renamed into a directory, in order.
 ///
 /// # Panics
-/// If one was given its name before all of it was on the disk, or the folder was not synced then.
+/// If one was renamed before it was fsynced, or the directory was not fsynced afterwards.
 pub(in crate::server) fn placed_in(folder: &Path) -> Vec<Placed> {
     let steps = STEPS.lock();
     let mut steps = steps.iter().filter(|(where_to, _)| where_to == folder).map(|(_, step)| step);

@@ -3,7 +3,7 @@ pub(in crate::server) mod disk;
 use super::*;
 
 #[test]
-fn a_new_file_is_the_owners_and_a_successor_has_its_models_mode() {
+fn new_file_is_private_and_a_replacement_inherits_the_mode() {
     let folder = tempfile::tempdir().expect("a folder");
     let (first, second) = (folder.path().join("first"), folder.path().join("second"));
     let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
@@ -13,7 +13,7 @@ fn a_new_file_is_the_owners_and_a_successor_has_its_models_mode() {
     drop(create(&second, &first).expect("a file"));
     assert_eq!(mode(&second), 0o664);
     fs::set_permissions(&first, Permissions::from_mode(0o640)).expect("our own file");
-    fs::write(&second, "left by somebody").expect("our own file");
+    fs::write(&second, "old file content").expect("our own file");
     assert_eq!(open(&second, &first).expect("a file").metadata().expect("it").len(), 16);
     assert_eq!(mode(&second), 0o664, "it is not replaced");
     assert_eq!(create(&second, &first).expect("a file").metadata().expect("it").len(), 0);

@@ -1,4 +1,4 @@
-//! The full copy that a replica gets if it cannot go on.
+//! The replica sender's part in a full sync, when a partial resync is not possible.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -20,13 +20,13 @@ use crate::server::replication::sending::send;
 const SORRY: &[u8] = b"-ERR BGSAVE failed, replication can't continue\r\n";
 
 impl Feeder<'_> {
-    /// Sends a full copy; the log from there on.
+    /// Sends a full sync. Returns a log reader at its offset, and the log's restart count.
     pub(super) async fn copy(
         &self,
         write: &mut WriteHalf<Stream>,
     ) -> Result<(LogReader, u64), End> {
         self.server.stats.sync_full.fetch_add(1, Ordering::Relaxed);
-        // It acknowledges when it has loaded all of it, which may be at once.
+        // Count now: the replica acknowledges once it has loaded the RDB, which may be very soon.
         let before = self.acks.get();
         self.enter(Phase::WaitStart);
         let (waiting, mut events) = Waiting::new(&self.announced, unix_millis());
@@ -56,12 +56,13 @@ impl Feeder<'_> {
                 self.acked.notified().await;
             }
         }
-        tracing::info!(client = self.client.id, offset = reader.offset(), "replica has its copy");
+        let (replica, offset) = (self.name(), reader.offset());
+        tracing::info!(%replica, offset, "Synchronization with replica succeeded (full resync)");
         Ok((reader, era))
     }
 
-    /// What becomes of the copy next; `None` if there is none. Who waits for a file gets signs of
-    /// life; they would be part of a copy that ends with a mark.
+    /// Waits for the next event of the full sync, or `None` if it failed. With `shows_life`, sends
+    /// keepalive newlines meanwhile. During a diskless transfer they would corrupt the RDB.
     async fn next_event(
         &self,
         write: &mut WriteHalf<Stream>,
@@ -85,7 +86,8 @@ impl Feeder<'_> {
     ) -> Result<(), End> {
         loop {
             match self.next_event(write, events, !is_marked).await? {
-                // Others get it in step: one that does not read on is in their way.
+                // No grace for a replica that stops reading: it stalls the others that share this
+                // snapshot.
                 Some(Event::Chunk(bytes)) => send(self.server, write, &bytes, |_| false).await?,
                 Some(Event::File(file)) => {
                     self.set_phase(Phase::SendBulk);

@@ -1,4 +1,4 @@
-//! For how long a replica may be silent, and how far behind.
+//! The replica sender's limits: `repl-timeout` and the output buffer limit.
 
 use std::sync::atomic::Ordering;
 
@@ -9,7 +9,7 @@ use crate::replication::role::Parted;
 use crate::replication::room::Limits;
 
 impl Feeder<'_> {
-    /// Ends when the replica is silent for too long, or too far behind.
+    /// Returns when the replica has timed out or lags too far behind.
     pub(super) async fn watch_limits(&self) -> End {
         loop {
             tokio::time::sleep(TICK).await;
@@ -38,7 +38,7 @@ impl Feeder<'_> {
         role.replicas.get(&self.client.id).is_some_and(|replica| replica.is_silent(now, timeout))
     }
 
-    /// Bytes of the history that were not written to the replica.
+    /// The bytes of the replication log that have not been sent to the replica.
     pub(super) fn behind(&self) -> u64 {
         self.sent.get().map_or(0, |sent| self.server.log.end().saturating_sub(sent))
     }
@@ -55,7 +55,8 @@ impl Feeder<'_> {
         }
     }
 
-    /// A replica that was too far behind may come back: what it needs then is kept for a while.
+    /// After disconnecting a lagging replica, retains its part of the log for a while, so that it
+    /// can do a partial resync.
     pub(super) fn part(&self) {
         let place = self.place.take().filter(|_| self.lag.get().is_streaming());
         if let Some(place) = place {

@@ -1,4 +1,4 @@
-//! What a replica says, and how it is listed.
+//! A replica's acknowledgements, and its entry in the role's list of replicas.
 
 use std::sync::atomic::Ordering;
 
@@ -13,7 +13,7 @@ use crate::resp::RawRequest;
 use crate::server::net::Stream;
 
 impl Feeder<'_> {
-    /// Reads what the replica says: how far it is.
+    /// Reads the replica's acknowledgements until the connection ends.
     pub(super) async fn listen(&self, read: &mut ReadHalf<Stream>, session: &mut Session) -> End {
         loop {
             if !session.take_requests(|request| self.heed(request)) {
@@ -24,7 +24,7 @@ impl Feeder<'_> {
                 Ok(_) => {
                     self.client.last_active.store(unix_millis().0, Ordering::Relaxed);
                     self.heard.set(unix_millis());
-                    // One that loads its copy says no more than that it lives.
+                    // A replica that is loading its full sync sends only keepalives.
                     self.note(|replica| replica.heard = unix_millis());
                 }
                 Err(error) => return End::Broken(error),
@@ -55,7 +55,7 @@ impl Feeder<'_> {
         }
     }
 
-    /// Where the replica says that it is: the port is 0 if it has not said.
+    /// The replica's announced address. The port is 0 if it has announced none.
     pub(super) fn address(&self) -> (String, u16) {
         let (ip, _) = self.client.peer.rsplit_once(':').unwrap_or_default();
         let ip = match self.announced.ip.as_str() {
@@ -65,7 +65,15 @@ impl Feeder<'_> {
         (ip, self.announced.port)
     }
 
-    /// Lists the replica.
+    /// The replica's address for the server log: as announced, or else that of its connection.
+    pub(super) fn name(&self) -> String {
+        match self.address() {
+            (_, 0) => self.client.peer.clone(),
+            (ip, port) => format!("{ip}:{port}"),
+        }
+    }
+
+    /// Adds the replica to the role's list.
     pub(super) fn enter(&self, phase: Phase) {
         let (ip, port) = self.address();
         let replica = Replica {
@@ -83,7 +91,7 @@ impl Feeder<'_> {
         self.server.refresh_role(unix_millis());
     }
 
-    /// It is listed no more.
+    /// Removes the replica from the role's list.
     pub(super) fn leave(&self) {
         self.server.replication.lock().leave(self.client.id, unix_millis());
         self.server.durability.forget_replica(self.client.id);
@@ -95,7 +103,7 @@ impl Feeder<'_> {
         self.server.refresh_role(unix_millis());
     }
 
-    /// It has told how far it is.
+    /// Records an acknowledgement from the replica.
     fn acknowledge(&self, applied: u64, on_disk: Option<u64>) {
         let told = self.note(|replica| {
             replica.acknowledge(unix_millis(), applied, on_disk);
@@ -109,7 +117,7 @@ impl Feeder<'_> {
         }
     }
 
-    /// Writes something down where the replica is listed, if it still is.
+    /// Updates the replica's entry in the role's list, if it is still there.
     fn note<R>(&self, write: impl FnOnce(&mut Replica) -> R) -> Option<R> {
         self.server.replication.lock().replicas.get_mut(&self.client.id).map(write)
     }

@@ -1,8 +1,9 @@
-//! Brings one replica up to date and keeps it so: from the log, or with a full copy before that.
+//! The replica sender: brings one replica up to date by a partial or full resync, then streams the
+//! replication log to it.
 //!
-//! Four things go on at the same time, and the first that ends ends the feeding: mail for the
-//! connection, a look at its limits ([`limits`]), what the replica says ([`listing`]), and what it
-//! is sent ([`copy`], then [`stream`]).
+//! Four futures run concurrently, and the first to end disconnects the replica. They watch the
+//! connection's mailbox, check its limits ([`limits`]), read its acknowledgements ([`listing`]),
+//! and send it data ([`copy`], then [`stream`]).
 
 mod copy;
 mod limits;
@@ -33,12 +34,12 @@ use crate::replication::{Announced, LogReader};
 use crate::server::net::Stream;
 use crate::state::{ClientShared, Mail, Server};
 
-/// Read at a time, from the log or from a file.
+/// The number of bytes read at a time from the log or from a file.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Who waits for a copy gets a sign of life this often; limits are looked at this often, too.
+/// The interval of keepalives to a replica that waits for a full sync, and of limit checks.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Why a replica is no longer fed.
+/// The reason why a replica was disconnected.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error("the connection broke")]
@@ -47,50 +48,50 @@ enum End {
     Unsent(#[from] Unsent),
     #[error("the replica closed the connection")]
     Closed,
-    #[error("the replica sent what is no request")]
+    #[error("protocol error from the replica")]
     Garbled,
     #[error("the connection was killed")]
     Killed,
-    #[error("the replica's user is gone")]
+    #[error("the replica's ACL user was deleted")]
     NoUser,
-    #[error("the replica was silent for repl-timeout")]
+    #[error("replica timeout (repl-timeout)")]
     Silent,
-    #[error("the replica is behind by more than its output limit")]
+    #[error("the replica's lag exceeds its output buffer limit")]
     Behind,
-    #[error("this node has another history by now")]
+    #[error("this node's dataset was replaced")]
     Replaced,
-    #[error("no full copy could be made")]
+    #[error("the full sync failed")]
     NoCopy,
-    #[error("the copy was all that was wanted")]
+    #[error("the replica requested only the RDB")]
     Served,
 }
 
-/// One replica's feeding.
+/// The state of the connection to one replica.
 struct Feeder<'a> {
     server: &'a Server,
     replicator: &'a Replicator,
     client: Arc<ClientShared>,
-    /// Who has authenticated it.
+    /// The ACL user as which the replica authenticated.
     user: Option<Arc<User>>,
     announced: Announced,
     ask: Ask,
-    /// When it last sent anything.
+    /// When the replica last sent anything.
     heard: Cell<Millis>,
-    /// Acknowledgements so far.
+    /// The number of acknowledgements received.
     acks: Cell<u64>,
     acked: Notify,
-    /// Bytes of the history that were written to it; `None` before its stream is settled.
+    /// The offset up to which the log has been sent, or `None` before the start offset is known.
     sent: Cell<Option<u64>>,
-    /// Bytes of the history that it has, as far as it has told.
+    /// The highest offset that the replica has acknowledged.
     has: Cell<u64>,
     lag: Cell<Lag>,
-    /// Keeps in the log what it may still need.
+    /// Makes the log retain what the replica may still need.
     place: RefCell<Option<LogReader>>,
-    /// Bytes of the dataset when it came.
+    /// The dataset's size in bytes when the replica connected.
     dataset: u64,
 }
 
-/// Serves a connection that asked for the stream, until it ends.
+/// Serves a connection that sent PSYNC or SYNC, until it ends.
 pub(in crate::server) async fn feed(
     stream: Stream,
     mut session: Session,
@@ -126,7 +127,7 @@ pub(in crate::server) async fn feed(
         end = feeder.listen(&mut read, &mut session) => end,
         end = feeder.bring(&mut write) => end,
     };
-    tracing::info!(client = client.id, reason = %end, "replica disconnected");
+    tracing::info!(replica = %feeder.name(), reason = %end, "replica disconnected");
     if matches!(end, End::Behind) {
         feeder.part();
     }
@@ -164,7 +165,7 @@ impl Feeder<'_> {
         if matches!(self.ask, Ask::From { takes_over: true, .. }) {
             self.replicator.lead().await;
         }
-        // Asked before anything else: if the history is replaced meanwhile, it has changed.
+        // Read this first, so that any later restart of the log is detected.
         let era = self.server.log.restarts();
         let (reader, era) = match self.resume() {
             Some(reader) => {
@@ -175,19 +176,22 @@ impl Feeder<'_> {
                 };
                 self.enter(Phase::Online);
                 tracing::info!(
-                    client = self.client.id,
-                    offset = reader.offset(),
-                    "replica goes on"
-                );
+                                    replica = %self.name(),
+                offset = reader.offset(),
+                "Partial resynchronization request accepted"
+                                );
                 self.write(write, line.as_bytes()).await?;
                 (reader, era)
             }
-            None => self.copy(write).await?,
+            None => {
+                tracing::info!(replica = %self.name(), "Full resync requested by replica");
+                self.copy(write).await?
+            }
         };
         self.stream(write, &reader, era).await
     }
 
-    /// The log from where the replica stopped, if it can go on there.
+    /// A log reader at the replica's offset, if a partial resync is possible.
     fn resume(&self) -> Option<LogReader> {
         let stats = &self.server.stats;
         let standing = self.server.standing();
@@ -199,21 +203,21 @@ impl Feeder<'_> {
             stats.sync_partial_ok.fetch_add(1, Ordering::Relaxed);
         } else if let Ask::From { id: Some(asked), next, .. } = &self.ask {
             tracing::info!(
-                client = self.client.id,
-                asked = %asked,
-                next,
-                own = %standing.identity.id,
-                kept_after = ?standing.kept_after,
-                end = standing.end,
-                "replica cannot go on: full copy"
-            );
+                            replica = %self.name(),
+            requested_replid = %asked,
+            requested_offset = next,
+            replid = %standing.identity.id,
+            backlog_start = standing.kept_after,
+            offset = standing.end,
+            "Partial resynchronization not accepted: unknown ID or offset outside the backlog"
+                        );
             stats.sync_partial_err.fetch_add(1, Ordering::Relaxed);
         }
         reader
     }
 
-    /// Writes all of `bytes`. One that loads its copy reads nothing for as long as that takes: it
-    /// is kept as long as it shows life, and no longer behind than its output limit allows.
+    /// Writes all of `bytes`. A replica reads nothing while it loads its full sync. It stays
+    /// connected as long as it sends keepalives and stays within its output buffer limit.
     async fn write(&self, write: &mut WriteHalf<Stream>, bytes: &[u8]) -> Result<(), End> {
         let is_alive = |patience| unix_millis().since(self.heard.get()) <= patience;
         Ok(send(self.server, write, bytes, is_alive).await?)

@@ -1,4 +1,4 @@
-//! The log, as it grows.
+//! Streaming of the replication log to an online replica.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -12,12 +12,12 @@ use crate::replication::LogReader;
 use crate::replication::room::Lag;
 use crate::server::net::Stream;
 
-/// Bytes that are written to a replica and may be in no hands but the system's: with Linux' usual
-/// settings its buffers for both ends of a connection hold up to 36 MiB.
+/// The most bytes that may be written but still in socket buffers. With Linux's default settings,
+/// the buffers at both ends hold up to 36 MiB.
 const UNDER_WAY_MAX: u64 = 40 * 1024 * 1024;
 
 impl Feeder<'_> {
-    /// Sends what is written to the log, as it is written.
+    /// Sends the replication log as it grows.
     pub(super) async fn stream(
         &self,
         write: &mut WriteHalf<Stream>,
@@ -36,7 +36,7 @@ impl Feeder<'_> {
             tell_of_moves(self.server);
         }
         loop {
-            // A history that begins anew may end before this.
+            // A restarted log may end before `at`, so also wake on a restart.
             let more = |cx: &mut Context<'_>| {
                 let is_there = log.poll_beyond(at, cx.waker()) || log.restarts() != era;
                 if is_there { Poll::Ready(()) } else { Poll::Pending }
@@ -59,7 +59,8 @@ impl Feeder<'_> {
         }
     }
 
-    /// What has been written may still be lost with the connection.
+    /// The offset that the replica has certainly received. Later bytes may be lost with the
+    /// connection.
     fn safe(&self, sent: u64) -> u64 {
         sent.saturating_sub(UNDER_WAY_MAX).max(self.has.get()).min(sent)
     }

@@ -1,4 +1,4 @@
-//! The full copy that a link may begin with, and how it takes the dataset's place.
+//! The replica's side of a full sync: receiving the RDB and replacing the dataset.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -21,7 +21,8 @@ use crate::server::replication::role::{change, change_within};
 use crate::state::Mail;
 
 impl PrimaryLink {
-    /// Takes a full copy. Until it is here, the old data count in the shard as they did before.
+    /// Receives and loads a full sync. Until it has arrived, the shard member still stands for the
+    /// old data.
     pub(super) async fn receive(
         &mut self,
         wire: &mut Wire,
@@ -32,7 +33,7 @@ impl PrimaryLink {
         let framing = wire.framing().await?;
         let server = Arc::clone(&self.server);
         let total = Body::new(framing).total();
-        tracing::info!(bytes = total, offset, "receiving a full copy");
+        tracing::info!(bytes = total, offset, "MASTER <-> REPLICA sync: receiving the RDB");
         let told = |body: &Body| {
             if let Some(upstream) = &mut server.replication.lock().upstream {
                 let (total, received) = (body.total(), body.received());
@@ -54,7 +55,7 @@ impl PrimaryLink {
         wire.alive_during(|| self.take_file(received, id, offset))
     }
 
-    /// Replaces the dataset by a copy that has been received, unless that cannot be read.
+    /// Replaces the dataset with a received RDB file, unless that is invalid.
     fn take_file(
         &mut self,
         mut received: Successor,
@@ -72,7 +73,7 @@ impl PrimaryLink {
         received.place(name)?;
         server.aof.has_newer_snapshot.store(true, Ordering::Release);
         if settings.rdb_del_sync_files && settings.save.is_empty() {
-            tracing::info!("the full copy's file is removed: this replica keeps no snapshots");
+            tracing::info!("removing the RDB file of the full sync (rdb-del-sync-files)");
             received.remove(name);
         }
         Ok(())
@@ -84,7 +85,7 @@ impl PrimaryLink {
         if refuses && !beside::is_empty(&self.server) { Err(Cut::EmptyPrimary) } else { Ok(()) }
     }
 
-    /// Replaces the dataset by a file. Does not return before it is done.
+    /// Replaces the dataset with a file's content. Blocks until it is loaded.
     fn load(&mut self, file: &mut File, id: Option<ReplId>, offset: u64) -> Result<(), Cut> {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
@@ -95,7 +96,7 @@ impl PrimaryLink {
         load::flush(&server);
         let filled = load::fill_from(&server, file);
         if filled.is_err() {
-            load::flush(&server); // of what is half there
+            load::flush(&server); // drop the partly loaded data
         }
         let copied = filled?;
         let pass = server.keyspace.gate().exclusive();
@@ -104,7 +105,7 @@ impl PrimaryLink {
         Ok(())
     }
 
-    /// Replaces the dataset by one that was loaded beside it, in one moment.
+    /// Atomically replaces the dataset with a temporary keyspace.
     fn replace(&mut self, loaded: Loaded, id: Option<ReplId>, offset: u64) {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
@@ -113,11 +114,11 @@ impl PrimaryLink {
         load::replace(&server, &pass, loaded.keyspace);
         self.take_history(&pass, id, offset, loaded.copied.db);
         drop(pass);
-        // Those who wait for keys may find what they wait for.
+        // Blocked clients may find their keys in the new dataset.
         server.clients.all().iter().for_each(|client| client.post(Mail::Recheck));
     }
 
-    /// The dataset is the primary's as of `offset`; its stream goes on in `db`.
+    /// Adopts the primary's replication ID and `offset`. Its stream continues in database `db`.
     fn take_history(&mut self, pass: &Pass<'_>, id: Option<ReplId>, offset: u64, db: u8) {
         let server = &*self.server;
         server.log.restart(offset);

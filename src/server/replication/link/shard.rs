@@ -1,5 +1,5 @@
-//! The link and the member of the shard that this node is: whom it may follow, and what it may
-//! acknowledge.
+//! The shard protocol's part in the primary link: which primary this member may replicate from, and
+//! what it may acknowledge.
 
 use tokio::time::timeout;
 
@@ -11,15 +11,16 @@ use crate::shard::{Overtaken, Term};
 use crate::state::{Ask, Request};
 
 impl PrimaryLink {
-    /// How this node introduces itself to a primary, if anything is promised in its shard or, as
-    /// `is_wanted` says, is to be.
+    /// The member ID and voted term to send in the handshake, if the shard's durability guarantee
+    /// is on or `is_wanted`.
     pub(super) fn member(&self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
         let server = &self.server;
         let settings = server.settings.load();
         let is_alone = server.cluster.is_none();
         server
             .with_member(|member, _| {
-                // No sentinel has it lead, so what it alone has would be of no use.
+                // Sentinels never promote this replica, so a write that only it has would be lost
+                // anyway.
                 if is_alone && settings.replica_priority == 0 {
                     return member.follow(None).ok().and(None);
                 }
@@ -28,13 +29,13 @@ impl PrimaryLink {
             .flatten()
     }
 
-    /// Follows a primary that leads such a term, unless the shard has turned to another; returns
-    /// when a restart would not forget that.
+    /// Accepts the primary's term, unless this member has voted in a higher one. Returns once the
+    /// hard state is persisted.
     pub(super) async fn bind(&self, led: Led) -> Result<(), Cut> {
         let server = &self.server;
         let led = match led {
             Led::Term(term, end) => Some((term, end)),
-            // In a cluster, who has lost its notes is another node.
+            // In a cluster, a node that has lost its hard state also has a new node ID.
             Led::Nothing(_) if server.cluster.is_some() => None,
             Led::Nothing(word) => {
                 let trusts = server.with_member(|member, _| member.trusts(word));
@@ -52,7 +53,7 @@ impl PrimaryLink {
         timeout(self.patience(), shard.wait_until_noted()).await.map_err(|_| Cut::NotNoted)
     }
 
-    /// Whoever has given its word to another acknowledges nothing here any more.
+    /// Whether this member may acknowledge. After voting in a higher term, it must not.
     pub(super) fn acknowledges(&self) -> Result<bool, Overtaken> {
         self.server.with_member(|member, end| member.acknowledges(end)).unwrap_or(Ok(true))
     }

@@ -1,4 +1,4 @@
-//! The primary's stream: run as it comes, and acknowledged.
+//! The replica's side of the replication stream: applying and acknowledging it.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use crate::server::replication::receive::{Cut, Wire};
 use crate::state::durability::Need;
 use crate::state::{Client, ClientShared, Mail, Server};
 
-/// Of the only thing that the link waits for.
+/// The ticket of the link's only kind of wait, which is for the AOF's fsync.
 const TICKET: u64 = 0;
 
 impl PrimaryLink {
@@ -57,7 +57,7 @@ impl PrimaryLink {
                 mail = mail(&listed.client) => {
                     for one in mail {
                         match one {
-                            // Whoever waits for this disk has waited for that.
+                            // A client on the primary may be waiting for this fsync.
                             Mail::Durable { .. } => {
                                 listed.awaits_disk.set(false);
                                 self.acknowledge(wire, self.server.log.end()).await?;
@@ -84,7 +84,7 @@ impl PrimaryLink {
         }
     }
 
-    /// Why the session wants to hear no more.
+    /// The reason why the session has ended.
     fn end_of(&self, session: &Session) -> Cut {
         if session.is_killed() {
             return Cut::Killed;
@@ -96,7 +96,7 @@ impl PrimaryLink {
         unrunnable.map_or(Cut::Garbled, Cut::Unrunnable)
     }
 
-    /// Runs what was fed; replies go nowhere.
+    /// Applies the received commands and discards their replies.
     fn run(&mut self, session: &mut Session) -> Progress {
         let _replacing = self.server.replacing.lock();
         self.worker.clock.resync();
@@ -105,7 +105,7 @@ impl PrimaryLink {
         progress
     }
 
-    /// Bytes have come.
+    /// Records that `count` bytes have arrived.
     fn heard(&self, count: usize, session: &Session, client: &ClientShared) {
         let stats = &self.server.stats;
         stats.net_repl_in_bytes.fetch_add(count as u64, Ordering::Relaxed);
@@ -133,7 +133,7 @@ impl PrimaryLink {
     }
 }
 
-/// The messages for the link.
+/// Waits for messages in the link's mailbox.
 async fn mail(client: &ClientShared) -> VecDeque<Mail> {
     poll_fn(|cx| {
         let mut mail = VecDeque::new();
@@ -143,11 +143,11 @@ async fn mail(client: &ClientShared) -> VecDeque<Mail> {
     .await
 }
 
-/// The link among the connections, for as long as it lives.
+/// A guard that keeps the link in the client registry.
 struct Listed {
     server: Arc<Server>,
     client: Arc<ClientShared>,
-    /// Whether it is told when what somebody asked for is on the disk.
+    /// Whether the link is registered for a notification of the next fsync.
     awaits_disk: Cell<bool>,
 }
 
@@ -159,11 +159,12 @@ impl Listed {
         Ok(Listed { server: Arc::clone(server), client, awaits_disk: Cell::new(false) })
     }
 
-    /// The primary has asked how far this node is: somebody waits there, perhaps for this disk.
+    /// After a GETACK, arranges another acknowledgement once `offset` is fsynced. A client on the
+    /// primary may be in WAITAOF.
     fn await_disk(&self, offset: u64) {
         let (server, reach) = (&self.server, Reach::in_log(offset));
         let settings = server.settings.load();
-        // Nobody is to have the file synced more often by asking.
+        // A GETACK must not cause fsyncs that the policy would not do.
         let is_synced = settings.appendonly && settings.appendfsync != Fsync::No;
         let is_coming = is_synced && !server.durability.is_on_disk(reach);
         if is_coming && !self.awaits_disk.replace(true) {
