@@ -128,7 +128,7 @@ impl Session {
         matches!(self.wait, Some(Wait::Answer(_) | Wait::Claim(_))) || self.holds_output()
     }
 
-    /// The time at which the current wait times out.
+    /// When the waiting session must run again even if it gets no message.
     #[must_use]
     pub fn deadline(&self) -> Option<Millis> {
         self.wait.as_ref().and_then(Wait::deadline)

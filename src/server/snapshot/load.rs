@@ -150,7 +150,7 @@ fn load_file(
         keys = loaded.keys_loaded.load(Ordering::Relaxed),
         expired = loaded.keys_expired.load(Ordering::Relaxed),
         bytes = outcome.bytes,
-        "dataset loaded"
+        "DB loaded from disk"
     );
     Ok(())
 }
@@ -212,7 +212,7 @@ impl FileHost<'_> {
                 server.log.append_command(db, &[b"DEL", &key]);
             }
         }
-        tracing::info!(offset, as_replica, "replication history taken up again");
+        tracing::info!(offset, as_replica, "restored the replication ID and offset");
     }
 
     /// Shows how many keys there are so far.

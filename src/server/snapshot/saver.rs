@@ -217,6 +217,9 @@ impl Saver {
             saves.last_try = unix_millis();
             saves.count += u64::from(matches!(purpose, Purpose::Background | Purpose::Client(_)));
         }
+        if matches!(purpose, Purpose::Background) {
+            tracing::info!("Background saving started");
+        }
         let urgency = match purpose {
             Purpose::Shutdown { .. } => Urgency::Preempts,
             _ => Urgency::Waits,
@@ -295,12 +298,16 @@ fn note(server: &Server, purpose: &Purpose, ending: &Result<Saved, SaveError>) {
                 server.aof.has_newer_snapshot.store(true, Ordering::Release);
             }
             let millis = began.map_or(0, |began| unix_millis().since(began).0);
-            tracing::info!(bytes = saved.bytes, millis, "dataset saved");
+            tracing::info!(bytes = saved.bytes, millis, "DB saved on disk");
+            if in_background {
+                tracing::info!("Background saving terminated with success");
+            }
         }
-        Err(SaveError::Stopped) => tracing::info!("saving was given up"),
+        Err(SaveError::Stopped) => tracing::info!("saving the DB was cancelled"),
         Err(error) => {
             saves.last_failed |= in_background;
-            tracing::error!(error = %with_causes(error), "the dataset was not saved");
+            let what = if in_background { "Background saving error" } else { "Error saving DB" };
+            tracing::error!(error = %with_causes(error), "{what}");
         }
     }
     drop(saves);
