@@ -5,6 +5,7 @@ mod application;
 mod backups;
 mod command_line;
 mod copies;
+mod imports;
 mod manual;
 mod members;
 mod move_failures;

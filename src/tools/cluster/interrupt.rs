@@ -53,11 +53,6 @@ impl Interrupt {
         REQUESTED.load(Ordering::Relaxed)
     }
 
-    /// The flag behind [`Interrupt::is_set`].
-    pub(super) fn flag(&self) -> Arc<AtomicBool> {
-        Arc::clone(&REQUESTED)
-    }
-
     /// Sets the last message of a second Ctrl-C: what is still running or half done, and how to
     /// continue.
     pub(super) fn on_exit(&self, left_behind: impl Into<String>) {

@@ -1,45 +1,66 @@
-//! Follows a server as its replica: a snapshot brings the keys, and the stream behind it says which
-//! of them change. Its commands are not passed on, since they may have keys of several slots.
+//! A listener that connects as a replica: a snapshot brings the keys, and the replication stream
+//! names those that change. Its commands are not replayed, as they may span several slots.
 
-use std::io::{self, PipeReader, PipeWriter, Write};
-use std::sync::Arc;
+use std::io::{self, Cursor, Read};
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use parking_lot::Mutex;
 
-use super::watcher::{Heard, TICK};
+use super::listener::{Listener, Pending, is_timeout};
 use crate::commands::{Table, keys};
 use crate::resp::client::encode_command;
-use crate::resp::{Batch, Limits, Parser, RawRequest};
+use crate::resp::{Batch, Limits, Parser, RawRequest, Value};
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, Login};
 use crate::tools::cluster::{REPLY_LIMIT, snapshot};
 
 /// Commands that change keys without naming them.
-const WHOLESALE: [&str; 3] = ["flushall", "flushdb", "swapdb"];
+const WHOLE_DATABASE: [&str; 3] = ["flushall", "flushdb", "swapdb"];
+/// A primary starts its stream only after an acknowledgement, so one is sent this often.
+const ACK_INTERVAL: Duration = Duration::from_millis(50);
+/// The parts of a snapshot that wait to be decoded.
+const BUFFERED_PARTS: usize = 16;
 
 struct Replica {
     stream: Link,
-    /// For questions, which a replica is not answered.
-    other: Link,
-    /// How much of the server's history has come.
+    /// For requests: a primary does not answer on a replication link. Opened after the snapshot.
+    control: Option<Link>,
+    login: Login,
+    /// The replication offset up to which the stream has been received.
     offset: u64,
     parser: Parser,
     batch: Batch,
 }
 
-/// Begins to follow, on a thread that ends when `heard` is told to; the snapshot as it comes.
+/// The bytes of a snapshot as they arrive. After it is dropped, the listener discards the rest.
+pub(super) struct Snapshot {
+    parts: Receiver<Vec<u8>>,
+    current: Cursor<Vec<u8>>,
+}
+
+impl Read for Snapshot {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.current.position() == self.current.get_ref().len() as u64 {
+            let Ok(part) = self.parts.recv() else { return Ok(0) };
+            self.current = Cursor::new(part);
+        }
+        self.current.read(into)
+    }
+}
+
+/// Starts a full sync.
 ///
 /// # Errors
-/// If the server cannot be reached, or takes no replica.
-pub(super) fn start(
-    address: &Address,
-    login: &Login,
-    heard: Arc<Heard>,
-) -> Result<PipeReader, ToolError> {
+/// If the server does not answer, or accepts no replica.
+pub(super) fn start(address: &Address, login: &Login) -> Result<(Listener, Snapshot), ToolError> {
     let mut stream = Link::open(address, login, REPLY_LIMIT)?;
-    // So the server need not write a file.
+    // A server may refuse either. The first saves it from writing a file. Without the second,
+    // Valkey 9 assumes a replica that cannot read expiring hash fields.
     stream.call(&["REPLCONF", "capa", "eof"])?;
+    stream.call(&["REPLCONF", "version", "9.0.0"])?;
     let psync = ["PSYNC", "?", "-1"];
     stream.send(&encode_command(&psync))?;
     let line = stream.line()?;
@@ -47,60 +68,71 @@ pub(super) fn start(
         line.strip_prefix("+FULLRESYNC ").and_then(|it| it.split(' ').nth(1)?.parse().ok());
     let offset =
         offset.ok_or_else(|| stream.refusal(&psync, line.trim_start_matches('-').as_bytes()))?;
-    let other = Link::open(address, login, REPLY_LIMIT)?;
-    let mut replica = Replica { stream, other, offset, parser: Parser::new(), batch: Batch::new() };
-    let (reader, writer) = io::pipe().map_err(not_passed_on)?;
-    std::thread::spawn(move || {
-        let mut writer = Some(writer);
-        heard.keep_up(|| {
-            // A failure is noted before the snapshot is seen to end.
-            writer.as_mut().map_or(Ok(()), |writer| replica.fetch(writer))?;
-            writer = None;
-            replica.catch_up(&heard)
-        });
+    let (login, parser, batch) = (login.clone(), Parser::new(), Batch::new());
+    let mut replica = Replica { stream, control: None, login, offset, parser, batch };
+    let (sender, parts) = mpsc::sync_channel(BUFFERED_PARTS);
+    let mut sender = Some(sender);
+    let listener = Listener::spawn(move |pending| {
+        // After a failure the sender lives until the thread ends, so the reader of the snapshot
+        // finds the failure recorded.
+        sender.as_ref().map_or(Ok(()), |sender| replica.receive_snapshot(sender))?;
+        sender = None;
+        replica.receive_stream(pending)
     });
-    Ok(reader)
-}
-
-fn not_passed_on(cause: io::Error) -> ToolError {
-    ToolError::File { what: "pass the snapshot on".to_owned(), cause }
+    Ok((listener, Snapshot { parts, current: Cursor::default() }))
 }
 
 impl Replica {
-    fn fetch(&mut self, to: &mut PipeWriter) -> Result<(), ToolError> {
-        let take = |part: &[u8]| to.write_all(part).map_err(not_passed_on);
-        snapshot::fetch(&mut self.stream, &ProgressBar::hidden(), take).map(drop)
+    fn receive_snapshot(&mut self, to: &SyncSender<Vec<u8>>) -> Result<(), ToolError> {
+        snapshot::fetch(&mut self.stream, &ProgressBar::hidden(), |part| {
+            let _ = to.send(part.to_vec());
+            Ok(())
+        })?;
+        self.stream.limit_waits(ACK_INTERVAL)
     }
 
-    /// Reads the stream up to where it is now.
-    fn catch_up(&mut self, heard: &Heard) -> Result<(), ToolError> {
-        let info = self.other.text("INFO replication")?;
+    /// Reads the stream up to the primary's current offset.
+    fn receive_stream(&mut self, pending: &Mutex<Pending>) -> Result<(), ToolError> {
+        let mut control = match self.control.take() {
+            Some(control) => control,
+            None => Link::open(&self.stream.address, &self.login, REPLY_LIMIT)?,
+        };
+        let info = control.text("INFO replication")?;
         let end = info.lines().find_map(|it| it.strip_prefix("master_repl_offset:")?.parse().ok());
-        let end: u64 = end.ok_or_else(|| self.other.strange("INFO replication"))?;
-        self.stream.limit_waits(TICK)?;
+        let end: u64 = end.ok_or_else(|| control.strange("INFO replication"))?;
+        let mut received_at = Instant::now();
         loop {
-            // A sign of life that vouches for nothing: no write is safer for having come here.
+            // Offset 0 keeps the link alive, and WAIT never counts the tool as having a write.
             self.stream.send(&encode_command(&["REPLCONF", "ACK", "0"]))?;
             if self.offset >= end {
+                self.control = Some(control);
                 return Ok(());
             }
             match self.stream.stream() {
-                Ok(bytes) => self.take(&bytes, heard)?,
-                Err(error) if heard.outlasts(&error) => {}
+                Ok(bytes) => {
+                    self.parse(&bytes, &mut control, pending)?;
+                    received_at = Instant::now();
+                }
+                Err(error) if is_timeout(&error) && received_at.elapsed() < REPLY_LIMIT => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    fn take(&mut self, bytes: &[u8], heard: &Heard) -> Result<(), ToolError> {
-        self.offset += bytes.len() as u64;
+    fn parse(
+        &mut self,
+        bytes: &[u8],
+        control: &mut Link,
+        pending: &Mutex<Pending>,
+    ) -> Result<(), ToolError> {
+        self.offset = self.offset.saturating_add(bytes.len() as u64);
         self.parser.feed(bytes);
         loop {
             let parsed = self.parser.parse(&Limits::OF_DATASET, 1, &mut self.batch);
             parsed.map_err(|_| self.stream.strange("PSYNC"))?;
             let is_done = self.batch.is_empty();
             if !is_done {
-                note(self.batch.request(self.parser.input(), 0), heard)?;
+                note(self.batch.request(self.parser.input(), 0), control, pending)?;
             }
             self.parser.consume(&mut self.batch);
             if is_done {
@@ -110,17 +142,28 @@ impl Replica {
     }
 }
 
-/// Notes the keys of a command, in whichever database: one that has not changed is copied in vain.
-fn note(request: RawRequest<'_>, heard: &Heard) -> Result<(), ToolError> {
+/// Notes the keys of a command in any database: comparing a key that has not changed is harmless.
+fn note(
+    request: RawRequest<'_>,
+    control: &mut Link,
+    pending: &Mutex<Pending>,
+) -> Result<(), ToolError> {
     let found = Table::get().find_named_in(request);
-    let Some(command) = found.filter(|command| command.spec.arity.accepts(request.len())) else {
-        let name = String::from_utf8_lossy(request.arg(0));
-        let what = format!("the source has run {name}, which is unknown: leave out --as-replica");
-        return Err(ToolError::Failed(what));
-    };
-    if WHOLESALE.contains(&command.spec.name) {
-        heard.note_flush();
+    match found.filter(|command| command.spec.arity.accepts(request.len())) {
+        Some(command) if WHOLE_DATABASE.contains(&command.spec.name) => {
+            pending.lock().note_all("a database of the source was flushed or swapped");
+        }
+        Some(command) => {
+            pending.lock().note(keys::in_order(command, request).map(|index| request.arg(index)));
+        }
+        None => {
+            let mut question = vec![b"COMMAND".as_slice(), b"GETKEYS"];
+            question.extend((0..request.len()).map(|index| request.arg(index)));
+            match control.call(&question)?.items() {
+                Some(keys) => pending.lock().note(keys.iter().filter_map(Value::text)),
+                None => pending.lock().note_all("the source ran a command that names no keys"),
+            }
+        }
     }
-    heard.note(keys::in_order(command, request).map(|index| request.arg(index)));
     Ok(())
 }

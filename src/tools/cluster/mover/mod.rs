@@ -12,8 +12,6 @@ mod progress;
 mod steps;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
@@ -177,12 +175,6 @@ pub(super) fn bring_home(
         progress.finish();
     }
     Ok(())
-}
-
-/// Set by Ctrl-C for the rest of the process.
-pub(super) fn stop_flag() -> Result<Arc<AtomicBool>, ToolError> {
-    static INSTALLED: Mutex<Option<Interrupt>> = Mutex::new(None);
-    Ok(INSTALLED.lock().insert(Interrupt::install("the current batch")?).flag())
 }
 
 impl Work<'_> {

@@ -1,0 +1,285 @@
+//! Copying keys: read both sides, let the ledger decide, and write with compare-and-set.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sha1::{Digest, Sha1};
+
+use super::endpoint::{Endpoint, Request};
+use super::ledger::{Decision, Ledger, Origin};
+use super::values::{self, Reading};
+use crate::base::{KeyHasher, Rng};
+use crate::engine::unix_millis;
+use crate::resp::Value;
+use crate::tools::cluster::deliver::{Courier, Parcel};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::{Session, show};
+use crate::types::Limits;
+
+/// Replaces or deletes a key if it still has the payload (by SHA-1) and the expiry time that were
+/// compared. Unlike WATCH, a script can be pipelined and follows redirects.
+const COMPARE_AND_SET: &[u8] = b"\
+local old = redis.call('DUMP', KEYS[1])
+if not old or redis.sha1hex(old) ~= ARGV[1]
+  or redis.call('PEXPIRETIME', KEYS[1]) ~= tonumber(ARGV[2]) then return 0 end
+if ARGV[4] == '' then return redis.call('DEL', KEYS[1]) end
+redis.call('RESTORE', KEYS[1], ARGV[3], ARGV[4], 'REPLACE', 'ABSTTL')
+return 1";
+
+/// Larger payloads are kept out of scripts, whose memory is limited.
+const SCRIPT_BYTES: usize = 32 << 20;
+/// A compare-and-set fails again only if the key is rewritten with an equal value every time.
+const MAX_ROUNDS: usize = 16;
+/// The most names that are kept for the report on keys that applications wrote.
+const MAX_NAMES: usize = 1000;
+
+/// Copies keys from the source to the target.
+pub(super) struct Copier<'a> {
+    session: &'a Session,
+    pub source: Endpoint,
+    pub target: Endpoint,
+    pub ledger: Ledger,
+    limits: Limits,
+    /// Whether a key that the ledger does not know is written without reading the target first.
+    pub is_first_copy: bool,
+    /// Whether every write is read back.
+    pub is_verifying: bool,
+    skips_unsupported: bool,
+    /// Keys that were skipped, with their types.
+    pub skipped: BTreeMap<Vec<u8>, String>,
+    /// The source's streams. Client tracking does not report changes to consumer groups.
+    pub streams: BTreeSet<Vec<u8>>,
+    /// Names of keys whose origin is [`Origin::Changed`] or [`Origin::Conflict`].
+    kept: BTreeSet<Vec<u8>>,
+    /// The number of writes sent to the target, and the number of keys deleted there.
+    pub sent: u64,
+    pub deleted: u64,
+}
+
+/// A write that the ledger has decided on.
+struct Write<'k> {
+    key: &'k [u8],
+    source: &'k Reading,
+    target: Reading,
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(
+        session: &'a Session,
+        (source, target): (Endpoint, Endpoint),
+        ledger: Ledger,
+        skips_unsupported: bool,
+    ) -> Copier<'a> {
+        Copier {
+            session,
+            source,
+            target,
+            ledger,
+            limits: Limits::new(KeyHasher::seeded(&mut Rng::from_entropy())),
+            is_first_copy: true,
+            is_verifying: false,
+            skips_unsupported,
+            skipped: BTreeMap::new(),
+            streams: BTreeSet::new(),
+            kept: BTreeSet::new(),
+            sent: 0,
+            deleted: 0,
+        }
+    }
+
+    /// The known names of keys of this origin.
+    pub(super) fn kept(&self, origin: Origin) -> impl Iterator<Item = &[u8]> {
+        let names = self.kept.iter().map(Vec::as_slice);
+        names.filter(move |key| self.ledger.origin(key) == Some(origin))
+    }
+
+    /// Records the values that keys have in the target before the import writes to it.
+    ///
+    /// # Errors
+    /// If a node does not answer, or refuses.
+    pub(super) fn adopt(&mut self, keys: &[Vec<u8>]) -> Result<(), ToolError> {
+        for keys in values::batches(keys, &values::sizes(&mut self.target, keys)?) {
+            for (key, value) in keys.iter().zip(values::read(&mut self.target, keys, &self.limits)?)
+            {
+                self.ledger.adopt(key, value.fingerprint);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives keys in the target the values that they have in the source now. Safe to repeat.
+    ///
+    /// # Errors
+    /// If a node does not answer or refuses, or a value is not supported.
+    pub(super) fn sync(&mut self, keys: &[Vec<u8>]) -> Result<(), ToolError> {
+        let mut sizes = values::sizes(&mut self.source, keys)?;
+        if !self.is_first_copy || keys.iter().any(|key| self.ledger.knows(key)) {
+            let theirs = values::sizes(&mut self.target, keys)?;
+            sizes.iter_mut().zip(theirs).for_each(|(size, theirs)| *size = theirs.max(*size));
+        }
+        for keys in values::batches(keys, &sizes) {
+            let mut readings = values::read(&mut self.source, keys, &self.limits)?;
+            for (key, reading) in keys.iter().zip(&mut readings) {
+                self.skipped.remove(key);
+                if !reading.is_decoded {
+                    self.skip_undecoded(key)?;
+                    *reading = Reading::absent();
+                }
+            }
+            self.apply(keys, &readings)?;
+        }
+        Ok(())
+    }
+
+    fn skip_undecoded(&mut self, key: &[u8]) -> Result<(), ToolError> {
+        match values::unsupported(&mut self.source, &[key.to_vec()])?.pop() {
+            Some((key, kind)) => self.skip(key, kind),
+            None => Err(ToolError::Failed(format!(
+                "the value of key {} is in a format that this version of redpoll cannot read",
+                quoted(key)
+            ))),
+        }
+    }
+
+    /// Records a key of a type that redpoll does not have.
+    ///
+    /// # Errors
+    /// Without `--skip-unsupported`.
+    pub(super) fn skip(&mut self, key: Vec<u8>, kind: String) -> Result<(), ToolError> {
+        if !self.skips_unsupported {
+            return Err(ToolError::Failed(format!(
+                "key {} has the type {}, which redpoll does not support (--skip-unsupported \
+                 leaves such keys out and lists them)",
+                quoted(&key),
+                show::escaped(kind.as_bytes())
+            )));
+        }
+        self.skipped.insert(key, kind);
+        Ok(())
+    }
+
+    /// Gives keys in the target these values of the source. Safe to repeat.
+    ///
+    /// # Errors
+    /// If a node does not answer, or refuses.
+    pub(super) fn apply(&mut self, keys: &[Vec<u8>], sources: &[Reading]) -> Result<(), ToolError> {
+        let mut open: Vec<(&[u8], &Reading)> =
+            keys.iter().map(Vec::as_slice).zip(sources).collect();
+        for (key, source) in &open {
+            if source.is_stream {
+                self.streams.insert(key.to_vec());
+            } else {
+                self.streams.remove(*key);
+            }
+        }
+        for round in 0..MAX_ROUNDS {
+            let keys: Vec<&[u8]> = open.iter().map(|(key, _)| *key).collect();
+            let is_new = self.is_first_copy && !keys.iter().any(|key| self.ledger.knows(key));
+            let targets = match is_new && round == 0 {
+                true => keys.iter().map(|_| Reading::absent()).collect(),
+                false => values::read(&mut self.target, &keys, &self.limits)?,
+            };
+            let (now, mut writes) = (unix_millis(), Vec::new());
+            for ((key, source), target) in open.into_iter().zip(targets) {
+                match self.ledger.decide(key, &source.fingerprint, &target.fingerprint, now) {
+                    Decision::Write => writes.push(Write { key, source, target }),
+                    Decision::Keep(origin) => self.note_kept(key, origin),
+                    Decision::Leave => drop(self.kept.remove(key)),
+                }
+            }
+            open = self.write(&writes)?;
+            if open.is_empty() {
+                return Ok(());
+            }
+        }
+        let key = open.first().map(|(key, _)| quoted(key)).unwrap_or_default();
+        Err(ToolError::Failed(format!("key {key} changes in the cluster whenever it is copied")))
+    }
+
+    /// Reserves half of the names for conflicts, which matter more.
+    fn note_kept(&mut self, key: &[u8], origin: Origin) {
+        let limit = if origin == Origin::Conflict { MAX_NAMES } else { MAX_NAMES / 2 };
+        if self.kept.len() < limit {
+            self.kept.insert(key.to_vec());
+        }
+    }
+
+    /// Returns the keys that have to be compared again.
+    fn write<'k>(&mut self, all: &[Write<'k>]) -> Result<Vec<(&'k [u8], &'k Reading)>, ToolError> {
+        let fits =
+            |it: &&Write| it.source.payload.len().max(it.target.payload.len()) <= SCRIPT_BYTES;
+        let (writes, mut special): (Vec<&Write>, Vec<&Write>) = all.iter().partition(fits);
+        let requests: Vec<Request> = writes.iter().map(|write| self.request(write)).collect();
+        self.sent += all.len() as u64;
+        let (mut done, mut again) = (Vec::new(), Vec::new());
+        for (write, result) in writes.into_iter().zip(self.target.call(&requests)?) {
+            match result {
+                Ok(replies) if replies == [Value::Int(0)] => again.push(write),
+                Ok(_) => done.push(write),
+                Err(ToolError::Refused { answer, .. }) if answer.starts_with("BUSYKEY") => {
+                    again.push(write);
+                }
+                Err(ToolError::Refused { answer, .. }) if is_unknown_format(&answer) => {
+                    special.push(write);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        for write in &done {
+            self.ledger.written(write.key);
+        }
+        let deleted = done.iter().chain(&special).filter(|it| it.source.fingerprint.is_absent());
+        self.deleted += deleted.count() as u64;
+        if !special.is_empty() {
+            self.write_special(&special)?;
+            // The next comparison shows whether each was written.
+            again.extend(special);
+        }
+        if self.is_verifying {
+            again.extend(done);
+        }
+        Ok(again.into_iter().map(|write| (write.key, write.source)).collect())
+    }
+
+    fn request(&self, Write { key, source, target }: &Write<'_>) -> Request {
+        // Zero means that the key does not expire.
+        let expiry = source.fingerprint.expiry().map_or(0, |at| self.target.to_remote(at).0.max(1));
+        let expiry = expiry.to_string();
+        if target.fingerprint.is_absent() {
+            let restore: &[&[u8]] =
+                &[b"RESTORE", key, expiry.as_bytes(), &source.payload, b"ABSTTL"];
+            return Request::new("RESTORE", key, &[restore]);
+        }
+        let old = format!("{:x}", Sha1::digest(&target.payload));
+        let old_expiry = target.raw_expiry.to_string();
+        let head: [&[u8]; 4] = [b"EVAL", COMPARE_AND_SET, b"1", key];
+        let tail = [old.as_bytes(), old_expiry.as_bytes(), expiry.as_bytes(), &source.payload];
+        Request::new("EVAL", key, &[&[head, tail].concat()])
+    }
+
+    /// Writes values that are very large, or that the target needs in another format. For a key
+    /// that exists, the comparison and this write are not atomic.
+    fn write_special(&mut self, writes: &[&Write<'_>]) -> Result<(), ToolError> {
+        let entry = self.target.topology.primaries.first().map(|primary| &primary.address);
+        let picture = self.session.survey(entry)?;
+        for replaces in [false, true] {
+            let mut writer = Courier::new(self.session, &picture, replaces)?;
+            for write in writes.iter().filter(|it| it.target.fingerprint.is_absent() != replaces) {
+                let Reading { payload, fingerprint, .. } = write.source;
+                let payload = (!fingerprint.is_absent()).then(|| payload.to_vec());
+                let key = write.key.to_vec();
+                writer.send(Parcel { key, payload, expiry: fingerprint.expiry() })?;
+            }
+            writer.flush()?;
+        }
+        Ok(())
+    }
+}
+
+fn is_unknown_format(error: &str) -> bool {
+    error.contains("DUMP payload version") || error.contains("Bad data format")
+}
+
+/// A key's name for a message.
+pub(super) fn quoted(key: &[u8]) -> String {
+    format!("\"{}\"", show::escaped(key))
+}

@@ -1,0 +1,160 @@
+//! The end of an import: verification, and the cut-over or the wait for a quiet source.
+
+use std::time::{Duration, Instant};
+
+use super::fence::{self, Fence, Writes};
+use super::follower::{Feed, Follower};
+use super::target::Checkpoint;
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::interrupt::Interrupt;
+use crate::tools::cluster::show;
+
+/// A source without a write for so long counts as quiet.
+const QUIET: Duration = Duration::from_secs(1);
+/// The same for a cut-over of a source that cannot be paused.
+const QUIET_FOR_CUT_OVER: Duration = Duration::from_secs(3);
+/// How long an import without `--cut-over` waits for the source to become quiet.
+const QUIET_LIMIT: Duration = Duration::from_secs(3);
+/// A verification that is faster than this is repeated while writes are paused.
+const SHORT_VERIFICATION: Duration = Duration::from_secs(2);
+/// The verifications in which a source that reports no changes must be unchanged once.
+const BLIND_ATTEMPTS: usize = 3;
+/// How long the import waits for the replicas of the target.
+const REPLICA_LIMIT: Duration = Duration::from_secs(5);
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+
+/// The state in which an import has left both sides.
+pub(super) struct Ending {
+    /// The changes found while waiting in vain for the source to become quiet.
+    pub restless: u64,
+    pub source_writes: Writes,
+    /// Whether all replicas of the target have the imported keys.
+    pub is_replicated: bool,
+}
+
+/// Compares all keys. Returns whether the source was written to meanwhile.
+fn verify(follower: &mut Follower<'_>) -> Result<bool, ToolError> {
+    follower.copier.is_verifying = true;
+    follower.compare_all_again();
+    catch_up(follower)
+}
+
+/// Returns whether the source had been written to.
+fn catch_up(follower: &mut Follower<'_>) -> Result<bool, ToolError> {
+    let before = follower.source_writes();
+    follower.catch_up()?;
+    Ok(follower.source_writes() != before)
+}
+
+fn is_quiet(follower: &Follower<'_>, length: Duration) -> bool {
+    follower.last_write.is_none_or(|at| at.elapsed() >= length)
+}
+
+/// Ends an import without changing the source.
+///
+/// # Errors
+/// If a node fails, or a source that reports no changes keeps changing.
+pub(super) fn without_cut_over(follower: &mut Follower<'_>) -> Result<Ending, ToolError> {
+    let mut attempts = 1;
+    while verify(follower)? && follower.feed == Feed::None {
+        if attempts == BLIND_ATTEMPTS {
+            return Err(ToolError::Failed(
+                "the source is being written to and does not report which keys change: stop its \
+                 writers, or use --as-replica"
+                    .to_owned(),
+            ));
+        }
+        attempts += 1;
+    }
+    let (started, before) = (Instant::now(), follower.source_writes());
+    let must_wait = |it: &Follower<'_>| it.feed != Feed::None && !is_quiet(it, QUIET);
+    while must_wait(follower) && started.elapsed() < QUIET_LIMIT {
+        std::thread::sleep(POLL_PAUSE);
+        follower.catch_up()?;
+    }
+    let is_replicated = wait_for_replicas(follower)?;
+    let restless = if must_wait(follower) { (follower.source_writes() - before).max(1) } else { 0 };
+    Ok(Ending { restless, source_writes: Writes::Accepted, is_replicated })
+}
+
+/// Stops writes at the source, copies the last ones, and leaves the source fenced.
+///
+/// # Errors
+/// If a node fails. The caller then releases the fence.
+pub(super) fn cut_over(follower: &mut Follower<'_>, stop: &Interrupt) -> Result<Ending, ToolError> {
+    // Verifying before the pause keeps the pause short, however large the dataset is.
+    let started = Instant::now();
+    verify(follower)?;
+    let is_short = started.elapsed() < SHORT_VERIFICATION;
+
+    let lease = fence::LEASE.as_secs();
+    follower.show.say(format!("Pausing writes at the source; they resume {lease} s after a crash"));
+    follower.fence = Some(Fence::default());
+    follower.retry(Follower::check)?;
+    let refusal = follower.fence.as_ref().and_then(|fence| fence.refusal.as_ref());
+    if let Some(refusal) = refusal {
+        follower.show.say(show::warning(&format!(
+            "writes cannot be paused ({refusal}): waiting until the applications stop writing"
+        )));
+    }
+    wait_until_fenced_or_quiet(follower)?;
+    if is_short {
+        verify(follower)?;
+    }
+    wait_until_fenced_or_quiet(follower)?;
+    let is_replicated = wait_for_replicas(follower)?;
+
+    if let Some(fence) = &mut follower.fence {
+        let undo = format!("to undo that, run {} on each of its nodes", fence.undo_commands());
+        follower.show.say(format!("Closing the source to writes; {undo}"));
+        stop.on_exit(format!("the cut-over is not verified, and the source may be closed; {undo}"));
+        fence.is_final = true;
+    }
+    follower.retry(Follower::check)?;
+    // The short pause may have lapsed unnoticed. Only this last round proves the result.
+    wait_until_fenced_or_quiet(follower)?;
+    let source_writes = writes(follower);
+    if let Some(fence) = &mut follower.fence {
+        fence.complete(&mut follower.copier.source);
+    }
+    Ok(Ending { restless: 0, source_writes, is_replicated })
+}
+
+fn writes(follower: &Follower<'_>) -> Writes {
+    follower.fence.as_ref().map_or(Writes::Accepted, |it| it.writes(&follower.copier.source))
+}
+
+/// Catches up until a round finds no write, on a source that is fenced or has long been quiet.
+fn wait_until_fenced_or_quiet(follower: &mut Follower<'_>) -> Result<(), ToolError> {
+    let _spinner = follower.show.waiting("waiting for the last writes to the source");
+    loop {
+        let was_fenced = writes(follower) != Writes::Accepted;
+        let has_changed = catch_up(follower)?;
+        let is_fenced = was_fenced && writes(follower) != Writes::Accepted;
+        if !has_changed && (is_fenced || is_quiet(follower, QUIET_FOR_CUT_OVER)) {
+            return Ok(());
+        }
+        if !is_fenced {
+            std::thread::sleep(POLL_PAUSE);
+        }
+    }
+}
+
+/// Waits until a failover of the target would lose no imported key; returns false if in vain.
+fn wait_for_replicas(follower: &mut Follower<'_>) -> Result<bool, ToolError> {
+    let (mut started, mut checkpoint) =
+        (Instant::now(), Checkpoint::of(&follower.copier.target.topology));
+    while !checkpoint.is_replicated(&follower.copier.target.topology) {
+        if started.elapsed() > REPLICA_LIMIT {
+            return Ok(false);
+        }
+        std::thread::sleep(POLL_PAUSE);
+        follower.retry(Follower::check)?;
+        if !follower.stale.is_empty() {
+            follower.catch_up()?;
+            (started, checkpoint) =
+                (Instant::now(), Checkpoint::of(&follower.copier.target.topology));
+        }
+    }
+    Ok(true)
+}

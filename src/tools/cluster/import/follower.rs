@@ -1,0 +1,355 @@
+//! Keeping the target equal to the source through scans, notifications and topology changes.
+//!
+//! A key is up to date if it was compared after the listener of its primary had started, and again
+//! after each notification. Whatever breaks that chain marks slots as stale, and a scan of both
+//! sides compares their keys again.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::copier::Copier;
+use super::endpoint::{BATCH_KEYS, Endpoint, is_transient};
+use super::fence::Fence;
+use super::libraries::LibraryCopier;
+use super::listener::Listener;
+use super::replica;
+use super::target::TargetHealth;
+use super::topology::Primary;
+use crate::base::error::with_causes;
+use crate::base::{Slot, SlotSet};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::interrupt::Interrupt;
+use crate::tools::cluster::show::{self, Show};
+
+/// How long either side may be unavailable; a failover takes `cluster-node-timeout` and a little.
+const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
+/// A shorter outage is not reported.
+const OUTAGE_NOTICE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// How the import learns which keys change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Feed {
+    /// No listeners: before the first copy, or if the source has no client tracking.
+    None,
+    Tracking,
+    Replication,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    Source,
+    Target,
+}
+
+/// The schedule of a periodic task: at most twice a second, and at most a tenth of the time.
+struct Schedule(Instant);
+
+impl Schedule {
+    fn after(started: Instant) -> Schedule {
+        Schedule(Instant::now() + (started.elapsed() * 10).max(Duration::from_millis(500)))
+    }
+
+    fn is_due(&self) -> bool {
+        Instant::now() >= self.0
+    }
+}
+
+/// The driver of an import.
+pub(super) struct Follower<'a> {
+    pub show: Show,
+    pub copier: Copier<'a>,
+    pub libraries: LibraryCopier,
+    pub health: TargetHealth,
+    pub feed: Feed,
+    /// By the node ID of the source's primary.
+    pub listeners: BTreeMap<String, Listener>,
+    /// Slots whose keys may differ without a notification.
+    pub stale: SlotSet,
+    /// Present during a cut-over.
+    pub fence: Option<Fence>,
+    /// Present while Ctrl-C aborts the import.
+    pub abort: Option<Interrupt>,
+    /// Whether the last message told the user that the target is in sync.
+    pub has_claimed_sync: bool,
+    /// When a write to the source was last found, apart from the first copy.
+    pub last_write: Option<Instant>,
+    counted_writes: u64,
+    next_check: Schedule,
+    next_poll: Schedule,
+}
+
+impl<'a> Follower<'a> {
+    pub(super) fn new(show: Show, copier: Copier<'a>) -> Follower<'a> {
+        Follower {
+            show,
+            health: TargetHealth::new(&copier.target.topology),
+            copier,
+            libraries: LibraryCopier::default(),
+            feed: Feed::None,
+            listeners: BTreeMap::new(),
+            stale: SlotSet::empty(),
+            fence: None,
+            abort: None,
+            has_claimed_sync: false,
+            last_write: None,
+            counted_writes: 0,
+            next_check: Schedule::after(Instant::now()),
+            next_poll: Schedule::after(Instant::now()),
+        }
+    }
+
+    /// How often a key or library of the source was found to have been written to.
+    pub(super) fn source_writes(&self) -> u64 {
+        self.copier.ledger.source_writes + self.libraries.source_writes
+    }
+
+    pub(super) fn compare_all_again(&mut self) {
+        self.stale = Slot::all().collect();
+    }
+
+    /// Takes back the claim to be in sync.
+    fn report_lag(&mut self, reason: &str) {
+        if std::mem::take(&mut self.has_claimed_sync) {
+            let text = format!("the cluster is behind the source, do not switch now: {reason}");
+            self.show.say(show::warning(&text));
+        }
+    }
+
+    fn lose_track(&mut self, reason: &str) {
+        self.report_lag(reason);
+        self.compare_all_again();
+    }
+
+    /// # Errors
+    /// If Ctrl-C was pressed, and aborts the import at this stage.
+    pub(super) fn stop_if_interrupted(&self) -> Result<(), ToolError> {
+        match self.abort.as_ref().is_some_and(Interrupt::is_set) {
+            true => Err(ToolError::Interrupted("the import is incomplete".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    /// Runs a step that is safe to repeat until it gets through, checking the topology in between.
+    ///
+    /// # Errors
+    /// If a node refuses for good, or is unavailable for too long.
+    pub(super) fn retry<T>(
+        &mut self,
+        mut step: impl FnMut(&mut Self) -> Result<T, ToolError>,
+    ) -> Result<T, ToolError> {
+        let mut failing_since: Option<Instant> = None;
+        loop {
+            self.stop_if_interrupted()?;
+            let must_check = failing_since.is_some() || self.next_check.is_due();
+            let checked = if must_check { self.check() } else { Ok(()) };
+            let error = match checked.and_then(|()| step(self)) {
+                Err(error) if is_transient(&error) => error,
+                result => {
+                    self.note_writes();
+                    return result;
+                }
+            };
+            let outage = failing_since.get_or_insert_with(Instant::now).elapsed();
+            if outage > OUTAGE_LIMIT {
+                let (seconds, cause) = (OUTAGE_LIMIT.as_secs(), with_causes(&error));
+                return Err(ToolError::Failed(format!("after retrying for {seconds} s, {cause}")));
+            }
+            if outage > OUTAGE_NOTICE {
+                self.report_lag(&with_causes(&error));
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn note_writes(&mut self) {
+        if self.source_writes() != self.counted_writes {
+            self.counted_writes = self.source_writes();
+            self.last_write = Some(Instant::now());
+        }
+    }
+
+    /// Reads both topologies, replaces failed listeners, and renews the fence.
+    ///
+    /// # Errors
+    /// If a node does not answer or refuses, or the source has lost its data.
+    pub(super) fn check(&mut self) -> Result<(), ToolError> {
+        let started = Instant::now();
+        let changes = self.copier.source.refresh()?;
+        changes.moved.iter().for_each(|slot| self.stale.insert(slot));
+        if let Some((node, before, now)) = changes.restarted.iter().find(|it| it.2 < it.1 / 2) {
+            return Err(ToolError::Failed(format!(
+                "{node} of the source has restarted with {now} of its {before} keys, and the \
+                 import does not copy that loss"
+            )));
+        }
+        if changes.has_swapped {
+            self.lose_track("databases of the source were swapped");
+        } else if changes.has_failed_over {
+            self.lose_track("a primary of the source has changed");
+        }
+        self.start_listeners()?;
+        if let Some(fence) = &mut self.fence {
+            fence.apply(&mut self.copier.source)?;
+        }
+
+        let changes = self.copier.target.refresh()?;
+        changes.moved.iter().for_each(|slot| self.stale.insert(slot));
+        if self.health.update(&changes, &self.copier.target.topology, &mut self.copier.ledger) {
+            self.libraries.forget_target();
+            self.lose_track("a primary of the cluster has changed, and may lack the latest writes");
+        }
+        // The fence's lease has to be renewed in time.
+        self.next_check = Schedule::after(started.max(Instant::now() - Duration::from_millis(300)));
+        Ok(())
+    }
+
+    /// Gives every primary of the source a working listener.
+    ///
+    /// # Errors
+    /// If a node does not answer, or refuses.
+    pub(super) fn start_listeners(&mut self) -> Result<(), ToolError> {
+        let topology = &self.copier.source.topology;
+        let count = self.listeners.len();
+        self.listeners.retain(|id, it| topology.primary(id).is_some() && !it.has_failed());
+        let lacks_one = |it: &&Primary| !self.listeners.contains_key(&it.id);
+        let unheard: Vec<Primary> = topology.primaries.iter().filter(lacks_one).cloned().collect();
+        if self.listeners.len() < count {
+            self.lose_track("a connection on which the source reports changes was lost");
+        }
+        for Primary { id, address, .. } in unheard {
+            let login = &self.copier.source.connections.login;
+            let listener = match self.feed {
+                Feed::None => return Ok(()),
+                Feed::Tracking => Listener::track(&address, login)?,
+                Feed::Replication => replica::start(&address, login)?.0,
+            };
+            self.listeners.insert(id, listener);
+            self.lose_track("the source has a new primary");
+        }
+        Ok(())
+    }
+
+    fn side(&mut self, side: Side) -> &mut Endpoint {
+        match side {
+            Side::Source => &mut self.copier.source,
+            Side::Target => &mut self.copier.target,
+        }
+    }
+
+    /// Calls `visit` for every page of keys of one side, under a progress bar named `label`.
+    ///
+    /// # Errors
+    /// As [`Follower::retry`], or if `visit` fails.
+    pub(super) fn scan(
+        &mut self,
+        side: Side,
+        label: &str,
+        mut visit: impl FnMut(&mut Self, Vec<Vec<u8>>) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
+        let keys = self.side(side).keys();
+        let bar = self.show.progress(label, keys);
+        for primary in self.side(side).topology.primaries.clone() {
+            let mut cursor = Some(b"0".to_vec());
+            while let Some(current) = cursor {
+                let page = self.retry(|this| this.side(side).scan(&primary.id, &current))?;
+                bar.inc(page.keys.len() as u64);
+                visit(self, page.keys)?;
+                cursor = page.next;
+            }
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self, keys: &[Vec<u8>]) -> Result<(), ToolError> {
+        keys.chunks(BATCH_KEYS).try_for_each(|keys| self.retry(|this| this.copier.sync(keys)))
+    }
+
+    /// Compares the keys of the stale slots: those of the source, then those only the target has.
+    fn compare_stale(&mut self) -> Result<(), ToolError> {
+        let slots = std::mem::take(&mut self.stale);
+        let label = if self.copier.is_first_copy { "copying" } else { "comparing" };
+        self.copier.ledger.begin_scan();
+        for (side, label) in [(Side::Source, label), (Side::Target, "looking for deleted keys")] {
+            self.scan(side, label, |this, mut keys| {
+                keys.retain(|key| {
+                    slots.contains(Slot::of(key)) && !this.copier.ledger.is_compared(key)
+                });
+                // SCAN may return a key twice.
+                keys.sort_unstable();
+                keys.dedup();
+                this.sync(&keys)?;
+                this.drain()
+            })?;
+            self.copier.is_first_copy = false;
+        }
+        Ok(())
+    }
+
+    /// Copies the keys that the listeners have reported so far.
+    fn drain(&mut self) -> Result<(), ToolError> {
+        let ids: Vec<String> = self.listeners.keys().cloned().collect();
+        for id in ids {
+            let pending = self.listeners.get(&id).map(Listener::take).unwrap_or_default();
+            if let Some(reason) = pending.all {
+                self.lose_track(reason);
+            }
+            self.sync(&pending.keys.into_iter().collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
+
+    /// Copies the changes that no notification reports: libraries and consumer groups.
+    fn poll(&mut self) -> Result<(), ToolError> {
+        let started = Instant::now();
+        self.sync_libraries()?;
+        if self.feed == Feed::Tracking {
+            self.sync(&self.copier.streams.iter().cloned().collect::<Vec<_>>())?;
+        }
+        self.next_poll = Schedule::after(started);
+        Ok(())
+    }
+
+    /// # Errors
+    /// As [`Follower::retry`].
+    pub(super) fn sync_libraries(&mut self) -> Result<(), ToolError> {
+        self.retry(|this| this.libraries.sync(&mut this.copier.source, &mut this.copier.target))
+    }
+
+    /// Returns when the target has every write that the source acknowledged before this call.
+    ///
+    /// # Errors
+    /// As [`Follower::retry`].
+    pub(super) fn catch_up(&mut self) -> Result<(), ToolError> {
+        loop {
+            if !self.stale.is_empty() {
+                self.compare_stale()?;
+            }
+            Listener::wait_for_all(self.listeners.values());
+            self.drain()?;
+            self.poll()?;
+            self.retry(Self::check)?;
+            if self.stale.is_empty() {
+                self.copier.ledger.target_repaired();
+                return Ok(());
+            }
+        }
+    }
+
+    /// One step of a live import.
+    ///
+    /// # Errors
+    /// As [`Follower::retry`].
+    pub(super) fn follow(&mut self) -> Result<(), ToolError> {
+        if self.listeners.values().any(Listener::has_failed) {
+            self.report_lag("a connection on which the source reports changes was lost");
+        }
+        // Checks the topology if that is due.
+        self.retry(|_| Ok(()))?;
+        if !self.stale.is_empty() {
+            return self.catch_up();
+        }
+        self.drain()?;
+        if self.next_poll.is_due() { self.poll() } else { Ok(()) }
+    }
+}

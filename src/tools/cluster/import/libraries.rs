@@ -1,0 +1,127 @@
+//! Function libraries, which belong to no slot: every primary of the target gets all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::endpoint::{Connections, Endpoint};
+use crate::resp::Value;
+use crate::tools::cluster::address::Address;
+use crate::tools::cluster::error::ToolError;
+
+/// The code of libraries, by name.
+type Libraries = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// The state of copying libraries. A version that an application loads into the target stays.
+#[derive(Default)]
+pub(super) struct LibraryCopier {
+    /// The source's libraries when they were last read.
+    current: Libraries,
+    /// All versions that the source has had during the import.
+    from_source: BTreeSet<Vec<u8>>,
+    /// The versions that the target had at the start, which the source's versions replace.
+    existing: Option<BTreeSet<Vec<u8>>>,
+    /// The libraries that each primary of the target has been given, by node ID.
+    given: BTreeMap<String, Libraries>,
+    /// The names of libraries that changed on both sides.
+    pub conflicts: BTreeSet<Vec<u8>>,
+    /// How often the source's libraries were found changed.
+    pub source_writes: u64,
+    /// The number of commands that were sent to change the target.
+    pub sent: u64,
+}
+
+impl LibraryCopier {
+    pub(super) fn count(&self) -> usize {
+        self.current.len()
+    }
+
+    /// Makes the next [`LibraryCopier::sync`] look at every primary, as it must after a failover.
+    pub(super) fn forget_target(&mut self) {
+        self.given.clear();
+    }
+
+    /// Applies the changes of the source's libraries to the target. Safe to repeat.
+    ///
+    /// # Errors
+    /// If a node does not answer, or refuses.
+    pub(super) fn sync(
+        &mut self,
+        source: &mut Endpoint,
+        target: &mut Endpoint,
+    ) -> Result<(), ToolError> {
+        let mut current = Libraries::new();
+        for libraries in list_all(source)? {
+            for (name, code) in libraries {
+                // While primaries disagree, the new version is the one that was not seen before.
+                if !current.contains_key(&name) || !self.from_source.contains(&code) {
+                    current.insert(name, code);
+                }
+            }
+        }
+        self.source_writes += u64::from(current != self.current);
+        self.from_source.extend(current.values().cloned());
+        self.current = current;
+        if self.existing.is_none() {
+            let all = list_all(target)?.into_iter().flat_map(Libraries::into_values);
+            self.existing = Some(all.collect());
+        }
+        for primary in &target.topology.primaries {
+            if self.given.get(&primary.id) != Some(&self.current) {
+                self.update(&mut target.connections, &primary.address, &primary.id)?;
+                self.given.insert(primary.id.clone(), self.current.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn update(&mut self, to: &mut Connections, node: &Address, id: &str) -> Result<(), ToolError> {
+        let present = list(to, node)?;
+        for (name, code) in &present {
+            if !self.current.contains_key(name) && self.from_source.contains(code) {
+                self.sent += 1;
+                to.ask(node, &[b"FUNCTION".as_slice(), b"DELETE", name])?;
+            }
+        }
+        let load = |to: &mut Connections, code: &[u8]| {
+            to.ask(node, &[b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", code]).map(drop)
+        };
+        let mut refused = Vec::new();
+        for (name, code) in &self.current {
+            let is_given = self.given.get(id).is_some_and(|given| given.get(name) == Some(code));
+            let is_replaceable = |old: &Vec<u8>| {
+                self.from_source.contains(old) || self.existing.iter().any(|it| it.contains(old))
+            };
+            match present.get(name) {
+                old if is_given || old == Some(code) => {}
+                Some(old) if !is_replaceable(old) => drop(self.conflicts.insert(name.clone())),
+                _ => {
+                    self.sent += 1;
+                    refused.extend(load(to, code).err().map(|_| code));
+                }
+            }
+        }
+        // A function that has moved to another library can be loaded once its old one is replaced.
+        refused.into_iter().try_for_each(|code| load(to, code))
+    }
+}
+
+fn list_all(side: &mut Endpoint) -> Result<Vec<Libraries>, ToolError> {
+    side.topology.primaries.iter().map(|it| list(&mut side.connections, &it.address)).collect()
+}
+
+fn list(connections: &mut Connections, node: &Address) -> Result<Libraries, ToolError> {
+    let reply = match connections.ask(node, &["FUNCTION", "LIST", "WITHCODE"]) {
+        // Redis before 7 has no functions.
+        Err(ToolError::Refused { answer, .. }) if answer.starts_with("ERR unknown command") => {
+            return Ok(Libraries::new());
+        }
+        reply => reply?,
+    };
+    let field = |library: &Value, name: &[u8]| {
+        let pair = library.items()?.chunks_exact(2).find(|pair| pair[0].text() == Some(name))?;
+        pair[1].text().map(<[u8]>::to_vec)
+    };
+    let each = |it: &Value| Some((field(it, b"library_name")?, field(it, b"library_code")?));
+    let libraries = reply.items().and_then(|libraries| libraries.iter().map(each).collect());
+    let (node, command) = (node.clone(), "FUNCTION LIST".to_owned());
+    libraries.ok_or(ToolError::Strange { node, command })
+}

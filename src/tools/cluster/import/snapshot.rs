@@ -1,0 +1,123 @@
+//! The first copy with `--as-replica`: the keys of each primary's snapshot.
+
+use indicatif::ProgressBar;
+
+use super::endpoint::{BATCH_KEYS, is_transient};
+use super::fingerprint::Fingerprint;
+use super::follower::Follower;
+use super::replica;
+use super::topology::Primary;
+use super::values::{BATCH_BYTES, Reading};
+use crate::base::Slot;
+use crate::persist::rdb::file::{Record, Sink};
+use crate::persist::rdb::{Fault, Loaded, Object, dump};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::snapshot;
+
+/// Copies the snapshots. After a broken connection or a failover, a scan copies the rest.
+///
+/// # Errors
+/// If a node refuses, or a snapshot cannot be decoded.
+pub(super) fn copy(follower: &mut Follower<'_>) -> Result<(), ToolError> {
+    let bar = follower.show.progress("copying", follower.copier.source.keys());
+    for primary in follower.copier.source.topology.primaries.clone() {
+        match copy_one(follower, &primary, &bar) {
+            Err(error) if is_transient(&error) => follower.compare_all_again(),
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+fn copy_one(
+    follower: &mut Follower<'_>,
+    primary: &Primary,
+    bar: &ProgressBar,
+) -> Result<(), ToolError> {
+    let (listener, bytes) =
+        replica::start(&primary.address, &follower.copier.source.connections.login)?;
+    let (keys, readings) = (Vec::new(), Vec::new());
+    let mut sink = Batcher { follower, primary, bar, keys, readings, bytes: 0, failure: None };
+    let read = snapshot::read(bytes, format!("the snapshot of {}", primary.address), &mut sink);
+    // The cause says more than the fact that the snapshot ended early.
+    let result = match sink.failure.take() {
+        Some(failure) => Err(failure),
+        None => {
+            read.map_err(|it| listener.take_failure().unwrap_or(it)).and_then(|()| sink.flush())
+        }
+    };
+    follower.listeners.insert(primary.id.clone(), listener);
+    result
+}
+
+/// Collects the keys of a snapshot into batches, and writes those.
+struct Batcher<'a, 's> {
+    follower: &'a mut Follower<'s>,
+    primary: &'a Primary,
+    bar: &'a ProgressBar,
+    keys: Vec<Vec<u8>>,
+    readings: Vec<Reading>,
+    bytes: u64,
+    failure: Option<ToolError>,
+}
+
+impl Batcher<'_, '_> {
+    /// Keeps an error for the caller, and makes the snapshot's reader stop.
+    fn end_on_error(&mut self, result: Result<(), ToolError>) -> Result<(), Fault> {
+        result.map_err(|error| {
+            self.failure = Some(error);
+            Fault::Truncated
+        })
+    }
+
+    fn flush(&mut self) -> Result<(), ToolError> {
+        self.follower.stop_if_interrupted()?;
+        self.follower.copier.apply(&self.keys, &self.readings)?;
+        self.bar.inc(self.keys.len() as u64);
+        self.keys.clear();
+        self.readings.clear();
+        self.bytes = 0;
+        Ok(())
+    }
+}
+
+impl Sink for Batcher<'_, '_> {
+    fn key(&mut self, record: Record) -> Result<(), Fault> {
+        let source = &self.follower.copier.source;
+        if u32::from(record.db) != source.database() {
+            return Ok(());
+        }
+        if !self.primary.slots.contains(Slot::of(&record.key)) {
+            // The slot is being migrated, and this may not be the current value.
+            self.follower.stale.insert(Slot::of(&record.key));
+            return Ok(());
+        }
+        let fingerprint =
+            Fingerprint::of(&record.value, record.expiry.map(|at| source.to_local(at)));
+        let is_stream = matches!(record.value, Loaded::Stream(_));
+        let entry = record.value.into_entry(b"", None, 0);
+        let payload = dump::write(Object::of(entry.view()), true);
+        self.bytes += (payload.len() + record.key.len()) as u64;
+        self.keys.push(record.key);
+        let payload = payload.into();
+        self.readings.push(Reading { payload, fingerprint, is_stream, ..Reading::absent() });
+        if self.keys.len() < BATCH_KEYS && self.bytes < BATCH_BYTES {
+            return Ok(());
+        }
+        let flushed = self.flush();
+        self.end_on_error(flushed)
+    }
+
+    fn unsupported(&mut self, db: u8, key: &[u8], type_name: &str) -> Result<(), Fault> {
+        if u32::from(db) != self.follower.copier.source.database() {
+            return Ok(());
+        }
+        let skipped = self.follower.copier.skip(key.to_vec(), type_name.to_owned());
+        self.end_on_error(skipped)
+    }
+
+    /// Libraries are read with FUNCTION LIST, in both modes.
+    fn function(&mut self, _: Vec<u8>) -> Result<(), Fault> {
+        Ok(())
+    }
+}

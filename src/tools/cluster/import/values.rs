@@ -1,0 +1,148 @@
+//! Reading keys from either side: their sizes, types and values.
+
+use bytes::Bytes;
+
+use super::endpoint::{Endpoint, Request, is_transient};
+use super::fingerprint::Fingerprint;
+use crate::base::Millis;
+use crate::engine::unix_millis;
+use crate::persist::rdb::{Loaded, dump};
+use crate::resp::Value;
+use crate::tools::cluster::error::ToolError;
+use crate::types::Limits;
+
+/// The bytes of values that are read together. A larger value is read by itself.
+pub(super) const BATCH_BYTES: u64 = 4 << 20;
+/// The size assumed for a value on a node that refuses MEMORY USAGE.
+const UNKNOWN_SIZE: u64 = BATCH_BYTES / 16;
+
+/// A key as one side has it.
+pub(super) struct Reading {
+    /// The DUMP payload; empty if the key does not exist.
+    pub payload: Bytes,
+    pub fingerprint: Fingerprint,
+    /// The reply to PEXPIRETIME, by the node's own clock.
+    pub raw_expiry: i64,
+    pub is_stream: bool,
+    pub is_decoded: bool,
+}
+
+impl Reading {
+    pub(super) fn absent() -> Reading {
+        Reading {
+            payload: Bytes::new(),
+            fingerprint: Fingerprint::ABSENT,
+            raw_expiry: -2,
+            is_stream: false,
+            is_decoded: true,
+        }
+    }
+}
+
+/// Estimates the bytes of each key's value.
+///
+/// # Errors
+/// If a node does not answer.
+pub(super) fn sizes(side: &mut Endpoint, keys: &[Vec<u8>]) -> Result<Vec<u64>, ToolError> {
+    let request = |key: &Vec<u8>| Request::new("MEMORY", key, &[&[b"MEMORY", b"USAGE", key]]);
+    let results = side.call(&keys.iter().map(request).collect::<Vec<_>>())?;
+    let size = |result: Result<Vec<Value>, ToolError>| match result {
+        Ok(replies) => Ok(replies.first().and_then(Value::as_int).map_or(0, i64::unsigned_abs)),
+        Err(error) if is_transient(&error) => Err(error),
+        Err(_) => Ok(UNKNOWN_SIZE),
+    };
+    results.into_iter().map(size).collect()
+}
+
+/// Splits keys into batches of at most [`BATCH_BYTES`], or of one key.
+pub(super) fn batches<'k>(keys: &'k [Vec<u8>], sizes: &[u64]) -> Vec<&'k [Vec<u8>]> {
+    let (mut batches, mut start, mut bytes) = (Vec::new(), 0, 0_u64);
+    for (index, size) in sizes.iter().enumerate() {
+        if index > start && bytes.saturating_add(*size) > BATCH_BYTES {
+            batches.push(&keys[start..index]);
+            (start, bytes) = (index, 0);
+        }
+        bytes = bytes.saturating_add(*size);
+    }
+    batches.extend(Some(&keys[start..]).filter(|rest| !rest.is_empty()));
+    batches
+}
+
+/// The keys whose type redpoll does not have, each with the name of that type.
+///
+/// # Errors
+/// If a node does not answer, or refuses TYPE.
+pub(super) fn unsupported(
+    side: &mut Endpoint,
+    keys: &[Vec<u8>],
+) -> Result<Vec<(Vec<u8>, String)>, ToolError> {
+    const SUPPORTED: [&str; 7] = ["none", "string", "list", "set", "zset", "hash", "stream"];
+    let request = |key: &Vec<u8>| Request::new("TYPE", key, &[&[b"TYPE", key]]);
+    let results = side.call(&keys.iter().map(request).collect::<Vec<_>>())?;
+    let mut found = Vec::new();
+    for (key, replies) in keys.iter().zip(results) {
+        let replies = replies?;
+        let name = String::from_utf8_lossy(replies[0].text().unwrap_or_default());
+        if !SUPPORTED.contains(&&*name) {
+            found.push((key.clone(), name.into_owned()));
+        }
+    }
+    Ok(found)
+}
+
+/// Reads the values of keys, with their expiry times.
+///
+/// # Errors
+/// If a node does not answer, or refuses.
+pub(super) fn read<K: AsRef<[u8]>>(
+    side: &mut Endpoint,
+    keys: &[K],
+    limits: &Limits,
+) -> Result<Vec<Reading>, ToolError> {
+    let major = side.first_info.text("redis_version").split('.').next().map(str::parse::<u32>);
+    let is_absolute = matches!(major, Some(Ok(7..)));
+    let expiry: &[u8] = if is_absolute { b"PEXPIRETIME" } else { b"PTTL" };
+    let request = |key: &K| {
+        let key = key.as_ref();
+        Request::new("DUMP", key, &[&[b"DUMP", key], &[expiry, key]])
+    };
+    let sent_at = unix_millis();
+    let results = side.call(&keys.iter().map(request).collect::<Vec<_>>())?;
+    let reading = |replies: Vec<Value>| {
+        let (Value::Bulk(payload), Some(raw_expiry @ -1..)) = (&replies[0], replies[1].as_int())
+        else {
+            return Reading::absent();
+        };
+        let expiry = u64::try_from(raw_expiry).ok().map(Millis);
+        let expiry = expiry.map(|it| if is_absolute { side.to_local(it) } else { sent_at + it });
+        let value = dump::read(payload, limits).ok();
+        Reading {
+            payload: payload.clone(),
+            fingerprint: match &value {
+                Some(value) => Fingerprint::of(value, expiry),
+                None => Fingerprint::of_payload(payload, expiry),
+            },
+            raw_expiry,
+            is_stream: matches!(value, Some(Loaded::Stream(_))),
+            is_decoded: value.is_some(),
+        }
+    };
+    results.into_iter().map(|replies| replies.map(reading)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_ends_at_the_byte_limit() {
+        let lengths = |sizes: &[u64]| {
+            let keys = vec![Vec::new(); sizes.len()];
+            batches(&keys, sizes).iter().map(|batch| batch.len()).collect::<Vec<_>>()
+        };
+        assert_eq!(lengths(&[]), [0; 0]);
+        assert_eq!(lengths(&[BATCH_BYTES - 1, 1]), [2]);
+        assert_eq!(lengths(&[BATCH_BYTES, 1]), [1, 1]);
+        assert_eq!(lengths(&[u64::MAX, 1, 1, u64::MAX]), [1, 2, 1]);
+    }
+}

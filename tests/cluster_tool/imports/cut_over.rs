@@ -1,0 +1,113 @@
+//! `--cut-over`: the source acknowledges no write that the target lacks.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use support::{Kind, Stop, TestCluster, TestServer, Value, encode, eventually};
+
+use super::{Import, ask, run_all, setup, source_kind};
+
+const LOGIN: [&str; 4] = ["--from-user", "mover", "--from-pass", "pw"];
+
+/// Increments a counter until the source refuses, or `stop` is set. Returns the last value.
+fn count(source: &TestServer, stop: &AtomicBool) -> i64 {
+    let (mut client, mut last) = (source.client(), 0);
+    while !stop.load(Ordering::SeqCst) {
+        match client.run("INCR counter") {
+            Value::Int(value) => last = value,
+            refusal => {
+                assert!(refusal.is_error_of("NOREPLICAS"), "{refusal}");
+                break;
+            }
+        }
+    }
+    last
+}
+
+#[test]
+fn paused_writes_fail_and_acknowledged_writes_arrive() {
+    for (kind, mode) in [(source_kind(), "--as-replica"), (Kind::Redpoll, "--live")] {
+        let source = TestServer::start_kind(kind, &["--repl-diskless-sync-delay", "0"]);
+        let (cluster, stop) = (TestCluster::start(2), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            let _end = Stop(&stop);
+            let writer = scope.spawn(|| count(&source, &stop));
+            let mut import = Import::start(&cluster.nodes[0], &source, &["--cut-over", mode]);
+            if mode == "--live" {
+                import.wait_for("in step", 1);
+                import.signal("-INT");
+            }
+            let said = import.ends_with(0);
+            assert!(said.contains("[OK]") && said.contains("now rejects writes"), "{said}");
+            let acknowledged = writer.join().expect("the writer");
+            assert_eq!(ask(&cluster, "GET counter").text(), acknowledged.to_string());
+            assert!(said.contains("`CONFIG SET min-replicas-to-write 0` on each"), "{said}");
+        });
+        run_all(&source, &["CONFIG SET min-replicas-to-write 0", "INCR counter"]);
+    }
+}
+
+#[test]
+fn a_source_that_refuses_config_stays_paused() {
+    let (source, cluster) = setup(&["SET a 1", "ACL SETUSER mover on >pw ~* &* +@all -config"]);
+    let options = [&LOGIN[..], &["--cut-over"]].concat();
+    let said = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
+    assert!(said.contains("paused for 60 minutes") && said.contains("CLIENT UNPAUSE"), "{said}");
+    let mut writer = source.client();
+    writer.send(&encode(&["SET", "a", "2"])).expect("the source");
+    writer.set_read_limit(Duration::from_millis(200));
+    assert!(writer.read().is_err(), "the write is not paused");
+    run_all(&source, &["CLIENT UNPAUSE"]);
+}
+
+#[test]
+fn a_source_that_cannot_be_paused_is_followed_until_it_is_quiet() {
+    let (source, cluster) = setup(&["ACL SETUSER mover on >pw ~* &* +@all -@admin"]);
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let end = Stop(&stop);
+        let writer = scope.spawn(|| count(&source, &stop));
+        let options = [&LOGIN[..], &["--cut-over"]].concat();
+        let mut import = Import::start(&cluster.nodes[0], &source, &options);
+        import.wait_for("writes cannot be paused", 1);
+        let before = ask(&cluster, "GET counter");
+        eventually("it still follows", || ask(&cluster, "GET counter") != before);
+        drop(end);
+        let acknowledged = writer.join().expect("the writer");
+        assert!(import.ends_with(0).contains("still accepts writes"));
+        assert_eq!(ask(&cluster, "GET counter").text(), acknowledged.to_string());
+    });
+}
+
+#[test]
+fn without_a_cut_over_a_busy_source_gets_a_warning_and_no_ok() {
+    let ((source, cluster), stop) = (setup(&[]), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let _end = Stop(&stop);
+        scope.spawn(|| count(&source, &stop));
+        let said = Import::live(&cluster.nodes[0], &source, &[]).interrupt(0);
+        assert!(said.contains("still being written to") && !said.contains("[OK]"), "{said}");
+    });
+}
+
+#[test]
+fn the_source_accepts_writes_again_after_a_failure_or_a_kill_during_the_pause() {
+    for is_killed in [false, true] {
+        let (source, cluster) = setup(&["SET b 1"]);
+        // The import waits for this replica while the source is paused.
+        let replica = super::add_replica(&cluster.nodes[0]);
+        let mut import = Import::live(&cluster.nodes[0], &source, &["--cut-over"]);
+        run_all(&replica, &["CONFIG SET masterauth wrong", "CLIENT KILL TYPE master"]);
+        import.signal("-INT");
+        import.wait_for("Pausing writes", 1);
+        let paused = || source.client().run("INFO commandstats").text().contains("client|pause");
+        eventually("the source is paused", paused);
+        if is_killed {
+            drop(import);
+        } else {
+            run_all(&cluster.nodes[0], &["ACL SETUSER default -info"]);
+            assert!(import.ends_with(1).contains("the source accepts writes again"));
+        }
+        run_all(&source, &["SET b 2"]);
+    }
+}

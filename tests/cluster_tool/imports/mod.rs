@@ -1,0 +1,149 @@
+//! `redpoll cluster import`: refusals, live imports, cut-overs, and failures on either side.
+
+mod cut_over;
+mod live;
+mod newer;
+mod plain;
+
+use std::fs::{self, File};
+use std::process::{Child, Command};
+
+use support::{Client, Kind, TestCluster, TestServer, Value, eventually};
+use tempfile::NamedTempFile;
+
+use crate::{address, command, has_redis};
+
+/// Redis where it is installed, as most sources are.
+fn source_kind() -> Kind {
+    if has_redis() { Kind::Redis } else { Kind::Redpoll }
+}
+
+/// A server that has run these commands, and a target of two primaries.
+fn setup(commands: &[&str]) -> (TestServer, TestCluster) {
+    let source = TestServer::start_kind(source_kind(), &["--repl-diskless-sync-delay", "0"]);
+    run_all(&source, commands);
+    (source, TestCluster::start(2))
+}
+
+/// Runs commands on one connection; none may fail.
+#[track_caller]
+fn run_all(server: &TestServer, commands: &[&str]) {
+    let mut client = server.client();
+    for command in commands {
+        let reply = client.run(command);
+        assert!(!reply.is_error(), "{command}: {reply}");
+    }
+}
+
+/// Sends a command to the node of a cluster that has its key.
+fn call(node: &TestServer, command: &[&str]) -> Value {
+    let reply = node.client().call(command);
+    match reply.is_error_of("MOVED").then(|| reply.text()) {
+        Some(text) => {
+            let port = text.rsplit(':').next().and_then(|port| port.parse().ok());
+            Client::connect(port.expect("a port")).call(command)
+        }
+        None => reply,
+    }
+}
+
+fn ask(cluster: &TestCluster, line: &str) -> Value {
+    call(&cluster.nodes[0], &line.split(' ').collect::<Vec<_>>())
+}
+
+/// Waits until a string has this value, or until the key is gone.
+#[track_caller]
+fn arrives(cluster: &TestCluster, key: &str, value: Option<&str>) {
+    let expected = value.map(|value| Value::Bulk(value.into()));
+    eventually(&format!("{key} becomes {value:?}"), || {
+        Some(ask(cluster, &format!("GET {key}"))).filter(|value| !value.is_null()) == expected
+    });
+}
+
+/// A running import, which is killed when this is dropped.
+struct Import {
+    child: Child,
+    output: NamedTempFile,
+}
+
+impl Import {
+    fn start(target: &TestServer, source: &TestServer, options: &[&str]) -> Import {
+        let mut import = command(&["import", &address(target), "--from", &address(source)]);
+        Import::spawn(import.args(options))
+    }
+
+    fn spawn(command: &mut Command) -> Import {
+        let output = NamedTempFile::new().expect("a file");
+        let open = || File::options().append(true).open(output.path()).expect("the file");
+        let child = command.stdout(open()).stderr(open()).spawn().expect("the program");
+        Import { child, output }
+    }
+
+    /// Starts a live import, and waits until it is in sync.
+    #[track_caller]
+    fn live(target: &TestServer, source: &TestServer, options: &[&str]) -> Import {
+        let mut import = Import::start(target, source, &[&["--live"], options].concat());
+        import.wait_for("in step", 1);
+        import
+    }
+
+    fn printed(&self) -> String {
+        fs::read_to_string(self.output.path()).expect("text")
+    }
+
+    /// Waits until the import has printed a text so many times.
+    #[track_caller]
+    fn wait_for(&mut self, text: &str, times: usize) {
+        eventually(text, || {
+            let has_ended = self.child.try_wait().expect("our child").is_some();
+            let is_printed = self.printed().matches(text).count() >= times;
+            assert!(is_printed || !has_ended, "it ended without {text:?}:\n{}", self.printed());
+            is_printed
+        });
+    }
+
+    fn signal(&self, name: &str) {
+        let status = Command::new("kill").args([name, &self.child.id().to_string()]).status();
+        assert!(status.expect("kill").success());
+    }
+
+    /// Waits for the end, which must have this exit code. Returns all output.
+    #[track_caller]
+    fn ends_with(mut self, code: i32) -> String {
+        eventually("the import ends", || self.child.try_wait().expect("our child").is_some());
+        let printed = self.printed();
+        assert_eq!(self.child.wait().expect("our child").code(), Some(code), "{printed}");
+        printed
+    }
+
+    #[track_caller]
+    fn interrupt(self, code: i32) -> String {
+        self.signal("-INT");
+        self.ends_with(code)
+    }
+}
+
+impl Drop for Import {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("the import printed:\n{}", self.printed());
+        }
+    }
+}
+
+/// Starts a replica of a cluster's primary, and waits until it is online.
+fn add_replica(primary: &TestServer) -> TestServer {
+    let replica = TestCluster::apart(&[primary.kind()]).nodes.remove(0);
+    let id = primary.client().run("CLUSTER MYID").text();
+    run_all(&replica, &[&format!("CLUSTER MEET 127.0.0.1 {}", primary.port())]);
+    let replicate = format!("CLUSTER REPLICATE {id}");
+    eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
+    eventually("the replica is online", || {
+        primary.client().run("INFO replication").text().contains("state=online")
+            && primary.client().run("CLUSTER NODES").text().contains("slave")
+            && replica.client().run("INFO replication").text().contains("master_link_status:up")
+    });
+    replica
+}
