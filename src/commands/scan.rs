@@ -7,6 +7,20 @@ use crate::resp::Encoder;
 use crate::spec::{Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Flags};
 use crate::types::{Collection, Kind};
 
+const ARGS: [Arg; 4] = [
+    Arg::key("key"),
+    Arg::int("cursor"),
+    Arg::new("pattern", ArgKind::Pattern).token("MATCH").optional(),
+    Arg::int("count").token("COUNT").optional(),
+];
+
+/// The arguments of [`COLLECTION`], followed by an optional one.
+#[must_use]
+pub const fn args_with(option: Arg) -> [Arg; 5] {
+    let [key, cursor, pattern, count] = ARGS;
+    [key, cursor, pattern, count, option.optional()]
+}
+
 /// What the declarations of HSCAN, SSCAN and ZSCAN share.
 pub const COLLECTION: CommandSpec = CommandSpec {
     since: "2.8.0",
@@ -15,12 +29,7 @@ pub const COLLECTION: CommandSpec = CommandSpec {
         collection..",
     arity: Arity::AtLeast(3),
     flags: Flags::READONLY,
-    args: &[
-        Arg::key("key"),
-        Arg::int("cursor"),
-        Arg::new("pattern", ArgKind::Pattern).token("MATCH").optional(),
-        Arg::int("count").token("COUNT").optional(),
-    ],
+    args: &ARGS,
     tips: &["nondeterministic_output"],
     ..CommandSpec::BASE
 };
@@ -83,9 +92,12 @@ pub enum Extra {
     TypeAndSlot,
     /// HSCAN: `NOVALUES`
     NoValues,
+    /// ZSCAN: `NOSCORES`
+    NoScores,
 }
 
 const NOT_FOR_NO_VALUES: CmdError = CmdError::text("ERR NOVALUES option can only be used in HSCAN");
+const NOT_FOR_NO_SCORES: CmdError = CmdError::text("ERR NOSCORES option can only be used in ZSCAN");
 
 const BAD_SLOT: CmdError = CmdError::text("ERR Invalid or out of range slot");
 const SLOT_TWICE: CmdError = CmdError::text("ERR SLOT option can only be specified once");
@@ -105,6 +117,7 @@ pub struct Options<'a> {
     pattern: Option<&'a [u8]>,
     pub count: usize,
     kinds: Kinds,
+    /// Whether the values of a hash or the scores of a sorted set are wanted.
     pub values: bool,
     /// The only slot whose keys are wanted.
     pub slot: Option<Slot>,
@@ -140,6 +153,8 @@ impl<'a> Options<'a> {
                 }
                 b"NOVALUES" if extra == Extra::NoValues => options.values = false,
                 b"NOVALUES" => return Err(NOT_FOR_NO_VALUES),
+                b"NOSCORES" if extra == Extra::NoScores => options.values = false,
+                b"NOSCORES" => return Err(NOT_FOR_NO_SCORES),
                 _ => return Err(CmdError::Syntax),
             }
         }

@@ -52,7 +52,8 @@ fn normal(value: Value) -> Value {
             Value::Set(items)
         }
         Value::Array(items) => {
-            let mut items: Vec<Value> = items.into_iter().map(normal).collect();
+            let shared = items.into_iter().filter(|item| !is_newer_argument(item));
+            let mut items: Vec<Value> = shared.map(normal).collect();
             let all_simple = items.iter().all(|item| matches!(item, Value::Simple(_)));
             let all_commands = items.iter().all(is_command_entry);
             if all_simple || all_commands {
@@ -70,6 +71,12 @@ fn normal(value: Value) -> Value {
         }
         other => other,
     }
+}
+
+/// An argument in COMMAND DOCS that was added after Redis 7.0.
+fn is_newer_argument(value: &Value) -> bool {
+    matches!(value, Value::Map(_))
+        && value.field("since").is_some_and(|since| since.text().as_str() >= "7.1")
 }
 
 /// An entry of COMMAND INFO: name, arity, flags…

@@ -4,6 +4,8 @@
 //! see every digit of that, so this does the same on any machine: 64 bits of mantissa, 15 of
 //! exponent, round to nearest, ties to even.
 
+use std::cmp::Ordering;
+
 use super::big::Big;
 use super::float::{Hex, exponent, round, sign};
 
@@ -36,6 +38,34 @@ enum Size {
 }
 
 impl LongDouble {
+    /// The largest finite number.
+    pub const MAX: LongDouble = LongDouble {
+        negative: false,
+        size: Size::Finite { mantissa: u64::MAX, exponent: EXPONENT_MOST },
+    };
+
+    /// The number with the opposite sign.
+    #[must_use]
+    pub const fn negated(self) -> LongDouble {
+        LongDouble { negative: !self.negative, size: self.size }
+    }
+
+    /// Compares by value: the two zeros are equal.
+    #[must_use]
+    pub fn compare(self, other: LongDouble) -> Ordering {
+        let rank = |number: LongDouble| {
+            let magnitude = match number.size {
+                Size::Finite { mantissa: 0, .. } => 0,
+                Size::Finite { mantissa, exponent } => {
+                    i128::from(exponent - EXPONENT_LEAST) << BITS | i128::from(mantissa)
+                }
+                Size::Infinite => i128::MAX,
+            };
+            if number.negative { -magnitude } else { magnitude }
+        };
+        rank(self).cmp(&rank(other))
+    }
+
     /// Reads a number as an increment is given: the whole text, decimal or hexadecimal, or an
     /// infinity. Refuses NaN, blanks, and finite numbers that are too large or too small.
     ///

@@ -59,7 +59,19 @@ pub const BITOP: Command = Command::new(
             KeySpec::range(3, -1, 1, KeyFlags::RO.union(KeyFlags::ACCESS)),
         ],
         args: &[
-            Arg::string("operation"),
+            Arg::one_of(
+                "operation",
+                &[
+                    Arg::word("and", "AND"),
+                    Arg::word("or", "OR"),
+                    Arg::word("xor", "XOR"),
+                    Arg::word("not", "NOT"),
+                    Arg::word("diff", "DIFF").since("8.2.0"),
+                    Arg::word("diff1", "DIFF1").since("8.2.0"),
+                    Arg::word("andor", "ANDOR").since("8.2.0"),
+                    Arg::word("one", "ONE").since("8.2.0"),
+                ],
+            ),
             Arg::key("destkey"),
             Arg::new("key", ArgKind::Key(1)).multiple(),
         ],

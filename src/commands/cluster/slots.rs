@@ -140,6 +140,7 @@ pub const CLUSTER_SETSLOT: Command = Command::new(
                     Arg::word("stable", "STABLE"),
                 ],
             ),
+            Arg::int("timeout").token("TIMEOUT").since("8.0.0").optional(),
         ],
         plan: Plan::AllSlots,
         ..CommandSpec::BASE

@@ -161,6 +161,7 @@ pub const CLIENT_KILL: Command = Command::new(
                         Arg::string("ip:port").token("ADDR").optional(),
                         Arg::string("ip:port").token("LADDR").since("6.2.0").optional(),
                         Arg::string("yes/no").token("SKIPME").optional(),
+                        Arg::int("maxage").token("MAXAGE").since("7.4.0").optional(),
                     ],
                 )
                 .multiple(),

@@ -2,7 +2,7 @@
 
 use crate::commands::scan::{self, Extra};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{CmdResult, CommandSpec, Group, KeyFlags, KeySpec};
+use crate::spec::{Arg, CmdResult, CommandSpec, Group, KeyFlags, KeySpec};
 use crate::types::Hash;
 
 pub const HSCAN: Command = Command::new(
@@ -11,6 +11,7 @@ pub const HSCAN: Command = Command::new(
         summary: "Incrementally iterate hash fields and associated values",
         group: Group::Hash,
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
+        args: &scan::args_with(Arg::word("novalues", "NOVALUES").since("7.4.0")),
         ..scan::COLLECTION
     },
     hscan,

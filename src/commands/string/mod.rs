@@ -3,6 +3,7 @@
 mod compare;
 mod counter;
 mod edit;
+mod increx;
 mod lcs;
 mod many;
 pub mod range;
@@ -32,6 +33,7 @@ pub const COMMANDS: &[&Command] = &[
     &counter::INCR,
     &counter::INCRBY,
     &counter::INCRBYFLOAT,
+    &increx::INCREX,
     &lcs::LCS,
     &read::MGET,
     &many::MSET,

@@ -34,9 +34,19 @@ pub const SET: Command = Command::new(
         args: &[
             Arg::key("key"),
             Arg::string("value"),
-            Arg::one_of("condition", &[Arg::word("nx", "NX"), Arg::word("xx", "XX")])
-                .since("2.6.12")
-                .optional(),
+            Arg::one_of(
+                "condition",
+                &[
+                    Arg::word("nx", "NX"),
+                    Arg::word("xx", "XX"),
+                    Arg::string("ifeq-value").token("IFEQ").since("8.4.0"),
+                    Arg::string("ifne-value").token("IFNE").since("8.4.0"),
+                    Arg::string("ifdeq-digest").token("IFDEQ").since("8.4.0"),
+                    Arg::string("ifdne-digest").token("IFDNE").since("8.4.0"),
+                ],
+            )
+            .since("2.6.12")
+            .optional(),
             Arg::word("get", "GET").since("6.2.0").optional(),
             Arg::one_of(
                 "expiration",

@@ -22,7 +22,12 @@ const READ_SEVERAL: &[KeySpec] = &[KeySpec {
 pub const WEIGHTS: Arg = Arg::int("weight").token("WEIGHTS").optional().multiple();
 pub const AGGREGATE: Arg = Arg::one_of(
     "aggregate",
-    &[Arg::word("sum", "SUM"), Arg::word("min", "MIN"), Arg::word("max", "MAX")],
+    &[
+        Arg::word("sum", "SUM"),
+        Arg::word("min", "MIN"),
+        Arg::word("max", "MAX"),
+        Arg::word("count", "COUNT").since("8.8.0"),
+    ],
 )
 .token("AGGREGATE")
 .optional();
@@ -72,6 +77,7 @@ impl<'a> Combination<'a> {
                         b"SUM" => Aggregate::Sum,
                         b"MIN" => Aggregate::Min,
                         b"MAX" => Aggregate::Max,
+                        b"COUNT" => Aggregate::Count,
                         _ => return Err(CmdError::Syntax),
                     };
                 }

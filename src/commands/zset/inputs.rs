@@ -18,13 +18,20 @@ pub enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the inputs that have the member; its scores are ignored.
+    Count,
 }
 
 impl Aggregate {
+    /// What one input contributes to a member's score.
+    fn weighted(self, weight: f64, score: f64) -> f64 {
+        if self == Aggregate::Count { weight } else { weight * score }
+    }
+
     /// Infinities that cancel out are 0.
     fn join(self, one: f64, other: f64) -> f64 {
         match self {
-            Aggregate::Sum => number(one + other),
+            Aggregate::Sum | Aggregate::Count => number(one + other),
             Aggregate::Min if other < one => other,
             Aggregate::Max if other > one => other,
             Aggregate::Min | Aggregate::Max => one,
@@ -159,7 +166,7 @@ impl<'a> Inputs<'a> {
         if let [(source, weight)] = self.sources[..] {
             let mut digits = itoa::Buffer::new();
             source.walk(|member, score| {
-                elements.push(member.text(&mut digits), number(weight * score));
+                elements.push(member.text(&mut digits), number(aggregate.weighted(weight, score)));
                 true
             });
             return elements;
@@ -169,7 +176,8 @@ impl<'a> Inputs<'a> {
         let mut digits = itoa::Buffer::new();
         for &(source, weight) in &self.sources {
             source.walk(|member, score| {
-                let (member, score) = (member.text(&mut digits), number(weight * score));
+                let (member, score) =
+                    (member.text(&mut digits), number(aggregate.weighted(weight, score)));
                 let score = match joined.get(member) {
                     None => score,
                     Some(other) => aggregate.join(stored(other), score),
@@ -192,10 +200,12 @@ impl<'a> Inputs<'a> {
         let mut digits = itoa::Buffer::new();
         first.walk(|member, score| {
             let member = member.text(&mut digits);
-            let joined =
-                others.iter().try_fold(number(weight * score), |joined, (other, weight)| {
-                    Some(aggregate.join(joined, weight * other.score(member)?))
-                });
+            let joined = others.iter().try_fold(
+                number(aggregate.weighted(weight, score)),
+                |joined, (other, weight)| {
+                    Some(aggregate.join(joined, aggregate.weighted(*weight, other.score(member)?)))
+                },
+            );
             if let Some(score) = joined {
                 elements.push(member, score);
             }

@@ -274,10 +274,14 @@ impl Encoder {
 
     /// A coordinate: up to 17 decimals, never an exponent.
     pub fn plain_double(&mut self, value: f64) {
-        let text = format_plain_double(value);
+        self.double_text(format_plain_double(value).as_bytes());
+    }
+
+    /// A floating-point number that is already formatted.
+    pub fn double_text(&mut self, text: &[u8]) {
         match self.proto {
-            Proto::Resp2 => self.bulk(text.as_bytes()),
-            Proto::Resp3 => self.line(b',', text.as_bytes()),
+            Proto::Resp2 => self.bulk(text),
+            Proto::Resp3 => self.line(b',', text),
         }
     }
 
