@@ -1,79 +1,40 @@
-//! Commands of Redis and Valkey that do not exist here, by their categories. Users and files that
-//! were made for those servers forbid or allow them.
+//! Commands and categories of Redis, Valkey and their modules that redpoll lacks. Users files and
+//! `rename-command` lines of those servers name them; a misspelled name is still an error.
 
-use crate::spec::Categories;
+/// The command table is searched first. The names from `eval` on are absent only in a sentinel.
+const COMMANDS: &str = "\
+    client|capa client|import-source trimslots xcfgset xidmprecord xnack \
+    commandlog commandlog|get commandlog|help commandlog|len commandlog|reset \
+    hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start hotkeys|stop \
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
+    armset arnext arop arring arscan arseek arset \
+    vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
+    eval eval_ro evalsha evalsha_ro fcall fcall_ro delex digest msetex xackdel xdelex \
+    script script|debug script|exists script|flush script|help script|kill script|load \
+    script|show function function|delete function|dump function|flush function|help \
+    function|kill function|list function|load function|restore function|stats \
+    module module|help module|list module|load module|loadex module|unload \
+    cluster|cancelslotmigrations cluster|getslotmigrations cluster|migrateslots \
+    cluster|migration cluster|syncslots";
 
-use Categories as C;
+const CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
 
-const CONTROL: Categories = C::ADMIN.union(C::SLOW).union(C::DANGEROUS);
-const SCRIPT: Categories = C::SCRIPTING.union(C::SLOW);
-const LIBRARY: Categories = SCRIPT.union(C::WRITE);
-const READ: Categories = C::READ.union(C::SLOW);
-const WRITE: Categories = C::WRITE.union(C::SLOW);
+/// The commands of modules begin with one of these and a dot.
+const MODULE_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";
 
-/// Containers stand before their subcommands. Names that the command table knows are passed over,
-/// so a command that comes to exist may stay here.
-pub(super) const COMMANDS: &[(&str, Categories)] = &[
-    ("eval", SCRIPT),
-    ("eval_ro", SCRIPT),
-    ("evalsha", SCRIPT),
-    ("evalsha_ro", SCRIPT),
-    ("fcall", SCRIPT),
-    ("fcall_ro", SCRIPT),
-    ("script", C::SLOW),
-    ("script|debug", SCRIPT),
-    ("script|exists", SCRIPT),
-    ("script|flush", SCRIPT),
-    ("script|help", SCRIPT),
-    ("script|kill", SCRIPT),
-    ("script|load", SCRIPT),
-    ("script|show", SCRIPT),
-    ("function", C::SLOW),
-    ("function|delete", LIBRARY),
-    ("function|dump", SCRIPT),
-    ("function|flush", LIBRARY),
-    ("function|help", SCRIPT),
-    ("function|kill", SCRIPT),
-    ("function|list", SCRIPT),
-    ("function|load", LIBRARY),
-    ("function|restore", LIBRARY),
-    ("function|stats", SCRIPT),
-    ("module", C::SLOW),
-    ("module|help", C::SLOW),
-    ("module|list", CONTROL),
-    ("module|load", CONTROL),
-    ("module|loadex", CONTROL),
-    ("module|unload", CONTROL),
-    ("client|capa", C::SLOW.union(C::CONNECTION)),
-    ("client|import-source", C::SLOW.union(C::CONNECTION)),
-    ("cluster|cancelslotmigrations", CONTROL),
-    ("cluster|getslotmigrations", CONTROL),
-    ("cluster|migrateslots", CONTROL),
-    ("cluster|migration", CONTROL),
-    ("cluster|syncslots", CONTROL),
-    ("commandlog", C::SLOW),
-    ("commandlog|get", CONTROL),
-    ("commandlog|help", C::SLOW),
-    ("commandlog|len", CONTROL),
-    ("commandlog|reset", CONTROL),
-    ("delex", C::WRITE.union(C::FAST).union(C::STRING)),
-    ("digest", C::READ.union(C::FAST).union(C::STRING)),
-    ("hotkeys", CONTROL),
-    ("msetex", WRITE.union(C::STRING)),
-    ("xackdel", C::WRITE.union(C::FAST).union(C::STREAM)),
-    ("xcfgset", C::WRITE.union(C::FAST).union(C::STREAM)),
-    ("xdelex", C::WRITE.union(C::FAST).union(C::STREAM)),
-    ("vadd", WRITE),
-    ("vcard", C::READ.union(C::FAST)),
-    ("vdim", C::READ.union(C::FAST)),
-    ("vemb", C::READ.union(C::FAST)),
-    ("vgetattr", C::READ.union(C::FAST)),
-    ("vinfo", C::READ.union(C::FAST)),
-    ("vismember", C::READ.union(C::FAST)),
-    ("vlinks", C::READ.union(C::FAST)),
-    ("vrandmember", READ),
-    ("vrange", READ),
-    ("vrem", WRITE),
-    ("vsetattr", C::WRITE.union(C::FAST)),
-    ("vsim", READ),
-];
+fn is_in(list: &str, name: &[u8]) -> bool {
+    list.split(' ').any(|known| known.as_bytes().eq_ignore_ascii_case(name))
+}
+
+pub(super) fn is_category(name: &[u8]) -> bool {
+    is_in(CATEGORIES, name)
+}
+
+/// Whether another server or a module has this command or `container|subcommand`.
+pub(super) fn is_command(name: &[u8]) -> bool {
+    let Some(dot) = name.iter().position(|&byte| byte == b'.') else {
+        return is_in(COMMANDS, name);
+    };
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-|".contains(byte);
+    is_in(MODULE_PREFIXES, &name[..dot]) && dot + 1 < name.len() && name.iter().all(is_plain)
+}

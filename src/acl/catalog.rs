@@ -1,4 +1,4 @@
-//! What rules can be about: the commands there are, and those that only have a name here.
+//! The commands and categories that rules can name.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,15 @@ pub struct Entry {
     /// Indexes of its subcommands.
     pub subcommands: Vec<usize>,
     pub is_subcommand: bool,
+    /// Redis 7.0 does not have it.
+    pub is_newer: bool,
 }
 
-/// Every command, by the number that it has in the command table. Behind them stand those of other
-/// servers: rules may be about these, too, so that users can be moved between servers.
+/// Every command, by the number that it has in the command table.
 #[derive(Debug)]
 pub struct Catalog {
     entries: Vec<Entry>,
     by_name: BTreeMap<&'static str, usize>,
-    /// Those that can be run.
-    present: Marks,
     categories: Vec<Category>,
 }
 
@@ -37,40 +36,14 @@ pub(super) struct Category {
 }
 
 impl Catalog {
-    /// The commands of the table, by their numbers there, and those that other servers have.
+    /// The catalog of a command table; an entry's index is its command's number there.
     #[must_use]
-    pub fn new(present: Vec<Entry>) -> Catalog {
-        Catalog::with_absent(present, absent::COMMANDS)
-    }
-
-    /// Names that the table knows already are passed over.
-    pub(super) fn with_absent(
-        present: Vec<Entry>,
-        absent: &[(&'static str, Categories)],
-    ) -> Catalog {
-        let count = present.len();
-        let mut entries = present;
-        let mut by_name: BTreeMap<_, _> =
+    pub fn new(entries: Vec<Entry>) -> Catalog {
+        let by_name =
             entries.iter().enumerate().map(|(index, entry)| (entry.name, index)).collect();
-        for &(name, categories) in absent {
-            if by_name.contains_key(name) {
-                continue;
-            }
-            let container = name.split_once('|').and_then(|(container, _)| by_name.get(container));
-            let container = container.copied();
-            if let Some(container) = container {
-                let index = entries.len();
-                entries[container].subcommands.push(index);
-            }
-            by_name.insert(name, entries.len());
-            let is_subcommand = container.is_some();
-            entries.push(Entry { name, categories, subcommands: Vec::new(), is_subcommand });
-        }
-        let mut present = Marks::new(entries.len(), false);
-        (0..count).for_each(|index| present.put(index, true));
         let categories = Categories::NAMES;
         let categories = categories.iter().map(|known| Category::new(&entries, *known)).collect();
-        Catalog { entries, by_name, present, categories }
+        Catalog { entries, by_name, categories }
     }
 
     /// How many names there are.
@@ -99,7 +72,7 @@ impl Catalog {
     /// Whether it is a command of another server, which cannot be run here.
     #[must_use]
     pub fn is_absent(name: &[u8]) -> bool {
-        absent::COMMANDS.iter().any(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name))
+        absent::is_command(name)
     }
 
     /// The commands that are no subcommands, with their numbers.
@@ -107,17 +80,9 @@ impl Catalog {
         self.entries.iter().enumerate().filter(|(_, entry)| !entry.is_subcommand)
     }
 
-    /// The commands and subcommands of a category that can be run.
+    /// The commands and subcommands of a category.
     pub fn of(&self, category: Categories) -> impl Iterator<Item = &Entry> {
-        let known = self.entries.iter().enumerate();
-        let has = move |(index, entry): &(usize, &Entry)| {
-            self.present.get(*index) && entry.categories.contains(category)
-        };
-        known.filter(has).map(|(_, entry)| entry)
-    }
-
-    pub(super) fn present(&self) -> &Marks {
-        &self.present
+        self.entries.iter().filter(move |entry| entry.categories.contains(category))
     }
 
     pub(super) fn categories(&self) -> &[Category] {
@@ -177,10 +142,5 @@ impl Marks {
 
     pub fn count(&self) -> usize {
         self.common(self)
-    }
-
-    /// Whether all that are marked there are marked here.
-    pub fn contain(&self, there: &Marks) -> bool {
-        self.0.iter().zip(&there.0).all(|(here, there)| there & !here == 0)
     }
 }

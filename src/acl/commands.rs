@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::catalog::{Category, Marks};
 use super::selector::has_blanks;
-use super::{Catalog, RuleError};
+use super::{Catalog, RuleError, absent};
 use crate::spec::Categories;
 
 /// Which commands are allowed.
@@ -16,6 +16,17 @@ pub(super) struct Commands {
     begins_with_all: bool,
     /// First arguments with which a command may be run that may not be run with others.
     first_args: BTreeMap<usize, Vec<Box<[u8]>>>,
+    /// The rules since the latest one about all commands, each name with its latest rule only.
+    rules: Vec<Rule>,
+}
+
+/// A rule about commands, as it was given.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Rule {
+    allows: bool,
+    name: Box<[u8]>,
+    /// It names a command or category of another server, and changes nothing here.
+    is_absent: bool,
 }
 
 /// How well a category describes what is still to be told.
@@ -29,12 +40,12 @@ impl Commands {
     /// All commands, or none.
     pub(super) fn new(catalog: &Catalog, all: bool) -> Commands {
         let allowed = Marks::new(catalog.len(), all);
-        Commands { allowed, begins_with_all: all, first_args: BTreeMap::new() }
+        Commands { allowed, begins_with_all: all, first_args: BTreeMap::new(), rules: Vec::new() }
     }
 
     /// Whether nothing is forbidden that there is.
     pub(super) fn are_all(&self, catalog: &Catalog) -> bool {
-        self.begins_with_all && self.allowed.contain(catalog.present())
+        self.begins_with_all && (0..catalog.len()).all(|index| self.allowed.get(index))
     }
 
     /// Whether the command may be run with this first argument.
@@ -69,21 +80,26 @@ impl Commands {
         rule: &[u8],
         on: bool,
     ) -> Result<(), RuleError> {
-        if let Some(category) = rule.strip_prefix(b"@") {
-            if category.eq_ignore_ascii_case(b"all") {
-                *self = Commands::new(catalog, on);
-                return Ok(());
-            }
-            let mut known = catalog.categories().iter();
-            let named = known.find(|known| known.name.as_bytes().eq_ignore_ascii_case(category));
-            self.change_category(named.ok_or(RuleError::UnknownCommand)?, on);
+        if rule.eq_ignore_ascii_case(b"@all") {
+            *self = Commands::new(catalog, on);
             return Ok(());
         }
-        match catalog.find(rule) {
-            Some(index) => self.change(catalog, index, on),
-            None if on => self.allow_first_arg(catalog, rule)?,
-            None => return Err(RuleError::UnknownCommand),
+        let (mut name, is_absent) = (rule.to_ascii_lowercase(), names_absent(catalog, rule, on));
+        if is_absent {
+            // The rule is only kept, for the server that the user may be moved back to.
+        } else if let Some(category) = name.strip_prefix(b"@") {
+            let named = catalog.categories().iter().find(|known| known.name.as_bytes() == category);
+            self.change_category(named.ok_or(RuleError::UnknownCommand)?, on);
+        } else if let Some(index) = catalog.find(rule) {
+            self.change(catalog, index, on);
+        } else if on {
+            self.allow_first_arg(catalog, rule)?;
+            rule.clone_into(&mut name);
+        } else {
+            return Err(RuleError::UnknownCommand);
         }
+        self.rules.retain(|earlier| *earlier.name != *name);
+        self.rules.push(Rule { allows: on, name: name.into(), is_absent });
         Ok(())
     }
 
@@ -109,13 +125,33 @@ impl Commands {
         Ok(())
     }
 
-    /// Rules that allow exactly this, with as few words as categories make it.
+    /// Rules that allow exactly these commands: the summary that Redis 7.0 would list. The rules
+    /// are listed as given if the summary would lose one about an absent command, or would name a
+    /// newer command, which Redis 7.0 could not read.
+    pub(super) fn describe(&self, catalog: &Catalog) -> Vec<u8> {
+        let has_absent = self.rules.iter().any(|rule| rule.is_absent);
+        if !has_absent && let Some(summary) = self.summarize(catalog) {
+            return summary;
+        }
+        let mut text = self.base_rule();
+        for rule in &self.rules {
+            text.extend_from_slice(if rule.allows { b" +" } else { b" -" });
+            text.extend_from_slice(&rule.name);
+        }
+        text
+    }
+
+    fn base_rule(&self) -> Vec<u8> {
+        if self.begins_with_all { b"+@all".to_vec() } else { b"-@all".to_vec() }
+    }
+
+    /// As few rules as categories make possible; `None` if one of them names a newer command.
     ///
     /// As Redis: the category with the fewest exceptions comes first, until none is worth it; what
     /// a category has told counts as an exception to the next, though it may be told twice.
-    pub(super) fn describe(&self, catalog: &Catalog) -> Vec<u8> {
+    fn summarize(&self, catalog: &Catalog) -> Option<Vec<u8>> {
         let base = self.begins_with_all;
-        let mut text = if base { b"+@all".to_vec() } else { b"-@all".to_vec() };
+        let mut text = self.base_rule();
         let sign = |on: bool| if on { "+" } else { "-" };
         let mut told = Commands::new(catalog, base);
         let mut left = self.clone();
@@ -131,6 +167,9 @@ impl Commands {
             for index in with_subcommands {
                 let on = self.allowed.get(index);
                 if on != told.allowed.get(index) {
+                    if catalog.entry(index).is_newer {
+                        return None;
+                    }
                     told.change(catalog, index, on);
                     text.extend(format!(" {}{}", sign(on), catalog.entry(index).name).into_bytes());
                 }
@@ -142,7 +181,7 @@ impl Commands {
                 text.extend_from_slice(arg);
             }
         }
-        text
+        Some(text)
     }
 
     /// The category that tells most of what differs from the base, if one tells more right than
@@ -166,4 +205,15 @@ impl Commands {
         }
         best
     }
+}
+
+/// Whether a rule names a category, a command or a command's first argument of another server.
+fn names_absent(catalog: &Catalog, rule: &[u8], on: bool) -> bool {
+    if let Some(category) = rule.strip_prefix(b"@") {
+        return absent::is_category(category);
+    }
+    let is_absent = |name: &[u8]| absent::is_command(name) && catalog.find(name).is_none();
+    let has_first_arg = |bar: usize| on && bar + 1 < rule.len() && is_absent(&rule[..bar]);
+    let bar = rule.iter().position(|&byte| byte == b'|');
+    is_absent(rule) || (bar.is_some_and(has_first_arg) && !has_blanks(rule))
 }

@@ -28,6 +28,8 @@ pub enum RuleError {
     InvalidHash,
     #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
+    #[error("The provided database ID is out of range")]
+    DatabaseRange,
 }
 
 /// Why ACL SETUSER changed nothing.

@@ -7,11 +7,13 @@
 //! a bit test and a walk over patterns, and nothing at all for a user who may do everything.
 //!
 //! Pure: what commands there are comes as a [`Catalog`], files are read and written by others.
-//! Rules, their order and every text are those of Redis 7.0.15.
+//! Rules, their order and every text are those of Redis 7.0.15; the rules about databases are
+//! those of Valkey 9.1.
 
 mod absent;
 mod catalog;
 mod commands;
+mod databases;
 mod error;
 mod file;
 mod selector;
@@ -21,6 +23,7 @@ mod user;
 mod users;
 
 pub use catalog::{Catalog, Entry};
+pub use databases::DatabaseAccess;
 pub use error::{RuleError, SetUserError};
 pub use file::FileError;
 pub use selector::{Access, Asked, Denied, Selector};

@@ -1,8 +1,11 @@
-//! One set of permissions: commands, with the keys and channels they may be run on.
+//! One set of permissions: commands, with the databases, keys and channels they may be run on.
+
+use std::collections::BTreeSet;
 
 use bitflags::bitflags;
 
 use super::commands::Commands;
+use super::databases::{DatabaseAccess, Databases};
 use super::{Catalog, RuleError};
 use crate::base::glob;
 
@@ -25,12 +28,15 @@ pub struct Asked<'a> {
     pub channels: &'a [&'a [u8]],
     /// The channels are patterns, which only a rule for the very same pattern allows.
     pub are_patterns: bool,
+    pub databases: DatabaseAccess<'a>,
 }
 
-/// What spoke against it: the command, or the key or channel of this number among those asked for.
-/// In this order of severity: of several selectors' refusals the greatest is told.
+/// Why a selector denies a request; keys and channels are given by their index in [`Asked`]. If
+/// several selectors deny it, the greatest reason is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
+    /// With its number, if an argument names it.
+    Database(Option<u32>),
     Command,
     Key(usize),
     Channel(usize),
@@ -47,6 +53,7 @@ struct KeyPattern {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selector {
     commands: Commands,
+    databases: Databases,
     all_keys: bool,
     keys: Vec<KeyPattern>,
     all_channels: bool,
@@ -59,6 +66,7 @@ impl Selector {
     pub fn nothing(catalog: &Catalog, all_channels: bool) -> Selector {
         Selector {
             commands: Commands::new(catalog, false),
+            databases: Databases::All,
             all_keys: false,
             keys: Vec::new(),
             all_channels,
@@ -76,7 +84,10 @@ impl Selector {
     /// Whether nothing is forbidden.
     #[must_use]
     pub fn is_everything(&self, catalog: &Catalog) -> bool {
-        self.allows_all_keys(Access::all()) && self.all_channels && self.commands.are_all(catalog)
+        self.allows_all_keys(Access::all())
+            && self.all_channels
+            && self.commands.are_all(catalog)
+            && self.databases == Databases::All
     }
 
     /// Follows one rule.
@@ -91,8 +102,9 @@ impl Selector {
             b"resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
             b"allcommands" => self.commands = Commands::new(catalog, true),
             b"nocommands" => self.commands = Commands::new(catalog, false),
-            // Valkey writes this rule for every user. No rule restricts databases here.
-            b"alldbs" => {}
+            b"alldbs" => self.databases = Databases::All,
+            b"resetdbs" => self.databases = Databases::Only(BTreeSet::new()),
+            [b'd', b'b', b'=', list @ ..] => self.databases = Databases::parse(list)?,
             _ => return self.apply_prefixed(catalog, rule),
         }
         Ok(())
@@ -142,6 +154,7 @@ impl Selector {
     /// # Errors
     /// What speaks against it.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
+        self.databases.check(&asked.databases)?;
         if !self.allows_command(asked) {
             return Err(Denied::Command);
         }
@@ -217,6 +230,12 @@ impl Selector {
         rules.collect::<Vec<_>>().join(&b' ')
     }
 
+    /// The rule about databases, unless all are allowed.
+    #[must_use]
+    pub fn describe_databases(&self) -> Option<Vec<u8>> {
+        self.databases.describe()
+    }
+
     /// The rules about commands.
     #[must_use]
     pub fn describe_commands(&self, catalog: &Catalog) -> Vec<u8> {
@@ -230,7 +249,9 @@ impl Selector {
         if !self.all_channels {
             rules.push(b"resetchannels".to_vec());
         }
-        rules.extend([self.describe_channels(), self.describe_commands(catalog)]);
+        rules.push(self.describe_channels());
+        rules.extend(self.describe_databases());
+        rules.push(self.describe_commands(catalog));
         rules.retain(|rule| !rule.is_empty());
         rules.join(&b' ')
     }

@@ -8,7 +8,7 @@ use crate::spec::Categories;
 
 fn entry(name: &'static str, categories: Categories, subcommands: &[usize]) -> Entry {
     let is_subcommand = name.contains('|');
-    Entry { name, categories, subcommands: subcommands.to_vec(), is_subcommand }
+    Entry { name, categories, subcommands: subcommands.to_vec(), is_subcommand, is_newer: false }
 }
 
 fn catalog() -> Catalog {
@@ -26,7 +26,7 @@ fn catalog() -> Catalog {
         entry("config|help", C::SLOW, &[]),
         entry("flushall", C::KEYSPACE.union(C::WRITE).union(C::SLOW).union(C::DANGEROUS), &[]),
     ];
-    Catalog::with_absent(present, &[])
+    Catalog::new(present)
 }
 
 fn user(rules: &str) -> Result<User, SetUserError> {
@@ -119,7 +119,14 @@ fn rules_that_make_no_sense_are_refused_by_name() {
 
 fn asked<'a>(command: usize, keys: &'a [(&'a [u8], Access)]) -> Asked<'a> {
     let command = Some(command);
-    Asked { command, first_arg: None, keys, channels: &[], are_patterns: false }
+    Asked {
+        command,
+        first_arg: None,
+        keys,
+        channels: &[],
+        are_patterns: false,
+        databases: DatabaseAccess::default(),
+    }
 }
 
 #[test]
@@ -256,6 +263,12 @@ fn rule() -> impl Strategy<Value = &'static str> {
         "(+get ~a)",
         "(-@all +@read ~* &x)",
         "clearselectors",
+        "db=2,1",
+        "resetdbs",
+        "alldbs",
+        "(db=3 +get)",
+        "-@array",
+        "+json.get",
     ])
 }
 

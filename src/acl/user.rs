@@ -141,7 +141,7 @@ impl User {
     /// # Errors
     /// The most telling of what speaks against it, if no selector allows it.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
-        let mut denied = Denied::Command;
+        let mut denied = Denied::Database(None);
         for selector in self.all_selectors() {
             match selector.check(asked) {
                 Ok(()) => return Ok(()),

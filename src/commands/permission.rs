@@ -1,14 +1,16 @@
 //! What a request needs permission for, and what becomes of a refusal.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 use smallvec::SmallVec;
 
 use super::connection::describe;
 use super::{Args, Ctx, Inner, Registered, Table, Within, keys};
-use crate::acl::{Access, Asked, Denied, User};
+use crate::acl::{Access, Asked, DatabaseAccess, Denied, User};
+use crate::base::number::parse_i64;
 use crate::resp::RawRequest;
-use crate::spec::{Channels, CmdError, CmdResult, Flags, KeyFlags};
+use crate::spec::{Categories, Channels, CmdError, CmdResult, DatabaseUse, Flags, KeyFlags};
 use crate::state::acl::{AclEntry, Reason};
 use crate::state::{Client, ClientFlags};
 
@@ -18,11 +20,19 @@ pub struct Demand<'a> {
     request: RawRequest<'a>,
     keys: SmallVec<[(&'a [u8], Access); 8]>,
     channels: SmallVec<[&'a [u8]; 4]>,
+    /// The connection's database, and those that the arguments name.
+    selected: u8,
+    databases: SmallVec<[u32; 2]>,
 }
 
 impl<'a> Demand<'a> {
+    /// The demand of a request that `client` sends next.
     #[must_use]
-    pub fn of(command: &'static Registered, request: RawRequest<'a>) -> Demand<'a> {
+    pub fn of(
+        command: &'static Registered,
+        request: RawRequest<'a>,
+        client: &Client,
+    ) -> Demand<'a> {
         let found = if command.has_keys { find_keys(command, request) } else { keys::Found::new() };
         let keys = found.iter().map(|&(index, flags)| (request.arg(index as usize), access(flags)));
         let channels = match command.spec.channels {
@@ -35,6 +45,8 @@ impl<'a> Demand<'a> {
             request,
             keys: keys.collect(),
             channels: request.args().skip(1).take(channels).collect(),
+            selected: client.transaction.db.unwrap_or(client.db),
+            databases: named_databases(command.spec.databases, request),
         }
     }
 
@@ -46,6 +58,11 @@ impl<'a> Demand<'a> {
             keys: &self.keys,
             channels: &self.channels,
             are_patterns: self.command.spec.channels == Channels::Patterns,
+            databases: DatabaseAccess {
+                selected: uses_selected_database(self.command).then_some(self.selected.into()),
+                named: &self.databases,
+                all: self.command.spec.databases == DatabaseUse::All,
+            },
         }
     }
 
@@ -58,14 +75,37 @@ impl<'a> Demand<'a> {
         }
     }
 
-    /// What was denied: the command's name, the key or the channel.
+    /// What was denied: the command's name, the key, the channel or the named database.
     #[must_use]
-    pub fn object(&self, denied: Denied) -> &[u8] {
+    pub fn object(&self, denied: Denied) -> Cow<'_, [u8]> {
         match denied {
-            Denied::Command => self.command.spec.name.as_bytes(),
-            Denied::Key(index) => self.keys[index].0,
-            Denied::Channel(index) => self.channels[index],
+            Denied::Command | Denied::Database(None) => self.command.spec.name.as_bytes().into(),
+            Denied::Database(Some(number)) => number.to_string().into_bytes().into(),
+            Denied::Key(index) => self.keys[index].0.into(),
+            Denied::Channel(index) => self.channels[index].into(),
         }
+    }
+}
+
+fn uses_selected_database(command: &Registered) -> bool {
+    const DATA: Categories = Categories::KEYSPACE.union(Categories::READ).union(Categories::WRITE);
+    let has_keys = command.has_keys && !command.flags.contains(Flags::SHARD_CHANNELS);
+    match command.spec.databases {
+        DatabaseUse::NamedFrom(_) => has_keys,
+        _ => has_keys || command.categories.intersects(DATA),
+    }
+}
+
+/// The databases that the arguments name. The handler refuses an argument that is no database.
+fn named_databases(usage: DatabaseUse, request: RawRequest<'_>) -> SmallVec<[u32; 2]> {
+    let number = |text: &[u8]| u32::try_from(parse_i64(text)?).ok();
+    match usage {
+        DatabaseUse::Selected | DatabaseUse::All => SmallVec::new(),
+        DatabaseUse::NamedFrom(first) => request.args().skip(first).filter_map(number).collect(),
+        DatabaseUse::DbOptionFrom(first) => (first + 1..request.len())
+            .filter(|&at| request.arg(at - 1).eq_ignore_ascii_case(b"db"))
+            .filter_map(|at| number(request.arg(at)))
+            .collect(),
     }
 }
 
@@ -104,7 +144,9 @@ pub fn check(
 ) -> CmdResult<()> {
     match &client.user {
         Some(user) if client.flags.contains(ClientFlags::LIMITED) => {
-            Demand::of(command, request).check(user).map_err(|denied| refusal(command, denied))
+            Demand::of(command, request, client)
+                .check(user)
+                .map_err(|denied| refusal(command, denied))
         }
         _ => Ok(()),
     }
@@ -119,8 +161,14 @@ fn allows_one_of(names: &[&str], user: &User) -> bool {
     let mut named = Table::get().all().iter().filter(|it| names.contains(&it.spec.name));
     named.any(|it| {
         let command = Some(it.index);
-        let asked =
-            Asked { command, first_arg: None, keys: &[], channels: &[], are_patterns: false };
+        let asked = Asked {
+            command,
+            first_arg: None,
+            keys: &[],
+            channels: &[],
+            are_patterns: false,
+            databases: DatabaseAccess::default(),
+        };
         user.check(&asked).is_ok()
     })
 }
@@ -130,6 +178,7 @@ fn refusal(command: &'static Registered, denied: Denied) -> CmdError {
         Denied::Command => CmdError::NoPermCommand { command: command.spec.name },
         Denied::Key(_) => CmdError::NoPermKey,
         Denied::Channel(_) => CmdError::NoPermChannel,
+        Denied::Database(_) => CmdError::NoPermDatabase,
     }
 }
 
@@ -140,7 +189,7 @@ impl Ctx<'_> {
     pub fn may_read_all(&self, args: &Args<'_>) -> bool {
         match &self.client.user {
             Some(user) if self.client.flags.contains(ClientFlags::LIMITED) => {
-                let demand = Demand::of(args.command(), args.request());
+                let demand = Demand::of(args.command(), args.request(), self.client);
                 user.allows_reading_all(&demand.asked())
             }
             _ => true,
@@ -160,6 +209,7 @@ impl Ctx<'_> {
             CmdError::NoPermChannel => {
                 "no permission to access one of the channels used as arguments"
             }
+            CmdError::NoPermDatabase => "no permission to access the database",
             _ => "no permission to execute the command or subcommand",
         };
         self.note_denial(inner.command, inner.request, exec);
@@ -178,16 +228,17 @@ impl Ctx<'_> {
         request: RawRequest<'_>,
         by: &'static Registered,
     ) {
-        let demand = Demand::of(command, request);
+        let demand = Demand::of(command, request, self.client);
         let Some(user) = &self.client.user else { return };
         let Err(denied) = demand.check(user) else { return };
         let reason = match denied {
             Denied::Command => Reason::Command,
             Denied::Key(_) => Reason::Key,
             Denied::Channel(_) => Reason::Channel,
+            Denied::Database(_) => Reason::Database,
         };
         self.client.shared.last_command.store(by.index as u32, Ordering::Relaxed);
-        self.note(reason, demand.object(denied), &user.name);
+        self.note(reason, &demand.object(denied), &user.name);
     }
 
     /// Writes down a login that was refused; `command` is the one that asked for it.
@@ -203,6 +254,7 @@ impl Ctx<'_> {
             Reason::Command => &stats.acl_access_denied_cmd,
             Reason::Key => &stats.acl_access_denied_key,
             Reason::Channel => &stats.acl_access_denied_channel,
+            Reason::Database => &stats.acl_access_denied_db,
             Reason::Auth => &stats.acl_access_denied_auth,
         };
         counter.fetch_add(1, Ordering::Relaxed);

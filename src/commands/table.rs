@@ -128,6 +128,7 @@ impl Table {
             categories: command.categories,
             subcommands: command.subcommands.clone(),
             is_subcommand: command.is_subcommand,
+            is_newer: command.spec.is_newer_than_7_0(),
         };
         let catalog = Catalog::new(commands.iter().map(entry).collect());
         let mut table = Table { commands, catalog, by_name: Box::new([u16::MAX; Table::BUCKETS]) };

@@ -126,8 +126,11 @@ impl<'a> Group<'a> {
             if let Ok(command) = found {
                 latest = Some(Latest { name: request.arg(0), command });
             }
+            // The permissions of the next request depend on the database that a SELECT queues.
+            let selects =
+                queued && found.as_ref().is_ok_and(|it| it.flags.contains(Flags::SELECTS));
             self.add(scene, client, request, found, queued);
-            if alone {
+            if alone || selects {
                 break;
             }
         }

@@ -22,6 +22,7 @@ pub struct CommandSpec {
     pub categories: Option<Categories>,
     pub keys: &'static [KeySpec],
     pub channels: Channels,
+    pub databases: DatabaseUse,
     pub args: &'static [Arg],
     /// Hints for clients and proxies, as COMMAND INFO prints them.
     pub tips: &'static [&'static str],
@@ -43,6 +44,7 @@ impl CommandSpec {
         categories: None,
         keys: &[],
         channels: Channels::None,
+        databases: DatabaseUse::Selected,
         args: &[],
         tips: &[],
         history: &[],
@@ -83,6 +85,13 @@ impl CommandSpec {
             all |= Categories::SLOW;
         }
         all
+    }
+
+    /// Whether the command was added after Redis 7.0.
+    #[must_use]
+    pub fn is_newer_than_7_0(&self) -> bool {
+        let mut parts = self.since.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
+        (parts.next(), parts.next()) > (Some(7), Some(0))
     }
 
     fn is_scripting(&self) -> bool {
@@ -126,6 +135,18 @@ impl CommandSpec {
         }
         (first, last, step)
     }
+}
+
+/// The databases that a command accesses, for the ACL rules about databases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DatabaseUse {
+    /// The connection's database if the command works on data, otherwise none.
+    Selected,
+    /// Those that the arguments from this index on name; with keys, the connection's too.
+    NamedFrom(usize),
+    /// The connection's, and those named after the word `DB` from this index on.
+    DbOptionFrom(usize),
+    All,
 }
 
 /// How many arguments a command takes, its own name included.

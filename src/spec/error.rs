@@ -50,6 +50,8 @@ pub enum CmdError {
     NoPermKey,
     #[error("NOPERM this user has no permissions to access one of the channels used as arguments")]
     NoPermChannel,
+    #[error("NOPERM No permissions to access database")]
+    NoPermDatabase,
     #[error("OOM command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
     #[error("NOREPLICAS Not enough good replicas to write.")]
@@ -84,7 +86,10 @@ impl CmdError {
     pub fn is_noperm(&self) -> bool {
         matches!(
             self,
-            CmdError::NoPermCommand { .. } | CmdError::NoPermKey | CmdError::NoPermChannel
+            CmdError::NoPermCommand { .. }
+                | CmdError::NoPermKey
+                | CmdError::NoPermChannel
+                | CmdError::NoPermDatabase
         )
     }
 

@@ -9,7 +9,9 @@ pub mod event;
 pub mod flags;
 
 pub use argument::{Arg, ArgFlags, ArgKind};
-pub use command::{Arity, Begin, CommandSpec, Deprecated, Find, Group, KeyFlags, KeySpec, Plan};
+pub use command::{
+    Arity, Begin, CommandSpec, DatabaseUse, Deprecated, Find, Group, KeyFlags, KeySpec, Plan,
+};
 pub use error::{CmdError, CmdResult};
 pub use event::Event;
 pub use flags::{Categories, Channels, Flags};

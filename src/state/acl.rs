@@ -82,6 +82,7 @@ pub enum Reason {
     Command,
     Key,
     Channel,
+    Database,
     /// A login.
     Auth,
 }
@@ -94,6 +95,7 @@ impl Reason {
             Reason::Command => "command",
             Reason::Key => "key",
             Reason::Channel => "channel",
+            Reason::Database => "database",
             Reason::Auth => "auth",
         }
     }

@@ -14,6 +14,8 @@ pub struct Transaction {
     pub flags: Flags,
     /// A queued command needs the whole keyspace to itself.
     pub exclusive: bool,
+    /// The database of the latest queued SELECT. Later requests need permission for that one.
+    pub db: Option<u8>,
     bytes: usize,
 }
 
@@ -32,6 +34,7 @@ impl Default for Transaction {
             failed: false,
             flags: Flags::OF_NONE,
             exclusive: false,
+            db: None,
             bytes: 0,
         }
     }

@@ -40,13 +40,15 @@ fn acl_dryrun(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if !command.spec.arity.accepts(raw.len()) {
         return Err(CmdError::WrongArity { command: command.spec.name });
     }
-    let demand = Demand::of(command, raw);
+    let demand = Demand::of(command, raw, cx.client);
     let Err(denied) = demand.check(user) else { return Ok(Reply::Ok) };
-    let object = text(demand.object(denied));
+    let object = text(&demand.object(denied));
     let what = match denied {
         Denied::Command => format!("run the '{object}' command"),
         Denied::Key(_) => format!("access the '{object}' key"),
         Denied::Channel(_) => format!("access the '{object}' channel"),
+        Denied::Database(Some(_)) => format!("access database {object}"),
+        Denied::Database(None) => format!("access the database of the '{object}' command"),
     };
     cx.out.bulk(format!("This user has no permissions to {what}").as_bytes());
     Ok(Reply::Written)

@@ -86,7 +86,7 @@ fn acl_getuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let users = cx.server.acl.users();
     let Some(user) = users.get(name) else { return Ok(Reply::Nil) };
     let out = &mut *cx.out;
-    out.map(6);
+    out.map(3 + selector_fields(user.root()));
     out.bulk(b"flags");
     out.set(user.flags().count());
     user.flags().for_each(|flag| out.bulk(flag.as_bytes()));
@@ -97,20 +97,26 @@ fn acl_getuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.out.bulk(b"selectors");
     cx.out.array(user.selectors().len());
     for selector in user.selectors() {
-        cx.out.map(3);
+        cx.out.map(selector_fields(selector));
         write_selector(cx, selector);
     }
     Ok(Reply::Written)
 }
 
-/// Three pairs of a map.
+/// How many pairs [`write_selector`] writes.
+fn selector_fields(selector: &Selector) -> usize {
+    3 + usize::from(selector.describe_databases().is_some())
+}
+
+/// A selector as pairs of a map. Valkey's field `databases` appears only if they are restricted.
 fn write_selector(cx: &mut Ctx<'_>, selector: &Selector) {
     let pairs = [
         ("commands", selector.describe_commands(cx.server.acl.catalog)),
         ("keys", selector.describe_keys()),
         ("channels", selector.describe_channels()),
     ];
-    for (name, rules) in pairs {
+    let databases = selector.describe_databases().map(|rule| ("databases", rule));
+    for (name, rules) in pairs.into_iter().chain(databases) {
         cx.out.bulk(name.as_bytes());
         cx.out.bulk(&rules);
     }

@@ -7,7 +7,8 @@ use crate::base::number::parse_i64;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Place;
 use crate::spec::{
-    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group, Plan,
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Event, Flags, Group,
+    Plan,
 };
 
 pub const CLUSTER_COUNTKEYSINSLOT: Command = Command::new(
@@ -90,6 +91,7 @@ pub const CLUSTER_FLUSHSLOT: Command = Command::new(
                 .optional(),
         ],
         plan: Plan::Exclusive,
+        databases: DatabaseUse::All,
         ..CommandSpec::BASE
     },
     cluster_flushslot,

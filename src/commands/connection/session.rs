@@ -6,7 +6,7 @@ use crate::acl::DEFAULT_USER;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Proto;
 use crate::shard::Record;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
 use crate::state::ClientFlags;
 
 pub const PING: Command = Command::new(
@@ -262,6 +262,7 @@ pub const SELECT: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST).union(Flags::SELECTS),
         args: &[Arg::int("index")],
+        databases: DatabaseUse::NamedFrom(1),
         ..CommandSpec::BASE
     },
     select,

@@ -3,8 +3,8 @@
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
-    Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
-    Plan,
+    Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Event, Flags, Group,
+    KeyFlags, KeySpec, Plan,
 };
 
 const SAME_OBJECT: CmdError = CmdError::text("ERR source and destination objects are the same");
@@ -106,6 +106,7 @@ pub const COPY: Command = Command::new(
             Arg::word("replace", "REPLACE").optional(),
         ],
         plan: Plan::Exclusive,
+        databases: DatabaseUse::DbOptionFrom(3),
         ..CommandSpec::BASE
     },
     copy,
@@ -155,6 +156,7 @@ pub const MOVE: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))],
         args: &[Arg::key("key"), Arg::int("db")],
         plan: Plan::Exclusive,
+        databases: DatabaseUse::NamedFrom(2),
         ..CommandSpec::BASE
     },
     move_key,

@@ -4,7 +4,9 @@ use std::sync::atomic::Ordering;
 
 use crate::commands::generic::database;
 use crate::commands::{Args, Command, Ctx, Reply, Within};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan,
+};
 use crate::state::conditions::Condition;
 use crate::state::control::SnapshotRequest;
 use crate::state::{Ask, ClientFlags, Request};
@@ -83,6 +85,7 @@ pub const FLUSHALL: Command = Command::new(
             ("6.2.0", "Added the `SYNC` flushing mode modifier."),
         ],
         plan: Plan::Exclusive,
+        databases: DatabaseUse::All,
         ..CommandSpec::BASE
     },
     flushall,
@@ -144,6 +147,7 @@ pub const SWAPDB: Command = Command::new(
         categories: Some(Categories::KEYSPACE.union(Categories::DANGEROUS)),
         args: &[Arg::int("index1"), Arg::int("index2")],
         plan: Plan::Exclusive,
+        databases: DatabaseUse::NamedFrom(1),
         ..CommandSpec::BASE
     },
     swapdb,

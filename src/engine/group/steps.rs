@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use crate::base::Millis;
+use crate::base::number::parse_i64;
 use crate::cluster::ClusterView;
 use crate::commands::admission::{self, Asked, Refusal};
 use crate::commands::{Ctx, Followers, Registered, reply_limit};
@@ -178,6 +179,11 @@ fn admit(
 #[cold]
 fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>) {
     let transaction = &mut cx.client.transaction;
+    if command.flags.contains(Flags::SELECTS) {
+        let db = request.get(1).and_then(parse_i64).and_then(|db| u8::try_from(db).ok());
+        let exists = |db: &u8| usize::from(*db) < cx.server.keyspace.databases();
+        transaction.db = db.filter(exists).or(transaction.db);
+    }
     // If a watched key has changed, EXEC will run nothing.
     if !cx.client.watching.watcher.is_touched() {
         transaction.queue(request.into(), command.index, command.flags, command.takes_all());

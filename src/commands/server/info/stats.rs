@@ -120,6 +120,9 @@ pub(super) const FIGURES: &[Figure] = &[
     counter("acl_access_denied_channel", "Commands on channels that a user may not use.", |it| {
         &it.stats.acl_access_denied_channel
     }),
+    counter("acl_access_denied_db", "Commands on databases that a user may not use.", |it| {
+        &it.stats.acl_access_denied_db
+    }),
 ];
 
 fn kib(bytes: u64) -> f64 {
