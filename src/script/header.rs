@@ -56,7 +56,7 @@ pub fn read(body: &[u8]) -> CmdResult<(ScriptFlags, usize)> {
     let line = line.map_err(|_| CmdError::text("ERR Invalid engine in script shebang"))?;
     let (engine, options) =
         line.split_first().ok_or(CmdError::text("ERR Invalid script shebang"))?;
-    if engine != b"#!lua" {
+    if !engine.eq_ignore_ascii_case(b"#!lua") {
         return Err(CmdError::echoing(&[b"ERR Unexpected engine in script shebang: ", engine]));
     }
     let mut flags = ScriptFlags::empty();

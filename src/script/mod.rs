@@ -1,8 +1,9 @@
 //! L3: Lua scripts. [`Interpreter`] compiles and runs them, [`Host`] is what they see of the
 //! server.
 //!
-//! Scripts get the libraries that Redis' have (`cjson`, `cmsgpack`, `struct`, `bit`, the table
-//! `redis`), in a sandbox (`sandbox`) that they cannot change or leave.
+//! Scripts get the libraries that Redis' have (`cjson`, `cmsgpack`, `struct`, `bit`, `os.clock`, the
+//! table `redis`, which Valkey calls `server`), in a sandbox (`sandbox`) that they cannot
+//! change or leave.
 
 mod arguments;
 mod convert;
@@ -19,6 +20,8 @@ pub use functions::{Arguments, Change, Function, Libraries, Library, Origin, Pol
 pub use habits::Habits;
 pub use interpreter::{Interpreter, Script, ScriptError, Sha};
 pub use random::Random;
+
+use std::time::Duration;
 
 use crate::resp::{Encoder, OwnedRequest};
 use crate::spec::CmdError;
@@ -57,6 +60,9 @@ pub trait Host {
 
     /// From now on writes go to these.
     fn set_audience(&mut self, audience: Audience);
+
+    /// The time on a monotonic clock, for `os.clock`. Unlike TIME, it advances during a script.
+    fn clock(&mut self) -> Duration;
 
     /// Asked about every millisecond; false ends the script.
     fn goes_on(&mut self) -> bool;

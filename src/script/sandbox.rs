@@ -1,7 +1,7 @@
 //! What scripts find: globals that they can read and not change.
 
 use super::arguments::excerpt;
-use super::libraries::{bits, cjson, cmsgpack, load, math, redis, strings, structs};
+use super::libraries::{bits, cjson, cmsgpack, load, math, os, redis, strings, structs};
 use super::lua::{Frame, Guard, Kind, Outcome, Pushed, Raise};
 
 /// Adds a library's table.
@@ -75,11 +75,12 @@ pub fn set_up(frame: &mut Frame<'_>, for_scripts: bool) -> Pushed {
         frame.protect()?;
         frame.set_field(new, name)?;
     }
-    let libraries: [(&str, Push); 5] = [
+    let libraries: [(&str, Push); 6] = [
         ("cjson", cjson::push),
         ("cmsgpack", cmsgpack::push),
         ("struct", structs::push),
         ("bit", bits::push),
+        ("os", os::push),
         ("redis", redis::push),
     ];
     for (name, push) in libraries {
@@ -91,11 +92,20 @@ pub fn set_up(frame: &mut Frame<'_>, for_scripts: bool) -> Pushed {
         frame.protect()?;
         frame.set_field(new, name)?;
     }
+    add_server_alias(frame, new)?;
     if for_scripts {
-        frame.push_function(handle_error)?;
-        frame.set_field(new, "__redis__err__handler")?;
+        for name in ["__redis__err__handler", "__server__err__handler"] {
+            frame.push_function(handle_error)?;
+            frame.set_field(new, name)?;
+        }
     }
     close(frame, new)
+}
+
+/// Makes the table `redis` available under Valkey's name for it.
+pub fn add_server_alias(frame: &mut Frame<'_>, globals: usize) -> Pushed {
+    frame.push_field(globals, b"redis")?;
+    frame.set_field(globals, "server")
 }
 
 /// Makes the table at `new` what scripts see.

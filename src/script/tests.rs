@@ -41,6 +41,10 @@ impl Host for Echo {
         Ok(())
     }
 
+    fn clock(&mut self) -> std::time::Duration {
+        std::time::Duration::from_millis(1500)
+    }
+
     fn may_run(&mut self, request: &OwnedRequest) -> Option<bool> {
         (request.as_raw().arg(0) != b"unheard").then_some(request.as_raw().len() == 1)
     }
@@ -236,8 +240,8 @@ fn the_sandbox_has_no_way_out() {
         ("return ('x'):rep(3)", "\"xxx\""),
     ]);
     for name in [
-        "print", "dofile", "loadfile", "require", "module", "package", "os", "io", "debug",
-        "getfenv", "setfenv", "newproxy", "arg", "jit", "ffi",
+        "print", "dofile", "loadfile", "require", "module", "package", "io", "debug", "getfenv",
+        "setfenv", "newproxy", "arg", "jit", "ffi",
     ] {
         let script = format!("return {name}");
         let text = format!(

@@ -3,7 +3,7 @@
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::{Args, Command, Ctx, NO_FILE, Reply, Report};
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group};
+use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Group};
 use crate::state::durability::Need;
 
 pub const WAIT: Command = Command::new(
@@ -15,7 +15,6 @@ pub const WAIT: Command = Command::new(
         complexity: "O(1)",
         group: Group::Generic,
         arity: Arity::Exact(3),
-        flags: Flags::NO_SCRIPT,
         categories: Some(Categories::CONNECTION),
         args: &[Arg::int("numreplicas"), Arg::int("timeout")],
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
@@ -47,7 +46,6 @@ pub const WAITAOF: Command = Command::new(
         complexity: "O(1)",
         group: Group::Generic,
         arity: Arity::Exact(4),
-        flags: Flags::NO_SCRIPT,
         categories: Some(Categories::CONNECTION),
         args: &[Arg::int("numlocal"), Arg::int("numreplicas"), Arg::int("timeout")],
         tips: &["request_policy:all_shards", "response_policy:agg_min"],

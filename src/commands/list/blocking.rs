@@ -22,7 +22,7 @@ const POP: CommandSpec = CommandSpec {
     complexity: "O(N) where N is the number of provided keys.",
     group: Group::List,
     arity: Arity::AtLeast(3),
-    flags: Flags::WRITE.union(Flags::NO_SCRIPT).union(Flags::BLOCKING),
+    flags: Flags::WRITE.union(Flags::BLOCKING),
     keys: &[KeySpec::range(1, -2, 1, TAKEN)],
     args: &[Arg::key("key").multiple(), TIMEOUT],
     history: TIMEOUT_HISTORY,
@@ -125,7 +125,7 @@ pub const BLMOVE: Command = Command::new(
 
 /// What BLMOVE and BRPOPLPUSH have in common.
 const WAITING_MOVE: CommandSpec = CommandSpec {
-    flags: Flags::WRITE.union(Flags::DENY_OOM).union(Flags::NO_SCRIPT).union(Flags::BLOCKING),
+    flags: Flags::WRITE.union(Flags::DENY_OOM).union(Flags::BLOCKING),
     plan: Plan::Alone,
     ..MOVE
 };

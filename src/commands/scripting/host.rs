@@ -1,5 +1,6 @@
 //! What a running script sees of the server: commands, which pass the gates that a client's pass.
 
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -67,6 +68,8 @@ mod refusal {
         "ERR The user executing the script can't access at least one of the keys mentioned in the \
          command arguments",
     );
+    pub const NO_DATABASE: CmdError =
+        CmdError::text("ERR ACL failure in script: No permissions to access database");
     pub const NO_CHANNEL: CmdError = CmdError::text(
         "ERR The user executing the script can't publish to the channel mentioned in the command",
     );
@@ -205,6 +208,7 @@ impl<'r, 'a> Run<'r, 'a> {
             match denied {
                 CmdError::NoPermKey => refusal::NO_KEY,
                 CmdError::NoPermChannel => refusal::NO_CHANNEL,
+                CmdError::NoPermDatabase => refusal::NO_DATABASE,
                 _ => refusal::NO_COMMAND,
             }
         })
@@ -367,6 +371,12 @@ impl Host for Run<'_, '_> {
 
     fn set_audience(&mut self, audience: Audience) {
         self.audience = audience;
+    }
+
+    fn clock(&mut self) -> Duration {
+        static FIRST_READING: OnceLock<Instant> = OnceLock::new();
+        let now = (self.cx.read_clock)();
+        now.saturating_duration_since(*FIRST_READING.get_or_init(|| now))
     }
 
     fn goes_on(&mut self) -> bool {

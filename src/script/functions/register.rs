@@ -71,6 +71,7 @@ fn push_scene(frame: &mut Frame<'_>, list: usize) -> Pushed {
     sandbox::refuse_others(frame, library)?;
     frame.protect()?;
     frame.set_field(scene, "redis")?;
+    sandbox::add_server_alias(frame, scene)?;
     sandbox::refuse_others(frame, scene)
 }
 

@@ -5,6 +5,7 @@ pub mod cjson;
 pub mod cmsgpack;
 pub mod load;
 pub mod math;
+pub mod os;
 pub mod redis;
 pub mod strings;
 pub mod structs;

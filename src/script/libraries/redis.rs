@@ -8,6 +8,9 @@ use crate::script::convert::push_reply;
 use crate::script::lua::{Buffers, Frame, Kind, Outcome, Pushed, Raise};
 use crate::script::{Audience, Importance};
 
+/// The version of Valkey whose scripting interface redpoll has.
+const VALKEY_VERSION: &str = "9.1.0";
+
 /// Adds the table as functions see it while their library is loaded: without commands.
 pub fn push_basic(frame: &mut Frame<'_>) -> Pushed {
     frame.push_table(0, 24)?;
@@ -19,9 +22,14 @@ pub fn push_basic(frame: &mut Frame<'_>) -> Pushed {
         frame.push_number(f64::from(value))?;
         frame.set_field(table, name)?;
     }
-    frame.describe(table, &[("REDIS_VERSION", crate::REDIS_VERSION)])?;
-    frame.push_number(f64::from(version_number(crate::REDIS_VERSION)))?;
-    frame.set_field(table, "REDIS_VERSION_NUM")
+    for (name, version) in
+        [("REDIS_VERSION", crate::REDIS_VERSION), ("VALKEY_VERSION", VALKEY_VERSION)]
+    {
+        frame.describe(table, &[(name, version)])?;
+        frame.push_number(f64::from(version_number(version)))?;
+        frame.set_field(table, &format!("{name}_NUM"))?;
+    }
+    frame.describe(table, &[("SERVER_NAME", "redpoll")])
 }
 
 /// Adds the table as running scripts see it.
@@ -93,13 +101,31 @@ fn read_command(frame: &mut Frame<'_>, request: &mut OwnedRequest) -> Result<(),
             bytes_left = bytes_left.checked_sub(bytes.len()).ok_or(Raise::NO_MEMORY)?;
             request.push(bytes);
         } else if frame.kind(index) == Kind::Number {
-            request.push(&format_double(frame.number(index).unwrap_or_default()));
+            push_number(request, frame.number(index).unwrap_or_default());
         } else {
             return Err(raise(frame, BAD_COMMAND));
         }
     }
     frame.truncate(0);
     Ok(())
+}
+
+/// Adds a number as an argument. Whole numbers that commands can take as integers get no exponent.
+#[inline]
+fn push_number(request: &mut OwnedRequest, number: f64) {
+    const EXPONENT_FROM: f64 = 1e17;
+    const EXACT_UP_TO: f64 = (1_u64 << 62) as f64;
+    const INTEGERS_END: f64 = (1_u64 << 63) as f64;
+    match number.abs() {
+        EXPONENT_FROM..=EXACT_UP_TO => {
+            request.push(itoa::Buffer::new().format(number as i64).as_bytes());
+        }
+        // The shortest digits that identify the number, padded with zeros, as Redis 7.2 has it.
+        size if size > EXACT_UP_TO && size <= INTEGERS_END => {
+            request.push(number.to_string().as_bytes());
+        }
+        _ => request.push(&format_double(number)),
+    }
 }
 
 /// `call` and `pcall`.

@@ -45,6 +45,17 @@ impl Builder<'_, '_> {
         self.frame.set(table)
     }
 
+    /// Gives a table a new metatable in which `field` is true.
+    pub fn mark(&mut self, table: usize, field: &str) -> Pushed {
+        assert!(table > self.floor, "the table is one of the results");
+        self.push_table(0, 1)?;
+        let metatable = self.top();
+        self.push_bool(true)?;
+        self.frame.set_field(metatable, field)?;
+        self.frame.set_metatable(table);
+        Ok(())
+    }
+
     /// Removes the latest result and returns it, if there is one and it is a number.
     pub fn pop_number(&mut self) -> Option<f64> {
         let top = self.top();

@@ -183,6 +183,28 @@ impl Frame<'_> {
         unsafe { ffi::lua_setmetatable(self.state(), index as c_int) };
     }
 
+    /// Whether the value at `index` has a metatable in which `field` is true.
+    pub fn is_marked(&mut self, index: usize, field: &str) -> Result<bool, Raise> {
+        let top = self.top();
+        self.room()?;
+        // SAFETY: there is room for the metatable.
+        if unsafe { ffi::lua_getmetatable(self.state(), index as c_int) } == 0 {
+            return Ok(false);
+        }
+        self.push_field(top + 1, field.as_bytes())?;
+        let is_marked = self.truth(top + 2);
+        self.truncate(top);
+        Ok(is_marked)
+    }
+
+    /// What the operator `#` returns for the table at `index`.
+    #[must_use]
+    pub fn table_len(&self, index: usize) -> usize {
+        assert_eq!(self.kind(index), Kind::Table, "a number would be converted in place");
+        // SAFETY: a table is there, and its length is read without calling anything.
+        unsafe { ffi::lua_objlen(self.state(), index as c_int) }
+    }
+
     /// Adds the metatable of all strings.
     pub fn push_string_metatable(&mut self) -> Pushed {
         self.push_bytes(b"")?;

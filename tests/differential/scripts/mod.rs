@@ -77,6 +77,13 @@ const RELAYS: [&str; 3] = [
     "local r = redis.pcall(unpack(ARGV)) return {type(r), type(r) == 'table' and #r or r}",
 ];
 
+/// Whether a command can wait, and is refused in the scripts of Redis 7.0 for that reason.
+fn needs_newer_scripts(words: &[Vec<u8>]) -> bool {
+    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    let names = ["blpop", "brpop", "brpoplpush", "blmove", "bzpopmin", "bzpopmax", "wait"];
+    names.iter().any(|name| is(&words[0], name)) || words.iter().any(|word| is(word, "block"))
+}
+
 #[test]
 fn replies_come_through_scripts_the_same() {
     const SCRIPTS: u64 = 12;
@@ -91,7 +98,8 @@ fn replies_come_through_scripts_the_same() {
         subject.run("FLUSHALL");
         let began = Instant::now();
         for (index, step) in generator.script(seed).into_iter().enumerate() {
-            if step.how != How::Once || step.hangs_on_chance() || pair.known.covers(&step) {
+            let is_random = step.how != How::Once || step.hangs_on_chance();
+            if is_random || pair.known.covers(&step) || needs_newer_scripts(&step.words) {
                 continue;
             }
             let relay = RELAYS[index % RELAYS.len()].as_bytes().to_vec();

@@ -25,7 +25,8 @@ const WALK: &str = "
       return found
     end
     local function all()
-      local found = walk(_G, '_G', {}, {[_G] = true})
+      local found = walk(_G, '_G', {}, {[_G] = true, [redis] = true})
+      walk(redis, '_G.redis', found, {})
       return walk(getmetatable(_G), 'getmetatable(_G)', found, {})
     end";
 

@@ -102,6 +102,11 @@ impl Host for Loader {
 
     fn set_audience(&mut self, _: Audience) {}
 
+    /// A library cannot reach `os` while it is loaded.
+    fn clock(&mut self) -> Duration {
+        Duration::ZERO
+    }
+
     fn goes_on(&mut self) -> bool {
         self.is_late |= self.until.is_some_and(|(until, clock)| clock() > until);
         !self.is_late

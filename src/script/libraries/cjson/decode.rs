@@ -1,6 +1,6 @@
 //! Reading JSON.
 
-use super::{number, setting};
+use super::{ARRAY_MARK, number, setting};
 use crate::script::lua::{Builder, Frame, Outcome, Pushed, Raise, SETTINGS};
 
 pub(super) fn decode(frame: &mut Frame<'_>) -> Outcome {
@@ -250,6 +250,9 @@ impl Parser<'_> {
     fn array(&mut self, frame: &mut Builder<'_, '_>) -> Pushed {
         self.descend(frame)?;
         let (table, mut len) = (frame.top(), 0);
+        if self.settings[setting::MARK_ARRAYS] != 0 {
+            frame.mark(table, ARRAY_MARK)?;
+        }
         while let Some(token) = self.next_element(len == 0)? {
             len += 1;
             self.value(frame, token).and_then(|()| frame.set_element(table, len))?;

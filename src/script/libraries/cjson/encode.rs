@@ -1,6 +1,6 @@
 //! Writing JSON.
 
-use super::setting;
+use super::{ARRAY_MARK, setting};
 use crate::base::number::format_significant;
 use crate::script::lua::{Buffer, Frame, Kind, Outcome, Pushed, Raise, SETTINGS};
 
@@ -96,10 +96,13 @@ impl Writer<'_> {
         }
     }
 
-    /// The largest key of the table on top, if all are whole numbers from 1 on; `None` if it is to
-    /// be an object.
+    /// The length of the table on top if it is marked as an array, or its largest key if all keys
+    /// are whole numbers from 1 on; `None` if it is to be an object.
     fn elements(&self, frame: &mut Frame<'_>) -> Result<Option<i64>, Raise> {
         let table = frame.top();
+        if frame.is_marked(table, ARRAY_MARK)? {
+            return Ok(Some(frame.table_len(table) as i64));
+        }
         let (mut count, mut largest) = (0_i64, 0_i64);
         frame.push_nil()?;
         while frame.next(table)? {

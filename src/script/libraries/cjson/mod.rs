@@ -21,7 +21,11 @@ mod setting {
     pub const KEEP_BUFFER: usize = 6;
     pub const ENCODE_INVALID: usize = 7;
     pub const DECODE_INVALID: usize = 8;
+    pub const MARK_ARRAYS: usize = 9;
 }
+
+/// The field of a metatable that makes `encode` write its table as an array, even an empty one.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 const DEFAULTS: [i32; SETTINGS] = [0, 2, 10, 1000, 1000, 14, 1, 0, 1, 0, 0, 0];
 const PRECISION_MAX: i32 = 14;
@@ -49,6 +53,7 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
         choice(f, setting::ENCODE_INVALID, &["off", "on", "null"])
     })?;
     bind(frame, "decode_invalid_numbers", |f| choice(f, setting::DECODE_INVALID, &["off", "on"]))?;
+    bind(frame, "decode_array_with_array_mt", |f| choice(f, setting::MARK_ARRAYS, &["off", "on"]))?;
     frame.define(table, "new", |frame| {
         push(frame)?;
         Ok(1)
