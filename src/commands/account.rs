@@ -89,7 +89,7 @@ impl Account<'_> {
             id: 0,
             unix_seconds: self.now.as_secs(),
             micros: nanos / 1000,
-            args: trim_args(request.args(), &command.secrets_in(request)),
+            args: trim_args(request.args(), &command.secrets_in(request), self.settings),
             peer: self.client.peer.clone(),
             client_name: self.client.details.lock().name.clone(),
         };

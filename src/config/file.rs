@@ -15,8 +15,13 @@ use crate::base::words::{self, Unbalanced};
 /// How deep files may include files; a file that includes itself ends here.
 pub const INCLUDE_DEPTH_MAX: usize = 16;
 
-/// Directives of old versions that mean nothing any more; Redis passes over them as well.
-const OBSOLETE: [&str; 2] = ["list-max-ziplist-entries", "list-max-ziplist-value"];
+/// Directives of old versions that mean nothing any more; Redis or Valkey skips them too.
+const OBSOLETE: [&str; 4] = [
+    "events-per-io-thread",
+    "list-max-ziplist-entries",
+    "list-max-ziplist-value",
+    "lua-replicate-commands",
+];
 
 /// Where a text comes from, for errors.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 //! through [`super::Held`], which knows what its thread has locked already and so cannot deadlock.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwapOption, Guard};
@@ -49,6 +49,8 @@ pub struct Keyspace {
     expiry: AtomicU8,
     /// A [`Recording`], packed.
     recording: AtomicU64,
+    /// Reads leave the LRU metadata alone, so that it records the last modification.
+    ignores_reads: AtomicBool,
     meter: Meter,
     /// The S3-FIFO queues. They exist only in mode [`Recording::Uses`] with a memory limit.
     queues: ArcSwapOption<Queues>,
@@ -79,6 +81,7 @@ impl Keyspace {
             gate: Gate::new(threads),
             expiry: AtomicU8::new(Expiry::default() as u8),
             recording: AtomicU64::new(0),
+            ignores_reads: AtomicBool::new(false),
             meter: Meter::default(),
             queues: ArcSwapOption::empty(),
             hidden: HiddenSlots::default(),
@@ -361,5 +364,15 @@ impl Keyspace {
             }
         };
         self.recording.store(packed, Ordering::Relaxed);
+    }
+
+    /// Turns on or off that reads do not count as uses of a key, as the `lrm` policies need it.
+    pub fn set_ignores_reads(&self, on: bool) {
+        self.ignores_reads.store(on, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn ignores_reads(&self) -> bool {
+        self.ignores_reads.load(Ordering::Relaxed)
     }
 }

@@ -136,7 +136,7 @@ pub(super) fn start(settings: &Settings) -> io::Result<Logging> {
         let layers = tracing_subscriber::registry().with(filter);
         let ansi = false;
         let result = match settings.log_format {
-            LogFormat::Text => layers
+            LogFormat::Text | LogFormat::Logfmt => layers
                 .with(tracing_subscriber::fmt::layer().with_ansi(ansi).with_writer(sink.clone()))
                 .try_init(),
             LogFormat::Json => layers

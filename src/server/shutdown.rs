@@ -10,7 +10,7 @@ use tokio::signal::unix::SignalKind;
 use super::aof;
 use super::control::{ControlLoop, answer_to};
 use super::snapshot::{SaveError, Saved, Then};
-use crate::base::Millis;
+use crate::base::{Millis, Slot};
 use crate::commands::GETACK;
 use crate::config::kind::ShutdownOn;
 use crate::engine::unix_millis;
@@ -48,6 +48,12 @@ pub(super) struct Ending {
     has_reported_script: bool,
 }
 
+/// Whether the node is a primary of a cluster that owns slots.
+fn serves_slots(server: &Server) -> bool {
+    let view = server.cluster.as_ref().map(|view| view.load());
+    view.is_some_and(|view| Slot::all().any(|slot| view.is_mine(slot)))
+}
+
 impl ControlLoop {
     /// A signal asks for the end; false if it is at once.
     pub(super) fn ends_by(&mut self, signal: SignalKind) -> bool {
@@ -67,6 +73,15 @@ impl ControlLoop {
             true => settings.shutdown_on_sigint,
             false => settings.shutdown_on_sigterm,
         };
+        let is_safe = how.contains(ShutdownOn::SAFE) && !how.contains(ShutdownOn::FORCE);
+        if is_safe && serves_slots(&self.server) {
+            tracing::warn!(
+                signal = name,
+                "not shutting down: this node serves slots, and shutdown-on-sigterm or \
+                 shutdown-on-sigint is safe. Fail over first, or send SHUTDOWN"
+            );
+            return true;
+        }
         tracing::info!(signal = name, "shutting down");
         let save = match how {
             how if how.contains(ShutdownOn::SAVE) => Some(true),

@@ -103,6 +103,6 @@ fn address(settings: &Settings) -> Option<OsString> {
 
 fn log_ready(format: LogFormat) {
     // Some test libraries also match the `*` that marks a notice in Redis' text format.
-    let mark = if format == LogFormat::Text { "* " } else { "" };
+    let mark = if format == LogFormat::Json { "" } else { "* " };
     tracing::info!("{mark}Ready to accept connections");
 }

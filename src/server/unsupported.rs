@@ -1,9 +1,11 @@
 //! Settings that ask for what this version cannot do. They are refused: a node that ignored them
 //! would lose data, or let in clients, that its operator believes safe.
 
-use crate::config::table::CertificateUser;
+use crate::config::kind::ShutdownOn;
+use crate::config::table::{CertificateUser, LogFormat};
 use crate::config::{Settings, TABLE};
 use crate::spec::config::ConfigFlags;
+use crate::spec::event::EventClass;
 
 /// A setting that cannot be followed, and why.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,9 +30,9 @@ const RULES: &[Rule] = &[
     ("tls-auth-clients-user", |s| s.tls_auth_clients_user != CertificateUser::Off, NO_TLS),
     ("cluster-bus-port-protected-mode", |s| s.cluster_bus_port_protected_mode, NO_TLS),
     (
-        "unixsocketgroup",
-        |s| !s.unixsocketgroup.is_empty(),
-        "the socket's group cannot be chosen in this version: start the process with that group",
+        "cluster-databases",
+        |s| s.cluster_databases > 1 && s.cluster_enabled,
+        "a cluster has only database 0: move the keys of the others there, then set it to 1",
     ),
     ("cluster-announce-client-ipv4", |s| !s.cluster_announce_client_ipv4.is_empty(), ONE_ADDRESS),
     ("cluster-announce-client-ipv6", |s| !s.cluster_announce_client_ipv6.is_empty(), ONE_ADDRESS),
@@ -38,6 +40,19 @@ const RULES: &[Rule] = &[
     ("cluster-announce-client-tls-port", |s| s.cluster_announce_client_tls_port != 0, ONE_ADDRESS),
 ];
 
+/// Values that are accepted with a warning, although a part of what they ask for is missing.
+const PARTLY_FOLLOWED: &[Rule] = &[
+    (
+        "notify-keyspace-events",
+        |s| s.notify_keyspace_events.intersects(EventClass::UNPUBLISHED),
+        "the events of o, c, S, T, I and V are not published",
+    ),
+    ("shutdown-on-sigterm", |s| s.shutdown_on_sigterm.contains(ShutdownOn::FAILOVER), NO_FAILOVER),
+    ("shutdown-on-sigint", |s| s.shutdown_on_sigint.contains(ShutdownOn::FAILOVER), NO_FAILOVER),
+    ("log-format", |s| s.log_format == LogFormat::Logfmt, "logfmt is written as text"),
+];
+
+const NO_FAILOVER: &str = "a signal starts no failover: run CLUSTER FAILOVER on a replica first";
 const NO_TLS: &str = "there is no TLS in this version";
 const ONE_ADDRESS: &str =
     "clients are told the address that nodes are told, see cluster-announce-ip";
@@ -54,8 +69,18 @@ pub(super) fn check(settings: &Settings, before: Option<&Settings>) -> Result<()
     }
 }
 
+/// Logs the values that are followed only in part, unless `before` had them already.
+pub(super) fn warn_of_partial_effect(settings: &Settings, before: Option<&Settings>) {
+    for (setting, asks, reason) in PARTLY_FOLLOWED {
+        if asks(settings) && !before.is_some_and(asks) {
+            tracing::warn!("{setting}: {reason}");
+        }
+    }
+}
+
 /// Says in the log which settings were given that change nothing here.
 pub(super) fn tell_of_no_effect(settings: &Settings) {
+    warn_of_partial_effect(settings, None);
     let defaults = Settings::default();
     let given = TABLE.iter().filter(|setting| {
         setting.spec.flags.contains(ConfigFlags::NO_EFFECT) && !setting.is_same(settings, &defaults)

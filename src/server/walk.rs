@@ -213,6 +213,7 @@ fn is_loading(server: &Server) -> bool {
 fn hints(settings: &Settings) -> Hints {
     match settings.maxmemory_policy {
         MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::VolatileLru => Hints::Idle,
+        policy if policy.is_lrm() => Hints::Idle,
         policy if policy.is_lfu() => Hints::Frequency,
         _ => Hints::None,
     }

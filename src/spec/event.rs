@@ -6,7 +6,7 @@ use bitflags::bitflags;
 bitflags! {
     /// Classes that `notify-keyspace-events` switches on, one letter each.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub struct EventClass: u16 {
+    pub struct EventClass: u32 {
         const KEYSPACE = 1 << 0;
         const KEYEVENT = 1 << 1;
         const GENERIC = 1 << 2;
@@ -21,7 +21,25 @@ bitflags! {
         const KEY_MISS = 1 << 11;
         const MODULE = 1 << 12;
         const NEW = 1 << 13;
+        /// Events of Redis' arrays, which cannot exist here.
+        const ARRAY = 1 << 14;
+        const OVERWRITTEN = 1 << 15;
+        const TYPE_CHANGED = 1 << 16;
+        const SUBKEYSPACE = 1 << 17;
+        const SUBKEYEVENT = 1 << 18;
+        const SUBKEYSPACE_ITEM = 1 << 19;
+        const SUBKEYSPACE_EVENT = 1 << 20;
     }
+}
+
+impl EventClass {
+    /// The classes and channels of Redis 8 that are accepted but never published.
+    pub const UNPUBLISHED: EventClass = EventClass::OVERWRITTEN
+        .union(EventClass::TYPE_CHANGED)
+        .union(EventClass::SUBKEYSPACE)
+        .union(EventClass::SUBKEYEVENT)
+        .union(EventClass::SUBKEYSPACE_ITEM)
+        .union(EventClass::SUBKEYSPACE_EVENT);
 }
 
 /// One kind of change: its class and the name subscribers see.

@@ -214,6 +214,7 @@ impl Server {
 /// What the keyspace has to know of the settings.
 fn follow(keyspace: &Keyspace, settings: &Settings) {
     keyspace.set_recording(recording(settings));
+    keyspace.set_ignores_reads(settings.maxmemory_policy.is_lrm());
     keyspace.meter().set_on(settings.maxmemory > 0);
     let is_queued = settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo;
     keyspace.set_queues(is_queued && settings.maxmemory > 0);

@@ -4,10 +4,7 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-/// Arguments kept per entry; the last one then says how many are missing.
-const ARGS_MAX: usize = 32;
-/// Bytes kept per argument.
-const ARG_BYTES_MAX: usize = 128;
+use crate::config::Settings;
 
 /// One slow command.
 #[derive(Clone, Debug)]
@@ -70,9 +67,12 @@ pub const REDACTED: &[u8] = b"(redacted)";
 pub fn trim_args<'a>(
     args: impl ExactSizeIterator<Item = &'a [u8]>,
     secrets: &[usize],
+    settings: &Settings,
 ) -> Vec<Vec<u8>> {
     let count = args.len();
-    let kept = if count > ARGS_MAX { ARGS_MAX - 1 } else { count };
+    let args_max = settings.slowlog_entry_max_argc as usize;
+    let trim_arg = |arg| trim_arg(arg, settings.slowlog_entry_max_string_len as usize);
+    let kept = if count > args_max { args_max - 1 } else { count };
     let shown = |(index, arg)| if secrets.contains(&index) { REDACTED } else { arg };
     let mut trimmed: Vec<Vec<u8>> = args.take(kept).enumerate().map(shown).map(trim_arg).collect();
     if count > kept {
@@ -81,12 +81,12 @@ pub fn trim_args<'a>(
     trimmed
 }
 
-fn trim_arg(arg: &[u8]) -> Vec<u8> {
-    if arg.len() <= ARG_BYTES_MAX {
+fn trim_arg(arg: &[u8], bytes_max: usize) -> Vec<u8> {
+    if arg.len() <= bytes_max {
         return arg.to_vec();
     }
-    let mut trimmed = arg[..ARG_BYTES_MAX].to_vec();
-    trimmed.extend(format!("... ({} more bytes)", arg.len() - ARG_BYTES_MAX).into_bytes());
+    let mut trimmed = arg[..bytes_max].to_vec();
+    trimmed.extend(format!("... ({} more bytes)", arg.len() - bytes_max).into_bytes());
     trimmed
 }
 
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn long_commands_are_trimmed() {
         let args = vec![vec![b'x'; 200]; 40];
-        let trimmed = trim_args(args.iter().map(Vec::as_slice), &[1]);
+        let trimmed = trim_args(args.iter().map(Vec::as_slice), &[1], &Settings::default());
         assert_eq!(trimmed.len(), 32);
         assert_eq!(trimmed[31], b"... (9 more arguments)");
         assert_eq!(trimmed[1], REDACTED);

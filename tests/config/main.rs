@@ -36,7 +36,8 @@ const NOT_CHANGED: [(&str, &str); 17] = [
 ];
 
 /// Settings and values about which the two disagree, and why.
-const DIFFERENCES: [(&str, &str, &str); 5] = [
+const DIFFERENCES: [(&str, &str, &str); 6] = [
+    ("notify-keyspace-events", "local", "`o`, `c` and `a` are classes of Redis 8"),
     ("loglevel", "*", "refusals list `nothing` of Redis 7.2, too"),
     ("*", "18446744073709551616", "a size past 2^64 is refused, the oracle wraps it around"),
     ("*", "17179869184gb", "a size past 2^64 is refused, the oracle wraps it around"),
@@ -259,7 +260,8 @@ fn the_oracle_reads_rewritten_files() {
     let path = path.to_str().expect("a plain path");
     for value in VALUES {
         let mut settings = Settings::default();
-        for name in comparable_names() {
+        let is_newer = |name: &&str| (*name, value) == ("notify-keyspace-events", "local");
+        for name in comparable_names().filter(|name| !is_newer(name)) {
             // Most values are none of most settings.
             let _ = settings.set(&[(name.as_bytes(), value.as_bytes())], Caller::Local);
         }

@@ -63,3 +63,35 @@ impl<T: Choices> Kind<T> for Choice {
         format!("one of `{}`", words_of::<T>("`, `"))
     }
 }
+
+/// One or more words of a list, in any case. The value is the words, separated by spaces.
+#[derive(Clone, Copy, Debug)]
+pub struct AnyOf(pub &'static [&'static str]);
+
+impl Kind<String> for AnyOf {
+    fn read(&self, words: &[&[u8]], _: &String, _: Source) -> Result<String, ValueError> {
+        let is = |known: &str, word: &[u8]| known.as_bytes().eq_ignore_ascii_case(word);
+        let is_known = |word: &&[u8]| self.0.iter().any(|known| is(known, word));
+        if words.is_empty() || !words.iter().all(is_known) {
+            return Err(ValueError::NotOneOf(self.0.join(", ")));
+        }
+        let given = self.0.iter().filter(|known| words.iter().any(|word| is(known, word)));
+        Ok(given.copied().collect::<Vec<_>>().join(" "))
+    }
+
+    fn show(&self, value: &String) -> Vec<u8> {
+        value.clone().into_bytes()
+    }
+
+    fn lines(&self, value: &String) -> Vec<Vec<u8>> {
+        vec![self.show(value)]
+    }
+
+    fn describe(&self) -> String {
+        format!("words of `{}`", self.0.join("`, `"))
+    }
+
+    fn takes_words(&self) -> bool {
+        true
+    }
+}

@@ -13,7 +13,7 @@ mod shutdown;
 mod text;
 
 pub(crate) use choice::choices;
-pub use choice::{Choice, Choices};
+pub use choice::{AnyOf, Choice, Choices};
 pub use kept::{KeptLines, Lines};
 pub use lists::{
     BufferLimit, BufferLimits, OomScores, PerClass, Percentiles, Primary, PrimaryAddress,

@@ -5,7 +5,7 @@ use crate::base::words::quote;
 use crate::spec::event::EventClass;
 
 /// The letters in the order in which they are printed; the first ten together are `A`.
-const CLASSES: [(u8, EventClass); 11] = [
+const CLASSES: [(u8, EventClass); 12] = [
     (b'g', EventClass::GENERIC),
     (b'$', EventClass::STRING),
     (b'l', EventClass::LIST),
@@ -16,12 +16,22 @@ const CLASSES: [(u8, EventClass); 11] = [
     (b'e', EventClass::EVICTED),
     (b't', EventClass::STREAM),
     (b'd', EventClass::MODULE),
+    (b'a', EventClass::ARRAY),
     (b'n', EventClass::NEW),
 ];
 
-/// Where they are published, and the class that is never part of `A`; printed last.
-const OTHERS: [(u8, EventClass); 3] =
-    [(b'K', EventClass::KEYSPACE), (b'E', EventClass::KEYEVENT), (b'm', EventClass::KEY_MISS)];
+/// The channels, and the classes that are printed even beside `A`; printed last.
+const OTHERS: [(u8, EventClass); 9] = [
+    (b'o', EventClass::OVERWRITTEN),
+    (b'c', EventClass::TYPE_CHANGED),
+    (b'K', EventClass::KEYSPACE),
+    (b'E', EventClass::KEYEVENT),
+    (b'm', EventClass::KEY_MISS),
+    (b'S', EventClass::SUBKEYSPACE),
+    (b'T', EventClass::SUBKEYEVENT),
+    (b'I', EventClass::SUBKEYSPACE_ITEM),
+    (b'V', EventClass::SUBKEYSPACE_EVENT),
+];
 
 /// The classes that `A` stands for.
 fn all() -> EventClass {
@@ -66,6 +76,6 @@ impl Kind<EventClass> for Notify {
     }
 
     fn describe(&self) -> String {
-        "letters of `Ag$lshzxeKEtmdn`, or `\"\"` for none".to_owned()
+        "letters of `Ag$lshzxeKEtmdnocaSTIV`, or `\"\"` for none".to_owned()
     }
 }

@@ -14,6 +14,10 @@ bitflags! {
         const NOW = 1 << 2;
         /// Stops even if saving failed.
         const FORCE = 1 << 3;
+        /// A cluster node that serves slots ignores the signal, unless FORCE is set too.
+        const SAFE = 1 << 4;
+        /// Valkey hands over to a replica first. Accepted without effect.
+        const FAILOVER = 1 << 5;
     }
 }
 
@@ -21,12 +25,15 @@ impl ShutdownOn {
     pub const DEFAULT: ShutdownOn = ShutdownOn::empty();
 }
 
-const WORDS: [(&str, ShutdownOn); 5] = [
+/// The words of Redis 7.0, which its error lists, and then two of Valkey.
+const WORDS: [(&str, ShutdownOn); 7] = [
     ("default", ShutdownOn::DEFAULT),
     ("save", ShutdownOn::SAVE),
     ("nosave", ShutdownOn::NOSAVE),
     ("now", ShutdownOn::NOW),
     ("force", ShutdownOn::FORCE),
+    ("safe", ShutdownOn::SAFE),
+    ("failover", ShutdownOn::FAILOVER),
 ];
 
 /// Words of [`ShutdownOn`]; the words for saving and for not saving exclude each other.
@@ -35,7 +42,7 @@ pub struct ShutdownWords;
 
 impl Kind<ShutdownOn> for ShutdownWords {
     fn read(&self, words: &[&[u8]], _: &ShutdownOn, _: Source) -> Result<ShutdownOn, ValueError> {
-        let unknown = || ValueError::NotOneOf(WORDS.map(|(name, _)| name).join(", "));
+        let unknown = || ValueError::NotOneOf(WORDS.map(|(name, _)| name)[..5].join(", "));
         if words.is_empty() {
             return Err(unknown());
         }
@@ -66,7 +73,7 @@ impl Kind<ShutdownOn> for ShutdownWords {
     }
 
     fn describe(&self) -> String {
-        "words of `default`, `save`, `nosave`, `now`, `force`".to_owned()
+        "words of `default`, `save`, `nosave`, `now`, `force`, `safe`, `failover`".to_owned()
     }
 
     fn takes_words(&self) -> bool {

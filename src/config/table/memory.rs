@@ -14,6 +14,8 @@ choices! {
         AllkeysRandom = "allkeys-random",
         NoEviction = "noeviction",
         AllkeysS3fifo = "allkeys-s3fifo",
+        VolatileLrm = "volatile-lrm",
+        AllkeysLrm = "allkeys-lrm",
     }
 }
 
@@ -24,11 +26,17 @@ impl MaxmemoryPolicy {
         matches!(self, MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu)
     }
 
+    /// Whether entries note when they were last modified: a read does not count as a use.
+    #[must_use]
+    pub const fn is_lrm(self) -> bool {
+        matches!(self, MaxmemoryPolicy::VolatileLrm | MaxmemoryPolicy::AllkeysLrm)
+    }
+
     /// Whether only keys that expire may be evicted.
     #[must_use]
     pub const fn is_volatile(self) -> bool {
-        use MaxmemoryPolicy::{VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl};
-        matches!(self, VolatileLru | VolatileLfu | VolatileRandom | VolatileTtl)
+        use MaxmemoryPolicy::{VolatileLfu, VolatileLrm, VolatileLru, VolatileRandom, VolatileTtl};
+        matches!(self, VolatileLru | VolatileLrm | VolatileLfu | VolatileRandom | VolatileTtl)
     }
 }
 
@@ -46,6 +54,7 @@ macro_rules! memory {
             /// recently and `lfu` the least often used, `ttl` those that expire soonest. `s3fifo`
             /// keeps what is used again soon after it came (S3-FIFO): scans do not push out what is
             /// used. It takes about 30 bytes per key.
+            /// `lrm` evicts the least recently modified keys: reads do not count.
             /// `noeviction` refuses writes.
             maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, Choice, AtRuntime;
 

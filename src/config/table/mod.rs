@@ -17,7 +17,7 @@ mod types;
 pub use cluster::PreferredEndpoint;
 pub use compat::{OomScoreAdj, SyslogFacility};
 pub use memory::MaxmemoryPolicy;
-pub use newer::{CertificateUser, LogTimestamp, VersionCheck};
+pub use newer::{CertificateUser, LogTimestamp, SaveBehavior, VersionCheck};
 pub use persistence::Fsync;
 pub use process::{LogFormat, LogLevel, Supervised};
 pub use replication::{DisklessLoad, PropagationError};

@@ -17,6 +17,12 @@ choices! {
         Relaxed = "relaxed",
     }
 
+    /// What Valkey does when it cannot write `nodes.conf`.
+    pub enum SaveBehavior {
+        Sync = "sync",
+        BestEffort = "best-effort",
+    }
+
     /// Which part of a certificate names a user.
     pub enum CertificateUser {
         Off = "off",
@@ -59,8 +65,9 @@ macro_rules! newer {
             /// Compress the stream for replicas.
             repl_compression: u32 = 0, Int(0..=22), AtRuntime + NO_EFFECT + NEWER;
 
-            /// Count what each slot of a cluster is used for.
-            cluster_slot_stats_enabled: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
+            /// Which statistics of each slot are kept. redpoll always keeps all of them.
+            cluster_slot_stats_enabled: String = "no".to_owned(),
+                AnyOf(&["no", "yes", "cpu", "net", "mem"]), AtRuntime + NO_EFFECT + NEWER;
 
             /// How many commands are looked at for whether a cluster would take them.
             cluster_compatibility_sample_ratio: u32
@@ -115,7 +122,7 @@ macro_rules! newer {
             /// Call the server Redis where Valkey would say its own name.
             extended_redis_compatibility: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
 
-            /// The group that the Unix socket belongs to. redpoll refuses it: see `unixsocketperm`.
+            /// The group that the Unix socket belongs to: a name in `/etc/group`, or a number.
             unixsocketgroup: Vec<u8> = Vec::new(), Text, AtStart + NEWER;
 
             /// Take no messages on the bus port that are not encrypted. redpoll refuses `yes`: it
@@ -205,6 +212,73 @@ macro_rules! newer {
             /// Run commands on vector sets on the main thread.
             vset_force_single_threaded_execution: bool
                 = false, YesNo, AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// How many corrupt bytes Redis cuts off the end of an append-only file. redpoll does
+            /// not start with such a file: see `redpoll check-aof`.
+            aof_load_corrupt_tail_max_size: u64
+                = 0, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
+
+            /// The size of a slice of Redis' array type.
+            array_slice_size: u32 = 4_096, Int(256..=65_536), AtRuntime + NO_EFFECT + NEWER;
+
+            /// The most elements of a sparse slice.
+            array_sparse_kmax: u32 = 10, Int(0..=256), AtRuntime + NO_EFFECT + NEWER;
+
+            /// The fewest elements of a dense slice.
+            array_sparse_kmin: u32 = 5, Int(0..=256), AtRuntime + NO_EFFECT + NEWER;
+
+            /// Add histograms of the memory of keys to INFO.
+            key_memory_histograms: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
+
+            /// Whether Valkey exits when it cannot write `nodes.conf`. redpoll keeps running, and
+            /// neither votes nor takes over until the file is written.
+            cluster_config_save_behavior: SaveBehavior
+                = SaveBehavior::Sync, Choice, AtRuntime + NO_EFFECT + NEWER;
+
+            /// Valkey's name of `lua-enable-deprecated-api`.
+            lua_enable_insecure_api: bool
+                = false, YesNo, AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// Remove expired keys that SCAN and RANDOMKEY meet in a script or transaction.
+            lazyexpire_nested_arbitrary_keys: bool
+                = true, YesNo, AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// The interval of cluster pings in milliseconds, for tests.
+            cluster_ping_interval: u64
+                = 0, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// The percentage of nodes that a cluster message gossips about.
+            cluster_message_gossip_perc: u32
+                = 10, Int(1..=100), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// How many finished slot migrations Redis remembers.
+            cluster_slot_migration_max_archived_tasks: u32
+                = 32, Int(1..=INT_MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// How many milliseconds Redis waits for the target of a migration to catch up.
+            cluster_slot_migration_sync_buffer_drain_timeout: u64
+                = 60_000, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// A text that Valkey adds to crash reports.
+            debug_context: Vec<u8> = Vec::new(), Text, AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// Run Valkey's expensive assertions.
+            enable_debug_assert: bool = false, YesNo, AtStart + NO_EFFECT + NEWER + HIDDEN;
+
+            /// Keep Valkey's I/O threads running without load.
+            io_threads_always_active: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// The number of I/O threads from which Valkey does not copy replies.
+            min_io_threads_avoid_copy_reply: u32
+                = 7, Int(0..=INT_MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// The size of a string from which Valkey does not copy it into a reply.
+            min_string_size_avoid_copy_reply: u32
+                = 16_384, Int(0..=INT_MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
+
+            /// The same with I/O threads.
+            min_string_size_avoid_copy_reply_threaded: u32
+                = 65_536, Int(0..=INT_MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
         } }
     };
 }

@@ -13,6 +13,12 @@ macro_rules! observe {
             slowlog_max_len also "commandlog-slow-execution-max-len": u64
                 = 128, Int(0..=i64::MAX), AtRuntime;
 
+            /// How many arguments of a command SLOWLOG keeps.
+            slowlog_entry_max_argc: u32 = 32, Int(2..=INT_MAX), AtRuntime + NEWER;
+
+            /// How many bytes of each argument SLOWLOG keeps.
+            slowlog_entry_max_string_len: u64 = 128, Int(1..=i64::MAX), AtRuntime + NEWER;
+
             /// The shortest event that LATENCY remembers.
             ///
             /// Unit: milliseconds. Zero remembers none.
@@ -31,6 +37,7 @@ macro_rules! observe {
             /// classes: `g` generic, `$` strings, `l` lists, `s` sets, `h` hashes, `z` sorted sets,
             /// `t` streams, `x` expired, `e` evicted, `d` module, `m` a missing key was read, `n` a
             /// key is new. `A` is all of these but `m` and `n`.
+            /// The letters `a`, `o`, `c`, `S`, `T`, `I` and `V` of Redis 8 publish nothing.
             notify_keyspace_events: EventClass = EventClass::empty(), Notify, AtRuntime;
 
             /// How long a script runs before others who need its keys are told BUSY instead of

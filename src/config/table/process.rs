@@ -18,6 +18,8 @@ choices! {
         Text = "text" | "legacy",
         /// One JSON object per line.
         Json = "json",
+        /// Valkey's format. Accepted, and written as text.
+        Logfmt = "logfmt",
     }
 
     /// Who started the process and wants to hear that it is ready.

@@ -9,7 +9,7 @@ choices! {
         /// Only when it has no data to lose.
         OnEmptyDb = "on-empty-db",
         /// Beside its old data, which it keeps serving until the copy is complete.
-        SwapDb = "swapdb" | "flush-before-load",
+        SwapDb = "swapdb" | "flush-before-load" | "flushdb",
     }
 }
 

@@ -219,7 +219,9 @@ fn criteria(settings: &Settings) -> Option<Criteria> {
     let policy = settings.maxmemory_policy;
     let order = match policy {
         Policy::NoEviction => return None,
-        Policy::AllkeysLru | Policy::VolatileLru => Order::LeastRecent,
+        Policy::AllkeysLru | Policy::VolatileLru | Policy::AllkeysLrm | Policy::VolatileLrm => {
+            Order::LeastRecent
+        }
         Policy::AllkeysLfu | Policy::VolatileLfu => Order::LeastFrequent,
         Policy::AllkeysRandom | Policy::VolatileRandom => Order::Random,
         Policy::VolatileTtl => Order::SoonestExpiry,

@@ -60,6 +60,8 @@ pub struct Held<'k> {
     pub(super) index: Option<BTreeMap<Place, u32>>,
     pub now: Millis,
     pub clock: Clock,
+    /// See [`Keyspace::set_ignores_reads`].
+    pub(super) ignores_reads: bool,
     pub expiry: Expiry,
     /// Whether lookups delete expired keys although [`Held::expiry`] would hide them.
     pub removes_expired: bool,
@@ -93,6 +95,7 @@ impl<'k> Held<'k> {
             index: None,
             now,
             clock: Clock::new(now, keyspace.recording()),
+            ignores_reads: keyspace.ignores_reads(),
             expiry: keyspace.expiry(),
             removes_expired: false,
             draws: now.0,

@@ -244,6 +244,9 @@ impl Held<'_> {
             return None;
         };
         self.counters.hits += 1;
+        if self.ignores_reads {
+            return Some(self.store(key).at(key.hash, spot));
+        }
         Some(self.used(key, spot).into_view())
     }
 

@@ -43,6 +43,10 @@ const CONCERNS: &[Concern<ControlLoop>] = &[
             let refused = unsupported::check(&change.after, Some(&change.before));
             refused.map_err(|refusal| SetError::not_applied(refusal.setting, refusal.reason))
         },
+        apply: |_, change| {
+            unsupported::warn_of_partial_effect(&change.after, Some(&change.before));
+            Ok(())
+        },
         ..Concern::NONE
     },
     Concern {

@@ -28,7 +28,7 @@ impl Line {
     /// The complete log line with this message.
     pub(super) fn fill(&mut self, format: LogFormat, message: &dyn Display) -> &[u8] {
         let (start, middle, end) = match format {
-            LogFormat::Text => ("", " ERROR redpoll::crash: ", "\n"),
+            LogFormat::Text | LogFormat::Logfmt => ("", " ERROR redpoll::crash: ", "\n"),
             LogFormat::Json => (
                 r#"{"timestamp":""#,
                 r#"","level":"ERROR","target":"redpoll::crash","fields":{"message":""#,

@@ -13,6 +13,8 @@ use socket2::{Domain, Protocol, Type};
 use super::Listener;
 use crate::config::Settings;
 
+const GROUPS_FILE: &str = "/etc/group";
+
 /// Why the node cannot listen.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
@@ -25,6 +27,14 @@ pub enum ListenError {
     #[error("could not listen on {address}")]
     Bind {
         address: String,
+        #[source]
+        cause: io::Error,
+    },
+    #[error("unixsocketgroup: {GROUPS_FILE} has no group '{0}'; give the group's number instead")]
+    UnknownGroup(String),
+    #[error("unixsocketgroup: could not give the socket to the group '{group}'")]
+    Group {
+        group: String,
         #[source]
         cause: io::Error,
     },
@@ -94,11 +104,26 @@ fn open_unix(settings: &Settings) -> Result<Option<Listener>, ListenError> {
     }
     let listener = UnixListener::bind(path).map_err(failed)?;
     listener.set_nonblocking(true).map_err(failed)?;
+    if !settings.unixsocketgroup.is_empty() {
+        set_group(path, String::from_utf8_lossy(&settings.unixsocketgroup).into_owned())?;
+    }
     if settings.unixsocketperm != 0 {
         let mode = std::fs::Permissions::from_mode(settings.unixsocketperm);
         std::fs::set_permissions(path, mode).map_err(failed)?;
     }
     Ok(Some(Listener::Unix(listener)))
+}
+
+/// Gives a file to a group, which is a name or a number.
+fn set_group(path: &Path, group: String) -> Result<(), ListenError> {
+    let groups = std::fs::read(GROUPS_FILE).unwrap_or_default();
+    let groups = String::from_utf8_lossy(&groups);
+    // A line is `name:password:number:members`.
+    let line = groups.lines().find(|line| line.split(':').next() == Some(group.as_str()));
+    let number = line.and_then(|line| line.split(':').nth(2)).unwrap_or(&group);
+    let Ok(number) = number.parse() else { return Err(ListenError::UnknownGroup(group)) };
+    std::os::unix::fs::chown(path, None, Some(number))
+        .map_err(|cause| ListenError::Group { group, cause })
 }
 
 fn resolve(address: &str, port: u16) -> Result<SocketAddr, ListenError> {
