@@ -1,8 +1,8 @@
 //! L3: Lua scripts. [`Interpreter`] compiles and runs them, [`Host`] is what they see of the
 //! server.
 //!
-//! Scripts get the libraries that Redis' have (`cjson`, `cmsgpack`, `struct`, `bit`, `os.clock`, the
-//! table `redis`, which Valkey calls `server`), in a sandbox (`sandbox`) that they cannot
+//! Scripts get the libraries that Redis' have (`cjson`, `cmsgpack`, `struct`, `bit`, `os.clock`,
+//! the table `redis`, which Valkey calls `server`), in a sandbox (`sandbox`) that they cannot
 //! change or leave.
 
 mod arguments;
