@@ -85,7 +85,7 @@ struct Options<'a> {
 fn read_options<'a>(args: &mut Args<'a>) -> CmdResult<(Increment, Options<'a>)> {
     let (mut increment, mut options) = (None, Options::default());
     while let Some(token) = args.token() {
-        let has_expiry = options.expiry != ExpiryOption::Unsaid;
+        let has_expiry = options.expiry != ExpiryOption::Unspecified;
         match token.upper() {
             b"BYINT" if increment.is_none() => {
                 increment = Some(Increment::Integer(parse("Increment", args.bytes()?)?));
