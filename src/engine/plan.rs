@@ -1,7 +1,7 @@
-//! Planning a group: which requests run under one set of locks, and what each of them needs.
+//! Batch planning: selects the requests that run under one set of locks and collects their keys.
 //!
-//! Planning looks up commands and keys and stops before anything that must run alone. Between MULTI
-//! and EXEC requests are planned to be queued; EXEC is planned with everything that was.
+//! Planning looks up commands and keys, and stops before a request that must run alone. Between
+//! MULTI and EXEC, requests are planned as queued. EXEC is planned with all the queued commands.
 
 use smallvec::SmallVec;
 
@@ -20,59 +20,60 @@ use crate::state::transaction::Execution;
 use crate::state::watches::Name;
 use crate::state::{Client, ClientFlags, Server};
 
-/// Requests in one group.
+/// The maximum number of requests in a batch.
 const STEPS_MAX: usize = 64;
-/// Requests after which a group takes no script.
+/// A batch with this many requests accepts no more scripts.
 const SCRIPTS_MAX: usize = 16;
-/// Keys after which a group takes no further request.
+/// A batch with this many keys accepts no more requests.
 const KEYS_MAX: usize = 128;
-/// Arguments after which it takes none either: each may be an element to add.
+/// A batch with this many arguments accepts no more requests: each may be an element to add.
 const ARGUMENTS_MAX: usize = 5 * STEPS_MAX;
-/// Below this threshold (microseconds) of the slow log a group's mean would hide what it looks for.
+/// Below this slow log threshold (in microseconds), commands are timed individually. A batch's mean
+/// would hide the slow ones.
 const EXACT_BELOW_MICROS: i64 = 1_000;
 
 /// One request, planned.
 pub(super) struct Step<'a> {
     pub request: RawRequest<'a>,
     pub command: Option<&'static Registered>,
-    /// The command's flags, and those of what it will run.
+    /// The command's flags. For EXEC, they include those of the queued commands.
     pub flags: Flags,
-    /// Its keys among the group's: those that say where it is served end before those it only
-    /// watches.
+    /// The request's range in the batch's keys. Keys that determine routing end at `routed_end`;
+    /// keys that are only watched follow, up to `end_key`.
     pub first_key: usize,
     pub routed_end: usize,
     pub end_key: usize,
-    /// It is not run but kept for EXEC.
+    /// The request is queued for EXEC instead of being run.
     pub queued: bool,
-    /// It was run, and not refused.
+    /// The command was admitted and executed.
     pub called: bool,
-    /// Bytes that it was answered.
+    /// The length of the reply in bytes.
     pub reply_len: u32,
-    /// Why it will not run.
+    /// The error with which the request will be rejected.
     pub refusal: Option<Box<CmdError>>,
 }
 
-/// What a group consists of.
+/// A planned batch: its requests and the keys to lock.
 #[derive(Default)]
 pub(super) struct Group<'a> {
     pub steps: SmallVec<[Step<'a>; STEPS_MAX]>,
     pub keys: SmallVec<[Key<'a>; KEYS_MAX]>,
     pub exclusive: bool,
-    /// Some look for elements of collections.
+    /// Some requests look up elements of collections, which can be prefetched.
     pub has_elements: bool,
-    /// A request is no client's: close the connection before it.
+    /// The next request is HTTP. The connection closes without running it.
     pub hostile: bool,
-    /// Bytes of what EXEC is to run.
+    /// The size in bytes of the commands queued for EXEC.
     transaction_bytes: usize,
 }
 
-/// A count of so many digits is of elements that nobody else should wait for: a group's keys are
-/// locked as long as it runs.
+/// A command whose count has this many digits runs alone. A batch keeps its keys locked until it
+/// ends, and other clients should not wait for that many elements.
 const LONG_COUNT_DIGITS: usize = 4;
-/// A payload of so many bytes is unpacked in microseconds.
+/// A payload up to this size is decoded in microseconds, so it may share a batch.
 const SMALL_BYTES_MAX: usize = 512;
 
-/// Whether a request is to run by itself.
+/// Whether a request must run in a batch of its own.
 fn is_alone(command: &Registered, request: RawRequest<'_>) -> bool {
     let takes_many = |at| request.get(at).is_some_and(|count| count.len() >= LONG_COUNT_DIGITS);
     match command.spec.plan {
@@ -82,21 +83,21 @@ fn is_alone(command: &Registered, request: RawRequest<'_>) -> bool {
     }
 }
 
-/// What planning looks at.
+/// The inputs of planning.
 #[derive(Clone, Copy)]
 pub(super) struct Scene<'a> {
     pub server: &'a Server,
     pub table: &'static Table,
     pub settings: &'a Settings,
-    /// What EXEC is to run, if that is the first request.
+    /// The transaction to run, if the first request is EXEC.
     pub execution: Option<&'a Execution>,
 }
 
 impl<'a> Group<'a> {
-    /// Takes requests until one must run alone, a bound is reached or there are no more.
+    /// Adds requests until one must run alone, a limit is reached or none is left.
     ///
-    /// A function of its own: as part of its only caller, what it does for each request would be
-    /// calls.
+    /// This stays a separate function. If it were inlined into its only caller, the per-request
+    /// helpers would no longer be inlined.
     #[inline(never)]
     pub(super) fn plan(&mut self, scene: Scene<'a>, client: &Client, requests: &'a Requests) {
         let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_let_in();
@@ -136,15 +137,15 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Whether a request runs a script that may share the group. Of those there are only a few:
-    /// whoever needs one of their keys waits for all.
+    /// Whether a request runs a script that may share the batch. A batch takes only a few scripts,
+    /// because a client that needs one of their keys waits for all of them.
     fn takes_script(
         &self,
         scene: Scene<'a>,
         command: &Registered,
         request: RawRequest<'_>,
     ) -> bool {
-        // The one before it would be alone if it were not quick.
+        // If the previous request ran the same script, it is already known to be quick.
         let is_same = |step: &Step<'_>| {
             step.command.is_some_and(|before| before.index == command.index)
                 && step.request.get(1).zip(request.get(1)).is_some_and(|(a, b)| same_bytes(a, b))
@@ -155,7 +156,7 @@ impl<'a> Group<'a> {
                 || scripting::is_quick(scene.server, request))
     }
 
-    /// Takes one request: what it needs to run, or why it will not.
+    /// Adds one request, with its keys or the reason for rejecting it.
     #[inline]
     fn add(
         &mut self,
@@ -197,8 +198,7 @@ impl<'a> Group<'a> {
         });
     }
 
-    /// Takes the keys of everything that EXEC will run, then those that are watched; where the
-    /// former end.
+    /// Adds the keys of the queued commands, then the watched keys. Returns the end of the former.
     fn add_transaction(&mut self, scene: Scene<'a>, db: u8, execution: &'a Execution) -> usize {
         let keyspace = &scene.server.keyspace;
         self.transaction_bytes = execution.transaction.heap_bytes();
@@ -219,13 +219,13 @@ impl<'a> Group<'a> {
 }
 
 impl Group<'_> {
-    /// Leaves all but the first request to later groups.
+    /// Leaves all but the first request to later batches.
     pub(super) fn keep_first(&mut self) {
         self.steps.truncate(1);
         self.keys.truncate(self.steps.first().map_or(0, |step| step.end_key));
     }
 
-    /// Has the first request refused, which then needs no keys.
+    /// Reduces the batch to its first request and rejects that with `error`. No keys are locked.
     pub(super) fn refuse(&mut self, error: CmdError) {
         self.keep_first();
         self.keys.clear();
@@ -237,8 +237,8 @@ impl Group<'_> {
     }
 }
 
-/// Starts to fetch what requests will look for in collections, if there are several. `keys` are
-/// the group's.
+/// Prefetches the collection elements that the requests will look up, if there are several
+/// requests. `keys` are the batch's keys.
 #[inline]
 pub(super) fn prefetch_elements(steps: &[Step<'_>], keys: &[Key<'_>], db: &Held<'_>) {
     if steps.len() < 2 {
@@ -248,12 +248,12 @@ pub(super) fn prefetch_elements(steps: &[Step<'_>], keys: &[Key<'_>], db: &Held<
     db.prefetch_elements(steps.iter().filter_map(|step| {
         let at = step.command?.element?;
         let key = keys[..step.end_key].get(step.first_key)?;
-        // The key itself stands for whatever is looked for first.
+        // Position 1 is the key itself. Its hash stands in for the element that is looked up first.
         Some((key, if at == 1 { key.hash } else { keyspace.hash(step.request.get(at)?) }))
     }));
 }
 
-/// Whether MULTI keeps a command for EXEC instead of running it.
+/// Whether a command is queued for EXEC instead of being run.
 #[inline]
 fn is_queued(command: &'static Registered, client: &Client) -> bool {
     client.flags.contains(ClientFlags::MULTI) && !command.flags.contains(Flags::NOT_QUEUED)
@@ -273,10 +273,10 @@ fn all_flags(
     command.flags.with(transaction.flags)
 }
 
-/// What a group has to do with `maxmemory`.
+/// Enforcement of `maxmemory` for a batch.
 impl Group<'_> {
-    /// Has room made for the group, or makes the group fit. What this node's primary says was
-    /// decided there.
+    /// Evicts keys for the batch, and shortens the batch if memory is still short. Commands from
+    /// the primary are exempt, because the primary has already admitted them.
     #[inline]
     pub(super) fn make_room(
         &mut self,
@@ -302,7 +302,7 @@ impl Group<'_> {
         }
     }
 
-    /// Bytes of the requests that may need memory: about what they will make the data grow by.
+    /// The size of the requests that may allocate: an estimate of how much the dataset will grow.
     fn bytes_wanted(&self) -> u64 {
         let grows = |step: &&Step<'_>| step.flags.contains(Flags::DENY_OOM);
         let transaction = self.transaction_bytes;
@@ -310,7 +310,7 @@ impl Group<'_> {
         self.steps.iter().filter(grows).map(|step| bytes(step) as u64).sum()
     }
 
-    /// Leaves all but the first request to later groups, if they may need memory.
+    /// Leaves all but the first request to later batches, if the batch may allocate.
     #[cold]
     fn shorten(&mut self) {
         if self.bytes_wanted() > 0 && !self.hostile {
@@ -319,7 +319,7 @@ impl Group<'_> {
     }
 }
 
-/// Takes what EXEC is to run out of the connection, if that is the next request.
+/// Takes the queued transaction out of the connection if the next request is EXEC.
 #[inline]
 pub(super) fn take_execution(
     client: &mut Client,
@@ -337,8 +337,7 @@ pub(super) fn take_execution(
     Some(Execution { transaction, watching: std::mem::take(&mut client.watching) })
 }
 
-/// Flags under which the requests of a connection cannot share a group: each changes how the next
-/// runs.
+/// Client flags that prevent batching, because each affects how the next request runs.
 const ONE_BY_ONE: ClientFlags = ClientFlags::ASKING
     .union(ClientFlags::REPLY_SKIP)
     .union(ClientFlags::REPLY_SKIP_NEXT)
@@ -362,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_many_elements_runs_alone() {
+    fn commands_with_large_counts_run_alone() {
         for words in ["LPOP l 1000", "RPOP l 2147483647", "SPOP s 1000", "LRANGE l 0 1", "EXEC"] {
             assert!(runs_alone(words), "{words}");
         }

@@ -1,4 +1,4 @@
-//! Where log lines go and what they look like.
+//! The server log: its destination, format and level.
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
@@ -21,7 +21,7 @@ use super::crash;
 use crate::config::Settings;
 use crate::config::table::{LogFormat, LogLevel};
 
-/// What can be changed while the process runs.
+/// A handle for changing the log level at runtime.
 #[derive(Clone)]
 pub(super) struct Logging {
     level: reload::Handle<LevelFilter, Registry>,
@@ -31,12 +31,12 @@ pub(super) struct Logging {
 #[derive(Clone, Default)]
 struct Sink(Arc<Mutex<Option<LogFile>>>);
 
-/// An open log file, and where it belongs.
+/// An open log file and its path.
 struct LogFile {
     /// Absolute: the process may change its directory.
     path: PathBuf,
     file: File,
-    /// The device and the number of `file`.
+    /// The device and inode of `file`.
     identity: (u64, u64),
 }
 
@@ -47,8 +47,8 @@ impl LogFile {
         Ok(LogFile { path, file, identity })
     }
 
-    /// Opens the path anew if another file is there by now, or none: the one that we have was
-    /// renamed or deleted, as logrotate does. Where that fails, lines go on into the old one.
+    /// Reopens the path if the open file was renamed or deleted, as logrotate does. If that fails,
+    /// logging continues to the old file.
     fn follow_path(&mut self) {
         let is_there = fs::metadata(&self.path).is_ok_and(|at| identity(&at) == self.identity);
         if !is_there && let Ok(new) = LogFile::open(self.path.clone()) {
@@ -62,7 +62,7 @@ fn identity(file: &Metadata) -> (u64, u64) {
     (file.dev(), file.ino())
 }
 
-/// An event as one line, whatever a client or a peer has brought into it.
+/// Escapes control characters, so that text from a client or peer cannot split an event into lines.
 fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
     let (text, end) = match event.strip_suffix(b"\n") {
         Some(text) => (text, &b"\n"[..]),
@@ -151,13 +151,13 @@ pub(super) fn start(settings: &Settings) -> io::Result<Logging> {
 }
 
 impl Logging {
-    /// Takes over a changed `loglevel`.
+    /// Applies a changed `loglevel`.
     pub(super) fn apply(&self, settings: &Settings) {
         drop(self.level.reload(filter_of(settings.loglevel)));
     }
 }
 
-/// Changes the level of a process that logs already.
+/// Changes the log level after logging has started.
 pub(super) fn set_level(level: LogLevel) {
     if let Some(logging) = INSTALLED.get() {
         drop(logging.level.reload(filter_of(level)));

@@ -22,7 +22,7 @@ use crate::state::control::{Shutdown, Waiting};
 use crate::state::scripts::{Form, Unkillable};
 use crate::state::{Mail, Server};
 
-/// What those who asked for a shutdown are told when there is none.
+/// The error for SHUTDOWN callers when the shutdown fails or is aborted.
 const CALLED_OFF: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
 
 /// What a shutdown waits for, in this order.
@@ -38,9 +38,10 @@ enum Stage {
 pub(super) struct Ending {
     options: Shutdown,
     stage: Stage,
-    /// What replicas are to have. Not known before everybody who was writing has left.
+    /// The offset that replicas must acknowledge. It is known only once all running writes have
+    /// ended.
     goal: Arc<AtomicU64>,
-    /// Who hears if the process stays up.
+    /// The clients that get an error if the process stays up.
     waiting: Vec<Waiting>,
     by_signal: bool,
     began: Millis,
@@ -55,7 +56,7 @@ fn serves_slots(server: &Server) -> bool {
 }
 
 impl ControlLoop {
-    /// A signal asks for the end; false if it is at once.
+    /// Handles SIGTERM or SIGINT. Returns false if the process must exit now.
     pub(super) fn ends_by(&mut self, signal: SignalKind) -> bool {
         let settings = self.server.settings.load_full();
         let is_interrupt = signal == SignalKind::interrupt();
@@ -96,8 +97,9 @@ impl ControlLoop {
         goes_on
     }
 
-    /// Ends the process: at once, or after replicas have caught up and a last save; false if at
-    /// once. A second request joins the first one, and can add only FORCE and NOSAVE to it.
+    /// Starts a shutdown. Returns false if the process must exit now, and true if it first waits
+    /// for replicas or a save. A second request joins the first, and can add only FORCE and NOSAVE
+    /// to it.
     fn end(&mut self, options: Shutdown, from: Option<Waiting>) -> bool {
         if let Some(ending) = &mut self.ending {
             ending.waiting.extend(from);
@@ -121,7 +123,7 @@ impl ControlLoop {
             began,
             has_reported_script: false,
         });
-        // Nothing is written from now on: it would be lost, or no replica would ever have all.
+        // Pause writes from now on: they would be lost, or the replicas would never catch up.
         server.conditions.set(Condition::SHUTTING_DOWN, true);
         if !options.now && timeout > Millis::ZERO && lagging(server, &ending.goal) > 0 {
             tracing::info!("waiting for replicas before shutting down");
@@ -214,7 +216,7 @@ impl ControlLoop {
         let replicas = server.replication.lock().replicas.len();
         if replicas > 0 {
             let in_sync = replicas.saturating_sub(lagging(server, &ending.goal));
-            tracing::info!(in_sync, replicas, "replicas that have everything");
+            tracing::info!(in_sync, replicas, "replicas in sync at shutdown");
         }
         if ending.options.force || is_loading(server) || !aof::needs_flush(server) {
             server.aof.set_flush(Flush::Done);
@@ -227,7 +229,7 @@ impl ControlLoop {
         true
     }
 
-    /// Saves for the last time; false if there is nothing to save.
+    /// Starts the final snapshot. Returns false if there is nothing to save.
     fn finish(&mut self) -> bool {
         let saves = self.saves();
         let Some(ending) = &mut self.ending else { return true };
@@ -237,7 +239,7 @@ impl ControlLoop {
         if !saves {
             return false;
         }
-        tracing::info!("saving before exiting");
+        tracing::info!("Saving the final RDB snapshot before exiting");
         self.pauses.hold_for_shutdown(&server, true);
         let history = server.replication.lock().identity.id;
         server.with_member(|member, end| member.retire(history, end));
@@ -260,12 +262,12 @@ impl ControlLoop {
         if self.ending.as_ref().is_none_or(|ending| ending.stage == Stage::Snapshot) {
             return Err(CmdError::text("ERR No shutdown in progress."));
         }
-        tracing::info!("shutdown called off");
+        tracing::info!("shutdown aborted");
         self.stay_up();
         Ok(Value::ok())
     }
 
-    /// A save has ended; false when the process is to end with it.
+    /// Handles the end of a save. Returns false if the process must exit now.
     pub(super) fn saved(&mut self, outcome: Result<Saved, SaveError>) -> bool {
         let is_saved = outcome.is_ok();
         match self.saver.settle(&self.server, outcome) {
@@ -285,7 +287,7 @@ impl ControlLoop {
         }
     }
 
-    /// The process does not end.
+    /// Cancels the shutdown and resumes service.
     fn stay_up(&mut self) {
         let server = &self.server;
         server.shutdown_at.store(0, Ordering::Relaxed);
@@ -311,27 +313,27 @@ fn is_loading(server: &Server) -> bool {
     server.conditions.load().contains(Condition::LOADING)
 }
 
-/// Finds out what replicas are to have, and asks them whether they do. On a thread of its own: the
-/// control plane never waits at the gate.
+/// Determines the offset that replicas must reach, and asks them to acknowledge it. This runs on
+/// its own thread, because the control plane never waits for the keyspace lock.
 fn set_goal(server: &Arc<Server>, goal: &Arc<AtomicU64>) {
     goal.store(u64::MAX, Ordering::Relaxed);
     let (shared, known) = (Arc::clone(server), Arc::clone(goal));
     let work = move || {
-        // Nobody is inside: what is not in the log now waits.
+        // Under the exclusive lock the log's end is final, because later writes are paused.
         let _alone = shared.keyspace.gate().exclusive();
         known.store(shared.log.end(), Ordering::Relaxed);
         if !shared.conditions.load().contains(Condition::HANDOVER) {
             shared.log.append_if_active(GETACK);
         }
     };
-    let thread = std::thread::Builder::new().name("last-words".to_owned()).spawn(work);
+    let thread = std::thread::Builder::new().name("shutdown".to_owned()).spawn(work);
     if let Err(error) = thread {
-        tracing::error!(%error, "no thread to wait for writers with");
+        tracing::error!(%error, "could not start a thread to wait for running writes");
         goal.store(server.log.end(), Ordering::Relaxed);
     }
 }
 
-/// Replicas that have not told that they have everything.
+/// The number of replicas that have not acknowledged the final offset.
 fn lagging(server: &Server, goal: &AtomicU64) -> usize {
     let goal = goal.load(Ordering::Relaxed);
     let role = server.replication.lock();

@@ -1,10 +1,10 @@
-//! What systemd hears of a unit of `Type=notify`: that clients are served, that the node ends, and
-//! that it is at work while it loads or saves, which may take longer than its start or stop may.
+//! Notifications to systemd for a unit of `Type=notify`: readiness, shutdown, and timeout
+//! extensions while a long load or save is running.
 //!
 //! The log line `Ready to accept connections`, which start scripts wait for, is written here too.
 //!
-//! The protocol is one datagram to the socket that `NOTIFY_SOCKET` names, which may be an abstract
-//! one: those begin with `@` there.
+//! Each notification is one datagram to the socket that `NOTIFY_SOCKET` names. A name that begins
+//! with `@` is an abstract socket.
 
 use std::ffi::OsString;
 
@@ -16,11 +16,11 @@ use crate::config::table::{LogFormat, Supervised};
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
-/// How often more time is asked for, and how much: what is at work is not given up, what hangs is.
+/// How often a timeout extension is requested. A hung process stops asking, and so still times out.
 const ASK_EVERY: Millis = Millis::from_secs(10);
 const ASKED_FOR: &str = "EXTEND_TIMEOUT_USEC=60000000";
 
-/// What is told next.
+/// The phase last reported to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Starting,
@@ -28,7 +28,7 @@ enum Phase {
     Ending,
 }
 
-/// The way to whoever supervises this process, if anybody does.
+/// The connection to this process's supervisor, if it has one.
 pub(super) struct Supervisor {
     socket: Option<Datagrams>,
     phase: Phase,
@@ -42,19 +42,19 @@ impl Supervisor {
         address(settings).is_some()
     }
 
-    /// Looks for one, as the settings say.
+    /// Connects to the supervisor, if `supervised` and the environment name one.
     pub(super) fn find(settings: &Settings) -> Supervisor {
         let socket = address(settings).and_then(|address| match Datagrams::to(&address) {
             Ok(socket) => Some(socket),
             Err(error) => {
-                tracing::warn!(%error, ?address, "the supervisor cannot be told anything");
+                tracing::warn!(%error, address = %address.display(), "invalid NOTIFY_SOCKET");
                 None
             }
         });
         Supervisor { socket, phase: Phase::Starting, asked: Millis::ZERO, has_logged_ready: false }
     }
 
-    /// Tells what has changed; called some times a second.
+    /// Reports changes of phase. Called several times a second.
     pub(super) fn tick(&mut self, server: &Server, is_ending: bool, now: Millis) {
         let is_loading = server.conditions.load().contains(Condition::LOADING);
         if !self.has_logged_ready && !is_loading && !is_ending {
@@ -79,7 +79,7 @@ impl Supervisor {
         }
     }
 
-    /// The process is about to end.
+    /// Reports that the process is shutting down.
     pub(super) fn ends(&mut self) {
         if self.phase != Phase::Ending {
             self.phase = Phase::Ending;

@@ -1,5 +1,5 @@
-//! Settings that ask for what this version cannot do. They are refused: a node that ignored them
-//! would lose data, or let in clients, that its operator believes safe.
+//! Rejection of settings for unsupported features. A node that ignored them could lose data or
+//! admit clients against its operator's intent.
 
 use crate::config::kind::ShutdownOn;
 use crate::config::table::{CertificateUser, LogFormat};
@@ -7,7 +7,7 @@ use crate::config::{Settings, TABLE};
 use crate::spec::config::ConfigFlags;
 use crate::spec::event::EventClass;
 
-/// A setting that cannot be followed, and why.
+/// An unsupported setting, and the reason.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{setting}: {reason}")]
 pub(super) struct Unsupported {
@@ -15,7 +15,7 @@ pub(super) struct Unsupported {
     pub reason: &'static str,
 }
 
-/// A setting, whether it asks for something, and why that cannot be had.
+/// A setting's name, a test of whether it requests the feature, and the reason for rejecting it.
 type Rule = (&'static str, fn(&Settings) -> bool, &'static str);
 
 const RULES: &[Rule] = &[
@@ -57,7 +57,7 @@ const NO_TLS: &str = "there is no TLS in this version";
 const ONE_ADDRESS: &str =
     "clients are told the address that nodes are told, see cluster-announce-ip";
 
-/// Refuses what `settings` ask for in vain, unless `before` asked for it already.
+/// Rejects unsupported features that `settings` request, unless `before` already did.
 ///
 /// # Errors
 /// The first such setting.
@@ -78,7 +78,7 @@ pub(super) fn warn_of_partial_effect(settings: &Settings, before: Option<&Settin
     }
 }
 
-/// Says in the log which settings were given that change nothing here.
+/// Logs the settings that were given but have no effect in redpoll.
 pub(super) fn tell_of_no_effect(settings: &Settings) {
     warn_of_partial_effect(settings, None);
     let defaults = Settings::default();
@@ -97,17 +97,18 @@ mod tests {
     use crate::config::Caller;
 
     #[test]
-    fn what_cannot_be_done_is_refused_by_name() {
+    fn unsupported_setting_is_rejected_by_name() {
         assert_eq!(check(&Settings::default(), None), Ok(()));
         let settings = Settings { tls_port: 1, ..Settings::default() };
         assert_eq!(check(&settings, None).map_err(|refusal| refusal.setting), Err("tls-port"));
         assert_eq!(check(&settings, Some(&settings)), Ok(()));
     }
 
-    /// Whatever asks for encryption is refused: a new setting needs a rule, or to be listed here.
+    /// Every setting that turns encryption on must be rejected. A new one needs a rule or an entry
+    /// here.
     #[test]
     fn no_setting_promises_tls() {
-        // They say how, not whether.
+        // These configure TLS without turning it on.
         let details = ["tls-prefer-server-ciphers", "tls-session-caching"];
         for setting in TABLE.iter().filter(|setting| setting.spec.name.starts_with("tls-")) {
             let mut settings = Settings::default();

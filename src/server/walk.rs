@@ -1,9 +1,9 @@
-//! The dataset of one moment, handed over key by key while others change it: to a snapshot, to
-//! replicas that get a full copy, to the base of an append-only file.
+//! Snapshot iteration: a point-in-time view of the dataset, emitted key by key while clients keep
+//! writing. It feeds RDB saves, full syncs and AOF bases.
 //!
-//! Under the exclusive gate [`begin`] fixes the moment, and its caller notes what else belongs to
-//! it, such as the end of the log. [`Dataset::hand_over`] does the rest, in pieces between which
-//! others get their turn. There is one walk at a time; one that is dropped ends.
+//! [`begin`] starts the snapshot under the exclusive lock, where its caller also records related
+//! state such as the log's end. [`Dataset::hand_over`] then emits it in short steps, yielding in
+//! between. Only one snapshot runs at a time, and dropping it ends it.
 
 use std::cell::Cell;
 use std::io;
@@ -25,27 +25,27 @@ use crate::state::functions::Sources;
 use crate::state::{Lane, Server};
 use crate::types::stream::any_extended;
 
-/// How often it is looked whether another walk has ended.
+/// How often a waiting thread checks whether the running snapshot has ended.
 const RETRY: Duration = Duration::from_millis(20);
-/// What others on the same core may have to wait for.
+/// How long background work runs before it yields its core.
 const STINT: Duration = Duration::from_micros(100);
 
-/// What keys are handed over as.
+/// The format in which keys are emitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// Records of an RDB.
     Records(Dialect),
-    /// Commands that make them.
+    /// Commands that recreate the keys.
     Commands,
 }
 
-/// What is wanted of the dataset.
+/// The content and format of a snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {
     pub form: Form,
-    /// The slots whose keys are wanted; `None`: all.
+    /// The slots to include, or `None` for all.
     pub slots: Option<SlotSet>,
-    /// Whether the libraries of functions are.
+    /// Whether to include the function libraries.
     pub functions: bool,
 }
 
@@ -55,15 +55,15 @@ impl Wanted {
     }
 }
 
-/// What is done about another walk that is under way.
+/// What to do if another snapshot is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
     Waits,
-    /// It is ended, for whomever it was.
+    /// Cancel it, whatever its purpose.
     Preempts,
 }
 
-/// See the module's head.
+/// A running snapshot: the dataset as of one moment, with its function libraries.
 pub(super) struct Dataset {
     server: Arc<Server>,
     walk: Walk,
@@ -73,8 +73,7 @@ pub(super) struct Dataset {
     functions: Arc<Sources>,
 }
 
-/// Fixes what is wanted of the dataset as it is now; `None` if another walk is under way, or the
-/// dataset is being replaced: half of it is none.
+/// Starts a snapshot. Returns `None` if another is running, or the dataset is only partly loaded.
 pub(super) fn begin(server: &Arc<Server>, pass: &Pass<'_>, wanted: &Wanted) -> Option<Dataset> {
     if is_loading(server) {
         return None;
@@ -101,8 +100,8 @@ pub(super) fn begin(server: &Arc<Server>, pass: &Pass<'_>, wanted: &Wanted) -> O
     Some(Dataset { server: Arc::clone(server), walk, needs, has_extended_streams, functions })
 }
 
-/// As [`begin`], as soon as that is possible; blocks. `note` runs while nobody touches the
-/// keyspace: what it returns belongs to the very dataset. `None` if nobody `waits` for it any more.
+/// Like [`begin`], but blocks until a snapshot can start. `note` runs under the exclusive lock, so
+/// its result is consistent with the snapshot. Returns `None` once `waits` returns false.
 pub(super) fn begin_in_turn<N>(
     server: &Arc<Server>,
     wanted: &Wanted,
@@ -111,7 +110,7 @@ pub(super) fn begin_in_turn<N>(
     note: impl FnOnce(&Pass<'_>) -> N,
 ) -> Option<(Dataset, N)> {
     loop {
-        // Everybody has to leave for a look that is certain: first one that costs nothing.
+        // A reliable check needs the exclusive lock, so do a cheap one first.
         let preempts = urgency == Urgency::Preempts;
         if !is_loading(server) && (preempts || !server.keyspace.is_walked()) {
             let pass = server.keyspace.gate().exclusive();
@@ -130,22 +129,22 @@ pub(super) fn begin_in_turn<N>(
 }
 
 impl Dataset {
-    /// How many keys are to come, by database.
+    /// The number of keys in the snapshot, by database.
     pub(super) fn counts(&self) -> &[Count] {
         self.walk.counts()
     }
 
-    /// The texts of the libraries of functions.
+    /// The source code of the function libraries.
     pub(super) fn functions(&self) -> impl Iterator<Item = &[u8]> {
         self.functions.iter().map(|source| &**source)
     }
 
-    /// Bytes of records that writers had to put aside so far.
+    /// The bytes that writers have copied so far (copy-on-write).
     pub(super) fn captured_bytes(&self) -> u64 {
         self.walk.captured_bytes()
     }
 
-    /// What the records need whoever reads them to know: complete when all are handed over.
+    /// The RDB features that the records need. Complete once all have been emitted.
     pub(super) fn needs(&self) -> &Needs {
         &self.needs
     }
@@ -162,11 +161,11 @@ impl Dataset {
         if is_timed { VERSION_TIMED } else { VERSION }
     }
 
-    /// Hands everything to `sink`, which may block. `lane` is the calling thread's; `None` if it
-    /// holds the exclusive gate.
+    /// Emits the whole snapshot to `sink`, which may block. `lane` is the calling thread's shard of
+    /// the keyspace lock, or `None` if it holds the exclusive lock.
     ///
     /// # Errors
-    /// The sink's. If `stop` was set, or this was ended for another walk that could not wait.
+    /// If the sink fails, `stop` is set, or a more urgent snapshot preempts this one.
     pub(super) fn hand_over(
         &mut self,
         lane: Option<Lane>,
@@ -189,7 +188,7 @@ impl Dataset {
             progress.captured_bytes.store(walk.captured_bytes(), Ordering::Relaxed);
             dawdle(server, walk.keys_done() - before, stop);
             if stop.load(Ordering::Acquire) {
-                return Err(io::Error::other("it was stopped"));
+                return Err(io::Error::other("the snapshot was cancelled"));
             }
             if !is_more {
                 return Ok(());
@@ -209,7 +208,7 @@ fn is_loading(server: &Server) -> bool {
     server.conditions.load().contains(Condition::LOADING)
 }
 
-/// What keys' records say of their use: what the eviction policy goes by.
+/// The LRU or LFU metadata to store with each key, according to the eviction policy.
 fn hints(settings: &Settings) -> Hints {
     match settings.maxmemory_policy {
         MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::VolatileLru => Hints::Idle,
@@ -219,8 +218,8 @@ fn hints(settings: &Settings) -> Hints {
     }
 }
 
-/// `rdb-key-save-delay`: has a walk that went over `keys` last longer, for tests. A negative number
-/// is how many keys a microsecond is for. Ends when `stop` is set.
+/// `rdb-key-save-delay`: slows the snapshot down after `keys` keys, for tests. A negative value is
+/// the number of keys per microsecond. Returns early when `stop` is set.
 fn dawdle(server: &Server, keys: u64, stop: &AtomicBool) {
     let delay = i64::from(server.settings.load().rdb_key_save_delay);
     if delay == 0 {
@@ -233,10 +232,11 @@ fn dawdle(server: &Server, keys: u64, stop: &AtomicBool) {
     }
 }
 
-/// Lets others have the core: called by whoever works in the background after every piece of work.
-/// Without it a worker that shares the core waits for the end of the time slice, milliseconds
-/// instead of a tenth of one. Pieces may be tiny: on a busy machine each time costs milliseconds,
-/// and an empty database has hundreds of them.
+/// Yields the core. Background threads call this after each piece of work. Without it, a worker on
+/// the same core would wait for the end of the time slice: milliseconds instead of 0.1 ms.
+///
+/// It yields at most once per `STINT`. On a busy machine each yield costs milliseconds, and even an
+/// empty database takes hundreds of pieces.
 pub(super) fn give_way() {
     thread_local! {
         static WORKS_SINCE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
@@ -260,14 +260,14 @@ mod tests {
     }
 
     #[test]
-    fn a_dataset_that_is_given_up_makes_room_for_the_next() {
+    fn dropped_snapshot_lets_the_next_one_start() {
         let mut local = Local::with_settings(Settings::default());
         local.check("SET key value => +OK");
         let server = &local.server;
         let first = begin_now(server, None);
         assert!(first.is_some() && begin_now(server, None).is_none(), "one at a time");
         drop(first);
-        let mut second = begin_now(server, None).expect("nobody walks");
+        let mut second = begin_now(server, None).expect("no snapshot is running");
         let full = |_| Err(io::Error::other("full"));
         let outcome = second.hand_over(Some(Lane::Saver), &AtomicBool::new(false), full);
         assert_eq!(outcome.expect_err("the sink's").to_string(), "full");
@@ -277,13 +277,13 @@ mod tests {
     }
 
     #[test]
-    fn some_slots_are_handed_over_without_the_others() {
+    fn snapshot_of_some_slots_excludes_the_others() {
         let mut local = Local::with_settings(Settings::default());
         local.check("SET wanted 1 => +OK");
         local.check("SET other 2 => +OK");
         let slots = [Slot::of(b"wanted")].into_iter().collect();
-        let mut dataset = begin_now(&local.server, Some(slots)).expect("nobody walks");
-        // Who changes a key meanwhile captures what it was, if that is wanted.
+        let mut dataset = begin_now(&local.server, Some(slots)).expect("no snapshot is running");
+        // A writer copies the old value only if the snapshot includes its slot.
         local.check("SET wanted 3 => +OK");
         local.check("SET other 4 => +OK");
         let mut bytes = Vec::new();

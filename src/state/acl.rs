@@ -1,6 +1,6 @@
-//! Users as they are in force, and what was refused to whom.
+//! The active ACL user table, and the ACL log of denied operations.
 //!
-//! Connections hold their user and ask for nothing here but a version, which changes with the
+//! Each connection holds its own user and only polls a version number, which changes with the
 //! table. Only the control plane replaces the table.
 
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use crate::base::Millis;
 use crate::config::Settings;
 use crate::config::table::PubsubDefault;
 
-/// The table of users in force.
+/// The active ACL user table and the ACL log.
 #[derive(Debug)]
 pub struct Acl {
     pub catalog: &'static Catalog,
@@ -25,7 +25,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// The default user alone, with `requirepass` as password.
+    /// Creates a table with only the default user, whose password is `requirepass`.
     #[must_use]
     pub fn new(catalog: &'static Catalog, settings: &Settings) -> Acl {
         let mut users = Users::new(catalog);
@@ -40,7 +40,7 @@ impl Acl {
         }
     }
 
-    /// Changes whenever the table does.
+    /// The table's version. It changes whenever an existing user may have changed.
     #[inline]
     #[must_use]
     pub fn version(&self) -> u64 {
@@ -52,18 +52,18 @@ impl Acl {
         self.users.load_full()
     }
 
-    /// How users that are made now begin.
+    /// The defaults for users created under these settings.
     #[must_use]
     pub fn new_users(&self, settings: &Settings) -> NewUsers<'static> {
         new_users(self.catalog, settings)
     }
 
-    /// Replaces the table by one that has more users and is the same otherwise.
+    /// Replaces the table with one that only adds users, so the version stays the same.
     pub(super) fn add(&self, users: Users) {
         self.users.store(Arc::new(users));
     }
 
-    /// Replaces the table; the answer is the one before.
+    /// Replaces the table and returns the previous one.
     pub(super) fn put(&self, users: Arc<Users>) -> Arc<Users> {
         let before = self.users.swap(users);
         self.version.fetch_add(1, Ordering::AcqRel);
@@ -76,14 +76,14 @@ fn new_users(catalog: &'static Catalog, settings: &Settings) -> NewUsers<'static
     NewUsers { catalog, all_channels }
 }
 
-/// What was refused.
+/// The kind of operation that was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     Command,
     Key,
     Channel,
     Database,
-    /// A login.
+    /// Authentication.
     Auth,
 }
 
@@ -101,24 +101,24 @@ impl Reason {
     }
 }
 
-/// One refusal, or several alike.
+/// An ACL LOG entry: one denial, or several similar ones.
 #[derive(Clone, Debug)]
 pub struct AclEntry {
     pub count: u64,
     pub reason: Reason,
-    /// Where it was refused: `toplevel` or `multi`.
+    /// Where the denial happened: `toplevel` or `multi`, for example.
     pub context: &'static str,
     /// The command, key or channel.
     pub object: Vec<u8>,
     pub user: Vec<u8>,
-    /// When the latest of them was.
+    /// The time of the latest denial.
     pub at: Millis,
-    /// The connection of the latest, as CLIENT LIST shows it.
+    /// The client of the latest denial, as CLIENT LIST shows it.
     pub client: Vec<u8>,
 }
 
 impl AclEntry {
-    /// Refusals alike within this time share an entry.
+    /// Similar denials within this time share an entry.
     const SAME_WITHIN: Millis = Millis(60_000);
 
     fn is_like(&self, other: &AclEntry) -> bool {
@@ -130,15 +130,15 @@ impl AclEntry {
     }
 }
 
-/// The latest refusals, bounded by `acllog-max-len`; newest first.
+/// The latest denials, newest first, bounded by `acllog-max-len`.
 #[derive(Debug, Default)]
 pub struct AclLog(Mutex<VecDeque<AclEntry>>);
 
 impl AclLog {
-    /// How many of the newest entries are compared with a refusal.
+    /// The number of recent entries that are searched for a similar denial.
     const LOOKED_AT: usize = 10;
 
-    /// Adds a refusal and forgets the oldest beyond `max_len`.
+    /// Adds a denial and drops the oldest entries beyond `max_len`.
     pub fn add(&self, mut entry: AclEntry, max_len: usize) {
         let mut entries = self.0.lock();
         let known = entries.iter().take(AclLog::LOOKED_AT).position(|known| known.is_like(&entry));
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_alike_share_an_entry_for_a_minute_and_old_ones_are_forgotten() {
+    fn similar_denials_share_an_entry_for_a_minute_and_old_ones_are_dropped() {
         let log = AclLog::default();
         let refuse = |object: &str, at: u64| {
             let entry = AclEntry {

@@ -24,7 +24,7 @@ use crate::config::table::MaxmemoryPolicy;
 use crate::keyspace::{Keyspace, Recording};
 use crate::replication::Log;
 
-/// What does not change while the process runs.
+/// Facts about the process that never change.
 #[derive(Debug)]
 pub struct Identity {
     pub run_id: ReplId,
@@ -36,7 +36,7 @@ pub struct Identity {
     /// `None` when the node was started without one.
     pub config_file: Option<PathBuf>,
     pub worker_threads: usize,
-    /// It keeps no keys, and watches servers that do.
+    /// The process is a sentinel: it stores no keys and monitors other servers.
     pub is_sentinel: bool,
 }
 
@@ -51,26 +51,26 @@ pub struct Server {
     pub slowlog: SlowLog,
     pub latency: LatencyMonitor,
     pub conditions: Conditions,
-    /// Until when a shutdown waits for replicas, in Unix milliseconds; 0: none waits.
+    /// Until when a shutdown waits for replicas, in Unix milliseconds, or 0 if none is waiting.
     pub shutdown_at: AtomicU64,
     pub control: Control,
     pub garbage: LazyFree,
-    /// How far the log is safe.
+    /// How far the replication log is durable.
     pub durability: Durability,
-    /// What replicas and the append-only file read.
+    /// The replication log, which replicas and the AOF read.
     pub log: Log,
-    /// Whom this node follows, and who follows it.
+    /// This node's role, primary and replicas.
     pub replication: Replication,
-    /// Set once if this is a node of a cluster.
+    /// This node's shard member. Set at most once.
     pub shard: OnceLock<Shard>,
     pub own_expiries: OwnExpiries,
     pub aof: Aof,
     pub loading: Loading,
-    /// Held by whoever replaces the whole dataset, and while the primary's stream is run, which
-    /// nothing else keeps out meanwhile. Taken before the gate.
+    /// Held while the whole dataset is replaced, and while the primary's stream is applied, which
+    /// nothing else would block during a replacement. Taken before the keyspace lock.
     pub replacing: Mutex<()>,
     pub monitors: Monitors,
-    /// How saving and loading go.
+    /// The status of saving and loading snapshots.
     pub persistence: Persistence,
     pub scripts: Scripts,
     pub long_scripts: LongScripts,
@@ -79,22 +79,22 @@ pub struct Server {
     pub tracking: Tracking,
     pub waiters: Waiters,
     pub watches: Watches,
-    /// How MIGRATE reaches other nodes; set once sockets may be opened.
+    /// MIGRATE's client for other nodes. Set once sockets may be opened.
     pub courier: OnceLock<Box<dyn Courier>>,
     pub memory: Gauge,
     /// What the data plane knows of the cluster; `None` when cluster mode is off.
     pub cluster: Option<Arc<ArcSwap<ClusterView>>>,
-    /// Slots that are changing hands, while
-    /// [`Condition::SLOTS_HELD`](super::conditions::Condition).
+    /// The slots paused for an ownership transfer, while
+    /// [`Condition::SLOTS_HELD`](super::conditions::Condition) is set.
     pub held: ArcSwap<Held>,
-    /// How many migrations from this node read the log.
+    /// The number of outgoing slot migrations that read the replication log.
     pub exports: AtomicUsize,
     /// The settings in force; only the control plane replaces them.
     pub settings: Arc<ArcSwap<Settings>>,
 }
 
 impl Server {
-    /// What kind of process this is, as clients are told.
+    /// The server mode, as INFO and HELLO report it.
     #[must_use]
     pub fn mode(&self) -> &'static str {
         match (self.identity.is_sentinel, &self.cluster) {
@@ -156,7 +156,7 @@ impl Server {
         }
     }
 
-    /// Puts new settings in force. Only the control plane does this.
+    /// Applies new settings. Only the control plane calls this.
     pub fn put_in_force(&self, settings: Arc<Settings>) {
         follow(&self.keyspace, &settings);
         self.log.set_backlog(settings.repl_backlog_size);
@@ -165,8 +165,8 @@ impl Server {
         self.tracking.shrink(&self.clients, keys_tracked);
     }
 
-    /// Puts a new table of users in force, and has the connections look whose user is changed or
-    /// gone. Only the control plane does this.
+    /// Replaces the ACL user table, and notifies the connections whose user was changed or deleted.
+    /// Only the control plane calls this.
     pub fn put_users(&self, users: Users) {
         let after = Arc::new(users);
         let before = self.acl.put(Arc::clone(&after));
@@ -179,8 +179,8 @@ impl Server {
         }
     }
 
-    /// The same where at most these users are changed, new or gone. Nobody can be one who is new,
-    /// so then no connection is asked.
+    /// Like [`Server::put_users`] when only the users in `names` differ. If all of them are new, no
+    /// connection can be using them, so none is visited.
     pub fn put_changed_users<N: AsRef<[u8]>>(&self, users: Users, names: &[N]) {
         let before = self.acl.users();
         match names.iter().any(|name| before.get(name.as_ref()).is_some()) {
@@ -198,7 +198,7 @@ impl Server {
         self.memory.load()
     }
 
-    /// The number of a lane of the gate, and of its thread's statistics.
+    /// The number of a thread's shard of the keyspace lock, which also indexes its statistics.
     #[must_use]
     pub fn lane(&self, lane: Lane) -> usize {
         lane.number(self.identity.worker_threads)
@@ -211,7 +211,7 @@ impl Server {
     }
 }
 
-/// What the keyspace has to know of the settings.
+/// Applies the memory settings to the keyspace.
 fn follow(keyspace: &Keyspace, settings: &Settings) {
     keyspace.set_recording(recording(settings));
     keyspace.set_ignores_reads(settings.maxmemory_policy.is_lrm());
@@ -220,7 +220,7 @@ fn follow(keyspace: &Keyspace, settings: &Settings) {
     keyspace.set_queues(is_queued && settings.maxmemory > 0);
 }
 
-/// What entries note of their use, as `maxmemory-policy` needs it.
+/// The LRU/LFU metadata that entries must record for `maxmemory-policy`.
 fn recording(settings: &Settings) -> Recording {
     if settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo {
         Recording::Uses

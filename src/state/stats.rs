@@ -1,4 +1,4 @@
-//! What was counted since the start or the last CONFIG RESETSTAT.
+//! Server statistics since startup or the last CONFIG RESETSTAT.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use super::{BySlot, Histogram};
 use crate::base::Slot;
 
-/// Distinct error codes counted; Redis stops at this number, too, lest scripts fill the memory.
+/// The maximum number of distinct error codes counted. Redis has the same limit, which keeps
+/// scripts from filling the memory.
 const ERROR_CODES_MAX: usize = 128;
 /// A code is shorter than this.
 const ERROR_CODE_MAX: usize = 32;
@@ -57,8 +58,8 @@ impl CommandStats {
     }
 }
 
-/// One worker's counters. Aligned so that two workers never share a line. What INFO tells of them
-/// is declared in `commands/server/info/`.
+/// One worker's counters, aligned so that two workers never share a cache line. The INFO fields
+/// that report them are declared in `commands/server/info/`.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct WorkerStats {
@@ -84,13 +85,13 @@ impl WorkerStats {
         WorkerStats { by_command, by_slot: BySlot::new(), ..WorkerStats::default() }
     }
 
-    /// Begins to count commands anew.
+    /// Resets the per-command statistics.
     pub fn reset_commands(&self) {
         self.by_command.iter().for_each(CommandStats::reset);
     }
 }
 
-/// Everything that was counted.
+/// All statistics of the server.
 #[derive(Debug, Default)]
 pub struct Stats {
     workers: Box<[WorkerStats]>,
@@ -165,7 +166,7 @@ impl Stats {
         self.errors.lock().iter().map(|(code, &count)| (code.clone(), count)).collect()
     }
 
-    /// Begins to count anew by command and by error, and forgets the rates.
+    /// Resets the statistics per command, slot and error code, and the rates.
     pub fn reset_groups(&self) {
         self.workers.iter().for_each(WorkerStats::reset_commands);
         Slot::all().for_each(|slot| self.reset_slot(slot));
@@ -174,7 +175,7 @@ impl Stats {
     }
 }
 
-/// Samples of ever-growing counters, averaged to the "instantaneous" figures of INFO.
+/// Samples of growing counters, averaged for INFO's "instantaneous" fields.
 #[derive(Debug, Default)]
 pub struct Rates {
     pub operations: Rate,
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_begin_with_a_code_is_an_err() {
+    fn error_without_a_code_counts_as_err() {
         let stats = Stats::new(1, 0);
         for text in ["nothing", "", " x", "two\r\nlines here", &format!("{} x", "x".repeat(99))] {
             stats.count_error(text);

@@ -1,4 +1,4 @@
-//! What a connection has queued since MULTI.
+//! The commands that a connection has queued since MULTI.
 
 use super::watches::Watching;
 use crate::resp::OwnedRequest;
@@ -8,7 +8,7 @@ use crate::spec::Flags;
 #[derive(Debug)]
 pub struct Transaction {
     pub queued: Vec<Queued>,
-    /// Something that could not be queued: EXEC will refuse.
+    /// A command could not be queued, so EXEC will abort.
     pub failed: bool,
     /// The flags of all queued commands together.
     pub flags: Flags,
@@ -42,7 +42,7 @@ impl Default for Transaction {
 
 impl Transaction {
     pub fn queue(&mut self, request: OwnedRequest, command: usize, flags: Flags, exclusive: bool) {
-        // Nothing more of it will run.
+        // A failed transaction never runs, so there is no need to store more of it.
         if self.failed {
             return;
         }

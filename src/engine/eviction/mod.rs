@@ -1,9 +1,9 @@
-//! Keeping to `maxmemory`: before a group runs, its worker deletes keys until what the group brings
-//! has room.
+//! Key eviction for `maxmemory`. Before a batch runs, its worker evicts keys until the batch's
+//! writes fit.
 //!
-//! Workers see each other's growth at once (see [`crate::keyspace::Meter`]) and look at the
-//! allocator now and then when the limit is near. How long one turn may evict is bounded by
-//! `maxmemory-eviction-tenacity`; what it leaves over is the next group's, or the janitor's.
+//! Workers see each other's memory growth at once (see [`crate::keyspace::Meter`]). Near the limit
+//! they also sample the allocator periodically. `maxmemory-eviction-tenacity` bounds the duration
+//! of one eviction round. The next batch or the background thread evicts the remainder.
 
 use std::time::{Duration, Instant};
 
@@ -18,43 +18,45 @@ use crate::spec::Event;
 use crate::state::conditions::Condition;
 use crate::state::{Client, ClientFlags, Server};
 
-/// The allocator is asked again after this time when the limit is near: often enough that what the
-/// meter does not see stays small.
+/// The interval between allocator samples near the limit. It is short enough that little memory can
+/// escape the accounting in between.
 const READ_EVERY: Millis = Millis(5);
-/// But not before so many times as long as that takes: one percent of a core.
+/// The interval is at least this multiple of a sample's duration, which limits sampling to one
+/// percent of a core.
 const READ_SHARE: u32 = 100;
-/// Nobody is refused on an older reading than this, whatever it costs: one that was made while a
-/// FLUSHALL was throwing its tables away still counts them.
+/// The maximum age of a sample on which a command is refused with OOM, whatever a new sample costs.
+/// A sample taken while FLUSHALL was freeing its tables still includes them.
 const READ_BEFORE_REFUSAL: Millis = Millis(1);
-/// The limit is near when less than one part in so many is left.
+/// The limit is near when less than `1 / NEAR` of it is free.
 const NEAR: u64 = 32;
-/// Keys evicted between two looks at the clock.
+/// The number of keys evicted between two clock readings.
 const STRIDE: usize = 16;
-/// Searches without success after which a turn ends.
+/// The number of unsuccessful searches for a victim that ends a round.
 const MISSES_MAX: usize = 8;
-/// How long the janitor evicts at a stretch.
+/// The duration of one eviction round on the background thread.
 const JANITOR_TURN: Duration = Duration::from_millis(25);
 
-/// Slots whose keys the janitor queues at a stretch after the policy was set to S3-FIFO.
+/// The number of slots whose keys the background thread enqueues per round after the policy has
+/// changed to S3-FIFO.
 const ADOPTED_AT_A_TIME: usize = 256;
 
-/// What is left below `maxmemory` for a group.
+/// How much memory is available below `maxmemory` for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Room {
     Enough,
-    /// Less than the group may need: one request at a time.
+    /// Less than the batch may need, so its requests run one at a time.
     Little,
     /// The limit is exceeded, and nothing can be evicted.
     None,
 }
 
-/// What one thread that evicts works with.
+/// The eviction driver: one thread's eviction state.
 #[derive(Default)]
 pub struct Bailiff {
     evictor: Evictor,
 }
 
-/// How a turn of evicting ended.
+/// The reason why an eviction round ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ended {
     Sufficed,
@@ -62,18 +64,18 @@ enum Ended {
     NothingLeft,
 }
 
-/// The thread that evicts, and what it may do.
+/// The context of the thread that runs an eviction round.
 pub struct Turn<'a> {
     pub server: &'a Server,
     pub settings: &'a Settings,
-    /// The thread's lane of the gate.
+    /// The thread's shard of the keyspace lock.
     pub lane: usize,
     pub clock: &'a Clock,
     pub rng: &'a mut Rng,
 }
 
 impl Bailiff {
-    /// Makes room for `needed` bytes more. Costs three loads if there is enough.
+    /// Evicts keys until `needed` more bytes fit. Costs three atomic loads if they already fit.
     #[inline]
     pub(super) fn make_room(&mut self, turn: Turn<'_>, needed: impl FnOnce() -> u64) -> Room {
         let limit = turn.settings.maxmemory;
@@ -110,7 +112,7 @@ impl Bailiff {
                 return if is_full() { Room::None } else { Room::Little };
             }
         }
-        // What was removed but not freed counts, too: freeing it cannot wait then.
+        // Values that await lazy freeing also count. Free them now if their memory is needed.
         while meter.used() + server.garbage.pending_bytes() + needed > limit {
             if !server.garbage.free_one() {
                 break;
@@ -119,7 +121,7 @@ impl Bailiff {
         Room::Enough
     }
 
-    /// Asks the allocator if the latest reading is older than `age`.
+    /// Samples the allocator if the latest sample is older than `age`.
     fn read_memory(&self, turn: &Turn<'_>, age: Millis) {
         let Server { memory, keyspace, garbage, log, .. } = turn.server;
         let started = turn.clock.read();
@@ -128,8 +130,8 @@ impl Bailiff {
         }
     }
 
-    /// What the janitor does: evicts for a while if the limit is exceeded, and tends the queues.
-    /// Whether there is more to do.
+    /// Runs one round on the background thread: maintains the S3-FIFO queues, and evicts if the
+    /// limit is exceeded. Returns whether work remains.
     pub fn help(&mut self, mut turn: Turn<'_>) -> bool {
         let limit = turn.settings.maxmemory;
         let pass = turn.server.keyspace.gate().enter(turn.lane, false);
@@ -187,8 +189,8 @@ impl Bailiff {
     }
 }
 
-/// Writes the invalidations for evicted keys ahead of the replies that the eviction made room for,
-/// as Redis does. In broadcasting mode they follow the replies, in Redis too.
+/// Writes the invalidations for evicted keys before the replies of the batch that caused the
+/// eviction, as Redis does. In broadcasting mode they follow the replies, as in Redis.
 #[inline]
 pub(super) fn write_eviction_notices(client: &Client, out: &mut Encoder) {
     let mode = client.flags.intersection(ClientFlags::TRACKING.union(ClientFlags::BROADCAST));
@@ -197,23 +199,23 @@ pub(super) fn write_eviction_notices(client: &Client, out: &mut Encoder) {
     }
 }
 
-/// Frees large values that were evicted: here, since the memory is needed now, unless the settings
-/// say otherwise.
+/// Frees large evicted values. This happens inline, because the memory is needed now, unless
+/// `lazyfree-lazy-eviction` is set.
 fn dispose(server: &Server, settings: &Settings, garbage: Vec<Garbage>) {
     if settings.lazyfree_lazy_eviction && !garbage.is_empty() {
         server.garbage.throw(garbage);
     }
 }
 
-/// Whether this node decides what is evicted, and may now: a replica leaves it to its primary, and
-/// what goes while the dataset is loaded nobody is told of.
+/// Whether this node may evict now. A replica leaves eviction to its primary. Nothing is evicted
+/// during a pause, or during loading, when the deletions would not be propagated.
 fn may_evict(server: &Server, settings: &Settings) -> bool {
     let conditions = server.conditions.load();
     let follows = settings.replica_ignore_maxmemory && conditions.contains(Condition::REPLICA);
     !follows && !conditions.intersects(Condition::STANDSTILL.union(Condition::LOADING))
 }
 
-/// What the policy looks for; `None` if it evicts nothing.
+/// The policy's criteria for choosing a victim, or `None` for `noeviction`.
 fn criteria(settings: &Settings) -> Option<Criteria> {
     use MaxmemoryPolicy as Policy;
     let policy = settings.maxmemory_policy;
@@ -232,8 +234,8 @@ fn criteria(settings: &Settings) -> Option<Criteria> {
     Some(Criteria { order, volatile_only: policy.is_volatile(), samples })
 }
 
-/// How long one turn may evict: 50 microseconds per step of tenacity up to 10, then doubled by
-/// every ten steps, and without end at 100.
+/// The time limit of one eviction round: 50 microseconds per step of tenacity up to 10, then
+/// doubling every ten steps, and practically unlimited at 100.
 fn turn_time(tenacity: u32) -> Duration {
     match tenacity {
         0..=10 => Duration::from_micros(50 * u64::from(tenacity)),

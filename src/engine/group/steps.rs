@@ -1,4 +1,4 @@
-//! Running the steps of a group: each is run, queued for EXEC or refused, and its reply written.
+//! Execution of a batch's requests. Each is run, queued for EXEC or rejected, and gets its reply.
 
 use std::time::Instant;
 
@@ -18,20 +18,21 @@ use crate::spec::{CmdError, Flags, Group as Family, Plan};
 use crate::state::ClientFlags;
 use crate::state::durability::Need;
 
-/// What came of running a group's steps.
+/// The outcome of running a batch.
 pub(super) struct Ran {
-    /// How many were run; the others come in the next group. None if the first has to wait.
+    /// The number of requests consumed; the rest go into the next batch. Zero if the first must
+    /// wait.
     pub taken: usize,
     /// The command that has to wait for the end of a pause.
     pub paused: Option<&'static Registered>,
-    /// What the connection waits for, if for keys.
+    /// The wait of a blocking command that found its keys empty.
     pub blocked: Option<KeyWait>,
-    /// What it takes for writes to be safe.
+    /// The durability requirement for the batch's writes.
     pub need: Option<Need>,
-    /// Noted only if writes have to be safe before they are answered.
+    /// Reply positions. Recorded only if writes must be durable before they are acknowledged.
     pub replies: Replies,
     pub now: Millis,
-    /// When that was by the monotonic clock.
+    /// The time `now` on the monotonic clock.
     pub began: Instant,
     /// The cluster as the commands saw it.
     pub view: Option<*const ClusterView>,
@@ -45,7 +46,7 @@ impl Ran {
             taken: 0,
             paused: None,
             blocked: None,
-            // What a source brings is made safe at its end, all at once.
+            // Data imported by a slot migration is made durable once, at the end of the import.
             need: need_of_writes(cx.followers.contains(Followers::LOGGED), cx.server, cx.settings)
                 .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS)),
             replies: Replies::default(),
@@ -56,7 +57,8 @@ impl Ran {
     }
 }
 
-/// Runs the steps, and serves those who wait for what they made ready before the next.
+/// Runs the requests in order. After each one, serves the clients blocked on keys that it made
+/// ready.
 #[inline]
 pub(super) fn run(
     cx: &mut Ctx<'_>,
@@ -80,7 +82,8 @@ pub(super) fn run(
         if cx.effects.anew.is_some() {
             cx.end_unit();
             cx.effects.calls -= 1;
-            // What comes first in the next group is free to do it.
+            // Unless this is the first request, just end the batch. The request then starts the
+            // next batch, where it may restart.
             cx.effects.anew.take_if(|_| ran.taken > 0);
             break;
         }
@@ -100,7 +103,8 @@ pub(super) fn run(
             cx.client.set(ClientFlags::TIMED, wanted.deadline.is_some());
             ran.blocked = Some(KeyWait::begin(cx, wanted, command, step.request));
         }
-        // What clients of a replica are served is no part of the stream: it comes after that.
+        // Serving a replica's own clients is not part of the replication stream, so it happens
+        // after the batch.
         let is_apart = cx.client.is_trusted();
         if !cx.effects.ready.is_empty() && (is_apart || !serve::under_locks(cx, clock)) {
             break;
@@ -109,8 +113,8 @@ pub(super) fn run(
     ran
 }
 
-/// Runs one planned request, or queues it, and writes its reply; false if it has to wait for the
-/// end of a pause.
+/// Runs or queues one planned request and writes its reply. Returns false if the request must wait
+/// for a pause to end.
 #[inline]
 fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
     let mark = cx.out.mark();
@@ -128,7 +132,7 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
             if cx.effects.anew.is_some() {
                 return true; // as if it had not run: flags for one command are still there
             }
-            // Only now: EXEC comes after what it ran.
+            // Report the call only now, so that EXEC appears after the commands that it ran.
             cx.called(command, step.request, own);
         }
         Err(Refusal::Paused) => return false,
@@ -157,7 +161,7 @@ fn write_pushes(cx: &mut Ctx<'_>, ran: &mut Ran) {
     }
 }
 
-/// The command, if nothing speaks against running it now.
+/// Runs the admission checks and returns the command if it may run now.
 #[inline]
 fn admit(
     cx: &mut Ctx<'_>,
@@ -175,7 +179,7 @@ fn admit(
     Ok(command)
 }
 
-/// Keeps a request for EXEC.
+/// Queues a request for EXEC.
 #[cold]
 fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>) {
     let transaction = &mut cx.client.transaction;
@@ -197,7 +201,7 @@ fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>
     cx.out.simple("QUEUED");
 }
 
-/// Writes why a request is not run. A transaction that it was to be part of, or to end, fails.
+/// Writes the error for a rejected request. Inside MULTI, this also fails the transaction.
 #[cold]
 fn reject(cx: &mut Ctx<'_>, step: &Step<'_>, refusal: &Refusal) {
     if let Some(command) = step.command {
@@ -229,7 +233,7 @@ fn reject(cx: &mut Ctx<'_>, step: &Step<'_>, refusal: &Refusal) {
     }
 }
 
-/// Flags that the end of a command has to look at.
+/// Client flags that need processing after each command.
 const AFTERMATH: ClientFlags = ClientFlags::ASKING
     .union(ClientFlags::ASKING_NEXT)
     .union(ClientFlags::REPLY_OFF)
@@ -238,7 +242,7 @@ const AFTERMATH: ClientFlags = ClientFlags::ASKING
     .union(ClientFlags::CACHING)
     .union(ClientFlags::POSTPONED);
 
-/// Flags of commands whose replies are pushes: those come even where no reply is wanted.
+/// Flags of commands that reply with pushes, which are sent even under CLIENT REPLY OFF or SKIP.
 const PUSHES: Flags = Flags::PUBSUB.union(Flags::WHILE_SUBSCRIBED);
 
 /// Drops the reply that was written since `mark`.
@@ -246,7 +250,7 @@ const PUSHES: Flags = Flags::PUBSUB.union(Flags::WHILE_SUBSCRIBED);
 fn mute(cx: &mut Ctx<'_>, mark: Mark) {
     cx.effects.muted = true;
     cx.out.rewind(mark);
-    // Answers to come are dropped in their places.
+    // Deferred replies move to the mark, and are dropped when they arrive.
     for gap in &mut cx.effects.gaps {
         gap.place = mark;
     }
@@ -256,11 +260,11 @@ fn mute(cx: &mut Ctx<'_>, mark: Mark) {
 fn settle_flags(cx: &mut Ctx<'_>, mark: Mark, step: &Step<'_>) {
     let (command, pushes) = (step.command, step.called && step.flags.contains(PUSHES));
     let flags = cx.client.flags;
-    // Inside MULTI it is for the whole transaction.
+    // Inside MULTI, ASKING applies to the whole transaction.
     let kept = flags.contains(ClientFlags::ASKING | ClientFlags::MULTI);
     cx.client.set(ClientFlags::ASKING, kept || flags.contains(ClientFlags::ASKING_NEXT));
     cx.client.set(ClientFlags::ASKING_NEXT.union(ClientFlags::POSTPONED), false);
-    // So is this, which CLIENT subcommands leave to what comes after them.
+    // So does CLIENT CACHING. CLIENT subcommands also leave that flag set for the next command.
     let is_kept = flags.contains(ClientFlags::MULTI)
         || command.is_some_and(|it| it.is_subcommand && it.spec.group == Family::Connection);
     cx.client.set(ClientFlags::CACHING, is_kept && flags.contains(ClientFlags::CACHING));

@@ -1,4 +1,4 @@
-//! CONFIG SET and CONFIG REWRITE: what a changed setting sets off.
+//! CONFIG SET and CONFIG REWRITE, and the hooks that apply changed settings.
 
 use std::sync::Arc;
 
@@ -11,23 +11,23 @@ use crate::server::{acl, aof, dir, snapshot, unsupported};
 use crate::spec::CmdError;
 use crate::state::control::{ConfigRequest, Waiting};
 
-/// A change of settings on its way.
+/// A pending change of settings.
 struct Change<'a> {
     before: Arc<Settings>,
     after: Arc<Settings>,
     /// The names and values that CONFIG SET was given.
     pairs: &'a [(&'a [u8], &'a [u8])],
-    /// Who waits for the answer. Whoever takes it away answers.
+    /// The client that waits for the reply. A hook that takes it must send the reply.
     waiting: Option<Waiting>,
 }
 
-/// What one part of the node does about changed settings. `N` is the node, or a test's.
+/// A component's hook for changed settings. `N` is the control loop, or a test double.
 struct Concern<N> {
-    /// Does what may be impossible: then nothing changes.
+    /// Performs the steps that can fail. An error rejects the whole change.
     prepare: fn(&mut N, &mut Change<'_>) -> Result<(), SetError>,
-    /// Takes back what `prepare` has done, since one behind it has refused.
+    /// Reverts `prepare` because a later hook has rejected the change.
     undo: fn(&mut N, &Change<'_>),
-    /// Follows the settings; all have agreed. An error ends the process.
+    /// Applies the change once all hooks have accepted it. An error is fatal.
     apply: fn(&mut N, &mut Change<'_>) -> Result<(), ControlError>,
 }
 
@@ -36,7 +36,7 @@ impl<N> Concern<N> {
         Concern { prepare: |_, _| Ok(()), undo: |_, _| {}, apply: |_, _| Ok(()) };
 }
 
-/// Everything that a changed setting sets off, in order. A setting that is only read needs nothing.
+/// All hooks, in order. A setting that is only read needs none.
 const CONCERNS: &[Concern<ControlLoop>] = &[
     Concern {
         prepare: |_, change| {
@@ -58,14 +58,14 @@ const CONCERNS: &[Concern<ControlLoop>] = &[
         prepare: |_, change| aof::prepare(&change.before, &change.after),
         apply: |node, change| {
             if change.after.appendonly && !change.before.appendonly {
-                // Whoever looks at INFO right after this sees that the first base is being written.
+                // INFO must show the rewrite of the first base right after the reply.
                 node.server.aof.ask_for_rewrite(false);
             }
             Ok(())
         },
         ..Concern::NONE
     },
-    // The last that may refuse: what it does cannot always be taken back.
+    // This is the last hook that may reject, because it cannot always be undone.
     Concern {
         prepare: |node, change| node.listeners.change(&change.before, &change.after),
         ..Concern::NONE
@@ -84,7 +84,7 @@ const CONCERNS: &[Concern<ControlLoop>] = &[
         },
         ..Concern::NONE
     },
-    // From here on the data plane has the new ones.
+    // From here on, the data plane uses the new settings.
     Concern {
         apply: |node, change| {
             node.server.put_in_force(Arc::clone(&change.after));
@@ -114,7 +114,7 @@ const CONCERNS: &[Concern<ControlLoop>] = &[
         apply: |node, change| {
             let is_new = change.after.min_replicas_to_ack != change.before.min_replicas_to_ack;
             if is_new && !node.server.replication.is_replica() {
-                // It holds for whatever is written after the answer.
+                // The reply waits, so that the setting applies to every write after it.
                 node.replicator.order(Order::FollowSettings { waiting: change.waiting.take() });
             }
             Ok(())
@@ -123,8 +123,8 @@ const CONCERNS: &[Concern<ControlLoop>] = &[
     },
 ];
 
-/// Asks all concerns in turn. When one refuses, those before it take back what they have done, the
-/// latest first.
+/// Prepares all hooks in order. If one rejects the change, undoes the earlier ones in reverse
+/// order.
 fn prepare<N>(
     concerns: &[Concern<N>],
     node: &mut N,
@@ -143,7 +143,7 @@ impl ControlLoop {
     /// Serves CONFIG SET and CONFIG REWRITE.
     ///
     /// # Errors
-    /// If the process cannot go on.
+    /// On a fatal error.
     pub(super) fn serve_config(
         &mut self,
         request: ConfigRequest,
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_takes_back_what_was_done_before_it() {
+    fn rejection_undoes_the_earlier_hooks() {
         let concerns = [
             agrees(|diary, _| noted(diary, "one"), |diary, _| diary.push("not one")),
             agrees(|diary, _| noted(diary, "two"), |diary, _| diary.push("not two")),

@@ -1,4 +1,4 @@
-//! Opening the sockets that others connect to.
+//! Creation of the listening sockets.
 
 use std::ffi::OsStr;
 use std::io;
