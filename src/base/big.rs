@@ -1,8 +1,9 @@
-//! Natural numbers of any size, as far as reading and printing of long doubles needs them.
+//! Arbitrary-precision natural numbers, with only the operations needed to parse and print long
+//! doubles.
 
 use std::cmp::Ordering;
 
-/// Digits that a limb has room for, and their weight.
+/// The number of decimal digits that fit in a limb, and the corresponding power of ten.
 const CHUNK_DIGITS: usize = 9;
 const CHUNK: u64 = 1_000_000_000;
 /// Bits of a quotient.
@@ -75,7 +76,7 @@ impl Big {
         (top, skipped as i32 * 32, self.0[..skipped].iter().any(|&limb| limb != 0))
     }
 
-    /// The quotient's leading bits, at least 66 of them, their exponent, and whether it goes on.
+    /// The quotient's leading bits (at least 66), their exponent, and whether there is a remainder.
     pub fn divided_by(self, divisor: Big) -> (u128, i32, bool) {
         let shift = divisor.width() - self.width();
         let (mut rest, divisor) = if shift >= 0 {
@@ -149,7 +150,7 @@ impl Big {
         by_len.then_with(|| self.0.iter().rev().cmp(other.0.iter().rev()))
     }
 
-    /// Subtracts something that is not larger.
+    /// Subtracts `other`, which must not be larger.
     fn subtract(&mut self, other: &Big) {
         let mut borrow = false;
         for (at, limb) in self.0.iter_mut().enumerate() {
@@ -187,7 +188,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arithmetic_agrees_with_the_machine_s(one: u64, two in 1..u64::MAX, shift in 0..64u32) {
+        fn arithmetic_agrees_with_native_integers(one: u64, two in 1..u64::MAX, shift in 0..64u32) {
             let (a, b) = (Big::from(u128::from(one)), Big::from(u128::from(two)));
             let product = u128::from(one) * u128::from(two);
             prop_assert_eq!(&a.times(&b), &Big::from(product));
@@ -196,7 +197,7 @@ mod tests {
             prop_assert_eq!(a.clone().shifted_left(shift), Big::from(u128::from(one) << shift));
             prop_assert_eq!(Big::from(product).top_bits(), (product, 0, false));
             if one > 0 {
-                // quotient × divisor = dividend, but for what a truncated quotient leaves out
+                // quotient × divisor = dividend, apart from the truncation of the quotient.
                 let (quotient, exponent, more) = a.clone().divided_by(b.clone());
                 prop_assert!(quotient >> 65 != 0);
                 let down = Big::from(quotient).times(&b);

@@ -1,9 +1,9 @@
-//! Comparing byte strings that lie somewhere in memory.
+//! Fast equality of short byte strings that may not be in the CPU cache.
 
-/// Whether both are the same bytes. Names of elements and keys are short and no line of theirs may
-/// be in the cache yet: unlike the library's comparison this one reads none but theirs. That reads
-/// whole vectors and masks what is too much, which waits for the line behind as well, and for
-/// hundreds of cycles where an empty slice points nowhere.
+/// Whether two slices are equal. Unlike `memcmp`, this reads no bytes outside them, which matters
+/// for short keys and fields that are not cached yet. `memcmp` loads whole vectors and masks the
+/// excess, so it may also wait for the next cache line, or stall for hundreds of cycles on an empty
+/// slice's dangling pointer.
 #[inline]
 #[must_use]
 pub fn same_bytes(one: &[u8], other: &[u8]) -> bool {
@@ -22,7 +22,7 @@ pub fn same_bytes(one: &[u8], other: &[u8]) -> bool {
     }
 }
 
-/// Whether the first and the last `N` bytes are the same: all of them, if they overlap.
+/// Whether the first and last `N` bytes are equal. If they overlap, that covers all bytes.
 #[inline]
 fn same_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
     one.first_chunk::<N>() == other.first_chunk() && one.last_chunk::<N>() == other.last_chunk()

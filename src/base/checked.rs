@@ -1,21 +1,22 @@
-//! An allocator that looks whether blocks are given back as they were taken.
+//! A debugging allocator that checks that each block is freed with the layout it was allocated
+//! with.
 //!
-//! Entries and packs store no capacity: the layout a block is freed with follows from what is in
-//! it. An allocator believes that layout, and AddressSanitizer does not look at it. This one keeps
-//! the layout in front of each block and ends the process when it is told another. Beyond that it
-//! makes mistakes show: a block that grows always moves, and neither new nor freed ones are zero.
+//! Entries and packs store no capacity, and derive the layout for freeing from their contents. A
+//! normal allocator trusts that layout, and AddressSanitizer does not check it. This allocator
+//! stores the layout in front of each block and aborts on a mismatch. It also exposes other bugs: a
+//! reallocation always moves the block, and new and freed blocks are filled with non-zero bytes.
 //!
-//! Unit tests run with it, and so does a server built with the feature `checked-allocator`.
+//! Unit tests use it, and so does a server built with the feature `checked-allocator`.
 #![expect(unsafe_code, reason = "an allocator deals in raw blocks")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::Write;
 use std::ptr;
 
-/// See the module's head.
+/// A global allocator that aborts if a block is freed with the wrong layout.
 pub struct CheckedAllocator;
 
-/// What stands in front of a block: its size, and its alignment under a mark.
+/// The header in front of a block: its size, and its alignment XORed with a marker.
 #[repr(C)]
 struct Front {
     size: usize,
@@ -26,7 +27,7 @@ const FRONT_BYTES: usize = size_of::<Front>();
 const MARK: usize = 0x5EA1_ED00_0000_0000;
 const NEW: u8 = 0xA5;
 const FREED: u8 = 0xDB;
-/// No more than this is overwritten: large blocks are mostly buffers.
+/// At most this many bytes of a block are poisoned, since large blocks are mostly buffers.
 const NOISE_MAX: usize = 4096;
 
 impl Front {
@@ -35,15 +36,15 @@ impl Front {
     }
 }
 
-/// What the system is asked for, and where the block begins in it.
+/// The layout to request from the system allocator, and the block's offset in it.
 fn whole(layout: Layout) -> Option<(Layout, usize)> {
     let align = layout.align().max(FRONT_BYTES);
     let size = layout.size().checked_add(align)?;
     Some((Layout::from_size_align(size, align).ok()?, align))
 }
 
-// SAFETY: blocks are the system's, which are at least as large and as aligned as asked for; the
-// part in front of a block is nobody else's.
+// SAFETY: blocks come from the system allocator, with at least the requested size and alignment.
+// The header in front of a block is part of the same allocation.
 unsafe impl GlobalAlloc for CheckedAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let Some((whole, front)) = whole(layout) else { return ptr::null_mut() };
@@ -62,10 +63,10 @@ unsafe impl GlobalAlloc for CheckedAllocator {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller vouches that `alloc` has made the block.
+        // SAFETY: the caller guarantees that the block came from `alloc`.
         let front = unsafe { block.sub(FRONT_BYTES).cast::<Front>().read() };
         if !is_as_taken(&front, layout) {
-            // Not with `eprintln`: tests keep back what is printed, and this one does not end.
+            // Avoid `eprintln`: the test harness captures its output, which is lost on abort.
             let _ = writeln!(
                 std::io::stderr(),
                 "a block of {} bytes aligned to {} is given back as {layout:?}",
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_to_be_given_back_as_it_was_taken() {
+    fn a_block_must_be_freed_with_its_own_layout() {
         for (size, align) in [(1, 1), (24, 8), (64, 64), (100_000, 4096)] {
             let taken = layout(size, align);
             // SAFETY: the block is given back as it was taken, and its front is read before that.
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_system_has_is_not_given() {
+    fn an_impossible_allocation_returns_null() {
         let most = layout(isize::MAX as usize - 7, 8);
         // SAFETY: there is no block, so nothing is given back.
         assert!(unsafe { CheckedAllocator.alloc(most) }.is_null());

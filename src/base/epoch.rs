@@ -1,4 +1,5 @@
-//! The two logical clocks of a cluster, kept apart by type so that they cannot be swapped.
+//! Cluster epochs: `currentEpoch` and `configEpoch`, as distinct types so that they cannot be
+//! confused.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
-//! Errors as people read them.
+//! Formatting of errors with their causes.
 
 use std::error::Error;
 
-/// An error with all its causes, which `Display` leaves to whoever shows them.
+/// Formats an error followed by its chain of sources, which `Display` omits.
 #[must_use]
 pub fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();

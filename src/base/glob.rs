@@ -44,7 +44,7 @@ fn match_one(pattern: &[u8], p: usize, byte: u8, ignore_case: bool) -> Option<us
     }
 }
 
-/// A `[...]` class whose first element stands at `p`.
+/// Matches a `[...]` class whose first element is at index `p`.
 fn match_class(pattern: &[u8], mut p: usize, byte: u8, ignore_case: bool) -> Option<usize> {
     let fold = |b: u8| if ignore_case { b.to_ascii_lowercase() } else { b };
     let negated = pattern.get(p) == Some(&b'^');

@@ -1,4 +1,4 @@
-//! The table hash of a key: seeded per process so that a client cannot aim keys at one bucket.
+//! The hash function for keys, seeded per process to prevent hash flooding.
 
 use std::hash::{BuildHasher, Hasher};
 

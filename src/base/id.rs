@@ -1,5 +1,5 @@
-//! Random 160-bit names, written as 40 lower-case hex digits everywhere a person or a peer sees
-//! them.
+//! Random 160-bit IDs (node, replication and migration job IDs), written as 40 lower-case hex
+//! digits.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -81,12 +81,13 @@ macro_rules! id_type {
 }
 
 id_type! {
-    /// A cluster node's name. Ordered bytewise, which epoch collisions rely on.
+    /// A cluster node's ID. IDs are ordered bytewise, which the resolution of epoch collisions
+    /// relies on.
     NodeId
 }
 
 impl NodeId {
-    /// Its first bytes as a number, which is ordered as ids are.
+    /// The first 8 bytes as a number, which preserves the order of IDs.
     #[inline]
     #[must_use]
     pub fn prefix(self) -> u64 {
@@ -95,24 +96,24 @@ impl NodeId {
 }
 
 id_type! {
-    /// The name of a replication history; also used for shard ids and run ids, which have its form.
+    /// A replication ID. Shard IDs and run IDs have the same form and also use this type.
     ReplId
 }
 
 id_type! {
-    /// The name of a migration of slots, the same on both nodes.
+    /// The ID of a slot migration job, which is the same on the source and the target.
     JobId
 }
 
-/// Numbers in the order of the bytes. Tables are searched by ids with every message of the bus, and
-/// numbers are compared without a call.
+/// The ID as integers that preserve its order. Every bus message causes lookups by ID, and integers
+/// compare without a `memcmp` call.
 fn as_numbers(bytes: &[u8; 20]) -> (u128, u32) {
     let (high, low) = bytes.split_at(16);
     let high = u128::from_be_bytes(high.try_into().expect("16 of 20 bytes"));
     (high, u32::from_be_bytes(low.try_into().expect("the other four")))
 }
 
-/// Without a branch for each digit: nobody can guess whether the next one is a letter.
+/// Parses without a branch per digit, since digits and letters alternate unpredictably.
 fn parse(text: &[u8]) -> Result<[u8; 20], InvalidId> {
     let text: &[u8; ID_TEXT_LEN] = text.try_into().map_err(|_| InvalidId)?;
     let is_digit = |c: u8| (c.wrapping_sub(b'0') < 10) | (c.wrapping_sub(b'a') < 6);

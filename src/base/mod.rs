@@ -1,4 +1,4 @@
-//! L0: the vocabulary everything else is written in. Imports nothing of ours.
+//! L0: basic types and utilities. This layer imports no other module of the crate.
 
 mod big;
 mod bytes;

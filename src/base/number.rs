@@ -1,4 +1,4 @@
-//! Numbers as Redis reads and prints them.
+//! Parsing and formatting of numbers, compatible with Redis.
 
 use std::io::Write;
 use std::ops::Deref;
@@ -33,7 +33,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// The integer in one to eight little-endian bytes, of which the last has the sign.
+/// Decodes a signed little-endian integer of 1 to 8 bytes.
 #[inline]
 #[must_use]
 pub fn signed_le(bytes: &[u8]) -> i64 {
@@ -43,7 +43,7 @@ pub fn signed_le(bytes: &[u8]) -> i64 {
     i64::from_le_bytes(extended)
 }
 
-/// Significant digits of a printed double: enough to tell any two apart.
+/// The significant digits of a printed double, enough to distinguish any two.
 const DOUBLE_DIGITS: usize = 17;
 
 /// A printed double, on the stack.
@@ -96,7 +96,7 @@ pub fn format_double(value: f64) -> DoubleText {
     format_significant(value, DOUBLE_DIGITS)
 }
 
-/// Prints a finite double as C's `%.*g` does, with so many significant digits, 17 at most.
+/// Formats a finite double like C's `%.*g`, with `digits` significant digits (at most 17).
 #[must_use]
 pub fn format_significant(value: f64, digits: usize) -> DoubleText {
     let mut scientific = [0; 32];

@@ -1,4 +1,4 @@
-//! The one source of randomness: seeded, so that tests and the simulator can replay it.
+//! The random number generator. It is seeded, so that tests and the simulators can replay a run.
 
 /// A small, fast, seeded generator. Not for secrets.
 #[derive(Clone, Debug)]
@@ -10,7 +10,8 @@ impl Rng {
         Rng(fastrand::Rng::with_seed(seed))
     }
 
-    /// Seeded from the operating system: for the shell, never for a machine under simulation.
+    /// Seeded from the operating system. Use this in drivers, never in a state machine under
+    /// simulation.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "the one place that asks the system")]
     pub fn from_entropy() -> Rng {
@@ -52,8 +53,9 @@ impl Rng {
     }
 }
 
-/// Seeds for a test that draws by itself: as property tests do, it draws others with another
-/// `PROPTEST_RNG_SEED`, and `PROPTEST_CASES` says how many in proportion to the usual 256.
+/// Seeds for a randomized test that does not use proptest. As for property tests,
+/// `PROPTEST_RNG_SEED` selects other seeds, and `PROPTEST_CASES` scales `count` relative to the
+/// default of 256.
 #[cfg(test)]
 pub fn seeds(count: u64) -> std::ops::Range<u64> {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();

@@ -1,13 +1,14 @@
-//! A sorted map whose copies share what they have in common, so that a table which others still
-//! read can be followed by the next one without being copied.
+//! A persistent sorted map, so that a new version of a table can be built without copying the one
+//! that readers still use.
 //!
-//! A treap: a search tree by key that is a heap by rank. Ranks follow from the keys, so equal maps
-//! have equal trees, about twice as deep as a balanced one.
+//! It is a treap: a search tree by key and a heap by rank. Ranks are derived from the keys, so
+//! equal maps have equal trees, about twice as deep as a balanced tree.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Values by name. Cloning is O(1); a change is O(log n) and copies only the way to its place.
+/// A map from names to values. Cloning is O(1). A change is O(log n) and copies only the path to
+/// the changed node.
 #[derive(Clone, Debug)]
 pub struct SharedMap<V> {
     root: Link<V>,
@@ -25,7 +26,8 @@ struct Node<V> {
     right: Link<V>,
 }
 
-/// Spreads names evenly; nobody gains by choosing names that it does not.
+/// A node's heap priority. The hash is not seeded, since there is nothing to gain from choosing bad
+/// names.
 fn rank(name: &[u8]) -> u64 {
     let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     let sum = name.iter().fold(name.len() as u64, |sum, byte| mix(sum, byte).rotate_left(29));
@@ -70,7 +72,7 @@ impl<V: Clone> SharedMap<V> {
         self.len += usize::from(is_new);
     }
 
-    /// Whether it was there.
+    /// Removes an entry. Returns whether it existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = self.get(name).is_some();
         if was_there {
@@ -90,7 +92,7 @@ impl<V: Clone> SharedMap<V> {
     }
 }
 
-/// What comes before the name and what comes after it.
+/// Splits a tree into the entries before `name` and those after it.
 fn split<V: Clone>(link: &Link<V>, name: &[u8]) -> (Link<V>, Link<V>) {
     let Some(node) = link else { return (None, None) };
     match name.cmp(&node.name) {
@@ -106,7 +108,7 @@ fn split<V: Clone>(link: &Link<V>, name: &[u8]) -> (Link<V>, Link<V>) {
     }
 }
 
-/// One tree of two, of which all of the first comes before all of the second.
+/// Joins two trees. All names in the first must precede those in the second.
 fn join<V: Clone>(first: Link<V>, second: Link<V>) -> Link<V> {
     match (first, second) {
         (Some(first), Some(second)) if first.rank >= second.rank => {
@@ -123,7 +125,7 @@ fn join<V: Clone>(first: Link<V>, second: Link<V>) -> Link<V> {
 
 /// See [`SharedMap::values`].
 pub struct Values<'a, V> {
-    /// Those whose left side has been seen, the next one last.
+    /// The stack of nodes whose left subtree has been visited, with the next one on top.
     above: Vec<&'a Node<V>>,
     left: usize,
 }
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_count_up_make_no_list() {
+    fn sequential_names_keep_the_tree_shallow() {
         let mut map = SharedMap::default();
         (0..20_000).for_each(|n: u32| map.insert(format!("user:{n:06}").as_bytes(), n));
         assert!(depth(&map.root) < 60, "{}", depth(&map.root));
@@ -175,7 +177,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_agrees_with_a_sorted_map_and_copies_stay_as_they_were(
+        fn map_agrees_with_a_btree_map_and_clones_are_unchanged(
             steps in proptest::collection::vec((0_u8..40, any::<bool>()), 0..200),
         ) {
             let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());

@@ -16,7 +16,7 @@ impl Slot {
         if (number as usize) < Slot::COUNT { Some(Slot(number)) } else { None }
     }
 
-    /// The slot of a key: CRC16/XMODEM of its hash tag (what stands between the first `{` and the
+    /// The slot of a key: CRC16/XMODEM of its hash tag (the text between the first `{` and the
     /// next `}`, unless that is empty) or of the whole key. O(length), about 10 ns for 16 bytes.
     #[inline]
     #[must_use]
@@ -58,7 +58,7 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     (close > 0).then(|| &rest[..close])
 }
 
-/// Whether a key may have a tag. Most have none, and are looked through eight bytes at a time.
+/// Whether a key contains `{`. Most keys do not, so this checks eight bytes at a time.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
     const LOWEST: u64 = u64::from_le_bytes([1; 8]);
@@ -66,7 +66,7 @@ fn has_brace(key: &[u8]) -> bool {
     const BRACES: u64 = LOWEST * b'{' as u64;
     let mut chunks = key.chunks_exact(8);
     let found = chunks.by_ref().fold(0, |found, chunk| {
-        // A byte that is one is zero here, and borrows from its highest bit.
+        // After the XOR a brace is a zero byte, and subtracting 1 from it sets its highest bit.
         let other = u64::from_le_bytes(chunk.try_into().expect("eight bytes")) ^ BRACES;
         found | (other.wrapping_sub(LOWEST) & !other & HIGHEST)
     });
@@ -126,10 +126,10 @@ fn crc16(bytes: &[u8]) -> u16 {
     crc
 }
 
-/// A set of slots as the bitmap the bus carries: slot n is bit n & 7 of byte n >> 3.
+/// A set of slots, in the cluster bus' bitmap format: slot n is bit n & 7 of byte n >> 3.
 ///
-/// Copies share their bytes until one is changed: most nodes of a cluster own nothing, and every
-/// message has a copy of what its sender owns.
+/// Clones share their bytes (copy-on-write), because most nodes own no slots and every message
+/// carries a copy of its sender's slots.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotSet(Arc<[u8; SlotSet::BYTES]>);
 
@@ -172,7 +172,7 @@ impl SlotSet {
         *self = SlotSet::empty();
     }
 
-    /// Those that `other` does not have.
+    /// The slots that are not in `other`.
     #[must_use]
     pub fn without(&self, other: &SlotSet) -> SlotSet {
         SlotSet::from_bytes(&std::array::from_fn(|at| self.0[at] & !other.0[at]))
@@ -191,7 +191,7 @@ impl SlotSet {
 
     /// The members in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
-        // Most sets are runs or nearly empty: whole words of nothing are skipped at once.
+        // Most sets are ranges or nearly empty, so skip zero words at once.
         let words = self
             .0
             .chunks_exact(8)

@@ -1,15 +1,15 @@
-//! Text files as people save them: the one place where their encoding and line ends are evened out.
+//! Normalization of the encoding and line endings of text files.
 
 use std::io::{self, ErrorKind};
 
 /// The text as UTF-8 without a byte-order mark, its lines ended by `\n` or `\r\n`.
 ///
-/// UTF-16 is known by its mark, or by the zero that every second byte is in plain text. Bytes in
+/// UTF-16 is detected by its byte-order mark, or by the zero byte in an ASCII character. Bytes in
 /// any other encoding stay as they are: names, paths and passwords are bytes. A text without a
-/// single `\n` that has `\r` comes from an old Macintosh.
+/// single `\n` that has `\r` has classic Mac OS line endings.
 ///
 /// # Errors
-/// If it is UTF-16 and broken.
+/// If it is invalid UTF-16.
 pub fn decode(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     let mut text = match bytes.as_slice() {
         [0xEF, 0xBB, 0xBF, rest @ ..] => rest.to_vec(),

@@ -1,4 +1,4 @@
-//! Wall-clock time as plain data. Reading the clock is the shell's business.
+//! Wall-clock time as plain data. Only the drivers read the clock.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -29,8 +29,8 @@ impl Millis {
         Millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// Whether what lives until `self` is gone by `now`. It lives through that very millisecond, as
-    /// in Redis: its lifetime left is 0 then.
+    /// Whether something that expires at `self` has expired by `now`. As in Redis, it still exists
+    /// during that millisecond, with a TTL of 0.
     #[must_use]
     pub const fn is_over(self, now: Millis) -> bool {
         self.0 < now.0

@@ -1,6 +1,6 @@
-//! Lines of words and quotes, as redis.conf and inline requests have them.
+//! Splitting and quoting of arguments in redis.conf lines and inline requests.
 
-/// A quote is not closed, or something follows its close directly.
+/// The error for an unclosed quote, or a closing quote that is not followed by whitespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Unbalanced quotes in configuration line")]
 pub struct Unbalanced;
@@ -29,8 +29,8 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Unbalanced> {
     }
 }
 
-/// Where a comment behind the first words of a line may begin: at the first word after a blank that
-/// begins with `#` and is not in quotes. What is before it has balanced quotes.
+/// The offset of a trailing comment: the first unquoted word after whitespace that starts with `#`.
+/// The text before it has balanced quotes.
 #[must_use]
 pub fn find_comment(line: &[u8]) -> Option<usize> {
     let mut rest = line;

@@ -1,15 +1,15 @@
-//! Parsed requests: where each argument's bytes stand, in one buffer shared by a whole batch.
+//! Parsed requests, stored as argument positions in one buffer that a whole batch shares.
 //!
 //! A small argument is never copied: it is a [`Span`] of the connection's input buffer. A big one
-//! was read into a block of its own, behind an `Arc` so that a handler can keep it without a copy
-//! and without borrowing the batch mutably.
+//! is read into a separate block behind an `Arc`, so that a handler can keep it without copying it
+//! or borrowing the batch mutably.
 
 use std::sync::Arc;
 
 use super::limits::BIG_ARG;
 use super::spares::Spares;
 
-/// Where an argument's bytes stand.
+/// The position of an argument's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     /// Offset in the input, or [`Span::BIG`].
@@ -39,7 +39,7 @@ impl Span {
         self.start == Span::BIG
     }
 
-    /// The same argument, seen from `bytes` further back and with `bigs` big arguments before it.
+    /// The same argument, with its offset increased by `bytes` or its big index by `bigs`.
     #[inline]
     fn shifted(self, bytes: usize, bigs: usize) -> Span {
         if self.is_big() {
@@ -66,7 +66,7 @@ pub struct Batch {
     bigs: Vec<Arc<Vec<u8>>>,
 }
 
-/// Room for spans that a cleared batch keeps.
+/// The span capacity that a cleared batch retains.
 const SPANS_KEPT_MAX: usize = 16 * 1024;
 
 impl Batch {
@@ -75,7 +75,7 @@ impl Batch {
         Batch::default()
     }
 
-    /// Takes memory for the requests to come, unless it has some.
+    /// Takes buffers from the pool, unless the batch already has some.
     #[inline]
     pub fn borrow(&mut self, spares: &mut Spares) {
         if self.requests.capacity() == 0 {
@@ -83,7 +83,7 @@ impl Batch {
         }
     }
 
-    /// Gives the memory of an empty batch back.
+    /// Returns an empty batch's buffers to the pool.
     #[inline]
     pub fn give_back(&mut self, spares: &mut Spares) {
         if self.is_empty() && self.requests.capacity() > 0 {
@@ -91,7 +91,7 @@ impl Batch {
         }
     }
 
-    /// Bytes reserved for where requests and arguments stand.
+    /// The heap bytes of the request and argument indexes.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         self.requests.capacity() * size_of::<Entry>()
@@ -111,8 +111,8 @@ impl Batch {
         self.requests.is_empty()
     }
 
-    /// Request number `index`. `input` is what [`super::Parser::input`] gives until the batch is
-    /// consumed.
+    /// Request number `index`. `input` must be the result of [`super::Parser::input`], which is
+    /// valid until the batch is consumed.
     ///
     /// # Panics
     /// When there is no such request.
@@ -133,15 +133,15 @@ impl Batch {
         (0..self.len()).map(move |index| self.request(input, index))
     }
 
-    /// How many bytes of the stream request number `index` took, with any empty requests before it.
-    /// What a replica adds to its replication offset.
+    /// The size of request `index` on the wire, including any empty requests before it. A replica
+    /// adds this to its replication offset.
     #[inline]
     #[must_use]
     pub fn wire_len(&self, index: usize) -> u64 {
         self.requests[index].wire
     }
 
-    /// Forgets the requests and lets go of their big arguments.
+    /// Removes the requests and releases their big arguments.
     pub fn clear(&mut self) {
         self.requests.clear();
         self.bigs.clear();
@@ -164,7 +164,8 @@ impl Batch {
         self.requests.push(Entry { first: first as u32, count, wire: wire as u64 });
     }
 
-    /// Adds a request that was put together over several reads, `begin` bytes into the input.
+    /// Adds a request that was assembled over several reads and starts at offset `begin` of the
+    /// input.
     pub(super) fn adopt(&mut self, parts: &mut Parts, begin: usize, wire: usize) {
         let (first, bigs) = (self.spans.len(), self.bigs.len());
         self.spans.extend(parts.spans.drain(..).map(|span| span.shifted(begin, bigs)));
@@ -255,7 +256,7 @@ impl<'a> RawRequest<'a> {
         self.spans.iter().map(move |&span| self.bytes(span))
     }
 
-    /// Some of its arguments, perhaps none, counted from 0.
+    /// A sub-range of the arguments, possibly empty, reindexed from 0.
     #[inline]
     #[must_use]
     pub fn part(self, indexes: std::ops::Range<usize>) -> RawRequest<'a> {
@@ -285,7 +286,7 @@ impl std::fmt::Debug for RawRequest<'_> {
     }
 }
 
-/// Room that is made for each argument of a request at once: growing takes longer than filling.
+/// The bytes to reserve per argument up front, since reallocating costs more than copying.
 const USUAL_ARG: usize = 24;
 
 /// A request that outlives the buffer it was read from: queued in MULTI, blocked, or made by a
@@ -340,7 +341,7 @@ impl OwnedRequest {
         RawRequest { input: &self.data, spans: &self.spans, bigs: &self.bigs }
     }
 
-    /// Bytes on the heap: what a client's MULTI queue is charged with.
+    /// The heap bytes, which are charged to a client's MULTI queue.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         let bigs: usize = self.bigs.iter().map(|big| big.capacity()).sum();

@@ -1,5 +1,5 @@
-//! Why a connection's input cannot be read on. Each is fatal: the reply is sent and the connection
-//! closed.
+//! Protocol errors in a connection's input. Each is fatal: the server sends the error and closes
+//! the connection.
 
 use thiserror::Error;
 
@@ -36,7 +36,7 @@ impl ProtocolError {
         let mut line = b"-ERR Protocol error: ".to_vec();
         match *self {
             ProtocolError::QueryBufferLimit => return None,
-            // Any byte can stand here, and a character above 127 would be printed as two.
+            // Write the raw byte: formatted as a `char`, a byte above 127 would become two bytes.
             ProtocolError::ExpectedBulk(byte) => {
                 line.extend_from_slice(b"expected '$', got '");
                 line.push(printable(byte));

@@ -1,4 +1,4 @@
-//! How much of anything a connection may send.
+//! Size limits on a connection's requests.
 
 use super::error::ProtocolError;
 
@@ -7,22 +7,23 @@ pub const BIG_ARG: usize = 32 * 1024;
 /// A line with a length, or an inline request, longer than this is refused.
 pub(super) const LINE_MAX: usize = 64 * 1024;
 
-/// What a connection may send; may change between two calls, as AUTH and CONFIG SET do.
+/// The request limits of a connection. AUTH and CONFIG SET may change them between two parser
+/// calls.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// `proto-max-bulk-len`, in bytes.
     pub max_bulk_len: usize,
-    /// Arguments of one request.
+    /// The maximum number of arguments in a request.
     pub max_args: usize,
-    /// Bytes of an inline request.
+    /// The maximum length of an inline request.
     pub max_inline: usize,
     /// `client-query-buffer-limit`: bytes of an unfinished request.
     pub max_query_buffer: usize,
-    /// Until then the next two hold as well.
+    /// While this is false, the next two limits apply as well.
     pub authenticated: bool,
-    /// Arguments of a request before authentication.
+    /// The maximum number of arguments before authentication.
     pub unauthenticated_args: usize,
-    /// Bytes of an argument before authentication.
+    /// The maximum length of an argument before authentication.
     pub unauthenticated_bulk_len: usize,
 }
 
@@ -42,9 +43,9 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// For a dataset's own commands, from this node's primary or its append-only file: what clients
-    /// were allowed when they sent them is not to be refused now. What cannot be held at all is,
-    /// and memory is taken only for what has come.
+    /// The limits for commands from this node's primary or AOF. These commands were accepted when
+    /// clients sent them, and must not be refused now. Only sizes that cannot be represented are
+    /// refused, and memory is allocated only for bytes that have arrived.
     pub const OF_DATASET: Limits = Limits {
         max_bulk_len: i64::MAX as usize,
         max_args: i32::MAX as usize,
@@ -77,7 +78,7 @@ impl Limits {
         Ok(())
     }
 
-    /// Arguments, and bytes of one, that the fast path may take without asking further.
+    /// The maximum argument count and length that the fast path may accept without further checks.
     #[inline]
     pub(super) fn for_small(&self) -> (usize, usize) {
         if self.authenticated {

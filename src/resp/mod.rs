@@ -1,6 +1,6 @@
-//! L2: the wire protocol. Requests are parsed by [`request`], replies written by [`encoder`] and
-//! queued by [`output`]; [`client`] is the other end, for talking to peers. Knows bytes, no
-//! commands, no sockets.
+//! L2: the RESP wire protocol. [`request`] parses requests, [`encoder`] writes replies, and
+//! [`output`] queues them. [`client`] is the client side, for talking to peers. This module deals
+//! only with bytes, not with commands or sockets.
 
 pub mod batch;
 pub mod client;

@@ -1,4 +1,4 @@
-//! What a connection still has to send: chunks in order, offered to the socket as slices.
+//! A connection's output queue: ordered chunks that are passed to vectored writes.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -23,17 +23,17 @@ impl Chunk {
     }
 }
 
-/// Replies and messages that the socket has not taken yet.
+/// Replies and messages that have not been written to the socket yet.
 ///
-/// A reply that is written whole costs no copy and no allocation: its buffer is swapped in, and
-/// back. A long backlog is made of chunks, so that its growth never moves what is already there.
+/// A reply that the socket accepts in one write needs no copy or allocation: its buffer is swapped
+/// in and back out. A long backlog consists of chunks, so growing it never moves existing bytes.
 #[derive(Debug, Default)]
 pub struct OutputQueue {
-    /// What goes first, unless it is empty: then it is a buffer for the next
+    /// The first bytes to send. If empty, it is the spare buffer for the next
     /// [`OutputQueue::take_from`].
     front: Vec<u8>,
     chunks: VecDeque<Chunk>,
-    /// Bytes of what goes first that are already sent.
+    /// The number of bytes of the first buffer that have been sent.
     sent: usize,
     pending: usize,
 }
@@ -51,7 +51,7 @@ impl OutputQueue {
         self.pending
     }
 
-    /// Blocks behind the first one.
+    /// The number of chunks after the front buffer.
     #[must_use]
     pub fn chunks(&self) -> usize {
         self.chunks.len()
@@ -77,7 +77,7 @@ impl OutputQueue {
         chunks + self.front.capacity() + self.chunks.capacity() * size_of::<Chunk>()
     }
 
-    /// Gives the buffers of an empty queue back.
+    /// Returns an empty queue's buffers to the pool.
     #[inline]
     pub fn give_back(&mut self, spares: &mut Spares) {
         if self.pending == 0 {
@@ -106,7 +106,7 @@ impl OutputQueue {
         encoder.clear();
     }
 
-    /// Queues bytes that others may be sending too.
+    /// Queues bytes that may be shared with other connections.
     pub fn push(&mut self, bytes: Bytes) {
         if bytes.len() < SHARED_MIN {
             return self.push_copy(&bytes);
@@ -163,7 +163,7 @@ impl OutputQueue {
         }
     }
 
-    /// Forgets the next `n` bytes: the socket has taken them.
+    /// Removes the next `n` bytes, which were written to the socket.
     ///
     /// # Panics
     /// When fewer are pending.
@@ -200,7 +200,7 @@ mod tests {
     use crate::base::rng::seeds;
     use crate::resp::Proto;
 
-    /// Whatever is queued, and however little the socket takes, the bytes come out in order.
+    /// The bytes come out in order, for any queue contents and any size of partial writes.
     #[test]
     fn partial_writes_lose_and_repeat_nothing() {
         for seed in seeds(200) {

@@ -1,21 +1,23 @@
-//! Empty buffers that the connections of one thread take turns with.
+//! A per-thread buffer pool for connections.
 //!
-//! A connection needs buffers from the moment at which it has sent something until it has been
-//! answered, and most connections wait most of the time. So they hold none while they wait, and
-//! those that are busy find buffers that are still in the processor's cache.
+//! A connection needs buffers only from receiving a request until its reply is sent, and most
+//! connections are idle most of the time. Idle connections therefore hold no buffers, and busy ones
+//! reuse buffers that are still in the CPU cache.
 
 use super::batch::Batch;
 
-/// A larger buffer is given back to the allocator.
+/// Larger buffers are freed instead of pooled.
 pub(super) const BUFFER_KEPT_MAX: usize = 64 * 1024;
-/// Buffers for requests: more than one is wanted only while others wait for the rest of theirs.
+/// The pooled input buffers. More than one is needed only while other connections have partial
+/// requests.
 const INPUTS_KEPT: usize = 4;
 const BATCHES_KEPT: usize = 2;
-/// Replies of many connections are written in one go, so many may be wanted at once.
+/// The replies of many connections are written together, so many output buffers may be needed at
+/// once.
 const OUTPUTS_KEPT: usize = 1024;
 const OUTPUT_BYTES_KEPT: usize = 512 * 1024;
 
-/// See the module's head.
+/// A pool of empty input buffers, batches and output buffers, shared by one thread's connections.
 #[derive(Debug, Default)]
 pub struct Spares {
     inputs: Vec<Vec<u8>>,
@@ -25,7 +27,7 @@ pub struct Spares {
 }
 
 impl Spares {
-    /// A buffer for requests; without memory if there is none left.
+    /// An input buffer. It has no capacity if the pool is empty.
     #[inline]
     pub(super) fn take_input(&mut self) -> Vec<u8> {
         self.inputs.pop().unwrap_or_default()
@@ -33,13 +35,13 @@ impl Spares {
 
     #[inline]
     pub(super) fn put_input(&mut self, buffer: Vec<u8>) {
-        debug_assert!(buffer.is_empty(), "somebody's request");
+        debug_assert!(buffer.is_empty(), "a pooled input buffer is empty");
         if buffer.capacity() <= BUFFER_KEPT_MAX && self.inputs.len() < INPUTS_KEPT {
             self.inputs.push(buffer);
         }
     }
 
-    /// A buffer for replies; without memory if there is none left.
+    /// An output buffer. It has no capacity if the pool is empty.
     #[inline]
     pub(super) fn take_output(&mut self) -> Vec<u8> {
         let buffer = self.outputs.pop().unwrap_or_default();
@@ -49,7 +51,7 @@ impl Spares {
 
     #[inline]
     pub(super) fn put_output(&mut self, buffer: Vec<u8>) {
-        debug_assert!(buffer.is_empty(), "somebody's reply");
+        debug_assert!(buffer.is_empty(), "a pooled output buffer is empty");
         let bytes = self.output_bytes + buffer.capacity();
         let fits = buffer.capacity() <= BUFFER_KEPT_MAX && bytes <= OUTPUT_BYTES_KEPT;
         if fits && self.outputs.len() < OUTPUTS_KEPT {
@@ -65,7 +67,7 @@ impl Spares {
 
     #[inline]
     pub(super) fn put_batch(&mut self, batch: Batch) {
-        debug_assert!(batch.is_empty(), "somebody's requests");
+        debug_assert!(batch.is_empty(), "a pooled batch is empty");
         if self.batches.len() < BATCHES_KEPT {
             self.batches.push(batch);
         }
@@ -77,7 +79,7 @@ mod tests {
     use super::*;
     use crate::resp::{Encoder, Limits, OutputQueue, Parser, Proto};
 
-    /// What one connection has.
+    /// One connection's buffers.
     struct Connection {
         parser: Parser,
         batch: Batch,
@@ -97,13 +99,13 @@ mod tests {
             self.parser.feed(bytes);
             self.batch.borrow(spares);
             self.out.borrow(spares);
-            self.parser.parse(&Limits::default(), 256, &mut self.batch).expect("sound requests");
+            self.parser.parse(&Limits::default(), 256, &mut self.batch).expect("valid requests");
             (0..self.batch.len()).for_each(|_| self.out.bulk(reply));
             self.parser.consume(&mut self.batch);
             self.queue.take_from(&mut self.out);
         }
 
-        /// Has all its replies written.
+        /// Simulates writing all replies to the socket.
         fn rest(&mut self, spares: &mut Spares) {
             self.queue.advance(self.queue.pending());
             self.parser.give_back(spares);
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_holds_no_memory_whatever_came_before() {
+    fn an_idle_connection_holds_no_buffers() {
         let spares = &mut Spares::default();
         let many = b"*1\r\n$4\r\nPING\r\n".repeat(256);
         let long = [b"*2\r\n$4\r\nECHO\r\n$200000\r\n", &[b'x'; 200_000][..], b"\r\n"].concat();
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_much_is_kept() {
+    fn the_pool_size_is_bounded() {
         let spares = &mut Spares::default();
         for _ in 0..2 * OUTPUTS_KEPT {
             spares.put_output(Vec::with_capacity(8));

@@ -1,10 +1,10 @@
-//! The fast path of the request parser: a request of small arguments that has arrived whole, which
-//! is nearly all of them. Says nothing about why something is not one; the slow path does.
+//! The request parser's fast path, for complete requests with small arguments, which are nearly all
+//! requests. It reports no errors and leaves everything else to the slow path.
 
 use super::batch::Batch;
 
-/// Parses one request of small arguments at `at`; its end, or `None` for whatever is not one,
-/// whole.
+/// Parses one complete request with small arguments at `at`. Returns its end offset, or `None` for
+/// any other input.
 #[inline]
 pub(super) fn whole_request(
     input: &[u8],

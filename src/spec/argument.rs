@@ -7,7 +7,7 @@ use bitflags::bitflags;
 pub struct Arg {
     pub name: &'static str,
     pub kind: ArgKind,
-    /// The word that stands before the value (or is the whole argument of a pure token).
+    /// The keyword that precedes the value, or that is the whole argument of a pure token.
     pub token: Option<&'static str>,
     pub since: Option<&'static str>,
     pub deprecated_since: Option<&'static str>,
@@ -15,7 +15,7 @@ pub struct Arg {
     pub children: &'static [Arg],
 }
 
-/// What an argument's value is.
+/// The type of an argument's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArgKind {
     /// A key, described by the key spec of this index.
@@ -89,7 +89,7 @@ impl Arg {
         Arg::new(name, ArgKind::Integer)
     }
 
-    /// A fixed word.
+    /// A pure token: a keyword without a value.
     #[must_use]
     pub const fn word(name: &'static str, token: &'static str) -> Arg {
         Arg::new(name, ArgKind::PureToken).token(token)

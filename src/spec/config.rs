@@ -1,4 +1,4 @@
-//! How one setting is described: everything about it except its value.
+//! The declaration of a setting: everything about it except its value.
 
 use bitflags::bitflags;
 
@@ -14,16 +14,17 @@ pub enum When {
 bitflags! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct ConfigFlags: u8 {
-        /// CONFIG GET answers it only under its exact name.
+        /// CONFIG GET returns it only for its exact name, not for a pattern.
         const HIDDEN = 1;
-        /// Understood, range-checked and shown so that existing files and tools work; nothing reads
-        /// it.
+        /// Parsed, validated and reported so that existing files and tools work, but without
+        /// effect.
         const NO_EFFECT = 1 << 1;
         /// A secret: never logged, and redacted where commands are recorded.
         const SENSITIVE = 1 << 2;
-        /// CONFIG SET needs `enable-protected-configs`: whoever can write it can write files.
+        /// CONFIG SET needs `enable-protected-configs`, because changing it lets a client write
+        /// files.
         const PROTECTED = 1 << 3;
-        /// A line of the file that CONFIG GET and CONFIG SET do not know, such as `user`.
+        /// A config file directive that CONFIG GET and CONFIG SET do not support, such as `user`.
         const FILE_ONLY = 1 << 4;
         /// Redis has no such setting.
         const OURS = 1 << 5;
@@ -37,9 +38,9 @@ bitflags! {
 pub struct ConfigSpec {
     /// The directive, as files and CONFIG spell it.
     pub name: &'static str,
-    /// Older spellings; each is answered and accepted as if it were a setting of its own.
+    /// Older names. CONFIG GET and CONFIG SET treat each as a setting of its own.
     pub aliases: &'static [&'static str],
-    /// The heading it stands under in the reference page.
+    /// Its section in the reference page.
     pub section: &'static str,
     /// Its documentation, one item per line.
     pub doc: &'static [&'static str],

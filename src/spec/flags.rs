@@ -3,8 +3,8 @@
 use bitflags::bitflags;
 
 bitflags! {
-    /// What a command is and where it may run. The bits in `HIDDEN` are ours or internal: not
-    /// printed.
+    /// A command's properties and the states in which it may run. Flags that are not in
+    /// [`Flags::PRINTED`] are internal and not printed.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Flags: u32 {
         const WRITE = 1 << 0;
@@ -21,10 +21,10 @@ bitflags! {
         const ASKING = 1 << 11;
         const FAST = 1 << 12;
         const NO_AUTH = 1 << 13;
-        /// Replicas may hear of it, though it does not write: it waits where writes wait.
+        /// It may be propagated although it is not a write, so it waits whenever writes are paused.
         const MAY_REPLICATE = 1 << 14;
         const NO_MANDATORY_KEYS = 1 << 15;
-        /// Off unless the setting of its name allows it.
+        /// Disabled unless its `enable-*-command` setting allows it.
         const PROTECTED = 1 << 16;
         const NO_ASYNC_LOADING = 1 << 17;
         const NO_MULTI = 1 << 18;
@@ -38,9 +38,9 @@ bitflags! {
         const WHILE_SUBSCRIBED = 1 << 23;
         /// It may switch the connection to another database.
         const SELECTS = 1 << 26;
-        /// Clients ask whether all is well by it: a disk that takes no writes makes it fail.
+        /// Clients use it as a health check, so it fails while disk writes fail.
         const TELLS_HEALTH = 1 << 27;
-        /// Moves keys to another node: served locally whatever a half-open slot says.
+        /// It moves keys to another node, and runs locally even in a migrating or importing slot.
         const MIGRATES = 1 << 24;
         /// Internal: documented as such, not meant for applications.
         const SYSTEM = 1 << 25;
@@ -48,13 +48,13 @@ bitflags! {
 }
 
 impl Flags {
-    /// What these allow holds for several commands together only if it holds for each.
+    /// The flags that a combination of commands has only if each command has them.
     const ALLOWANCES: Flags = Flags::LOADING.union(Flags::STALE);
 
-    /// Of no command at all: [`Flags::with`] any others it makes these.
+    /// The flags of an empty transaction: the identity element of [`Flags::with`].
     pub const OF_NONE: Flags = Flags::ALLOWANCES;
 
-    /// The flags of what consists of two commands.
+    /// The combined flags of two commands.
     #[must_use]
     pub const fn with(self, other: Flags) -> Flags {
         let denied = Flags::ALLOWANCES.difference(self.intersection(other));
@@ -118,7 +118,7 @@ bitflags! {
     }
 }
 
-/// Which arguments name channels, which ACL rules are about.
+/// Which arguments are channels that ACL rules must allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channels {
     None,

@@ -1,4 +1,5 @@
-//! One machine word that is either a packed value or a box: how every collection fits an entry.
+//! A tagged pointer to either a packed value or a box, so that every collection fits in one machine
+//! word.
 #![expect(unsafe_code, reason = "a tagged pointer: an enum of the two would take two words")]
 
 use std::marker::PhantomData;
@@ -61,7 +62,7 @@ impl<T> PackOr<T> {
         self.word.addr().get() & TAG_MASK != 0
     }
 
-    /// Starts to fetch what the word points at; whether that is big.
+    /// Prefetches the pointee. Returns whether it is the boxed form.
     #[inline]
     pub fn prefetch(&self) -> bool {
         let block = self.word.as_ptr().map_addr(|address| address & !TAG_MASK);
@@ -102,7 +103,7 @@ impl<T> PackOr<T> {
 
 impl<T> Drop for PackOr<T> {
     fn drop(&mut self) {
-        // SAFETY: the word owns exactly one of the two, and nobody uses it after this.
+        // SAFETY: the word owns exactly one of the two, and is not used after this.
         unsafe {
             if self.is_pack() {
                 (&raw mut self.word).cast::<Pack>().drop_in_place();
@@ -132,7 +133,7 @@ mod tests {
     use crate::types::packed::Form;
 
     #[test]
-    fn the_word_is_what_was_put_in() {
+    fn the_tag_distinguishes_a_pack_from_a_box() {
         assert_eq!(size_of::<PackOr<u64>>(), 8);
         let mut value: PackOr<u64> = PackOr::pack(Pack::empty_listpack());
         let ShapeMut::Pack(pack) = value.shape_mut() else { panic!("a pack") };

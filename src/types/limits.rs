@@ -1,19 +1,20 @@
-//! Up to which size collections stay packed, and the seed of those that are not.
+//! The size limits of the packed encodings, and the hash seed of big collections.
 
 use super::stream::IdmpLimits;
 use crate::base::KeyHasher;
 
-/// A packed form holds at most so many entries, none longer than so many bytes.
+/// The maximum entry count and entry length of a packed encoding.
 #[derive(Clone, Copy, Debug)]
 pub struct PackLimits {
     pub entries: usize,
     pub value_bytes: usize,
 }
 
-/// What collections need to know when they grow. Defaults are Redis'; the settings override them.
+/// The encoding parameters that collections need when they grow. The defaults are those of Redis,
+/// and the settings override them.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Seeds the tables of big collections, so that no client can aim its fields at one bucket.
+    /// The seeded hasher of big collections, which prevents hash flooding.
     pub hasher: KeyHasher,
     /// `hash-max-listpack-entries`, `hash-max-listpack-value`
     pub hash: PackLimits,

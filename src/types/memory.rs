@@ -1,4 +1,4 @@
-//! What an allocation really takes.
+//! The allocator's size classes, for memory accounting.
 
 /// The bytes that the allocator (jemalloc, 16-byte quantum) sets aside for a block of `bytes`.
 ///

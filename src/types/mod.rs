@@ -1,7 +1,7 @@
-//! L2: the value types: what a key can hold besides a string, and the byte forms they share.
+//! L2: the collection types, and the packed encodings that they share.
 //!
-//! A collection knows its elements, nothing of keys, expiry, clients or clocks. Small ones are one
-//! packed blob in Redis' own byte format, so that dumps and migrations copy them; big ones are
+//! A collection knows only its elements, not keys, key expiry, clients or clocks. A small one is a
+//! single packed blob in Redis' byte format, which dumps and migrations can copy. Big ones are
 //! tables and trees. Every type has a `check()` that asserts its invariants, for tests.
 
 pub mod blocks;
@@ -30,10 +30,10 @@ pub use stream::{Stream, StreamId};
 pub use value::{Needle, ValueRef};
 pub use zset::Zset;
 
-/// The latest time until which an element may live: it has to fit the 48 bits that Redis gives it.
+/// The maximum expiry time of an element, which must fit in Redis' 48 bits.
 pub const ELEMENT_EXPIRY_MAX: Millis = Millis((1 << 48) - 2);
 
-/// What kind of value a key holds.
+/// The type of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
@@ -62,14 +62,14 @@ impl Kind {
         }
     }
 
-    /// As SCAN's TYPE option accepts it: any case.
+    /// Parses a type name, ignoring case, as SCAN's TYPE option does.
     #[must_use]
     pub fn from_name(name: &[u8]) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.name().as_bytes().eq_ignore_ascii_case(name))
     }
 }
 
-/// What every collection type offers to the keyspace, which stores it as one machine word.
+/// The interface of a collection type to the keyspace, which stores it as one machine word.
 pub trait Collection: Clone + Send + 'static {
     const KIND: Kind;
 
@@ -80,7 +80,7 @@ pub trait Collection: Clone + Send + 'static {
         self.len() == 0
     }
 
-    /// Heap bytes behind the word, as the allocator rounds them. O(1).
+    /// The heap bytes that the collection owns, rounded as the allocator does. O(1).
     fn heap_bytes(&self) -> usize;
 
     /// As OBJECT ENCODING prints it.
@@ -95,13 +95,12 @@ pub trait Collection: Clone + Send + 'static {
         Millis::MAX
     }
 
-    /// Starts to fetch what finding elements will read, each `step` a little further from the word
-    /// on; whether there is more to fetch. A step reads what the one before it has fetched.
-    /// `hashes` are the elements' by the hasher of the big collections: others would only fetch in
-    /// vain.
+    /// Prefetches the memory that element lookups will read. Each `step` follows one more pointer,
+    /// reading what the previous step prefetched. Returns whether there are more steps. `hashes`
+    /// must come from the big collections' hasher; otherwise the prefetch is harmless but useless.
     fn prefetch(&self, step: usize, hashes: &[u64]) -> bool;
 
-    /// Removes up to `max` elements that are over by `now`, and tells which.
+    /// Removes up to `max` elements that have expired by `now`, and reports each to the callback.
     fn expire(&mut self, _now: Millis, _max: usize, _gone: &mut dyn FnMut(&[u8])) {}
 }
 

@@ -1,9 +1,9 @@
-//! Choosing some of a sequence by chance while walking it once.
+//! Selection sampling: choosing random elements of a sequence in one pass.
 
 use crate::base::Rng;
 
-/// Says of each of `len` elements in turn whether it is one of the chosen; every choice of `count`
-/// of them is equally likely.
+/// Decides for each of `len` elements in turn whether it is selected. Every subset of `count`
+/// elements is equally likely.
 #[derive(Clone, Copy, Debug)]
 pub struct Selection {
     wanted: usize,

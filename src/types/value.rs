@@ -1,4 +1,4 @@
-//! One element of a collection, as it is stored: integers stay integers, the rest is bytes.
+//! A stored element of a collection: an integer or a byte string.
 
 use crate::base::number::parse_i64;
 
@@ -10,7 +10,7 @@ pub enum ValueRef<'a> {
 }
 
 impl<'a> ValueRef<'a> {
-    /// How packed forms store `text`: as an integer when it is the canonical decimal form of one.
+    /// The packed representation of `text`: an integer if `text` is a canonical decimal integer.
     #[inline]
     #[must_use]
     pub fn of(text: &'a [u8]) -> ValueRef<'a> {
@@ -50,7 +50,7 @@ impl<'a> ValueRef<'a> {
         out.extend_from_slice(self.text(&mut itoa::Buffer::new()));
     }
 
-    /// Whether the value has this very text.
+    /// Whether the value has exactly this text.
     #[inline]
     #[must_use]
     pub fn is(&self, text: &[u8]) -> bool {
@@ -70,7 +70,7 @@ impl<'a> ValueRef<'a> {
     }
 }
 
-/// What a search compares elements with: the text, parsed once.
+/// A search value, parsed once for comparison with many elements.
 #[derive(Clone, Copy, Debug)]
 pub struct Needle<'a> {
     text: &'a [u8],
@@ -84,7 +84,7 @@ impl<'a> Needle<'a> {
         Needle { text, number: parse_i64(text) }
     }
 
-    /// Whether `value` has this very text.
+    /// Whether `value` has exactly this text.
     #[inline]
     #[must_use]
     pub fn is(&self, value: ValueRef<'_>) -> bool {
@@ -94,7 +94,7 @@ impl<'a> Needle<'a> {
         }
     }
 
-    /// What a packed form would store for it.
+    /// The value's packed representation.
     #[inline]
     #[must_use]
     pub fn value(&self) -> ValueRef<'a> {

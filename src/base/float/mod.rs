@@ -1,18 +1,17 @@
-//! Doubles as clients write them: what C's `strtod` accepts, and nothing else.
+//! Parsing of doubles, with exactly the syntax of C's `strtod`.
 
-/// Exponents are read up to this size; more is as good as infinite.
+/// Exponents saturate at this value, which is already out of any range.
 const EXPONENT_MAX: i64 = 1_000_000;
 
-/// Reads a double as a score or an increment is given: the whole text, decimal or hexadecimal, or
-/// an infinity. Refuses NaN, blanks, and finite numbers that are too large or too small for a
-/// double.
+/// Parses a score or increment. The whole text must be a decimal or hexadecimal number, or an
+/// infinity. Refuses NaN, whitespace, and finite numbers that overflow or underflow a double.
 #[must_use]
 pub fn parse_double(text: &[u8]) -> Option<f64> {
     read_double(text).filter(|(_, in_range)| *in_range).map(|(value, _)| value)
 }
 
-/// Reads the bound of a score range, which is given more leeway: blanks may precede it, a NUL ends
-/// it, nothing at all is zero, and what is out of range is infinite or zero.
+/// Parses the bound of a score range, which is more lenient: leading whitespace is skipped, a NUL
+/// ends it, the empty string is 0, and an out-of-range number becomes infinity or 0.
 #[must_use]
 pub fn parse_score_bound(text: &[u8]) -> Option<f64> {
     let text = text.split(|&byte| byte == 0).next()?;
@@ -23,7 +22,7 @@ pub fn parse_score_bound(text: &[u8]) -> Option<f64> {
     read_double(&text[blanks..]).map(|(value, _)| value)
 }
 
-/// The number that is nearest, and whether it is near at all.
+/// The nearest double, and whether the number is in range.
 fn read_double(text: &[u8]) -> Option<(f64, bool)> {
     if let Some(hex) = Hex::read(text) {
         return Some(hex?.to_double());
@@ -70,7 +69,7 @@ pub(super) struct Hex {
 }
 
 impl Hex {
-    /// `None` when the text does not begin as one, `Some(None)` when it goes on as none.
+    /// Returns `None` if the text has no `0x` prefix, and `Some(None)` if the rest is invalid.
     pub fn read(text: &[u8]) -> Option<Option<Hex>> {
         let (negative, rest) = sign(text);
         match rest {

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Texts and what a Redis 7.0 server makes of them as scores.
+/// Texts and the scores that Redis 7.0 parses from them.
 #[test]
 fn scores_are_read_as_a_redis_server_reads_them() {
     let cases = [

@@ -72,7 +72,7 @@ fn large_numbers_are_printed_in_full() {
 }
 
 #[test]
-fn what_is_no_number_is_refused() {
+fn invalid_numbers_are_refused() {
     let too_long = "0".repeat(TEXT_MAX) + "1";
     let bad = [
         "",
@@ -135,7 +135,7 @@ fn sums_that_are_not_finite_are_refused() {
 }
 
 proptest! {
-    /// Both roads from digits to bits: the short one in 128 bits and the long one.
+    /// Compares both conversion paths: the fast one in 128 bits and the arbitrary-precision one.
     #[test]
     fn short_and_long_numbers_are_read_alike(digits in 1..u64::MAX / 2, power in -18..=18i32) {
         let text = format!("{digits}e{power}");

@@ -1,9 +1,9 @@
-//! The other end of the protocol: commands to peers, and their replies.
+//! The client side of RESP: encoding commands for peers and decoding their replies.
 //!
-//! Single frames are decoded by `redis-protocol`. What holds them together is not: that package
-//! recurses (8,000 nested arrays overflow its stack), starts over with every read, and forgets the
-//! order of a map. So arrays, maps and their like are collected here on a bounded stack, each byte
-//! looked at once, and every length is checked before the package sees it.
+//! The `redis-protocol` crate decodes scalar frames only. Its aggregate decoding recurses (8,000
+//! nested arrays overflow the stack), restarts after every read, and loses the order of maps. This
+//! module therefore collects aggregates on a bounded stack, reads each byte once, and checks every
+//! length before the crate sees it.
 
 use bytes::{Bytes, BytesMut};
 use redis_protocol::error::RedisProtocolError;
@@ -15,20 +15,20 @@ use super::encoder::{Encoder, SHARED_MIN};
 use super::value::Value;
 use crate::base::number::parse_i64;
 
-/// How deep replies may nest. What servers send by themselves nests to five.
+/// The maximum nesting depth of a reply. Servers' built-in replies nest to a depth of 5.
 pub const DEPTH_MAX: usize = 64;
-/// Elements of one reply, those of nested ones included.
+/// The maximum number of elements in one reply, including nested ones.
 pub const ELEMENTS_MAX: usize = 1 << 24;
-/// Bytes of one string.
+/// The maximum length of a string.
 pub const STRING_MAX: usize = 512 * 1024 * 1024;
-/// Bytes of a status, an error or a number.
+/// The maximum length of a status, an error or a number.
 const LINE_MAX: usize = 64 * 1024;
-/// Room for the length of a string, and the line ends around it.
+/// The bytes to reserve for a string's length prefix and line endings.
 const FRAMING: usize = 16;
-/// Elements reserved for before they have arrived.
+/// The maximum number of elements to preallocate before they have arrived.
 const RESERVED_MAX: usize = 64;
 
-/// Why a peer's reply cannot be read; nothing after it can be either.
+/// The reason why a peer's reply cannot be decoded. The rest of the stream is unusable too.
 #[derive(Debug, Error)]
 pub enum ReplyError {
     #[error("a reply begins with byte {0:#04x}")]
@@ -45,11 +45,11 @@ pub enum ReplyError {
     Malformed(#[source] RedisProtocolError),
 }
 
-/// An array, a map or the like whose elements are still arriving.
+/// An aggregate, such as an array or map, whose elements are still arriving.
 #[derive(Debug)]
 struct Open {
     kind: Kind,
-    /// Elements missing; a map's keys and values count one each.
+    /// The number of missing elements. A map's keys and values count separately.
     left: usize,
     items: Vec<Value>,
 }
@@ -60,7 +60,7 @@ enum Kind {
     Set,
     Push,
     Map,
-    /// Facts about the value that follows, which nobody here asks for.
+    /// A RESP3 attribute: metadata for the next value, which is discarded.
     Attribute,
 }
 
@@ -79,11 +79,12 @@ impl ReplyDecoder {
         ReplyDecoder::default()
     }
 
-    /// Takes the next reply off `input`; `None` when it has not arrived whole. The pieces that have
-    /// are taken all the same, so the decoder must see all of a connection's bytes.
+    /// Decodes the next reply from `input`, or returns `None` if it is incomplete. The complete
+    /// parts of a partial reply are consumed too, so one decoder must see all of a connection's
+    /// bytes.
     ///
     /// # Errors
-    /// The connection cannot be read on.
+    /// If the stream is invalid. The connection must be closed.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Value>, ReplyError> {
         while let Some(line) = self.line_len(input)? {
             let value = match input[0] {
@@ -116,9 +117,9 @@ impl ReplyDecoder {
         Ok(None)
     }
 
-    /// Bytes of the first line without its break; `None` until it has arrived whole.
+    /// The length of the first line without its CRLF, or `None` if it is incomplete.
     fn line_len(&mut self, input: &[u8]) -> Result<Option<usize>, ReplyError> {
-        let from = self.searched.saturating_sub(1); // the break itself may have been cut
+        let from = self.searched.saturating_sub(1); // A read may end between CR and LF.
         let found = input[from.min(input.len())..].windows(2).position(|pair| pair == b"\r\n");
         self.searched = found.map_or(input.len(), |offset| from + offset);
         match found {
@@ -128,7 +129,7 @@ impl ReplyDecoder {
         }
     }
 
-    /// Begins an aggregate; its value when it is complete already, being empty or null.
+    /// Begins an aggregate. Returns its value if it is empty or null, and so already complete.
     fn begin(&mut self, line: &[u8]) -> Result<Option<Value>, ReplyError> {
         let announced = parse_i64(&line[1..]).ok_or(ReplyError::BadLength)?;
         let kind = match line[0] {
@@ -157,7 +158,7 @@ impl ReplyDecoder {
         Ok(None)
     }
 
-    /// Puts a value where it belongs; the whole reply when that completes it.
+    /// Adds a value to the innermost open aggregate. Returns the reply if that completes it.
     fn close(&mut self, mut value: Value) -> Option<Value> {
         while let Some(mut open) = self.open.pop() {
             open.items.push(value);
@@ -173,7 +174,7 @@ impl ReplyDecoder {
 }
 
 impl Kind {
-    /// The finished aggregate; `None` for what is dropped.
+    /// The finished aggregate, or `None` for a discarded attribute.
     fn value(self, items: Vec<Value>) -> Option<Value> {
         match self {
             Kind::Array => Some(Value::Array(items)),
@@ -208,7 +209,7 @@ fn scalar(input: &mut BytesMut, len: usize) -> Result<Value, ReplyError> {
     let Some((decoded, _)) = decoded.filter(|(_, used)| *used == len) else {
         return Err(ReplyError::BadLength);
     };
-    // A slice of the input would keep all of it alive; only a big one is worth that.
+    // A slice would keep the whole input buffer alive, which is only worthwhile for a big string.
     let cut = |(from, to): (usize, usize)| match to - from {
         big if big >= SHARED_MIN => frame.slice(from..to),
         _ => Bytes::copy_from_slice(&frame[from..to]),
@@ -230,7 +231,7 @@ fn scalar(input: &mut BytesMut, len: usize) -> Result<Value, ReplyError> {
     })
 }
 
-/// A command as a peer expects it.
+/// Encodes a command as an array of bulk strings.
 #[must_use]
 pub fn encode_command<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     let mut encoder = Encoder::default();

@@ -25,7 +25,7 @@ fn encode(value: &Value, proto: Proto) -> Vec<u8> {
     encoder.into_bytes()
 }
 
-/// What is left of a value once RESP2 has flattened it.
+/// The value as it appears in RESP2.
 fn flattened(value: &Value) -> Value {
     let bulk = |bytes: &[u8]| Value::bulk(bytes);
     match value {
@@ -70,7 +70,7 @@ fn value() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn what_is_encoded_is_decoded(
+    fn replies_round_trip(
         values in prop::collection::vec(value(), 1..5),
         cut in 1..60usize
     ) {
@@ -96,7 +96,7 @@ proptest! {
     }
 }
 
-/// Valid replies with a few bytes changed: a verdict, the same however they are cut, and no panic.
+/// Mutated replies never panic, and give the same result however they are split into reads.
 #[test]
 fn mutated_replies_do_no_harm() {
     let whole = b"*3\r\n%1\r\n+k\r\n,1.5\r\n~2\r\n#t\r\n_\r\n>1\r\n=7\r\ntxt:abc\r\n\
@@ -156,7 +156,7 @@ fn deep_long_and_endless_replies_are_refused() {
     assert!(matches!(announced(endless), Err(ReplyError::TooLongLine)));
 }
 
-/// Started over with every read, this would look at 10 GB.
+/// A decoder that restarted after every read would scan 10 GB here.
 #[test]
 fn many_elements_in_small_reads_are_linear() {
     let mut wire = b"*100000\r\n".to_vec();

@@ -10,7 +10,7 @@ fn both(write: impl Fn(&mut Encoder)) -> (String, String) {
 }
 
 #[test]
-fn each_kind_of_reply_looks_as_the_version_wants_it() {
+fn each_reply_type_is_encoded_for_its_protocol_version() {
     type Write = fn(&mut Encoder);
     let cases: &[(Write, &str, &str)] = &[
         (|e| e.ok(), "+OK|", "+OK|"),
@@ -57,7 +57,7 @@ fn sent(encoder: &mut Encoder) -> Vec<u8> {
 }
 
 #[test]
-fn a_deferred_length_stands_before_its_elements() {
+fn a_deferred_length_precedes_its_elements() {
     for big in [1, SHARED_MIN, 3 * SHARED_MIN] {
         let value = Bytes::from(vec![b'x'; big]);
         let (mut deferred, mut known) = (Encoder::new(Proto::Resp3), Encoder::new(Proto::Resp3));

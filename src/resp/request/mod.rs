@@ -2,15 +2,15 @@
 //!
 //! It owns a connection's input buffer and turns its bytes into the requests of a [`Batch`].
 //!
-//! - No byte is looked at again because more bytes arrived: 80,000 arguments in 1,460-byte reads
+//! - No byte is rescanned because more bytes arrived: 80,000 arguments in 1,460-byte reads
 //!   are linear.
 //! - Small arguments are never copied; big ones are read from the socket straight into their own
 //!   block.
-//! - How the stream was cut into reads never changes what is parsed.
-//! - Memory follows bytes received, not lengths announced.
+//! - The result does not depend on how the stream is split into reads.
+//! - Memory use depends on the bytes received, not on the announced lengths.
 //!
 //! One connection's loop: read into [`Parser::spare`], then `parse`, run the batch, `consume`,
-//! until the batch stays empty; then read again. Must not know what the commands are.
+//! until the batch stays empty; then read again. The parser knows nothing about commands.
 
 use bytes::BufMut;
 use bytes::buf::Limit;
@@ -25,23 +25,22 @@ use crate::base::words;
 
 /// The input buffer of a connection that sends small requests.
 const INPUT_START: usize = 16 * 1024;
-/// Reading into less room than this is not worth a system call.
+/// The minimum free space for a read. Less is not worth a system call.
 const READ_MIN: usize = 4 * 1024;
-/// A big argument's reservation in bytes per byte that has arrived: 512 MB are reserved at once
-/// after 16 MB, so that growing copies at most a few percent, and an announcement alone reserves 1
-/// MB.
+/// The bytes to reserve for a big argument per byte received. An announced length alone reserves 1
+/// MB, and 512 MB are reserved once 16 MB have arrived, so growth copies at most a few percent.
 const RESERVE_FACTOR: usize = 32;
 /// Spans are 32 bits wide, so a request's small arguments must fit in this.
 const INPUT_MAX: usize = u32::MAX as usize / 2;
 
-/// Where in the grammar the next byte stands.
+/// The parser's state: the position of the next byte in the grammar.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     /// Before a request.
     Request,
     /// Before an argument's length; `left` arguments are missing.
     Length { left: usize },
-    /// Inside a small argument, which is only taken when it has arrived whole.
+    /// Inside a small argument, which is taken only once it is complete.
     Small { left: usize, len: usize },
     /// Inside a big argument, which `Parser::big` collects.
     Big { left: usize, len: usize },
@@ -54,7 +53,8 @@ enum Step {
     NeedsInput,
 }
 
-/// One connection's input. See the module's head for how it is used.
+/// One connection's input buffer and incremental request parser. Read into [`Parser::spare`], then
+/// call `parse` and `consume`.
 #[derive(Debug)]
 pub struct Parser {
     input: Vec<u8>,
@@ -67,7 +67,7 @@ pub struct Parser {
     /// How many bytes from `at` on are known to hold no line end.
     searched: usize,
     stage: Stage,
-    /// Arguments of the request in progress, unless it has arrived whole.
+    /// The arguments of the request in progress, if it did not take the fast path.
     parts: Option<Box<Parts>>,
     big: Vec<u8>,
     /// Bytes of the request in progress that did not pass through `input`.
@@ -99,9 +99,10 @@ impl Parser {
         }
     }
 
-    /// Where the next read goes; never empty. What is written there is in the parser at once.
+    /// The buffer for the next read, which is never empty. Bytes written to it need no further
+    /// commit.
     ///
-    /// While a big argument is arriving this is its own block, and ends where the argument ends.
+    /// While a big argument is arriving, this is the argument's own block, limited to its length.
     pub fn spare(&mut self) -> Limit<&mut Vec<u8>> {
         if let Stage::Big { len, .. } = self.stage
             && self.big.len() < len
@@ -135,11 +136,11 @@ impl Parser {
         &self.input[self.start..]
     }
 
-    /// Appends complete requests to `batch` until it holds `max`; a partial one stays for later.
+    /// Appends complete requests to `batch` until it holds `max`. A partial request stays buffered.
     ///
     /// # Errors
-    /// The stream cannot be read on; every later call says the same. Requests before the fault come
-    /// first: then this call succeeds and the next one, with an empty batch, fails.
+    /// If the stream is invalid. Every later call returns the same error. Requests before the error
+    /// are delivered first: that call succeeds, and the next one, with an empty batch, fails.
     #[inline]
     pub fn parse(
         &mut self,
@@ -170,7 +171,7 @@ impl Parser {
         self.failed.map_or(Ok(()), Err)
     }
 
-    /// Forgets the bytes of the requests in `batch` and empties it.
+    /// Discards the bytes of the requests in `batch` and empties it.
     #[inline]
     pub fn consume(&mut self, batch: &mut Batch) {
         batch.clear();
@@ -214,7 +215,7 @@ impl Parser {
         self.parts.as_ref().map_or(0, |parts| parts.heap_bytes())
     }
 
-    /// Takes a buffer for the next read, unless it has one.
+    /// Takes an input buffer from the pool, unless the parser already has one.
     #[inline]
     pub fn borrow(&mut self, spares: &mut Spares) {
         if self.input.capacity() == 0 {
@@ -222,7 +223,7 @@ impl Parser {
         }
     }
 
-    /// Gives the buffer back if nothing is in it.
+    /// Returns the input buffer to the pool if it is empty.
     #[inline]
     pub fn give_back(&mut self, spares: &mut Spares) {
         if self.input.is_empty() && self.input.capacity() > 0 {
@@ -233,8 +234,8 @@ impl Parser {
         }
     }
 
-    /// Lets go of the memory that an unfinished request does not need so far: its rest may take
-    /// long. O(bytes received of it).
+    /// Releases the spare capacity held for an unfinished request, whose remainder may take long to
+    /// arrive. O(bytes received of it).
     pub fn shrink(&mut self) {
         self.input.drain(..self.start);
         self.start = 0;
@@ -242,8 +243,8 @@ impl Parser {
         self.big.shrink_to_fit();
     }
 
-    /// The fast path: small requests that have arrived whole. Stops before anything else, errors
-    /// too.
+    /// The fast path for complete requests with small arguments. It stops before anything else,
+    /// including errors.
     #[inline]
     fn parse_whole(&mut self, limits: &Limits, max: usize, batch: &mut Batch) {
         let input = &self.input[self.start..];
@@ -366,7 +367,7 @@ impl Parser {
         }
     }
 
-    /// A line of words: a request typed by hand, or nothing at all.
+    /// Parses an inline request, which may be an empty line.
     fn inline_line(&mut self, limits: &Limits, batch: &mut Batch) -> Result<Step, ProtocolError> {
         let Some(len) = self.find(b'\n') else {
             let too_big = self.rest().len() > limits.max_inline;
@@ -384,7 +385,7 @@ impl Parser {
             self.skip();
             return Ok(Step::Advanced);
         }
-        // Unquoted words are never longer than the line, so they fit where it stood.
+        // Unquoting never makes the arguments longer than the line, so they can overwrite it.
         let mut start = self.begin;
         for word in words {
             let place = self.start + start;
@@ -396,13 +397,13 @@ impl Parser {
         Ok(Step::Advanced)
     }
 
-    /// Leaves an empty request behind; the next one's length on the wire includes it.
+    /// Skips an empty request. Its bytes count toward the next request's wire length.
     fn skip(&mut self) {
         self.outside += self.at - self.begin;
         self.begin = self.at;
     }
 
-    /// Hands the request in progress over.
+    /// Adds the completed request to the batch.
     fn finish(&mut self, batch: &mut Batch) {
         let wire = self.at - self.begin + self.outside;
         batch.adopt(self.parts.get_or_insert_default(), self.begin, wire);
@@ -411,10 +412,10 @@ impl Parser {
         self.stage = Stage::Request;
     }
 
-    /// Bytes before the `\r` of the line at hand; `None` until it and the byte after it have
-    /// arrived.
+    /// The length of the current line before its `\r`. `None` until the `\r` and the byte after it
+    /// have arrived.
     ///
-    /// That byte should be `\n`, but Redis servers do not look, and clients exist that rely on it.
+    /// That byte should be a line feed, but Redis does not check it, and some clients rely on that.
     fn length_of_line(&mut self, too_big: ProtocolError) -> Result<Option<usize>, ProtocolError> {
         match self.find(b'\r') {
             Some(len) if len > LINE_MAX => Err(too_big),
@@ -427,7 +428,7 @@ impl Parser {
         }
     }
 
-    /// Where `end` stands in the unparsed bytes, looking only at those that are new.
+    /// The offset of `end` in the unparsed bytes. Only bytes not searched before are scanned.
     fn find(&mut self, end: u8) -> Option<usize> {
         let rest = &self.input[self.start + self.at..];
         let found = rest[self.searched..].iter().position(|&byte| byte == end);
@@ -458,9 +459,9 @@ impl Parser {
     }
 }
 
-/// Reserves for a big argument of `len` bytes what the bytes that arrived have earned.
+/// Reserves memory for a big argument of `len` bytes, in proportion to the bytes received.
 ///
-/// A refused reservation is left to fail when the bytes are really there.
+/// If that reservation fails, the allocation is left to fail when the bytes actually arrive.
 fn reserve_big(big: &mut Vec<u8>, len: usize) {
     if big.len() < big.capacity() {
         return;

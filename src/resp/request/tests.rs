@@ -5,7 +5,7 @@ use crate::base::Rng;
 use crate::base::rng::seeds;
 use crate::resp::{OwnedRequest, RawRequest, Spares};
 
-/// What a stream parses to: its requests, their lengths on the wire, and how it failed.
+/// The result of parsing a stream: its requests, their wire lengths, and any error.
 #[derive(Debug, PartialEq)]
 struct Parsed {
     requests: Vec<Vec<Vec<u8>>>,
@@ -140,7 +140,7 @@ fn malformed_streams_fail_with_the_texts_of_a_redis_server() {
 }
 
 #[test]
-fn an_unauthenticated_client_is_held_to_less() {
+fn an_unauthenticated_client_has_lower_limits() {
     let limits = Limits { authenticated: false, ..Limits::default() };
     let error = |stream: &[u8]| parse_all(stream, &limits).error.map(|error| error.to_string());
     let ten = encode(&vec![vec![b'x'; 16384]; 10]);
@@ -240,7 +240,8 @@ fn empty_requests_do_not_pile_up() {
     assert_eq!(parsed.wire, [12]);
 }
 
-/// Nearly every read ends inside a request, so there is no empty buffer to start over with.
+/// Nearly every read ends inside a request, so the buffer is never empty and cannot simply be
+/// reset.
 #[test]
 fn a_connection_that_is_never_quite_empty_stays_small() {
     let stream = encode(&[b"SET".to_vec(), vec![b'k'; 16], vec![b'v'; 64]]).repeat(10_000);
@@ -271,7 +272,7 @@ fn a_buffer_that_was_once_big_is_given_back() {
 }
 
 #[test]
-fn an_unfinished_request_takes_no_more_than_has_come_of_it() {
+fn an_unfinished_request_shrinks_to_the_bytes_received() {
     let ping = encode(&[b"PING".to_vec()]);
     for value in [vec![b'x'; 100], vec![b'y'; 10 * BIG_ARG]] {
         let stream = encode(&[b"SET".to_vec(), b"key".to_vec(), value.clone()]);
@@ -291,7 +292,7 @@ fn an_unfinished_request_takes_no_more_than_has_come_of_it() {
     }
 }
 
-/// Quadratic work would be 80,000² / 2 span copies, or 36 GB of bytes looked at: minutes, not this.
+/// Quadratic work would copy 80,000² / 2 spans or scan 36 GB, and take minutes.
 #[test]
 fn many_arguments_in_small_reads_are_linear() {
     let stream = encode(&vec![b"0123456789".to_vec(); 80_000]);
@@ -332,7 +333,7 @@ fn random_stream(rng: &mut Rng) -> Vec<u8> {
     stream
 }
 
-/// Breaks a stream in a few places, with bytes the grammar cares about more often than not.
+/// Corrupts a stream in a few places, mostly with bytes that are significant in the grammar.
 fn mutate(rng: &mut Rng, stream: &mut Vec<u8>) {
     for _ in 0..rng.below(4) {
         let at = rng.below(stream.len() as u64 + 1) as usize;
@@ -347,7 +348,7 @@ fn mutate(rng: &mut Rng, stream: &mut Vec<u8>) {
 }
 
 #[test]
-fn no_way_to_cut_a_stream_changes_what_it_says() {
+fn parsing_does_not_depend_on_read_boundaries() {
     for seed in seeds(400) {
         let rng = &mut Rng::from_seed(seed);
         let mut stream = random_stream(rng);

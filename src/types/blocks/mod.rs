@@ -1,14 +1,15 @@
-//! Small blocks of memory, packed more tightly than the allocator packs them.
+//! A slab allocator for small blocks, with finer size classes than the global allocator.
 //!
-//! The allocator rounds a size up to one of its classes, which are up to a quarter apart: a key and
-//! a value of 300 bytes together take 384. Here classes are 8 bytes apart, and from 512 on a
-//! thirty-second of the size. Blocks of one class are cut out of slabs (`slab.rs`), which are the
-//! allocator's. A thread has a few blocks of each class at hand and exchanges them with all others
-//! by the dozen, so a lock is taken once for many blocks.
+//! The global allocator's size classes are up to 25% apart: a key and value of 300 bytes in total
+//! take 384. Here the classes are 8 bytes apart up to 512 bytes, and at most 1/32 of the size apart
+//! above that. The blocks of one class are cut from slabs (`slab.rs`), which come from the global
+//! allocator. Each thread caches a few blocks per class and exchanges them with the shared heap in
+//! batches, so one lock acquisition covers many blocks.
 //!
-//! Nobody stores how large a block is: whoever gives it back says for how many bytes it was taken.
+//! A block's size is not stored. The caller that frees it passes the size that it requested.
 //!
-//! Under the allocator that checks layouts (`base/checked.rs`) every block comes from there.
+//! With the layout-checking allocator (`base/checked.rs`), every block comes directly from that
+//! allocator.
 #![expect(unsafe_code, reason = "blocks are raw memory")]
 
 mod slab;
@@ -22,14 +23,14 @@ use slab::{Class, Slabs};
 
 use super::memory::allocated;
 
-/// Larger blocks are the allocator's.
+/// Larger blocks come from the global allocator.
 pub const SMALL_MAX: usize = 2048;
 const CLASSES: usize = 128;
 
-/// Whether each block is to be the allocator's, because that one is there to check them.
+/// Whether all blocks come from the global allocator, so that it can check their layouts.
 const IS_CHECKED: bool = cfg!(any(test, feature = "checked-allocator"));
 
-/// What a block of so many bytes really takes.
+/// The actual size of a block that is requested with `bytes`.
 #[inline]
 #[must_use]
 pub const fn rounded(bytes: usize) -> usize {
@@ -41,7 +42,7 @@ pub const fn rounded(bytes: usize) -> usize {
     }
 }
 
-/// The number of the class whose blocks have this size, which is a rounded one.
+/// The size class of a rounded size.
 #[inline]
 const fn class_of(size: usize) -> usize {
     match size {
@@ -69,10 +70,10 @@ static SHAPES: [Class; CLASSES] = {
     shapes
 };
 
-/// What all threads share.
+/// The slabs that all threads share.
 struct Heap {
     slabs: [Slabs; CLASSES],
-    /// Bytes of free blocks that no thread has at hand.
+    /// The bytes of the free blocks that are in no thread cache.
     idle: AtomicU64,
 }
 
@@ -91,19 +92,20 @@ impl Heap {
     /// # Safety
     /// As [`Slabs::give`].
     unsafe fn give(&self, class: usize, blocks: &[NonNull<u8>]) {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         let grown = unsafe { self.slabs[class].give(&SHAPES[class], blocks) };
         self.idle.fetch_add(grown, Ordering::Relaxed);
     }
 }
 
-/// The free blocks that one thread has at hand, by class.
-struct Hand<'a> {
+/// One thread's cache of free blocks, by size class.
+struct ThreadCache<'a> {
     heap: &'a Heap,
     blocks: [Vec<NonNull<u8>>; CLASSES],
 }
 
-/// How many blocks of a size a thread exchanges at a time; it has at most twice as many at hand.
+/// The number of blocks that a thread exchanges with the heap at a time. It caches at most twice as
+/// many.
 #[inline]
 const fn batch(size: usize) -> usize {
     match 4096 / size {
@@ -113,9 +115,9 @@ const fn batch(size: usize) -> usize {
     }
 }
 
-impl<'a> Hand<'a> {
-    const fn new(heap: &'a Heap) -> Hand<'a> {
-        Hand { heap, blocks: [const { Vec::new() }; CLASSES] }
+impl<'a> ThreadCache<'a> {
+    const fn new(heap: &'a Heap) -> ThreadCache<'a> {
+        ThreadCache { heap, blocks: [const { Vec::new() }; CLASSES] }
     }
 
     #[inline]
@@ -132,28 +134,28 @@ impl<'a> Hand<'a> {
         let blocks = &mut self.blocks[class];
         blocks.reserve_exact(2 * batch(size));
         self.heap.take(class, batch(size), blocks);
-        blocks.pop().expect("the heap gives what it is asked for")
+        blocks.pop().expect("the heap returns the requested blocks")
     }
 
     /// # Safety
-    /// As [`give`]; the block is one of this heap.
+    /// As [`give`], and the block must belong to this heap.
     #[inline]
     unsafe fn give(&mut self, block: NonNull<u8>, size: usize) {
         let class = class_of(size);
         if self.blocks[class].len() >= 2 * batch(size) {
-            // SAFETY: the caller's promise, now and when the others were given.
+            // SAFETY: guaranteed by the callers that freed the cached blocks.
             unsafe { self.put_back(class, batch(size)) };
         }
         self.blocks[class].push(block);
     }
 
-    /// Gives back so many blocks of a class, those that were used longest ago.
+    /// Returns the `count` least recently used blocks of a class to the heap.
     ///
     /// # Safety
-    /// All of them are free blocks of this heap and class.
+    /// They must all be free blocks of this heap and class.
     #[cold]
     unsafe fn put_back(&mut self, class: usize, count: usize) {
-        // SAFETY: the caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { self.heap.give(class, &self.blocks[class][..count]) };
         self.blocks[class].drain(..count);
     }
@@ -169,21 +171,21 @@ impl<'a> Hand<'a> {
     }
 }
 
-impl Drop for Hand<'_> {
+impl Drop for ThreadCache<'_> {
     fn drop(&mut self) {
         self.put_all_back();
     }
 }
 
 thread_local! {
-    static HAND: RefCell<Hand<'static>> = const { RefCell::new(Hand::new(&HEAP)) };
+    static THREAD_CACHE: RefCell<ThreadCache<'static>> = const { RefCell::new(ThreadCache::new(&HEAP)) };
 }
 
 fn layout(size: usize) -> Layout {
     Layout::from_size_align(size, 8).expect("a block is far below isize::MAX")
 }
 
-/// An uninitialised block for so many bytes, at least one; aligned to eight.
+/// Allocates an uninitialised, 8-byte aligned block. `bytes` must be at least 1.
 #[inline]
 #[must_use]
 pub fn take(bytes: usize) -> NonNull<u8> {
@@ -191,9 +193,10 @@ pub fn take(bytes: usize) -> NonNull<u8> {
     if size > SMALL_MAX || IS_CHECKED {
         return take_whole(size);
     }
-    // A thread that is ending has nothing at hand any more.
-    HAND.try_with(|hand| hand.borrow_mut().take(size))
-        .unwrap_or_else(|_| Hand::new(&HEAP).take(size))
+    // An exiting thread may have dropped its cache already.
+    THREAD_CACHE
+        .try_with(|cache| cache.borrow_mut().take(size))
+        .unwrap_or_else(|_| ThreadCache::new(&HEAP).take(size))
 }
 
 fn take_whole(size: usize) -> NonNull<u8> {
@@ -203,10 +206,11 @@ fn take_whole(size: usize) -> NonNull<u8> {
     NonNull::new(block).unwrap_or_else(|| handle_alloc_error(layout(size)))
 }
 
-/// Gives a block back.
+/// Frees a block.
 ///
 /// # Safety
-/// [`take`] has made it for a number of bytes that is rounded alike, and nobody uses it any more.
+/// The block must come from [`take`] with a size that rounds to the same value, and must not be
+/// used afterwards.
 #[inline]
 pub unsafe fn give(block: NonNull<u8>, bytes: usize) {
     let size = rounded(bytes);
@@ -214,22 +218,23 @@ pub unsafe fn give(block: NonNull<u8>, bytes: usize) {
         // SAFETY: it was made by `take_whole`, with this layout.
         return unsafe { dealloc(block.as_ptr(), layout(size)) };
     }
-    // SAFETY: it was made by a `Hand` of `HEAP`, for this size.
-    HAND.try_with(|hand| unsafe { hand.borrow_mut().give(block, size) })
+    // SAFETY: it was made by a `ThreadCache` of `HEAP`, for this size.
+    THREAD_CACHE
+        .try_with(|cache| unsafe { cache.borrow_mut().give(block, size) })
         // SAFETY: as above.
-        .unwrap_or_else(|_| unsafe { Hand::new(&HEAP).give(block, size) });
+        .unwrap_or_else(|_| unsafe { ThreadCache::new(&HEAP).give(block, size) });
 }
 
-/// Has the calling thread hand in what it keeps at hand.
+/// Flushes the calling thread's cache to the shared heap.
 pub fn hand_in() {
-    // A thread that is ending has done so.
-    let _ = HAND.try_with(|hand| hand.borrow_mut().put_all_back());
+    // An exiting thread has already flushed its cache.
+    let _ = THREAD_CACHE.try_with(|cache| cache.borrow_mut().put_all_back());
 }
 
-/// Bytes that the allocator counts as given out though they are free.
+/// The bytes of free blocks that the global allocator counts as allocated.
 #[must_use]
 pub fn idle_bytes() -> u64 {
-    // Below zero for a moment if blocks are taken before the slab that they are from is counted.
+    // The counter is briefly negative if blocks are taken before their slab has been counted.
     (HEAP.idle.load(Ordering::Relaxed) as i64).max(0) as u64
 }
 

@@ -1,11 +1,11 @@
-//! Slabs: aligned pieces of memory that are cut into blocks of one size.
+//! Slabs: aligned regions of memory that are divided into blocks of one size.
 //!
 //! ```text
 //! number of free blocks 8 | a bit per block, set if it is free | the blocks
 //! ```
-//! A free block is never looked at, so handing out and taking back touches only the slab's front.
-//! Blocks are taken from the slab at the lowest address that has any: the others become empty and
-//! are given back.
+//! Free blocks are never accessed, so allocating and freeing touch only the slab's header.
+//! Allocation prefers the slab with the lowest address, so that the other slabs drain and can be
+//! freed.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::collections::BTreeSet;
@@ -15,19 +15,19 @@ use parking_lot::Mutex;
 
 use crate::types::compact::prefetch;
 
-/// Bytes of a slab, and its alignment. With a quarter of that, what is left at its end and what the
-/// allocator notes down about it take another hundredth of all memory.
+/// The size and alignment of a slab. With a quarter of this size, the unused tails and the global
+/// allocator's metadata would cost another 1% of all memory.
 const SLAB: usize = 64 << 10;
 const WORD: usize = size_of::<u64>();
 
-/// How slabs of one class are cut.
+/// The layout of the slabs of one size class.
 #[derive(Clone, Copy)]
 pub(super) struct Class {
     /// Bytes of a block.
     size: usize,
     /// Blocks per slab.
     count: usize,
-    /// Where the first block begins.
+    /// The offset of the first block.
     front: usize,
 }
 
@@ -49,11 +49,11 @@ const fn front(count: usize) -> usize {
     WORD + count.div_ceil(64) * WORD
 }
 
-/// The address of a slab; ordered by it.
+/// A slab's address. Slabs are ordered by address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Slab(NonNull<u64>);
 
-// SAFETY: slabs are read and written under the lock of their class alone.
+// SAFETY: a slab is only accessed under the lock of its class.
 unsafe impl Send for Slab {}
 
 impl Slab {
@@ -84,7 +84,7 @@ impl Slab {
 
     #[inline]
     fn get(self, word: usize) -> u64 {
-        // SAFETY: callers name words of the slab's front, which `new` has written.
+        // SAFETY: callers pass word indexes within the slab's header, which `new` initialised.
         unsafe { self.0.add(word).read() }
     }
 
@@ -98,7 +98,7 @@ impl Slab {
         self.get(0) as usize
     }
 
-    /// Takes up to `count` blocks, the first ones.
+    /// Allocates the first `count` free blocks, or as many as there are.
     fn take(self, class: &Class, count: usize, blocks: &mut Vec<NonNull<u8>>) {
         let mut left = count.min(self.free_count());
         self.set(0, (self.free_count() - left) as u64);
@@ -139,8 +139,8 @@ impl Slabs {
         Slabs(Mutex::new(BTreeSet::new()))
     }
 
-    /// Takes so many blocks, those at the lowest addresses last; by how many bytes the free ones
-    /// here have grown, modulo 2^64.
+    /// Allocates `count` blocks and appends them to `blocks`, with the lowest addresses last.
+    /// Returns the change in free bytes, modulo 2^64.
     pub(super) fn take(&self, class: &Class, count: usize, blocks: &mut Vec<NonNull<u8>>) -> u64 {
         let mut open = self.0.lock();
         let (before, mut grown) = (blocks.len(), 0);
@@ -160,10 +160,10 @@ impl Slabs {
         (grown as u64).wrapping_sub((count * class.size) as u64)
     }
 
-    /// Takes blocks back, and frees slabs of which nothing is used any more; returns as `take`.
+    /// Frees blocks, and frees the slabs that become unused. The return value is as for `take`.
     ///
     /// # Safety
-    /// They are blocks that `take` has handed out, and nobody uses them any more.
+    /// The blocks must come from `take` and must not be used afterwards.
     pub(super) unsafe fn give(&self, class: &Class, blocks: &[NonNull<u8>]) -> u64 {
         blocks.iter().for_each(|&block| prefetch(Slab::of(block).0.as_ptr()));
         let mut open = self.0.lock();

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::base::Rng;
 
-/// Every byte of a block says whose it is.
+/// Fills a block with its owner's marker byte.
 fn mark(block: NonNull<u8>, size: usize, with: u8) {
     // SAFETY: the block is ours and has that size.
     unsafe { block.write_bytes(with, size) }
@@ -37,9 +37,9 @@ fn classes_hold_what_is_rounded_to_them() {
 #[derive(Clone, Debug)]
 enum Op {
     Take(usize),
-    /// The block at this place among those that are taken, and by which of two threads.
+    /// Frees the allocated block at this index, on one of two threads.
     Give(prop::sample::Index, bool),
-    HandIn,
+    Flush,
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -48,20 +48,20 @@ fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         6 => size.prop_map(Op::Take),
         5 => (any::<prop::sample::Index>(), any::<bool>()).prop_map(|(at, by)| Op::Give(at, by)),
-        1 => Just(Op::HandIn),
+        1 => Just(Op::Flush),
     ]
 }
 
 proptest! {
     #[test]
-    fn blocks_are_nobody_elses(history in prop::collection::vec(op(), 0..2000)) {
+    fn live_blocks_never_overlap(history in prop::collection::vec(op(), 0..2000)) {
         let heap = heap();
-        let mut hands = [Hand::new(&heap), Hand::new(&heap)];
+        let mut caches = [ThreadCache::new(&heap), ThreadCache::new(&heap)];
         let mut taken: Vec<(NonNull<u8>, usize, u8)> = Vec::new();
         for (number, op) in history.into_iter().enumerate() {
             match op {
                 Op::Take(size) => {
-                    let block = hands[0].take(size);
+                    let block = caches[0].take(size);
                     prop_assert_eq!(block.addr().get() % 8, 0);
                     mark(block, size, number as u8);
                     taken.push((block, size, number as u8));
@@ -69,19 +69,19 @@ proptest! {
                 Op::Give(at, by) if !taken.is_empty() => {
                     let (block, size, with) = taken.swap_remove(at.index(taken.len()));
                     prop_assert!(is_marked(block, size, with));
-                    // SAFETY: one of the hands has made it, for this size.
-                    unsafe { hands[usize::from(by)].give(block, size) };
+                    // SAFETY: one of the caches allocated the block with this size.
+                    unsafe { caches[usize::from(by)].give(block, size) };
                 }
                 Op::Give(..) => {}
-                Op::HandIn => hands[0].put_all_back(),
+                Op::Flush => caches[0].put_all_back(),
             }
         }
         for (block, size, with) in taken {
             prop_assert!(is_marked(block, size, with));
             // SAFETY: as above.
-            unsafe { hands[0].give(block, size) };
+            unsafe { caches[0].give(block, size) };
         }
-        drop(hands);
+        drop(caches);
         prop_assert_eq!((open(&heap), heap.idle.into_inner()), (0, 0), "all memory is given back");
     }
 }
@@ -94,43 +94,44 @@ fn threads_exchange_blocks() {
         for seed in 0..2u8 {
             let (heap, sender) = (&heap, sender.clone());
             scope.spawn(move || {
-                let (mut hand, mut rng) = (Hand::new(heap), Rng::from_seed(u64::from(seed)));
+                let (mut cache, mut rng) =
+                    (ThreadCache::new(heap), Rng::from_seed(u64::from(seed)));
                 for _ in 0..20_000 {
                     let size = rounded(1 + rng.below(300) as usize);
-                    let block = hand.take(size);
+                    let block = cache.take(size);
                     mark(block, size, seed);
                     let sent = sender.send((block.as_ptr().expose_provenance(), size, seed));
-                    sent.expect("somebody listens");
+                    sent.expect("the receiver is alive");
                 }
             });
         }
         drop(sender);
-        let mut hand = Hand::new(&heap);
+        let mut cache = ThreadCache::new(&heap);
         for (address, size, seed) in receiver {
             let block = NonNull::new(std::ptr::with_exposed_provenance_mut(address)).unwrap();
             assert!(is_marked(block, size, seed));
-            // SAFETY: the other thread has made it for this size and forgotten it.
-            unsafe { hand.give(block, size) };
+            // SAFETY: the other thread allocated the block with this size and no longer uses it.
+            unsafe { cache.give(block, size) };
         }
     });
     assert_eq!((open(&heap), heap.idle.into_inner()), (0, 0));
 }
 
 #[test]
-fn what_is_free_is_known() {
+fn idle_bytes_are_counted() {
     let heap = heap();
-    let mut hand = Hand::new(&heap);
-    let blocks: Vec<_> = (0..1000).map(|_| hand.take(96)).collect();
+    let mut cache = ThreadCache::new(&heap);
+    let blocks: Vec<_> = (0..1000).map(|_| cache.take(96)).collect();
     let full = heap.idle.load(Ordering::Relaxed);
     assert!(full < 681 * 96, "one slab at most is not used up: {full}");
-    // SAFETY: the hand has made them for this size.
-    blocks[..900].iter().for_each(|&block| unsafe { hand.give(block, 96) });
-    hand.put_all_back();
+    // SAFETY: the cache allocated the blocks with this size.
+    blocks[..900].iter().for_each(|&block| unsafe { cache.give(block, 96) });
+    cache.put_all_back();
     let slabs = open(&heap);
     assert!(slabs == 1, "empty slabs are given back: {slabs}");
     assert_eq!(heap.idle.load(Ordering::Relaxed), (slabs * 681 - 100) as u64 * 96);
     // SAFETY: as above.
-    blocks[900..].iter().for_each(|&block| unsafe { hand.give(block, 96) });
+    blocks[900..].iter().for_each(|&block| unsafe { cache.give(block, 96) });
 }
 
 #[test]
@@ -139,6 +140,7 @@ fn a_block_given_back_twice_is_noticed() {
     let heap = heap();
     let mut blocks = Vec::new();
     heap.take(3, 2, &mut blocks);
-    // SAFETY: not at all; but free blocks are not looked at.
+    // SAFETY: this double free breaks the contract on purpose. It is harmless, because free blocks
+    // are never accessed.
     unsafe { heap.give(3, &[blocks[0], blocks[0]]) };
 }

@@ -1,10 +1,10 @@
-//! A square of the map: the first bits of a geohash.
+//! Geohash cells: the map squares that geohash prefixes stand for.
 
 use std::ops::Range;
 
 use super::{LATITUDE_MAX, LONGITUDE_MAX, Point, STEP_MAX};
 
-/// Every second bit: latitude's, the even ones.
+/// The mask of the even bits, which hold the latitude.
 const EVEN: u64 = 0x5555_5555_5555_5555;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -20,7 +20,7 @@ pub(super) struct Area {
 }
 
 impl Cell {
-    /// The cell that a point is in, on a map of so many degrees of latitude to each side.
+    /// The cell that contains a point, on a map that spans `latitude_max` degrees north and south.
     pub fn around(point: Point, step: u32, latitude_max: f64) -> Cell {
         let scaled =
             |value: f64, max: f64| ((value + max) / (2.0 * max) * f64::from(1_u32 << step)) as u32;
@@ -34,7 +34,7 @@ impl Cell {
             let cells = f64::from(1_u32 << self.step);
             let edge = |index: u32| -max + f64::from(index) / cells * (2.0 * max);
             let index = gather(bits);
-            // Only scores that no place has get so far that this wraps, as it does in Redis.
+            // This wraps, as in Redis, only for scores that are not valid geohashes.
             edge(index)..edge(index.wrapping_add(1))
         };
         Area {
@@ -52,7 +52,7 @@ impl Cell {
 
     fn moved(self, east: i32, north: i32) -> Cell {
         if (east, north) == (0, 0) {
-            return self; // even one on the very edge, whose bits the mask would cut
+            return self; // The mask would truncate a cell on the map's edge.
         }
         let mask = ((1_u64 << self.step) - 1) as u32;
         let shifted = |bits: u64, by: i32| spread(gather(bits).wrapping_add_signed(by) & mask);
@@ -67,7 +67,7 @@ impl Cell {
     }
 }
 
-/// Puts a zero before each bit.
+/// Interleaves the bits with zeros.
 fn spread(value: u32) -> u64 {
     let mut bits = u64::from(value);
     for (shift, mask) in [
@@ -82,7 +82,7 @@ fn spread(value: u32) -> u64 {
     bits
 }
 
-/// Every second bit from the lowest on.
+/// Extracts the even bits: the inverse of `spread`.
 fn gather(bits: u64) -> u32 {
     let mut value = bits & EVEN;
     for (shift, mask) in [

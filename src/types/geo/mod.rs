@@ -1,8 +1,8 @@
-//! Places on the globe as scores of a sorted set: 52-bit geohashes, distances, areas to search.
+//! Geospatial maths: 52-bit geohashes as sorted set scores, distances and search areas.
 //!
-//! A geohash interleaves the bits of latitude (even) and longitude (odd), 26 of each, so that a
-//! square's points are one range of scores. The formulas, their constants and the order of the nine
-//! squares of a search are Redis', because scores, replies and the order of unsorted replies are.
+//! A geohash interleaves 26 bits of latitude (even) and 26 of longitude (odd), so the points of a
+//! cell form one range of scores. The formulas, their constants and the order of a search's nine
+//! cells are those of Redis, because scores, replies and the order of unsorted results must match.
 
 mod cell;
 mod polygon;
@@ -16,7 +16,7 @@ use cell::Cell;
 pub use polygon::Polygon;
 
 const LONGITUDE_MAX: f64 = 180.0;
-/// Where the Mercator projection makes the world a square.
+/// The latitude at which the Mercator projection of the world is square.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 const EARTH_RADIUS_METRES: f64 = 6_372_797.560_856;
 /// Bits of a score per coordinate.
@@ -31,7 +31,7 @@ pub struct Point {
     pub latitude: f64,
 }
 
-/// What a search looks in, around its centre. Lengths are metres.
+/// A search area around a centre. Lengths are in metres.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Shape {
     Circle {
@@ -41,25 +41,25 @@ pub enum Shape {
         width: f64,
         height: f64,
     },
-    /// Whose middle is the centre.
+    /// A polygon, whose centroid is the centre of the search.
     Polygon(Polygon),
 }
 
 impl Point {
-    /// A place that has a score: within the square map.
+    /// A point, or `None` if it is outside the range that a score can encode.
     #[must_use]
     pub fn new(longitude: f64, latitude: f64) -> Option<Point> {
         let inside = longitude.abs() <= LONGITUDE_MAX && latitude.abs() <= LATITUDE_MAX;
         inside.then_some(Point { longitude, latitude })
     }
 
-    /// The geohash under which a sorted set holds the place: 52 bits, exact as a double.
+    /// The point's 52-bit geohash, which a sorted set stores exactly as a double.
     #[must_use]
     pub fn score(self) -> u64 {
         Cell::around(self, STEP_MAX, LATITUDE_MAX).bits
     }
 
-    /// The middle of the square that a score stands for.
+    /// The centre of the cell that a score encodes.
     #[must_use]
     pub fn of_score(score: u64) -> Point {
         let area = Cell { bits: score, step: STEP_MAX }.area();
@@ -71,8 +71,8 @@ impl Point {
         }
     }
 
-    /// The place of a member, whatever its score: one that is no geohash is read as the processor
-    /// converts it.
+    /// The position of a member with any score. A score that is not a geohash is converted to an
+    /// integer as the processor does it in Redis.
     #[must_use]
     pub fn of_member(score: f64) -> Point {
         const TOP: f64 = (1_u64 << 63) as f64;
@@ -85,7 +85,7 @@ impl Point {
         })
     }
 
-    /// Metres along the globe (haversine).
+    /// The great-circle distance in metres (haversine formula).
     #[must_use]
     pub fn distance(self, other: Point) -> f64 {
         let half_longitude = ((radians(other.longitude) - radians(self.longitude)) / 2.0).sin();
@@ -114,7 +114,7 @@ impl Point {
 }
 
 impl Shape {
-    /// The distance from `centre` to `point` if the shape around the one holds the other.
+    /// The distance from `centre` to `point`, if the shape around `centre` contains `point`.
     #[must_use]
     pub fn distance_inside(&self, centre: Point, point: Point) -> Option<f64> {
         match *self {
@@ -131,8 +131,7 @@ impl Shape {
         }
     }
 
-    /// The ranges of scores that together hold every place in the shape, nine at most, in the order
-    /// that a search visits them.
+    /// At most nine score ranges that together cover the shape, in search order.
     #[must_use]
     pub fn cover(&self, centre: Point) -> SmallVec<[Range<u64>; 9]> {
         let bounds = self.bounds(centre);
@@ -144,7 +143,7 @@ impl Shape {
             Shape::Polygon(_) => smallest_squares(centre, &bounds),
         };
         let own = cells[0].area();
-        // Neighbours on a side where the centre's own square reaches past the shape are not needed.
+        // Skip the neighbours on any side where the centre's own cell extends past the shape.
         let [south, north, west, east] = [
             own.latitude.start < bounds.latitude.start,
             own.latitude.end > bounds.latitude.end,
@@ -166,7 +165,7 @@ impl Shape {
         let mut ranges: SmallVec<[Range<u64>; 9]> = SmallVec::new();
         let needed = cells.iter().zip(unneeded).filter(|(_, unneeded)| !unneeded);
         for range in needed.map(|(cell, _)| cell.scores()) {
-            // Squares of half the world meet themselves on the other side.
+            // When a cell spans half the world, its neighbours on both sides are the same cell.
             if ranges.last() != Some(&range) {
                 ranges.push(range);
             }
@@ -191,12 +190,12 @@ impl Shape {
     }
 }
 
-/// The centre's square and its neighbours, so large that they cover the radius, and the bits they
-/// have.
+/// The precision, and the centre's cell with its neighbours, large enough to cover the radius.
 fn squares_for(radius: f64, centre: Point, bounds: &cell::Area) -> (u32, [Cell; 9]) {
     let step = steps_for(radius, centre.latitude);
     let cells = Cell::around(centre, step, LATITUDE_MAX).with_neighbours();
-    // A centre near its square's edge may reach past the neighbours: then larger squares do.
+    // If the centre is near its cell's edge, the shape may extend past the neighbours. Use larger
+    // cells then.
     let [_, north, south, east, west, ..] = cells.map(Cell::area);
     let reaches_past = north.latitude.end < bounds.latitude.end
         || south.latitude.start > bounds.latitude.start
@@ -208,7 +207,7 @@ fn squares_for(radius: f64, centre: Point, bounds: &cell::Area) -> (u32, [Cell; 
     (step, cells)
 }
 
-/// The same for an area that the centre may be anywhere in.
+/// As `squares_for`, for a bounding box that may have the centre anywhere inside it.
 fn smallest_squares(centre: Point, bounds: &cell::Area) -> (u32, [Cell; 9]) {
     let covers = |cells: &[Cell; 9]| {
         let [own, north, south, east, west, ..] = cells.map(Cell::area);
@@ -219,7 +218,7 @@ fn smallest_squares(centre: Point, bounds: &cell::Area) -> (u32, [Cell; 9]) {
             && reaches(-own.latitude.start, -south.latitude.start, -bounds.latitude.start)
             && reaches(-own.longitude.start, -west.longitude.start, -bounds.longitude.start)
     };
-    // The middle of an area around a pole is beyond the map.
+    // The centre of an area around a pole lies outside the map.
     let latitude = centre.latitude.clamp(-85.0, 85.0);
     let centre = Point { latitude, ..centre };
     let squares = |step| (step, Cell::around(centre, step, LATITUDE_MAX).with_neighbours());
@@ -231,7 +230,7 @@ fn latitude_distance(one: Point, other: Point) -> f64 {
     EARTH_RADIUS_METRES * (radians(other.latitude) - radians(one.latitude)).abs()
 }
 
-/// How many bits a square may have so that nine of them surely cover the radius.
+/// The highest precision, in bits per coordinate, at which nine cells are sure to cover the radius.
 fn steps_for(radius: f64, latitude: f64) -> u32 {
     if radius == 0.0 {
         return STEP_MAX;

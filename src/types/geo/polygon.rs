@@ -1,9 +1,9 @@
-//! Areas with straight edges.
+//! Polygons as search areas.
 
 use super::cell::Area;
 use super::{Point, degrees, radians};
 
-/// An area by its corners. Its edges are straight on a map with longitude and latitude as axes, and
+/// A polygon, given by its vertices. Its edges are straight lines in longitude and latitude, and
 /// may cross.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Polygon(Vec<Point>);
@@ -15,8 +15,8 @@ impl Polygon {
         (corners.len() >= 3).then_some(Polygon(corners))
     }
 
-    /// What distances are measured from: the place below the mean of the corners, which lies inside
-    /// the globe.
+    /// The point from which distances are measured: the mean of the vertices in 3D, projected onto
+    /// the surface.
     #[must_use]
     pub fn middle(&self) -> Point {
         let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
@@ -44,7 +44,7 @@ impl Polygon {
         inside
     }
 
-    /// The smallest area along the axes that holds it.
+    /// The axis-aligned bounding box.
     pub(super) fn bounds(&self) -> Area {
         let range = |of: fn(&Point) -> f64| {
             let least = self.0.iter().map(of).fold(f64::INFINITY, f64::min);

@@ -164,7 +164,7 @@ proptest! {
         prop_assert!(point.score() < 1 << 52);
     }
 
-    /// Away from the map's edges, what lies in a shape lies in the squares that are searched.
+    /// Away from the map's edges, every point in a shape lies in one of the searched cells.
     #[test]
     fn the_cover_holds_the_circle(
         longitude in -100.0..100.0_f64,
@@ -186,7 +186,7 @@ proptest! {
 }
 
 proptest! {
-    /// Ranges of scores are only there to save looking at all members.
+    /// The score ranges are only an optimization: they must not exclude any match.
     #[test]
     fn the_squares_around_a_polygon_cover_it(
         corners in prop::collection::vec((-180.0..180.0_f64, -85.0..85.0_f64), 3..7),

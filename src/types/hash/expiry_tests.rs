@@ -1,4 +1,4 @@
-//! Fields that expire, against the dumbest model that is right.
+//! Tests of field expiry against a simple reference model.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ fn limits() -> Limits {
 }
 
 #[test]
-fn a_hash_is_no_larger_for_what_it_could_have() {
+fn expiry_support_adds_no_size_to_a_plain_hash() {
     assert_eq!(size_of::<Big>(), size_of::<Table>());
     assert_eq!(size_of::<Hash>(), size_of::<usize>());
 }
@@ -65,17 +65,17 @@ fn op() -> impl Strategy<Value = Op> {
 
 type Fields = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
 
-/// What a hash should have.
+/// The expected contents of a hash.
 #[derive(Default)]
 struct Model {
     fields: Fields,
-    /// What has expired and was not removed yet.
+    /// The fields that have expired but have not been removed yet.
     hidden: BTreeMap<Vec<u8>, u64>,
     now: u64,
 }
 
 impl Model {
-    /// Time goes on; up to `max` fields that are due go, the others are hidden.
+    /// Advances the time. Up to `max` expired fields are removed, and the others are hidden.
     fn expire(&mut self, hash: &mut Hash, now: u64, max: usize) {
         self.now = self.now.max(now);
         let times = self.fields.iter().filter_map(|(field, (_, at))| Some((field.clone(), (*at)?)));
@@ -88,7 +88,7 @@ impl Model {
         let expected = if all_at_once { 0 } else { self.hidden.len().min(max) };
         let mut gone = 0;
         hash.expire(Millis(self.now), max, &mut |field| {
-            let at = self.hidden.remove(field).expect("what goes was hidden");
+            let at = self.hidden.remove(field).expect("a removed field was hidden");
             assert!(self.hidden.values().all(|&next| at <= next), "the first to expire go first");
             gone += 1;
         });

@@ -1,10 +1,10 @@
-//! Walking over a hash.
+//! Iterators over a hash.
 
 use super::timed::Times;
 use crate::types::packed::listpack;
 use crate::types::{ValueRef, table};
 
-/// The entries of a listpack, two by two.
+/// The entries of a listpack, in pairs.
 #[derive(Clone)]
 pub struct Pairs<'a>(pub(super) listpack::Iter<'a>);
 
@@ -22,7 +22,7 @@ impl<'a> Iterator for Pairs<'a> {
 pub enum Iter<'a> {
     Pack(Pairs<'a>),
     Table(table::Iter<'a>),
-    /// Without the hidden ones.
+    /// Skips the expired fields that are hidden.
     #[expect(private_interfaces, reason = "nobody else makes one")]
     Timed(Box<Iter<'a>>, &'a Times),
 }

@@ -1,13 +1,15 @@
 //! Hashes: unique fields, each with a value.
 //!
-//! A small hash is one listpack of fields and values in turn, in order of insertion. Past the
-//! limits it becomes a [`Table`], and stays one. Between the two is a listpack that Redis would
-//! already have converted: it is reported as "hashtable", but takes less room (see [`admission`]).
+//! A small hash is one listpack of alternating fields and values, in insertion order. Past the
+//! limits it becomes a [`Table`] permanently. In between, it may stay a listpack although Redis
+//! would have converted it. It is then reported as "hashtable" but uses less memory (see
+//! [`admission`]).
 //!
-//! Fields may expire. Then the hash is wrapped together with the fields' times, and unwrapped when
-//! the last of them goes; a hash without such fields is none the larger for it. A hash knows no
-//! clock: an expired field is there until somebody calls [`Collection::expire`]. That hides all
-//! that have expired, and removes some of them; what is hidden counts for nothing but memory.
+//! Fields may expire. The hash is then wrapped together with the expiry times, and unwrapped when
+//! the last one is removed, so a hash without expiring fields pays nothing for the feature. A hash
+//! has no clock: an expired field remains until the caller calls [`Collection::expire`]. That call
+//! hides all expired fields and removes some of them. A hidden field is invisible but still uses
+//! memory.
 
 mod iter;
 mod timed;
@@ -33,10 +35,11 @@ use timed::{Timed, Times};
 #[derive(Clone)]
 pub struct Hash(PackOr<Big>);
 
-/// Draws that may meet a hidden field before the others are counted.
+/// The number of random picks to try before falling back to counting the fields that are not
+/// hidden.
 const LIVE_TRIES: usize = 100;
 
-/// What is too large for a pack, or has times.
+/// The boxed form, for a hash that is too large for a pack or has expiring fields.
 #[derive(Clone)]
 enum Big {
     Table(Table),
@@ -103,7 +106,7 @@ impl Collection for Hash {
         let ShapeMut::Big(Big::Timed(timed)) = self.0.shape_mut() else { return };
         timed.times.hide(now);
         if timed.times.hidden() == timed.plain.len() && timed.plain.len() > max {
-            return; // all may go at once
+            return; // All expired fields can be removed at once.
         }
         for _ in 0..max {
             let Some((at, name)) = timed.times.first() else { break };
@@ -150,7 +153,7 @@ impl Hash {
         self.get(field).map_or(0, |value| value.len())
     }
 
-    /// Sets the field's value; true if the field is new. It expires no more.
+    /// Sets the field's value and clears its expiry. Returns true if the field is new.
     pub fn insert(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
         let pack = match self.0.shape_mut() {
             ShapeMut::Big(Big::Table(table)) => return table.insert(field, value),
@@ -178,7 +181,7 @@ impl Hash {
         }
     }
 
-    /// As `insert`, but if the field expires it goes on to.
+    /// As `insert`, but keeps the field's expiry.
     pub fn update(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
         self.bury(field);
         match self.0.shape_mut() {
@@ -187,13 +190,13 @@ impl Hash {
         }
     }
 
-    /// Whether expired fields wait to be removed.
+    /// Whether there are hidden fields, which have expired and await removal.
     #[must_use]
     pub fn hides(&self) -> bool {
         self.times().is_some_and(|times| times.hidden() > 0)
     }
 
-    /// Removes a field that has expired, and only such a one; whether it was one.
+    /// Removes the field only if it has expired. Returns whether it did.
     pub fn bury(&mut self, field: &[u8]) -> bool {
         match self.0.shape_mut() {
             ShapeMut::Big(Big::Timed(timed)) if timed.times.hides(field) => {
@@ -206,13 +209,13 @@ impl Hash {
         }
     }
 
-    /// When the field expires: None if there is no such field, `Some(None)` if it does not.
+    /// The field's expiry: `None` if the field does not exist, `Some(None)` if it has no expiry.
     #[must_use]
     pub fn expiry(&self, field: &[u8]) -> Option<Option<Millis>> {
         self.contains(field).then(|| self.times().and_then(|times| times.get(field)))
     }
 
-    /// Sets or takes away the field's expiry; false if there is no such field.
+    /// Sets or clears the field's expiry. Returns false if the field does not exist.
     pub fn set_expiry(&mut self, field: &[u8], at: Option<Millis>) -> bool {
         if !self.contains(field) {
             return false;
@@ -228,7 +231,7 @@ impl Hash {
         true
     }
 
-    /// Expiring fields by the time when they go.
+    /// The expiring fields, in order of expiry time.
     pub fn expiring(&self) -> impl Iterator<Item = (&[u8], Millis)> {
         self.times().into_iter().flat_map(Times::iter)
     }
@@ -277,7 +280,7 @@ impl Hash {
         }
     }
 
-    /// Turns the listpack into a table with room for `fields` fields and `added` more bytes.
+    /// Converts the listpack to a table with capacity for `fields` fields and `added` more bytes.
     fn spread(&mut self, fields: usize, added: usize, limits: &Limits) -> &mut Table {
         if let Shape::Pack(pack) = self.0.shape() {
             let mut table = Table::new(limits.hasher.clone(), fields, pack.total() + added);
@@ -306,8 +309,8 @@ impl Hash {
         }
     }
 
-    /// Emits about `count` elements from `cursor` on (a packed hash: all) and returns the cursor to
-    /// go on with, 0 at the end. Fields that are there throughout a scan are emitted at least once.
+    /// Emits about `count` elements from `cursor` onward, or all of a packed hash. Returns the next
+    /// cursor, or 0 at the end. A field that exists throughout a scan is emitted at least once.
     pub fn scan(
         &self,
         cursor: u64,
@@ -334,7 +337,7 @@ impl Hash {
         }
     }
 
-    /// A field by chance, with its value; None if there is none.
+    /// A random field with its value, or `None` if the hash is empty.
     #[must_use]
     pub fn random(&self, rng: &mut Rng) -> Option<(ValueRef<'_>, ValueRef<'_>)> {
         match self.0.shape() {
@@ -355,7 +358,7 @@ impl Hash {
         }
     }
 
-    /// Emits `count` distinct fields by chance, or all if there are no more.
+    /// Emits `count` distinct random fields, or all fields if there are fewer.
     pub fn sample(
         &self,
         count: usize,
@@ -377,7 +380,8 @@ impl Hash {
         }
     }
 
-    /// As `scan` and `sample`, for the hash inside a timed one: closures would nest for ever.
+    /// As `scan` and `sample`, for the hash inside a timed one. Generic closures would cause
+    /// infinitely recursive instantiation.
     fn scan_dyn(
         &self,
         cursor: u64,
@@ -396,7 +400,7 @@ impl Hash {
         self.sample(count, rng, emit);
     }
 
-    /// The bytes of a hash that is reported as a listpack: what a dump holds.
+    /// The listpack bytes to dump, if the hash is reported as a listpack.
     #[must_use]
     pub fn as_listpack(&self) -> Option<&[u8]> {
         match self.0.shape() {
@@ -405,10 +409,10 @@ impl Hash {
         }
     }
 
-    /// A hash of a dump's listpack.
+    /// Loads a hash from a dumped listpack.
     ///
     /// # Errors
-    /// If the bytes are no listpack, or not one of unique fields and their values.
+    /// If the bytes are not a listpack of unique fields and their values.
     pub fn from_listpack(bytes: &[u8], limits: &Limits) -> Result<Hash, Malformed> {
         let list = Listpack::parse(bytes)?;
         if !list.len().is_multiple_of(2) {
@@ -453,7 +457,7 @@ impl Hash {
     }
 }
 
-/// Where the field's value is.
+/// The offset of the field's value.
 #[inline]
 fn find(list: Listpack<'_>, field: &[u8]) -> Option<usize> {
     let at = list.find(list.start(), 1, &Needle::new(field))?;

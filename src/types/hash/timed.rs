@@ -1,4 +1,4 @@
-//! Fields that expire: until when each lives, and which is the next to go.
+//! Hash field expiry times, indexed by field and by time.
 
 use std::sync::Arc;
 
@@ -6,25 +6,25 @@ use super::Hash;
 use crate::base::Millis;
 use crate::types::sorted::SortedMap;
 
-/// What an expiring field takes besides its name, about: a place in both maps, and the name's
-/// counts.
+/// The approximate overhead of an expiring field besides its name: an entry in both maps, and the
+/// name's reference counts.
 const FIELD_BYTES: usize = 80;
 
-/// A hash with expiring fields. The hash inside knows nothing of them.
+/// A hash with expiring fields. The inner hash knows nothing about expiry.
 #[derive(Clone, Default)]
 pub(super) struct Timed {
     pub plain: Hash,
     pub times: Times,
 }
 
-/// When fields expire.
+/// The expiry times of a hash's fields.
 ///
-/// Removing a field costs about a microsecond, so many that expire together are first hidden, which
-/// is a matter of counting them, and removed a few at a time.
+/// Removing a field takes about a microsecond. Fields that expire together are therefore first
+/// hidden, which only requires counting them, and then removed a few at a time.
 ///
 /// # Invariants (asserted by [`Times::check`])
 /// - Both maps have the same fields with the same times.
-/// - `hidden` counts the fields that are over by `horizon`.
+/// - `hidden` counts the fields that have expired by `horizon`.
 #[derive(Clone, Default)]
 pub(super) struct Times {
     by_field: SortedMap<Arc<[u8]>, Millis>,
@@ -39,7 +39,7 @@ impl Times {
         self.by_field.first().is_none()
     }
 
-    /// When a field expires that is not hidden.
+    /// A field's expiry time, unless the field is hidden.
     pub fn get(&self, field: &[u8]) -> Option<Millis> {
         self.by_field.get(field).copied().filter(|at| !at.is_over(self.horizon))
     }
@@ -55,7 +55,7 @@ impl Times {
         self.hidden > 0 && self.by_field.get(field).is_some_and(|at| at.is_over(self.horizon))
     }
 
-    /// Hides the fields that are over by `now`, and no others.
+    /// Hides exactly the fields that have expired by `now`.
     pub fn hide(&mut self, now: Millis) {
         // An empty name comes first.
         let bound = |at: Millis| (at, Arc::from(&b""[..]));
@@ -66,7 +66,7 @@ impl Times {
         self.horizon = now;
     }
 
-    /// Sets or takes away a field's time.
+    /// Sets or clears a field's expiry time.
     pub fn set(&mut self, field: &[u8], at: Option<Millis>) {
         if let Some((name, old)) = self.by_field.remove(field) {
             self.name_bytes -= name.len();
@@ -82,12 +82,12 @@ impl Times {
         }
     }
 
-    /// The first field to go, hidden ones too, and when.
+    /// The field with the earliest expiry time, even if it is hidden.
     pub fn first(&self) -> Option<(Millis, &Arc<[u8]>)> {
         self.by_time.first().map(|((at, name), ())| (*at, name))
     }
 
-    /// Fields that are not hidden, by the time when they go.
+    /// The fields that are not hidden, in order of expiry time.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Millis)> {
         let all = self.by_time.iter().map(|((at, name), ())| (&**name, *at));
         all.skip(self.hidden)

@@ -1,13 +1,14 @@
-//! Registers of six bits each, from the lowest bit of the first byte on.
+//! The dense encoding: 6-bit registers, packed from the lowest bit of the first byte.
 
 use super::REGISTERS;
 
 const BITS: usize = 6;
 const MASK: u16 = (1 << BITS) - 1;
-/// What all registers take.
+/// The size of all registers in bytes.
 pub(super) const BYTES: usize = REGISTERS * BITS / 8;
 
-/// The two bytes that a register may touch (the last one ends with its byte), and its shift.
+/// A register's byte index, its shift, and the two bytes that it may span. The last register has no
+/// second byte.
 fn place(bytes: &[u8], index: usize) -> (usize, u32, u16) {
     let bit = index * BITS;
     let high = bytes.get(bit / 8 + 1).copied().unwrap_or(0);

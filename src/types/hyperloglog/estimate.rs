@@ -1,4 +1,4 @@
-//! From an element to its register, and from registers to a count.
+//! HyperLogLog hashing and cardinality estimation.
 
 use super::{COUNTED_BITS, INDEX_BITS, REGISTERS, Registers};
 
@@ -7,8 +7,8 @@ const SEED: u64 = 0xadc8_3b19;
 /// 1 / (2 ln 2): the estimator's bias correction for many registers.
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 
-/// The register that an element belongs to, and the value that it raises it to: one more than the
-/// zeros that end the rest of its hash.
+/// An element's register index and value. The value is one more than the number of trailing zeros
+/// in the rest of the hash.
 pub(super) fn register_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur64(element, SEED);
     let index = hash as usize & (REGISTERS - 1);

@@ -1,4 +1,4 @@
-//! HyperLogLog: how many distinct elements were added, within 0.81 %, in Redis' bytes.
+//! HyperLogLog: cardinality estimation with a standard error of 0.81%, in Redis' byte format.
 //!
 //! A HyperLogLog is a string value, so that GET, SET and dumps carry it between servers:
 //!
@@ -6,8 +6,8 @@
 //! "HYLL" | encoding (0 dense, 1 sparse) | 3 zero bytes | cached count (8 bytes LE) | registers
 //! ```
 //!
-//! The count's topmost bit says that registers changed since it was cached. Bytes come from
-//! clients: every read is checked, and what does not add up is [`HllError`].
+//! The count's top bit is set if a register changed after it was cached. The bytes may come from
+//! clients: every read is checked, and an inconsistency is an [`HllError`].
 
 mod dense;
 mod estimate;
@@ -19,7 +19,7 @@ pub use estimate::count_registers;
 const INDEX_BITS: u32 = 14;
 /// Number of registers.
 pub const REGISTERS: usize = 1 << INDEX_BITS;
-/// Bits of hash that are left to count zeros in.
+/// The number of hash bits that remain for counting zeros.
 const COUNTED_BITS: u32 = 64 - INDEX_BITS;
 const HEADER: usize = 16;
 const MAGIC: &[u8; 4] = b"HYLL";
@@ -29,10 +29,10 @@ const SPARSE: u8 = 1;
 /// The byte and bit of the header that say "the count is stale".
 const STALE: (usize, u8) = (15, 0x80);
 
-/// Registers in the open: what several HyperLogLogs are merged in.
+/// Unpacked registers, one per byte, used to merge HyperLogLogs.
 pub type Registers = [u8; REGISTERS];
 
-/// A string is not a HyperLogLog, or a damaged one.
+/// The error for a string that is not a HyperLogLog or is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HllError {
     #[error("WRONGTYPE Key is not a valid HyperLogLog string value.")]
@@ -41,7 +41,7 @@ pub enum HllError {
     Corrupt,
 }
 
-/// A HyperLogLog of nothing, its count not cached yet.
+/// An empty HyperLogLog, without a cached count.
 #[must_use]
 pub fn new() -> Vec<u8> {
     let mut hll = Vec::with_capacity(HEADER + sparse::EMPTY.len());
@@ -52,7 +52,7 @@ pub fn new() -> Vec<u8> {
     hll
 }
 
-/// Checks what can be checked without walking the registers.
+/// Validates the header and length without decoding the registers.
 ///
 /// # Errors
 /// [`HllError::NotOne`].
@@ -78,7 +78,7 @@ pub fn is_dense(bytes: &[u8]) -> bool {
 /// A sparse HyperLogLog that would grow past `sparse_max_bytes` becomes dense.
 ///
 /// # Errors
-/// If the bytes are no HyperLogLog, or damaged; they are unchanged then.
+/// If the bytes are not a valid HyperLogLog. They are left unchanged.
 pub fn add(hll: &mut Vec<u8>, element: &[u8], sparse_max_bytes: usize) -> Result<bool, HllError> {
     validate(hll)?;
     let (index, value) = estimate::register_of(element);
@@ -119,10 +119,10 @@ fn raise(
     Ok(raised)
 }
 
-/// Turns the registers into their dense form, whatever they are.
+/// Converts to the dense encoding, unless it is already dense.
 ///
 /// # Errors
-/// If the bytes are no HyperLogLog, or damaged; they are unchanged then.
+/// If the bytes are not a valid HyperLogLog. They are left unchanged.
 pub fn to_dense(hll: &mut Vec<u8>) -> Result<(), HllError> {
     validate(hll)?;
     if is_dense(hll) {
@@ -138,10 +138,10 @@ pub fn to_dense(hll: &mut Vec<u8>) -> Result<(), HllError> {
     Ok(())
 }
 
-/// The registers in the open.
+/// Unpacks the registers.
 ///
 /// # Errors
-/// If the bytes are no HyperLogLog, or damaged.
+/// If the bytes are not a valid HyperLogLog.
 pub fn registers(hll: &[u8]) -> Result<Box<Registers>, HllError> {
     let mut registers = Box::new([0; REGISTERS]);
     merge_into(&mut registers, hll)?;
@@ -151,7 +151,7 @@ pub fn registers(hll: &[u8]) -> Result<Box<Registers>, HllError> {
 /// Raises each register to that of `hll`.
 ///
 /// # Errors
-/// If the bytes are no HyperLogLog, or damaged; `registers` may have changed.
+/// If the bytes are not a valid HyperLogLog; `registers` may have changed.
 pub fn merge_into(registers: &mut Registers, hll: &[u8]) -> Result<(), HllError> {
     validate(hll)?;
     let mut raise = |index: usize, value: u8| registers[index] = registers[index].max(value);
@@ -169,7 +169,7 @@ pub fn merge_into(registers: &mut Registers, hll: &[u8]) -> Result<(), HllError>
 /// Raises the registers of `hll` to those given; into the dense form if `dense`.
 ///
 /// # Errors
-/// If the bytes are no HyperLogLog, or damaged.
+/// If the bytes are not a valid HyperLogLog.
 pub fn raise_all(
     hll: &mut Vec<u8>,
     registers: &Registers,
@@ -202,23 +202,23 @@ pub fn cache_count(hll: &mut [u8], count: u64) {
 /// Estimates how many distinct elements were added, from the registers.
 ///
 /// # Errors
-/// If the bytes are no HyperLogLog, or damaged.
+/// If the bytes are not a valid HyperLogLog.
 pub fn count(hll: &[u8]) -> Result<u64, HllError> {
     Ok(count_registers(&*registers(hll)?))
 }
 
-/// The codes of the sparse form in words, right or wrong; None if the form is dense.
+/// The sparse opcodes as text, without validation. `None` for the dense encoding.
 #[must_use]
 pub fn describe_sparse(hll: &[u8]) -> Option<String> {
     (!is_dense(hll)).then(|| sparse::describe(hll.get(HEADER..).unwrap_or_default()))
 }
 
-/// Whether registers keep what is put into them and estimates are close.
+/// Checks that registers store their values and that estimates are accurate.
 #[must_use]
 pub fn self_test() -> bool {
     /// More than six times the standard error.
     const ERROR_MAX: f64 = 0.05;
-    /// Where Redis makes a HyperLogLog dense unless told otherwise.
+    /// Redis' default `hll-sparse-max-bytes`.
     const SPARSE_MAX: usize = 3000;
     let mut bytes = vec![0; dense::BYTES];
     let value = |index: usize| (index.wrapping_mul(7) % 51) as u8;

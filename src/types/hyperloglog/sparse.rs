@@ -1,4 +1,4 @@
-//! Registers as runs of equal ones.
+//! The sparse encoding: run-length encoded registers.
 //!
 //! ```text
 //! 00xxxxxx           x + 1 registers of zero
@@ -6,7 +6,7 @@
 //! 1vvvvvxx           x + 1 registers of v + 1
 //! ```
 //!
-//! Which of several encodings of the same registers is written follows Redis to the byte: a run is
+//! The same registers have several encodings. This module writes the same bytes as Redis: a run is
 //! split in place, then equal neighbours among the next few are joined.
 
 use std::ops::Range;
@@ -15,15 +15,15 @@ use super::{HEADER, HllError, REGISTERS};
 
 /// All registers zero.
 pub(super) const EMPTY: [u8; 2] = [0x7f, 0xff];
-/// A run of zeros that fits the short form.
+/// The longest run of zeros in the one-byte form.
 const SHORT_ZEROS: usize = 64;
-/// Values past this have no sparse form.
+/// The largest value that the sparse encoding can hold.
 const VALUE_MAX: u8 = 32;
 const VALUE_RUN_MAX: usize = 4;
-/// After a change so many runs, from the one before it on, are looked at for equal neighbours.
+/// After a change, this many runs, starting with the preceding one, are checked for merging.
 const JOIN_SCAN: usize = 5;
 
-/// One code: which registers it stands for, their value, and where its bytes are.
+/// One opcode: its registers, their value, and its byte range.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     first: usize,
@@ -41,7 +41,7 @@ impl Run {
 pub(super) enum Raised {
     No,
     Yes,
-    /// Nothing was changed: the dense form must take over.
+    /// Nothing was changed, and the caller must convert to the dense encoding.
     TooLarge,
 }
 
@@ -75,8 +75,8 @@ pub(super) fn runs(bytes: &[u8]) -> impl Iterator<Item = Result<Run, HllError>> 
     })
 }
 
-/// The codes in words, without a look at what they add up to: `Z` and `z` for zeros in the long and
-/// the short form, `v` for a value, with how many registers.
+/// The opcodes as text, without checking their total: `Z` and `z` for long and short runs of zeros,
+/// and `v` for a value, each with its run length.
 pub(super) fn describe(bytes: &[u8]) -> String {
     let mut words = Vec::new();
     let mut at = 0;

@@ -5,7 +5,7 @@ use super::*;
 
 const SPARSE_MAX: usize = 3000;
 
-/// FNV-1a: stands for the 12 KB that a server returned.
+/// FNV-1a, used to compare with the 12 KB that Redis returned.
 fn digest(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
@@ -15,7 +15,7 @@ fn digest(bytes: &[u8]) -> u64 {
 fn filled(prefix: &str, count: u32) -> Vec<u8> {
     let mut hll = new();
     for number in 0..count {
-        add(&mut hll, format!("{prefix}{number}").as_bytes(), SPARSE_MAX).expect("sound");
+        add(&mut hll, format!("{prefix}{number}").as_bytes(), SPARSE_MAX).expect("valid");
     }
     hll
 }
@@ -23,14 +23,14 @@ fn filled(prefix: &str, count: u32) -> Vec<u8> {
 /// Length, digest, count, and the digest once the count is cached.
 fn summary(hll: &[u8]) -> (usize, u64, u64, u64) {
     let mut cached = hll.to_vec();
-    let count = count(hll).expect("sound");
+    let count = count(hll).expect("valid");
     assert_eq!(cached_count(hll), None);
     cache_count(&mut cached, count);
     assert_eq!(cached_count(&cached), Some(count));
     (hll.len(), digest(hll), count, digest(&cached))
 }
 
-/// What Redis 7.0.15 had after adding so many of `element:0`, `element:1`, …
+/// The expected values are those of Redis 7.0.15 after adding `element:0`, `element:1`, …
 #[test]
 fn every_byte_and_count_is_that_of_redis() {
     let mut hll = new();
@@ -67,23 +67,23 @@ fn every_byte_and_count_is_that_of_redis() {
 #[test]
 fn merges_are_those_of_redis() {
     let (a, b, k) = (filled("a", 300), filled("b", 200), filled("element:", 100_000));
-    let mut all = registers(&a).expect("sound");
-    merge_into(&mut all, &b).expect("sound");
+    let mut all = registers(&a).expect("valid");
+    merge_into(&mut all, &b).expect("valid");
     let mut sparse = new();
-    raise_all(&mut sparse, &all, false, SPARSE_MAX).expect("sound");
+    raise_all(&mut sparse, &all, false, SPARSE_MAX).expect("valid");
     assert_eq!(summary(&sparse), (1047, 0x24b6_2458_d120_a922, 503, 0x5c5f_3fc2_9492_8976));
 
     let mut dense = a.clone();
-    let mut all = registers(&a).expect("sound");
-    merge_into(&mut all, &k).expect("sound");
-    raise_all(&mut dense, &all, true, SPARSE_MAX).expect("sound");
+    let mut all = registers(&a).expect("valid");
+    merge_into(&mut all, &k).expect("valid");
+    raise_all(&mut dense, &all, true, SPARSE_MAX).expect("valid");
     assert_eq!(summary(&dense), (12304, 0xba02_8879_3ad0_e7d2, 100_279, 0x9207_adac_7239_7569));
 
     let (mut x, y) = (filled("x", 900), filled("y", 900));
     assert_eq!((x.len(), y.len()), (1703, 1715));
-    let mut all = registers(&x).expect("sound");
-    merge_into(&mut all, &y).expect("sound");
-    raise_all(&mut x, &all, false, SPARSE_MAX).expect("sound");
+    let mut all = registers(&x).expect("valid");
+    merge_into(&mut all, &y).expect("valid");
+    raise_all(&mut x, &all, false, SPARSE_MAX).expect("valid");
     assert_eq!(summary(&x), (12304, 0xa687_0f8d_3930_4e89, 1796, 0xb910_94a6_01b2_7460));
 }
 
@@ -98,7 +98,7 @@ fn joining_reaches_past_the_split() {
 }
 
 #[test]
-fn strings_that_are_not_one_are_told_from_damaged_ones() {
+fn other_strings_are_distinguished_from_corrupt_hyperloglogs() {
     let mut damaged = new();
     damaged.truncate(17);
     assert_eq!(count(&damaged), Err(HllError::Corrupt));
@@ -117,7 +117,7 @@ proptest! {
     #[test]
     fn both_forms_agree_with_an_array(raises in vec((0..300_usize, 1..36_u8), 0..300)) {
         let (mut sparse, mut dense) = (new(), new());
-        to_dense(&mut dense).expect("sound");
+        to_dense(&mut dense).expect("valid");
         let mut model = Box::new([0; REGISTERS]);
         for (index, value) in raises {
             // Both ends of the registers, where runs begin and end.
@@ -129,7 +129,7 @@ proptest! {
             prop_assert!(registers(&sparse).as_ref() == Ok(&model));
         }
         prop_assert!(registers(&dense).as_ref() == Ok(&model));
-        to_dense(&mut sparse).expect("sound");
+        to_dense(&mut sparse).expect("valid");
         prop_assert_eq!(&sparse[HEADER..], &dense[HEADER..]);
     }
 

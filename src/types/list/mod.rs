@@ -1,7 +1,7 @@
-//! Lists: elements in the order that they were put in, reached from both ends.
+//! Lists: ordered elements with fast access at both ends.
 //!
-//! A list is one listpack as long as `list-max-listpack-size` allows, and past that a deque of them
-//! ([`Nodes`]). One that shrinks to half a node becomes a single listpack again.
+//! A list is one listpack while `list-max-listpack-size` allows it, and a deque of listpacks
+//! ([`Nodes`]) beyond that. A list that shrinks to half a node becomes a single listpack again.
 
 mod nodes;
 
@@ -59,7 +59,7 @@ impl Collection for List {
         false
     }
 
-    /// A single listpack is a quicklist of one node to Redis 7.0.
+    /// Redis 7.0 reports even a single listpack as a quicklist.
     fn encoding(&self) -> &'static str {
         "quicklist"
     }
@@ -79,7 +79,8 @@ impl List {
         }
     }
 
-    /// Shows the element at that end, then removes it; what `show` returned, None if there is none.
+    /// Passes the element at `end` to `show`, then removes it. Returns the result of `show`, or
+    /// `None` if the list is empty.
     pub fn pop<R>(
         &mut self,
         end: End,
@@ -96,7 +97,7 @@ impl List {
         }
     }
 
-    /// Shows up to `count` elements, those nearest to `end` first, then removes them.
+    /// Passes up to `count` elements to `show`, starting at `end`, then removes them.
     pub fn take(
         &mut self,
         end: End,
@@ -165,7 +166,7 @@ impl List {
         }
     }
 
-    /// Removes the elements of these indexes; the range is cut to what there is.
+    /// Removes the elements in `range`, which is clamped to the list.
     pub fn remove_range(&mut self, range: Range<usize>, limits: &Limits) {
         let end = range.end.min(self.len());
         if range.start >= end {
@@ -203,7 +204,7 @@ impl List {
         }
     }
 
-    /// The elements of these indexes, from either end; the range is cut to what there is.
+    /// A double-ended iterator over `range`, which is clamped to the list.
     #[must_use]
     pub fn range(&self, range: Range<usize>) -> Walk<'_> {
         let end = range.end.min(self.len());
@@ -221,7 +222,7 @@ impl List {
         self.range(0..usize::MAX)
     }
 
-    /// Shows the elements of these indexes from front to back, quicker than [`List::range`].
+    /// Passes the elements in `range` to `show`, front to back. Faster than [`List::range`].
     #[inline]
     pub fn each(&self, range: Range<usize>, mut show: impl FnMut(ValueRef<'_>)) {
         let mut left = range.end.min(self.len()).saturating_sub(range.start);
@@ -271,7 +272,7 @@ impl List {
     /// Appends the elements of a dump's listpack.
     ///
     /// # Errors
-    /// If the bytes are no listpack.
+    /// If the bytes are not a valid listpack.
     pub fn push_listpack(&mut self, bytes: &[u8], limits: &Limits) -> Result<(), Malformed> {
         let list = Listpack::parse(bytes)?;
         if nodes::is_node(&list, self.is_empty(), limits) {
@@ -284,14 +285,14 @@ impl List {
             return Ok(());
         }
         let mut buffer = itoa::Buffer::new();
-        // A dump's nodes may be of any size: ours are filled to our own limit.
+        // A dump's nodes may have any size, so repack the elements to the local limit.
         for element in list.iter() {
             self.push(End::Back, element.text(&mut buffer), limits);
         }
         Ok(())
     }
 
-    /// Turns the single listpack into the first of several.
+    /// Converts the single listpack to the first node of a deque.
     fn spread(&mut self) -> &mut Nodes {
         if let ShapeMut::Pack(pack) = self.0.shape_mut() {
             let first = std::mem::replace(pack, Pack::empty_listpack());
@@ -303,7 +304,7 @@ impl List {
         }
     }
 
-    /// Turns a list that shrank to half a node, or to nothing, into a single listpack.
+    /// Converts a list that has shrunk to half a node or less back to a single listpack.
     fn gather(&mut self, limits: &Limits) {
         if let ShapeMut::Big(nodes) = self.0.shape_mut()
             && let Some(pack) = nodes.take_single(limits)
@@ -328,7 +329,7 @@ impl List {
 #[derive(Clone)]
 pub struct Walk<'a> {
     list: &'a List,
-    /// Elements still to come: says where the two ends meet.
+    /// The number of remaining elements, which determines where the two ends meet.
     left: usize,
     front: (usize, listpack::Iter<'a>),
     back: (usize, listpack::Iter<'a>),

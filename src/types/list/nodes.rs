@@ -10,7 +10,7 @@ use crate::types::packed::Pack;
 use crate::types::packed::listpack::{self, Listpack};
 use crate::types::{Limits, Needle, ValueRef};
 
-/// A node that is limited by a number of entries is limited to so many bytes as well.
+/// The byte limit of a node whose configured limit is an entry count.
 const BYTES_SAFE: usize = 8192;
 
 /// # Invariants (asserted by [`Nodes::check`])
@@ -23,8 +23,8 @@ pub(super) struct Nodes {
     pack_bytes: usize,
 }
 
-/// A listpack with its length, which a walk to an index should not have to fetch. Clones share the
-/// listpack until one of them changes it.
+/// A listpack with its cached length, so that seeking an index need not load the listpack. Clones
+/// share the listpack (copy-on-write).
 #[derive(Clone)]
 struct Node {
     pack: Arc<Pack>,
@@ -51,8 +51,8 @@ pub(super) fn fits(pack: &Pack, value: ValueRef<'_>, limits: &Limits) -> bool {
     list.is_empty() || (list.len() < entries && total <= bytes)
 }
 
-/// Whether a dump's listpack is worth a node as it is: within the limits, and half full unless it
-/// is the first.
+/// Whether a dumped listpack can become a node unchanged. It must be within the limits and, unless
+/// it is the first, at least half full.
 pub(super) fn is_node(list: &Listpack<'_>, is_first: bool, limits: &Limits) -> bool {
     let (entries, bytes) = node_limits(limits);
     let (len, total) = (list.len(), list.bytes().len());
@@ -107,7 +107,7 @@ impl Nodes {
         }
     }
 
-    /// Changes a node's listpack, keeping the sums right.
+    /// Changes a node's listpack and updates the totals.
     fn edit<R>(&mut self, node: usize, change: impl FnOnce(&mut Pack) -> R) -> R {
         let node = &mut self.nodes[node];
         self.len -= node.len as usize;
@@ -124,8 +124,8 @@ impl Nodes {
         self.len += node.len as usize;
         self.pack_bytes += node.heap_bytes();
         if self.nodes.len() == self.nodes.capacity() {
-            // By an eighth: a node comes once in hundreds of elements, so that moving the others is
-            // no cost, and half a deque of empty places would be one.
+            // Grow by an eighth. A node is added only once per hundreds of elements, so the copying
+            // is negligible, whereas doubling would leave half the deque unused.
             self.nodes.reserve_exact((self.nodes.len() / 8).max(2));
         }
         self.nodes.insert(at, node);
@@ -135,12 +135,12 @@ impl Nodes {
         let node = self.nodes.remove(at)?;
         self.len -= node.len as usize;
         self.pack_bytes -= node.heap_bytes();
-        self.give_room_back();
+        self.shrink_capacity();
         Some(node)
     }
 
-    /// A queue that was long once does not keep the places of its nodes.
-    fn give_room_back(&mut self) {
+    /// Shrinks the deque's capacity after a long queue has drained.
+    fn shrink_capacity(&mut self) {
         let len = self.nodes.len();
         if len < self.nodes.capacity() / 4 {
             self.nodes.shrink_to((len * 2).max(2));
@@ -165,7 +165,7 @@ impl Nodes {
         self.add_node(self.nodes.len(), pack);
     }
 
-    /// Shows the element at that end, then removes it.
+    /// Passes the element at `end` to `show`, then removes it.
     pub fn pop<R>(&mut self, end: End, show: impl FnOnce(ValueRef<'_>) -> R) -> Option<R> {
         let node = if end == End::Front { 0 } else { self.nodes.len() - 1 };
         if self.nodes[node].len == 1 && self.nodes.len() > 1 {
@@ -186,7 +186,7 @@ impl Nodes {
         self.split(node, index);
         self.edit(node + 1, |pack| listpack::remove(pack, Listpack::of(pack).start(), 1));
         self.place_between(node, value, limits);
-        self.mend(node);
+        self.drop_empty_nodes(node);
     }
 
     /// Inserts before element `index`, or at the end.
@@ -200,10 +200,11 @@ impl Nodes {
         }
         self.split(node, index);
         self.place_between(node, value, limits);
-        self.mend(node);
+        self.drop_empty_nodes(node);
     }
 
-    /// Cuts a node in two before its element `index`; either half may be empty until mended.
+    /// Splits a node before its element `index`. Either half may be empty until `drop_empty_nodes`
+    /// runs.
     fn split(&mut self, node: usize, index: usize) {
         let mut right = Pack::empty_listpack();
         self.edit(node, |pack| {
@@ -229,8 +230,8 @@ impl Nodes {
         }
     }
 
-    /// Drops what a change around `node` left empty: it and its two right neighbours may be.
-    fn mend(&mut self, node: usize) {
+    /// Drops `node` and its two right neighbours if a change left them empty.
+    fn drop_empty_nodes(&mut self, node: usize) {
         for place in (node..(node + 3).min(self.nodes.len())).rev() {
             if self.nodes[place].len == 0 && self.nodes.len() > 1 {
                 self.drop_node(place);
@@ -273,7 +274,7 @@ impl Nodes {
             self.pack_bytes -= if node.len == 0 { node.heap_bytes() } else { 0 };
             node.len > 0
         });
-        self.give_room_back();
+        self.shrink_capacity();
         if self.nodes.is_empty() {
             self.add_node(0, Pack::empty_listpack());
         }
@@ -320,7 +321,7 @@ impl Node {
     }
 }
 
-/// Where element `index` is; the end if there are not so many.
+/// The offset of element `index`, or the end if there is no such element.
 fn seek(pack: &Pack, index: usize) -> usize {
     let list = Listpack::of(pack);
     list.seek(index).unwrap_or(list.end())
@@ -332,7 +333,7 @@ fn single(value: ValueRef<'_>) -> Pack {
     pack
 }
 
-/// Shows the element at one end of a listpack, then removes it.
+/// Passes the element at one end of a listpack to `show`, then removes it.
 pub(super) fn pop<R>(pack: &mut Pack, end: End, show: impl FnOnce(ValueRef<'_>) -> R) -> Option<R> {
     let list = Listpack::of(pack);
     let at = match end {

@@ -66,7 +66,7 @@ fn long_elements_stand_alone() {
 }
 
 #[test]
-fn a_queue_that_was_long_keeps_no_places() {
+fn drained_queue_releases_its_capacity() {
     let limits = limits(1);
     let mut list = List::default();
     (0..10_000).for_each(|_| list.push(End::Back, b"element", &limits));
@@ -77,7 +77,7 @@ fn a_queue_that_was_long_keeps_no_places() {
     assert!(list.heap_bytes() < 2000, "{}", list.heap_bytes());
 }
 
-/// A dump's nodes are taken as they are if they are at least half full, else filled up.
+/// A dump's nodes are kept if they are at least half full, and repacked otherwise.
 #[test]
 fn a_dump_is_loaded_node_by_node() {
     let limits = limits(4);

@@ -1,17 +1,18 @@
-//! When a packed collection may stay packed.
+//! The rule for when a collection may stay packed.
 
 use super::{Form, Pack, listpack};
 use crate::types::PackLimits;
 
-/// Past Redis' limits a collection of at most so many elements still stays one block: a few long
-/// values would otherwise pay for a table or a tree. It is reported as the big encoding.
+/// A collection beyond Redis' limits stays packed if it has at most this many elements. Otherwise a
+/// few long values would incur the overhead of a table or tree. Such a wide pack is reported as the
+/// big encoding.
 const WIDE_ELEMENTS: usize = 64;
-/// … and of at most so many bytes, which bounds what an edit moves.
+/// The maximum size of a wide pack, which bounds the bytes that an edit moves.
 const WIDE_BYTES: usize = 4096;
 
-/// The form for `pack` once it holds `elements` and `added` more bytes, the longest of them
-/// `longest`; None if it must not stay packed. A wide pack never becomes narrow again, as in Redis
-/// a big encoding never becomes small.
+/// The form of `pack` once it holds `elements` elements and `added` more bytes, where `longest` is
+/// the longest new value. `None` if it cannot stay packed. A wide pack never becomes narrow again,
+/// just as Redis never converts a big encoding back.
 #[inline]
 #[must_use]
 pub fn admit(

@@ -1,6 +1,6 @@
 //! Redis' intset: distinct integers in ascending order, all of the width that the widest needs.
 //!
-//! In memory the pack's length stands where a dump has the count:
+//! The in-memory form stores the pack's total length, whereas a dump stores the count:
 //!
 //! ```text
 //! memory  4 bytes LE total | 4 bytes LE width | integers of 2, 4 or 8 bytes LE
@@ -86,7 +86,7 @@ impl<'a> Intset<'a> {
         bytes
     }
 
-    /// Asserts that the integers ascend and have a width that intsets know.
+    /// Asserts that the integers ascend and that the width is valid.
     pub fn check(&self) {
         assert!([2, 4, 8].contains(&self.width), "width {}", self.width);
         assert_eq!(self.integers.len() % self.width, 0);
@@ -146,10 +146,10 @@ pub fn remove(pack: &mut Pack, value: i64) -> bool {
     true
 }
 
-/// Checks a dump completely.
+/// Validates and loads a dumped intset.
 ///
 /// # Errors
-/// If the size, the width or the order is not as an intset's writer would have left it.
+/// If the size, the width or the order is invalid.
 pub fn parse(dump: &[u8]) -> Result<Pack, Malformed> {
     let (header, integers) = dump.split_at_checked(HEADER).ok_or(Malformed)?;
     let field = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|byte| header[at + byte])) as usize;

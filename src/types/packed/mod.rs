@@ -1,5 +1,5 @@
-//! Redis' packed byte forms: what small collections and the nodes of big ones are made of; and the
-//! bytes that are too long for them.
+//! Redis' packed encodings, which hold small collections and the nodes of big ones, and shared
+//! strings for values that are too long to pack.
 
 pub mod admission;
 pub mod intset;
@@ -12,7 +12,7 @@ pub use listpack::Listpack;
 pub use pack::{Form, Pack};
 pub use shared::Shared;
 
-/// Foreign bytes are not a well-formed packed value.
+/// The error for untrusted bytes that are not a well-formed packed value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed packed value")]
 pub struct Malformed;

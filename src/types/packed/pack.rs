@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! - The bytes begin with their own total length (4 bytes, little endian), as a listpack's do;
-//!   nobody but this module writes those four.
+//!   only this module writes those four.
 //! - The block's size follows from the form and that length (`block_bytes`), so that no capacity is
 //!   stored. The one exception is the shared empty listpack, which is never written or freed.
 //! - The pointer's low three bits are the [`Form`] and never zero; zero is left to
@@ -19,7 +19,7 @@ use std::slice;
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 
-/// What a pack's bytes are.
+/// The format of a pack's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
 pub enum Form {
@@ -33,11 +33,11 @@ pub enum Form {
     Growing = 5,
 }
 
-/// Growing packs that are larger grow in the steps of all others.
+/// Above this size, a growing pack uses the normal size classes.
 const GROWING_MAX: usize = 8192;
 
-/// How large the block of a pack is: the allocator's size class for its bytes, or, for one that
-/// grows, the next power of two.
+/// The size of a pack's block: the allocator's size class for its bytes or, for a growing pack, the
+/// next power of two.
 #[inline]
 fn block_bytes(form: Form, total: usize) -> usize {
     match form {
@@ -55,7 +55,8 @@ struct Aligned([u8; 8]);
 /// A listpack without entries (7 bytes, then padding).
 static EMPTY: Aligned = Aligned([7, 0, 0, 0, 0, 0, 0xff, 0]);
 
-/// The pointer to the block, its low bits the form.
+/// An owned, length-prefixed byte string: a pointer to its block, with the [`Form`] in the low
+/// bits.
 #[repr(transparent)]
 pub struct Pack(NonNull<u8>);
 
@@ -106,7 +107,10 @@ impl Pack {
     /// # Panics
     /// If the pack's block would have another size; only `seal` ends growing.
     pub fn set_form(&mut self, form: Form) {
-        assert!(form != Form::Growing && self.form() != Form::Growing, "another block");
+        assert!(
+            form != Form::Growing && self.form() != Form::Growing,
+            "the block size would change"
+        );
         self.tag(form);
     }
 
@@ -120,7 +124,7 @@ impl Pack {
         self
     }
 
-    /// Ends the growing: the pack is a listpack like others, its block as large as it needs to be.
+    /// Converts a growing pack to a normal listpack and shrinks its block to fit.
     pub fn seal(&mut self) {
         if self.form() == Form::Growing {
             let total = self.total();
@@ -160,7 +164,7 @@ impl Pack {
         unsafe { slice::from_raw_parts(self.base(), self.total()) }
     }
 
-    /// Starts to fetch the first `bytes`, but a kilobyte at most, for somebody who will walk them.
+    /// Prefetches the first `bytes`, up to 1 KiB, before they are scanned.
     #[inline]
     pub fn prefetch(&self, bytes: usize) {
         let lines = (0..bytes.min(1024)).step_by(64);
@@ -176,7 +180,7 @@ impl Pack {
         }
     }
 
-    /// What the allocator set aside.
+    /// The allocated size of the block.
     #[inline]
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
@@ -217,7 +221,7 @@ impl Pack {
         }
     }
 
-    /// Puts `added` zero bytes before those from `at` on, to be written by the caller.
+    /// Inserts `added` zero bytes at `at` and returns them for the caller to fill.
     ///
     /// # Panics
     /// As `splice`.
@@ -240,8 +244,8 @@ impl Pack {
         gap
     }
 
-    /// Makes sure that the block is our own, with room for `room` bytes if it had to be made.
-    /// Returns the block's size class.
+    /// Replaces the shared empty listpack by an owned block with capacity for `room` bytes. An
+    /// owned block is left as it is. Returns the block's size class.
     fn own(&mut self, room: usize) -> usize {
         let (form, total) = (self.form(), self.total());
         if !self.is_shared() {

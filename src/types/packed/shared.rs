@@ -1,9 +1,9 @@
-//! Bytes that several places hold: one block with a reference count, behind a thin pointer.
+//! Shared byte strings: one reference-counted block behind a thin pointer.
 //!
 //! ```text
 //! references (4 bytes, atomic) | length (4 bytes) | bytes
 //! ```
-//! An `Arc<[u8]>` takes eight bytes more in the block and in every place: often another size class.
+//! An `Arc<[u8]>` takes 8 more bytes in the block (often another size class) and in every holder.
 #![expect(unsafe_code, reason = "a thin pointer: half the words of an Arc<[u8]> in every holder")]
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
@@ -20,7 +20,7 @@ struct Head {
 
 const HEAD: usize = size_of::<Head>();
 
-/// Bytes that never change. A clone is another reference to them.
+/// An immutable, reference-counted byte string.
 #[repr(transparent)]
 pub struct Shared(NonNull<Head>);
 
@@ -61,11 +61,11 @@ impl Shared {
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         let len = self.head().len as usize;
-        // SAFETY: so many bytes behind the head were initialised in `new` and never change.
+        // SAFETY: `new` initialised `len` bytes after the head, and they never change.
         unsafe { std::slice::from_raw_parts(self.0.add(1).cast().as_ptr(), len) }
     }
 
-    /// What the allocator set aside.
+    /// The allocated size of the block.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         allocated(HEAD + self.head().len as usize)
@@ -74,7 +74,7 @@ impl Shared {
 
 impl Clone for Shared {
     fn clone(&self) -> Shared {
-        // Whoever clones holds a reference, so nothing has to be seen in order.
+        // Relaxed is enough, as in `Arc`: the cloning thread already holds a reference.
         let before = self.head().references.fetch_add(1, Ordering::Relaxed);
         assert!(before < u32::MAX / 2, "no string has so many holders");
         Shared(self.0)

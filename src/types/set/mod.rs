@@ -1,8 +1,9 @@
 //! Sets: unique members.
 //!
-//! A set of integers is an intset, another small one a listpack in order of insertion. Past the
-//! limits it becomes a [`Table`] without values, and stays one. Between the two is a listpack that
-//! Redis would already have converted: it is reported as "hashtable" (see [`admission`]).
+//! A small set of integers is an intset. Any other small set is a listpack in insertion order. Past
+//! the limits a set becomes a [`Table`] without values, permanently. In between, it may stay a
+//! listpack although Redis would have converted it. It is then reported as "hashtable" (see
+//! [`admission`]).
 
 use std::collections::BTreeSet;
 
@@ -26,7 +27,7 @@ use crate::base::number::parse_i64;
 #[derive(Clone)]
 pub struct Set(PackOr<Table>);
 
-/// A member that was taken out; a short one takes no heap.
+/// A popped member. Short ones need no heap allocation.
 pub type Popped = SmallVec<[u8; 64]>;
 
 impl Default for Set {
@@ -156,8 +157,7 @@ impl Set {
         let mut list = Pack::empty_listpack();
         let ends = [0, set.len().saturating_sub(1)].map(|rank| set.get(rank).unwrap_or(0));
         let longest = ends.map(|value| ValueRef::Int(value).len()).into_iter().max().unwrap_or(0);
-        // Whether the pack would be admitted is asked before it is made: a long one is slow to
-        // fill.
+        // Check the limits before building the listpack, since filling a long one is slow.
         let bytes = set.len() * (longest + 2) + added;
         match admission::admit(&list, set.len() + 1, longest.max(added), bytes, limits.set) {
             Some(form) => {
@@ -187,7 +187,7 @@ impl Set {
         }
     }
 
-    /// Turns the packed form into a table with room for one more member of `added` bytes.
+    /// Converts the packed form to a table with capacity for one more member of `added` bytes.
     fn spread(&mut self, added: usize, limits: &Limits) -> &mut Table {
         if let Shape::Pack(pack) = self.0.shape() {
             let bytes = pack.total() + added;
@@ -216,9 +216,8 @@ impl Set {
         }
     }
 
-    /// Emits about `count` members from `cursor` on (a packed set: all) and returns the cursor to
-    /// go on with, 0 at the end. Members that are there throughout a scan are emitted at least
-    /// once.
+    /// Emits about `count` members from `cursor` onward, or all of a packed set. Returns the next
+    /// cursor, or 0 at the end. A member that exists throughout a scan is emitted at least once.
     pub fn scan(&self, cursor: u64, count: usize, mut emit: impl FnMut(ValueRef<'_>)) -> u64 {
         match self.0.shape() {
             Shape::Pack(_) => {
@@ -231,7 +230,7 @@ impl Set {
         }
     }
 
-    /// A member by chance; None if there is none.
+    /// A random member, or `None` if the set is empty.
     #[must_use]
     pub fn random(&self, rng: &mut Rng) -> Option<ValueRef<'_>> {
         match self.0.shape() {
@@ -244,7 +243,7 @@ impl Set {
         }
     }
 
-    /// Removes a member by chance; None if there is none.
+    /// Removes and returns a random member, or `None` if the set is empty.
     pub fn pop(&mut self, rng: &mut Rng) -> Option<Popped> {
         let member = self.random(rng)?;
         let member = Popped::from_slice(member.text(&mut itoa::Buffer::new()));
@@ -252,7 +251,7 @@ impl Set {
         Some(member)
     }
 
-    /// Emits `count` distinct members by chance, or all if there are no more.
+    /// Emits `count` distinct random members, or all members if there are fewer.
     pub fn sample(&self, count: usize, rng: &mut Rng, mut emit: impl FnMut(ValueRef<'_>)) {
         match self.0.shape() {
             Shape::Pack(_) => {
@@ -289,10 +288,10 @@ impl Set {
         }
     }
 
-    /// A set of a dump's intset.
+    /// Loads a set from a dumped intset.
     ///
     /// # Errors
-    /// If the bytes are no intset.
+    /// If the bytes are not a valid intset.
     pub fn from_intset(dump: &[u8], limits: &Limits) -> Result<Set, Malformed> {
         let mut set = Set(PackOr::pack(intset::parse(dump)?));
         if set.len() > limits.set_intset_entries {
@@ -301,10 +300,10 @@ impl Set {
         Ok(set)
     }
 
-    /// A set of a dump's listpack.
+    /// Loads a set from a dumped listpack.
     ///
     /// # Errors
-    /// If the bytes are no listpack, or a member is there twice.
+    /// If the bytes are not a valid listpack, or a member is duplicated.
     pub fn from_listpack(bytes: &[u8], limits: &Limits) -> Result<Set, Malformed> {
         let list = Listpack::parse(bytes)?;
         let members: BTreeSet<_> = list.iter().map(|member| member.to_vec()).collect();

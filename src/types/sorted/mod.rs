@@ -1,8 +1,8 @@
-//! An ordered map whose copies share what neither of them has changed.
+//! A copy-on-write ordered map.
 //!
-//! Entries stand in chunks, each a sorted array behind a reference count. A copy costs a count per
-//! chunk, and who then changes an entry copies its chunk first: so a snapshot of a collection under
-//! writes stalls nobody, however large it is.
+//! Entries are stored in chunks, each a reference-counted sorted array. A clone increments one
+//! count per chunk, and a later write copies only its own chunk. A snapshot of a collection that is
+//! being written therefore stalls no client, however large the collection is.
 //!
 //! # Invariants (asserted by [`SortedMap::check`])
 //! - No chunk is empty or has more than [`CHUNK_MAX`] entries; keys ascend over all of them.
@@ -13,15 +13,16 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Entries per chunk. Adding one to the middle of a chunk moves half of them, about a kilobyte.
+/// The maximum number of entries per chunk. An insertion in the middle of a chunk moves half of
+/// them, about 1 KB.
 const CHUNK_MAX: usize = if cfg!(test) { 8 } else { 128 };
 
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
-/// See the module's head.
+/// An ordered map made of reference-counted chunks, which clones share until they change them.
 #[derive(Clone, Debug)]
 pub struct SortedMap<K, V> {
-    /// Each with its bound. The first takes keys below its bound, too.
+    /// Each chunk with its lower bound. The first chunk also takes keys below its bound.
     chunks: Vec<(K, Chunk<K, V>)>,
     len: usize,
 }
@@ -32,7 +33,7 @@ impl<K, V> Default for SortedMap<K, V> {
     }
 }
 
-/// Where an entry is, or would be: its chunk, and its place there.
+/// A position in the map: a chunk index and an index within the chunk.
 type Spot = (usize, usize);
 
 impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
@@ -49,7 +50,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         let after = self.chunks.partition_point(|(bound, _)| bound.borrow() <= key);
         let chunk = after.saturating_sub(1);
         let Some((_, entries)) = self.chunks.get(chunk) else { return Err((0, 0)) };
-        // Keys mostly come in order.
+        // Fast path: keys are mostly inserted in ascending order.
         let last = entries.last().map(|(last, _)| last.borrow().cmp(key));
         if last == Some(Ordering::Less) {
             return Err((chunk, entries.len()));
@@ -88,7 +89,8 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         let is_last = chunk + 1 >= self.chunks.len();
         match self.chunks.get_mut(chunk) {
             Some((_, entries)) if entries.len() < CHUNK_MAX => {}
-            // What comes in order leaves full chunks behind.
+            // An append starts a new chunk instead of splitting, so that in-order insertion leaves
+            // chunks full.
             Some((bound, entries)) if is_last && at == entries.len() => {
                 lower(bound, entries);
                 self.chunks.push((key.clone(), Arc::default()));
@@ -141,7 +143,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         entries.first().map(|(key, value)| (key, value))
     }
 
-    /// How many keys there are from `start` on that are less than `end`. O(chunks between them).
+    /// The number of keys in `start..end`. O(chunks between them).
     #[must_use]
     pub fn count<Q: Ord + ?Sized>(&self, start: &Q, end: &Q) -> usize
     where
@@ -194,7 +196,8 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
     }
 }
 
-/// Makes a chunk's bound one: the first chunk may have lower keys, until another follows it.
+/// Lowers a chunk's bound to its first key. The first chunk may hold keys below its bound until
+/// another chunk follows it.
 fn lower<K: Ord + Clone, V>(bound: &mut K, entries: &[(K, V)]) {
     if entries[0].0 < *bound {
         *bound = entries[0].0.clone();
@@ -206,7 +209,7 @@ fn lower<K: Ord + Clone, V>(bound: &mut K, entries: &[(K, V)]) {
 pub struct Iter<'a, K, V> {
     chunks: &'a [(K, Chunk<K, V>)],
     front: Spot,
-    /// Behind the last.
+    /// The position after the last entry.
     back: Spot,
 }
 

@@ -40,7 +40,7 @@ fn apply(op: &Op, map: &mut SortedMap<u16, u8>, model: &mut BTreeMap<u16, u8>) {
 
 proptest! {
     #[test]
-    fn it_agrees_with_a_tree_and_so_do_its_copies(
+    fn map_and_its_clones_agree_with_a_btree_map(
         ops in prop::collection::vec(op(), 0..400),
         copied_after in 0..400_usize,
         (start, end) in (0..300_u16, 0..300_u16),

@@ -1,17 +1,17 @@
-//! How a segment's arena has an element.
+//! The encoding of an element in a segment's arena.
 //!
 //! ```text
 //! element = link (2 bytes LE) | key length | value length | key | value
 //! length  = 1 byte below 128, else 2: 0x80 | high 6 bits, low 8 bits
 //! ```
 //!
-//! A length byte of [`OUTSIDE`] means that the key or value is not here but in `Larges`, under the
-//! number in the two bytes that follow. Higher first bytes are free for elements with more to say.
+//! A length byte of [`OUTSIDE`] means that the key or value is stored in `Larges`, at the slot
+//! number in the two bytes that follow. Higher length bytes are reserved for future extensions.
 
 const OUTSIDE: u8 = 0xc0;
 const LINK: usize = 2;
 
-/// An element as the arena has it.
+/// A decoded view of an element in the arena.
 pub(super) struct Element<'a> {
     pub next: u16,
     pub size: usize,
@@ -27,7 +27,7 @@ pub(super) enum Part<'a> {
 }
 
 impl Part<'_> {
-    /// What it takes in an arena.
+    /// The part's size in the arena.
     pub fn size(self) -> usize {
         match self {
             Part::Here(bytes) if bytes.len() < 0x80 => 1 + bytes.len(),
@@ -50,12 +50,12 @@ impl Part<'_> {
     }
 }
 
-/// What an element takes in an arena.
+/// An element's size in the arena.
 pub(super) fn size(key: Part<'_>, value: Part<'_>) -> usize {
     LINK + key.size() + value.size()
 }
 
-/// Writes what follows an element's link.
+/// Appends an element's lengths and bytes. The caller has written its link.
 pub(super) fn push(arena: &mut Vec<u8>, key: Part<'_>, value: Part<'_>) {
     [key, value].into_iter().for_each(|part| part.push_length(arena));
     for part in [key, value] {
@@ -78,7 +78,7 @@ pub(super) fn read(arena: &[u8], at: usize) -> Element<'_> {
     Element { next, size, key: Part::Here(key), value: Part::Here(value) }
 }
 
-/// An element with a length of several bytes.
+/// The slow path for an element with a multi-byte length.
 fn read_long(bytes: &[u8], next: u16) -> Element<'_> {
     let (key, at) = read_length(bytes, LINK);
     let (value, mut at) = read_length(bytes, at);
@@ -92,7 +92,7 @@ fn read_long(bytes: &[u8], next: u16) -> Element<'_> {
     Element { next, size: at, key, value }
 }
 
-/// A length, or the place outside where there is none; and what follows it.
+/// Reads a length, or the `Larges` slot of an out-of-line part. Also returns the next offset.
 fn read_length(bytes: &[u8], at: usize) -> (Result<usize, u16>, usize) {
     match bytes[at] {
         len @ 0..0x80 => (Ok(usize::from(len)), at + 1),

@@ -1,14 +1,14 @@
-//! Keys and values too long for a segment's arena, each in a block of its own.
+//! Out-of-line storage for keys and values that are too long for a segment's arena.
 
 use crate::types::memory::allocated;
 use crate::types::packed::Shared;
 
-/// A slab: what is in it is named by its place.
+/// A slab of separately allocated strings, addressed by slot number.
 #[derive(Clone, Default)]
 pub(super) struct Larges {
     slots: Vec<Option<Shared>>,
     free: Vec<u16>,
-    /// Bytes of all blocks, also of those that others hold, too.
+    /// The size of all blocks, including those shared with other holders.
     block_bytes: usize,
 }
 
@@ -24,11 +24,11 @@ impl Larges {
     }
 
     pub fn get(&self, slot: u16) -> &Shared {
-        self.slots[usize::from(slot)].as_ref().expect("an element names a taken place")
+        self.slots[usize::from(slot)].as_ref().expect("an element refers to a used slot")
     }
 
     pub fn take(&mut self, slot: u16) -> Shared {
-        let large = self.slots[usize::from(slot)].take().expect("an element names a taken place");
+        let large = self.slots[usize::from(slot)].take().expect("an element refers to a used slot");
         self.block_bytes -= large.heap_bytes();
         self.free.push(slot);
         large
@@ -36,7 +36,7 @@ impl Larges {
 
     pub fn replace(&mut self, slot: u16, large: Shared) {
         drop(self.take(slot));
-        assert_eq!(self.add(large), slot, "the place that was freed last is taken first");
+        assert_eq!(self.add(large), slot, "the last freed slot is reused first");
     }
 
     pub fn heap_bytes(&self) -> usize {
@@ -45,10 +45,10 @@ impl Larges {
             + allocated(self.free.capacity() * size_of::<u16>())
     }
 
-    /// Asserts that `count` places are taken and that the bytes add up.
+    /// Asserts that `count` slots are in use and that the byte total is correct.
     pub fn check(&self, count: usize) {
         assert_eq!(self.slots.iter().flatten().count(), count, "large keys and values");
-        assert_eq!(self.slots.len(), count + self.free.len(), "free places");
+        assert_eq!(self.slots.len(), count + self.free.len(), "free slots");
         let bytes: usize = self.slots.iter().flatten().map(Shared::heap_bytes).sum();
         assert_eq!(bytes, self.block_bytes);
     }

@@ -1,18 +1,18 @@
-//! The table behind big hashes and sets: byte-string keys, each with a byte-string value (empty in
-//! sets).
+//! The hash table behind big hashes and sets. Keys and values are byte strings; in sets the values
+//! are empty.
 //!
-//! Extendible hashing over [`Segment`]s: a segment holds all keys whose hash begins with its
-//! `depth` bits, at most a thousand of them, in one arena. A full one splits in two, a sparse one
-//! merges with its buddy; so the work of a single insertion is bounded by one segment however large
-//! the table is.
+//! It uses extendible hashing over [`Segment`]s. A segment holds all keys whose hashes share a
+//! prefix of `depth` bits, at most about a thousand, in one arena. A full segment splits in two,
+//! and a sparse one merges with its buddy. The work of one insertion is therefore bounded by one
+//! segment, however large the table is.
 //!
 //! # Invariants (asserted by [`Table::check`])
-//! - `segments` and `starts` have `2^depth` places. A segment of depth `d` covers `2^(depth - d)`
-//!   consecutive ones and stands in the first; the others are None. `starts` has the first of them
-//!   in all.
-//! - Segment order, and bucket order inside a segment, is hash order: a scan's cursor is a position
-//!   in hash space, which means the same however the table is cut. A key that is present during a
-//!   whole scan is therefore returned at least once, whatever splits, merges and grows in between.
+//! - `segments` and `starts` have `2^depth` entries. A segment of depth `d` covers `2^(depth - d)`
+//!   consecutive entries. It is stored in the first of them, and the others are `None`. In
+//!   `starts`, each of them holds the index of the first.
+//! - Segments, and the buckets in a segment, are in hash order. A scan cursor is a position in hash
+//!   space, which does not depend on how the table is divided. A key that is present during a whole
+//!   scan is therefore returned at least once, despite any splits, merges and growth.
 
 mod element;
 mod larges;
@@ -30,21 +30,23 @@ use segment::{Found, INLINE_MAX, MERGE_COUNT, POSITION_BITS, Segment};
 
 /// A big hash's fields with their values, or a big set's members.
 ///
-/// A clone shares the segments: it costs a reference count each, and who then changes one of them
-/// copies that one first. So a snapshot of a table under writes stalls nobody.
+/// A clone shares the segments (copy-on-write): it increments one reference count per segment, and
+/// a later write copies only its own segment. A snapshot of a table that is being written therefore
+/// stalls no client.
 #[derive(Clone)]
 pub struct Table {
     hasher: KeyHasher,
     segments: Vec<Option<Arc<Segment>>>,
-    /// Found without a loop, whose end no CPU could guess.
+    /// For each directory entry, the index of its segment. This avoids a search loop with an
+    /// unpredictable branch.
     starts: Vec<u32>,
     depth: u32,
-    /// Segments whose own depth is the table's: at zero the directory can be halved.
+    /// The number of segments whose depth equals the table's. At zero, the directory can be halved.
     deepest: usize,
     len: usize,
     /// Heap bytes of all segments.
     segment_bytes: usize,
-    /// And of the directory.
+    /// Heap bytes of the directory.
     directory_bytes: usize,
 }
 
@@ -55,7 +57,7 @@ impl Table {
         Table::sharing(hasher, INLINE_MAX, (count, bytes))
     }
 
-    /// As `new`, with keys longer than `key_max` where others can hold them, too: see
+    /// As `new`, but stores keys longer than `key_max` out of line, so that they can be shared: see
     /// [`Table::shared_key`].
     #[must_use]
     pub fn sharing(hasher: KeyHasher, key_max: usize, (count, bytes): (usize, usize)) -> Table {
@@ -91,16 +93,16 @@ impl Table {
 
     #[inline]
     fn segment(&self, index: usize) -> &Segment {
-        self.segments[index].as_deref().expect("a segment stands where it begins")
+        self.segments[index].as_deref().expect("a segment is stored at its start")
     }
 
     #[inline]
     fn segment_mut(&mut self, index: usize) -> &mut Segment {
-        let segment = self.segments[index].as_mut().expect("a segment stands where it begins");
+        let segment = self.segments[index].as_mut().expect("a segment is stored at its start");
         Arc::make_mut(segment)
     }
 
-    /// How many places of the directory the segment at `index` covers.
+    /// The number of directory entries that the segment at `index` covers.
     fn span(&self, index: usize) -> usize {
         1 << (self.depth - self.segment(index).depth())
     }
@@ -112,15 +114,15 @@ impl Table {
         self.segment(self.home(hash)).get(hash, key)
     }
 
-    /// The bytes of a key that is there, if it is a long one.
+    /// The shared string of an existing key, if it is stored out of line.
     #[must_use]
     pub fn shared_key(&self, key: &[u8]) -> Option<&Shared> {
         let hash = self.hasher.hash(key);
         self.segment(self.home(hash)).shared_key(hash, key)
     }
 
-    /// Starts to fetch what searches for those hashes will read: step 0 the segments, the others
-    /// what lies behind them; whether there is more.
+    /// Prefetches the memory that lookups of these hashes will read: the segments in step 0, their
+    /// contents in later steps. Returns whether there are more steps.
     #[inline]
     pub fn prefetch(&self, step: usize, hashes: &[u64]) -> bool {
         let segments = hashes.iter().map(|&hash| (self.segment(self.home(hash)), hash));
@@ -134,7 +136,8 @@ impl Table {
         segments.fold(false, |more, (segment, hash)| segment.prefetch(step, hash) || more)
     }
 
-    /// Sets the key's value to what `next` makes of the one it has; `None` leaves it as it is.
+    /// Sets the key's value to the result of calling `next` with its current value. `None` leaves
+    /// it unchanged.
     #[inline]
     pub fn update<V: AsRef<[u8]>>(
         &mut self,
@@ -163,7 +166,7 @@ impl Table {
         self.put(index, found, (hash, key), value)
     }
 
-    /// Sets the value of a key that was looked for in the segment at `index`, its home.
+    /// Sets a key's value. `found` is the result of looking it up in its segment, at `index`.
     #[inline]
     fn put(
         &mut self,
@@ -181,7 +184,7 @@ impl Table {
         let new = found.is_none();
         loop {
             let hasher = self.hasher.clone();
-            // A copy of a shared segment may be smaller: measured before it is made.
+            // Measure first: the copy of a shared segment may have a smaller capacity.
             let before = self.segment(index).heap_bytes();
             let segment = self.segment_mut(index);
             let done = segment.put(found, (hash, key), value, &hasher);
@@ -227,10 +230,10 @@ impl Table {
             self.directory_bytes = directory_bytes(self.segments.len());
             self.depth += 1;
             self.deepest = 0;
-            return; // the caller comes back with the segment's new place
+            return; // The caller retries with the segment's new index.
         }
         let half = self.span(index) / 2;
-        let whole = self.segments[index].take().expect("a segment stands where it begins");
+        let whole = self.segments[index].take().expect("a segment is stored at its start");
         self.segment_bytes -= whole.heap_bytes();
         for (place, segment) in
             [index, index + half].into_iter().zip(Arc::unwrap_or_clone(whole).split(&self.hasher))
@@ -242,8 +245,8 @@ impl Table {
         }
     }
 
-    /// Joins the segment at `index` with its buddy if both are sparse, and halves a directory that
-    /// no segment needs in full.
+    /// Merges the segment at `index` with its buddy if both are sparse. Halves the directory if no
+    /// segment needs its full depth.
     fn merge(&mut self, index: usize) {
         if self.segment(index).depth() == 0 {
             return;
@@ -307,10 +310,10 @@ impl Table {
         if position >> POSITION_BITS == 0 { position } else { 0 }
     }
 
-    /// An element by chance, each about equally likely; None if the table is empty.
+    /// A random element, approximately uniform. `None` if the table is empty.
     pub fn random(&self, rng: &mut Rng) -> Option<(&[u8], &[u8])> {
-        /// Chains are hardly ever longer. A shorter one is refused in proportion, so that its
-        /// elements are no likelier than those of a longer one.
+        /// Chains are rarely longer than this. Shorter ones are rejected in proportion (rejection
+        /// sampling), so that their elements are not favoured.
         const USUAL_CHAIN: usize = 4;
         if self.len == 0 {
             return None;
@@ -328,9 +331,10 @@ impl Table {
         }
     }
 
-    /// Emits `count` distinct elements by chance, or all if there are no more.
+    /// Emits `count` distinct random elements, or all elements if there are fewer.
     pub fn sample(&self, count: usize, rng: &mut Rng, mut emit: impl FnMut(&[u8], &[u8])) {
-        /// From this share on, walking the table is cheaper than drawing until enough differ.
+        /// If at least 1/`WALK_SHARE` of the elements are wanted, a full pass is cheaper than
+        /// random picks.
         const WALK_SHARE: usize = 4;
         if count.saturating_mul(WALK_SHARE) < self.len {
             let mut seen = BTreeSet::new();
@@ -364,7 +368,7 @@ impl Table {
             assert!(self.starts[index..index + span].iter().all(|start| *start == index as u32));
             segment.check(&self.hasher);
             for (key, _) in (0..segment.buckets()).flat_map(|bucket| segment.chain(bucket)) {
-                assert_eq!(self.home(self.hasher.hash(key)), index, "a key is at home");
+                assert_eq!(self.home(self.hasher.hash(key)), index, "a key is in its segment");
             }
             len += segment.count();
             bytes += segment.heap_bytes();

@@ -1,9 +1,9 @@
-//! A table's unit: the elements whose hashes share a prefix, in one arena, found through chained
+//! A hash table segment: the elements whose hashes share a prefix, in one arena, with chained
 //! buckets.
 //!
-//! `element.rs` has the form of an element. A link is an arena offset plus one, 0 = end of the
-//! chain. Long keys and values live in [`Larges`]. Replaced and removed elements stay as garbage
-//! until it is worth a copy of the rest.
+//! `element.rs` defines an element's encoding. A link is an arena offset plus one, and 0 ends a
+//! chain. Long keys and values are stored in [`Larges`]. Replaced and removed elements remain as
+//! garbage until there is enough to justify compacting the arena.
 
 use super::element::{self, Element, Part};
 use super::larges::Larges;
@@ -12,31 +12,32 @@ use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 use crate::types::packed::Shared;
 
-/// A segment splits rather than hold more: bounds what one insertion can cost.
+/// A segment splits beyond this count, which bounds the cost of one insertion.
 const COUNT_MAX: usize = 1024;
-/// Below this a removal looks whether the segment fits with its buddy.
+/// Below this count, a removal checks whether the segment can merge with its buddy.
 pub(super) const MERGE_COUNT: usize = COUNT_MAX / 8;
-/// Links are 16 bits wide, and one of them means none.
+/// Links are 16 bits wide, and one value is reserved for the end of a chain.
 const ARENA_MAX: usize = u16::MAX as usize - 1;
-/// Longer keys and values live outside the arena, which so holds at least eighty elements. From
-/// about here on a block of its own wastes less than arenas do, which are never full.
+/// Longer keys and values are stored out of line, so an arena holds at least 80 elements. From
+/// about this size, a separate block wastes less memory than an arena, which is never full.
 pub(super) const INLINE_MAX: usize = 384;
 /// The least number of buckets.
 const BUCKETS_MIN: usize = 8;
-/// Less garbage than this is never collected for its own sake.
+/// Less garbage than this does not trigger a compaction by itself.
 const GARBAGE_MIN: usize = 512;
-/// So many elements of a chain are fetched ahead: few have more.
+/// The number of a chain's elements to prefetch. Few chains are longer.
 const PREFETCHED_ELEMENTS: usize = 2;
-/// So much of a long element is fetched ahead.
+/// The maximum number of bytes to prefetch per element.
 const PREFETCHED_BYTES: u32 = 128;
-/// The reference counts that stand before a shared segment.
+/// The size of the `Arc` reference counts that precede a segment.
 const COUNTS: usize = 2 * size_of::<usize>();
-/// An arena is first made for as many bytes of values as are usual.
+/// The typical value size, which bounds an arena's initial capacity.
 const USUAL_VALUE: usize = 128;
 
-/// A scan position is the hash's first so many bits.
+/// A scan position consists of this many leading bits of the hash.
 pub(super) const POSITION_BITS: u32 = 48;
-/// A bucket is found by so many bits after the segment's prefix, which leaves as many for prefixes.
+/// The number of hash bits after the segment's prefix that select a bucket. The same number remains
+/// for prefixes.
 const BUCKET_BITS: u32 = 24;
 
 #[derive(Clone)]
@@ -54,7 +55,7 @@ pub(super) struct Segment {
     key_max: usize,
 }
 
-/// Where a key is. Good until the segment is changed.
+/// A key's position. It is valid until the segment changes.
 #[derive(Clone, Copy)]
 pub(super) struct Found {
     /// The link that leads to it; 0 = the bucket's head.
@@ -116,7 +117,8 @@ impl Segment {
             .map(|(_, value)| value)
     }
 
-    /// Starts to fetch the chain of a hash, then the first elements in it; whether there is more.
+    /// Prefetches a hash's bucket, then in later steps the first elements of its chain. Returns
+    /// whether there are more steps.
     #[inline]
     pub fn prefetch(&self, step: usize, hash: u64) -> bool {
         let head = &self.heads[self.bucket(hash)];
@@ -134,7 +136,7 @@ impl Segment {
         step < PREFETCHED_ELEMENTS - 1
     }
 
-    /// Starts to fetch the element at `at`, as long as most are here.
+    /// Prefetches the element at `at`, assuming that it has the segment's average length.
     #[inline]
     fn prefetch_element(&self, at: usize) {
         let first = &raw const self.arena[at];
@@ -148,7 +150,8 @@ impl Segment {
         }
     }
 
-    /// Sets the value of a key that was looked for; false if the segment must be split first.
+    /// Sets a key's value, given the result of its lookup. Returns false if the segment must be
+    /// split first.
     pub fn put(
         &mut self,
         found: Option<Found>,
@@ -166,7 +169,7 @@ impl Segment {
             return false;
         }
         if found.is_some() {
-            self.unlink(hash, key); // looked for again: making room may have moved everything
+            self.unlink(hash, key); // Look it up again: `make_room` may have moved it.
         } else if self.count() * 4 >= self.heads.len() * 3 {
             self.rebuild(self.heads.len() * 3 / 2, size, hasher);
         }
@@ -201,7 +204,7 @@ impl Segment {
         self.resolve(self.read(found.at).value)
     }
 
-    /// The key's bytes, if they are outside, to be held by others, too.
+    /// The key's shared string, if it is stored out of line.
     pub fn shared_key(&self, hash: u64, key: &[u8]) -> Option<&Shared> {
         match self.read(self.find(hash, key)?.at).key {
             Part::Here(_) => None,
@@ -209,7 +212,7 @@ impl Segment {
         }
     }
 
-    /// Writes the value over the old one if that stands in the arena and is as long.
+    /// Overwrites the old value in place if it is in the arena and has the same length.
     #[inline]
     pub fn overwrite_inline(&mut self, found: Found, value: &[u8]) -> bool {
         let Element { size, value: old, .. } = self.read(found.at);
@@ -232,14 +235,14 @@ impl Segment {
         }
     }
 
-    /// What an element takes in the arena.
+    /// An element's size in the arena.
     fn size(&self, key: &[u8], value: &[u8]) -> usize {
         let part =
             |bytes, max| if is_large(bytes, max) { Part::Outside(0) } else { Part::Here(bytes) };
         element::size(part(key, self.key_max), part(value, INLINE_MAX))
     }
 
-    /// Makes the arena large enough for `size` more bytes; false if only a split can.
+    /// Ensures capacity for `size` more bytes in the arena. Returns false if that needs a split.
     fn make_room(&mut self, size: usize, hasher: &KeyHasher) -> bool {
         let needed = self.arena.len() + size;
         if needed <= self.arena.capacity() {
@@ -256,14 +259,14 @@ impl Segment {
         true
     }
 
-    /// Adds an element that is not there. The caller has made room.
+    /// Adds a new element. The caller has ensured the capacity.
     fn append(&mut self, hash: u64, key: &[u8], value: &[u8]) {
         let (key, value) = (self.place(key, self.key_max), self.place(value, INLINE_MAX));
         self.link(hash);
         element::push(&mut self.arena, key, value);
     }
 
-    /// Puts a key or value outside if it is long.
+    /// Stores a key or value out of line if it is long.
     fn place<'a>(&mut self, bytes: &'a [u8], max: usize) -> Part<'a> {
         match is_large(bytes, max) {
             true => Part::Outside(self.larges_mut().add(Shared::new(bytes))),
@@ -271,7 +274,7 @@ impl Segment {
         }
     }
 
-    /// Begins an element at the arena's end: makes it its bucket's first.
+    /// Starts an element at the end of the arena and makes it the head of its bucket's chain.
     fn link(&mut self, hash: u64) {
         let bucket = self.bucket(hash);
         let link = u16::try_from(self.arena.len() + 1).expect("the arena is bounded");
@@ -298,7 +301,8 @@ impl Segment {
         true
     }
 
-    /// Copies what is alive, in hash order, to a new arena with room for `spare` more bytes.
+    /// Copies the live elements, in hash order, to a new arena with capacity for `spare` more
+    /// bytes.
     fn rebuild(&mut self, buckets: usize, spare: usize, hasher: &KeyHasher) {
         let live = self.arena.len() - self.garbage;
         let mut next = Segment::new(self.depth, self.key_max, buckets, 0);
@@ -336,7 +340,7 @@ impl Segment {
         }
     }
 
-    /// Room for `size` more bytes, in steps of size classes.
+    /// Reserves `size` more bytes, rounded up to a size class.
     fn reserve(&mut self, size: usize) {
         let needed = self.arena.len() + size;
         if needed > self.arena.capacity() {
@@ -344,12 +348,12 @@ impl Segment {
         }
     }
 
-    /// The elements by the next bit of their hashes.
+    /// Splits the elements by the next bit of their hashes.
     pub fn split(self, hasher: &KeyHasher) -> [Segment; 2] {
         let depth = self.depth;
         assert!(depth < POSITION_BITS - BUCKET_BITS, "hashes differ long before this depth");
         let half = (self.arena.len() - self.garbage) / 2;
-        // Buckets enough for the time until each half is full itself.
+        // Allocate enough buckets for each half to last until it is full itself.
         let buckets = self.count();
         let mut halves = [0, 1].map(|_| {
             let mut segment = Segment::new(depth + 1, self.key_max, buckets, 0);
@@ -397,7 +401,7 @@ impl Segment {
                 let element = self.read(usize::from(link) - 1);
                 let (key, value) = (self.resolve(element.key), self.resolve(element.value));
                 assert_eq!(self.bucket(hasher.hash(key)), bucket, "an element is in its bucket");
-                assert_eq!(element.size, self.size(key, value), "what is long is outside");
+                assert_eq!(element.size, self.size(key, value), "long parts are out of line");
                 count += 1;
                 live += element.size;
                 larges += usize::from(is_large(key, self.key_max));
@@ -444,7 +448,7 @@ fn is_large(bytes: &[u8], max: usize) -> bool {
 fn resolve<'a>(larges: Option<&'a Larges>, part: Part<'a>) -> &'a [u8] {
     match part {
         Part::Here(bytes) => bytes,
-        Part::Outside(slot) => larges.expect("what is outside has a home").get(slot).bytes(),
+        Part::Outside(slot) => larges.expect("an out-of-line part exists").get(slot).bytes(),
     }
 }
 

@@ -18,7 +18,7 @@ fn contents(table: &Table) -> Model {
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// So many consecutive keys with values of this length.
+    /// Inserts a run of consecutive keys with values of the given length.
     Insert(u16, u16, usize),
     Remove(u16, u16),
 }
@@ -86,9 +86,9 @@ proptest! {
         prop_assert_eq!((table.len(), table.depth), (0, 0));
     }
 
-    /// What is there from the first call to the last is returned, whatever happens in between.
+    /// A key that exists throughout a scan is returned, whatever else changes.
     #[test]
-    fn a_scan_returns_what_stays(
+    fn a_scan_returns_every_key_that_stays(
         before in 1..6000_u16,
         between in vec(op(), 1..30),
         count in 1..300_usize,
@@ -152,7 +152,7 @@ fn random_elements_come_from_everywhere() {
 }
 
 #[test]
-fn a_long_key_is_held_by_others_too() {
+fn a_long_key_can_be_shared() {
     let hasher = KeyHasher::seeded(&mut Rng::from_seed(6));
     let mut table = Table::sharing(hasher, 48, (0, 0));
     let key = |number: u16| [number.to_le_bytes().repeat(100), vec![b'k'; 48]].concat();
@@ -172,7 +172,7 @@ fn a_long_key_is_held_by_others_too() {
     assert_eq!(held.bytes(), key(7), "it outlives the table's");
 }
 
-/// One insertion never does more work than one segment is long, so a segment's count is bounded.
+/// A segment's count is bounded, because it bounds the work of one insertion.
 #[test]
 fn long_elements_leave_the_arena() {
     let mut table = table(5);

@@ -1,8 +1,8 @@
-//! An inner node of a sorted set's tree: its children, and what tells them apart.
+//! An inner node of a sorted set's B+ tree: its children and their separators.
 //!
-//! What a search compares, what a rank adds up and where to go on stand in arrays of their own,
-//! inside the node: a search of a node of 62 children reads a few lines of the first, not the whole
-//! node, and a rank adds up eight.
+//! The separator scores, the subtree counts and the child pointers are separate arrays inside the
+//! node. A search among 62 children therefore reads only a few cache lines of scores, and a rank
+//! computation sums eight cache lines of counts.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use super::tree::Node;
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 
-/// An inner node splits past so many children: with the one that is too many it fits a block of 3
-/// KiB, and four levels are enough for ten million members.
+/// An inner node splits beyond this many children. With one extra child it fits a 3 KiB block, and
+/// four levels suffice for ten million members.
 pub(super) const CHILDREN_MAX: usize = 62;
 const ROOM: usize = CHILDREN_MAX + 1;
-/// The reference counts that stand before a shared node.
+/// The size of the `Arc` reference counts that precede a node.
 const COUNTS: usize = 2 * size_of::<usize>();
 
 /// Children in order, each with its separator and the number of entries below it.
@@ -28,7 +28,7 @@ pub(super) struct Inner {
     below: SmallVec<[(Box<[u8]>, Node); ROOM]>,
 }
 
-/// A child outside of any node.
+/// A child with its separator and count, while it is not part of a node.
 pub(super) struct Child {
     pub separator: Separator,
     pub len: usize,
@@ -41,17 +41,17 @@ pub(super) struct Separator {
 }
 
 impl Separator {
-    /// Less than anything: the first child's, which nobody looks at.
+    /// The separator of a first child, which is below every entry and is never compared.
     pub fn lowest() -> Separator {
         Separator { score: f64::NEG_INFINITY, member: Box::default() }
     }
 
-    /// The shortest between two neighbours.
+    /// The shortest separator between two adjacent entries.
     pub fn between(left: Entry<'_>, right: Entry<'_>) -> Separator {
         let len = if left.0 < right.0 {
             0
         } else {
-            // The first byte in which they differ makes it greater than the left one.
+            // The first differing byte makes the separator greater than the left entry.
             1 + left.1.iter().zip(right.1).take_while(|(one, other)| one == other).count()
         };
         Separator { score: right.0, member: right.1[..len].into() }
@@ -71,7 +71,8 @@ impl Inner {
         Arc::new(inner)
     }
 
-    /// Starts to fetch what `child_of` compares, and what a writer looks at first.
+    /// Prefetches the scores that `child_of` compares, and the reference counts that a writer
+    /// checks.
     #[inline]
     pub fn prefetch(self: &Arc<Inner>) {
         let block = Arc::as_ptr(self).cast::<u8>().wrapping_sub(COUNTS);
@@ -80,7 +81,7 @@ impl Inner {
             .for_each(|at| prefetch(block.wrapping_add(at)));
     }
 
-    /// The node's own block and its separators', not its children's.
+    /// The heap bytes of the node and its separators, excluding its children.
     pub fn heap_bytes(&self) -> usize {
         let separators: usize = self.below.iter().map(|(member, _)| allocated(member.len())).sum();
         Inner::BLOCK_BYTES + separators
@@ -107,8 +108,8 @@ impl Inner {
         &self.lens
     }
 
-    /// How many entries are below the children before `index`. Counts of what is in memory cannot
-    /// overflow; unchecked, several are added at once.
+    /// The number of entries below the children before `index`. The sum cannot overflow, and
+    /// wrapping addition lets the compiler vectorize it.
     #[inline]
     pub fn len_before(&self, index: usize) -> usize {
         self.lens[..index].iter().copied().fold(0, usize::wrapping_add)
@@ -124,7 +125,8 @@ impl Inner {
         (self.scores[index], &self.below[index].0)
     }
 
-    /// Which child the first entry that `before` does not hold for is in, if anywhere.
+    /// The child that contains the first entry for which `before` is false, if there is such an
+    /// entry.
     #[inline]
     pub fn child_where(&self, mut before: impl FnMut(Entry<'_>) -> bool) -> usize {
         let (mut low, mut high) = (1, self.len());
@@ -135,12 +137,12 @@ impl Inner {
         low - 1
     }
 
-    /// Which child holds `entry`, or should. Members are only looked at where scores are equal.
+    /// The child in which `entry` belongs. Members are compared only if scores are equal.
     #[inline]
     pub fn child_of(&self, entry: Entry<'_>) -> usize {
         let scores = &self.scores[1..];
-        // Counted, not searched for: the misses of one pass overlap, those of a binary search wait
-        // for each other.
+        // A linear count beats a binary search: its cache misses overlap, while those of a binary
+        // search depend on each other.
         let less = scores.iter().map(|&score| usize::from(score < entry.0));
         let less = less.fold(0, usize::wrapping_add);
         let equal = scores[less..].iter().take_while(|&&score| score == entry.0).count();
@@ -161,7 +163,7 @@ impl Inner {
         Child { separator: Separator { score, member }, len, node }
     }
 
-    /// Cuts off the children from `index` on: a node of them, and the separator before it.
+    /// Splits off the children from `index` onward. Returns their separator and their new node.
     pub fn split(&mut self, index: usize) -> (Separator, Inner) {
         let mut right = Inner {
             scores: self.scores.drain(index..).collect(),
@@ -173,7 +175,7 @@ impl Inner {
         (Separator { score, member }, right)
     }
 
-    /// Takes over the children of the right neighbour, which `separator` stands before.
+    /// Appends the children of the right neighbour, whose separator is `separator`.
     pub fn join(&mut self, separator: Separator, mut right: Inner) {
         right.scores[0] = separator.score;
         right.below[0].0 = separator.member;

@@ -5,8 +5,8 @@
 //! entry = score (8 bytes, IEEE 754 LE) | length (1 byte; 255: 4 more bytes LE) | member
 //!       | score | 254 | index (1 byte)
 //! ```
-//! A long member is a block that the set's table holds, too: the entry has its index in the leaf's
-//! list of them. The list has no order.
+//! A long member is a string shared with the set's table. Its entry holds an index into the leaf's
+//! unordered list of such strings.
 
 use std::cmp::Ordering;
 
@@ -17,9 +17,10 @@ use crate::types::packed::{Form, Pack, Shared};
 pub(super) const HEADER: usize = 8;
 const LONG: u8 = 0xff;
 const SHARED: u8 = 0xfe;
-/// A leaf splits past so many entries: bounds what a search walks …
+/// A leaf splits beyond this many entries, which bounds the length of a search.
 const COUNT_MAX: usize = 32;
-/// … or so many bytes (if there are entries enough to split): bounds what an insertion moves.
+/// A leaf with enough entries also splits beyond this size, which bounds the bytes that an
+/// insertion moves.
 const BYTES_MAX: usize = 4096;
 
 /// A member with its score.
@@ -32,11 +33,11 @@ pub(super) fn order(one: Entry<'_>, other: Entry<'_>) -> Ordering {
     scores.then_with(|| one.1.cmp(other.1))
 }
 
-/// See the module's head.
+/// A leaf of the tree: a pack of ordered entries, and the long members that they refer to.
 #[derive(Clone)]
 pub(super) struct Leaf {
     pack: Pack,
-    /// One word, since hardly any leaf has such members.
+    /// Boxed to take one machine word, since few leaves have long members.
     long: Option<Box<LongMembers>>,
 }
 
@@ -47,12 +48,12 @@ struct LongMembers(Vec<Shared>);
 #[derive(Clone, Copy)]
 pub(super) struct New<'a> {
     pub entry: Entry<'a>,
-    /// Its member's bytes, if the table holds them in a block of their own.
+    /// The member's shared string, if the table stores it out of line.
     pub shared: Option<&'a Shared>,
 }
 
 impl Leaf {
-    /// What stands in a node's place for a moment.
+    /// A temporary placeholder for a node.
     pub fn nothing() -> Leaf {
         Leaf { pack: Pack::empty_listpack(), long: None }
     }
@@ -61,7 +62,7 @@ impl Leaf {
         self.pack.total()
     }
 
-    /// Without the long members, which the table counts.
+    /// Heap bytes, excluding the long members' strings, which the table counts.
     pub fn heap_bytes(&self) -> usize {
         let list = |long: &LongMembers| {
             allocated(size_of::<LongMembers>()) + allocated(size_of_val(&*long.0))
@@ -74,7 +75,7 @@ impl Leaf {
         self.pack.prefetch(bytes);
     }
 
-    /// Adds to the list of long members; its index there.
+    /// Adds a long member to the list and returns its index.
     fn hold(&mut self, member: Shared) -> u8 {
         let list = &mut self.long.get_or_insert_default().0;
         if list.len() == list.capacity() {
@@ -84,8 +85,8 @@ impl Leaf {
         u8::try_from(list.len() - 1).expect("a leaf has few entries")
     }
 
-    /// Drops the member at `index`, which no entry names any more: the last one takes its place.
-    fn let_go(&mut self, index: u8) {
+    /// Removes the unreferenced long member at `index`. The last one moves into its position.
+    fn remove_long_member(&mut self, index: u8) {
         let last = u8::try_from(self.long_members().len() - 1).expect("a leaf has few entries");
         if index != last {
             let named = |&at: &usize| self.index_at(at) == Some(last);
@@ -100,7 +101,7 @@ impl Leaf {
         }
     }
 
-    /// The index that the entry at `at` names, if its member is a long one.
+    /// The long-member index of the entry at `at`, if it has one.
     fn index_at(&self, at: usize) -> Option<u8> {
         match self.pack.bytes()[at + size_of::<f64>()..] {
             [SHARED, index, ..] => Some(index),
@@ -108,17 +109,18 @@ impl Leaf {
         }
     }
 
-    /// Has the entry at `at` name another index.
+    /// Changes the long-member index of the entry at `at`.
     fn rename(&mut self, at: usize, index: u8) {
         // The body is what follows the pack's own four bytes.
         self.pack.body_mut()[at + size_of::<f64>() + 1 - 4] = index;
     }
 
-    /// Has the entries from `at` on name members of this leaf's list instead of those of `from`.
+    /// Moves the long-member references of the entries from `at` onward from the list `from` to
+    /// this leaf's list.
     fn adopt(&mut self, mut at: usize, from: &[Shared]) {
         while at < self.total() {
             let Some(index) = self.index_at(at) else {
-                at = entry(self, at).expect("a leaf's entries are whole").1;
+                at = entry(self, at).expect("a leaf's entries are complete").1;
                 continue;
             };
             let index = self.hold(from[usize::from(index)].clone());
@@ -131,7 +133,7 @@ impl Leaf {
         self.long.as_deref().map_or(&[], |long| &long.0)
     }
 
-    /// Asserts that the list has the members of the entries that name it, and no others.
+    /// Asserts that the list holds exactly the long members that the entries refer to.
     pub fn check(&self) {
         let mut named: Vec<u8> = offsets(self).filter_map(|at| self.index_at(at)).collect();
         named.sort_unstable();
@@ -140,8 +142,8 @@ impl Leaf {
     }
 }
 
-/// How many places the list of so many long members has: those of the allocator's size class, so
-/// that a copy of it takes as much.
+/// The list's capacity for `count` long members. It fills the allocator's size class, so that a
+/// clone has the same size.
 fn places(count: usize) -> usize {
     allocated(count * size_of::<Shared>()) / size_of::<Shared>()
 }
@@ -160,7 +162,7 @@ fn set_len(leaf: &mut Leaf, len: usize) {
     leaf.pack.body_mut()[..4].copy_from_slice(&count.to_le_bytes());
 }
 
-/// How long a leaf of `count` entries like this one is, if its member is a short one.
+/// The estimated size of a leaf with `count` entries like this one, if its member is short.
 #[inline]
 pub(super) fn usual_bytes(count: usize, like: Entry<'_>) -> usize {
     HEADER + count * (size_of::<f64>() + 1 + like.1.len())
@@ -191,7 +193,7 @@ pub(super) fn entry(leaf: &Leaf, at: usize) -> Option<(Entry<'_>, usize)> {
 pub(super) fn offsets(leaf: &Leaf) -> impl Iterator<Item = usize> + '_ {
     let start = Some(HEADER).filter(|&at| at < leaf.total());
     std::iter::successors(start, |&at| {
-        let (_, next) = entry(leaf, at).expect("a leaf's entries are whole");
+        let (_, next) = entry(leaf, at).expect("a leaf's entries are complete");
         Some(next).filter(|&next| next < leaf.total())
     })
 }
@@ -200,7 +202,7 @@ pub(super) fn first(leaf: &Leaf) -> Option<Entry<'_>> {
     Some(entry(leaf, HEADER)?.0)
 }
 
-/// How many entries come before the first that `before` does not hold for, and where that one is.
+/// The index and offset of the first entry for which `before` is false.
 #[inline]
 pub(super) fn partition_point(
     leaf: &Leaf,
@@ -239,7 +241,7 @@ pub(super) fn insert(leaf: &mut Leaf, new: New<'_>) {
     set_len(leaf, len(leaf) + 1);
 }
 
-/// Removes that very entry; false if it is not there.
+/// Removes exactly this entry. Returns false if it does not exist.
 pub(super) fn remove(leaf: &mut Leaf, old: Entry<'_>) -> bool {
     let (_, at) = partition_point(leaf, |here| order(here, old).is_lt());
     match entry(leaf, at) {
@@ -247,7 +249,7 @@ pub(super) fn remove(leaf: &mut Leaf, old: Entry<'_>) -> bool {
             let long = leaf.index_at(at);
             leaf.pack.splice(at, next - at, &[]);
             set_len(leaf, len(leaf) - 1);
-            long.into_iter().for_each(|index| leaf.let_go(index));
+            long.into_iter().for_each(|index| leaf.remove_long_member(index));
             true
         }
         _ => false,
@@ -273,12 +275,12 @@ pub(super) fn split(leaf: &mut Leaf) -> Option<Leaf> {
     Some(right)
 }
 
-/// Whether two neighbours could be one leaf that is not soon overfull again.
+/// Whether two neighbours can merge without soon having to split again.
 pub(super) fn fits_with(left: &Leaf, right: &Leaf) -> bool {
     may_fit(len(left) + len(right)) && left.total() + right.total() <= BYTES_MAX / 2
 }
 
-/// Whether two neighbours with so many entries together could be one, if they are short enough.
+/// Whether two neighbours with this many entries in total can merge, ignoring their byte size.
 pub(super) fn may_fit(entries: usize) -> bool {
     entries <= COUNT_MAX / 2
 }

@@ -1,11 +1,11 @@
-//! Ranges by member, for sorted sets whose scores are all equal.
+//! Lexicographic ranges (BYLEX), for sorted sets whose scores are all equal.
 
 use std::ops::Range;
 
 use super::packed::pairs;
 use crate::types::packed::Pack;
 
-/// One end of a range by member, for sorted sets whose scores are all equal.
+/// One end of a lexicographic range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LexBound<'a> {
     /// `-`: before every member.
@@ -38,8 +38,8 @@ impl LexBound<'_> {
     }
 }
 
-/// The ranks between two bounds in a packed sorted set: from the first member past the nearer
-/// bound on, up to the first that is past the other.
+/// The ranks between two bounds in a packed sorted set. The range starts at the first member within
+/// the nearer bound, and stops at the first member beyond the other.
 pub(super) fn ranks(
     pack: &Pack,
     min: LexBound<'_>,

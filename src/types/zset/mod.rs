@@ -1,10 +1,10 @@
-//! Sorted sets: unique members, each with a score, in order of score, then of bytes.
+//! Sorted sets: unique members with scores, ordered by score and then by bytes.
 //!
-//! A small sorted set is one listpack of members and scores in turn, in order. Past the limits it
-//! is a [`Table`] from member to score beside a [`Tree`] of (score, member) that knows ranks. The
-//! tree has short members' bytes once more: a short string twice is still less than one that two
-//! indexes point at, and a range is read without a cache miss per member. Long members are blocks
-//! that both hold.
+//! A small sorted set is one ordered listpack of alternating members and scores. Past the limits it
+//! is a [`Table`] from member to score, plus a [`Tree`] of (score, member) that supports ranks. The
+//! tree holds a second copy of short members. Two copies of a short string take less memory than a
+//! shared one with two pointers, and a range can be read without a cache miss per member. The table
+//! and the tree share long members.
 
 mod inner;
 mod leaf;
@@ -33,8 +33,8 @@ use tree::Tree;
 use walk::Source;
 pub use walk::Walk;
 
-/// Longer members are there once, shorter ones twice. From here on a block with a pointer from
-/// table and tree, about 30 bytes in all, is less than another copy.
+/// Longer members are shared, and shorter ones are stored twice. A shared string with its two
+/// pointers has about 30 bytes of overhead, which is less than a second copy from this length on.
 const SHORT_MAX: usize = 48;
 
 /// A sorted set, one word wide.
@@ -109,8 +109,8 @@ impl Zset {
         self.score(member).is_some()
     }
 
-    /// Sets the member's score; returns the one it had, None if the member is new. An equal score
-    /// is left as it is: a -0 stays one, as in Redis.
+    /// Sets the member's score. Returns the old score, or `None` if the member is new. As in Redis,
+    /// an equal score is not rewritten, so -0 stays -0.
     ///
     /// # Panics
     /// If the score is NaN: callers refuse it first.
@@ -123,8 +123,8 @@ impl Zset {
         old
     }
 
-    /// Sets the member's score to what `next` makes of the one it has (of `None`, if it is no
-    /// member), in one search; `None` leaves everything as it is.
+    /// Sets the member's score, with a single lookup, to the result of calling `next` with its
+    /// current score (`None` for a new member). If `next` returns `None`, nothing changes.
     ///
     /// # Panics
     /// If the score is NaN: callers refuse it first.
@@ -198,9 +198,9 @@ impl Zset {
         start..end.max(start)
     }
 
-    /// The ranks of the members between two bounds, looked for from one end. Means little unless
-    /// all scores are equal: then a packed set still answers as Redis does, whose search stops at
-    /// the first member that is out of bounds.
+    /// The ranks of the members between two lexicographic bounds, searched from one end. The result
+    /// is only meaningful if all scores are equal. Otherwise a packed set still matches Redis,
+    /// whose search stops at the first member out of bounds.
     #[must_use]
     pub fn ranks_by_lex(
         &self,
@@ -231,7 +231,7 @@ impl Zset {
         start..end.max(start)
     }
 
-    /// How many members come before the first that `before` does not hold for.
+    /// The rank of the first member for which `before` is false.
     fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
         match self.0.shape() {
             Shape::Pack(pack) => {
@@ -245,8 +245,7 @@ impl Zset {
         }
     }
 
-    /// The members of these ranks with their scores, from either end; the range is cut to what
-    /// there is.
+    /// A double-ended iterator over the members and scores in `ranks`, which is clamped to the set.
     #[must_use]
     pub fn range(&self, ranks: Range<usize>) -> Walk<'_> {
         match self.0.shape() {
@@ -267,7 +266,7 @@ impl Zset {
         self.range(0..usize::MAX)
     }
 
-    /// Removes the members of these ranks, in order, telling `removed` of each.
+    /// Removes the members in `ranks`, in order, and passes each to `removed`.
     pub fn remove_range(&mut self, ranks: Range<usize>, mut removed: impl FnMut(&[u8], f64)) {
         let doomed: Vec<(Vec<u8>, f64)> =
             self.range(ranks).map(|(member, score)| (member.to_vec(), score)).collect();
@@ -292,9 +291,8 @@ impl Zset {
         Some((member, score))
     }
 
-    /// Emits about `count` members from `cursor` on (a packed set: all) and returns the cursor to
-    /// go on with, 0 at the end. Members that are there throughout a scan are emitted at least
-    /// once.
+    /// Emits about `count` members from `cursor` onward, or all of a packed set. Returns the next
+    /// cursor, or 0 at the end. A member that exists throughout a scan is emitted at least once.
     pub fn scan(&self, cursor: u64, count: usize, mut emit: impl FnMut(ValueRef<'_>, f64)) -> u64 {
         match self.0.shape() {
             Shape::Pack(pack) => {
@@ -307,7 +305,7 @@ impl Zset {
         }
     }
 
-    /// A score as a scan shows it: in a listpack, large integers are written out.
+    /// Formats a score as ZSCAN does. In a listpack, large integers are printed in full.
     #[must_use]
     pub fn score_text(&self, score: f64) -> DoubleText {
         match self.0.shape() {
@@ -318,8 +316,8 @@ impl Zset {
         }
     }
 
-    /// Makes room for many members at once: an empty set does not begin as a listpack, in which a
-    /// score of -0 would lose its sign.
+    /// Converts an empty set to the big form, with capacity for `members`. This bypasses the
+    /// listpack, in which a score of -0 would lose its sign.
     pub fn begin_big(&mut self, members: usize, limits: &Limits) {
         if self.is_empty() && matches!(self.0.shape(), Shape::Pack(_)) {
             self.spread(members, 0, limits);
@@ -333,7 +331,7 @@ impl Zset {
         }
     }
 
-    /// A member by chance with its score; None if there is none.
+    /// A random member with its score, or `None` if the set is empty.
     #[must_use]
     pub fn random(&self, rng: &mut Rng) -> Option<(ValueRef<'_>, f64)> {
         if self.is_empty() {
@@ -343,7 +341,7 @@ impl Zset {
         self.range(rank..rank + 1).next()
     }
 
-    /// Emits `count` distinct members by chance, or all if there are no more.
+    /// Emits `count` distinct random members, or all members if there are fewer.
     pub fn sample(&self, count: usize, rng: &mut Rng, mut emit: impl FnMut(ValueRef<'_>, f64)) {
         match self.0.shape() {
             Shape::Pack(pack) => {
@@ -357,8 +355,8 @@ impl Zset {
         }
     }
 
-    /// Turns the listpack into table and tree, with room for `members` members and `added` more
-    /// bytes.
+    /// Converts the listpack to a table and tree, with capacity for `members` members and `added`
+    /// more bytes.
     fn spread(&mut self, members: usize, added: usize, limits: &Limits) -> &mut Big {
         if let Shape::Pack(pack) = self.0.shape() {
             let bytes = pack.total() + added;
@@ -385,10 +383,10 @@ impl Zset {
         }
     }
 
-    /// A sorted set of a dump's listpack.
+    /// Loads a sorted set from a dumped listpack.
     ///
     /// # Errors
-    /// If the bytes are no listpack, or not one of unique members and their scores in order.
+    /// If the bytes are not an ordered listpack of unique members and their scores.
     pub fn from_listpack(bytes: &[u8], limits: &Limits) -> Result<Zset, Malformed> {
         let list = Listpack::parse(bytes)?;
         let (mut members, mut longest, mut last) = (BTreeSet::new(), 0, None);
@@ -479,7 +477,7 @@ fn order(one: &(f64, Vec<u8>), other: &(f64, Vec<u8>)) -> std::cmp::Ordering {
     leaf::order((one.0, &one.1), (other.0, &other.1))
 }
 
-/// A score as the table has it.
+/// Decodes a score from a table value.
 fn stored(score: &[u8]) -> f64 {
     f64::from_le_bytes(*score.first_chunk().expect("the table holds scores"))
 }

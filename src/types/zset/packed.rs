@@ -1,4 +1,4 @@
-//! A small sorted set: one listpack of members and scores in turn, in order.
+//! The packed form of a sorted set: one ordered listpack of alternating members and scores.
 
 use super::leaf;
 use crate::base::number::format_double;
@@ -9,7 +9,7 @@ use crate::types::{Needle, ValueRef};
 /// Longest text of a score in a listpack.
 pub(super) const SCORE_BYTES: usize = 24;
 
-/// A score as a listpack has it.
+/// Decodes a score from a listpack entry.
 pub(super) fn parse_score(value: ValueRef<'_>) -> Option<f64> {
     match value {
         ValueRef::Int(score) => Some(score as f64),
@@ -20,7 +20,7 @@ pub(super) fn parse_score(value: ValueRef<'_>) -> Option<f64> {
     }
 }
 
-/// The integer that Redis packs a score as, if it can: -0 is 0 then.
+/// The integer as which Redis would pack this score, if any. -0 becomes 0.
 pub(super) fn whole(score: f64) -> Option<i64> {
     const LARGEST: f64 = (1_u64 << 62) as f64;
     (score.abs() <= LARGEST && score.fract() == 0.0).then_some(score as i64)

@@ -1,4 +1,4 @@
-//! Walking a tree's entries between two ranks, from either end.
+//! A double-ended iterator over a range of ranks in the tree.
 
 use std::ops::Range;
 
@@ -12,48 +12,49 @@ use super::tree::{Node, Tree};
 #[derive(Clone)]
 pub(super) struct Walk<'a> {
     tree: &'a Tree,
-    /// Ranks still to come.
+    /// The remaining ranks.
     ranks: Range<usize>,
     front: Option<Front<'a>>,
     back: Option<Back<'a>>,
 }
 
-/// The way from the root to a leaf: inner nodes, and which child of each.
+/// The path from the root to a leaf: the inner nodes, each with the index of the chosen child.
 #[derive(Clone)]
-struct Way<'a>(SmallVec<[(&'a Inner, usize); 4]>);
+struct Path<'a>(SmallVec<[(&'a Inner, usize); 4]>);
 
-/// Before an entry; the next may be in the next leaf.
+/// The front cursor. It points before an entry, which may be in the next leaf.
 #[derive(Clone)]
 struct Front<'a> {
-    way: Way<'a>,
+    path: Path<'a>,
     leaf: &'a Leaf,
     at: usize,
 }
 
-/// After an entry; the previous may be in the previous leaf. Entries cannot be read backwards:
-/// hence the offsets.
+/// The back cursor. It points after an entry, which may be in the previous leaf. Entries cannot be
+/// decoded backwards, so it keeps the leaf's offsets.
 #[derive(Clone)]
 struct Back<'a> {
-    way: Way<'a>,
+    path: Path<'a>,
     leaf: &'a Leaf,
     offsets: SmallVec<[u32; 64]>,
 }
 
 impl Tree {
-    /// The entries of these ranks; the range is cut to what there is.
+    /// The entries in `ranks`, which is clamped to the tree.
     pub fn walk(&self, ranks: Range<usize>) -> Walk<'_> {
         let end = ranks.end.min(self.len());
         Walk { tree: self, ranks: ranks.start.min(end)..end, front: None, back: None }
     }
 }
 
-impl<'a> Way<'a> {
-    /// To the leaf with the entry of that rank, which exists, and its index there.
-    fn to(tree: &'a Tree, mut rank: usize) -> (Way<'a>, &'a Leaf, usize) {
+impl<'a> Path<'a> {
+    /// Descends to the entry with this rank, which must exist. Returns the path, the leaf and the
+    /// entry's index.
+    fn to(tree: &'a Tree, mut rank: usize) -> (Path<'a>, &'a Leaf, usize) {
         let (mut node, mut path) = (&tree.root, SmallVec::new());
         loop {
             match node {
-                Node::Leaf(leaf) => return (Way(path), leaf, rank),
+                Node::Leaf(leaf) => return (Path(path), leaf, rank),
                 Node::Inner(inner) => {
                     let mut index = 0;
                     while rank >= inner.lens()[index] {
@@ -67,9 +68,9 @@ impl<'a> Way<'a> {
         }
     }
 
-    /// To the neighbouring leaf: up until `step` finds another child, then down along the edge. The
-    /// caller knows that there is one.
-    fn go_on(&mut self, step: impl Fn(&Inner, usize) -> Option<usize>) -> &'a Leaf {
+    /// Moves to the adjacent leaf, which must exist. It ascends until `step` finds another child,
+    /// then descends along that child's near edge.
+    fn step_to_leaf(&mut self, step: impl Fn(&Inner, usize) -> Option<usize>) -> &'a Leaf {
         let (inner, index, other) = loop {
             let (inner, index) = self.0.pop().expect("there is a neighbouring leaf");
             if let Some(other) = step(inner, index) {
@@ -94,9 +95,9 @@ impl<'a> Way<'a> {
 impl<'a> Front<'a> {
     /// Before the entry of that rank, which exists.
     fn seek(tree: &'a Tree, rank: usize) -> Front<'a> {
-        let (way, leaf, index) = Way::to(tree, rank);
+        let (path, leaf, index) = Path::to(tree, rank);
         let at = leaf::offsets(leaf).nth(index).expect("a rank names an entry");
-        Front { way, leaf, at }
+        Front { path, leaf, at }
     }
 
     /// The next entry; the caller knows that there is one.
@@ -104,9 +105,9 @@ impl<'a> Front<'a> {
     fn advance(&mut self) -> Entry<'a> {
         if self.at == self.leaf.total() {
             let next = |inner: &Inner, index| Some(index + 1).filter(|&i| i < inner.len());
-            (self.leaf, self.at) = (self.way.go_on(next), leaf::HEADER);
+            (self.leaf, self.at) = (self.path.step_to_leaf(next), leaf::HEADER);
         }
-        let (entry, next) = leaf::entry(self.leaf, self.at).expect("a leaf's entries are whole");
+        let (entry, next) = leaf::entry(self.leaf, self.at).expect("a leaf's entries are complete");
         self.at = next;
         entry
     }
@@ -115,8 +116,8 @@ impl<'a> Front<'a> {
 impl<'a> Back<'a> {
     /// After the entry of that rank, which exists.
     fn seek(tree: &'a Tree, rank: usize) -> Back<'a> {
-        let (way, leaf, index) = Way::to(tree, rank);
-        let mut back = Back { way, leaf, offsets: SmallVec::new() };
+        let (path, leaf, index) = Path::to(tree, rank);
+        let mut back = Back { path, leaf, offsets: SmallVec::new() };
         back.enter(leaf);
         back.offsets.truncate(index + 1);
         back
@@ -130,7 +131,7 @@ impl<'a> Back<'a> {
     /// The previous entry; the caller knows that there is one.
     fn retreat(&mut self) -> Entry<'a> {
         if self.offsets.is_empty() {
-            let previous = self.way.go_on(|_, index| index.checked_sub(1));
+            let previous = self.path.step_to_leaf(|_, index| index.checked_sub(1));
             self.enter(previous);
         }
         let at = self.offsets.pop().expect("a leaf below the root is not empty");

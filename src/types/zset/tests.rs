@@ -12,7 +12,7 @@ fn limits(entries: usize, value_bytes: usize) -> Limits {
     Limits { zset: PackLimits { entries, value_bytes }, ..Limits::new(hasher) }
 }
 
-/// Members with their scores, kept in order the slow way.
+/// A reference model: members with their scores in a sorted vector.
 #[derive(Default)]
 struct Model(Vec<(f64, Vec<u8>)>);
 
@@ -96,9 +96,9 @@ fn long_members_and_signed_zeros_survive() {
     assert_eq!(lengths, [0, 254, 255, 256, 5000, 70_000]);
 }
 
-/// Redis has one copy of a member, and about 90 bytes beside it.
+/// For comparison, Redis stores one copy of a member plus about 90 bytes.
 #[test]
-fn long_members_are_there_once() {
+fn long_members_are_stored_once() {
     let limits = limits(128, 64);
     for len in [49, 100, 200, 500, 1000, 3000] {
         let mut zset = Zset::default();
@@ -108,12 +108,12 @@ fn long_members_are_there_once() {
         }
         zset.check();
         let each = zset.heap_bytes() / 2000;
-        // Inner nodes repeat one of about forty.
+        // Inner nodes hold a copy of about one member in forty.
         assert!(each < allocated(len + 8) + 60 + len / 30, "{each} bytes for {len}");
     }
 }
 
-/// Deep enough for several levels of inner nodes, in every order of arrival and departure.
+/// The tree has several levels of inner nodes, and is filled and emptied in various orders.
 #[test]
 fn a_large_tree_keeps_its_invariants() {
     let limits = limits(0, 0);

@@ -1,5 +1,5 @@
 //! A B+ tree of (score, member) that counts its subtrees, so that ranks are found on the way down.
-//! A clone shares the inner nodes; who changes one of them copies it first.
+//! A clone shares the inner nodes (copy-on-write).
 //!
 //! # Invariants (asserted by [`Tree::check`])
 //! - Entries ascend by score, then by the member's bytes; none is there twice.
@@ -27,8 +27,8 @@ pub(super) enum Node {
 
 const _: () = assert!(size_of::<Node>() == 16, "the block of an inner node is full");
 
-/// Starts to fetch what a search for `entry` will read of the node's child, whose members are
-/// probably about as long.
+/// Prefetches the part of a child that a search for `entry` will read, assuming members of similar
+/// length.
 #[inline]
 fn prefetch_child(inner: &Inner, index: usize, entry: Entry<'_>) {
     match inner.node(index) {
@@ -65,7 +65,7 @@ impl Tree {
         self.len += 1;
     }
 
-    /// Removes that very entry; false if it is not there.
+    /// Removes exactly this entry. Returns false if it does not exist.
     pub fn remove(&mut self, entry: Entry<'_>) -> bool {
         if !remove(&mut self.root, entry, &mut self.heap_bytes) {
             return false;
@@ -80,8 +80,8 @@ impl Tree {
         true
     }
 
-    /// How many entries come before the first that `before` does not hold for. It must hold for all
-    /// entries up to some point and for none after.
+    /// The rank of the first entry for which `before` is false. `before` must be true for a prefix
+    /// of the entries and false for the rest.
     pub fn partition_point(&self, mut before: impl FnMut(Entry<'_>) -> bool) -> usize {
         let (mut node, mut rank) = (&self.root, 0);
         loop {
@@ -176,14 +176,14 @@ fn remove(node: &mut Node, entry: Entry<'_>, heap: &mut usize) -> bool {
                 return false;
             }
             *inner.len_mut(index) -= 1;
-            mend(inner, index, heap);
+            rebalance(inner, index, heap);
             true
         }
     }
 }
 
 /// Drops an empty child, or joins a sparse one with a neighbour.
-fn mend(inner: &mut Inner, index: usize, heap: &mut usize) {
+fn rebalance(inner: &mut Inner, index: usize, heap: &mut usize) {
     if inner.lens()[index] == 0 {
         let empty = inner.remove(index);
         *heap -= empty.separator.heap_bytes();
@@ -208,7 +208,7 @@ fn mend(inner: &mut Inner, index: usize, heap: &mut usize) {
         }
         (Node::Inner(one), Node::Inner(two)) => {
             let (one, two) = (Arc::make_mut(one), Arc::unwrap_or_clone(two));
-            // The separator that stood above the right node now stands before its first child.
+            // The right node's separator in the parent becomes the separator of its first child.
             *heap -= Inner::BLOCK_BYTES + two.first_separator_bytes();
             one.join(separator, two);
         }
@@ -216,8 +216,8 @@ fn mend(inner: &mut Inner, index: usize, heap: &mut usize) {
     }
 }
 
-/// Whether child `right` and its left neighbour could be one. `known` of the two was just worked
-/// on: the other is only looked at if need be, since that is likely to be a cache miss.
+/// Whether child `right` can merge with its left neighbour. `known` is the one that was just
+/// changed. The other is read only if necessary, since that is likely a cache miss.
 fn fits(inner: &Inner, right: usize, known: usize) -> bool {
     let left = right - 1;
     match inner.node(known) {

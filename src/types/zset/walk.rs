@@ -1,4 +1,4 @@
-//! Going through a sorted set in order, whatever its form.
+//! Ordered iteration over a sorted set in any encoding.
 
 use super::packed::{next_pair, parse_score};
 use super::range;

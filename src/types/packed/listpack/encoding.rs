@@ -1,4 +1,4 @@
-//! How one value stands in a listpack.
+//! The encoding of a single listpack entry.
 
 use crate::base::number::signed_le;
 use crate::types::value::ValueRef;
@@ -22,7 +22,7 @@ pub(super) fn body(value: ValueRef<'_>) -> &[u8] {
     }
 }
 
-/// What precedes a string's bytes; all of an integer.
+/// An entry's header: the prefix of a string, or a whole integer.
 pub(super) struct Head {
     buffer: [u8; 9],
     len: u8,
@@ -72,7 +72,7 @@ impl Head {
         &self.buffer[..usize::from(self.len)]
     }
 
-    /// Whether the entry that `old` begins with is as long as this one, and of its encoding.
+    /// Whether the entry at the start of `old` has the same length and encoding as this one.
     #[inline]
     pub fn is_as_long_as(&self, old: &[u8]) -> bool {
         match self.buffer[0] {
@@ -84,8 +84,8 @@ impl Head {
     }
 }
 
-/// The trailing length of an entry: 7-bit groups, the most significant first, all but it with bit
-/// 7.
+/// The trailing length of an entry, in 7-bit groups with the most significant first. All bytes but
+/// the first have bit 7 set.
 pub(super) struct BackLength {
     buffer: [u8; 5],
     len: u8,
@@ -119,7 +119,8 @@ pub(super) fn back_length_size(size: usize) -> usize {
     }
 }
 
-/// The value at `at` and the size of its encoding and data; None if it does not fit or is no entry.
+/// The value at `at`, and the size of its encoding and data. `None` if the entry is truncated or
+/// invalid.
 #[inline]
 pub(super) fn decode(bytes: &[u8], at: usize) -> Option<(ValueRef<'_>, usize)> {
     let rest = bytes.get(at..)?;

@@ -7,8 +7,8 @@
 //! back length = size of encoding and data in 7-bit groups, read backwards
 //! ```
 //!
-//! An entry is named by its offset, written `at`. Offsets are valid until the next change before
-//! them. Foreign bytes pass [`Listpack::parse`] first; after that a malformed entry is a broken
+//! An entry is identified by its offset, `at`. An offset stays valid until an earlier part changes.
+//! Untrusted bytes must pass [`Listpack::parse`] first; after that a malformed entry is a broken
 //! invariant.
 
 mod encoding;
@@ -23,7 +23,7 @@ use encoding::{BackLength, Head, back_length_size, body, decode};
 const LENGTH_BYTES: usize = 4;
 const HEADER: usize = 6;
 const END: u8 = 0xff;
-/// The count field's way of saying "not known".
+/// The count field's value for an unknown count.
 const UNCOUNTED: usize = 0xffff;
 /// Redis refuses to let a listpack grow further.
 pub const MAX_BYTES: usize = 1 << 30;
@@ -39,10 +39,10 @@ impl<'a> Listpack<'a> {
         Listpack(pack.bytes())
     }
 
-    /// Checks foreign bytes completely: lengths, every entry, back lengths, count, terminator.
+    /// Fully validates untrusted bytes: lengths, entries, back lengths, count and terminator.
     ///
     /// # Errors
-    /// If anything about them is not as a listpack's writer would have left it.
+    /// If any of them is invalid.
     pub fn parse(bytes: &'a [u8]) -> Result<Listpack<'a>, Malformed> {
         let total = bytes.first_chunk().map(|total| u32::from_le_bytes(*total) as usize);
         if total != Some(bytes.len()) || bytes.len() <= HEADER || bytes.len() > MAX_BYTES {
@@ -112,7 +112,7 @@ impl<'a> Listpack<'a> {
         if at >= self.end() {
             return None;
         }
-        let (value, size) = decode(self.0, at).expect("a listpack's entries are whole");
+        let (value, size) = decode(self.0, at).expect("a listpack's entries are complete");
         Some((value, at + size + back_length_size(size)))
     }
 
@@ -244,7 +244,7 @@ pub fn push(pack: &mut Pack, values: &[ValueRef<'_>]) {
     splice(pack, end, (0, 0), values);
 }
 
-/// Values in order, which are asked for twice: how long they are, then what they are.
+/// A sequence of values that is visited twice: first to measure it, then to write it.
 pub trait Values {
     fn visit(&self, visitor: &mut impl Visitor);
 }
@@ -253,7 +253,7 @@ pub trait Visitor {
     fn value(&mut self, value: ValueRef<'_>);
 }
 
-/// Adds up what values take.
+/// A visitor that sums the encoded sizes.
 #[derive(Default)]
 struct Measure {
     entries: usize,
@@ -268,7 +268,7 @@ impl Visitor for Measure {
     }
 }
 
-/// Encodes values one after the other.
+/// A visitor that writes the encoded values in sequence.
 struct Writer<'a> {
     bytes: &'a mut [u8],
     at: usize,
@@ -360,7 +360,7 @@ fn splice(pack: &mut Pack, at: usize, removed: (usize, usize), values: &[ValueRe
     if counted != UNCOUNTED {
         set_count(pack, counted - removed.0 + values.len());
     } else if removed.0 > 0 {
-        // Known again once few enough remain, as Redis does when it next counts.
+        // Restore the count once it fits the field again, as Redis does when it next counts.
         let entries = Listpack::of(pack).len();
         set_count(pack, entries);
     }

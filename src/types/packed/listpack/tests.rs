@@ -159,7 +159,7 @@ proptest! {
         prop_assert_eq!(met, model);
     }
 
-    /// Whatever the bytes, parsing ends with a verdict, and what it accepts can be walked.
+    /// Parsing arbitrary bytes never panics, and an accepted listpack can be iterated.
     #[test]
     fn foreign_bytes_never_panic(
         values in vec(text(), 0..6),
