@@ -30,7 +30,7 @@ fn utf16(bytes: &[u8], read: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
     let text = char::decode_utf16(units.iter().copied().map(read)).collect::<Result<String, _>>();
     match text {
         Ok(text) if rest.is_empty() => Ok(text.into_bytes()),
-        _ => Err(io::Error::new(ErrorKind::InvalidData, "the file is broken UTF-16")),
+        _ => Err(io::Error::new(ErrorKind::InvalidData, "the file is not valid UTF-16")),
     }
 }
 

@@ -107,6 +107,9 @@ impl Machine {
         }
         if output.lacks != self.data.output.lacks {
             match &output.lacks {
+                Some(lacks) if super::failover::is_paused(self) => {
+                    info!(lacks, "manual failover: waiting for shard votes");
+                }
                 Some(lacks) => warn!(lacks, "cannot serve as primary: waiting for shard votes"),
                 None => info!("no longer waiting for shard votes"),
             }

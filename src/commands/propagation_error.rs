@@ -98,9 +98,10 @@ impl Ctx<'_> {
             tracing::error!(command, code, source, "propagation-error-behavior: exiting");
             std::process::exit(1);
         }
-        let is_foreign = !is_caused_by_data(command, error);
-        let goes_on = if from_file { !is_foreign } else { !is_foreign && !self.is_exact_copy() };
-        if !goes_on && self.changes_data(command) {
+        let is_unsupported = !is_caused_by_data(command, error);
+        let can_continue =
+            if from_file { !is_unsupported } else { !is_unsupported && !self.is_exact_copy() };
+        if !can_continue && self.changes_data(command) {
             self.server.replication.lock().unrunnable = Some(command.to_owned());
             self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
         }

@@ -6,11 +6,12 @@ use crate::spec::{Arg, ArgFlags, ArgKind, CommandSpec};
 const HEAD: &str = "\
 # Commands
 
-This page is printed from the declarations in `src/commands/` (`scripts/regen`); do not edit it.
+This page is generated from the declarations in `src/commands/` (`scripts/regen`); do not edit it.
 
 Commands and arguments behave as in Redis 7.0, apart from what [differences.md](differences.md)
-lists. What Redis 7.0 does not have is marked **beyond 7.0**, with the version of Redis or Valkey
-that it comes from. In the syntax, `[ ]` is optional, `|` separates alternatives, `...` repeats.
+lists. Later additions are marked **beyond 7.0**, with the Redis or Valkey version that introduced
+them. Options marked **redpoll only** exist in neither, and `COMMAND DOCS` does not list them.
+In the syntax, `[ ]` is optional, `|` separates alternatives, and `...` repeats.
 ";
 
 /// The Redis version that redpoll uses as its compatibility baseline.
@@ -80,6 +81,10 @@ fn beyond(args: &[Arg]) -> Vec<String> {
             let name = arg.token.unwrap_or(arg.name);
             found.push(format!("{name} since {since} (**beyond 7.0**)"));
         }
+        if let Some(description) = arg.extension {
+            let name = arg.token.unwrap_or(arg.name);
+            found.push(format!("{name} (**redpoll only**) {description}"));
+        }
         found.extend(beyond(arg.children));
     }
     found
@@ -118,6 +123,7 @@ mod tests {
     use std::{env, fs, path::Path};
 
     use super::*;
+    use crate::engine::testing::Local;
 
     fn syntax_of(name: &str) -> String {
         let command = Table::get().find_full(name.as_bytes()).expect("a command");
@@ -140,6 +146,17 @@ mod tests {
         assert_eq!(syntax_of("lpos"), "key element [RANK rank] [COUNT num-matches] [MAXLEN len]");
         assert_eq!(syntax_of("hpersist"), "key FIELDS numfields field [field ...]");
         assert_eq!(syntax_of("linsert"), "key <BEFORE | AFTER> pivot element");
+    }
+
+    #[test]
+    fn extensions_are_in_the_reference_but_not_in_command_docs() {
+        for name in ["failover", "cluster|failover"] {
+            let text = entry(Table::get().find_full(name.as_bytes()).expect("a command"));
+            assert!(text.contains("GIVE-UP-DATA]`"), "{text}");
+            assert!(text.contains("GIVE-UP-DATA (**redpoll only**)"), "{text}");
+            let docs = format!("{:?}", Local::default().run(&["COMMAND", "DOCS", name]));
+            assert!(docs.contains("FORCE") && !docs.contains("GIVE-UP-DATA"), "{docs}");
+        }
     }
 
     #[test]

@@ -11,6 +11,9 @@ pub struct Arg {
     pub token: Option<&'static str>,
     pub since: Option<&'static str>,
     pub deprecated_since: Option<&'static str>,
+    /// For an argument that only redpoll has, its description in the command reference.
+    /// COMMAND DOCS omits such an argument, so that its reply stays comparable with Redis'.
+    pub extension: Option<&'static str>,
     pub flags: ArgFlags,
     pub children: &'static [Arg],
 }
@@ -68,6 +71,7 @@ impl Arg {
             token: None,
             since: None,
             deprecated_since: None,
+            extension: None,
             flags: ArgFlags::empty(),
             children: &[],
         }
@@ -120,6 +124,12 @@ impl Arg {
     #[must_use]
     pub const fn deprecated(mut self, version: &'static str) -> Arg {
         self.deprecated_since = Some(version);
+        self
+    }
+
+    #[must_use]
+    pub const fn extension(mut self, description: &'static str) -> Arg {
+        self.extension = Some(description);
         self
     }
 

@@ -2,6 +2,7 @@
 
 use super::{enabled, forward, too_many};
 use crate::cluster::Admin;
+use crate::commands::replication::GIVE_UP_DATA;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group};
 
@@ -35,7 +36,7 @@ pub const CLUSTER_FAILOVER: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING),
         args: &[Arg::one_of(
             "options",
-            &[Arg::word("force", "FORCE"), Arg::word("takeover", "TAKEOVER")],
+            &[Arg::word("force", "FORCE"), Arg::word("takeover", "TAKEOVER"), GIVE_UP_DATA],
         )
         .optional()],
         ..CommandSpec::BASE

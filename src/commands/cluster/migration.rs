@@ -30,7 +30,7 @@ const FLAGS: Flags = Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOAD
 pub const CLUSTER_MIGRATESLOTS: Command = Command::new(
     CommandSpec {
         name: "cluster|migrateslots",
-        summary: "Move whole slots with their keys to other nodes",
+        summary: "Start an atomic migration of slots and their keys to other nodes",
         since: "9.0.0",
         complexity: "O(N) where N is the total number of the slots between the start slot and \
             end slot arguments.",
@@ -60,7 +60,7 @@ fn cluster_migrateslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Repl
 pub const CLUSTER_GETSLOTMIGRATIONS: Command = Command::new(
     CommandSpec {
         name: "cluster|getslotmigrations",
-        summary: "Return the migrations of whole slots from and to this node",
+        summary: "Return the atomic slot migrations from and to this node",
         since: "9.0.0",
         complexity: "O(N) where N is the number of migrations that are remembered",
         group: Group::Cluster,
@@ -81,7 +81,7 @@ const JOBS: &[Arg] = &[Arg::string("name").optional().multiple()];
 pub const CLUSTER_CANCELSLOTMIGRATIONS: Command = Command::new(
     CommandSpec {
         name: "cluster|cancelslotmigrations",
-        summary: "End migrations of whole slots from this node, all or those that are named",
+        summary: "Cancel all or the named slot migrations from this node",
         since: "9.0.0",
         complexity: "O(N) where N is the number of migrations",
         group: Group::Cluster,
@@ -100,7 +100,7 @@ fn cluster_cancelslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdRes
 pub const CLUSTER_PAUSESLOTMIGRATIONS: Command = Command::new(
     CommandSpec {
         name: "cluster|pauseslotmigrations",
-        summary: "Have migrations of whole slots from this node wait, all or those that are named",
+        summary: "Pause all or the named slot migrations from this node",
         since: "9.0.0",
         complexity: "O(N) where N is the number of migrations",
         group: Group::Cluster,
@@ -119,7 +119,7 @@ fn cluster_pauseslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResu
 pub const CLUSTER_RESUMESLOTMIGRATIONS: Command = Command::new(
     CommandSpec {
         name: "cluster|resumeslotmigrations",
-        summary: "Have migrations of whole slots go on that were paused",
+        summary: "Resume paused slot migrations",
         since: "9.0.0",
         complexity: "O(N) where N is the number of migrations",
         group: Group::Cluster,
@@ -138,7 +138,7 @@ fn cluster_resumeslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdRes
 pub const CLUSTER_MIGRATION: Command = Command::new(
     CommandSpec {
         name: "cluster|migration",
-        summary: "Have whole slots come to this node from another",
+        summary: "Import slots from another node by atomic slot migration",
         since: "8.4.0",
         complexity: "O(N) where N is the total number of the slots between the start slot and \
             end slot arguments.",
@@ -174,7 +174,7 @@ fn names(words: &[&[u8]]) -> Vec<String> {
 pub const CLUSTER_SYNCSLOTS: Command = Command::new(
     CommandSpec {
         name: "cluster|syncslots",
-        summary: "Internal command by which nodes move whole slots",
+        summary: "Internal command for atomic slot migration between nodes",
         since: "9.0.0",
         complexity: "O(N) where N is the number of slots",
         group: Group::Cluster,

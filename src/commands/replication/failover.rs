@@ -9,6 +9,12 @@ use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Pl
 use crate::state::Request;
 use crate::state::control::{HandOver, ReplicationRequest};
 
+/// The option of FAILOVER and CLUSTER FAILOVER that forces a failover with data loss.
+pub const GIVE_UP_DATA: Arg = Arg::word("give-up-data", "GIVE-UP-DATA").extension(
+    "takes no other options, and makes this node lead its shard without a quorum of votes. \
+     Acknowledged writes may be lost: see [shards.md](shards.md)",
+);
+
 pub const FAILOVER: Command = Command::new(
     CommandSpec {
         name: "failover",
@@ -27,6 +33,7 @@ pub const FAILOVER: Command = Command::new(
             .optional(),
             Arg::word("abort", "ABORT").optional(),
             Arg::int("milliseconds").token("TIMEOUT").optional(),
+            GIVE_UP_DATA.optional(),
         ],
         plan: Plan::Alone,
         ..CommandSpec::BASE

@@ -7,6 +7,8 @@ mod sync;
 
 use super::Command;
 
+pub(super) use failover::GIVE_UP_DATA;
+
 pub const COMMANDS: &[&Command] = &[
     &failover::FAILOVER,
     &replconf::REPLCONF,

@@ -88,8 +88,9 @@ fn document(out: &mut Encoder, table: &Table, command: &Registered) {
 }
 
 fn arguments(out: &mut Encoder, args: &[Arg]) {
-    out.array(args.len());
-    args.iter().for_each(|arg| argument(out, arg));
+    let standard = args.iter().filter(|arg| arg.extension.is_none());
+    out.array(standard.clone().count());
+    standard.for_each(|arg| argument(out, arg));
 }
 
 fn argument(out: &mut Encoder, arg: &Arg) {

@@ -178,7 +178,7 @@ impl Drop for ThreadCache<'_> {
 }
 
 thread_local! {
-    static THREAD_CACHE: RefCell<ThreadCache<'static>> = const { RefCell::new(ThreadCache::new(&HEAP)) };
+    static CACHE: RefCell<ThreadCache<'static>> = const { RefCell::new(ThreadCache::new(&HEAP)) };
 }
 
 fn layout(size: usize) -> Layout {
@@ -194,7 +194,7 @@ pub fn take(bytes: usize) -> NonNull<u8> {
         return take_whole(size);
     }
     // An exiting thread may have dropped its cache already.
-    THREAD_CACHE
+    CACHE
         .try_with(|cache| cache.borrow_mut().take(size))
         .unwrap_or_else(|_| ThreadCache::new(&HEAP).take(size))
 }
@@ -219,7 +219,7 @@ pub unsafe fn give(block: NonNull<u8>, bytes: usize) {
         return unsafe { dealloc(block.as_ptr(), layout(size)) };
     }
     // SAFETY: it was made by a `ThreadCache` of `HEAP`, for this size.
-    THREAD_CACHE
+    CACHE
         .try_with(|cache| unsafe { cache.borrow_mut().give(block, size) })
         // SAFETY: as above.
         .unwrap_or_else(|_| unsafe { ThreadCache::new(&HEAP).give(block, size) });
@@ -228,7 +228,7 @@ pub unsafe fn give(block: NonNull<u8>, bytes: usize) {
 /// Flushes the calling thread's cache to the shared heap.
 pub fn hand_in() {
     // An exiting thread has already flushed its cache.
-    let _ = THREAD_CACHE.try_with(|cache| cache.borrow_mut().put_all_back());
+    let _ = CACHE.try_with(|cache| cache.borrow_mut().put_all_back());
 }
 
 /// The bytes of free blocks that the global allocator counts as allocated.

@@ -121,8 +121,8 @@ impl Table {
         self.segment(self.home(hash)).shared_key(hash, key)
     }
 
-    /// Prefetches the memory that lookups of these hashes will read: the segments in step 0, their
-    /// contents in later steps. Returns whether there are more steps.
+    /// Prefetches the memory that lookups of these hashes will read. Step 0 fetches the segments,
+    /// and later steps fetch their contents. Returns whether there are more steps.
     #[inline]
     pub fn prefetch(&self, step: usize, hashes: &[u64]) -> bool {
         let segments = hashes.iter().map(|&hash| (self.segment(self.home(hash)), hash));

@@ -173,7 +173,7 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let to = Address { host, port, db, auth: options.auth, timeout: timeout.unwrap_or(TIMEOUT) };
     let receipt = match cx.server.courier.get() {
-        Some(courier) => courier.deliver(to, &requests),
+        Some(client) => client.deliver(to, &requests),
         None => Receipt { done: Vec::new(), failure: Some(Failure::Connect) },
     };
     let mut removal: Vec<&[u8]> = Vec::with_capacity(keys.len() + 1);

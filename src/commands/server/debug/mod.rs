@@ -214,7 +214,7 @@ const HELP: &[&str] = &[
     "OOM | PANIC | SEGFAULT | STACK-OVERFLOW",
     "    Crash the server in that way. It writes a crash report to its log.",
     "PAUSE-CRON <0|1>",
-    "    Stop the removal of expired keys that nobody accesses.",
+    "    Pause the active expiry of keys.",
     "POPULATE <count> [<prefix>] [<size>]",
     "    Create <count> string keys named key:<num>. If <prefix> is specified then",
     "    it is used instead of the 'key' prefix. These are not propagated to",

@@ -1,4 +1,4 @@
-//! Who is connected.
+//! INFO's Clients section.
 
 use std::sync::atomic::Ordering;
 
@@ -9,34 +9,36 @@ use crate::state::ClientFlags;
 pub(super) const FIGURES: &[Figure] = &[
     gauge(
         "connected_clients",
-        "Connections of clients and of the primary, not of replicas.",
+        "Client connections, including the primary's but not those of replicas.",
         |it| {
             let Clients { primaries, replicas, .. } = it.clients();
             (it.server.clients.count_alive() + primaries).saturating_sub(*replicas).into()
         },
     ),
-    gauge("cluster_connections", "Links to other nodes of the cluster: two to each.", |it| {
+    gauge("cluster_connections", "Cluster bus links: two per other node.", |it| {
         it.view.map_or(0, |view| 2 * view.nodes.len().saturating_sub(1)).into()
     }),
     gauge("maxclients", "The setting `maxclients`.", |it| it.settings.maxclients.into()),
-    gauge("client_recent_max_input_buffer", "Bytes of the largest buffer of requests.", |it| {
+    gauge("client_recent_max_input_buffer", "Bytes of the largest client query buffer.", |it| {
         it.clients().input_max.into()
     }),
-    gauge("client_recent_max_output_buffer", "Bytes of the longest output that waits.", |it| {
+    gauge("client_recent_max_output_buffer", "Bytes of the largest client output buffer.", |it| {
         it.clients().output_max.into()
     }),
-    gauge("blocked_clients", "Clients that wait in a blocking command or for a pause.", |it| {
-        it.clients().blocked.into()
-    }),
+    gauge(
+        "blocked_clients",
+        "Clients waiting in a blocking command or for a pause to end.",
+        |it| it.clients().blocked.into(),
+    ),
     gauge("tracking_clients", "Clients with CLIENT TRACKING on.", |it| {
         it.server.tracking.clients().into()
     }),
-    gauge("clients_in_timeout_table", "Clients that wait for a limited time.", |it| {
+    gauge("clients_in_timeout_table", "Blocked clients that have a timeout.", |it| {
         it.clients().timed.into()
     }),
 ];
 
-/// All clients, added up.
+/// Totals and maxima over all clients.
 #[derive(Default)]
 pub(super) struct Clients {
     input_max: u64,

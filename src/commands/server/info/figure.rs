@@ -1,5 +1,5 @@
-//! How a line of INFO is declared: once, with what it means and where it is read. What prints it,
-//! sets it back to zero and describes it derives from that.
+//! The declaration of an INFO field: its name, description and source. INFO's output, CONFIG
+//! RESETSTAT and the reference page are derived from it.
 
 use std::fmt::{self, Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,33 +8,33 @@ use super::reading::Reading;
 use crate::state::stats::Counter;
 use crate::state::{Server, WorkerStats};
 
-/// One line of INFO, or several alike.
+/// One INFO field, or a family of similar fields.
 pub(super) struct Figure {
     pub name: &'static str,
-    /// What it tells, for `docs/info.md`.
+    /// The description for `docs/info.md`.
     pub help: &'static str,
     pub source: Source,
 }
 
-/// Where a figure is read. That says of what kind it is, too.
+/// The source of a field's value, which also determines its kind.
 pub(super) enum Source {
-    /// Counted since the start or the last CONFIG RESETSTAT.
+    /// A counter since the start or the last CONFIG RESETSTAT.
     Counter(fn(&Server) -> &AtomicU64),
-    /// The same, by each thread that runs commands.
+    /// A counter that is kept per thread and summed.
     Workers(fn(&WorkerStats) -> &Counter),
-    /// The same, where it is no plain number.
+    /// A counter with its own functions for reading and resetting.
     Counted {
         read: fn(&Reading<'_>) -> Value,
         clear: fn(&Server),
     },
-    /// What is so now.
+    /// A current value.
     Gauge(fn(&Reading<'_>) -> Value),
-    /// The same in bytes. A second line says it for people.
+    /// A current size in bytes, with a second `_human` line.
     Bytes(fn(&Reading<'_>) -> u64),
     Text(fn(&Reading<'_>) -> Value),
-    /// Redis tells it, and there is nothing of the kind here.
+    /// A constant, for a Redis field that has no equivalent in redpoll.
     Always(&'static str),
-    /// A line for each of several, with fields of its own.
+    /// One line per item, such as a database or a replica, with its own subfields.
     Each(fn(&mut Lines, &Reading<'_>)),
 }
 
@@ -91,7 +91,7 @@ pub(super) const fn each(
 }
 
 impl Figure {
-    /// Writes its line, if there is one now.
+    /// Writes the field's lines, if it currently has a value.
     pub(super) fn write(&self, lines: &mut Lines, reading: &Reading<'_>) {
         match self.source {
             Source::Counter(place) => {
@@ -114,7 +114,7 @@ impl Figure {
         }
     }
 
-    /// Begins to count anew, if it is counted.
+    /// Resets the field if it is a counter.
     pub(super) fn clear(&self, server: &Server) {
         match self.source {
             Source::Counter(place) => place(server).store(0, Ordering::Relaxed),
@@ -127,10 +127,10 @@ impl Figure {
     }
 }
 
-/// What a figure says.
+/// The value of an INFO field.
 #[derive(Debug)]
 pub(super) enum Value {
-    /// Nothing now: there is no line.
+    /// No current value, so the line is omitted.
     Missing,
     Count(u64),
     Signed(i64),
@@ -156,7 +156,7 @@ impl Display for Value {
     }
 }
 
-/// Types of which readers give values.
+/// Implements `From` for the types that field readers return.
 macro_rules! values {
     ($($from:ty => |$it:ident| $value:expr;)*) => {
         $(impl From<$from> for Value {
@@ -185,7 +185,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-/// The text being written: `name:value` lines.
+/// INFO's output so far, as `name:value` lines.
 #[derive(Default)]
 pub(super) struct Lines(String);
 
@@ -193,14 +193,14 @@ impl Lines {
     /// Begins a section.
     pub(super) fn head(&mut self, title: &str) {
         let gap = if self.0.is_empty() { "" } else { "\r\n" };
-        write!(self.0, "{gap}# {title}\r\n").expect("a string takes every write");
+        write!(self.0, "{gap}# {title}\r\n").expect("writing to a String cannot fail");
     }
 
     pub(super) fn put(&mut self, name: &str, value: impl Display) {
         let start = self.0.len();
-        write!(self.0, "{name}:{value}").expect("a string takes every write");
+        write!(self.0, "{name}:{value}").expect("writing to a String cannot fail");
         if self.0[start..].contains(char::is_control) {
-            // A path or an address may hold anything, but ends no line.
+            // A path or address may contain control characters, which must not break the line.
             let shown = self.0.split_off(start).replace(char::is_control, "_");
             self.0.push_str(&shown);
         }
@@ -212,7 +212,7 @@ impl Lines {
     }
 }
 
-/// Bytes as people read them: 1.50M.
+/// Formats a byte count for humans, such as `1.50M`.
 pub(super) fn human(bytes: u64) -> String {
     let units = [(1 << 40, 'T'), (1 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
     match units.into_iter().find(|&(unit, _)| bytes >= unit) {

@@ -1,4 +1,4 @@
-//! Sections with a line for each of several things.
+//! INFO's Commandstats, Errorstats, Latencystats, Cluster and Keyspace sections.
 
 use super::super::latency::counts_of;
 use super::figure::{Figure, Lines, each, gauge};
@@ -8,14 +8,14 @@ use crate::state::histogram::percentile;
 use crate::state::stats::Counter;
 
 pub(super) const COMMANDS: &[Figure] =
-    &[each("cmdstat_<command>", "How often and for how long a command was run.", commands)];
+    &[each("cmdstat_<command>", "A command's calls, time, rejections and failures.", commands)];
 
 pub(super) const ERRORS: &[Figure] =
-    &[each("errorstat_<code>", "How often an error of this code was answered.", errors)];
+    &[each("errorstat_<code>", "The number of error replies with this code.", errors)];
 
 pub(super) const LATENCIES: &[Figure] = &[each(
     "latency_percentiles_usec_<command>",
-    "How long a command took, in microseconds, see `latency-tracking-info-percentiles`.",
+    "A command's latency in microseconds, at `latency-tracking-info-percentiles`.",
     latencies,
 )];
 
@@ -23,7 +23,7 @@ pub(super) const CLUSTER: &[Figure] =
     &[gauge("cluster_enabled", "The setting `cluster-enabled`.", |it| it.view.is_some().into())];
 
 pub(super) const KEYSPACE: &[Figure] =
-    &[each("db<n>", "Keys of a database, and how many of them have a time to live.", keyspace)];
+    &[each("db<n>", "The number of keys in a database, and of those with a TTL.", keyspace)];
 
 fn commands(lines: &mut Lines, reading: &Reading<'_>) {
     let workers = reading.server.stats.workers();

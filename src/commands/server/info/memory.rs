@@ -1,4 +1,4 @@
-//! What memory is used for.
+//! INFO's Memory section.
 
 use std::sync::atomic::Ordering;
 
@@ -8,120 +8,122 @@ use crate::config::kind::Choices;
 use crate::state::memory::Resources;
 
 pub(super) const FIGURES: &[Figure] = &[
-    bytes("used_memory", "Bytes that the allocator has given out and that are in use.", |it| {
-        it.resources().allocated
-    }),
-    bytes("used_memory_rss", "Bytes that the process has in the machine's memory.", |it| {
-        it.resources().rss
-    }),
-    bytes("used_memory_peak", "The most that `used_memory` has been.", |it| it.memory().peak),
-    text("used_memory_peak_perc", "`used_memory` in percent of `used_memory_peak`.", |it| {
+    bytes("used_memory", "Bytes allocated and in use.", |it| it.resources().allocated),
+    bytes("used_memory_rss", "Resident set size of the process.", |it| it.resources().rss),
+    bytes("used_memory_peak", "The peak of `used_memory`.", |it| it.memory().peak),
+    text("used_memory_peak_perc", "`used_memory` as a percentage of `used_memory_peak`.", |it| {
         Value::Percent(percent(it.resources().allocated, it.memory().peak))
     }),
-    gauge("used_memory_overhead", "Bytes of `used_memory` for anything but data.", |it| {
+    gauge("used_memory_overhead", "Bytes of `used_memory` that are not the dataset.", |it| {
         it.memory().overhead().into()
     }),
-    gauge("used_memory_startup", "What `used_memory` was at the start.", |it| {
-        it.resources().startup.into()
-    }),
-    gauge("used_memory_dataset", "Bytes of `used_memory` for data.", |it| {
+    gauge("used_memory_startup", "`used_memory` at startup.", |it| it.resources().startup.into()),
+    gauge("used_memory_dataset", "Bytes of `used_memory` that are the dataset.", |it| {
         it.memory().dataset().into()
     }),
-    text("used_memory_dataset_perc", "The same in percent of what came after the start.", |it| {
-        let memory = it.memory();
-        let net = memory.resources.allocated.saturating_sub(memory.resources.startup);
-        Value::Percent(percent(memory.dataset(), net).min(100.0))
-    }),
-    gauge("allocator_allocated", "`used_memory` again.", |it| it.resources().allocated.into()),
-    gauge("allocator_active", "Bytes of pages in which something is given out.", |it| {
+    text(
+        "used_memory_dataset_perc",
+        "The dataset's percentage of the memory allocated since startup.",
+        |it| {
+            let memory = it.memory();
+            let net = memory.resources.allocated.saturating_sub(memory.resources.startup);
+            Value::Percent(percent(memory.dataset(), net).min(100.0))
+        },
+    ),
+    gauge("allocator_allocated", "Same as `used_memory`.", |it| it.resources().allocated.into()),
+    gauge("allocator_active", "Bytes of the allocator's pages that hold allocations.", |it| {
         it.resources().active.into()
     }),
-    gauge("allocator_resident", "Bytes of pages that the allocator has.", |it| {
+    gauge("allocator_resident", "Bytes of the allocator's resident pages.", |it| {
         it.resources().resident.into()
     }),
     bytes("total_system_memory", "The machine's memory.", |it| it.resources().system),
-    gauge("used_memory_lua", "Bytes of the interpreters of scripts.", |it| {
+    gauge("used_memory_lua", "Bytes used by the Lua interpreters for scripts.", |it| {
         it.server.scripts.interpreter_bytes().into()
     }),
-    gauge("used_memory_vm_eval", "The same.", |it| it.server.scripts.interpreter_bytes().into()),
-    text("used_memory_lua_human", "The same, rounded.", |it| {
+    gauge("used_memory_vm_eval", "Same as `used_memory_lua`.", |it| {
+        it.server.scripts.interpreter_bytes().into()
+    }),
+    text("used_memory_lua_human", "`used_memory_lua`, rounded.", |it| {
         Value::Text(human(it.server.scripts.interpreter_bytes() as u64))
     }),
-    gauge("used_memory_scripts_eval", "Bytes of the scripts that are kept.", |it| {
+    gauge("used_memory_scripts_eval", "Bytes of cached scripts.", |it| {
         it.server.scripts.text_bytes().into()
     }),
-    gauge("number_of_cached_scripts", "Scripts that are kept.", |it| {
+    gauge("number_of_cached_scripts", "Scripts in the script cache.", |it| {
         it.server.scripts.count().into()
     }),
-    gauge("number_of_functions", "Functions that can be called.", |it| {
+    gauge("number_of_functions", "Loaded functions.", |it| {
         it.server.functions.function_count().into()
     }),
-    gauge("number_of_libraries", "Libraries that they are in.", |it| {
+    gauge("number_of_libraries", "Loaded function libraries.", |it| {
         it.server.functions.count().into()
     }),
-    gauge("used_memory_vm_functions", "Bytes of the interpreter of functions.", |it| {
+    gauge("used_memory_vm_functions", "Bytes used by the Lua interpreter for functions.", |it| {
         it.server.functions.interpreter_bytes().into()
     }),
-    bytes("used_memory_vm_total", "Bytes of all interpreters.", |it| {
+    bytes("used_memory_vm_total", "Bytes used by all Lua interpreters.", |it| {
         (it.server.scripts.interpreter_bytes() + it.server.functions.interpreter_bytes()) as u64
     }),
-    gauge("used_memory_functions", "Bytes of the libraries' texts.", |it| {
+    gauge("used_memory_functions", "Bytes of the function libraries' source code.", |it| {
         it.server.functions.source_bytes().into()
     }),
-    bytes("used_memory_scripts", "Bytes of all scripts and functions that are kept.", |it| {
+    bytes("used_memory_scripts", "Bytes of cached scripts and functions.", |it| {
         (it.server.scripts.text_bytes() + it.server.functions.source_bytes()) as u64
     }),
     bytes("maxmemory", "The setting `maxmemory`.", |it| it.settings.maxmemory),
     text("maxmemory_policy", "The setting `maxmemory-policy`.", |it| {
         it.settings.maxmemory_policy.word().into()
     }),
-    gauge("allocator_frag_ratio", "`allocator_active` by `allocator_allocated`.", |it| {
+    gauge("allocator_frag_ratio", "`allocator_active` / `allocator_allocated`.", |it| {
         ratio(it.resources().active, it.resources().allocated)
     }),
-    gauge("allocator_frag_bytes", "`allocator_active` less `allocator_allocated`.", |it| {
+    gauge("allocator_frag_bytes", "`allocator_active` - `allocator_allocated`.", |it| {
         it.resources().active.saturating_sub(it.resources().allocated).into()
     }),
-    gauge("allocator_rss_ratio", "`allocator_resident` by `allocator_active`.", |it| {
+    gauge("allocator_rss_ratio", "`allocator_resident` / `allocator_active`.", |it| {
         ratio(it.resources().resident, it.resources().active)
     }),
-    gauge("allocator_rss_bytes", "`allocator_resident` less `allocator_active`.", |it| {
+    gauge("allocator_rss_bytes", "`allocator_resident` - `allocator_active`.", |it| {
         it.resources().resident.saturating_sub(it.resources().active).into()
     }),
-    gauge("rss_overhead_ratio", "`used_memory_rss` by `allocator_resident`.", |it| {
+    gauge("rss_overhead_ratio", "`used_memory_rss` / `allocator_resident`.", |it| {
         ratio(it.resources().rss, it.resources().resident)
     }),
-    gauge("rss_overhead_bytes", "`used_memory_rss` less `allocator_resident`.", |it| {
+    gauge("rss_overhead_bytes", "`used_memory_rss` - `allocator_resident`.", |it| {
         it.resources().rss.saturating_sub(it.resources().resident).into()
     }),
-    gauge("mem_fragmentation_ratio", "`used_memory_rss` by `used_memory`.", |it| {
+    gauge("mem_fragmentation_ratio", "`used_memory_rss` / `used_memory`.", |it| {
         ratio(it.resources().rss, it.resources().allocated)
     }),
-    gauge("mem_fragmentation_bytes", "`used_memory_rss` less `used_memory`.", |it| {
+    gauge("mem_fragmentation_bytes", "`used_memory_rss` - `used_memory`.", |it| {
         it.resources().rss.saturating_sub(it.resources().allocated).into()
     }),
     gauge(
         "mem_not_counted_for_evict",
-        "Bytes of the log beyond the backlog, for which no key is evicted.",
+        "Replication log bytes beyond the backlog, which do not cause eviction.",
         |it| it.memory().beyond_backlog.into(),
     ),
-    gauge("mem_replication_backlog", "Bytes kept for replicas that come back.", |it| {
+    gauge("mem_replication_backlog", "Bytes of the replication backlog.", |it| {
         it.memory().log.saturating_sub(it.memory().beyond_backlog).into()
     }),
-    gauge("mem_total_replication_buffers", "Bytes of the log for replicas and files.", |it| {
-        it.memory().log.into()
-    }),
+    gauge(
+        "mem_total_replication_buffers",
+        "Bytes of the replication log, for replicas and the AOF.",
+        |it| it.memory().log.into(),
+    ),
     always("mem_clients_slaves", "0"),
-    gauge("mem_clients_normal", "Bytes for connections of clients.", |it| {
+    gauge("mem_clients_normal", "Bytes used by client connections.", |it| {
         it.memory().clients.into()
     }),
     always("mem_cluster_links", "0"),
     always("mem_aof_buffer", "0"),
     always("mem_allocator", "jemalloc-5.3.0"),
     always("active_defrag_running", "0"),
-    gauge("lazyfree_pending_objects", "Values that wait to be freed.", |it| {
+    gauge("lazyfree_pending_objects", "Values waiting to be freed in the background.", |it| {
         it.server.garbage.pending().into()
     }),
-    counter("lazyfreed_objects", "Values that the janitor has freed.", |it| {
+    counter("lazyfreed_objects", "Values freed in the background.", |it| {
         &it.stats.lazyfreed_objects
     }),
 ];
@@ -134,12 +136,12 @@ fn ratio(part: u64, whole: u64) -> Value {
     Value::Ratio(part as f64 / whole.max(1) as f64)
 }
 
-/// One reading of the allocator and the system, and what is known of its parts.
+/// One sample of allocator and system memory, with its known components.
 pub(super) struct Memory {
     pub resources: Resources,
     peak: u64,
     clients: u64,
-    /// What is kept of the replication log, if there is a backlog.
+    /// The retained bytes of the replication log, if there is a backlog.
     log: u64,
     beyond_backlog: u64,
 }

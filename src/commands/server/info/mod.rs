@@ -1,7 +1,7 @@
-//! INFO: what the server says of itself, with Redis' section and field names.
+//! INFO: server status and metrics, with Redis' section and field names.
 //!
-//! Each figure is declared once, in the file of its section; see [`figure`] for how. From that
-//! derive the answer, what CONFIG RESETSTAT sets back, and `docs/info.md`.
+//! Each field is declared once, in its section's file (see [`figure`]). The reply, the fields that
+//! CONFIG RESETSTAT resets, and `docs/info.md` are derived from these declarations.
 
 mod clients;
 mod cpu;
@@ -24,7 +24,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, Categories, CmdResult, CommandSpec, Flags, Group};
 use crate::state::{Server, WorkerStats};
 
-/// One section: its title, whether plain INFO shows it, and its lines.
+/// One section: its title, whether plain INFO includes it, and its fields.
 struct Section {
     title: &'static str,
     by_default: bool,
@@ -85,7 +85,8 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Those of the titled sections that words ask for; without any, the usual ones.
+/// Renders the sections that `words` selects among those in `titles`. Without arguments, it selects
+/// the default sections.
 pub fn sections(cx: &Ctx<'_>, words: &[&[u8]], titles: &[&str]) -> Vec<u8> {
     let mut wanted: Vec<bool> = SECTIONS.iter().map(|_| false).collect();
     if words.is_empty() {
@@ -102,7 +103,7 @@ pub fn sections(cx: &Ctx<'_>, words: &[&[u8]], titles: &[&str]) -> Vec<u8> {
     lines.as_bytes().to_vec()
 }
 
-/// Marks the sections a word asks for; an unknown word asks for none.
+/// Marks the sections that an argument selects. An unknown name selects none.
 fn choose(wanted: &mut [bool], word: &[u8]) {
     let word = word.to_ascii_lowercase();
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
@@ -114,13 +115,14 @@ fn choose(wanted: &mut [bool], word: &[u8]) {
     }
 }
 
-/// CONFIG RESETSTAT. A count that its worker is just writing may survive.
+/// Implements CONFIG RESETSTAT. A counter that its worker is updating concurrently may miss the
+/// reset.
 pub(super) fn reset(server: &Server) {
     SECTIONS.iter().flat_map(|section| section.figures).for_each(|figure| figure.clear(server));
     server.stats.reset_groups();
 }
 
-/// Has a worker begin to count anew.
+/// Resets one worker's counters.
 pub fn reset_worker(worker: &WorkerStats) {
     for figure in SECTIONS.iter().flat_map(|section| section.figures) {
         if let Source::Workers(place) = figure.source {

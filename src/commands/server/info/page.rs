@@ -1,4 +1,4 @@
-//! The reference page of INFO, printed from the declarations.
+//! The generator of `docs/info.md`, the INFO reference.
 
 use super::SECTIONS;
 use super::figure::{Figure, Source};
@@ -6,13 +6,13 @@ use super::figure::{Figure, Source};
 const HEAD: &str = "\
 # INFO
 
-This page is printed from the declarations in `src/commands/server/info/` (`scripts/regen`); do
+This page is generated from the declarations in `src/commands/server/info/` (`scripts/regen`); do
 not edit it.
 
-`INFO` answers with sections of `name:value` lines, which have the names and the order of Redis.
-Names of sections may follow: `INFO stats memory`; `INFO everything` shows all. A *counter* grows
-from the start or the last `CONFIG RESETSTAT`, a *gauge* is a number that is so now, and a line that
-has nothing to tell is left out.
+`INFO` replies with sections of `name:value` lines, with the same names and order as in Redis.
+`INFO stats memory` selects sections, and `INFO everything` returns all of them. A *counter* counts
+from the start or the last `CONFIG RESETSTAT`, and a *gauge* is a current value. A field is
+omitted when it does not apply, such as `master_host` on a primary.
 ";
 
 /// The text of `docs/info.md`.
@@ -20,17 +20,20 @@ has nothing to tell is left out.
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
     for section in SECTIONS.iter().filter(|section| !section.figures.is_empty()) {
-        let asked = if section.by_default { "" } else { "\nOnly if it is asked for.\n" };
-        page += &format!("\n## {}\n{asked}\n| figure | kind | |\n|---|---|---|\n", section.title);
-        let (told, fixed): (Vec<_>, Vec<_>) =
+        let asked = if section.by_default { "" } else { "\nNot part of plain `INFO`.\n" };
+        page += &format!(
+            "\n## {}\n{asked}\n| field | kind | meaning |\n|---|---|---|\n",
+            section.title
+        );
+        let (described, fixed): (Vec<_>, Vec<_>) =
             section.figures.iter().partition(|figure| !figure.help.is_empty());
-        for figure in told {
+        for figure in described {
             page += &format!("| `{}` | {} | {} |\n", figure.name, kind(figure), figure.help);
         }
         let fixed: Vec<String> = fixed.iter().map(|figure| shown(figure)).collect();
         if !fixed.is_empty() {
             page +=
-                &format!("\nAlways the same, for tools that expect it: {}.\n", fixed.join(", "));
+                &format!("\nConstant, for tools that expect these fields: {}.\n", fixed.join(", "));
         }
     }
     page
@@ -42,14 +45,14 @@ fn kind(figure: &Figure) -> &'static str {
         Source::Gauge(_) => "gauge",
         Source::Bytes(_) => "gauge, and `_human`",
         Source::Text(_) | Source::Always(_) => "text",
-        Source::Each(_) => "a line each",
+        Source::Each(_) => "one line each",
     }
 }
 
 fn shown(figure: &Figure) -> String {
     match figure.source {
         Source::Always(value) => format!("`{}:{value}`", figure.name),
-        _ => panic!("{} does not say what it tells", figure.name),
+        _ => panic!("{} has no description", figure.name),
     }
 }
 

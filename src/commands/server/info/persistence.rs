@@ -1,4 +1,4 @@
-//! How saving, loading and the append-only file go.
+//! INFO's Persistence section: RDB saves, loading and the AOF.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,31 +12,33 @@ use crate::state::loading::Progress;
 use crate::state::persistence::Saves;
 
 pub(super) const FIGURES: &[Figure] = &[
-    gauge("loading", "1 while the dataset is loaded and not served.", |it| {
-        (it.saving().loading.is_some() && !it.saving().loads_beside).into()
+    gauge("loading", "1 while the dataset is loading and is not served.", |it| {
+        (it.saving().loading.is_some() && !it.saving().is_async_load).into()
     }),
-    gauge("async_loading", "1 while a full copy is loaded beside the data.", |it| {
-        it.saving().loads_beside.into()
+    gauge("async_loading", "1 while a full sync loads and the old dataset is served.", |it| {
+        it.saving().is_async_load.into()
     }),
-    gauge("current_cow_peak", "Bytes that writers have captured for the save under way.", |it| {
+    gauge("current_cow_peak", "Bytes that writers have copied for the current save.", |it| {
         it.saving().captured_bytes.into()
     }),
-    gauge("current_cow_size", "`current_cow_peak` again.", |it| it.saving().captured_bytes.into()),
+    gauge("current_cow_size", "Same as `current_cow_peak`.", |it| {
+        it.saving().captured_bytes.into()
+    }),
     always("current_cow_size_age", "0"),
-    gauge("current_fork_perc", "How much of the save under way is done, in percent.", |it| {
+    gauge("current_fork_perc", "Progress of the current save, in percent.", |it| {
         percent(it.saving().keys_done, it.saving().keys_total).into()
     }),
-    gauge("current_save_keys_processed", "Keys that the save under way has written.", |it| {
+    gauge("current_save_keys_processed", "Keys that the current save has written.", |it| {
         it.saving().keys_done.into()
     }),
-    gauge("current_save_keys_total", "Keys that it has to write in all.", |it| {
+    gauge("current_save_keys_total", "Total keys of the current save.", |it| {
         it.saving().keys_total.into()
     }),
-    gauge("rdb_changes_since_last_save", "Changes that the last save does not have.", |it| {
+    gauge("rdb_changes_since_last_save", "Changes since the last save.", |it| {
         let changes = it.server.stats.sum(|worker| &worker.dirty);
         it.server.persistence.unsaved(changes).into()
     }),
-    gauge("rdb_bgsave_in_progress", "1 while the dataset is saved in the background.", |it| {
+    gauge("rdb_bgsave_in_progress", "1 during a background save.", |it| {
         it.saving().in_background().is_some().into()
     }),
     gauge("rdb_last_save_time", "Unix time of the last save in seconds.", |it| {
@@ -45,58 +47,52 @@ pub(super) const FIGURES: &[Figure] = &[
     text("rdb_last_bgsave_status", "`ok`, or `err` if the last save failed.", |it| {
         word(!it.saving().saves.last_failed)
     }),
-    gauge("rdb_last_bgsave_time_sec", "How long the last save took; -1: there was none.", |it| {
+    gauge("rdb_last_bgsave_time_sec", "Duration of the last save, or -1.", |it| {
         or_minus_one(it.saving().saves.last_secs)
     }),
-    gauge("rdb_current_bgsave_time_sec", "For how long the dataset is being saved, or -1.", |it| {
+    gauge("rdb_current_bgsave_time_sec", "Duration of the current save so far, or -1.", |it| {
         or_minus_one(it.saving().in_background().map(|began| it.now.since(began).as_secs()))
     }),
     Figure {
         name: "rdb_saves",
-        help: "Saves that were begun.",
+        help: "Saves started.",
         source: Source::Counted {
             read: |it| it.saving().saves.count.into(),
             clear: |server| server.persistence.saves.lock().count = 0,
         },
     },
-    gauge("rdb_last_cow_size", "Bytes that writers captured for the last save.", |it| {
+    gauge("rdb_last_cow_size", "Bytes that writers copied for the last save.", |it| {
         it.saving().saves.last_captured_bytes.into()
     }),
-    gauge("rdb_last_load_keys_expired", "Expired keys in the file loaded last.", |it| {
+    gauge("rdb_last_load_keys_expired", "Expired keys in the last RDB load.", |it| {
         load(&it.server.persistence.loaded.keys_expired).into()
     }),
-    gauge("rdb_last_load_keys_loaded", "Keys of the file loaded last.", |it| {
+    gauge("rdb_last_load_keys_loaded", "Keys loaded in the last RDB load.", |it| {
         load(&it.server.persistence.loaded.keys_loaded).into()
     }),
     gauge("aof_enabled", "The setting `appendonly`.", |it| it.settings.appendonly.into()),
-    gauge("aof_rewrite_in_progress", "1 while the append-only file is rewritten.", |it| {
+    gauge("aof_rewrite_in_progress", "1 during an AOF rewrite.", |it| {
         it.rewriting().is_under_way.into()
     }),
-    gauge("aof_rewrite_scheduled", "1 if the append-only file is to be rewritten.", |it| {
+    gauge("aof_rewrite_scheduled", "1 if an AOF rewrite is scheduled.", |it| {
         (it.rewriting().is_scheduled && !it.rewriting().is_under_way).into()
     }),
-    gauge("aof_last_rewrite_time_sec", "How long the last rewrite took, or -1.", |it| {
+    gauge("aof_last_rewrite_time_sec", "Duration of the last rewrite, or -1.", |it| {
         it.server.aof.rewrite_seconds.load(Ordering::Relaxed).into()
     }),
-    gauge(
-        "aof_current_rewrite_time_sec",
-        "How long the rewrite under way has taken, or -1.",
-        |it| {
-            let began = Millis(load(&it.server.aof.rewrite_began));
-            let is_under_way = it.rewriting().is_under_way;
-            or_minus_one(is_under_way.then(|| it.now.since(began).as_secs()))
-        },
-    ),
+    gauge("aof_current_rewrite_time_sec", "Duration of the current rewrite so far, or -1.", |it| {
+        let began = Millis(load(&it.server.aof.rewrite_began));
+        let is_under_way = it.rewriting().is_under_way;
+        or_minus_one(is_under_way.then(|| it.now.since(began).as_secs()))
+    }),
     text("aof_last_bgrewrite_status", "`ok`, or `err` if the last rewrite failed.", |it| {
         word(!it.server.aof.rewrite_failed.load(Ordering::Relaxed))
     }),
-    counter("aof_rewrites", "Rewrites that went well.", |it| &it.aof.rewrites),
-    counter(
-        "aof_rewrites_consecutive_failures",
-        "Rewrites that failed since one went well.",
-        |it| &it.aof.failures,
-    ),
-    text("aof_last_write_status", "`ok`, or `err` while the file cannot be written.", |it| {
+    counter("aof_rewrites", "Successful AOF rewrites.", |it| &it.aof.rewrites),
+    counter("aof_rewrites_consecutive_failures", "Failed rewrites since the last success.", |it| {
+        &it.aof.failures
+    }),
+    text("aof_last_write_status", "`ok`, or `err` while the AOF cannot be written.", |it| {
         word(it.server.aof.failure().is_none())
     }),
     always("aof_last_cow_size", "0"),
@@ -105,21 +101,21 @@ pub(super) const FIGURES: &[Figure] = &[
     gauge("aof_current_size", "Bytes of the append-only files.", |it| {
         written(it).map(|aof| load(&aof.size)).into()
     }),
-    gauge("aof_base_size", "Bytes of them after the last rewrite.", |it| {
+    gauge("aof_base_size", "Bytes of the AOF after the last rewrite.", |it| {
         written(it).map(|aof| load(&aof.base_size)).into()
     }),
-    gauge("aof_pending_rewrite", "1 if a rewrite is to begin.", |it| {
+    gauge("aof_pending_rewrite", "1 if an AOF rewrite is scheduled.", |it| {
         written(it).map(Aof::is_scheduled).into()
     }),
-    gauge("aof_buffer_length", "Bytes of the log that are not in the file.", |it| {
+    gauge("aof_buffer_length", "Bytes not yet written to the AOF.", |it| {
         written(it).map(|aof| aof.behind(it.server.log.reach())).into()
     }),
-    gauge("aof_pending_bio_fsync", "1 while the file is synced.", |it| {
+    gauge("aof_pending_bio_fsync", "1 while an fsync of the AOF is running.", |it| {
         written(it).map(|aof| aof.is_syncing.load(Ordering::Relaxed)).into()
     }),
     Figure {
         name: "aof_delayed_fsync",
-        help: "Writes that had to wait for a sync.",
+        help: "AOF writes that had to wait for an fsync.",
         source: Source::Counted {
             read: |it| written(it).map(|aof| load(&aof.delayed_syncs)).into(),
             clear: |server| server.aof.delayed_syncs.store(0, Ordering::Relaxed),
@@ -128,30 +124,30 @@ pub(super) const FIGURES: &[Figure] = &[
     gauge("loading_start_time", "Unix time in seconds at which loading began.", |it| {
         it.saving().loading.map(|progress| progress.began.as_secs()).into()
     }),
-    gauge("loading_total_bytes", "Bytes to be loaded.", |it| {
+    gauge("loading_total_bytes", "Total bytes to load.", |it| {
         it.saving().loading.map(|progress| progress.total).into()
     }),
-    gauge("loading_rdb_used_mem", "Memory in use where the file was made.", |it| {
+    gauge("loading_rdb_used_mem", "Memory use of the server that wrote the RDB.", |it| {
         let used = load(&it.server.persistence.loaded.used_memory);
         it.saving().loading.map(|_| used).into()
     }),
-    gauge("loading_loaded_bytes", "Bytes that are loaded.", |it| {
+    gauge("loading_loaded_bytes", "Bytes loaded so far.", |it| {
         it.saving().loading.map(|progress| progress.loaded).into()
     }),
-    gauge("loading_loaded_perc", "How much is loaded, in percent.", |it| {
+    gauge("loading_loaded_perc", "Progress of loading, in percent.", |it| {
         it.saving().loading.map(|progress| percent(progress.loaded, progress.total)).into()
     }),
-    gauge("loading_eta_seconds", "Seconds that the rest may take.", |it| {
+    gauge("loading_eta_seconds", "Estimated seconds until loading ends.", |it| {
         it.saving().loading.map(|progress| seconds_left(progress, it.now)).into()
     }),
 ];
 
-/// The save or load under way, and those before.
+/// The state of the current save or load, and the results of earlier ones.
 pub(super) struct Saving {
     saves: Saves,
     loading: Option<Progress>,
-    /// The data is served meanwhile.
-    loads_beside: bool,
+    /// The load is asynchronous: the old dataset is served meanwhile.
+    is_async_load: bool,
     keys_done: u64,
     keys_total: u64,
     captured_bytes: u64,
@@ -165,20 +161,20 @@ impl Saving {
         Saving {
             saves,
             loading: server.loading.progress(),
-            loads_beside: server.conditions.load().contains(Condition::ASYNC_LOADING),
+            is_async_load: server.conditions.load().contains(Condition::ASYNC_LOADING),
             keys_done: of_this(&progress.keys_done),
             keys_total: of_this(&progress.keys_total),
             captured_bytes: of_this(&progress.captured_bytes),
         }
     }
 
-    /// When the save under way began, if nobody waits for it.
+    /// The start time of the current save, if it is a background save.
     fn in_background(&self) -> Option<Millis> {
         self.saves.began.filter(|_| self.saves.in_background)
     }
 }
 
-/// Whether the append-only file is rewritten.
+/// Whether an AOF rewrite is scheduled or running.
 pub(super) struct Rewriting {
     is_scheduled: bool,
     is_under_way: bool,
@@ -187,16 +183,16 @@ pub(super) struct Rewriting {
 impl Rewriting {
     pub(super) fn read(reading: &Reading<'_>) -> Rewriting {
         let aof = &reading.server.aof;
-        // The thread may not know yet that the file is wanted.
+        // The AOF thread may not have noticed yet that `appendonly` is on.
         let is_loading = reading.server.conditions.load().contains(Condition::LOADING);
         let is_to_begin = reading.settings.appendonly && aof.phase() == Phase::Off && !is_loading;
         let is_scheduled = aof.is_scheduled() || is_to_begin;
-        // After that: what has begun since then is seen here.
+        // Read this second, so that a scheduled rewrite that has just started is not missed.
         Rewriting { is_scheduled, is_under_way: aof.is_rewriting() }
     }
 }
 
-/// The append-only file, while it is written.
+/// The AOF, unless it is off.
 fn written<'a>(reading: &Reading<'a>) -> Option<&'a Aof> {
     Some(&reading.server.aof).filter(|aof| aof.phase() != Phase::Off)
 }

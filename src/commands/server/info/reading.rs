@@ -1,4 +1,4 @@
-//! What figures are read from: the node at the moment at which it is asked.
+//! The node state that one INFO call reads its fields from.
 
 use std::cell::OnceCell;
 
@@ -14,8 +14,8 @@ use crate::config::Settings;
 use crate::state::Server;
 use crate::state::memory::Resources;
 
-/// See the module's head. What several figures are taken from is looked up by the first of them, so
-/// that they fit together.
+/// The inputs of one INFO call. State that several fields share is sampled once, on first use, so
+/// that those fields are consistent.
 pub(super) struct Reading<'a> {
     pub server: &'a Server,
     pub settings: &'a Settings,
@@ -58,7 +58,7 @@ impl<'a> Reading<'a> {
         self.memory.get_or_init(|| Memory::read(self))
     }
 
-    /// What the allocator and the system say.
+    /// The memory figures of the allocator and the operating system.
     pub(super) fn resources(&self) -> &Resources {
         &self.memory().resources
     }
@@ -75,7 +75,7 @@ impl<'a> Reading<'a> {
         self.standing.get_or_init(|| Standing::read(self))
     }
 
-    /// Seconds in the system and outside of it, see [`threads::busiest_worker`].
+    /// System and user CPU seconds; see [`threads::busiest_worker`].
     pub(super) fn busiest_worker(&self) -> (f64, f64) {
         *self.busiest_worker.get_or_init(threads::busiest_worker)
     }

@@ -1,4 +1,4 @@
-//! What kind of node this is.
+//! INFO's Server section.
 
 use std::sync::atomic::Ordering;
 
@@ -6,7 +6,7 @@ use super::figure::{Figure, always, gauge, text};
 use crate::config::kind::Choices;
 
 pub(super) const FIGURES: &[Figure] = &[
-    text("redis_version", "The Redis whose tools and clients fit.", |_| {
+    text("redis_version", "The Redis version that this server is compatible with.", |_| {
         crate::REDIS_VERSION.into()
     }),
     text("server_name", "`redpoll`.", |_| "redpoll".into()),
@@ -15,23 +15,23 @@ pub(super) const FIGURES: &[Figure] = &[
     always("redis_git_dirty", "0"),
     text("redis_build_id", "The version of this server.", |_| env!("CARGO_PKG_VERSION").into()),
     text("redis_mode", "`cluster`, `standalone` or `sentinel`.", |it| it.server.mode().into()),
-    text("os", "Kernel, its release, and the machine's architecture.", |it| {
+    text("os", "Kernel name, kernel release and machine architecture.", |it| {
         it.server.identity.os.as_str().into()
     }),
-    gauge("arch_bits", "Bits of an address.", |_| usize::BITS.into()),
+    gauge("arch_bits", "Pointer width in bits.", |_| usize::BITS.into()),
     always("monotonic_clock", "POSIX clock_gettime"),
     always("multiplexing_api", "epoll"),
     always("atomicvar_api", "rust"),
-    // What Redis says when it was compiled by another compiler.
+    // Redis reports this value when it was not compiled with GCC.
     always("gcc_version", "0.0.0"),
-    gauge("process_id", "The id of the process.", |it| it.server.identity.pid.into()),
+    gauge("process_id", "The process ID.", |it| it.server.identity.pid.into()),
     text("process_supervised", "The setting `supervised`.", |it| {
         it.settings.supervised.word().into()
     }),
-    text("run_id", "Drawn by chance at each start.", |it| {
+    text("run_id", "A random ID, generated at each start.", |it| {
         it.server.identity.run_id.to_string().into()
     }),
-    gauge("tcp_port", "The port for clients.", |it| it.settings.port.into()),
+    gauge("tcp_port", "The client port.", |it| it.settings.port.into()),
     gauge("server_time_usec", "Unix time in microseconds.", |it| it.unix_micros.into()),
     gauge("uptime_in_seconds", "Seconds since the start.", |it| {
         it.now.since(it.server.identity.started).as_secs().into()
@@ -39,7 +39,7 @@ pub(super) const FIGURES: &[Figure] = &[
     gauge("uptime_in_days", "Whole days since the start.", |it| {
         (it.now.since(it.server.identity.started).as_secs() / 86_400).into()
     }),
-    gauge("hz", "The setting `hz`, which changes nothing.", |it| it.settings.hz.into()),
+    gauge("hz", "The setting `hz`, which has no effect.", |it| it.settings.hz.into()),
     gauge("configured_hz", "The setting `hz`.", |it| it.settings.hz.into()),
     gauge("lru_clock", "The lowest 24 bits of the Unix time in seconds.", |it| {
         (it.now.as_secs() & 0xff_ffff).into()
@@ -52,10 +52,14 @@ pub(super) const FIGURES: &[Figure] = &[
         path.map(|path| path.display().to_string()).unwrap_or_default().into()
     }),
     always("io_threads_active", "0"),
-    gauge("shutdown_in_milliseconds", "How long a shutdown goes on waiting for replicas.", |it| {
-        let at = it.server.shutdown_at.load(Ordering::Relaxed);
-        (at > 0).then(|| at.saturating_sub(it.now.0)).into()
-    }),
+    gauge(
+        "shutdown_in_milliseconds",
+        "Time left for a pending shutdown to wait for replicas.",
+        |it| {
+            let at = it.server.shutdown_at.load(Ordering::Relaxed);
+            (at > 0).then(|| at.saturating_sub(it.now.0)).into()
+        },
+    ),
     gauge("worker_threads", "Threads that run commands.", |it| {
         it.server.identity.worker_threads.into()
     }),

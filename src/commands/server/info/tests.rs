@@ -8,18 +8,18 @@ use crate::engine::testing::Local;
 use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
 
-fn told(local: &mut Local) -> String {
-    let told = local.run(&["INFO", "everything"]);
-    String::from_utf8_lossy(told.text().expect("a text")).into_owned()
+fn reply(local: &mut Local) -> String {
+    let reply = local.run(&["INFO", "everything"]);
+    String::from_utf8_lossy(reply.text().expect("a text")).into_owned()
 }
 
-/// What INFO says of one figure.
-fn figure(told: &str, name: &str) -> String {
-    let value = told.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+/// The value of one INFO field.
+fn figure(reply: &str, name: &str) -> String {
+    let value = reply.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     value.unwrap_or_else(|| panic!("no {name}")).to_owned()
 }
 
-/// What `resetServerStats` of redis-server 7.0 sets to zero.
+/// The fields that `resetServerStats` resets in redis-server 7.0.
 const RESET_BY_REDIS: &[&str] = &[
     "total_commands_processed",
     "total_connections_received",
@@ -72,7 +72,7 @@ const RESET_BY_REDIS: &[&str] = &[
     "lazyfreed_objects",
 ];
 
-/// Raises everything that is counted.
+/// Increments every counter.
 fn raise(local: &mut Local) {
     for figure in SECTIONS.iter().flat_map(|section| section.figures) {
         match figure.source {
@@ -94,21 +94,21 @@ fn raise(local: &mut Local) {
 }
 
 #[test]
-fn whatever_redis_resets_is_reset() {
+fn resetstat_resets_the_same_fields_as_redis() {
     let mut local = Local::default();
     local.server.aof.set_phase(Phase::On);
     raise(&mut local);
-    let before = told(&mut local);
+    let before = reply(&mut local);
     local.check("CONFIG RESETSTAT => +OK");
-    let after = told(&mut local);
-    let is_zero = |told: &str, name| figure(told, name).parse() == Ok(0.0);
+    let after = reply(&mut local);
+    let is_zero = |reply: &str, name| figure(reply, name).parse() == Ok(0.0);
     for name in RESET_BY_REDIS {
         let is_fixed = SECTIONS
             .iter()
             .flat_map(|section| section.figures)
             .any(|figure| figure.name == *name && matches!(figure.source, Source::Always(_)));
         assert!(is_fixed || !is_zero(&before, name), "{name} was not raised");
-        // The question itself is counted.
+        // The INFO call itself is counted.
         let is_asking = *name == "total_commands_processed";
         assert!(is_zero(&after, name) || is_asking, "{name}:{}", figure(&after, name));
     }
@@ -116,13 +116,13 @@ fn whatever_redis_resets_is_reset() {
     assert_eq!(after.matches("cmdstat_").count(), 1, "{after}");
 }
 
-/// Whoever polls for the end of the first base is not told that nothing is to be done.
+/// A client that polls for the first AOF base must not see an idle state before the rewrite starts.
 #[test]
-fn a_file_that_is_wanted_and_not_begun_is_a_rewrite_to_come() {
+fn enabled_aof_without_a_base_reports_a_scheduled_rewrite() {
     let settings = Settings { appendonly: true, save: Vec::new(), ..Settings::default() };
     let mut local = Local::with_settings(settings);
     let scheduled = |local: &mut Local| {
-        told(local).contains("aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:1\r\n")
+        reply(local).contains("aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:1\r\n")
     };
     assert!(scheduled(&mut local));
     local.server.aof.set_phase(Phase::On);
