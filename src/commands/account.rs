@@ -1,4 +1,4 @@
-//! What is written down of a command that has run: how long it took, the slow log, latency events.
+//! Per-command statistics: execution time, the slow log and latency monitor events.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::spec::Flags;
 use crate::state::slowlog::trim_args;
 use crate::state::{ClientShared, Histogram, Server, SlowEntry, WorkerStats};
 
-/// Where it is written down, and for whom.
+/// Records the statistics of the commands that one client runs.
 pub struct Account<'a> {
     pub server: &'a Server,
     pub settings: &'a Settings,
@@ -21,7 +21,7 @@ pub struct Account<'a> {
 }
 
 impl Ctx<'_> {
-    /// The account of the connection that commands run for now.
+    /// The statistics recorder for the current client.
     #[must_use]
     pub fn account(&self) -> Account<'_> {
         Account {
@@ -35,7 +35,7 @@ impl Ctx<'_> {
 }
 
 impl Account<'_> {
-    /// One command that ran by itself.
+    /// Records one command that was timed individually.
     pub fn command(&self, command: &Registered, request: RawRequest<'_>, took: Duration) {
         let nanos = took.as_nanos() as u64;
         self.time(command, nanos, 1);
@@ -47,7 +47,7 @@ impl Account<'_> {
         }
     }
 
-    /// Adds up so many calls that took `nanos` each.
+    /// Records `count` calls that took `nanos` each.
     #[inline]
     pub fn time(&self, command: &Registered, nanos: u64, count: u64) {
         let stats = &self.stats.by_command[command.index];
@@ -58,7 +58,7 @@ impl Account<'_> {
         }
     }
 
-    /// Whether the slow log wants what took so long.
+    /// Whether this duration reaches the slow log's threshold.
     #[inline]
     #[must_use]
     pub fn is_slow(&self, nanos: u64) -> bool {
@@ -66,7 +66,7 @@ impl Account<'_> {
             .is_ok_and(|least| nanos / 1000 >= least)
     }
 
-    /// Whether the latency monitor wants what took so long.
+    /// Whether this duration reaches the latency monitor's threshold.
     #[inline]
     #[must_use]
     pub fn is_spike(&self, nanos: u64) -> bool {

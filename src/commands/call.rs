@@ -1,27 +1,29 @@
-//! Running one command: its handler, its reply or its error.
+//! Command execution: calling a handler, writing its reply or error, and nested commands.
 //!
-//! [`Ctx::call`] runs a command that was admitted, whoever wants it. A command that runs inside
-//! another, under the locks that this one holds, is an [`Inner`] on top of that: what EXEC runs,
-//! the command of a client that has waited, and what a script calls.
+//! [`Ctx::call`] runs any command that has passed the admission checks. [`Inner`] builds on it for
+//! a nested command, which runs inside another command and under that command's locks. Commands
+//! queued for EXEC, commands of woken blocked clients and calls from scripts are nested.
 //!
-//! # A handler that runs others
+//! # Handlers that run other commands
 //!
-//! EXEC does it, and a script's command is to do it the same way, within [`Ctx::enclose`]: there no
-//! command waits, and all changes are one unit of effects, which is propagated instead of the
-//! handler's own request. For each request:
+//! EXEC and the script commands run nested commands within [`Ctx::enclose`]. There no command
+//! blocks, and the changes are propagated as one MULTI/EXEC block instead of the handler's own
+//! request. The steps for each request are:
 //!
-//! 1. [`Inner::bind`] finds its keys. `None` means that it takes locks which are not held, as for a
-//!    key that a script has not declared. Nothing of the request has happened then. With the
-//!    keyspace to itself (`Plan::Exclusive`) the handler can run anything.
-//! 2. [`Inner::admit`] asks the gates. EXEC names [`Gates::PERMISSION`] alone: the others were
-//!    asked about all that is queued before it ran. A script names all of them, and from its first
-//!    write on leaves out [`Gates::STATE`], so that it is not stopped halfway.
-//! 3. [`Inner::call`] runs it and accounts for it. An error is a value: the handler writes it with
-//!    [`Ctx::write_error`], or keeps it to itself and has it counted by [`Ctx::count_error`].
+//! 1. [`Inner::bind`] finds its keys. It returns `None` if the request needs locks that are not
+//!    held, for example for a key that a script has not declared. The request has had no effect at
+//!    that point. A handler with the exclusive lock (`Plan::Exclusive`) can run anything.
+//! 2. [`Inner::admit`] runs the admission checks. EXEC passes only [`Gates::PERMISSION`], because
+//!    the other checks ran for the whole queue before EXEC started. A script passes all of them,
+//!    but omits [`Gates::STATE`] after its first write, so that it is not stopped halfway.
+//! 3. [`Inner::call`] runs the command and records its statistics. It returns an error as a value.
+//!    The handler either sends it with [`Ctx::write_error`], or consumes it and counts it with
+//!    [`Ctx::count_error`].
 //!
-//! Replies go to [`Ctx::out`]. A script gets them from [`Ctx::write_apart`] instead, in the
-//! protocol it has chosen; [`ReplyDecoder`](crate::resp::client::ReplyDecoder) reads them. SELECT
-//! changes the connection's database: a handler that is not to do that puts it back.
+//! Replies go to [`Ctx::out`]. A script captures them with [`Ctx::write_apart`] instead, in the
+//! protocol version that it chose, and parses them with
+//! [`ReplyDecoder`](crate::resp::client::ReplyDecoder). SELECT changes the connection's database,
+//! so a handler that must not do that restores it afterwards.
 
 use std::time::Instant;
 
@@ -36,11 +38,11 @@ use crate::spec::{CmdError, CmdResult, Flags, Group};
 use crate::state::ClientFlags;
 
 impl Ctx<'_> {
-    /// Runs a command that was admitted, and writes its reply. `keys` are those of the request, in
-    /// the order of its arguments.
+    /// Runs an admitted command and writes its reply. `keys` are the request's keys in argument
+    /// order.
     ///
     /// # Errors
-    /// The command's. Nothing is written of it: that, or what else becomes of it, is the caller's.
+    /// The command's error. It is not written to the output: the caller decides what to do with it.
     #[inline]
     pub fn call(
         &mut self,
@@ -72,7 +74,7 @@ impl Ctx<'_> {
         result
     }
 
-    /// Shows a command that its client has sent, and that has run, to those who want to see it.
+    /// Reports an executed command to client-side caching and to MONITOR.
     #[inline]
     pub fn called(
         &mut self,
@@ -84,7 +86,7 @@ impl Ctx<'_> {
         self.show(command, request);
     }
 
-    /// Adds what a command brought about to the unit that is collected.
+    /// Adds the commands to propagate for `request` to the journal's current block.
     fn journalize(&mut self, request: RawRequest<'_>, changed: bool) {
         let instead = self.effects.instead.take();
         let forced = std::mem::take(&mut self.effects.forced);
@@ -100,7 +102,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Ends a unit of effects: what follows may be seen without what came before.
+    /// Ends the current block of propagated commands. Commands after this point are not atomic with
+    /// those before it.
     #[inline]
     pub fn end_unit(&mut self) {
         if self.followers.contains(Followers::LOGGED) {
@@ -118,7 +121,7 @@ impl Ctx<'_> {
         self.out.error(error.wire());
     }
 
-    /// Counts an error that somebody was told.
+    /// Counts an error reply in the statistics.
     #[cold]
     pub fn count_error(&self, error: &CmdError) {
         self.server.stats.count_error(&error.to_string());
@@ -126,20 +129,20 @@ impl Ctx<'_> {
     }
 }
 
-/// Who wants a command to run.
+/// The context in which a command runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Within {
-    /// Its client.
+    /// Top level: the client sent the command directly.
     #[default]
     Nothing,
     Transaction,
-    /// A script, which cannot wait for the answers of others.
+    /// A script, which cannot wait for a deferred reply.
     Script,
 }
 
 impl Ctx<'_> {
-    /// Has a handler run other commands: nobody waits meanwhile, and replicas and the append-only
-    /// file get what these change instead of the handler's request.
+    /// Runs `work`, in which a handler runs nested commands. They cannot block, and their changes
+    /// are propagated instead of the handler's request.
     pub fn enclose<R>(&mut self, within: Within, work: impl FnOnce(&mut Self) -> R) -> R {
         let may_block = std::mem::replace(&mut self.may_block, false);
         let outer = std::mem::replace(&mut self.within, within);
@@ -149,7 +152,7 @@ impl Ctx<'_> {
         result
     }
 
-    /// Has replies written for somebody who speaks `proto`, and returns them.
+    /// Runs `work` with a separate encoder for `proto`, and returns the captured replies.
     pub fn write_apart<R>(
         &mut self,
         proto: Proto,
@@ -164,9 +167,9 @@ impl Ctx<'_> {
 }
 
 impl Registered {
-    /// Whether the command can run inside another only where this one has the keyspace to itself:
-    /// it needs that, changes the database, or works on keys that it does not name, as walks and
-    /// scripts do, and so may lock any slot while others are held.
+    /// Whether the command can only be nested under the exclusive lock. That is so if it needs that
+    /// lock itself, changes the database, or accesses keys that it does not name, as scans and
+    /// scripts do. Such a command could lock any slot while other slots are held.
     #[must_use]
     pub fn takes_all(&self) -> bool {
         self.spec.plan.visits_all_slots()
@@ -176,19 +179,19 @@ impl Registered {
 }
 
 bitflags! {
-    /// What a command inside another is asked for.
+    /// The admission checks to run for a nested command.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Gates: u8 {
-        /// The connection's user may do it.
+        /// The connection's user has the ACL permissions.
         const PERMISSION = 1 << 0;
-        /// The node has memory for it, a disk, replicas and the right role.
+        /// The node's state allows the command: memory, disk, replicas and role.
         const STATE = 1 << 1;
-        /// The node serves its keys.
+        /// The node serves the slots of the command's keys.
         const SLOTS = 1 << 2;
     }
 }
 
-/// A command that is run inside another, with its keys under the locks that are held.
+/// A nested command, with its keys bound to the locks that the outer command holds.
 pub struct Inner<'a> {
     pub command: &'static Registered,
     pub request: RawRequest<'a>,
@@ -198,8 +201,8 @@ pub struct Inner<'a> {
 }
 
 impl<'a> Inner<'a> {
-    /// Finds the request's keys in database `db`; `None` if it takes locks that are not held. What
-    /// makes no sense as keys is the handler's to refuse.
+    /// Finds the request's keys in database `db`. Returns `None` if the request needs locks that
+    /// are not held. Invalid key arguments are left for the handler to reject.
     #[inline]
     pub fn bind(
         cx: &mut Ctx<'_>,
@@ -219,10 +222,10 @@ impl<'a> Inner<'a> {
         Some(Inner { command, request, db, keys })
     }
 
-    /// Whether it may run, as far as `gates` are concerned.
+    /// Runs the admission checks that `gates` selects.
     ///
     /// # Errors
-    /// What speaks against it, in the words that a client would hear; nobody has been told.
+    /// The error that a client would get. It has not been sent or counted.
     pub fn admit(&self, cx: &mut Ctx<'_>, gates: Gates) -> CmdResult<()> {
         if gates.contains(Gates::PERMISSION) {
             permission::check(self.command, self.request, cx.client)?;
@@ -237,8 +240,8 @@ impl<'a> Inner<'a> {
         Ok(())
     }
 
-    /// Runs it for the connection of the command around it. `lap` is when it begins, and then when
-    /// it has ended.
+    /// Runs the command for the outer command's client. `lap` holds the start time on entry and the
+    /// end time on return.
     ///
     /// # Errors
     /// As [`Ctx::call`].
@@ -250,8 +253,8 @@ impl<'a> Inner<'a> {
         result
     }
 
-    /// Runs it again for the connection that `cx` has now, and which has waited: both times are one
-    /// call.
+    /// Runs the command again for a woken blocked client, which must be the current client of `cx`.
+    /// Both runs count as one call.
     ///
     /// # Errors
     /// As [`Ctx::call`].
@@ -260,7 +263,7 @@ impl<'a> Inner<'a> {
         self.run(cx, &mut lap)
     }
 
-    /// Runs it, and writes down how long that took unless it has to wait.
+    /// Runs the command and, unless it blocks, records its duration.
     fn run(&self, cx: &mut Ctx<'_>, lap: &mut Instant) -> CmdResult<Reply> {
         if cx.db.is_whole() {
             cx.db.select(self.db);

@@ -1,4 +1,4 @@
-//! What a request needs permission for, and what becomes of a refusal.
+//! ACL checks of requests, and the recording of denials in the ACL log.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use crate::spec::{Categories, Channels, CmdError, CmdResult, DatabaseUse, Flags,
 use crate::state::acl::{AclEntry, Reason};
 use crate::state::{Client, ClientFlags};
 
-/// What a request asks for.
+/// The command, keys and channels for which a request needs permission.
 pub struct Demand<'a> {
     command: &'static Registered,
     request: RawRequest<'a>,
@@ -67,7 +67,7 @@ impl<'a> Demand<'a> {
     }
 
     /// # Errors
-    /// What the user may not do of it.
+    /// The part of the request that the user is denied.
     pub fn check(&self, user: &User) -> Result<(), Denied> {
         match self.command.find_rights.and_then(|find| find(self.request)) {
             Some(names) => allows_one_of(names, user).then_some(()).ok_or(Denied::Command),
@@ -109,9 +109,9 @@ fn named_databases(usage: DatabaseUse, request: RawRequest<'_>) -> SmallVec<[u32
     }
 }
 
-/// The keys to ask about. Where a command finds none by its own rules, such as XREAD without as
-/// many ids as streams, those count that its declaration points at, before the handler says what
-/// is wrong. What makes no sense as keys is the handler's to refuse.
+/// The keys to check. If a custom key finder finds none, as for XREAD with unequal numbers of
+/// streams and IDs, the keys of the key specs are checked before the handler reports the error.
+/// Invalid key arguments are left for the handler to reject.
 fn find_keys(command: &'static Registered, request: RawRequest<'_>) -> keys::Found {
     let mut found = keys::Found::new();
     if keys::find(command, request, &mut found).is_err() {
@@ -133,10 +133,10 @@ fn access(flags: KeyFlags) -> Access {
     access
 }
 
-/// Whether the connection's user may run a request.
+/// Checks that the connection's user may run a request.
 ///
 /// # Errors
-/// NOPERM; [`Ctx::note_denial`] writes it down.
+/// NOPERM. The caller records it with [`Ctx::note_denial`].
 pub fn check(
     command: &'static Registered,
     request: RawRequest<'_>,
@@ -183,8 +183,8 @@ fn refusal(command: &'static Registered, denied: Denied) -> CmdError {
 }
 
 impl Ctx<'_> {
-    /// Whether the user may run the command that is running, and read every key with it: it reads
-    /// keys that its arguments do not name.
+    /// Whether the user may run the current command with read access to every key. This is for
+    /// commands that read keys that their arguments do not name.
     #[must_use]
     pub fn may_read_all(&self, args: &Args<'_>) -> bool {
         match &self.client.user {
@@ -196,7 +196,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// What `exec` says of a request that was allowed when it was queued; writes it down, too.
+    /// Records the denial of a request that was allowed when it was queued, and returns the error
+    /// that EXEC reports for it.
     #[cold]
     pub(super) fn denied_by_now(
         &self,
@@ -219,8 +220,8 @@ impl Ctx<'_> {
         ))
     }
 
-    /// Writes down that a request was refused to the connection's user; `by` is the command that
-    /// the connection sent.
+    /// Records in the ACL log that the connection's user was denied a request. `by` is the
+    /// top-level command that the client sent.
     #[cold]
     pub fn note_denial(
         &self,
@@ -241,7 +242,7 @@ impl Ctx<'_> {
         self.note(reason, &demand.object(denied), &user.name);
     }
 
-    /// Writes down a login that was refused; `command` is the one that asked for it.
+    /// Records a failed authentication in the ACL log. `command` is the command that attempted it.
     #[cold]
     pub fn note_failed_login(&self, command: &'static Registered, user: &[u8]) {
         self.client.shared.last_command.store(command.index as u32, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! What SCAN, HSCAN, SSCAN and ZSCAN have in common: cursor, options and the shape of the reply.
+//! Shared parts of SCAN, HSCAN, SSCAN and ZSCAN: the cursor, the options and the reply.
 
 use crate::base::number::parse_i64;
 use crate::base::{Slot, glob};
@@ -21,7 +21,7 @@ pub const fn args_with(option: Arg) -> [Arg; 5] {
     [key, cursor, pattern, count, option.optional()]
 }
 
-/// What the declarations of HSCAN, SSCAN and ZSCAN share.
+/// The common part of the declarations of HSCAN, SSCAN and ZSCAN.
 pub const COLLECTION: CommandSpec = CommandSpec {
     since: "2.8.0",
     complexity: "O(1) for every call. O(N) for a complete iteration, including enough command \
@@ -34,7 +34,8 @@ pub const COLLECTION: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-/// One step through a collection: `walk` pushes elements from a cursor on and returns the next one.
+/// Runs one scan step over a collection. `walk` pushes the elements from a cursor onward and
+/// returns the next cursor.
 pub fn collection<T: Collection>(
     cx: &mut Ctx<'_>,
     args: &mut Args<'_>,
@@ -52,13 +53,13 @@ pub fn collection<T: Collection>(
     Ok(Reply::Written)
 }
 
-/// About how many elements a call looks at unless COUNT says otherwise.
+/// The default COUNT: roughly how many elements one call examines.
 const COUNT: usize = 10;
 
-/// Reads a cursor: decimal, modulo nothing; a sign is allowed, and nothing at all is 0.
+/// Parses a decimal cursor. As in Redis, a sign is allowed and the empty string is 0.
 ///
 /// # Errors
-/// If it is not a number of 64 bits.
+/// If it is not a 64-bit number.
 pub fn read_cursor(text: &[u8]) -> CmdResult<u64> {
     let (negative, digits) = match text {
         [b'-', digits @ ..] => (true, digits),
@@ -82,7 +83,7 @@ pub fn read_cursor(text: &[u8]) -> CmdResult<u64> {
     Ok(if negative { value.wrapping_neg() } else { value })
 }
 
-/// Which options besides MATCH and COUNT a command has.
+/// The options that a command accepts besides MATCH and COUNT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extra {
     None,
@@ -102,12 +103,12 @@ const NOT_FOR_NO_SCORES: CmdError = CmdError::text("ERR NOSCORES option can only
 const BAD_SLOT: CmdError = CmdError::text("ERR Invalid or out of range slot");
 const SLOT_TWICE: CmdError = CmdError::text("ERR SLOT option can only be specified once");
 
-/// The kinds of keys that SCAN's TYPE asks for.
+/// The filter of SCAN's TYPE option.
 #[derive(Clone, Copy, Debug)]
 enum Kinds {
     All,
     Only(Kind),
-    /// No kind has the name that was given.
+    /// The given type name is unknown, so no key matches.
     None,
 }
 
@@ -119,7 +120,7 @@ pub struct Options<'a> {
     kinds: Kinds,
     /// Whether the values of a hash or the scores of a sorted set are wanted.
     pub values: bool,
-    /// The only slot whose keys are wanted.
+    /// Restricts the scan to this slot.
     pub slot: Option<Slot>,
 }
 
@@ -164,14 +165,14 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Whether the pattern lets the element through.
+    /// Whether the element matches the MATCH pattern.
     #[inline]
     #[must_use]
     pub fn matches(&self, element: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, element, false))
     }
 
-    /// Whether a key of this kind is asked for.
+    /// Whether a key of this type passes the TYPE filter.
     #[inline]
     #[must_use]
     pub fn wants(&self, kind: Kind) -> bool {
@@ -183,14 +184,15 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The elements of one step, encoded; the cursor that goes before them is known only after them.
+/// The encoded elements of one scan step. They are buffered because the cursor precedes them in the
+/// reply but is only known afterwards.
 pub struct Page {
     elements: Encoder,
     count: usize,
 }
 
 impl Page {
-    /// A page in the protocol that `out` speaks.
+    /// An empty page in the protocol version of `out`.
     #[must_use]
     pub fn new(out: &Encoder) -> Page {
         Page { elements: Encoder::new(out.proto()), count: 0 }
@@ -206,7 +208,7 @@ impl Page {
         self.finish_at(itoa::Buffer::new().format(cursor).as_bytes(), out);
     }
 
-    /// As [`Page::finish`], with a cursor that is no number.
+    /// As [`Page::finish`], with a non-numeric cursor.
     pub fn finish_at(self, cursor: &[u8], out: &mut Encoder) {
         out.array(2);
         out.bulk(cursor);

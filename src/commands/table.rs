@@ -1,8 +1,8 @@
-//! A command table: the commands of some families joined, found by name.
+//! The command table: lookup by name across a set of command families.
 //!
-//! What a process can be asked is its table. That of a data node has all families ([`FAMILIES`]);
-//! one that keeps no keys can do with fewer: its keyspace takes no memory as long as no command
-//! touches it.
+//! The table defines which commands a process accepts. A data node's table has all families
+//! ([`FAMILIES`]). A process without keys, such as a sentinel, uses fewer. Its keyspace takes no
+//! memory as long as no command accesses it.
 
 use std::sync::OnceLock;
 
@@ -14,10 +14,10 @@ use crate::spec::{
     Arg, ArgFlags, ArgKind, Begin, Categories, CommandSpec, Find, Flags, Group, KeyFlags, Plan,
 };
 
-/// The commands of one theme, containers before their subcommands.
+/// A group of related commands. A container must precede its subcommands.
 pub type Family = &'static [&'static Command];
 
-/// What a data node can be asked.
+/// The command families of a data node.
 pub const FAMILIES: &[Family] = &[
     super::connection::COMMANDS,
     super::cluster::COMMANDS,
@@ -40,50 +40,53 @@ pub const FAMILIES: &[Family] = &[
     super::scripting::COMMANDS,
 ];
 
-/// A command in the table, with what is worth computing once.
+/// A command in the table, with precomputed properties.
 #[derive(Debug)]
 pub struct Registered {
     pub spec: &'static CommandSpec,
-    /// The name clients use, in lower case: its own unless `rename-command` changed it; empty when
-    /// that took it away.
+    /// The lower-case name that clients use. It is the declared name unless `rename-command`
+    /// changed it, and empty if that disabled the command.
     pub called: Vec<u8>,
     pub run: Handler,
     pub find_keys: Option<KeyFinder>,
     pub find_rights: Option<super::RightsFinder>,
-    /// Its number: indexes per-command counters.
+    /// The position in the table, which also indexes the per-command counters.
     pub index: usize,
     pub flags: Flags,
     pub categories: Categories,
     pub is_subcommand: bool,
-    /// First key, last key (negative: from the end) and step, when that is all there is to its
+    /// First key, last key (negative counts from the end) and step, if these fully describe the
     /// keys.
     pub key_range: Option<(u16, i16, u16)>,
     /// Whether it can have keys at all.
     pub has_keys: bool,
-    /// Where the first element that it looks for in the collection of its key usually is, or the
-    /// key itself: what is worth fetching ahead. A hint, since options may come before it.
+    /// The argument index of the first field or member that the command usually looks up, or else
+    /// of the key. Used for prefetching. It is only a hint, since options may precede the element.
     pub element: Option<usize>,
-    /// Which argument says how many elements a command takes that shares its group with others.
+    /// For a command that can share a batch, the index of the argument that gives its element
+    /// count.
     pub count: Option<usize>,
     /// Indexes of its subcommands.
     pub subcommands: Vec<usize>,
-    /// Which of its arguments nobody may see.
+    /// The arguments to redact in MONITOR and the slow log.
     pub(super) secrets: Secrets,
 }
 
-/// See the module's head.
+/// The commands that a process accepts, with an index by name.
 #[derive(Debug)]
 pub struct Table {
     commands: Vec<Registered>,
-    /// The commands as ACL rules know them: `rename-command` changes nothing there.
+    /// The commands under their original names, for ACL rules, which `rename-command` does not
+    /// affect.
     pub catalog: Catalog,
-    /// Open addressing by folded name, for commands that are no subcommands; `u16::MAX` is free.
+    /// An open-addressing index of the top-level commands by case-folded name. `u16::MAX` marks an
+    /// empty bucket.
     by_name: Box<[u16; Table::BUCKETS]>,
 }
 
 static TABLE: OnceLock<Table> = OnceLock::new();
 
-/// Why `rename-command` cannot be followed.
+/// The reason why a `rename-command` directive cannot be applied.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenameError {
     #[error("rename-command: no such command '{0}'")]
@@ -96,16 +99,16 @@ impl Table {
     /// A power of two well above the number of commands.
     const BUCKETS: usize = 2048;
 
-    /// That of this process: a data node's, unless another was installed.
+    /// This process's table. It is the data node's table unless another was installed.
     #[must_use]
     pub fn get() -> &'static Table {
         TABLE.get_or_init(|| Table::of(FAMILIES))
     }
 
-    /// Makes it the table of this process. Before the first [`Table::get`].
+    /// Installs this table for the process.
     ///
     /// # Panics
-    /// If that comes too late.
+    /// If [`Table::get`] has already been called.
     pub fn install(self) {
         TABLE.set(self).map_err(drop).expect("the table is installed before it is used");
     }
@@ -136,17 +139,17 @@ impl Table {
         table
     }
 
-    /// Has commands found under other names: pairs of the old name and the new one, or of a name
-    /// and nothing, which takes the command away.
+    /// Renames commands. Each pair is an old name and a new name; an empty new name disables the
+    /// command.
     ///
     /// # Errors
-    /// If there is no such command, or the new name is another's.
+    /// If the command does not exist, or the new name is already in use.
     pub fn rename(&mut self, renames: &[(&[u8], &[u8])]) -> Result<(), RenameError> {
         for (from, to) in renames {
             let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
             let found = self.find(from).map(|command| command.index);
             if found.is_none() && Catalog::is_absent(from) {
-                continue; // Files of other servers forbid it; here nobody can run it.
+                continue; // A Redis config may disable a command that redpoll does not have.
             }
             let index = found.ok_or_else(|| RenameError::Unknown(text(from)))?;
             if !to.is_empty() && self.find(to).is_some() {
@@ -158,7 +161,7 @@ impl Table {
         Ok(())
     }
 
-    /// Enters every command under the name it is called by.
+    /// Rebuilds the index from the names that clients use.
     fn index_names(&mut self) {
         self.by_name.fill(u16::MAX);
         for command in self.commands.iter().filter(|command| !command.is_subcommand) {
@@ -175,7 +178,7 @@ impl Table {
         }
     }
 
-    /// The command called `name`, whatever its case. O(1), about 10 ns.
+    /// Looks up a command by name, ignoring case. O(1), about 10 ns.
     #[inline]
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<&Registered> {
@@ -189,7 +192,7 @@ impl Table {
         }
     }
 
-    /// The subcommand of `container` called `name`, whatever its case.
+    /// Looks up a subcommand of `container` by name, ignoring case.
     #[must_use]
     pub fn find_subcommand(&self, container: &Registered, name: &[u8]) -> Option<&Registered> {
         let named = |index: &&usize| {
@@ -209,7 +212,7 @@ impl Table {
         }
     }
 
-    /// The command or subcommand called `name` in full: `get`, `client|list`.
+    /// Looks up a command or subcommand by its full name: `get`, `client|list`.
     #[must_use]
     pub fn find_full(&self, name: &[u8]) -> Option<&Registered> {
         match name.iter().position(|&byte| byte == b'|') {
@@ -230,7 +233,7 @@ impl Table {
         &self.commands
     }
 
-    /// The commands that are no subcommands.
+    /// All commands except subcommands.
     pub fn top_level(&self) -> impl Iterator<Item = &Registered> {
         self.commands.iter().filter(|command| !command.is_subcommand)
     }
@@ -261,7 +264,7 @@ impl Registered {
     }
 }
 
-/// Which argument usually is the first field or member of a collection; the key if none is.
+/// The index of the argument that is usually the first field or member, or else of the key.
 fn usual_element(spec: &CommandSpec) -> Option<usize> {
     let has_elements = matches!(
         spec.group,
@@ -279,7 +282,7 @@ fn usual_element(spec: &CommandSpec) -> Option<usize> {
     Some(at.map_or(1, |at| at + 1))
 }
 
-/// The argument after the key that is a plain number of elements.
+/// The index of a positional `count` argument.
 fn count_argument(spec: &CommandSpec) -> Option<usize> {
     let is_count =
         |arg: &Arg| arg.name == "count" && arg.kind == ArgKind::Integer && arg.token.is_none();
@@ -287,7 +290,7 @@ fn count_argument(spec: &CommandSpec) -> Option<usize> {
     at.map(|at| at + 1)
 }
 
-/// The one plain range a command's keys are, if that is what they are.
+/// The command's keys as a single range, if they form one.
 fn key_range(command: &Command) -> Option<(u16, i16, u16)> {
     let [only] = command.spec.keys else {
         return None;
@@ -303,7 +306,7 @@ fn key_range(command: &Command) -> Option<(u16, i16, u16)> {
     }
 }
 
-/// A hash of a name that takes no notice of case.
+/// A case-insensitive hash of a command name.
 #[inline]
 fn fold(name: &[u8]) -> usize {
     let mut hash = name.len() as u64;

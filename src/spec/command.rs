@@ -1,4 +1,4 @@
-//! A command's declaration: everything that can be known of it without running it.
+//! A command's declaration: its static properties.
 //!
 //! COMMAND and its subcommands, arity checks, key extraction, ACL categories, admission, batching
 //! and the generated reference all derive from this.
@@ -32,7 +32,7 @@ pub struct CommandSpec {
 }
 
 impl CommandSpec {
-    /// What a declaration leaves out.
+    /// The defaults for the fields that a declaration omits.
     pub const BASE: CommandSpec = CommandSpec {
         name: "",
         summary: "",
@@ -98,7 +98,7 @@ impl CommandSpec {
         self.group == Group::Scripting
     }
 
-    /// Whether its keys cannot be told from a fixed first, last and step.
+    /// Whether the keys cannot be described by a fixed first index, last index and step.
     #[must_use]
     pub fn has_movable_keys(&self) -> bool {
         let fixed = |key: &KeySpec| {
@@ -108,8 +108,8 @@ impl CommandSpec {
         !self.keys.iter().all(fixed)
     }
 
-    /// First key, last key (negative: from the end) and step, as old clients want them; zeros
-    /// without keys.
+    /// The legacy first key, last key (negative counts from the end) and step. All are 0 for a
+    /// command without keys.
     #[must_use]
     pub fn legacy_range(&self) -> (i32, i32, i32) {
         let (mut first, mut last, mut step) = (0i32, 0i32, 0i32);
@@ -124,7 +124,7 @@ impl CommandSpec {
             if first == 0 {
                 (first, step) = (at, i32::from(stride));
             } else if at != last + 1 {
-                // Only adjacent ranges can be told as one.
+                // Only adjacent ranges can be merged into one.
                 continue;
             }
             let end = if last_key >= 0 { at + i32::from(last_key) } else { i32::from(last_key) };
@@ -179,19 +179,18 @@ impl Arity {
 /// How the engine runs a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// Cheap whatever its arguments: may share a batch, its locks and its clock reading with
-    /// others.
+    /// Cheap for any arguments, so it may share a batch, with its locks and clock reading.
     Batch,
     /// Runs by itself, holding the locks of its keys (if it has any).
     Alone,
-    /// Takes as long as its arguments are: by itself, unless they are few bytes.
+    /// Takes time proportional to its arguments' size. It runs by itself unless they are small.
     BySize,
-    /// Runs a script that has been sent before: by itself, unless that has always been quick.
+    /// Runs a cached script. It runs by itself unless that script has always been fast.
     Script,
     /// Visits slots that it does not name, one at a time. It runs by itself and holds no key's
-    /// lock. Inside a transaction or script, which holds some, it needs the keyspace to itself.
+    /// lock. Inside a transaction or script, which holds slot locks, it needs the exclusive lock.
     AllSlots,
-    /// Needs the whole keyspace to itself.
+    /// Needs the exclusive keyspace lock.
     Exclusive,
     /// Runs the queued requests of the connection, holding the locks of all their keys.
     Transaction,
@@ -274,14 +273,14 @@ impl Group {
     }
 }
 
-/// Since when a command is discouraged, and what to use instead.
+/// The version that deprecated a command, and its replacement.
 #[derive(Clone, Copy, Debug)]
 pub struct Deprecated {
     pub since: &'static str,
     pub replaced_by: &'static str,
 }
 
-/// Where some of a command's keys stand among its arguments.
+/// A key spec: the position of some of a command's keys among its arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySpec {
     pub begin: Begin,
@@ -295,7 +294,7 @@ pub struct KeySpec {
 pub enum Begin {
     /// At this argument.
     Index(u16),
-    /// After this word, looked for from argument `from` on (negative: backwards from the end).
+    /// After this keyword, searching from argument `from` (if negative, backwards from the end).
     Keyword {
         word: &'static str,
         from: i16,
@@ -303,7 +302,7 @@ pub enum Begin {
     Unknown,
 }
 
-/// Which arguments, from the beginning on, are keys.
+/// Which arguments are keys, relative to where the search begins.
 #[derive(Clone, Copy, Debug)]
 pub enum Find {
     /// Up to `last_key` after the first (negative: counted from the last argument), every
@@ -313,7 +312,7 @@ pub enum Find {
         step: u16,
         limit: u16,
     },
-    /// As many as the number at `index` says, the first at `first`, both relative to the beginning.
+    /// The argument at `index` gives the number of keys, and the first key is at `first`.
     Count {
         index: u16,
         first: u16,

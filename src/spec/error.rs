@@ -1,12 +1,12 @@
-//! The errors a client can see. `Display` is the wire text without `-` and CRLF; its first word is
-//! the code that clients match on, so every text equals Redis' byte for byte.
+//! Error replies. `Display` gives the wire text without `-` and CRLF. Its first word is the code
+//! that clients match on, so every text equals Redis' byte for byte.
 
 use std::borrow::Cow;
 
-/// What a command answers, or why it refuses.
+/// The result of a command.
 pub type CmdResult<T> = Result<T, CmdError>;
 
-/// A refusal the client sees.
+/// An error reply to a client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CmdError {
     #[error("ERR syntax error")]
@@ -72,16 +72,16 @@ pub enum CmdError {
     NoProto,
     #[error("ERR This instance has cluster support disabled")]
     ClusterDisabled,
-    /// A text that occurs in one place only; it stands there in full, with its code.
+    /// An error that only one place uses, which spells it out in full with its code.
     #[error("{0}")]
     Text(Cow<'static, str>),
-    /// A text that repeats what a client sent, which need not be text. See [`CmdError::echoing`].
+    /// An error that quotes client input, which need not be UTF-8. See [`CmdError::echoing`].
     #[error("{}", String::from_utf8_lossy(.0))]
     Bytes(Box<[u8]>),
 }
 
 impl CmdError {
-    /// Whether the user may not do it.
+    /// Whether this is an ACL denial.
     #[must_use]
     pub fn is_noperm(&self) -> bool {
         matches!(
@@ -105,8 +105,8 @@ impl CmdError {
         CmdError::Text(Cow::Owned(text))
     }
 
-    /// A text composed of these parts. Those that come from the client are repeated byte by byte;
-    /// as in Redis, where texts end with a zero byte, each part ends before its first one.
+    /// Concatenates `parts`, which may quote client input byte for byte. As with Redis' C strings,
+    /// each part ends at its first zero byte.
     #[must_use]
     pub fn echoing(parts: &[&[u8]]) -> CmdError {
         let shown =
@@ -114,7 +114,8 @@ impl CmdError {
         CmdError::Bytes(parts.iter().flat_map(shown).collect())
     }
 
-    /// The error for a subcommand, as it was typed, with arguments that make no sense together.
+    /// The error for a subcommand with an invalid combination of arguments. `typed` is its name as
+    /// the client sent it.
     #[must_use]
     pub fn unknown_form(container: &str, typed: &[u8]) -> CmdError {
         CmdError::echoing(&[
@@ -126,7 +127,7 @@ impl CmdError {
         ])
     }
 
-    /// What is sent: the text without `-` and CRLF.
+    /// The wire text, without `-` and CRLF.
     #[must_use]
     pub fn wire(&self) -> Cow<'_, [u8]> {
         match self {
@@ -141,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_client_sent_is_repeated_byte_by_byte_up_to_a_zero() {
+    fn client_input_is_quoted_up_to_a_zero_byte() {
         let error = CmdError::echoing(&[b"ERR no '", b"\xff\xfe\0hidden", b"' here"]);
         assert_eq!(&*error.wire(), b"ERR no '\xff\xfe' here");
         assert_eq!(&*CmdError::Syntax.wire(), b"ERR syntax error");

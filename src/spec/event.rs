@@ -1,5 +1,4 @@
-//! Keyspace events: what a change to a key is called, and in which class of
-//! `notify-keyspace-events`.
+//! Keyspace events: their names and their `notify-keyspace-events` classes.
 
 use bitflags::bitflags;
 
@@ -85,7 +84,7 @@ impl Event {
         Event { class: EventClass::STREAM, name }
     }
 
-    /// A change of form only: it counts and is propagated, but nobody is told.
+    /// A change of representation only. It is counted and propagated, but no event is published.
     pub const UNTOLD: Event = Event { class: EventClass::empty(), name: "" };
     pub const DEL: Event = Event::generic("del");
     pub const EXPIRE: Event = Event::generic("expire");

@@ -1,5 +1,5 @@
-//! L1: what commands and settings are declared with. Plain data; no behaviour beyond what follows
-//! from it.
+//! L1: the types for declaring commands and settings. They are plain data, with only derived
+//! properties.
 
 pub mod argument;
 pub mod command;

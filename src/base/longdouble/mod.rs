@@ -1,4 +1,4 @@
-//! The 80-bit floating-point numbers that INCRBYFLOAT counts with, in software.
+//! A software implementation of the 80-bit floating-point arithmetic that INCRBYFLOAT uses.
 //!
 //! A Redis server on x86-64 adds increments as x87 `long double` and prints 17 decimals; clients
 //! see every digit of that, so this does the same on any machine: 64 bits of mantissa, 15 of
@@ -66,10 +66,10 @@ impl LongDouble {
         rank(self).cmp(&rank(other))
     }
 
-    /// Reads a number as an increment is given: the whole text, decimal or hexadecimal, or an
-    /// infinity. Refuses NaN, blanks, and finite numbers that are too large or too small.
+    /// Parses an increment. The whole text must be a decimal or hexadecimal number, or an infinity.
+    /// Refuses NaN, whitespace, and finite numbers that overflow or underflow.
     ///
-    /// Numbers of usual length take some tens of nanoseconds, 5,000 digits some hundred
+    /// A typical number takes tens of nanoseconds, and one with 5,000 digits a few hundred
     /// microseconds.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<LongDouble> {
@@ -103,7 +103,8 @@ impl LongDouble {
             return None;
         };
         let (high, low) = if (one.2, one.1) >= (two.2, two.1) { (one, two) } else { (two, one) };
-        // Both to the exponent of `high`'s last bit − 63; what `low` loses only matters as a trace.
+        // Align both to the exponent of `high`'s last bit − 63. The bits that `low` loses only
+        // matter as a sticky bit.
         let gap = (high.2 - low.2) as u32;
         let (shifted, lost) = match gap {
             0..64 => (u128::from(low.1) << (63 - gap), false),
@@ -164,7 +165,7 @@ impl LongDouble {
         LongDouble { negative, size }
     }
 
-    /// Refuses what a finite text overflowed or, not being zero, underflowed to.
+    /// Refuses the result if a finite text overflowed, or a non-zero text underflowed to 0.
     fn in_range(self, is_nonzero: bool) -> Option<LongDouble> {
         let (_, mantissa, _) = self.parts()?;
         (mantissa != 0 || !is_nonzero).then_some(self)

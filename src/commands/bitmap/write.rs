@@ -80,25 +80,25 @@ pub const BITOP: Command = Command::new(
     bitop,
 );
 
-/// What BITOP makes of its sources.
+/// An operation of BITOP. DIFF, DIFF1, ANDOR and ONE are from Redis 8.2.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     And,
     Or,
     Xor,
     Not,
-    /// Bits of the first that no other has, …
+    /// Bits set in the first source and in no other.
     Diff,
-    /// … of others that the first has not, …
+    /// Bits set in another source but not in the first.
     Diff1,
-    /// … of the first that some other has, …
+    /// Bits set in the first source and in at least one other.
     AndOr,
-    /// … and that exactly one has: as in Redis 8.2.
+    /// Bits set in exactly one source.
     One,
 }
 
 impl Operation {
-    /// Reads the operation; the word is in upper case.
+    /// Parses an operation name, which must be in upper case.
     fn named(word: &[u8]) -> Option<Operation> {
         Some(match word {
             b"AND" => Operation::And,
@@ -113,12 +113,13 @@ impl Operation {
         })
     }
 
-    /// Whether older versions do not know it: replicas and the append-only file get its result.
+    /// Whether older Redis versions lack the operation. Its result is then propagated instead of
+    /// the command.
     fn is_newer(self) -> bool {
         !matches!(self, Operation::And | Operation::Or | Operation::Xor | Operation::Not)
     }
 
-    /// Whether the first source is joined last, with what the others have together.
+    /// Whether the first source is combined last, with the union of the others.
     fn meets_the_others(self) -> bool {
         matches!(self, Operation::Diff1 | Operation::AndOr)
     }
@@ -180,7 +181,7 @@ fn bitop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Int(len as i64))
 }
 
-/// The string that comes out, as long as the longest source.
+/// Computes the result, which is as long as the longest source.
 fn combine(
     cx: &Ctx<'_>,
     operation: Operation,

@@ -1,5 +1,5 @@
-//! Slots and the keys in them, answered without the control plane: admin tools ask for many slots
-//! in a row.
+//! CLUSTER subcommands for slots and their keys. They bypass the control plane, because admin tools
+//! query many slots in a row.
 
 use super::{enabled, too_many};
 use crate::base::Slot;
@@ -65,8 +65,8 @@ fn cluster_getkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
     let begun = cx.out.begin_deferred();
     let mut found = 0;
     let out = &mut *cx.out;
-    // Expired keys too: COUNTKEYSINSLOT counts them, and a slot is not handed over while it holds
-    // any.
+    // Include expired keys: COUNTKEYSINSLOT counts them, and a slot cannot change its owner while
+    // it contains any.
     cx.db.all_slots(args.plan())?.each_in_slot(slot, count, |entry| {
         out.bulk(entry.key());
         found += 1;
@@ -97,7 +97,7 @@ pub const CLUSTER_FLUSHSLOT: Command = Command::new(
     cluster_flushslot,
 );
 
-/// What takes long to be freed is freed elsewhere, whichever way is asked for.
+/// ASYNC and SYNC behave alike: large values are always freed in the background.
 fn cluster_flushslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     enabled(cx)?;
     if args.left() > 2 {
@@ -144,7 +144,7 @@ fn cluster_keyslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Int(i64::from(Slot::of(args.bytes()?).number())))
 }
 
-/// Whether a long script works on the slot: the command runs when that has ended.
+/// Whether a long script has reserved the slot. If so, the command is retried when the script ends.
 pub(super) fn is_kept_out(cx: &mut Ctx<'_>, slot: Slot) -> bool {
     cx.is_kept_out(|claims| claims.on(std::iter::once(Place { db: 0, slot })))
 }

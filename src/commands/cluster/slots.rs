@@ -1,4 +1,4 @@
-//! Who owns which slot: ADDSLOTS, DELSLOTS, FLUSHSLOTS, SETSLOT.
+//! Slot ownership: CLUSTER ADDSLOTS, DELSLOTS, FLUSHSLOTS and SETSLOT.
 
 use std::sync::Arc;
 
@@ -162,7 +162,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written);
     }
     let view = Arc::clone(cx.view.ok_or(CmdError::ClusterDisabled)?);
-    // No new keys come into a slot that is being moved away, so this count cannot grow.
+    // A migrating slot accepts no new keys, so this count cannot grow.
     let keys = cx.db.all_slots(args.plan())?.slot_len(slot) as u64;
     let change = judge(&*view, slot, &action, || keys).map_err(refused)?;
     let notice = notice(&view, slot, change);
@@ -171,7 +171,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let command = Admin::SetSlot(slot, action);
     let facts = local_facts(cx, keys);
     let request = Request::Cluster { command, facts };
-    // Whoever succeeds this node has to have the keys, and to know of it.
+    // A promoted replica must have the keys and must know that it owns the slot.
     let promised = cx.settings.min_replicas_to_ack as usize;
     let replicas = listeners.max(promised);
     if notice != Notice::First || replicas == 0 {

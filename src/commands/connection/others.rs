@@ -92,7 +92,7 @@ fn listed_by_id(cx: &Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Vec<Arc<ClientSh
     Ok(listed)
 }
 
-/// What a connection is used for.
+/// The client type, as in the TYPE option of CLIENT LIST and CLIENT KILL.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
     Normal,
@@ -114,7 +114,7 @@ impl Class {
 
     fn of(client: &ClientShared) -> Class {
         let flags = client.flags();
-        // As in Redis, who runs MONITOR counts as a replica elsewhere, but not here.
+        // As in Redis, a MONITOR client counts as a replica elsewhere, but not here.
         if flags.contains(ClientFlags::PRIMARY) {
             Class::Primary
         } else if flags.contains(ClientFlags::REPLICA) {
@@ -226,7 +226,7 @@ fn client_kill(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(kill(cx, found, count))
 }
 
-/// The least age, in seconds, of connections that are to go.
+/// Parses MAXAGE: the minimum age, in seconds, of the connections to kill.
 fn read_age(text: &[u8]) -> CmdResult<u64> {
     const NO_AGE: CmdError = CmdError::text("ERR maxage is not an integer or out of range");
     const TOO_YOUNG: CmdError = CmdError::text("ERR maxage should be greater than 0");
@@ -234,7 +234,7 @@ fn read_age(text: &[u8]) -> CmdResult<u64> {
     u64::try_from(age).ok().filter(|&age| age > 0).ok_or(TOO_YOUNG)
 }
 
-/// Which connections to kill: those that everything set here holds for.
+/// The filters of CLIENT KILL. A connection must match all that are set.
 #[derive(Default)]
 struct Filter<'a> {
     id: Option<u64>,
@@ -393,7 +393,7 @@ fn client_unblock(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Flag(unblocked))
 }
 
-/// Ends what a connection waits for, unless it has just got it or may not be disturbed.
+/// Unblocks a client, unless it has just been served or its wait cannot be interrupted.
 fn unblock(server: &Server, client: &ClientShared, with_error: bool) -> bool {
     let waits_for_report = client.flags().contains(ClientFlags::UNBLOCKABLE);
     let report = || waits_for_report.then(|| server.durability.take_out(client.id)).flatten();

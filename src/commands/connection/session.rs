@@ -1,4 +1,4 @@
-//! Talking to the connection itself: PING, ECHO, AUTH, HELLO, SELECT, RESET, QUIT.
+//! Session commands: PING, ECHO, AUTH, HELLO, SELECT, RESET and QUIT.
 
 use std::sync::Arc;
 
@@ -47,12 +47,13 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// The stream says who leads the shard and who counts.
+/// Applies a membership entry from the replication stream, which names the shard's leader and
+/// members.
 #[cold]
 fn take_record(cx: &Ctx<'_>, message: &[u8]) {
     match std::str::from_utf8(message).ok().and_then(|text| text.parse().ok()) {
         Some(record) => drop(cx.server.with_member(|member, _| member.take(record))),
-        None => tracing::warn!("a record of the shard cannot be read: written by a later version"),
+        None => tracing::warn!("cannot parse a shard membership entry: written by a later version"),
     }
 }
 
@@ -114,7 +115,7 @@ fn auth(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Makes the connection the user's, if the password is right.
+/// Authenticates the connection as the user, if the password is correct.
 fn authenticate(cx: &mut Ctx<'_>, args: &Args<'_>, name: &[u8], password: &[u8]) -> CmdResult<()> {
     let users = cx.users();
     let Some(user) = users.get(name).filter(|user| user.accepts(password)) else {
@@ -211,8 +212,7 @@ fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// What HELLO tells of this server. It calls itself `redis`: clients choose their code paths by
-/// that.
+/// Writes HELLO's reply. The server name is `redis`, because clients choose their code paths by it.
 fn greet(cx: &mut Ctx<'_>) {
     let mode = cx.server.mode();
     let is_sentinel = cx.server.identity.is_sentinel;
@@ -236,7 +236,7 @@ fn greet(cx: &mut Ctx<'_>) {
     out.array(0);
 }
 
-/// Gives the connection a name; an empty one takes it away.
+/// Sets the connection's name. An empty name clears it.
 pub(super) fn set_name(cx: &mut Ctx<'_>, name: &[u8]) -> CmdResult<()> {
     if !is_printable_word(name) {
         return Err(CmdError::text(

@@ -1,4 +1,4 @@
-//! Giving keys other names, copies and databases.
+//! RENAME, RENAMENX, COPY and MOVE.
 
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
@@ -77,7 +77,7 @@ fn renamenx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Flag(free))
 }
 
-/// Moves what is stored under one name, with its expiry, to another.
+/// Moves a key's value and expiry to another name.
 fn rename_to(cx: &mut Ctx<'_>, from: &Key<'_>, to: &Key<'_>) {
     let entry = cx.db.take(from).expect("the caller has seen the key");
     cx.db.put(to, entry);
@@ -131,7 +131,7 @@ fn copy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(SAME_OBJECT);
     }
     cx.db.bind(db, &mut to);
-    // Recorded as a use, before the copy takes over the access history.
+    // Record the access first, because the copy inherits the LRU/LFU metadata.
     cx.db.read(&from);
     let Some(entry) = cx.db.copy_entry(&from, &to) else {
         return Ok(Reply::Flag(false));
@@ -182,9 +182,9 @@ fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Flag(true))
 }
 
-/// The database of that number.
+/// Validates a database number.
 pub fn database(cx: &Ctx<'_>, number: i32) -> CmdResult<u8> {
-    // A cluster has only one, but says so in words of its own.
+    // A cluster has only database 0, but callers report that with a different error.
     let known = |number: &usize| *number < cx.settings.databases as usize;
     let number = usize::try_from(number).ok().filter(known);
     number.and_then(|number| u8::try_from(number).ok()).ok_or(CmdError::DbOutOfRange)

@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF: how safe a connection's writes are.
+//! WAIT and WAITAOF: waiting until a connection's writes are durable.
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
@@ -78,7 +78,7 @@ fn waitaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.wait_durable(need, deadline, Report::Disks)
 }
 
-/// The timeout in milliseconds that comes next; 0 is for ever.
+/// Reads a timeout in milliseconds and returns the deadline. 0 means no timeout.
 fn deadline(cx: &Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Option<Millis>> {
     match parse_i64(args.bytes()?) {
         None => Err(CmdError::text("ERR timeout is not an integer or out of range")),

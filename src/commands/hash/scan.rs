@@ -1,4 +1,4 @@
-//! Walking a hash in steps.
+//! HSCAN.
 
 use crate::commands::scan::{self, Extra};
 use crate::commands::{Args, Command, Ctx, Reply};

@@ -1,4 +1,4 @@
-//! The commands that wait until there is an element to take.
+//! Blocking list commands: BLPOP, BRPOP, BLMPOP, BLMOVE and BRPOPLPUSH.
 
 use smallvec::SmallVec;
 
@@ -16,7 +16,7 @@ const TIMEOUT: Arg = Arg::new("timeout", ArgKind::Double);
 const TIMEOUT_HISTORY: &[(&str, &str)] =
     &[("6.0.0", "`timeout` is interpreted as a double instead of an integer.")];
 
-/// What BLPOP and BRPOP have in common.
+/// The common part of the declarations of BLPOP and BRPOP.
 const POP: CommandSpec = CommandSpec {
     since: "2.0.0",
     complexity: "O(N) where N is the number of provided keys.",
@@ -62,7 +62,7 @@ fn pop(cx: &mut Ctx<'_>, args: &mut Args<'_>, end: End) -> CmdResult<Reply> {
         if cx.skips(key) {
             continue;
         }
-        // Forgotten again if there is nothing to go with it.
+        // The reply is rewound to this mark if the key has no element.
         let mark = cx.out.mark();
         cx.out.array(2);
         cx.out.bulk(key.bytes);
@@ -99,7 +99,7 @@ pub const BLMPOP: Command = Command::new(
 );
 
 fn blmpop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    // The timeout comes first and is judged last.
+    // The timeout is the first argument but is validated last.
     let mut timeout = *args;
     args.bytes()?;
     let wanted = Wanted::read(args)?;
@@ -123,7 +123,7 @@ pub const BLMOVE: Command = Command::new(
     blmove,
 );
 
-/// What BLMOVE and BRPOPLPUSH have in common.
+/// The common part of the declarations of BLMOVE and BRPOPLPUSH.
 const WAITING_MOVE: CommandSpec = CommandSpec {
     flags: Flags::WRITE.union(Flags::DENY_OOM).union(Flags::BLOCKING),
     plan: Plan::Alone,
@@ -173,7 +173,7 @@ fn move_or_wait(cx: &mut Ctx<'_>, args: &mut Args<'_>, shift: &Shift<'_>) -> Cmd
     if shift.run(cx)? {
         return Ok(Reply::Written);
     }
-    // Whoever waited in vain is told so by an array, who may not wait is not.
+    // A timeout replies with a null array. A client that may not block gets a null bulk string.
     let otherwise = if cx.may_block { Reply::NilArray } else { Reply::Nil };
     cx.block(Blocking::on(Kind::List, &[shift.source], deadline, otherwise))
 }

@@ -1,4 +1,4 @@
-//! Commands about all keys at once.
+//! Commands on whole databases.
 
 use std::sync::atomic::Ordering;
 
@@ -116,7 +116,7 @@ fn save_emptiness(cx: &mut Ctx<'_>) -> CmdResult<Reply> {
     cx.ask(Request::Snapshot(SnapshotRequest::SaveFlushed))
 }
 
-/// ASYNC and SYNC say when memory is given back; here it never is while anybody waits.
+/// Accepts ASYNC and SYNC, which behave alike: memory is always freed in the background.
 fn read_mode(args: &mut Args<'_>) -> CmdResult<()> {
     match args.token() {
         None => Ok(()),
@@ -126,7 +126,7 @@ fn read_mode(args: &mut Args<'_>) -> CmdResult<()> {
 }
 
 fn flush(cx: &mut Ctx<'_>, db: u8) {
-    // Replicas may have keys that are gone here.
+    // Propagate even if the database is empty: replicas may still have keys.
     cx.propagate_always();
     cx.flushes_migrations();
     cx.changing_all(db);
@@ -162,7 +162,8 @@ fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let one = args.int32().map_err(|_| BAD_FIRST)?;
     let other = args.int32().map_err(|_| BAD_SECOND)?;
     let (one, other) = (database(cx, one)?, database(cx, other)?);
-    // Watched or awaited keys may be in either, before or after.
+    // Watched keys and keys with blocked clients may exist in either database, before or after the
+    // swap.
     [one, other].into_iter().for_each(|db| cx.changing_all(db));
     cx.invalidate_what_was_read();
     cx.db.swap(one, other);

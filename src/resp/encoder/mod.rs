@@ -1,11 +1,11 @@
-//! Writes replies in either protocol version.
+//! The reply encoder for RESP2 and RESP3.
 //!
-//! One buffer, and a list of places in it where a big value is to be sent by reference. Handlers
-//! say what they mean (a map, a double); how that looks in RESP2 is decided here and nowhere else.
+//! It has one buffer, plus a list of positions at which big values are sent by reference. Handlers
+//! write RESP3 types such as maps and doubles, and only this module maps them to RESP2.
 //!
-//! An encoder can have a limit on the bytes that it copies. Beyond the limit it drops what it is
-//! given, so a handler needs no check of its own unless only the limit would end its loop. The
-//! output is incomplete from then on: the owner must not send it.
+//! An encoder can have a limit on the bytes that it copies. It drops writes beyond the limit, so a
+//! handler needs its own check only if nothing else would end its loop. The output is then
+//! incomplete, and the owner must not send it.
 
 use bytes::Bytes;
 
@@ -13,10 +13,10 @@ use super::spares::Spares;
 use super::value::Value;
 use crate::base::number::{format_double, format_plain_double};
 
-/// From this length on a shared value is sent by reference; copying less is cheaper than another
-/// slice.
+/// From this length on, a shared value is sent by reference. For shorter ones, a copy is cheaper
+/// than another I/O slice.
 pub const SHARED_MIN: usize = 16 * 1024;
-/// A deferred array's elements up to this length are shifted to make room for its header.
+/// Up to this many bytes of a deferred array's elements are shifted to insert its header.
 const SHIFT_MAX: usize = 16 * 1024;
 
 /// The protocol version a client has chosen with HELLO.
@@ -27,7 +27,7 @@ pub enum Proto {
     Resp3,
 }
 
-/// A position in the replies written so far. Void once the encoder has been drained.
+/// A position in the encoded output. It is invalid once the encoder has been drained.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Mark {
@@ -35,11 +35,11 @@ pub struct Mark {
     shared: usize,
 }
 
-/// Collects replies; [`super::OutputQueue::take_from`] takes them away.
+/// A buffer of encoded replies, which [`super::OutputQueue::take_from`] drains.
 #[derive(Debug)]
 pub struct Encoder {
     pub(super) buf: Vec<u8>,
-    /// What is to be sent before the byte of `buf` at that offset; ascending.
+    /// Shared values, each with the offset in `buf` before which it is sent, in ascending order.
     pub(super) shared: Vec<(usize, Bytes)>,
     shared_bytes: usize,
     proto: Proto,
@@ -63,7 +63,7 @@ impl Encoder {
         Encoder { buf, shared, shared_bytes: 0, proto, limit: usize::MAX, dropped_at: None }
     }
 
-    /// Takes a buffer for what will be written, unless it has one.
+    /// Takes a buffer from the pool, unless the encoder already has one.
     #[inline]
     pub fn borrow(&mut self, spares: &mut Spares) {
         if self.buf.capacity() == 0 {
@@ -71,7 +71,7 @@ impl Encoder {
         }
     }
 
-    /// Gives the buffer of an empty encoder back.
+    /// Returns an empty encoder's buffer to the pool.
     #[inline]
     pub fn give_back(&mut self, spares: &mut Spares) {
         if self.is_empty() && self.heap_bytes() > 0 {
@@ -112,14 +112,14 @@ impl Encoder {
         self.buf.is_empty() && self.shared.is_empty()
     }
 
-    /// Everything written, if it is in one piece.
+    /// The whole output, if it is contiguous.
     #[inline]
     #[must_use]
     pub fn whole(&self) -> Option<&[u8]> {
         self.shared.is_empty().then_some(&self.buf[..])
     }
 
-    /// Forgets everything written.
+    /// Discards the output.
     pub fn clear(&mut self) {
         self.buf.clear();
         self.shared.clear();
@@ -142,7 +142,7 @@ impl Encoder {
         Encoder { buf, shared, shared_bytes, ..Encoder::new(self.proto) }
     }
 
-    /// Adds what another encoder has.
+    /// Appends another encoder's output.
     pub fn append(&mut self, other: Encoder) {
         let base = self.buf.len();
         self.shared_bytes += other.shared_bytes;
@@ -217,7 +217,7 @@ impl Encoder {
         self.bulk(itoa::Buffer::new().format(value).as_bytes());
     }
 
-    /// A value that is kept elsewhere too: a big one is not copied.
+    /// Writes a shared value as a bulk string, without copying it if it is big.
     pub fn bulk_shared(&mut self, bytes: Bytes) {
         if bytes.len() < SHARED_MIN {
             return self.bulk(&bytes);
@@ -257,13 +257,13 @@ impl Encoder {
         self.length(self.pick(b'*', b'~'), len);
     }
 
-    /// Begins a message that is not the answer to a request.
+    /// Begins an out-of-band push message.
     #[inline]
     pub fn push(&mut self, len: usize) {
         self.length(self.pick(b'*', b'>'), len);
     }
 
-    /// A score, a distance: 17 significant digits.
+    /// Writes a double, such as a score, with 17 significant digits.
     pub fn double(&mut self, value: f64) {
         let text = format_double(value);
         match self.proto {
@@ -295,7 +295,7 @@ impl Encoder {
         self.buf.extend_from_slice(text);
     }
 
-    /// Text for people, with its format's three letters (`txt`, `mkd`).
+    /// Writes a verbatim string with its three-letter format (`txt`, `mkd`).
     pub fn verbatim(&mut self, format: [u8; 3], text: &[u8]) {
         if !self.fits(text.len()) {
             return;
@@ -444,7 +444,8 @@ impl Encoder {
         self.shared.push((self.buf.len(), bytes));
     }
 
-    /// Puts a header before what was written since `begun`: shifts a little, but never a lot.
+    /// Inserts a header before the bytes written since `begun`. At most `SHIFT_MAX` bytes are
+    /// shifted.
     fn insert_length(&mut self, begun: Mark, sigil: u8, len: usize) {
         let mut digits = itoa::Buffer::new();
         let header = [&[sigil], digits.format(len).as_bytes(), b"\r\n"].concat();

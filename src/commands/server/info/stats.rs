@@ -1,4 +1,4 @@
-//! What was counted since the start or the last CONFIG RESETSTAT, and the rates of it.
+//! INFO's Stats section: counters since the start or the last CONFIG RESETSTAT, and their rates.
 
 use super::figure::{Figure, Source, always, by_workers, counter, gauge};
 
@@ -6,8 +6,8 @@ pub(super) const FIGURES: &[Figure] = &[
     counter("total_connections_received", "Connections that clients have opened.", |it| {
         &it.stats.connections_received
     }),
-    by_workers("total_commands_processed", "Commands that were run.", |it| &it.commands),
-    gauge("instantaneous_ops_per_sec", "Commands a second, lately.", |it| {
+    by_workers("total_commands_processed", "Commands processed.", |it| &it.commands),
+    gauge("instantaneous_ops_per_sec", "Recent commands per second.", |it| {
         it.server.stats.rates.lock().operations.per_second().into()
     }),
     by_workers("total_net_input_bytes", "Bytes from clients.", |it| &it.net_in_bytes),
@@ -16,10 +16,10 @@ pub(super) const FIGURES: &[Figure] = &[
         &it.stats.net_repl_in_bytes
     }),
     counter("total_net_repl_output_bytes", "Bytes to replicas.", |it| &it.stats.net_repl_out_bytes),
-    gauge("instantaneous_input_kbps", "KiB a second from clients, lately.", |it| {
+    gauge("instantaneous_input_kbps", "Recent KiB per second from clients.", |it| {
         kib(it.server.stats.rates.lock().net_in_bytes.per_second()).into()
     }),
-    gauge("instantaneous_output_kbps", "KiB a second to clients, lately.", |it| {
+    gauge("instantaneous_output_kbps", "Recent KiB per second to clients.", |it| {
         kib(it.server.stats.rates.lock().net_out_bytes.per_second()).into()
     }),
     always("instantaneous_input_repl_kbps", "0.00"),
@@ -27,41 +27,41 @@ pub(super) const FIGURES: &[Figure] = &[
     counter("rejected_connections", "Connections refused because of `maxclients`.", |it| {
         &it.stats.connections_rejected
     }),
-    counter("sync_full", "Full copies for replicas.", |it| &it.stats.sync_full),
-    counter("sync_partial_ok", "Replicas that went on where they had stopped.", |it| {
-        &it.stats.sync_partial_ok
-    }),
-    counter("sync_partial_err", "Replicas that wanted that and got a full copy.", |it| {
+    counter("sync_full", "Full syncs served to replicas.", |it| &it.stats.sync_full),
+    counter("sync_partial_ok", "Partial resyncs accepted.", |it| &it.stats.sync_partial_ok),
+    counter("sync_partial_err", "Partial resyncs refused, which became full syncs.", |it| {
         &it.stats.sync_partial_err
     }),
-    by_workers("expired_keys", "Keys whose time was over.", |it| &it.expired_keys),
+    by_workers("expired_keys", "Keys deleted because they expired.", |it| &it.expired_keys),
     always("expired_stale_perc", "0.00"),
     always("expired_time_cap_reached_count", "0"),
     always("expire_cycle_cpu_milliseconds", "0"),
-    counter("evicted_keys", "Keys that went because of `maxmemory`.", |it| &it.stats.evicted_keys),
-    counter("evicted_clients", "Clients that went because of `maxmemory-clients`.", |it| {
+    counter("evicted_keys", "Keys evicted because of `maxmemory`.", |it| &it.stats.evicted_keys),
+    counter("evicted_clients", "Clients evicted because of `maxmemory-clients`.", |it| {
         &it.stats.evicted_clients
     }),
     Figure {
         name: "total_eviction_exceeded_time",
-        help: "For how long more than `maxmemory` was in use, in milliseconds.",
+        help: "Total milliseconds spent above `maxmemory`.",
         source: Source::Counted {
             read: |it| it.server.memory.exceeded_for(it.now).0.0.into(),
             clear: |server| server.memory.forget_exceeded(),
         },
     },
-    gauge("current_eviction_exceeded_time", "For how long that has been so now.", |it| {
-        it.server.memory.exceeded_for(it.now).1.0.into()
-    }),
-    by_workers("keyspace_hits", "Keys that were read and there.", |it| &it.hits),
-    by_workers("keyspace_misses", "Keys that were read and not there.", |it| &it.misses),
+    gauge(
+        "current_eviction_exceeded_time",
+        "Milliseconds of the current period above `maxmemory`.",
+        |it| it.server.memory.exceeded_for(it.now).1.0.into(),
+    ),
+    by_workers("keyspace_hits", "Reads that found their key.", |it| &it.hits),
+    by_workers("keyspace_misses", "Reads of a missing key.", |it| &it.misses),
     gauge("pubsub_channels", "Channels with a subscriber.", |it| {
         it.server.pubsub.channel_counts().0.into()
     }),
     gauge("pubsub_patterns", "Patterns with a subscriber.", |it| {
         it.server.pubsub.patterns().into()
     }),
-    gauge("pubsubshard_channels", "Channels of shards with a subscriber.", |it| {
+    gauge("pubsubshard_channels", "Shard channels with a subscriber.", |it| {
         it.server.pubsub.channel_counts().1.into()
     }),
     always("latest_fork_usec", "0"),
@@ -69,7 +69,7 @@ pub(super) const FIGURES: &[Figure] = &[
     always("migrate_cached_sockets", "0"),
     gauge(
         "slave_expires_tracked_keys",
-        "Keys with a time to live that clients have written to this replica.",
+        "Keys with a TTL that clients have written to this replica.",
         |it| it.server.own_expiries.len().into(),
     ),
     always("active_defrag_hits", "0"),
@@ -78,10 +78,10 @@ pub(super) const FIGURES: &[Figure] = &[
     always("active_defrag_key_misses", "0"),
     always("total_active_defrag_time", "0"),
     always("current_active_defrag_time", "0"),
-    gauge("tracking_total_keys", "Keys remembered for CLIENT TRACKING.", |it| {
+    gauge("tracking_total_keys", "Keys in the CLIENT TRACKING table.", |it| {
         it.server.tracking.totals().0.into()
     }),
-    gauge("tracking_total_items", "Clients remembered for these keys, added up.", |it| {
+    gauge("tracking_total_items", "Clients per tracked key, summed over all keys.", |it| {
         it.server.tracking.totals().1.into()
     }),
     gauge("tracking_total_prefixes", "Prefixes that clients track.", |it| {
@@ -89,10 +89,10 @@ pub(super) const FIGURES: &[Figure] = &[
     }),
     counter(
         "unexpected_error_replies",
-        "Commands of the primary or the append-only file that failed.",
+        "Commands from the primary or the AOF that failed.",
         |it| &it.stats.unexpected_errors,
     ),
-    by_workers("total_error_replies", "Errors that were answered.", |it| &it.errors),
+    by_workers("total_error_replies", "Error replies sent.", |it| &it.errors),
     always("dump_payload_sanitizations", "0"),
     by_workers("total_reads_processed", "Reads from connections.", |it| &it.reads),
     by_workers("total_writes_processed", "Writes to connections.", |it| &it.writes),
@@ -100,24 +100,24 @@ pub(super) const FIGURES: &[Figure] = &[
     always("io_threaded_writes_processed", "0"),
     counter(
         "client_query_buffer_limit_disconnections",
-        "Clients cut off because of `client-query-buffer-limit`.",
+        "Clients disconnected because of `client-query-buffer-limit`.",
         |it| &it.stats.client_query_buffer_limit_disconnections,
     ),
     counter(
         "client_output_buffer_limit_disconnections",
-        "Clients cut off because of `client-output-buffer-limit`.",
+        "Clients disconnected because of `client-output-buffer-limit`.",
         |it| &it.stats.client_output_buffer_limit_disconnections,
     ),
     always("reply_buffer_shrinks", "0"),
     always("reply_buffer_expands", "0"),
-    counter("acl_access_denied_auth", "Logins that failed.", |it| &it.stats.acl_access_denied_auth),
-    counter("acl_access_denied_cmd", "Commands that a user may not run.", |it| {
+    counter("acl_access_denied_auth", "Failed authentications.", |it| {
+        &it.stats.acl_access_denied_auth
+    }),
+    counter("acl_access_denied_cmd", "ACL denials of a command.", |it| {
         &it.stats.acl_access_denied_cmd
     }),
-    counter("acl_access_denied_key", "Commands on keys that a user may not touch.", |it| {
-        &it.stats.acl_access_denied_key
-    }),
-    counter("acl_access_denied_channel", "Commands on channels that a user may not use.", |it| {
+    counter("acl_access_denied_key", "ACL denials of a key.", |it| &it.stats.acl_access_denied_key),
+    counter("acl_access_denied_channel", "ACL denials of a channel.", |it| {
         &it.stats.acl_access_denied_channel
     }),
     counter("acl_access_denied_db", "Commands on databases that a user may not use.", |it| {
