@@ -75,7 +75,7 @@ impl<'a> Demand<'a> {
         }
     }
 
-    /// What was denied: the command's name, the key, the channel or the named database.
+    /// The denied object: the command's name, the key, the channel or the named database.
     #[must_use]
     pub fn object(&self, denied: Denied) -> Cow<'_, [u8]> {
         match denied {
@@ -96,7 +96,7 @@ fn uses_selected_database(command: &Registered) -> bool {
     }
 }
 
-/// The databases that the arguments name. The handler refuses an argument that is no database.
+/// The databases that the arguments name. The handler refuses an invalid database number.
 fn named_databases(usage: DatabaseUse, request: RawRequest<'_>) -> SmallVec<[u32; 2]> {
     let number = |text: &[u8]| u32::try_from(parse_i64(text)?).ok();
     match usage {

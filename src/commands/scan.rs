@@ -128,7 +128,7 @@ impl<'a> Options<'a> {
     /// Reads all arguments that are left.
     ///
     /// # Errors
-    /// A syntax error, or a COUNT that is no integer.
+    /// A syntax error, or a COUNT that is not an integer.
     pub fn read(args: &mut Args<'a>, extra: Extra) -> CmdResult<Options<'a>> {
         let mut options =
             Options { pattern: None, count: COUNT, kinds: Kinds::All, values: true, slot: None };

@@ -63,7 +63,7 @@ fn every_byte_and_count_is_that_of_redis() {
     }
 }
 
-/// What PFMERGE left in Redis 7.0.15.
+/// The expected values are PFMERGE's results in Redis 7.0.15.
 #[test]
 fn merges_are_those_of_redis() {
     let (a, b, k) = (filled("a", 300), filled("b", 200), filled("element:", 100_000));
