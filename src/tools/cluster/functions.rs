@@ -1,20 +1,19 @@
-//! Functions are in no slot, so they move with none: whoever gets keys of a server is given its
-//! libraries, too.
+//! Function libraries. They belong to no slot, so the tool has to load them on each primary.
 
 use super::error::ToolError;
 use super::link::Link;
 use crate::resp::Value;
 
-/// Gives a node the libraries that another has, as they were written: each version has its own
-/// form for those of FUNCTION DUMP. How many there were.
+/// Copies a node's libraries to another node and returns their number. It copies source code,
+/// because the format of FUNCTION DUMP depends on the server version.
 ///
 /// # Errors
-/// If one of the two refuses.
+/// If either node refuses.
 pub(super) fn copy(from: &mut Link, to: &mut Link) -> Result<usize, ToolError> {
     let command = ["FUNCTION", "LIST", "WITHCODE"];
     let reply = from.call(&command)?;
     match reply.error() {
-        // Versions before 7 know no functions.
+        // Versions before 7 have no functions.
         Some(text) if text.starts_with(b"ERR unknown command") => return Ok(0),
         Some(text) => return Err(from.refusal(&command, text)),
         None => {}

@@ -1,140 +1,221 @@
-//! `backup`: a snapshot of each primary, and a manifest that describes them.
+//! `backup`: saves every slot from a node that provably held all of its keys at that time.
+//!
+//! The backup works in rounds. Each round surveys the cluster, [plans](plan) where the unsaved
+//! slots are, and reads them from [snapshots](save) or [key by key](by_key). A slot counts as saved
+//! only if the [observations](observation) around the read agree; the others wait for the next
+//! round. The [manifest] lists the slots that each file is valid for.
 
+mod by_key;
+mod directory;
+mod manifest;
+mod observation;
+mod plan;
 pub(super) mod restore;
+mod save;
+mod scan;
 pub(super) mod verify;
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::time::Instant;
 
 use indicatif::ProgressBar;
-use serde::{Deserialize, Serialize};
 
+use self::directory::Directory;
+use self::manifest::{Manifest, Snapshot};
+use self::plan::{Holders, Obstacle, Plan, Stall};
+use self::save::Saved;
+use super::deliver::router::{assigned_slots, is_temporary};
 use super::error::ToolError;
-use super::member::Member;
-use super::{Session, ranges, show, snapshot};
+use super::picture::Picture;
+use super::{Session, ranges, show};
+use crate::base::error::with_causes;
+use crate::base::{NodeId, Slot, SlotSet};
+
+/// After the first round, a node's remaining slots are read key by key if there are at most this
+/// many. That is cheaper than a second snapshot.
+const BY_KEY_SLOTS_MAX: usize = 64;
 
 #[derive(clap::Args)]
 pub(super) struct BackupOptions {
-    /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a folder, which is made.
+    /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a directory, which is
+    /// created.
     #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "FOLDER"])]
     words: Vec<String>,
 }
 
-/// What the folder holds, in a file of its own.
-#[derive(Serialize, Deserialize)]
-struct Contents {
-    version: u32,
-    snapshots: Vec<Snapshot>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Snapshot {
-    file: String,
-    node: String,
-    id: String,
-    slots: String,
-    keys: u64,
-    bytes: u64,
-}
-
-const CONTENTS: &str = "cluster.json";
-const VERSION: u32 = 1;
-
-/// Saves a snapshot of each primary, all at the same time.
+/// Saves all slots into a directory.
 ///
 /// # Errors
-/// If a primary is missing or refuses, or a file cannot be written.
+/// If some slots cannot be saved, or a file cannot be written. The directory has no backup then.
 pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), ToolError> {
-    let (entry, folder) = session.entry_and(&options.words)?;
+    let (entry, path) = session.entry_and(&options.words)?;
     let picture = session.survey(entry.as_ref())?;
-    if let Some(silent) = picture.silent.iter().find(|one| !one.seen.slots.is_empty()) {
-        let (node, why) = (&silent.seen.address, &silent.why);
-        return Err(ToolError::Unsound(format!("{node} has slots and does not answer: {why}")));
+    if assigned_slots(&picture).is_empty() {
+        return Err(ToolError::Unsound("no node owns slots, so there is nothing to save".into()));
     }
-    if picture.primaries().all(|primary| primary.slots.is_empty()) {
-        let what = "nobody owns any slots, so there is nothing to save".to_owned();
-        return Err(ToolError::Unsound(what));
+    let directory = Directory::lock(Path::new(&path))?;
+    let mut backup = Backup {
+        session,
+        directory: &directory,
+        bar: session.show.progress("saving", 0),
+        snapshots: Vec::new(),
+        saved: SlotSet::empty(),
+        file_counts: BTreeMap::new(),
+        reads_by_key: false,
+    };
+    backup.save_all(picture).map_err(|error| error.after("no backup was made"))?;
+    backup.bar.finish_and_clear();
+    let unassigned = Slot::all().collect::<SlotSet>().without(&backup.saved);
+    let manifest = Manifest::new(backup.snapshots);
+    directory.commit(&manifest)?;
+    if !unassigned.is_empty() {
+        let slots = ranges::show_short(&unassigned);
+        show::notice(&show::warning(&format!("slots {slots} have no owner and were not saved")));
     }
-    let folder = PathBuf::from(folder);
-    fs::create_dir_all(&folder).map_err(|cause| failed("make", &folder, cause))?;
-    if folder.join(CONTENTS).exists() {
-        return Err(ToolError::Usage(format!("{} has a backup already", folder.display())));
-    }
-    let primaries: Vec<&Member> =
-        picture.primaries().filter(|primary| !primary.slots.is_empty()).collect();
-    let bar = session.show.progress("saving", 0);
-    let saved: Vec<Result<Snapshot, ToolError>> = std::thread::scope(|scope| {
-        let (folder, bar) = (&folder, &bar);
-        let start = |primary| scope.spawn(move || save(session, primary, folder, bar));
-        let threads: Vec<_> = primaries.into_iter().map(start).collect();
-        threads.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
-    });
-    bar.finish_and_clear();
-    let snapshots = saved.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let contents = Contents { version: VERSION, snapshots };
-    let text = serde_json::to_string_pretty(&contents).map_err(io::Error::other);
-    let path = folder.join(CONTENTS);
-    text.and_then(|text| write_manifest(&path, &text))
-        .map_err(|cause| failed("write", &path, cause))?;
-    let (mut keys, mut bytes) = (0, 0);
-    for snapshot in &contents.snapshots {
-        keys += snapshot.keys;
-        bytes += snapshot.bytes;
-    }
-    let (count, bytes) = (contents.snapshots.len(), show::bytes(bytes));
-    let text = format!("{keys} keys of {count} primaries, {bytes}, in {}", folder.display());
-    session.show.say(show::good(&text));
-    session.show.result(&contents)
+    let keys = manifest.keys.unwrap_or(0);
+    let primaries = manifest.snapshots.iter().map(|it| &it.id).collect::<BTreeSet<_>>().len();
+    let bytes = show::bytes(manifest.snapshots.iter().map(|it| it.bytes).sum());
+    let summary = format!("{keys} keys of {primaries} primaries, {bytes}, in {path}");
+    session.show.say(show::good(&summary));
+    session.show.result(&manifest)
 }
 
-fn save(
-    session: &Session,
-    primary: &Member,
-    folder: &Path,
-    bar: &ProgressBar,
-) -> Result<Snapshot, ToolError> {
-    let file = format!("{}.rdb", primary.id);
-    let path = folder.join(&file);
-    let mut link = session.link(&primary.address)?;
-    // Not every version knows that nothing is to follow the snapshot.
-    link.call(&["REPLCONF", "rdb-only", "1"])?;
-    let broken = |cause| failed("write", &path, cause);
-    let mut written = create_private(&path).map_err(broken)?;
-    link.send(b"SYNC\r\n")?;
-    let bytes = snapshot::fetch(&mut link, bar, |part| written.write_all(part).map_err(broken))?;
-    written.sync_all().map_err(broken)?;
-    drop(link);
-    // It is read as a node would read it: a backup that cannot be is none.
-    let keys = verify::count_keys(&path)?;
-    Ok(Snapshot {
-        file,
-        node: primary.address.to_string(),
-        id: primary.id.to_string(),
-        slots: ranges::show(&primary.slots),
-        keys,
-        bytes,
-    })
+struct Backup<'a> {
+    session: &'a Session,
+    directory: &'a Directory,
+    bar: ProgressBar,
+    snapshots: Vec<Snapshot>,
+    saved: SlotSet,
+    /// The number of file names that have been used for each node.
+    file_counts: BTreeMap<NodeId, u32>,
+    /// Whether a few slots of one owner are read key by key.
+    reads_by_key: bool,
 }
 
-/// Creates or empties a file that only its owner can read.
-fn create_private(path: &Path) -> io::Result<File> {
-    const MODE: u32 = 0o600;
-    let file = File::options().write(true).create(true).truncate(true).mode(MODE).open(path)?;
-    // An interrupted backup may have left the file with another mode.
-    if file.metadata()?.permissions().mode() & 0o777 != MODE {
-        // Some network file systems have no modes; a backup there is still a backup.
-        file.set_permissions(Permissions::from_mode(MODE)).ok();
+/// One read of a round.
+struct Job {
+    holders: Holders,
+    slots: SlotSet,
+    is_snapshot: bool,
+    /// The names of the files for the owner and the target.
+    names: Vec<String>,
+}
+
+impl Backup<'_> {
+    fn save_all(&mut self, mut picture: Picture) -> Result<(), ToolError> {
+        let mut wanted = SlotSet::empty();
+        let mut stall = Stall::default();
+        loop {
+            let open = picture.primaries().flat_map(|it| &it.open).map(|open| open.slot);
+            wanted = wanted.iter().chain(assigned_slots(&picture).iter()).chain(open).collect();
+            let saved_before = self.saved.len();
+            let obstacle = self.round(&picture, &wanted.without(&self.saved))?;
+            if self.saved == wanted {
+                return Ok(());
+            }
+            if self.saved.len() > saved_before {
+                stall = Stall::default();
+                // The first snapshot has brought the function libraries.
+                self.reads_by_key |= saved_before == 0;
+            }
+            let Obstacle { reason, limit } =
+                obstacle.unwrap_or_else(|| Obstacle::temporary("slots keep moving".to_owned()));
+            let Some(pause) = stall.retry_after(limit, Instant::now()) else {
+                return Err(ToolError::Unsound(reason));
+            };
+            self.bar.set_message(reason);
+            std::thread::sleep(pause);
+            picture = survey_again(self.session, &picture)?;
+        }
     }
-    Ok(file)
+
+    /// Runs the reads for `unsaved` concurrently. Returns why some slots remain unsaved.
+    fn round(
+        &mut self,
+        picture: &Picture,
+        unsaved: &SlotSet,
+    ) -> Result<Option<Obstacle>, ToolError> {
+        let mut plan = Plan::new(picture, unsaved);
+        let reads = std::mem::take(&mut plan.reads).into_iter();
+        let jobs: Vec<Job> = reads.map(|(holders, slots)| self.job(holders, slots)).collect();
+        let results: Vec<_> = std::thread::scope(|scope| {
+            let backup = &*self;
+            let threads: Vec<_> =
+                jobs.iter().map(|job| scope.spawn(move || backup.read(picture, job))).collect();
+            threads
+                .into_iter()
+                .map(|thread| thread.join().expect("a read does not panic"))
+                .collect()
+        });
+        for (job, result) in jobs.into_iter().zip(results) {
+            let has_alternative = !job.is_snapshot && job.holders.is_owner_only();
+            self.reads_by_key &= !(has_alternative && result.is_err());
+            let saved = match result {
+                Err(error) if has_alternative || is_temporary(&error) => {
+                    Saved::nothing(with_causes(&error))
+                }
+                result => result?,
+            };
+            if saved.snapshots.is_empty() {
+                job.names.iter().for_each(|name| self.directory.discard(name));
+            }
+            self.saved = self.saved.iter().chain(saved.slots.iter()).collect();
+            self.snapshots.extend(saved.snapshots);
+            saved.obstacle.into_iter().for_each(|obstacle| plan.report(obstacle));
+        }
+        Ok(plan.obstacle)
+    }
+
+    fn job(&mut self, holders: Holders, slots: SlotSet) -> Job {
+        let is_few = self.reads_by_key && slots.len() <= BY_KEY_SLOTS_MAX;
+        let name = |node: NodeId| match self
+            .file_counts
+            .entry(node)
+            .and_modify(|it| *it += 1)
+            .or_insert(1)
+        {
+            1 => format!("{node}.rdb"),
+            count => format!("{node}-{count}.rdb"),
+        };
+        let names = [holders.owner].into_iter().chain(holders.target).map(name).collect();
+        Job { is_snapshot: holders.is_owner_only() && !is_few, holders, slots, names }
+    }
+
+    fn read(&self, picture: &Picture, job: &Job) -> Result<Saved, ToolError> {
+        let Backup { session, directory, bar, .. } = self;
+        let Job { holders, slots, names, .. } = job;
+        match picture.node(holders.owner) {
+            Some(owner) if job.is_snapshot => {
+                save::save_snapshot((session, directory, bar), &owner.me, &names[0], slots)
+            }
+            _ => by_key::save_keys((session, directory, picture), holders, names, slots),
+        }
+    }
 }
 
-/// Writes the manifest durably: a directory without one is no backup.
-fn write_manifest(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = create_private(path)?;
-    writeln!(file, "{text}")?;
-    file.sync_all()
+/// Surveys the cluster through the first node of an earlier survey that answers.
+fn survey_again(session: &Session, earlier: &Picture) -> Result<Picture, ToolError> {
+    let mut result = Err(ToolError::Failed("no node of the cluster answers".to_owned()));
+    for node in &earlier.nodes {
+        result = session.survey(Some(&node.me.address));
+        // A node that was removed from the cluster knows no slots.
+        if result.as_ref().is_ok_and(|picture| !assigned_slots(picture).is_empty()) {
+            break;
+        }
+    }
+    result
+}
+
+/// The value of a field in a reply to INFO.
+fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}
+
+fn info_number(info: &str, name: &str) -> Option<u64> {
+    info_field(info, name)?.parse().ok()
 }
 
 fn open(path: &Path) -> Result<File, ToolError> {

@@ -1,16 +1,14 @@
 //! Verification of a backup: every snapshot loads, and is the file that the manifest describes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::{CONTENTS, Contents, VERSION, failed, open};
-use crate::persist::rdb::Fault;
-use crate::persist::rdb::file::{Record, Sink};
+use super::manifest::{self, ListedFile, MANIFEST, Snapshot};
+use super::scan::{KeyFacts, Scan};
 use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::{Session, show, snapshot};
+use crate::tools::cluster::{Session, show};
 
 #[derive(clap::Args)]
 pub(in crate::tools::cluster) struct Options {
@@ -19,30 +17,43 @@ pub(in crate::tools::cluster) struct Options {
     path: PathBuf,
 }
 
-/// The manifest that `redis-cli --cluster backup` writes.
-const REDIS_CLI_MANIFEST: &str = "nodes.json";
-
-/// An entry of [`REDIS_CLI_MANIFEST`].
-#[derive(Deserialize)]
-struct RedisCliNode {
-    name: String,
-    host: String,
-    port: u16,
-    /// A replica's primary. Replicas have no snapshot in the backup.
-    replicate: Option<String>,
-}
-
-/// A snapshot that a backup lists.
-struct Listed {
-    path: PathBuf,
-    /// Its keys and bytes, if the manifest records them.
-    size: Option<(u64, u64)>,
-}
-
-/// The snapshots of a backup that has passed verification.
+/// A backup that has passed verification.
+#[derive(Default)]
 pub(super) struct Verified {
-    pub files: Vec<PathBuf>,
-    pub keys: u64,
+    pub files: Vec<ListedFile>,
+    /// The number of keys in each database, including stray keys.
+    pub databases: BTreeMap<u8, u64>,
+    /// The source code of the function libraries, by name.
+    pub libraries: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The names of libraries that differ between the snapshots. The first snapshot's is used.
+    pub conflicting_libraries: BTreeSet<Vec<u8>>,
+    pub unsupported: Vec<Unsupported>,
+    pub strays: Strays,
+}
+
+/// A key of a type that redpoll cannot hold.
+pub(super) struct Unsupported {
+    pub database: u8,
+    pub key: Vec<u8>,
+    pub type_name: String,
+}
+
+/// Stray keys: keys that only a node without their slot had.
+///
+/// They occur in backups that redis-cli or an earlier release took while slots moved. A key-by-key
+/// migration leaves the only copy of a key at the target. But the target of an atomic migration may
+/// also hold a key that has since been deleted.
+#[derive(Default)]
+pub(super) struct Strays {
+    /// Their [fingerprints](fingerprint).
+    pub keys: BTreeSet<u128>,
+    /// Whether some keys are in both their owner's snapshot and another. An atomic migration
+    /// duplicates every key that is not deleted, so without duplicates the stray keys have moved.
+    pub are_doubtful: bool,
+}
+
+pub(super) fn fingerprint(database: u8, key: &[u8]) -> u128 {
+    xxh3_128_with_seed(key, u64::from(database))
 }
 
 /// `verify-backup`: needs no cluster and changes nothing.
@@ -53,92 +64,102 @@ pub(in crate::tools::cluster) fn run(
     session: &Session,
     options: &Options,
 ) -> Result<(), ToolError> {
-    let Verified { files, keys } = verify(&options.path)?;
-    let snapshots = files.len();
+    let verified = verify(&options.path)?;
+    let (snapshots, keys) = (verified.files.len(), verified.databases.values().sum::<u64>());
+    let (unsupported, strays) = (verified.unsupported.len(), verified.strays.keys.len());
+    if unsupported > 0 {
+        let text = format!("{unsupported} keys have types that `restore` cannot write");
+        session.show.say(show::warning(&text));
+    }
+    if verified.strays.are_doubtful {
+        let text =
+            format!("slots were moving: {strays} keys may have been deleted before the backup");
+        session.show.say(show::warning(&text));
+    }
     session.show.say(show::good(&format!("{keys} keys in {snapshots} intact snapshots")));
-    session.show.result(&serde_json::json!({ "snapshots": snapshots, "keys": keys }))
+    session.show.result(&serde_json::json!({
+        "snapshots": snapshots, "keys": keys, "databases": verified.databases,
+        "unsupported": unsupported, "stray_keys": strays,
+    }))
 }
 
 /// Reads all of a backup, or a single snapshot, as a node would.
 ///
 /// # Errors
-/// If a file is missing or corrupt, or has another size or number of keys than the manifest says.
+/// If a file is missing or corrupt, or differs from its description in the manifest.
 pub(super) fn verify(path: &Path) -> Result<Verified, ToolError> {
-    let mut verified = Verified { files: Vec::new(), keys: 0 };
-    for Listed { path, size } in list(path)? {
-        let keys = count_keys(&path)?;
-        let bytes = fs::metadata(&path).map_err(|cause| failed("read", &path, cause))?.len();
-        if let Some((listed_keys, listed_bytes)) = size.filter(|size| *size != (keys, bytes)) {
-            return Err(ToolError::Failed(format!(
-                "{} has {keys} keys in {bytes} bytes, but {CONTENTS} lists {listed_keys} keys in \
-                 {listed_bytes} bytes",
-                path.display()
-            )));
-        }
-        verified.keys += keys;
-        verified.files.push(path);
+    let listing = manifest::list(path)?;
+    let mut verified = Verified::default();
+    // The databases of the keys outside the slots of their file, unless these are known copies.
+    let mut foreign = BTreeMap::new();
+    for file in &listing.files {
+        let scan = Scan::of(&file.path, &file.slots, |database, key, facts| {
+            if facts.is_in_slots {
+                *verified.databases.entry(database).or_default() += 1;
+            } else if listing.keys.is_none() && !facts.is_copy {
+                foreign.insert(fingerprint(database, key), database);
+            } else {
+                return;
+            }
+            if let Some(type_name) = facts.unsupported.map(str::to_owned) {
+                verified.unsupported.push(Unsupported { database, key: key.to_vec(), type_name });
+            }
+        })?;
+        file.entry.iter().try_for_each(|entry| compare(&file.path, entry, &scan))?;
+        scan.libraries.into_iter().for_each(|source| verified.add_library(source));
     }
+    let found: u64 = verified.databases.values().sum();
+    if let Some(listed) = listing.keys.filter(|listed| *listed != found) {
+        return Err(ToolError::Failed(format!(
+            "the snapshots have {found} keys, but {MANIFEST} lists {listed}"
+        )));
+    }
+    verified.files = listing.files;
+    verified.find_strays(foreign)?;
     Ok(verified)
 }
 
-/// The snapshots that a directory's manifest lists, or the one file that `path` names.
-fn list(path: &Path) -> Result<Vec<Listed>, ToolError> {
-    if path.is_file() {
-        return Ok(vec![Listed { path: path.to_owned(), size: None }]);
-    }
-    let (ours, theirs) = (path.join(CONTENTS), path.join(REDIS_CLI_MANIFEST));
-    let listed: Vec<Listed> = if !ours.exists() && theirs.exists() {
-        let nodes: Vec<RedisCliNode> = read_json(&theirs)?;
-        let file = |RedisCliNode { name, host, port, .. }| Listed {
-            path: path.join(format!("redis-node-{host}-{port}-{name}.rdb")),
-            size: None,
-        };
-        nodes.into_iter().filter(|node| node.replicate.is_none()).map(file).collect()
-    } else {
-        let Contents { version, snapshots } = read_json(&ours)?;
-        if version != VERSION {
-            let what = format!("{}: version {version} is not known here", ours.display());
-            return Err(ToolError::Usage(what));
+impl Verified {
+    fn add_library(&mut self, source: Vec<u8>) {
+        let header = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let name = header.split(u8::is_ascii_whitespace).find_map(|it| it.strip_prefix(b"name="));
+        let name = name.unwrap_or(header).to_vec();
+        if *self.libraries.entry(name.clone()).or_insert_with(|| source.clone()) != source {
+            self.conflicting_libraries.insert(name);
         }
-        let file = |it: super::Snapshot| Listed {
-            path: path.join(it.file),
-            size: Some((it.keys, it.bytes)),
-        };
-        snapshots.into_iter().map(file).collect()
+    }
+
+    /// Keeps those of the `foreign` keys that the snapshot of their slot's owner lacks.
+    fn find_strays(&mut self, mut foreign: BTreeMap<u128, u8>) -> Result<(), ToolError> {
+        let count = foreign.len();
+        for file in self.files.iter().filter(|_| count > 0) {
+            Scan::of(&file.path, &file.slots, |database, key, facts: KeyFacts<'_>| {
+                if facts.is_in_slots {
+                    foreign.remove(&fingerprint(database, key));
+                }
+            })?;
+        }
+        self.strays.are_doubtful = !foreign.is_empty() && foreign.len() < count;
+        for (key, database) in foreign {
+            *self.databases.entry(database).or_default() += 1;
+            self.strays.keys.insert(key);
+        }
+        Ok(())
+    }
+}
+
+fn compare(path: &Path, entry: &Snapshot, scan: &Scan) -> Result<(), ToolError> {
+    let difference = if (entry.keys, entry.bytes) != (scan.keys, scan.bytes) {
+        format!(
+            "has {} keys in {} bytes, but {MANIFEST} lists {} keys in {} bytes",
+            scan.keys, scan.bytes, entry.keys, entry.bytes
+        )
+    } else if entry.sha256.as_ref().is_some_and(|listed| *listed != scan.sha256) {
+        format!("does not have the SHA-256 hash that {MANIFEST} lists")
+    } else if entry.left_out.is_some_and(|listed| listed != scan.outside) {
+        format!("does not match the slots that {MANIFEST} lists")
+    } else {
+        return Ok(());
     };
-    if listed.is_empty() {
-        return Err(ToolError::Failed(format!(
-            "the manifest in {} lists no snapshot",
-            path.display()
-        )));
-    }
-    Ok(listed)
-}
-
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, ToolError> {
-    let text = fs::read_to_string(path).map_err(|cause| failed("read", path, cause))?;
-    serde_json::from_str(&text).map_err(|error| failed("read", path, io::Error::other(error)))
-}
-
-/// Decodes a whole snapshot and checks its checksum; returns its number of keys.
-///
-/// # Errors
-/// If a node would not load it.
-pub(super) fn count_keys(path: &Path) -> Result<u64, ToolError> {
-    let mut count = KeyCount(0);
-    snapshot::read(open(path)?, path.display(), &mut count)?;
-    Ok(count.0)
-}
-
-struct KeyCount(u64);
-
-impl Sink for KeyCount {
-    fn key(&mut self, _: Record) -> Result<(), Fault> {
-        self.0 += 1;
-        Ok(())
-    }
-
-    fn function(&mut self, _: Vec<u8>) -> Result<(), Fault> {
-        Ok(())
-    }
+    Err(ToolError::Failed(format!("{} {difference}", path.display())))
 }

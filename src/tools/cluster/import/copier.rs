@@ -10,7 +10,7 @@ use super::values::{self, Reading};
 use crate::base::{KeyHasher, Rng};
 use crate::engine::unix_millis;
 use crate::resp::Value;
-use crate::tools::cluster::deliver::{Courier, Parcel};
+use crate::tools::cluster::deliver::{KeyWriter, Parcel};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::{Session, show};
 use crate::types::Limits;
@@ -262,7 +262,7 @@ impl<'a> Copier<'a> {
         let entry = self.target.topology.primaries.first().map(|primary| &primary.address);
         let picture = self.session.survey(entry)?;
         for replaces in [false, true] {
-            let mut writer = Courier::new(self.session, &picture, replaces)?;
+            let mut writer = KeyWriter::new(self.session, &picture, replaces)?;
             for write in writes.iter().filter(|it| it.target.fingerprint.is_absent() != replaces) {
                 let Reading { payload, fingerprint, .. } = write.source;
                 let payload = (!fingerprint.is_absent()).then(|| payload.to_vec());

@@ -1,0 +1,137 @@
+//! The manifests of backup directories: `cluster.json`, and `nodes.json` of redis-cli.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::failed;
+use crate::base::{Slot, SlotSet};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::ranges;
+
+pub(super) const MANIFEST: &str = "cluster.json";
+pub(super) const REDIS_CLI_MANIFEST: &str = "nodes.json";
+
+/// A reader that ignores the slots of the snapshots can restore the backup.
+const VERSION_UNFILTERED: u32 = 1;
+/// Some snapshots contain keys that must be left out.
+const VERSION_FILTERED: u32 = 2;
+
+/// The contents of [`MANIFEST`]. Earlier releases did not write the optional fields.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Manifest {
+    version: u32,
+    /// The keys that belong to the backup, in all snapshots.
+    pub keys: Option<u64>,
+    pub snapshots: Vec<Snapshot>,
+}
+
+/// An RDB file of a backup.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Snapshot {
+    pub file: String,
+    pub node: String,
+    pub id: String,
+    /// The slots whose keys in this file belong to the backup.
+    pub slots: String,
+    /// All keys of the file.
+    pub keys: u64,
+    /// The keys of the file that are outside `slots`.
+    pub left_out: Option<u64>,
+    pub bytes: u64,
+    pub sha256: Option<String>,
+}
+
+impl Manifest {
+    pub(super) fn new(snapshots: Vec<Snapshot>) -> Manifest {
+        let left_out: u64 = snapshots.iter().filter_map(|snapshot| snapshot.left_out).sum();
+        let keys = snapshots.iter().map(|snapshot| snapshot.keys).sum::<u64>() - left_out;
+        let version = if left_out == 0 { VERSION_UNFILTERED } else { VERSION_FILTERED };
+        Manifest { version, keys: Some(keys), snapshots }
+    }
+}
+
+/// An entry of [`REDIS_CLI_MANIFEST`].
+#[derive(Deserialize)]
+struct RedisCliNode {
+    name: String,
+    host: String,
+    port: u16,
+    /// A replica's primary. Replicas have no snapshot in the backup.
+    replicate: Option<String>,
+    slots: Option<Vec<(u16, u16)>>,
+}
+
+/// The files of a backup in any supported format.
+pub(super) struct Listing {
+    pub files: Vec<ListedFile>,
+    /// The keys that belong to the backup. Only a backup that accounts for moving slots has this.
+    pub keys: Option<u64>,
+}
+
+pub(super) struct ListedFile {
+    pub path: PathBuf,
+    pub slots: SlotSet,
+    /// The file's entry, if the manifest is [`MANIFEST`].
+    pub entry: Option<Snapshot>,
+}
+
+/// Reads the manifest of a directory. A single file is a backup of all slots.
+///
+/// # Errors
+/// If the manifest is missing or invalid.
+pub(super) fn list(path: &Path) -> Result<Listing, ToolError> {
+    let (ours, theirs) = (path.join(MANIFEST), path.join(REDIS_CLI_MANIFEST));
+    let listing = if path.is_file() {
+        let file = ListedFile { path: path.to_owned(), slots: Slot::all().collect(), entry: None };
+        Listing { files: vec![file], keys: None }
+    } else if ours.exists() || !path.is_dir() {
+        list_ours(path, &ours)?
+    } else if theirs.exists() {
+        list_redis_cli(path, read_json(&theirs)?)
+    } else {
+        let path = path.display();
+        return Err(ToolError::Failed(format!(
+            "{path} has no {MANIFEST}: it is not a backup, or the backup did not finish"
+        )));
+    };
+    if listing.files.is_empty() {
+        let path = path.display();
+        return Err(ToolError::Failed(format!("the manifest in {path} lists no snapshot")));
+    }
+    Ok(listing)
+}
+
+fn list_ours(directory: &Path, path: &Path) -> Result<Listing, ToolError> {
+    let Manifest { version, keys, snapshots } = read_json(path)?;
+    if ![VERSION_UNFILTERED, VERSION_FILTERED].contains(&version) {
+        let path = path.display();
+        return Err(ToolError::Usage(format!("{path}: version {version} is not supported")));
+    }
+    let file = |entry: Snapshot| {
+        let slots = ranges::parse(&entry.slots);
+        let slots = slots.map_err(|why| failed("read", path, io::Error::other(why)))?;
+        Ok(ListedFile { path: directory.join(&entry.file), slots, entry: Some(entry) })
+    };
+    Ok(Listing { files: snapshots.into_iter().map(file).collect::<Result<_, ToolError>>()?, keys })
+}
+
+fn list_redis_cli(directory: &Path, nodes: Vec<RedisCliNode>) -> Listing {
+    let file = |RedisCliNode { name, host, port, slots, .. }| {
+        let ranges = slots.unwrap_or(vec![(0, u16::MAX)]).into_iter();
+        ListedFile {
+            path: directory.join(format!("redis-node-{host}-{port}-{name}.rdb")),
+            slots: ranges.flat_map(|(first, last)| first..=last).filter_map(Slot::new).collect(),
+            entry: None,
+        }
+    };
+    let primaries = nodes.into_iter().filter(|node| node.replicate.is_none());
+    Listing { files: primaries.map(file).collect(), keys: None }
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, ToolError> {
+    let text = fs::read_to_string(path).map_err(|cause| failed("read", path, cause))?;
+    serde_json::from_str(&text).map_err(|error| failed("read", path, io::Error::other(error)))
+}

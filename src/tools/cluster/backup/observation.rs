@@ -1,0 +1,128 @@
+//! Proof that a node held all keys of a slot while it was read.
+//!
+//! The node is observed before and after the read. A slot that has the same state in both
+//! observations can only have been incomplete if keys left it and came back in between. A node
+//! that regains a slot takes a new config epoch, and keys that move by MIGRATE show in the command
+//! statistics. Neither says which slot was affected, so the whole read is repeated.
+
+use crate::base::{Slot, SlotSet};
+use crate::tools::cluster::address::Address;
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::member::{Mark, Member};
+use crate::tools::cluster::{Session, survey};
+
+/// A node's own view of its slots, and its counters.
+#[derive(Clone)]
+pub(super) struct Observation {
+    me: Member,
+    run_id: String,
+    /// `master_repl_offset`.
+    pub offset: u64,
+    /// Calls of the commands that send keys to other nodes, and that receive keys from them.
+    sent: u64,
+    received: u64,
+}
+
+impl Observation {
+    /// Reads the counters before the slots, so that the counters cover a longer time.
+    ///
+    /// # Errors
+    /// If the node does not answer.
+    pub(super) fn before(session: &Session, node: &Address) -> Result<Observation, ToolError> {
+        let mut link = session.link(node)?;
+        let info = link.call(&["INFO", "all"])?;
+        Ok(Observation::new(survey::ask(&mut link)?.me, info.text().unwrap_or_default()))
+    }
+
+    /// Reads the counters after the slots.
+    ///
+    /// # Errors
+    /// If the node does not answer.
+    pub(super) fn after(session: &Session, node: &Address) -> Result<Observation, ToolError> {
+        let mut link = session.link(node)?;
+        let me = survey::ask(&mut link)?.me;
+        Ok(Observation::new(me, link.call(&["INFO", "all"])?.text().unwrap_or_default()))
+    }
+
+    /// `info` is empty if the user may not run INFO. Only the config epoch is compared then.
+    fn new(me: Member, info: &[u8]) -> Observation {
+        let info = String::from_utf8_lossy(info);
+        let calls = |command: &str| {
+            let calls = super::info_field(&info, &format!("cmdstat_{command}"));
+            let calls = calls.and_then(|text| text.strip_prefix("calls=")?.split(',').next());
+            calls.and_then(|calls| calls.parse::<u64>().ok()).unwrap_or(0)
+        };
+        Observation {
+            me,
+            run_id: super::info_field(&info, "run_id").unwrap_or_default().to_owned(),
+            offset: super::info_number(&info, "master_repl_offset").unwrap_or(0),
+            sent: calls("migrate"),
+            received: calls("restore-asking").wrapping_add(calls("cluster|syncslots")),
+        }
+    }
+
+    fn mark(&self, slot: Slot) -> Option<Mark> {
+        self.me.open.iter().find(|open| open.slot == slot).map(|open| open.mark)
+    }
+}
+
+/// The observations of one node before and after a read.
+pub(super) struct Interval {
+    pub before: Observation,
+    pub after: Observation,
+}
+
+impl Interval {
+    /// Those of `slots` that had the expected owner and migration mark during the whole interval.
+    pub(super) fn stable(&self, slots: &SlotSet, owns: bool, mark: Option<Mark>) -> SlotSet {
+        let Interval { before, after } = self;
+        let is_same_primary = before.run_id == after.run_id
+            && before.me.config_epoch == after.me.config_epoch
+            && [before, after].iter().all(|it| it.me.is_primary());
+        if !is_same_primary || self.may_have_sent_to(self) {
+            return SlotSet::empty();
+        }
+        let holds =
+            |it: &Observation, slot| it.me.slots.contains(slot) == owns && it.mark(slot) == mark;
+        slots.iter().filter(|slot| holds(before, *slot) && holds(after, *slot)).collect()
+    }
+
+    /// Whether keys may have moved from this node to that of `other`.
+    pub(super) fn may_have_sent_to(&self, other: &Interval) -> bool {
+        self.before.sent != self.after.sent && other.before.received != other.after.received
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tools::cluster::{member, ranges};
+
+    const ID: &str = "07c37dfeb235213a872192d90877d0cd55635b91";
+
+    /// An observation of a node with this config epoch and these slots.
+    fn observe(epoch_and_slots: &str, (sent, received): (u64, u64)) -> Observation {
+        let (epoch, slots) = epoch_and_slots.split_once(' ').unwrap();
+        let line = format!("{ID} :1@2 myself,master - 0 0 {epoch} connected {slots}");
+        let info = format!(
+            "run_id:a\r\ncmdstat_migrate:calls={sent},usec=9\r\n\
+             cmdstat_restore-asking:calls={received},usec=9\r\n"
+        );
+        Observation::new(member::parse(&line).unwrap().remove(0), info.as_bytes())
+    }
+
+    #[test]
+    fn slots_are_stable_unless_their_keys_may_have_left() {
+        let stable = |after| {
+            let interval = Interval { before: observe("1 0-9", (5, 5)), after };
+            ranges::show(&interval.stable(&Slot::all().collect(), true, None))
+        };
+        assert_eq!(stable(observe("1 0-9", (5, 5))), "0-9");
+        assert_eq!(stable(observe(&format!("1 1-9 [1->-{ID}]"), (6, 5))), "2-9");
+        assert_eq!(stable(observe("1 0-10", (5, 6))), "0-9");
+        assert_eq!(stable(observe("1 0-9", (6, 6))), "none", "keys may have left and returned");
+        assert_eq!(stable(observe("3 0-9", (5, 5))), "none", "slots may have left and returned");
+        let restarted = Observation { run_id: "b".to_owned(), ..observe("1 0-9", (5, 5)) };
+        assert_eq!(stable(restarted), "none");
+    }
+}

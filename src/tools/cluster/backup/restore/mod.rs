@@ -1,0 +1,308 @@
+//! `restore`: writes the keys and functions of a verified backup into a cluster of any shape.
+
+mod pass;
+mod target;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::json;
+
+use self::pass::{Counts, Mode, Pass, Selection};
+use self::target::Target;
+use super::verify::{Unsupported, Verified, verify};
+use crate::tools::cluster::address::Address;
+use crate::tools::cluster::deliver::router::is_temporary;
+use crate::tools::cluster::deliver::{Delivered, KeyWriter};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::interrupt::Interrupt;
+use crate::tools::cluster::{Session, databases, functions, show};
+
+/// A failover or restart in the target causes another pass, up to this many in all.
+const PASSES_MAX: usize = 5;
+
+#[derive(clap::Args)]
+pub(in crate::tools::cluster) struct Options {
+    /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a directory that
+    /// `backup` or `redis-cli --cluster backup` made, or a snapshot of any server.
+    #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "FOLDER"])]
+    words: Vec<String>,
+    /// Overwrite keys and function libraries that the cluster has already.
+    #[arg(long)]
+    replace: bool,
+    /// Continue a restore that was stopped: keys that have the backup's value count as restored.
+    #[arg(long)]
+    resume: bool,
+    /// Restore only this database of the backup, into database 0.
+    #[arg(long, value_name = "NUMBER")]
+    database: Option<u8>,
+    /// Skip and list arrays, vector sets and module values instead of refusing the backup.
+    #[arg(long)]
+    skip_unsupported: bool,
+    /// What to do with keys that only a node without their slot had, in a backup that redis-cli or
+    /// an earlier release took while slots moved.
+    #[arg(long, value_name = "ACTION")]
+    stray_keys: Option<StrayKeys>,
+}
+
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+enum StrayKeys {
+    Restore,
+    Skip,
+}
+
+/// Verifies all files, then writes their keys to the nodes that own them now.
+///
+/// # Errors
+/// If a file is corrupt, a node refuses a key, or something was not restored.
+pub(in crate::tools::cluster) fn run(
+    session: &Session,
+    options: &Options,
+) -> Result<(), ToolError> {
+    let (entry, path) = session.entry_and(&options.words)?;
+    let unchanged = |error: ToolError| error.after("nothing was restored");
+    let backup = verify(Path::new(&path)).map_err(unchanged)?;
+    let picture = session.survey(entry.as_ref())?;
+    let target = Target::observe(session, &picture).map_err(unchanged)?;
+    let mut restore = Restore::new(session, options, &backup, &target).map_err(unchanged)?;
+    restore.write(target).map_err(|error| {
+        let (keys, advice) = (restore.most_written(), continuation(options));
+        error.after(format!("at least {keys} keys were written; {advice}"))
+    })?;
+    restore.report()
+}
+
+fn continuation(options: &Options) -> &'static str {
+    match options.replace {
+        true => "run the same command again to finish",
+        false => "run the same command with --resume to finish",
+    }
+}
+
+struct Restore<'a> {
+    session: &'a Session,
+    options: &'a Options,
+    backup: &'a Verified,
+    selection: Selection,
+    writer: KeyWriter,
+    interrupt: Interrupt,
+    /// The most keys that an earlier pass wrote.
+    written_before: u64,
+    counts: Counts,
+    /// The libraries of which some primary keeps another version.
+    kept_libraries: BTreeSet<&'a [u8]>,
+    /// The keys that the cluster evicted during the restore, whether restored or not.
+    evicted: u64,
+    lagging_replicas: Vec<Address>,
+}
+
+impl<'a> Restore<'a> {
+    fn new(
+        session: &'a Session,
+        options: &'a Options,
+        backup: &'a Verified,
+        target: &Target,
+    ) -> Result<Restore<'a>, ToolError> {
+        let database = match options.database {
+            None if has_all_databases(session, backup, target)? => None,
+            database => Some(database.unwrap_or(0)),
+        };
+        let strays = options.stray_keys.map(|action| action == StrayKeys::Restore);
+        let restore = Restore {
+            session,
+            options,
+            backup,
+            selection: Selection {
+                database,
+                strays: strays.unwrap_or(!backup.strays.are_doubtful),
+            },
+            writer: KeyWriter::new(session, &target.picture, options.replace)?,
+            interrupt: Interrupt::install("the current batch of keys")?,
+            written_before: 0,
+            counts: Counts::default(),
+            kept_libraries: BTreeSet::new(),
+            evicted: 0,
+            lagging_replicas: Vec::new(),
+        };
+        if let Some(first) = restore.unsupported().next().filter(|_| !options.skip_unsupported) {
+            return Err(ToolError::Failed(format!(
+                "{} keys have unsupported types, such as {} ({}); --skip-unsupported restores the \
+                 others",
+                restore.unsupported().count(),
+                show::escaped(&first.key),
+                first.type_name,
+            )));
+        }
+        Ok(restore)
+    }
+
+    fn unsupported(&self) -> impl Iterator<Item = &Unsupported> {
+        self.backup.unsupported.iter().filter(|it| self.selection.has_database(it.database))
+    }
+
+    fn most_written(&self) -> u64 {
+        self.written_before.max(self.writer.done.keys)
+    }
+
+    /// Repeats the restore until no failover or restart can have lost an acknowledged write.
+    fn write(&mut self, mut before: Target) -> Result<(), ToolError> {
+        self.interrupt
+            .on_exit(format!("the restore is incomplete; {}", continuation(self.options)));
+        self.writer.absolute_expiry = true;
+        self.writer.accepts_equal_keys = self.options.resume;
+        for _ in 0..PASSES_MAX {
+            self.written_before = self.most_written();
+            self.writer.done = Delivered::default();
+            let has_libraries = self.load_libraries(&before)?;
+            self.counts = self.pass(Mode::Write)?;
+            let written = Target::observe(self.session, &before.picture)?;
+            self.lagging_replicas = written.await_replicas(self.session);
+            let after = Target::observe(self.session, &written.picture)?;
+            self.evicted += after.evicted_since(&before);
+            if has_libraries && after.has_primaries_of(&before) {
+                if self.evicted > 0 {
+                    self.counts.missing = self.pass(Mode::Check)?.missing;
+                }
+                return Ok(());
+            }
+            self.session.show.say("the cluster's primaries have changed; checking all keys again");
+            (before, self.writer.accepts_equal_keys) = (after, true);
+        }
+        Err(ToolError::Failed(format!(
+            "the cluster's primaries changed during each of {PASSES_MAX} passes, so written keys \
+             may have been lost"
+        )))
+    }
+
+    fn pass(&mut self, mode: Mode) -> Result<Counts, ToolError> {
+        let label = if mode == Mode::Write { "restoring" } else { "checking" };
+        let bar = self.session.show.progress(label, self.backup.databases.values().sum());
+        Pass::new(&mut self.writer, &self.interrupt, bar, mode, self.selection).run(self.backup)
+    }
+
+    /// Loads the function libraries on all primaries. Returns false if one was unavailable.
+    fn load_libraries(&mut self, target: &Target) -> Result<bool, ToolError> {
+        self.kept_libraries.clear();
+        for primary in target.picture.primaries().filter(|_| !self.backup.libraries.is_empty()) {
+            let loaded = self.session.link(&primary.address).and_then(|mut link| {
+                for (name, source) in &self.backup.libraries {
+                    if !functions::load(&mut link, source, self.options.replace)? {
+                        self.kept_libraries.insert(name);
+                    }
+                }
+                Ok(())
+            });
+            match loaded {
+                Err(error) if is_temporary(&error) => return Ok(false),
+                loaded => loaded?,
+            }
+        }
+        Ok(true)
+    }
+
+    fn report(&self) -> Result<(), ToolError> {
+        let (show, done, counts) = (&self.session.show, self.writer.done, self.counts);
+        for Unsupported { key, type_name, .. } in self.unsupported() {
+            show.say(format!("skipped {} ({type_name})", show::escaped(key)));
+        }
+        for warning in self.warnings() {
+            show::notice(&show::warning(&warning));
+        }
+        let restored = done.keys.saturating_sub(counts.missing);
+        show.say(format!("{restored} keys restored"));
+        if counts.expired > 0 {
+            show.say(format!("{} keys had expired", counts.expired));
+        }
+        if counts.other_databases > 0 && self.options.database.is_some() {
+            show.say(format!("{} keys of other databases left out", counts.other_databases));
+        }
+        let skipped = self.unsupported().map(|it| {
+            let key = show::json_bytes(&it.key);
+            json!({ "database": it.database, "key": key, "type": it.type_name })
+        });
+        show.result(&json!({
+            "restored": restored, "kept": done.kept, "other_databases": counts.other_databases,
+            "kept_libraries": self.kept_libraries.len(), "expired": counts.expired,
+            "missing": counts.missing, "stray_keys": counts.strays,
+            "skipped": skipped.collect::<Vec<_>>(),
+        }))?;
+        let omissions = self.omissions();
+        if omissions.is_empty() { Ok(()) } else { Err(ToolError::Failed(omissions.join(". "))) }
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for replica in &self.lagging_replicas {
+            warnings.push(format!("the replica {replica} has not received all restored keys"));
+        }
+        for name in self.backup.conflicting_libraries.iter().map(|name| show::escaped(name)) {
+            warnings
+                .push(format!("the snapshots differ in the library {name}; the first was used"));
+        }
+        if self.evicted > 0 {
+            warnings.push(format!("the cluster evicted {} keys during the restore", self.evicted));
+        }
+        let strays = self.backup.strays.keys.len();
+        if strays > 0 && self.selection.strays {
+            warnings.push(format!(
+                "slots were moving during this backup: {strays} keys come from the snapshot of a \
+                 node that did not own their slot"
+            ));
+        }
+        warnings
+    }
+
+    /// The parts of the backup that are not in the cluster, although the user did not exclude them.
+    fn omissions(&self) -> Vec<String> {
+        let Options { resume, database, stray_keys, .. } = *self.options;
+        let kept = match resume {
+            true => {
+                "keys were there already with another value, and stayed as they are; \
+                     --replace overwrites them"
+            }
+            false => {
+                "keys were there already and stayed as they are; --replace overwrites them, \
+                      and --resume accepts those that have the backup's value"
+            }
+        };
+        let omissions = [
+            (self.writer.done.kept, kept),
+            (
+                self.kept_libraries.len() as u64,
+                "function libraries were there already and stayed as they are; --replace \
+                 overwrites them",
+            ),
+            (
+                self.counts.missing,
+                "keys of the backup are missing because the cluster is full and evicts keys; \
+                 raise maxmemory or add nodes, then run the command again with --resume",
+            ),
+            (
+                if database.is_none() { self.counts.other_databases } else { 0 },
+                "keys are in other databases than 0; --database restores one of those",
+            ),
+            (
+                if stray_keys.is_none() { self.counts.strays } else { 0 },
+                "keys were left out: slots were moving during this backup, and these keys had \
+                 either moved or been deleted; `--resume --stray-keys restore` adds them",
+            ),
+        ];
+        let omissions = omissions.into_iter().filter(|(count, _)| *count > 0);
+        omissions.map(|(count, text)| format!("{count} {text}")).collect()
+    }
+}
+
+/// Whether the backup uses several databases, and all primaries have these. Only Valkey can.
+fn has_all_databases(
+    session: &Session,
+    backup: &Verified,
+    target: &Target,
+) -> Result<bool, ToolError> {
+    let Some(highest @ 1..) = backup.databases.keys().max().copied() else { return Ok(false) };
+    for primary in target.picture.primaries() {
+        if !databases::exists(&mut session.link(&primary.address)?, u32::from(highest))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

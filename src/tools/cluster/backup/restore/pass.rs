@@ -1,0 +1,191 @@
+//! One pass over the keys of a verified backup: writes them, or checks that they exist.
+
+use std::collections::BTreeSet;
+
+use indicatif::ProgressBar;
+
+use crate::base::{Millis, Slot, SlotSet};
+use crate::engine::unix_millis;
+use crate::persist::rdb::file::{Record, Sink};
+use crate::persist::rdb::{Fault, Loaded, Object, dump};
+use crate::tools::cluster::backup::open;
+use crate::tools::cluster::backup::verify::{Verified, fingerprint};
+use crate::tools::cluster::deliver::{KeyWriter, Parcel, payload};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::interrupt::Interrupt;
+use crate::tools::cluster::snapshot;
+use crate::types::Collection;
+
+/// Keys whose existence is checked together.
+const CHECKS_TOGETHER: usize = 1024;
+
+/// The keys of a backup that are restored.
+#[derive(Clone, Copy)]
+pub(super) struct Selection {
+    /// The one database that is restored, into database 0. `None` restores each database into the
+    /// one with its number.
+    pub database: Option<u8>,
+    pub strays: bool,
+}
+
+impl Selection {
+    pub(super) fn has_database(self, database: u8) -> bool {
+        self.database.is_none_or(|selected| selected == database)
+    }
+}
+
+/// The keys of a pass that the key writer does not count.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    /// Keys that have expired, and hashes whose fields have all expired.
+    pub expired: u64,
+    pub other_databases: u64,
+    /// Stray keys that were left out.
+    pub strays: u64,
+    /// Keys that a check did not find.
+    pub missing: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Mode {
+    Write,
+    Check,
+}
+
+pub(super) struct Pass<'a> {
+    writer: &'a mut KeyWriter,
+    interrupt: &'a Interrupt,
+    bar: ProgressBar,
+    mode: Mode,
+    selection: Selection,
+    /// The slots of the current file.
+    slots: SlotSet,
+    /// The stray keys that this pass has not met yet.
+    strays: BTreeSet<u128>,
+    /// The database that the writer has selected.
+    database: Option<u8>,
+    /// Keys to check, each with the time at which it disappears by itself.
+    checks: Vec<Parcel>,
+    counts: Counts,
+    failure: Option<ToolError>,
+}
+
+impl<'a> Pass<'a> {
+    pub(super) fn new(
+        writer: &'a mut KeyWriter,
+        interrupt: &'a Interrupt,
+        bar: ProgressBar,
+        mode: Mode,
+        selection: Selection,
+    ) -> Pass<'a> {
+        Pass {
+            writer,
+            interrupt,
+            bar,
+            mode,
+            selection,
+            slots: SlotSet::empty(),
+            strays: BTreeSet::new(),
+            database: None,
+            checks: Vec::new(),
+            counts: Counts::default(),
+            failure: None,
+        }
+    }
+
+    /// # Errors
+    /// If a file cannot be read, the key writer fails, or the user interrupts.
+    pub(super) fn run(mut self, backup: &Verified) -> Result<Counts, ToolError> {
+        self.strays = backup.strays.keys.clone();
+        for file in &backup.files {
+            self.slots = file.slots.clone();
+            let read = snapshot::read(open(&file.path)?, file.path.display(), &mut self);
+            self.failure.take().map_or(read, Err)?;
+        }
+        self.flush()?;
+        self.bar.finish_and_clear();
+        Ok(self.counts)
+    }
+
+    fn take(&mut self, Record { db, key, value, expiry, .. }: Record) -> Result<(), ToolError> {
+        if self.interrupt.is_set() {
+            return Err(ToolError::Interrupted("the restore is incomplete".to_owned()));
+        }
+        let is_stray = !self.slots.contains(Slot::of(&key));
+        if is_stray && !self.strays.remove(&fingerprint(db, &key)) {
+            return Ok(());
+        }
+        self.bar.inc(1);
+        let now = unix_millis();
+        let value = payload::without_expired_fields(value, now);
+        match value.filter(|_| !expiry.is_some_and(|at| at.is_over(now))) {
+            None => self.counts.expired += 1,
+            Some(_) if !self.selection.has_database(db) => self.counts.other_databases += 1,
+            Some(_) if is_stray && !self.selection.strays => self.counts.strays += 1,
+            Some(value) => {
+                self.select(if self.selection.database.is_some() { 0 } else { db })?;
+                self.queue(key, value, expiry)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn select(&mut self, database: u8) -> Result<(), ToolError> {
+        if self.database.replace(database) != Some(database) {
+            self.flush()?;
+            self.writer.select(u32::from(database))?;
+        }
+        Ok(())
+    }
+
+    fn queue(
+        &mut self,
+        key: Vec<u8>,
+        value: Loaded,
+        expiry: Option<Millis>,
+    ) -> Result<(), ToolError> {
+        if self.mode == Mode::Write {
+            let entry = value.into_entry(b"", None, 0);
+            let payload = Some(dump::write(Object::of(entry.view()), true));
+            drop(entry);
+            return self.writer.send(Parcel { key, payload, expiry });
+        }
+        let expiry = expiry.into_iter().chain(last_field_expiry(&value)).min();
+        self.checks.push(Parcel { key, payload: None, expiry });
+        if self.checks.len() >= CHECKS_TOGETHER { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result<(), ToolError> {
+        let checks = std::mem::take(&mut self.checks);
+        let (found, now) = (self.writer.exist(&checks)?, unix_millis());
+        for (check, exists) in checks.iter().zip(found) {
+            let is_expired = check.expiry.is_some_and(|at| at.is_over(now));
+            self.counts.missing += u64::from(!exists && !is_expired);
+        }
+        self.writer.flush()
+    }
+}
+
+/// When a hash disappears because all its fields have expired.
+fn last_field_expiry(value: &Loaded) -> Option<Millis> {
+    let Loaded::Hash(hash) = value else { return None };
+    hash.expiring().map(|(_, at)| at).max().filter(|_| hash.expiring().count() == hash.len())
+}
+
+impl Sink for Pass<'_> {
+    fn key(&mut self, record: Record) -> Result<(), Fault> {
+        self.take(record).map_err(|error| {
+            self.failure = Some(error);
+            Fault::Refused("the pass has failed".to_owned())
+        })
+    }
+
+    /// The user has agreed to skip these keys before the first pass.
+    fn unsupported(&mut self, _: u8, _: &[u8], _: &str) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    fn function(&mut self, _: Vec<u8>) -> Result<(), Fault> {
+        Ok(())
+    }
+}

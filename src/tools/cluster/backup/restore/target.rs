@@ -1,0 +1,135 @@
+//! Detects whether the target cluster may have lost writes that it acknowledged.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::base::NodeId;
+use crate::base::error::with_causes;
+use crate::tools::cluster::Session;
+use crate::tools::cluster::address::Address;
+use crate::tools::cluster::backup::{info_field, info_number, survey_again};
+use crate::tools::cluster::deliver::router::{STALL_LIMIT, is_temporary};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::member::Health;
+use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::wait::{Poll, wait_for};
+
+/// A replica whose offset does not advance for so long is reported instead of awaited.
+const REPLICA_STALL_LIMIT: Duration = Duration::from_secs(10);
+
+/// The primaries of the target cluster at one time.
+pub(super) struct Target {
+    pub picture: Picture,
+    primaries: BTreeMap<NodeId, Primary>,
+}
+
+/// Fields of INFO. They are empty if the user may not run that command.
+struct Primary {
+    /// `run_id` and `master_replid`: a restart or a promotion changes them.
+    incarnation: [Option<String>; 2],
+    offset: u64,
+    evicted_keys: u64,
+}
+
+impl Target {
+    /// Observes the cluster of an earlier survey. Waits for a failover that is under way.
+    ///
+    /// # Errors
+    /// If a primary with slots does not answer for a minute.
+    pub(super) fn observe(session: &Session, earlier: &Picture) -> Result<Target, ToolError> {
+        wait_for("all primaries to answer", STALL_LIMIT, || {
+            let reason = match Target::try_observe(session, earlier) {
+                Ok(target) => return Ok(Poll::Done(target)),
+                Err(ToolError::Unsound(reason)) => reason,
+                Err(error) if is_temporary(&error) => with_causes(&error),
+                Err(error) => return Err(error),
+            };
+            Ok(Poll::Pending { progress: 0, reason })
+        })
+    }
+
+    fn try_observe(session: &Session, earlier: &Picture) -> Result<Target, ToolError> {
+        let picture = survey_again(session, earlier)?;
+        let owners = picture.owners();
+        if let Some(silent) = picture.silent.iter().find(|it| owners.contains(&Some(it.seen.id))) {
+            let reason = format!("{} does not answer: {}", silent.seen.address, silent.why);
+            let awaits_failover = !silent.refused && picture.replicas(silent.seen.id).count() > 0;
+            return Err(if awaits_failover {
+                ToolError::Unsound(reason)
+            } else {
+                ToolError::Failed(reason)
+            });
+        }
+        // A primary that is marked as failed acknowledges writes until it learns of its successor.
+        let mut views = picture.nodes.iter().flat_map(|node| &node.others);
+        if let Some(failed) = views.find(|seen| {
+            let is_replaceable = || picture.replicas(seen.id).count() > 0;
+            seen.health == Health::Failed && owners.contains(&Some(seen.id)) && is_replaceable()
+        }) {
+            return Err(ToolError::Unsound(format!("{} is marked as failed", failed.address)));
+        }
+        let mut primaries = BTreeMap::new();
+        for member in picture.primaries() {
+            let info = info(session, &member.address)?;
+            let field = |name| info_field(&info, name).map(str::to_owned);
+            let primary = Primary {
+                incarnation: ["run_id", "master_replid"].map(field),
+                offset: info_number(&info, "master_repl_offset").unwrap_or(0),
+                evicted_keys: info_number(&info, "evicted_keys").unwrap_or(0),
+            };
+            primaries.insert(member.id, primary);
+        }
+        Ok(Target { picture, primaries })
+    }
+
+    /// Whether no primary has been restarted, promoted or added since `earlier`.
+    pub(super) fn has_primaries_of(&self, earlier: &Target) -> bool {
+        self.primaries.iter().all(|(id, primary)| {
+            earlier.primaries.get(id).is_some_and(|it| it.incarnation == primary.incarnation)
+        })
+    }
+
+    /// The number of keys that the primaries have evicted since `earlier`.
+    pub(super) fn evicted_since(&self, earlier: &Target) -> u64 {
+        let evicted = |(id, primary): (&NodeId, &Primary)| {
+            let before = earlier.primaries.get(id).map_or(0, |it| it.evicted_keys);
+            // CONFIG RESETSTAT may have cleared the counter.
+            primary.evicted_keys.checked_sub(before).unwrap_or(primary.evicted_keys)
+        };
+        self.primaries.iter().map(evicted).fold(0, u64::saturating_add)
+    }
+
+    /// Waits until the replicas have the writes from before this observation. Returns those that
+    /// do not get them.
+    pub(super) fn await_replicas(&self, session: &Session) -> Vec<Address> {
+        let mut lagging = Vec::new();
+        for replica in self.picture.everybody() {
+            let Some(primary) = replica.primary.and_then(|id| self.primaries.get(&id)) else {
+                continue;
+            };
+            let poll = || {
+                let info = info(session, &replica.address)?;
+                let is_linked = info_field(&info, "master_link_status") != Some("down");
+                let offset = info_number(&info, "master_repl_offset").unwrap_or(0);
+                let loaded = info_number(&info, "master_sync_read_bytes").unwrap_or(0);
+                if is_linked && offset >= primary.offset {
+                    return Ok(Poll::Done(()));
+                }
+                Ok(Poll::Pending { progress: offset ^ loaded, reason: String::new() })
+            };
+            let answers = self.picture.node(replica.id).is_some();
+            if !answers || wait_for("a replica", REPLICA_STALL_LIMIT, poll).is_err() {
+                lagging.push(replica.address.clone());
+            }
+        }
+        lagging
+    }
+}
+
+fn info(session: &Session, node: &Address) -> Result<String, ToolError> {
+    let mut link = session.link(node)?;
+    match link.text("INFO") {
+        Err(error @ ToolError::Refused { .. }) if !is_temporary(&error) => Ok(String::new()),
+        info => info,
+    }
+}

@@ -1,0 +1,319 @@
+//! The key writer: writes DUMP payloads of any size into a cluster, in batches bounded by bytes.
+//!
+//! A write counts once a primary has acknowledged it. A failover or eviction can still lose it, so
+//! the caller has to verify the result.
+
+mod large;
+pub(super) mod payload;
+pub(super) mod router;
+
+use std::collections::BTreeMap;
+
+use self::large::LargeKey;
+use self::router::{Request, Router};
+use super::error::ToolError;
+use super::link::{Link, Login};
+use super::picture::Picture;
+use super::{REPLY_LIMIT, Session, show};
+use crate::base::error::with_causes;
+use crate::base::{KeyHasher, Millis, Rng, Slot};
+use crate::engine::unix_millis;
+use crate::persist::rdb::Dialect;
+use crate::resp::Value;
+use crate::resp::client::{STRING_MAX, encode_command};
+use crate::types::Limits;
+
+/// A batch is sent when it has this many keys or bytes.
+const BATCH_KEYS: usize = 2048;
+const BATCH_BYTES: usize = 4 << 20;
+/// Keys whose values are read back together. Their sizes in the cluster are unknown.
+const COMPARISON_KEYS: usize = 64;
+/// A larger value is not read back: another encoding of it might exceed the longest reply.
+const COMPARABLE_BYTES: usize = STRING_MAX / 2;
+/// The settings that limit the size of a command, and the lowest value that they accept.
+const SIZE_SETTINGS: [&str; 2] = ["proto-max-bulk-len", "client-query-buffer-limit"];
+const SIZE_SETTING_MIN: usize = 1 << 20;
+/// Room for the other arguments of a command, and for a transaction around it.
+const COMMAND_OVERHEAD: usize = 4096;
+
+/// A key to write or delete.
+pub(super) struct Parcel {
+    pub key: Vec<u8>,
+    /// The value as DUMP returns it. `None` deletes the key.
+    pub payload: Option<Vec<u8>>,
+    /// The Unix time at which the key expires.
+    pub expiry: Option<Millis>,
+}
+
+impl Parcel {
+    fn size(&self) -> usize {
+        self.key.len() + self.payload.as_ref().map_or(0, Vec::len)
+    }
+
+    fn request(&self, replace: bool, absolute_expiry: bool) -> Request {
+        let Some(payload) = &self.payload else { return Request::new("DEL", &self.key, &[]) };
+        let time = expiry_argument(self.expiry, absolute_expiry);
+        let mut arguments = vec![time.as_bytes(), payload];
+        arguments.extend(replace.then_some(&b"REPLACE"[..]));
+        arguments.extend(absolute_expiry.then_some(&b"ABSTTL"[..]));
+        Request::new("RESTORE", &self.key, &arguments)
+    }
+}
+
+/// An expiry as an argument of RESTORE, where 0 means none.
+fn expiry_argument(expiry: Option<Millis>, is_absolute: bool) -> String {
+    let time = |at: Millis| if is_absolute { at } else { at.since(unix_millis()) };
+    expiry.map_or(0, |at| time(at).0.max(1)).to_string()
+}
+
+/// The number of keys by outcome.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Delivered {
+    /// Keys that have the value that was sent.
+    pub keys: u64,
+    /// Keys that existed and were not replaced.
+    pub kept: u64,
+}
+
+enum Outcome {
+    Written,
+    Exists,
+}
+
+/// Queues keys and writes them to the primaries that serve their slots.
+pub(super) struct KeyWriter {
+    router: Router,
+    login: Login,
+    /// Requests of a batch may be reordered, so it holds only the latest value of each key.
+    batch: BTreeMap<Vec<u8>, Parcel>,
+    batch_bytes: usize,
+    replace: bool,
+    /// Whether expiry times are sent unchanged. Otherwise they are converted to a TTL by the local
+    /// clock, which makes them independent of the clocks of the nodes.
+    pub absolute_expiry: bool,
+    /// Whether an existing key that has the value being sent counts as written, not as kept.
+    pub accepts_equal_keys: bool,
+    /// The dialect that a node last accepted after it had refused a payload's version.
+    dialect: Option<Dialect>,
+    /// The largest command that all primaries accept; fetched for the first large key.
+    command_limit: Option<usize>,
+    limits: Limits,
+    pub done: Delivered,
+}
+
+impl KeyWriter {
+    /// # Errors
+    /// If some slots have no owner.
+    pub(super) fn new(
+        session: &Session,
+        picture: &Picture,
+        replace: bool,
+    ) -> Result<KeyWriter, ToolError> {
+        Ok(KeyWriter {
+            router: Router::new(&session.login, picture)?,
+            login: session.login.clone(),
+            batch: BTreeMap::new(),
+            batch_bytes: 0,
+            replace,
+            absolute_expiry: false,
+            accepts_equal_keys: false,
+            dialect: None,
+            command_limit: None,
+            limits: Limits::new(KeyHasher::seeded(&mut Rng::from_entropy())),
+            done: Delivered::default(),
+        })
+    }
+
+    /// Queues a key, and writes the batch if it is full.
+    ///
+    /// # Errors
+    /// As [`KeyWriter::flush`].
+    pub(super) fn send(&mut self, mut parcel: Parcel) -> Result<(), ToolError> {
+        if let (Some(dialect), Some(payload)) = (self.dialect, &mut parcel.payload)
+            && !payload::is_portable(payload)
+            && let Some(converted) = payload::convert(payload, dialect, &self.limits)
+        {
+            *payload = converted;
+        }
+        self.batch_bytes += parcel.size();
+        self.batch.insert(parcel.key.clone(), parcel);
+        if self.batch_bytes >= BATCH_BYTES || self.batch.len() >= BATCH_KEYS {
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the queued keys.
+    ///
+    /// # Errors
+    /// If a node refuses a key, or the cluster accepts no write for a minute. Other keys of the
+    /// batch may have been written.
+    pub(super) fn flush(&mut self) -> Result<(), ToolError> {
+        self.batch_bytes = 0;
+        let parcels = std::mem::take(&mut self.batch).into_values();
+        let (small, large): (Vec<_>, Vec<_>) = parcels.partition(|it| self.fits(it.size()));
+        let (replace, absolute_expiry) = (self.replace, self.absolute_expiry);
+        let disruptions = self.router.disruptions;
+        let replies = self.router.run(&small, |it| it.request(replace, absolute_expiry))?;
+        let outcomes = replies.into_iter().map(outcome_of).map(Some);
+        let (mut existing, mut failure) = (Vec::new(), None);
+        for (mut parcel, outcome) in small.into_iter().zip(outcomes).chain(unsent(large)) {
+            // After a failure, only the replies that have already arrived are counted.
+            let outcome = match failure {
+                None => Some(self.complete(&mut parcel, outcome)),
+                Some(_) => outcome,
+            };
+            match outcome {
+                Some(Ok(Outcome::Written)) => self.done.keys += u64::from(parcel.payload.is_some()),
+                Some(Ok(Outcome::Exists)) => existing.push(parcel),
+                Some(Err(error)) if failure.is_none() => {
+                    failure = Some(refused(&parcel.key, error))
+                }
+                _ => {}
+            }
+        }
+        failure.map_or(Ok(()), Err)?;
+        // A retry finds the keys that the first attempt wrote.
+        let compares = self.accepts_equal_keys || self.router.disruptions != disruptions;
+        for parcels in existing.chunks(COMPARISON_KEYS) {
+            let equal = if compares { self.count_equal(parcels)? } else { 0 };
+            self.done.keys += equal;
+            self.done.kept += parcels.len() as u64 - equal;
+        }
+        Ok(())
+    }
+
+    /// Writes later keys to this database.
+    ///
+    /// # Errors
+    /// As [`KeyWriter::flush`].
+    pub(super) fn select(&mut self, database: u32) -> Result<(), ToolError> {
+        self.flush()?;
+        self.router.select(database);
+        Ok(())
+    }
+
+    /// Which of these keys exist.
+    ///
+    /// # Errors
+    /// If a node refuses EXISTS, or the cluster does not answer for a minute.
+    pub(super) fn exist(&mut self, parcels: &[Parcel]) -> Result<Vec<bool>, ToolError> {
+        let replies = self.router.run(parcels, |it| Request::new("EXISTS", &it.key, &[]))?;
+        replies.into_iter().map(|reply| Ok(reply?.as_int() == Some(1))).collect()
+    }
+
+    /// Writes a key that has no outcome yet, and tries other dialects if its version is refused.
+    fn complete(
+        &mut self,
+        parcel: &mut Parcel,
+        outcome: Option<Result<Outcome, ToolError>>,
+    ) -> Result<Outcome, ToolError> {
+        let mut outcome = outcome.unwrap_or_else(|| self.write_one(parcel));
+        for dialect in [Dialect::Redis, Dialect::Valkey] {
+            let Some(old) = &parcel.payload else { break };
+            if !outcome.as_ref().is_err_and(is_unknown_format) {
+                break;
+            }
+            if let Some(new) = payload::convert(old, dialect, &self.limits).filter(|new| new != old)
+            {
+                (parcel.payload, self.dialect) = (Some(new), Some(dialect));
+                outcome = self.write_one(parcel);
+            }
+        }
+        outcome
+    }
+
+    fn write_one(&mut self, parcel: &Parcel) -> Result<Outcome, ToolError> {
+        match &parcel.payload {
+            Some(payload) if !self.fits(parcel.size()) => {
+                LargeKey::new(self, &parcel.key, payload, parcel.expiry).write()
+            }
+            _ => {
+                outcome_of(self.router.call(|| parcel.request(self.replace, self.absolute_expiry)))
+            }
+        }
+    }
+
+    /// Counts the keys that already have the value and the expiry of their parcel.
+    fn count_equal(&mut self, parcels: &[Parcel]) -> Result<u64, ToolError> {
+        /// The difference between clocks, plus the time that a reply takes.
+        const EXPIRY_TOLERANCE: u64 = 5000;
+        let parcels: Vec<_> = parcels.iter().filter(|it| it.size() <= COMPARABLE_BYTES).collect();
+        let before = unix_millis();
+        let replies = self.router.run(&parcels, |Parcel { key, .. }| {
+            let commands = [b"DUMP", b"PTTL"].map(|name| encode_command(&[&name[..], key]));
+            Request::transaction("DUMP", Slot::of(key), &commands)
+        })?;
+        let (now, mut equal) = (unix_millis(), 0);
+        for (parcel, reply) in parcels.into_iter().zip(replies) {
+            let reply = reply?;
+            let Some([dumped, ttl]) = reply.items() else { continue };
+            let same_expiry = match (parcel.expiry, ttl.as_int().map(u64::try_from)) {
+                (Some(at), Some(Ok(ttl))) => {
+                    at.since(now).0.abs_diff(ttl) <= EXPIRY_TOLERANCE + now.since(before).0
+                }
+                (None, Some(Err(_))) => true,
+                _ => false,
+            };
+            let payloads = dumped.text().zip(parcel.payload.as_deref());
+            let same_value = |(one, other)| payload::are_equal(one, other, now, &self.limits);
+            equal += u64::from(same_expiry && payloads.is_some_and(same_value));
+        }
+        Ok(equal)
+    }
+
+    /// Whether the primaries accept a command whose key and value have this many bytes.
+    fn fits(&mut self, bytes: usize) -> bool {
+        let bytes = bytes + COMMAND_OVERHEAD;
+        let fetch = || {
+            let primaries = self.router.primaries();
+            let limits = primaries.iter().filter_map(|address| {
+                command_limit(&mut Link::open(address, &self.login, REPLY_LIMIT).ok()?)
+            });
+            // The default of the lower setting also applies if CONFIG is not permitted.
+            limits.fold(STRING_MAX, usize::min)
+        };
+        bytes <= SIZE_SETTING_MIN || bytes <= *self.command_limit.get_or_insert_with(fetch)
+    }
+}
+
+/// Pairs each parcel with the absence of an outcome.
+fn unsent<T>(parcels: Vec<Parcel>) -> impl Iterator<Item = (Parcel, Option<T>)> {
+    parcels.into_iter().map(|parcel| (parcel, None))
+}
+
+fn command_limit(link: &mut Link) -> Option<usize> {
+    let value = |setting: &&str| {
+        let reply = link.call(&["CONFIG", "GET", setting]).ok()?;
+        str::from_utf8(reply.items()?.get(1)?.text()?).ok()?.parse::<usize>().ok()
+    };
+    SIZE_SETTINGS.iter().filter_map(value).min()
+}
+
+fn outcome_of(reply: Result<Value, ToolError>) -> Result<Outcome, ToolError> {
+    match reply {
+        Err(ToolError::Refused { answer, .. }) if answer.starts_with("BUSYKEY") => {
+            Ok(Outcome::Exists)
+        }
+        reply => reply.map(|_| Outcome::Written),
+    }
+}
+
+fn is_unknown_format(error: &ToolError) -> bool {
+    const ANSWERS: [&str; 2] = ["DUMP payload version", "Bad data format"];
+    let ToolError::Refused { answer, .. } = error else { return false };
+    ANSWERS.iter().any(|known| answer.contains(known))
+}
+
+/// The error for a key that could not be written, with the likely cause.
+fn refused(key: &[u8], error: ToolError) -> ToolError {
+    let cause = match &error {
+        ToolError::Refused { answer, .. } if answer.starts_with("OOM") => {
+            " (the node is full: raise its maxmemory, or add nodes)"
+        }
+        error if is_unknown_format(error) => " (that server version cannot hold this value)",
+        _ => "",
+    };
+    let (key, error) = (show::escaped(key), with_causes(&error));
+    ToolError::Failed(format!("could not write the key {key}: {error}{cause}"))
+}

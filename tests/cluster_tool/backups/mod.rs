@@ -1,0 +1,94 @@
+//! `backup`, `verify-backup` and `restore`.
+
+mod files;
+mod moving;
+mod seeded;
+mod target;
+mod values;
+
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use support::{Kind, TestCluster, TestServer, ask_all};
+use tempfile::TempDir;
+
+use crate::{Run, address, command, done, has_redis};
+
+/// Runs a command on every node; the owner of its key accepts it.
+fn on_all(cluster: &TestCluster, command: &[&str]) {
+    let accepted = cluster.nodes.iter().filter(|node| !node.client().call(command).is_error());
+    assert!(accepted.count() > 0, "{command:?}");
+}
+
+fn keys(cluster: &TestCluster) -> i64 {
+    cluster.nodes.iter().map(|node| node.client().run("DBSIZE").int()).sum()
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("a path in UTF-8")
+}
+
+/// Those of the kinds that can be started here.
+fn installed<const N: usize>(kinds: [Kind; N]) -> impl Iterator<Item = Kind> {
+    kinds.into_iter().filter(|kind| *kind == Kind::Redpoll || has_redis() && kind.is_installed())
+}
+
+/// Sets the keys `{prefix}0`, `{prefix}1`, ... on a server that owns all of them.
+fn fill(node: &TestServer, prefix: &str, count: usize, value: &str) {
+    let names: Vec<String> = (0..count).map(|number| format!("{prefix}{number}")).collect();
+    let commands: Vec<_> =
+        names.iter().map(|it| vec![b"SET", it.as_bytes(), value.as_bytes()]).collect();
+    assert!(ask_all(&mut node.client(), &commands).iter().all(support::Value::is_ok));
+}
+
+/// Backs up the cluster of `node`.
+#[track_caller]
+fn backup_of(node: &TestServer) -> TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    done(&["backup", &address(node), text(directory.path())]);
+    directory
+}
+
+/// Restores a backup into an empty cluster of one node.
+#[track_caller]
+fn restored(backup: &Path) -> TestServer {
+    let node = TestCluster::start(1).nodes.remove(0);
+    done(&["restore", &address(&node), text(backup)]);
+    node
+}
+
+/// The tool while it runs. Dropping it kills the tool.
+struct Background(Option<Child>);
+
+impl Background {
+    fn start(args: &[&str]) -> Background {
+        let child = command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        Background(Some(child.expect("the program")))
+    }
+
+    fn has_ended(&mut self) -> bool {
+        self.0.as_mut().is_none_or(|child| child.try_wait().expect("a child").is_some())
+    }
+
+    fn wait(mut self) -> Run {
+        let output = self.0.take().expect("a child").wait_with_output().expect("its output");
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let code = output.status.code().expect("an exit code");
+        Run { code, out: text(&output.stdout), err: text(&output.stderr) }
+    }
+
+    #[track_caller]
+    fn succeeds(self) -> Run {
+        let run = self.wait();
+        assert_eq!(run.code, 0, "{}{}", run.out, run.err);
+        run
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if let Some(mut child) = self.0.take() {
+            child.kill().and_then(|()| child.wait()).expect("a child");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Backups while slots are in a given state of a migration.
+
+use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
+use support::{TestCluster, eventually};
+
+use super::{Background, backup_of, fill, installed, restored, text};
+use crate::workload::{ClusterClient, close_slot, id, migrate_keys, ok, open_slot};
+use crate::{address, run};
+
+/// The slot of the tag `{b}`, which the first of two nodes owns.
+const SLOT: u16 = 3300;
+
+#[test]
+fn a_backup_leaves_out_the_outdated_copy_of_an_atomic_migration() {
+    let cluster = TestCluster::start(2);
+    let [source, target] = &cluster.nodes[..] else { unreachable!() };
+    fill(source, "{b}", 2000, &"old".repeat(300));
+    ok(source, "CONFIG SET cluster-migration-max-rate 200kb");
+    ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(target)));
+    eventually("some keys are copied", || {
+        let job = source.client().run("CLUSTER GETSLOTMIGRATIONS").items().remove(0);
+        job.field("keys_done").is_some_and(|keys| keys.int() > 100)
+    });
+    ok(source, "CLUSTER PAUSESLOTMIGRATIONS");
+    let names: Vec<String> = (0..2000).map(|number| format!("{{b}}{number}")).collect();
+    ok(source, &format!("DEL {}", names.join(" ")));
+    fill(source, "{b}", 1000, "new");
+
+    let node = restored(backup_of(source).path());
+    let mut client = node.client();
+    assert_eq!(client.run("DBSIZE").int(), 1000);
+    let values = client.run(&format!("MGET {}", names[..1000].join(" "))).items();
+    assert!(values.iter().all(|value| value.text() == "new"));
+}
+
+#[test]
+fn a_backup_has_the_keys_on_both_sides_of_an_open_slot() {
+    for kind in installed([Redpoll, Redis, Redis88, Valkey91]) {
+        let cluster = TestCluster::of(&[kind; 2]);
+        let [source, target] = &cluster.nodes[..] else { unreachable!() };
+        fill(source, "{b}", 100, "value");
+        open_slot(SLOT, source, target);
+        migrate_keys(SLOT, source, target, 40);
+        let mut client = ClusterClient::new(&cluster.ports());
+        assert!(client.run("SET {b}expiring value PXAT 9000000000000").is_ok());
+        if kind != Redis {
+            assert_eq!(client.run("HSETEX {b}hash PXAT 9000000000000 FIELDS 1 f v").int(), 1);
+        }
+        // A MIGRATE that timed out leaves a copy that clients do not see.
+        let (key, mut asking) = (source.client().run("RANDOMKEY").text(), target.client());
+        assert!(asking.run("ASKING").is_ok() && asking.call(&["SET", &key, "outdated"]).is_ok());
+
+        let node = restored(backup_of(target).path());
+        let mut client = node.client();
+        assert_eq!(client.run("DBSIZE").int(), 101 + i64::from(kind != Redis), "{kind:?}");
+        assert_eq!(client.call(&["GET", &key]).text(), "value");
+        assert_eq!(client.run("PEXPIRETIME {b}expiring").int(), 9_000_000_000_000);
+        let field = client.run("HPEXPIRETIME {b}hash FIELDS 1 f").items()[0].int();
+        assert!(kind == Redis || field == 9_000_000_000_000);
+    }
+}
+
+#[test]
+fn a_backup_fails_while_a_broken_migration_hides_keys() {
+    let cluster = TestCluster::start(2);
+    let [source, target] = &cluster.nodes[..] else { unreachable!() };
+    fill(source, "{b}", 10, "value");
+    open_slot(SLOT, source, target);
+    migrate_keys(SLOT, source, target, 4);
+    ok(source, &format!("CLUSTER SETSLOT {SLOT} STABLE"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let failed = run(&["backup", &address(source), text(directory.path())]);
+    assert!(failed.code == 3 && failed.err.contains("4 keys that clients cannot"), "{failed:?}");
+}
+
+/// Redis starts no snapshot while it rewrites its append-only file.
+#[test]
+fn a_backup_has_a_slot_that_moves_between_the_snapshots_of_its_two_owners() {
+    for kind in installed([Redis]) {
+        let cluster = TestCluster::of(&[kind; 2]);
+        let [source, target] = &cluster.nodes[..] else { unreachable!() };
+        fill(source, "{b}", 100, "value");
+        ok(source, "CONFIG SET rdb-key-save-delay 10000000");
+        ok(source, "CONFIG SET appendonly yes");
+        let directory = tempfile::tempdir().expect("a directory");
+        let backup = Background::start(&["backup", &address(source), text(directory.path())]);
+        eventually("only the target has taken its snapshot", || {
+            source.client().run("INFO replication").text().contains("wait_bgsave")
+                && target.client().run("INFO persistence").text().contains("rdb_saves:1")
+        });
+        open_slot(SLOT, source, target);
+        migrate_keys(SLOT, source, target, 100);
+        close_slot(SLOT, source, target);
+        ok(source, "CONFIG SET rdb-key-save-delay 0 appendonly no");
+        backup.succeeds();
+        assert_eq!(restored(directory.path()).client().run("DBSIZE").int(), 100);
+    }
+}
+
+#[test]
+fn a_backup_does_not_use_a_snapshot_that_redis_began_for_a_replica() {
+    for kind in installed([Redis]) {
+        let node = TestCluster::of(&[kind]).nodes.remove(0);
+        fill(&node, "key", 10, "value");
+        ok(&node, "CONFIG SET rdb-key-save-delay 200000");
+        let mut replica = node.client();
+        assert!(replica.run("REPLCONF rdb-only 1").is_ok());
+        assert!(replica.run("PSYNC ? -1").text().starts_with("FULLRESYNC"));
+        ok(&node, "CONFIG SET rdb-key-save-delay 0");
+        ok(&node, "DEL key0");
+        assert_eq!(restored(backup_of(&node).path()).client().run("DBSIZE").int(), 9);
+    }
+}

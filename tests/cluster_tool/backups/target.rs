@@ -1,0 +1,90 @@
+//! Restores into a cluster that fails, is full, or loses the tool.
+
+use support::Kind::{Redis, Redpoll};
+use support::{TestCluster, TestServer, eventually};
+use tempfile::TempDir;
+
+use super::{Background, backup_of, fill, installed, keys, text};
+use crate::workload::{ClusterClient, Shards, ok};
+use crate::{address, done, run};
+
+/// More than one batch of the key writer.
+const KEYS: usize = 5000;
+
+fn backup(value: &str) -> TempDir {
+    let source = TestCluster::start(1).nodes.remove(0);
+    fill(&source, "key", KEYS, value);
+    backup_of(&source)
+}
+
+/// Starts a restore that stalls at the keys of `paused`. Keys come in the order of their slots, so
+/// `other` must own lower ones.
+fn stalled_restore(backup: &TempDir, paused: &TestServer, other: &TestServer) -> Background {
+    ok(paused, "CLIENT PAUSE 100000 WRITE");
+    let restore = Background::start(&["restore", &address(paused), text(backup.path())]);
+    eventually("the first keys are written", || other.client().run("DBSIZE").int() > 500);
+    restore
+}
+
+#[test]
+fn a_restore_repeats_acknowledged_writes_that_a_failover_has_lost() {
+    let backup = backup("value");
+    for kind in installed([Redpoll, Redis]) {
+        let mut shards = Shards::start(kind);
+        ok(shards.primary(0), "ACL SETUSER default -psync -sync");
+        ok(shards.primary(0), "CLIENT KILL TYPE replica");
+        let restore = stalled_restore(&backup, shards.primary(1), shards.primary(0));
+        shards.promote_replica("CLUSTER FAILOVER TAKEOVER", |_| {});
+        assert_eq!(shards.primary(0).client().run("DBSIZE").int(), 0);
+        ok(shards.primary(1), "CLIENT UNPAUSE");
+        assert!(restore.succeeds().out.contains("5000 keys restored"));
+        assert_eq!(shards.keys(), KEYS as i64);
+    }
+}
+
+#[test]
+fn a_restore_continues_when_nodes_close_its_connections() {
+    let (backup, cluster) = (backup("value"), TestCluster::start(2));
+    let restore = stalled_restore(&backup, &cluster.nodes[1], &cluster.nodes[0]);
+    cluster.nodes.iter().for_each(|node| ok(node, "CLIENT KILL TYPE normal"));
+    ok(&cluster.nodes[1], "CLIENT UNPAUSE");
+    assert!(restore.succeeds().out.contains("5000 keys restored"));
+    assert_eq!(keys(&cluster), KEYS as i64);
+}
+
+#[test]
+fn a_killed_restore_is_resumed_without_overwriting_a_changed_key() {
+    let (backup, cluster) = (backup("value"), TestCluster::start(2));
+    drop(stalled_restore(&backup, &cluster.nodes[1], &cluster.nodes[0]));
+    ok(&cluster.nodes[1], "CLIENT UNPAUSE");
+    let resume = ["restore", &address(&cluster.nodes[0]), text(backup.path()), "--resume"];
+    assert!(done(&resume).contains("5000 keys restored"));
+    assert_eq!(keys(&cluster), KEYS as i64);
+
+    let mut client = ClusterClient::new(&cluster.ports());
+    client.run("SET key1 changed");
+    client.run("EXPIRE key2 1000");
+    let kept = run(&resume);
+    assert!(kept.code == 1 && kept.err.contains(": 2 keys were there"), "{kept:?}");
+    assert_eq!(client.run("GET key1").text(), "changed");
+}
+
+#[test]
+fn a_restore_into_a_full_cluster_fails_and_counts_the_restored_keys() {
+    let backup = backup(&"x".repeat(2000));
+    for (policy, cause) in [("noeviction", "the node is full"), ("allkeys-lru", "are missing")] {
+        let node = TestCluster::start(1).nodes.remove(0);
+        let info = node.client().run("INFO memory").text();
+        let used = info.lines().find_map(|it| it.strip_prefix("used_memory:")?.parse::<u64>().ok());
+        let limit = used.expect("used_memory") + 4_000_000;
+        ok(&node, &format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}"));
+        let resume = ["restore", &address(&node), text(backup.path()), "--resume"];
+        let full = run(&resume[..3]);
+        assert!(full.code == 1 && full.err.contains(cause), "{full:?}");
+        let count = format!("at least {} keys", node.client().run("DBSIZE").int());
+        assert!(policy != "noeviction" || full.err.contains(&count), "{count}: {full:?}");
+        ok(&node, "CONFIG SET maxmemory 0");
+        done(&resume);
+        assert_eq!(node.client().run("DBSIZE").int(), KEYS as i64);
+    }
+}
