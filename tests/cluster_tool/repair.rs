@@ -1,15 +1,16 @@
-//! `check` finds what is wrong and `fix` mends it, with all keys.
+//! `check` and `info` find problems, and `fix` repairs them without losing a key.
 
-use support::Kind::Redpoll;
+use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
 use support::{TestCluster, Value, eventually, suspect_after};
 
+use crate::members::{id, ok};
 use crate::{done, run};
 
 /// In slot 3300, which the first of three nodes owns.
 const TAG: &str = "b";
 
 #[test]
-fn what_an_interrupted_move_left_is_brought_to_an_end() {
+fn fix_completes_an_interrupted_migration() {
     let cluster = TestCluster::start(3);
     let nodes = cluster.addresses();
     let ids: Vec<String> =
@@ -46,7 +47,7 @@ fn what_an_interrupted_move_left_is_brought_to_an_end() {
 }
 
 #[test]
-fn only_what_is_lost_is_given_up() {
+fn fix_gives_up_only_nodes_that_are_lost() {
     let mut cluster = TestCluster::start(4);
     let replica = TestCluster::apart(&[Redpoll]);
     let (nodes, spare) = (cluster.addresses(), replica.addresses().remove(0));
@@ -73,4 +74,90 @@ fn only_what_is_lost_is_given_up() {
     });
     let info = done(&["info", &nodes[3]]);
     assert!(info.contains("16384 of 16384"), "{info}");
+}
+
+#[test]
+fn a_replica_without_a_copy_is_an_error_and_is_not_promoted_unasked() {
+    let cluster = TestCluster::start(3);
+    let spare = TestCluster::apart(&[Redpoll]);
+    let (nodes, name, replica) = (cluster.addresses(), &spare.addresses()[0], &spare.nodes[0]);
+    ok(&cluster.nodes[0], "SET {b} kept");
+    done(&["add-node", name, &nodes[0]]);
+    ok(replica, "CONFIG SET masteruser nobody masterauth hunter2");
+    ok(replica, &format!("CLUSTER REPLICATE {}", id(&cluster.nodes[0])));
+    eventually("INFO says why the link is down", || {
+        replica.client().run("INFO replication").text().contains("master_link_down_reason:")
+    });
+
+    let check = run(&["check", &nodes[1]]);
+    assert_eq!(check.code, 3, "{check:?}");
+    assert!(check.out.contains(&format!("replica {name} has never synced")), "{check:?}");
+    assert!(check.out.contains("WRONGPASS") && !check.out.contains("hunter2"), "{check:?}");
+    assert!(done(&["info", &nodes[1], "--json"]).contains(r#""link":"never-synced""#));
+    for option in ["--force", "--takeover"] {
+        let forced = run(&["failover", name, option]);
+        assert!(forced.code == 4 && forced.err.contains("has 0 keys"), "{forced:?}");
+    }
+    let plain = run(&["failover", name]);
+    assert!(plain.code == 1 && plain.err.contains("masterauth"), "{plain:?}");
+    assert!(plain.err.contains("unchanged"), "{plain:?}");
+    assert_eq!(cluster.nodes[0].client().run("GET {b}").text(), "kept");
+    // The error does not block slot moves.
+    done(&["reshard", &nodes[1], "--to", &nodes[2], "--range", "6000", "--yes"]);
+
+    assert!(replica.client().call(&["CONFIG", "SET", "masteruser", "", "masterauth", ""]).is_ok());
+    eventually("the error is gone", || run(&["check", &nodes[1]]).code == 0);
+    assert!(!replica.client().run("INFO replication").text().contains("down_reason"));
+}
+
+#[test]
+fn check_reports_differences_between_nodes_but_not_between_products() {
+    let kinds = [Redpoll, Redis, Redis88, Valkey91];
+    let cluster = TestCluster::of(&kinds.map(|it| if it.is_installed() { it } else { Redpoll }));
+    let nodes = cluster.addresses();
+    for node in &cluster.nodes {
+        ok(node, "ACL SETUSER app on >hunter2 ~app:* &news +@read +set -get (~log:* +xadd)");
+        ok(node, "ACL SETUSER ops on >hunter2 ~* +@all -@dangerous +info");
+        ok(node, "ACL SETUSER rw on >hunter2 ~* +@read +@write +@connection");
+        ok(node, "ACL SETUSER viewer on >viewer +cluster +info");
+    }
+    let check = done(&["check", &nodes[0], "--json"]);
+    let about_nodes = ["setting ", "user ", "not checked"];
+    assert!(!about_nodes.iter().any(|text| check.contains(text)), "{check}");
+
+    ok(&cluster.nodes[1], "CONFIG SET maxmemory-policy allkeys-lru masterauth hunter2");
+    ok(&cluster.nodes[2], "ACL SETUSER app >second");
+    ok(&cluster.nodes[3], "ACL SETUSER ops -set");
+    let library = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
+    assert_eq!(cluster.nodes[0].client().call(&["FUNCTION", "LOAD", library]).text(), "lib");
+    let check = done(&["check", &nodes[0]]);
+    for name in ["maxmemory-policy", "masterauth", "user app", "user ops", "library lib"] {
+        assert!(check.contains(&format!("{name} differs")), "{name}: {check}");
+    }
+    assert!(check.contains(&format!("allkeys-lru on {}", nodes[1])), "{check}");
+    assert!(!check.contains("hunter2") && !check.contains('#'), "{check}");
+
+    let limited = done(&["check", &nodes[0], "--user", "viewer", "-a", "viewer"]);
+    for aspect in ["settings", "users", "functions"] {
+        assert!(limited.contains(&format!("{aspect} not checked")), "{aspect}: {limited}");
+    }
+}
+
+#[test]
+fn a_frozen_node_and_a_replica_of_a_forgotten_primary_are_inspected() {
+    let cluster = TestCluster::start(3);
+    let mut spare = TestCluster::apart(&[Redpoll; 2]);
+    let (entry, names) = (&cluster.addresses()[0], spare.addresses());
+    done(&["add-node", &names[0], entry]);
+    done(&["add-node", &names[1], entry, "--replica-of", &names[0]]);
+    spare.nodes[0].kill();
+    spare.nodes[1].pause();
+    done(&["del-node", entry, &names[0], "--yes"]);
+    assert!(cluster.nodes[0].client().run("CLUSTER NODES").text().contains("slave - "));
+
+    spare.nodes[1].kill();
+    let info = done(&["info", entry]);
+    assert!(info.contains("3 shards of 4 nodes") && info.contains("down: "), "{info}");
+    done(&["del-node", entry, &names[1], "--yes"]);
+    done(&["check", entry]);
 }

@@ -1,13 +1,15 @@
-//! `info` and `check`: what the cluster is, and what is wrong with it.
+//! `info` and `check`: the cluster's nodes, and its problems.
 
 use serde::Serialize;
 
 use super::address::Address;
 use super::error::ToolError;
+use super::health::{self, Finding, drift};
 use super::member::Member;
 use super::picture::Picture;
-use super::{Session, health, ranges, show};
-use crate::base::Slot;
+use super::status::{self, Info, Statuses};
+use super::{Session, ranges, show};
+use crate::base::{NodeId, Slot};
 
 #[derive(clap::Args)]
 pub(super) struct Options {
@@ -27,117 +29,159 @@ struct Line {
     keys: u64,
     memory_bytes: u64,
     version: String,
+    /// Why the node did not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     trouble: Option<String>,
+    /// A replica's link: `up`, `syncing`, `down`, or `never-synced` if it has no copy.
+    link: Option<&'static str>,
+    /// How far a replica whose link is up is behind its primary.
+    lag_bytes: Option<u64>,
+    /// The INFO field of that name, where `min-replicas-to-ack` is set.
+    shard_promise: Option<String>,
+    /// The atomic slot migrations that the node is sending.
+    migrations: Option<usize>,
 }
 
-/// Shows shards and their nodes.
+/// Shows the shards and their nodes, followed by the findings of `check`.
 ///
 /// # Errors
-/// If the cluster cannot be asked. A node that is down is shown as such.
+/// If the entry node does not answer. Other nodes are shown as down.
 pub(super) fn info(session: &Session, options: &Options) -> Result<(), ToolError> {
     let picture = session.survey(options.node.as_ref())?;
-    let mut primaries: Vec<&Member> =
-        picture.everybody().filter(|member| member.is_primary()).collect();
-    primaries
-        .sort_by_key(|member| (member.slots.iter().next().is_none(), member.slots.iter().next()));
-    let mut lines = Vec::new();
-    for primary in primaries {
-        let replicas = picture.everybody().filter(|member| member.primary == Some(primary.id));
-        for member in std::iter::once(primary).chain(replicas) {
-            lines.push(describe(session, &picture, member));
-        }
-    }
-    let row = |line: &Line| {
-        let indent = if line.primary.is_some() { "  " } else { "" };
-        let slots = if line.primary.is_some() { String::new() } else { line.slots.clone() };
-        let known = |text: String| if line.trouble.is_some() { String::new() } else { text };
-        let down = line.trouble.as_ref().map(|why| format!("down: {why}"));
-        let what = down.unwrap_or_else(|| line.version.clone());
-        vec![
-            format!("{indent}{}", line.node),
-            line.role.to_owned(),
-            known(line.keys.to_string()),
-            known(show::bytes(line.memory_bytes)),
-            line.id[..8].to_owned(),
-            what,
-            slots,
-        ]
-    };
+    let mut statuses = status::fetch_all(&picture, &session.login);
+    let members = in_shard_order(&picture).into_iter();
+    let lines: Vec<Line> = members.map(|member| describe(&picture, &statuses, member)).collect();
     let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
-    let head = ["node", "role", "keys", "memory", "id", "version", "slots"];
+    let head = ["node", "role", "keys", "memory", "id", "version", "replication", "slots"];
     session.show.say(show::table(&head, &rows));
-    let keys: u64 = lines.iter().filter(|line| line.primary.is_none()).map(|line| line.keys).sum();
-    let shards = lines.iter().filter(|line| line.primary.is_none() && line.slot_count > 0).count();
+    let primaries = || lines.iter().filter(|line| line.role == PRIMARY);
+    let keys = primaries().map(|line| line.keys).fold(0, u64::saturating_add);
+    let shards = primaries().filter(|line| line.slot_count > 0).count();
     let covered = Slot::COUNT - picture.uncovered().len();
     let nodes = lines.len();
     session.show.say(format!(
         "{keys} keys in {shards} shards of {nodes} nodes; {covered} of {} slots have an owner",
         Slot::COUNT
     ));
+    if !session.show.json {
+        status::settle(&picture, &session.login, &mut statuses);
+        for finding in health::examine_all(&picture, &statuses) {
+            session.show.say(headline(&finding));
+        }
+    }
     session.show.result(&lines)
 }
 
-fn describe(session: &Session, picture: &Picture, member: &Member) -> Line {
-    let ask = || -> Result<(u64, u64, String), ToolError> {
-        let mut link = session.link(&member.address)?;
-        let info = link.text("INFO")?;
-        let field = |name: &str| {
-            let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-            line.unwrap_or_default().to_owned()
-        };
-        let (server, version) = match () {
-            () if !field("redpoll_version").is_empty() => ("redpoll", field("redpoll_version")),
-            () if !field("valkey_version").is_empty() => ("valkey", field("valkey_version")),
-            () => ("redis", field("redis_version")),
-        };
-        let memory = field("used_memory").parse().unwrap_or(0);
-        Ok((link.number("DBSIZE")?, memory, format!("{server} {version}")))
-    };
-    let silent = picture.silent.iter().find(|silent| silent.seen.id == member.id);
-    let asked = match silent {
-        Some(silent) => Err(silent.why.clone()),
-        None => ask().map_err(|error| crate::base::error::with_causes(&error)),
-    };
-    let trouble = asked.as_ref().err().cloned();
-    let (keys, memory_bytes, version) = asked.unwrap_or_default();
+const PRIMARY: &str = "primary";
+
+/// Each primary followed by its replicas, by first slot; then replicas without a known primary.
+fn in_shard_order(picture: &Picture) -> Vec<&Member> {
+    let mut members: Vec<&Member> = picture.everybody().collect();
+    members.sort_by_cached_key(|member| {
+        let primary = picture.primary_of(member.id).filter(|primary| primary.is_primary());
+        let slot = primary.and_then(|primary| primary.slots.iter().next());
+        let shard = primary.map(|primary| (primary.address.clone(), primary.id));
+        (primary.is_none(), slot.is_none(), slot, shard, member.is_replica)
+    });
+    members
+}
+
+fn describe(picture: &Picture, statuses: &Statuses, member: &Member) -> Line {
+    let info_of = |id: NodeId| statuses.get(&id)?.info.as_ref().ok();
+    let (status, info) = (statuses.get(&member.id), info_of(member.id));
+    let silence = picture.silent(member.id).map(|silent| silent.why.clone());
+    let replica = info.filter(|_| member.is_replica);
+    let lag = |own: &Info| Some(info_of(member.primary?)?.offset().saturating_sub(own.offset()));
+    let promise = info.map(|info| info.text("shard_promise").to_owned());
     Line {
         node: member.address.to_string(),
         id: member.id.to_string(),
-        role: if member.is_primary() { "primary" } else { "replica" },
+        role: if member.is_primary() { PRIMARY } else { "replica" },
         primary: member.primary.map(|primary| picture.name(primary)),
         slots: ranges::show(&member.slots),
         slot_count: member.slots.len(),
-        keys,
-        memory_bytes,
-        version,
-        trouble,
+        keys: info.map_or(0, Info::keys),
+        memory_bytes: info.map_or(0, |info| info.number("used_memory")),
+        version: info.map(|info| <[&str; 2]>::from(info.product()).join(" ")).unwrap_or_default(),
+        trouble: silence.or_else(|| status?.info.as_ref().err().cloned()),
+        link: replica.map(|info| match () {
+            () if info.is_linked() => "up",
+            () if info.is_loading() || info.number("master_sync_in_progress") == 1 => "syncing",
+            () if info.has_copy() => "down",
+            () => "never-synced",
+        }),
+        lag_bytes: replica.filter(|info| info.is_linked()).and_then(lag),
+        shard_promise: promise.filter(|promise| !promise.is_empty()),
+        migrations: status.and_then(|status| status.migrations.as_ref().ok()).map(Vec::len),
     }
 }
 
-/// Says what is wrong.
-///
-/// # Errors
-/// [`ToolError::Unsound`] if something is.
-pub(super) fn check(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let picture = session.survey(options.node.as_ref())?;
-    let findings = health::examine(&picture);
-    let troubles = findings.iter().filter(|finding| finding.trouble).count();
-    for finding in &findings {
-        let mark = if finding.trouble { show::bad } else { show::warning };
-        session.show.say(mark(&finding.what));
+fn row(line: &Line) -> Vec<String> {
+    let indent = if line.role == PRIMARY { "" } else { "  " };
+    let known = |text: String| if line.trouble.is_some() { String::new() } else { text };
+    let down = line.trouble.as_ref().map(|why| format!("down: {why}"));
+    let replication = match (line.link, line.lag_bytes, &line.shard_promise) {
+        (Some(link), Some(lag), _) => format!("{link}, lag {}", show::bytes(lag)),
+        (Some(link), None, _) => link.to_owned(),
+        (None, _, Some(promise)) => format!("guarantee {promise}"),
+        (None, _, None) => String::new(),
+    };
+    vec![
+        format!("{indent}{}", line.node),
+        line.role.to_owned(),
+        known(line.keys.to_string()),
+        known(show::bytes(line.memory_bytes)),
+        line.id[..8].to_owned(),
+        down.unwrap_or_else(|| line.version.clone()),
+        replication,
+        if line.role == PRIMARY { line.slots.clone() } else { String::new() },
+    ]
+}
+
+fn headline(finding: &Finding) -> String {
+    if finding.trouble { show::bad(&finding.what) } else { show::warning(&finding.what) }
+}
+
+/// Prints findings with their remedies.
+pub(super) fn report(session: &Session, findings: &[Finding]) {
+    for finding in findings {
+        session.show.say(headline(finding));
         session.show.say(format!("      {}", finding.mend));
     }
-    if picture.agrees() {
-        session.show.say(show::good("All nodes agree about slots configuration."));
+}
+
+/// Reads the status of all nodes, and returns it with all findings.
+pub(super) fn diagnose(session: &Session, picture: &Picture) -> (Vec<Finding>, Statuses) {
+    let mut statuses = status::fetch_all(picture, &session.login);
+    status::settle(picture, &session.login, &mut statuses);
+    (health::examine_all(picture, &statuses), statuses)
+}
+
+/// Reports the cluster's problems.
+///
+/// # Errors
+/// [`ToolError::Unsound`] if one of them is an error.
+pub(super) fn check(session: &Session, options: &Options) -> Result<(), ToolError> {
+    let picture = session.survey(options.node.as_ref())?;
+    let (findings, statuses) = diagnose(session, &picture);
+    report(session, &findings);
+    let nodes =
+        picture.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
+    if let Some(note) = drift::mixed_products(&nodes.collect::<Vec<_>>()) {
+        session.show.say(format!("[NOTE] {note}"));
     }
-    if picture.uncovered().is_empty() {
+    if picture.agrees() {
+        let nodes = if picture.silent.is_empty() { "nodes" } else { "nodes that answer" };
+        session.show.say(show::good(&format!("All {nodes} agree about slots configuration.")));
+    }
+    if picture.uncovered().is_empty() && picture.silent.iter().all(|one| one.seen.slots.is_empty())
+    {
         session.show.say(show::good(&format!("All {} slots covered.", Slot::COUNT)));
     }
     session.show.result(&findings)?;
-    match troubles {
+    match findings.iter().filter(|finding| finding.trouble).count() {
         0 => Ok(()),
-        1 => Err(ToolError::Unsound("there is one trouble".to_owned())),
-        count => Err(ToolError::Unsound(format!("there are {count} troubles"))),
+        1 => Err(ToolError::Unsound("the check found 1 error".to_owned())),
+        count => Err(ToolError::Unsound(format!("the check found {count} errors"))),
     }
 }

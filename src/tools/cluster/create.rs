@@ -5,18 +5,20 @@ use serde::Serialize;
 use super::address::Address;
 use super::error::ToolError;
 use super::layout::{self, Place};
-use super::link::{Link, words};
+use super::link::words;
 use super::member::Member;
-use super::survey::{self, wait_for};
-use super::{Session, ranges, show};
+use super::operation::Operation;
+use super::picture::{Node, Picture};
+use super::status::{self, Info};
+use super::{Session, newcomer, ranges, show, sync};
 use crate::base::SlotSet;
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The nodes, as HOST:PORT; they must be empty and know nobody.
+    /// The nodes, as HOST:PORT; they must be empty and in no cluster.
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<Address>,
-    /// Replicas of each primary, on other machines and in other zones as far as there are any.
+    /// Replicas of each primary, on other machines and in other zones where possible.
     #[arg(long, short = 'r', alias = "cluster-replicas", default_value_t = 0)]
     replicas: usize,
 }
@@ -39,10 +41,10 @@ struct Planned {
     owns: SlotSet,
 }
 
-/// Makes the cluster, and waits until it works.
+/// Creates the cluster, and waits until it works.
 ///
 /// # Errors
-/// If a node is not fit for it, or refuses.
+/// If a node is not suitable, or refuses.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let mut addresses = options.nodes.clone();
     addresses.sort();
@@ -51,12 +53,31 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     }
     let candidates = options.nodes.iter().map(|address| examine(session, address));
     let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+    for (index, one) in candidates.iter().enumerate() {
+        if let Some(same) = candidates[..index].iter().find(|other| other.me.id == one.me.id) {
+            let (one, same) = (&one.me.address, &same.me.address);
+            return Err(ToolError::Usage(format!("{same} and {one} have the same node ID")));
+        }
+    }
     let plan = plan(&candidates, options.replicas)?;
+    for (replica, primary) in replicas(&candidates, &plan) {
+        sync::check_credentials(&mut session.link(&replica.address)?, primary)?;
+    }
     tell(session, &candidates, &plan);
-    session.show.confirm("Make this cluster?")?;
-    join(session, &candidates, &plan)?;
-    replicate(session, &candidates, &plan)?;
-    wait_until_up(session, &candidates)?;
+    session.show.confirm("Create this cluster?")?;
+    let advice = "send CLUSTER RESET HARD to each node, and run the same command again";
+    Operation::run(session, advice, |operation| {
+        let picture = join(operation, &candidates, &plan)?;
+        let replicas = replicas(&candidates, &plan);
+        for (replica, primary) in &replicas {
+            sync::replicate(operation, replica, primary)?;
+        }
+        for (replica, primary) in &replicas {
+            sync::wait_for_sync(operation, replica, primary)?;
+            sync::wait_for_role(operation, &picture, replica, primary)?;
+        }
+        wait_until_up(operation, &picture)
+    })?;
     session.show.say(show::good(&format!(
         "the cluster is up: redis-cli -c -h {} -p {}",
         candidates[0].me.address.host, candidates[0].me.address.port
@@ -64,34 +85,14 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     session.show.result(&plan)
 }
 
-/// Looks whether a node can become part of a new cluster.
-pub(super) fn is_new(session: &Session, address: &Address) -> Result<Member, ToolError> {
-    let mut link = session.link_soon(address)?;
-    if !link.text("INFO cluster")?.contains("cluster_enabled:1") {
-        let what = format!("{address} is no cluster node: start it with `--cluster-enabled yes`");
-        return Err(ToolError::Failed(what));
-    }
-    let node = survey::ask(&mut link)?;
-    let reset = format!("`redis-cli -h {} -p {} CLUSTER RESET`", address.host, address.port);
-    if !node.others.is_empty() || !node.me.slots.is_empty() {
-        let what = format!("{address} is part of a cluster already; {reset} takes it out");
-        return Err(ToolError::Failed(what));
-    }
-    if link.number("DBSIZE")? > 0 {
-        let what = format!("{address} has keys; a new node must be empty (FLUSHALL deletes them)");
-        return Err(ToolError::Failed(what));
-    }
-    Ok(node.me)
-}
-
 fn examine(session: &Session, address: &Address) -> Result<Candidate, ToolError> {
-    let me = is_new(session, address)?;
-    let mut link = session.link(address)?;
-    // Only some versions know zones.
-    let zone = link.call(&["CONFIG", "GET", "availability-zone"])?;
-    let zone = zone.items().and_then(|pair| pair.get(1)?.text()).unwrap_or_default();
-    let zone = String::from_utf8_lossy(zone).into_owned();
-    Ok(Candidate { me, place: Place { zone, host: address.host.clone() } })
+    const ZONE: &str = "availability-zone";
+    let mut link = session.link_soon(address)?;
+    let me = newcomer::check_new(&mut link, &Picture::default())?.me;
+    // Only some products have zones.
+    let zone = status::settings(&mut link, ZONE).ok().and_then(|mut found| found.remove(ZONE));
+    let place = Place { zone: zone.unwrap_or_default(), host: address.host.clone() };
+    Ok(Candidate { me, place })
 }
 
 fn plan(candidates: &[Candidate], replicas: usize) -> Result<Vec<Planned>, ToolError> {
@@ -125,8 +126,9 @@ fn tell(session: &Session, candidates: &[Candidate], plan: &[Planned]) {
     session.show.say(show::table(&["slots", "primary", "replicas"], &rows));
     let place = |node: &usize| &candidates[*node].place;
     let crowded = plan.iter().find(|shard| {
-        let led = place(&shard.nodes[0]);
-        shard.nodes.len() > 1 && shard.nodes[1..].iter().all(|node| place(node).host == led.host)
+        let primary = place(&shard.nodes[0]);
+        shard.nodes.len() > 1
+            && shard.nodes[1..].iter().all(|node| place(node).host == primary.host)
     });
     if let Some(shard) = crowded {
         let what = format!("{} and its replicas are on one machine", shard.primary);
@@ -134,79 +136,62 @@ fn tell(session: &Session, candidates: &[Candidate], plan: &[Planned]) {
     }
 }
 
-/// Gives the primaries their slots and introduces all nodes to the first.
-fn join(session: &Session, candidates: &[Candidate], plan: &[Planned]) -> Result<(), ToolError> {
+/// Each planned replica with its primary.
+fn replicas<'a>(candidates: &'a [Candidate], plan: &[Planned]) -> Vec<(&'a Member, &'a Member)> {
+    let pairs = plan.iter().flat_map(|shard| {
+        let primary = &candidates[shard.nodes[0]].me;
+        shard.nodes[1..].iter().map(move |node| (&candidates[*node].me, primary))
+    });
+    pairs.collect()
+}
+
+/// Assigns the slots, introduces all nodes to the first, and waits until all know each other.
+fn join(
+    operation: &Operation<'_>,
+    candidates: &[Candidate],
+    plan: &[Planned],
+) -> Result<Picture, ToolError> {
+    let session = operation.session;
     for shard in plan {
         let mut link = session.link(&candidates[shard.nodes[0]].me.address)?;
         let mut command = words("CLUSTER ADDSLOTSRANGE");
         command.extend(ranges::words(&shard.owns));
         link.ask(&command)?;
+        operation.record(format!("assigned slots {} to {}", shard.slots, shard.primary));
     }
     for (index, node) in candidates.iter().enumerate() {
-        // Each claim has an epoch of its own, so that no two are ever as new. A node that was in a
-        // cluster before has one.
+        // Distinct config epochs avoid collisions. A node that was in a cluster before refuses,
+        // because it has one.
         let epoch = (index + 1).to_string();
         session.link(&node.me.address)?.call(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch])?;
     }
-    let first = &candidates[0].me;
+    operation.record("started introducing the nodes to each other".to_owned());
     for node in &candidates[1..] {
-        meet(&mut session.link(&node.me.address)?, first)?;
+        newcomer::meet(&mut session.link(&node.me.address)?, &candidates[0].me)?;
     }
-    let count = candidates.len();
-    let bar = session.show.progress("joining", count as u64);
-    wait_for(&first.address, &session.login, "all nodes to know each other", |picture| {
-        bar.set_position(picture.nodes.len() as u64);
-        let all_see = |id| picture.nodes.iter().all(|node| node.sees(id));
-        picture.nodes.len() == count && candidates.iter().all(|node| all_see(node.me.id))
-    })?;
-    bar.finish_and_clear();
-    Ok(())
+    let nodes = candidates.iter().map(|node| Node { me: node.me.clone(), others: Vec::new() });
+    let all = Picture { nodes: nodes.collect(), silent: Vec::new() };
+    operation.wait_for_views(&all, "all nodes to know each other", |picture| {
+        picture.nodes.iter().find_map(|node| {
+            candidates.iter().find_map(|other| newcomer::missing_link(node, &other.me))
+        })
+    })
 }
 
-/// Introduces a newcomer to a node.
-///
-/// # Errors
-/// If it refuses.
-pub(super) fn meet(newcomer: &mut Link, known: &Member) -> Result<(), ToolError> {
-    // Nodes take no names here.
-    let place = known.address.places().into_iter().next();
-    let Address { host, port } = place.unwrap_or_else(|| known.address.clone());
-    let (port, bus_port) = (port.to_string(), known.bus_port.map(|port| port.to_string()));
-    let mut command = vec!["CLUSTER", "MEET", &host, &port];
-    command.extend(bus_port.as_deref());
-    newcomer.ask(&command).map(drop)
-}
-
-fn replicate(
-    session: &Session,
-    candidates: &[Candidate],
-    plan: &[Planned],
-) -> Result<(), ToolError> {
-    for shard in plan {
-        let primary = candidates[shard.nodes[0]].me.id.to_string();
-        for node in &shard.nodes[1..] {
-            let address = &candidates[*node].me.address;
-            session.link(address)?.ask(&["CLUSTER", "REPLICATE", &primary])?;
+/// Waits until all nodes agree on the slots and see the cluster as up.
+fn wait_until_up(operation: &Operation<'_>, picture: &Picture) -> Result<(), ToolError> {
+    let obstacle = |node: &Node| {
+        let address = &node.me.address;
+        match Info::fetch(address, &operation.session.login) {
+            Ok(info) if info.text("cluster_state") == "ok" => None,
+            Ok(_) => Some(format!("cluster_state is not ok on {address}")),
+            Err(why) => Some(format!("{address} does not answer: {why}")),
         }
-    }
-    Ok(())
-}
-
-/// Waits until every node serves its slots and every replica follows.
-fn wait_until_up(session: &Session, candidates: &[Candidate]) -> Result<(), ToolError> {
-    let bar = session.show.progress("starting", candidates.len() as u64);
-    let mut links = session.links();
-    wait_for(&candidates[0].me.address, &session.login, "all nodes to be up", |picture| {
-        let mut is_up = |address: &Address| -> Result<bool, ToolError> {
-            let link = links.to(address)?;
-            let serves = link.text("CLUSTER INFO")?.contains("cluster_state:ok");
-            let follows = !link.text("INFO replication")?.contains("master_link_status:down");
-            Ok(serves && follows)
-        };
-        let up = candidates.iter().filter(|node| is_up(&node.me.address).unwrap_or(false)).count();
-        bar.set_position(up as u64);
-        up == candidates.len() && picture.agrees()
-    })?;
-    bar.finish_and_clear();
-    Ok(())
+    };
+    let up =
+        operation.wait_for_views(picture, "all nodes to be up", |picture| match picture.agrees() {
+            true => picture.nodes.iter().find_map(obstacle),
+            false => Some("they disagree about the owners of slots".to_owned()),
+        });
+    up.map(drop)
 }

@@ -1,40 +1,45 @@
-//! `failover`: a replica takes its primary's place.
+//! `failover`: promotes a replica in place of its primary.
+
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
 use super::error::ToolError;
 use super::member::Member;
+use super::operation::Operation;
 use super::picture::{Node, Picture};
-use super::survey::wait_for;
-use super::{Session, show};
-use crate::base::NodeId;
+use super::status::Info;
+use super::{Session, show, survey, sync};
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// Any node of the cluster, as HOST:PORT, and the replica that is to lead, or a primary whose
-    /// best replica is: an id, its beginning, or an address. The latter alone will do if it is an
-    /// address.
+    /// Any node of the cluster, as HOST:PORT, and the replica to promote (or a primary, to promote
+    /// its most up-to-date replica) by address, ID or ID prefix. An address alone is enough.
     #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "REPLICA"])]
     nodes: Vec<String>,
-    /// The primary is gone: elect the replica without it. Writes that it had not passed on are
-    /// lost.
+    /// The primary is down: elect the replica without it. Writes that the replica has not received
+    /// are lost.
     #[arg(long)]
     force: bool,
-    /// Ask nobody, not even the other primaries: for when most of them are gone for good.
+    /// Promote without an election, when most primaries are lost for good.
     #[arg(long, conflicts_with = "force")]
     takeover: bool,
 }
 
-/// Who is asked before a replica leads.
+/// The variants of CLUSTER FAILOVER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum How {
-    /// Its primary, which hands over to it.
-    Agreed,
-    /// The other primaries.
-    Elected,
-    /// Nobody.
-    Alone,
+pub(super) enum Mode {
+    /// The primary pauses writes until the replica has caught up.
+    Coordinated,
+    /// The other primaries elect the replica.
+    Force,
+    /// No other node is asked.
+    Takeover,
 }
+
+/// A replica that has not been promoted after this time is asked again: servers abandon a manual
+/// failover after five seconds.
+const RETRY_INTERVAL: Duration = Duration::from_secs(7);
 
 #[derive(Serialize)]
 struct Promoted {
@@ -43,118 +48,173 @@ struct Promoted {
     instead_of: String,
 }
 
-/// Promotes a replica and waits until it leads.
+/// Promotes a replica, and waits until all nodes know it as the owner of the slots.
 ///
 /// # Errors
-/// If there is none, or it does not take over.
+/// If there is no suitable replica, or it is not promoted.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let (picture, name) = session.survey_for(&options.nodes)?;
     let replica = match picture.find(&name)? {
-        member if member.is_primary() => best_replica(session, &picture, member)?,
+        member if member.is_primary() => best_replica(session, &picture, member)?.0,
         replica => replica,
     };
-    let primary = replica.primary.expect("it is a replica");
-    let (address, old) = (&replica.address, picture.name(primary));
-    let how = match (options.takeover, options.force) {
-        (true, _) => How::Alone,
-        (_, true) => How::Elected,
-        _ => How::Agreed,
+    if let Some(silent) = picture.silent(replica.id) {
+        return Err(ToolError::Failed(format!(
+            "{} does not answer: {}",
+            replica.name(),
+            silent.why
+        )));
+    }
+    let address = &replica.address;
+    let primary = replica.primary.and_then(|id| picture.member(id)).ok_or_else(|| {
+        ToolError::Unsound(format!("{address} has no primary in the cluster that it could replace"))
+    })?;
+    let old = primary.name();
+    let mode = match (options.takeover, options.force) {
+        (true, _) => Mode::Takeover,
+        (_, true) => Mode::Force,
+        _ => Mode::Coordinated,
     };
-    match how {
-        How::Agreed if picture.node(primary).is_none() => {
-            let silent = picture.silent.iter().find(|silent| silent.seen.id == primary);
-            return Err(ToolError::Unsound(match silent {
-                Some(silent) if silent.refused => format!("{old} {}", silent.why),
-                _ => format!("{old} does not answer; --force has {address} lead without it"),
+    match (mode, picture.silent(primary.id)) {
+        (Mode::Coordinated, Some(silent)) => {
+            return Err(ToolError::Unsound(match silent.refused {
+                true => format!("{old} {}", silent.why),
+                false => format!("{old} does not answer; --force promotes {address} without it"),
             }));
         }
-        How::Elected => check_votes(&picture)?,
-        How::Alone => session.show.confirm(&format!(
-            "Are you sure that {old} is gone for good? Both would take writes."
-        ))?,
-        How::Agreed => {}
+        (Mode::Coordinated, None) => {}
+        (Mode::Force, _) => check_majority(&picture)?,
+        (Mode::Takeover, _) => {}
     }
-    promote(session, &picture, replica, how)?;
-    session.show.say(show::good(&format!("{address} leads in place of {old}")));
+    if mode != Mode::Coordinated {
+        confirm_data_loss(session, &picture, replica, primary)?;
+    }
+    if mode == Mode::Takeover {
+        let question = format!("Is {old} gone for good? Otherwise both nodes would take writes.");
+        session.show.confirm(&question)?;
+    }
+    let advice = "run `redpoll cluster info` to see which node is the primary now";
+    Operation::run(session, advice, |it| promote(it, &picture, replica, primary, mode))?;
+    session.show.say(show::good(&format!("{address} is now the primary in place of {old}")));
     let (node, id) = (address.to_string(), replica.id.to_string());
     session.show.result(&Promoted { node, id, instead_of: old })
 }
 
-/// Has a replica take the place of a primary that is lost, by an election if there can be one.
-///
-/// # Errors
-/// If it does not take over.
-pub(super) fn succeed(session: &Session, picture: &Picture, lost: NodeId) -> Result<(), ToolError> {
-    let Some(primary) = picture.everybody().find(|member| member.id == lost) else { return Ok(()) };
-    let how = if check_votes(picture).is_ok() { How::Elected } else { How::Alone };
-    promote(session, picture, best_replica(session, picture, primary)?, how)
-}
-
-/// An election needs most of the primaries that own slots.
-fn check_votes(picture: &Picture) -> Result<(), ToolError> {
-    let votes = |member: &&Member| member.is_primary() && !member.slots.is_empty();
-    let all = picture.everybody().filter(votes).count();
-    let there = picture.primaries().filter(votes).count();
-    if there > all / 2 {
-        return Ok(());
-    }
-    Err(ToolError::Unsound(format!(
-        "only {there} of {all} primaries answer, too few for an election: start some, or have the \
-         replica lead with --takeover"
-    )))
-}
-
-fn promote(
+/// Asks before a forced promotion of a replica that has no copy, or that is disconnected from a
+/// primary that still runs.
+fn confirm_data_loss(
     session: &Session,
     picture: &Picture,
     replica: &Member,
-    how: How,
+    primary: &Member,
 ) -> Result<(), ToolError> {
-    let primary = replica.primary.expect("it is a replica");
-    let (address, old) = (&replica.address, picture.name(primary));
-    let bar = session.show.waiting(&format!("waiting for {address} to lead"));
-    if how == How::Agreed {
-        // A primary hands over to its replicas alone, and the others vote for no one else.
-        let is_known = |node: &Node| {
-            let mut others = node.others.iter();
-            others.any(|member| member.id == replica.id && member.primary == Some(primary))
-        };
-        let what = format!("all nodes to know that {address} follows {old}");
-        wait_for(address, &session.login, &what, |picture| {
-            picture.nodes.iter().filter(|node| node.me.id != replica.id).all(is_known)
-        })?;
+    let old = primary.name();
+    let problem = match Info::fetch(&replica.address, &session.login) {
+        Err(why) => format!("may have no data, because it {why}"),
+        Ok(info) if info.has_copy() && picture.node(primary.id).is_none() => return Ok(()),
+        Ok(info) => match info.link_problem(&old) {
+            Some(problem) => format!("has {} keys and {problem}", info.keys()),
+            None => return Ok(()),
+        },
+    };
+    let question = format!(
+        "{} {problem}. All data that it lacks will be lost, on {old} too. Promote it anyway?",
+        replica.address
+    );
+    if session.show.yes {
+        session.show.say(show::warning(&format!("{} {problem}", replica.address)));
     }
-    let mut command = vec!["CLUSTER", "FAILOVER"];
-    command.extend(match how {
-        How::Agreed => None,
-        How::Elected => Some("FORCE"),
-        How::Alone => Some("TAKEOVER"),
-    });
-    session.link(address)?.ask(&command)?;
-    wait_for(address, &session.login, &format!("{address} to lead"), |picture| {
-        let leads = |node: &Node| {
-            let all = std::iter::once(&node.me).chain(&node.others);
-            all.filter(|member| member.id == replica.id).all(Member::is_primary)
-        };
-        picture.nodes.iter().all(leads)
-    })?;
-    bar.finish_and_clear();
-    Ok(())
+    session.show.confirm(&question)
 }
 
-/// The replica that has most of its primary's data.
-fn best_replica<'a>(
+/// # Errors
+/// If too few of the primaries that own slots answer for an election.
+pub(super) fn check_majority(picture: &Picture) -> Result<(), ToolError> {
+    let votes = |member: &&Member| member.is_primary() && !member.slots.is_empty();
+    let all = picture.everybody().filter(votes).count();
+    let answering = picture.primaries().filter(votes).count();
+    if answering > all / 2 {
+        return Ok(());
+    }
+    Err(ToolError::Unsound(format!(
+        "only {answering} of {all} primaries answer, too few for an election: start some, or \
+         promote the replica with `failover --takeover`"
+    )))
+}
+
+/// Promotes `replica`, and waits until all nodes know it. Returns the new topology.
+///
+/// # Errors
+/// If the replica refuses, or is not promoted.
+pub(super) fn promote(
+    operation: &Operation<'_>,
+    picture: &Picture,
+    replica: &Member,
+    primary: &Member,
+    mode: Mode,
+) -> Result<Picture, ToolError> {
+    let (session, address) = (operation.session, &replica.address);
+    let mut command = vec!["CLUSTER", "FAILOVER"];
+    match mode {
+        Mode::Coordinated => {
+            sync::wait_for_sync(operation, replica, primary)?;
+            // The primaries vote only for a node that they know as a replica.
+            sync::wait_for_role(operation, picture, replica, primary)?;
+        }
+        Mode::Force => command.push("FORCE"),
+        Mode::Takeover => command.push("TAKEOVER"),
+    }
+    operation.check_interrupt("the failover")?;
+    let mut link = session.link(address)?;
+    // An automatic failover may have been faster.
+    if survey::ask(&mut link)?.me.is_replica {
+        link.ask(&command)?;
+        operation.record(format!("started a failover from {} to {address}", primary.name()));
+    }
+    let mut asked = Instant::now();
+    operation.wait_for_views(picture, &format!("{address} to become the primary"), |picture| {
+        let me = &picture.node(replica.id)?.me;
+        if me.is_replica {
+            if asked.elapsed() > RETRY_INTERVAL && me.primary == Some(primary.id) {
+                asked = Instant::now();
+                // The next poll shows the outcome.
+                drop(link.call(&command));
+            }
+            return Some(why_not_promoted(session, replica, primary));
+        }
+        let is_unaware = |node: &&Node| {
+            node.view_of(replica.id).is_none_or(|seen| seen.is_replica || seen.slots != me.slots)
+        };
+        let unaware = picture.nodes.iter().find(is_unaware)?;
+        Some(format!("{} does not list it as the owner of its slots", unaware.me.address))
+    })
+}
+
+fn why_not_promoted(session: &Session, replica: &Member, primary: &Member) -> String {
+    let info = Info::fetch(&replica.address, &session.login).unwrap_or_default();
+    match (info.text("shard_lacks"), info.link_problem(&primary.name())) {
+        ("", None) => "it has not caught up with its primary, or has not won the election".into(),
+        ("", Some(problem)) => format!("it has not won the election, and {problem}"),
+        (lacks, _) => format!(
+            "its shard waits for votes ({lacks}); if those members are lost, send it CLUSTER \
+             FAILOVER GIVE-UP-DATA"
+        ),
+    }
+}
+
+/// The most up-to-date replica of a primary, and whether it has a copy of the primary's data.
+///
+/// # Errors
+/// If no replica answers.
+pub(super) fn best_replica<'a>(
     session: &Session,
     picture: &'a Picture,
     primary: &Member,
-) -> Result<&'a Member, ToolError> {
-    let offset = |replica: &&Member| {
-        let info =
-            session.link(&replica.address).and_then(|mut link| link.text("INFO replication"));
-        let info = info.unwrap_or_default();
-        let line = info.lines().find_map(|line| line.strip_prefix("slave_repl_offset:"));
-        line.and_then(|offset| offset.parse::<i64>().ok()).unwrap_or(-1)
-    };
-    let best = picture.replicas(primary.id).max_by_key(offset);
-    best.ok_or_else(|| ToolError::Usage(format!("{} has no replica that answers", primary.address)))
+) -> Result<(&'a Member, bool), ToolError> {
+    let ranked = picture.replicas(primary.id).map(|replica| {
+        let info = Info::fetch(&replica.address, &session.login);
+        (replica, info.map_or((false, 0), |info| (info.has_copy(), info.offset())))
+    });
+    let best = ranked.max_by_key(|(_, rank)| *rank).map(|(replica, rank)| (replica, rank.0));
+    best.ok_or_else(|| ToolError::Usage(format!("{} has no replica that answers", primary.name())))
 }

@@ -1,28 +1,30 @@
-//! `add-node`: a new node becomes a primary without slots, or a replica.
+//! `add-node`: adds a primary without slots, or a replica.
 
 use serde::Serialize;
 
 use super::address::Address;
 use super::error::ToolError;
-use super::link::Link;
 use super::member::Member;
+use super::newcomer::{self, Copied, CopyOptions, Newcomer};
+use super::operation::{Operation, RUN_AGAIN};
 use super::picture::Picture;
-use super::survey::wait_for;
-use super::{Session, create, functions, show};
+use super::{Session, show, sync};
 use crate::base::NodeId;
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The new node, as HOST:PORT; it must be empty and know nobody.
+    /// The new node, as HOST:PORT; it must be empty and in no other cluster.
     new: Address,
     /// Any node of the cluster, as HOST:PORT.
     node: Option<Address>,
-    /// Make it a replica of this primary: an id, its beginning, or an address.
+    /// Make it a replica of this primary, given by address, ID or ID prefix.
     #[arg(long, alias = "cluster-master-id", value_name = "PRIMARY")]
     replica_of: Option<String>,
-    /// Make it a replica of whoever has fewest.
+    /// Make it a replica of the primary that has the fewest.
     #[arg(long, alias = "cluster-slave")]
     replica: bool,
+    #[command(flatten)]
+    copy: CopyOptions,
 }
 
 #[derive(Serialize)]
@@ -30,46 +32,45 @@ struct Added {
     node: String,
     id: String,
     replica_of: Option<String>,
+    #[serde(flatten)]
+    copied: Copied,
 }
 
-/// Adds the node.
+/// Adds the node, or completes an interrupted addition.
 ///
 /// # Errors
-/// If it is not fit for it, or a node refuses.
+/// If the node is not suitable, or a node refuses.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let entry = session.entry(options.node.as_ref());
-    if entry == options.new {
+    let picture = session.survey(Some(&entry))?;
+    let mut newcomer = Newcomer::open(session, &options.new, &picture)?;
+    let mut new = newcomer.node.me.clone();
+    let others = picture.nodes.iter().map(|node| &node.me).filter(|me| me.id != new.id);
+    let model = others.min_by_key(|me| (me.is_replica, me.slots.is_empty(), me.address != entry));
+    let Some(model) = model.filter(|_| entry != options.new) else {
         let what = "name the new node and one of the cluster: add-node NEW NODE".to_owned();
         return Err(ToolError::Usage(what));
-    }
-    let picture = session.survey(Some(&entry))?;
-    let primary = match &options.replica_of {
-        Some(name) => Some(picture.find(name)?),
-        None if options.replica => fewest_replicas(&picture, None),
-        None => None,
     };
-    if let Some(primary) = primary.filter(|primary| !primary.is_primary()) {
-        return Err(ToolError::Usage(format!("{} is a replica itself", primary.address)));
+    let primary = chosen_primary(&picture, options, &new)?;
+    let has_other_role = match primary {
+        Some(primary) if new.is_replica => new.primary != Some(primary.id),
+        _ => new.is_replica || !new.slots.is_empty(),
+    };
+    if has_other_role {
+        let what = format!("{} is part of this cluster already, in another role", new.address);
+        return Err(ToolError::Failed(what));
     }
-    let new = create::is_new(session, &options.new)?;
-    let mut link = session.link(&options.new)?;
-    if primary.is_none() {
-        functions::copy(&mut session.link(&entry)?, &mut link)?;
-    }
-    let bar = session.show.waiting("introducing it to the others");
-    // One would do, and the others hear of it in time: this is quicker.
-    picture.nodes.iter().try_for_each(|node| create::meet(&mut link, &node.me))?;
-    wait_for(&entry, &session.login, "all nodes to know the new one", |picture| {
-        picture.nodes.iter().all(|node| node.sees(new.id))
-            && picture
-                .node(new.id)
-                .is_some_and(|own| picture.nodes.iter().all(|node| own.sees(node.me.id)))
+    primary.map(|primary| newcomer.check_credentials(primary)).transpose()?;
+    let model = primary.unwrap_or(model);
+    let mut copied = Operation::run(session, RUN_AGAIN, |operation| {
+        let copied = newcomer.copy_from(operation, model, primary.is_some(), &options.copy)?;
+        let picture = newcomer.join(operation, &picture)?;
+        newcomer::wait_until_up(operation, &new, model)?;
+        primary.map(|primary| sync::attach(operation, &picture, &new, primary)).transpose()?;
+        Ok(copied)
     })?;
-    wait_until_up(session, &entry, &options.new)?;
-    bar.finish_and_clear();
-    if let Some(primary) = primary {
-        follow(session, &options.new, primary.id)?;
-    }
+    new.is_replica = primary.is_some();
+    copied.compare(session, &new, model);
     let role = match primary {
         Some(primary) => format!("as a replica of {}", primary.address),
         None => "without slots: `redpoll cluster rebalance` gives it its share".to_owned(),
@@ -79,43 +80,42 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         node: options.new.to_string(),
         id: new.id.to_string(),
         replica_of: primary.map(|primary| primary.id.to_string()),
+        copied,
     })
 }
 
-/// Waits until the new node believes in the cluster as the others do: it takes no slots before.
-fn wait_until_up(session: &Session, known: &Address, new: &Address) -> Result<(), ToolError> {
-    let (mut known, mut link) = (session.link(known)?, session.link(new)?);
-    let is_up = |link: &mut Link| -> bool {
-        link.text("CLUSTER INFO").is_ok_and(|info| info.contains("cluster_state:ok"))
+/// The primary that the new node is to replicate from, if any.
+fn chosen_primary<'a>(
+    picture: &'a Picture,
+    options: &Options,
+    new: &Member,
+) -> Result<Option<&'a Member>, ToolError> {
+    let primary = match &options.replica_of {
+        Some(name) => picture.find(name)?,
+        None if options.replica => {
+            let current = new.primary.and_then(|id| picture.member(id));
+            current.or_else(|| fewest_replicas(picture, new.id)).ok_or_else(|| {
+                ToolError::Unsound("no primary that owns slots answers".to_owned())
+            })?
+        }
+        None => return Ok(None),
     };
-    wait_for(new, &session.login, "the new node to be up", |_| {
-        is_up(&mut link) || !is_up(&mut known)
-    })
-    .map(drop)
+    check_primary(picture, primary).map(|()| Some(primary))
 }
 
-/// The primary with slots that needs a replica most.
-pub(super) fn fewest_replicas(picture: &Picture, but: Option<NodeId>) -> Option<&Member> {
-    let primaries = picture.primaries().filter(|one| Some(one.id) != but && !one.slots.is_empty());
-    primaries.min_by_key(|primary| picture.replicas(primary.id).count())
-}
-
-/// Has a node replicate `primary`, and waits until it has the data.
-///
 /// # Errors
-/// If it refuses, or takes too long.
-pub(super) fn follow(
-    session: &Session,
-    address: &Address,
-    primary: NodeId,
-) -> Result<(), ToolError> {
-    let mut link = session.link(address)?;
-    link.ask(&["CLUSTER", "REPLICATE", &primary.to_string()])?;
-    let bar = session.show.progress("copying", 1);
-    wait_for(address, &session.login, &format!("{address} to have the data"), |_| {
-        let info = link.text("INFO replication").unwrap_or_default();
-        info.contains("role:slave") && info.contains("master_link_status:up")
-    })?;
-    bar.finish_and_clear();
-    Ok(())
+/// If a node cannot get a new replica, because it is a replica or does not answer.
+pub(super) fn check_primary(picture: &Picture, primary: &Member) -> Result<(), ToolError> {
+    let name = primary.name();
+    match picture.silent(primary.id) {
+        _ if primary.is_replica => Err(ToolError::Usage(format!("{name} is a replica itself"))),
+        Some(silent) => Err(ToolError::Unsound(format!("{name} does not answer: {}", silent.why))),
+        None => Ok(()),
+    }
+}
+
+/// The primary with slots, other than `except`, that has the fewest replicas.
+pub(super) fn fewest_replicas(picture: &Picture, except: NodeId) -> Option<&Member> {
+    let primaries = picture.primaries().filter(|one| one.id != except && !one.slots.is_empty());
+    primaries.min_by_key(|primary| picture.replicas(primary.id).count())
 }

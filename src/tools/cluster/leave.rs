@@ -1,23 +1,24 @@
-//! `del-node`: a node gives its slots to the others and leaves.
+//! `del-node`: moves a node's slots to the others, and removes it from the cluster.
 
 use serde::Serialize;
 
 use super::address::Address;
 use super::balance::{Share, evacuate};
 use super::error::ToolError;
-use super::link::Links;
 use super::member::Member;
 use super::mover::{MoveOptions, carry_out};
-use super::picture::{Node, Picture};
+use super::operation::{Operation, RUN_AGAIN};
+use super::picture::Picture;
 use super::sizes::{Measure, measure};
-use super::survey::wait_for;
-use super::{Session, join, plan, reshard, show};
+use super::status::Info;
+use super::wait::Poll;
+use super::{Session, join, newcomer, plan, reshard, show, survey, sync};
 use crate::base::NodeId;
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// Any node of the cluster, as HOST:PORT, and the one that leaves: an id, its beginning, or an
-    /// address. The latter alone will do if it is an address.
+    /// Any node of the cluster, as HOST:PORT, and the node to remove, by address, ID or ID prefix.
+    /// The address of a node that answers is enough alone.
     #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "LEAVING"])]
     nodes: Vec<String>,
     #[command(flatten)]
@@ -31,61 +32,112 @@ struct Removed {
     slots_moved: usize,
 }
 
-/// Takes a node out of the cluster.
+/// Removes a node from the cluster.
 ///
 /// # Errors
-/// If its slots have nowhere to go, or a node refuses.
+/// If data would be lost, or a node refuses.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let (picture, name) = session.survey_for(&options.nodes)?;
     let leaving = picture.find(&name)?.clone();
+    let name = leaving.name();
     let others = picture.nodes.iter().map(|node| &node.me).find(|me| me.id != leaving.id);
     let Some(other) = others.map(|me| me.address.clone()) else {
-        return Err(ToolError::Usage(format!("{} is all there is", leaving.address)));
+        return Err(ToolError::Usage(format!("no node but {name} answers in this cluster")));
     };
+    check_others(&picture, leaving.id)?;
+    check_data(session, &picture, &leaving)?;
+    warn_about_writes(session, &picture, &leaving);
     let count = leaving.slots.len();
     session.show.confirm(&match count {
-        0 => format!("Take {} out of the cluster?", leaving.address),
-        _ => format!("Move {count} slots from {} and take it out?", leaving.address),
+        0 => format!("Remove {name} from the cluster?"),
+        _ => format!("Move {count} slots from {name}, and remove it from the cluster?"),
     })?;
-    if count > 0 {
-        drain(session, &other, &leaving, &options.moving)?;
-    }
-    let picture = session.survey(Some(&other))?;
-    resettle(session, &picture, leaving.id)?;
-    wait_until_empty(session, &picture, leaving.id)?;
-    forget(session, &other, &picture, &leaving)?;
-    let address = &leaving.address;
-    let text = match picture.node(leaving.id) {
-        Some(_) => format!("{address} has left the cluster and is empty; it still runs"),
-        None => format!(
-            "{address} has left the cluster without being told: if it is started again, \
-             `redis-cli -h {} -p {} CLUSTER RESET` makes it forget the others",
-            address.host, address.port
-        ),
-    };
-    session.show.say(show::good(&text));
+    Operation::run(session, RUN_AGAIN, |operation| {
+        let mut picture = picture.clone();
+        if count > 0 {
+            drain(operation, &other, &leaving, &options.moving)?;
+            picture = session.survey(Some(&other))?;
+        }
+        wait_until_empty(operation, &picture, leaving.id)?;
+        let picture = reassign_replicas(operation, picture, leaving.id)?;
+        forget(operation, &picture, &leaving)?;
+        reset(operation, &picture, &leaving)
+    })?;
+    session.show.say(show::good(&farewell(session, &picture, &leaving)));
     let (node, id) = (leaving.address.to_string(), leaving.id.to_string());
     session.show.result(&Removed { node, id, slots_moved: count })
 }
 
-/// Gives all its slots to the others.
+/// # Errors
+/// If another node runs but refuses the tool: it would not forget the leaving node.
+pub(super) fn check_others(picture: &Picture, leaving: NodeId) -> Result<(), ToolError> {
+    match picture.silent.iter().find(|silent| silent.refused && silent.seen.id != leaving) {
+        Some(silent) => Err(ToolError::Unsound(format!(
+            "{} {}, so it cannot be told to forget a node",
+            silent.seen.name(),
+            silent.why
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses to remove an owner of slots that cannot hand them over, or a shard's last copy.
+fn check_data(session: &Session, picture: &Picture, leaving: &Member) -> Result<(), ToolError> {
+    let name = leaving.name();
+    if picture.node(leaving.id).is_none() && !leaving.slots.is_empty() {
+        return Err(ToolError::Unsound(format!(
+            "{name} does not answer and owns slots: first promote a replica with `failover \
+             --force`, or give up its keys with `fix --give-up-lost`"
+        )));
+    }
+    let lost_primary = leaving.primary.and_then(|id| picture.silent(id));
+    let Some(primary) = lost_primary.filter(|primary| !primary.seen.slots.is_empty()) else {
+        return Ok(());
+    };
+    let has_copy = |replica: &&Member| {
+        let info = Info::fetch(&replica.address, &session.login);
+        info.is_ok_and(|info| info.has_copy() || info.keys() > 0)
+    };
+    match picture.replicas(primary.seen.id).filter(has_copy).collect::<Vec<_>>().as_slice() {
+        [only] if only.id == leaving.id => Err(ToolError::Unsound(format!(
+            "{name} has the last copy of the data of {}, which does not answer: promote it with \
+             `failover --force`",
+            primary.seen.name()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn warn_about_writes(session: &Session, picture: &Picture, leaving: &Member) {
+    let Some(primary) = leaving.primary.and_then(|id| picture.node(id)) else { return };
+    let info = Info::fetch(&primary.me.address, &session.login).unwrap_or_default();
+    let left = picture.replicas(primary.me.id).filter(|replica| replica.id != leaving.id).count();
+    let needed = info.number("shard_acks_needed");
+    if (left as u64) < needed {
+        session.show.say(show::warning(&format!(
+            "{} will take no writes with {left} replicas, because min-replicas-to-ack is \
+             {needed}; `replace-node` avoids that",
+            primary.me.address
+        )));
+    }
+}
+
+/// Moves all slots of the leaving node to the other primaries.
 fn drain(
-    session: &Session,
+    operation: &Operation<'_>,
     entry: &Address,
     leaving: &Member,
     moving: &MoveOptions,
 ) -> Result<(), ToolError> {
+    let session = operation.session;
     let picture = reshard::sound(session, Some(entry))?;
-    if picture.node(leaving.id).is_none() {
-        let what = format!("{} does not answer and owns slots", leaving.address);
-        return Err(ToolError::Unsound(what));
-    }
     let begun = reshard::begun(session, &picture)?;
     if !begun.is_empty() {
+        operation.record("resumed unfinished slot migrations".to_owned());
         carry_out(session, &picture, &begun, moving)?;
     }
     let picture = reshard::sound(session, Some(entry))?;
-    // A primary without slots is somebody's spare, or about to leave as well.
+    // A primary without slots is a spare, or is about to leave as well.
     let takes = |primary: &&Member| primary.id == leaving.id || !primary.slots.is_empty();
     let share = |primary: &Member| Share {
         node: primary.id,
@@ -98,69 +150,135 @@ fn drain(
         return Err(ToolError::Usage(what));
     }
     plan::tell(session, &picture, &moves, "slots");
+    operation.record(format!("started moving the slots of {}", leaving.address));
     carry_out(session, &picture, &moves, moving).map(drop)
 }
 
-/// Gives its replicas to whoever has fewest.
-fn resettle(session: &Session, picture: &Picture, leaving: NodeId) -> Result<(), ToolError> {
-    let mut picture = picture.clone();
-    let replicas: Vec<Member> = picture.replicas(leaving).cloned().collect();
-    for replica in replicas {
-        let Some(primary) = join::fewest_replicas(&picture, Some(leaving)) else { continue };
-        let (id, address) = (primary.id, primary.address.clone());
-        session.show.say(format!("{} becomes a replica of {address}", replica.address));
-        join::follow(session, &replica.address, id)?;
-        let moved = picture.nodes.iter_mut().find(|node| node.me.id == replica.id);
-        moved.expect("it is there").me.primary = Some(id);
+/// Attaches each replica of the leaving node to the primary that has the fewest.
+fn reassign_replicas(
+    operation: &Operation<'_>,
+    mut picture: Picture,
+    leaving: NodeId,
+) -> Result<Picture, ToolError> {
+    loop {
+        let Some(replica) = picture.replicas(leaving).next() else { return Ok(picture) };
+        let primary = join::fewest_replicas(&picture, leaving).ok_or_else(|| {
+            ToolError::Unsound(format!("no primary could take the replica {}", replica.address))
+        })?;
+        picture = sync::attach(operation, &picture, replica, primary)?;
     }
-    Ok(())
 }
 
-/// Waits until a primary has deleted what it gave away, which may go on in the background.
+/// Waits until a primary has no slots, and has deleted their keys, which it may do in the
+/// background.
 ///
 /// # Errors
-/// If it keeps keys: they are in no other node's slots, so they would be lost.
-fn wait_until_empty(session: &Session, picture: &Picture, id: NodeId) -> Result<(), ToolError> {
+/// If it keeps keys: no other node has them, so they would be lost.
+fn wait_until_empty(
+    operation: &Operation<'_>,
+    picture: &Picture,
+    id: NodeId,
+) -> Result<(), ToolError> {
     let Some(node) = picture.node(id).filter(|node| node.me.is_primary()) else { return Ok(()) };
-    let (address, mut link) = (&node.me.address, session.link(&node.me.address)?);
-    let mut keys = 0;
-    let empty = wait_for(address, &session.login, "it to be empty", |_| {
-        keys = link.number("DBSIZE").unwrap_or(0);
-        keys == 0
+    let (address, mut link) = (&node.me.address, operation.session.link(&node.me.address)?);
+    let result = operation.wait(&format!("{address} to be empty"), || {
+        let me = survey::ask(&mut link)?.me;
+        let (slots, keys) = (me.slots.len(), Info::read(&mut link)?.keys());
+        // A primary that loses its last slot may become a replica of the new owner.
+        if me.is_replica || (slots, keys) == (0, 0) {
+            return Ok(Poll::Done(()));
+        }
+        let reason = format!(
+            "it has {slots} slots and {keys} keys; `redpoll cluster fix` moves keys to the owners \
+             of their slots"
+        );
+        Ok(Poll::Pending { progress: keys, reason })
     });
-    empty.map(drop).map_err(|error| match error {
-        ToolError::TooSlow { .. } => ToolError::Unsound(format!(
-            "{address} has {keys} keys in slots of others; `redpoll cluster fix` brings them there"
-        )),
+    result.map_err(|error| match error {
+        ToolError::Stalled { .. } => ToolError::Unsound(error.to_string()),
         other => other,
     })
 }
 
-/// Has everybody forget the node, and the node forget everybody.
-fn forget(
-    session: &Session,
-    entry: &Address,
+/// Makes all other nodes that answer forget a node, and verifies that they have.
+///
+/// # Errors
+/// If the node owns slots, or another node refuses.
+pub(super) fn forget(
+    operation: &Operation<'_>,
     picture: &Picture,
     leaving: &Member,
 ) -> Result<(), ToolError> {
-    let id = leaving.id.to_string();
-    let mut links: Links = session.links();
-    let others = picture.nodes.iter().filter(|node| node.me.id != leaving.id);
-    for node in others {
-        let link = links.to(&node.me.address)?;
-        let reply = link.call(&["CLUSTER", "FORGET", &id])?;
-        // It may have heard already.
-        let text = reply.error().unwrap_or_default();
-        if !text.is_empty() && !text.starts_with(b"ERR Unknown node") {
-            return Err(link.refusal(&["CLUSTER", "FORGET"], text));
+    let (id, name) = (leaving.id.to_string(), leaving.name());
+    operation.check_interrupt(&format!("the removal of {name}"))?;
+    let mut others = picture.clone();
+    others.nodes.retain(|node| node.me.id != leaving.id);
+    operation.wait_for_views(&others, &format!("{name} to own no slots"), |picture| {
+        let mut nodes = picture.nodes.iter();
+        let node = nodes.find(|node| node.claims().contains_key(&leaving.id))?;
+        Some(format!("{} lists it as an owner", node.me.address))
+    })?;
+    for (index, node) in others.nodes.iter().enumerate() {
+        match operation.session.link(&node.me.address)?.ask(&["CLUSTER", "FORGET", &id]) {
+            // Gossip may have been faster.
+            Err(ToolError::Refused { answer, .. }) if answer.starts_with("ERR Unknown node") => {}
+            reply => drop(reply?),
+        }
+        if index == 0 {
+            operation.record(format!("started removing {name} from the other nodes"));
         }
     }
-    if let Some(node) = picture.node(leaving.id) {
-        session.link(&node.me.address)?.ask(&["CLUSTER", "RESET", "SOFT"])?;
+    let what = format!("all nodes to forget {name}");
+    let verified = operation.wait_for_views(&others, &what, |picture| {
+        let node = picture.nodes.iter().find(|node| node.view_of(leaving.id).is_some())?;
+        Some(format!("{} still lists it", node.me.address))
+    });
+    verified.map(drop)
+}
+
+/// Makes a forgotten node that answers forget the cluster. A replica also drops its data.
+///
+/// # Errors
+/// If it refuses.
+pub(super) fn reset(
+    operation: &Operation<'_>,
+    picture: &Picture,
+    leaving: &Member,
+) -> Result<(), ToolError> {
+    let Some(address) = picture.node(leaving.id).map(|node| &node.me.address) else {
+        return Ok(());
+    };
+    operation.advise(format!("run {}", newcomer::reset(address)));
+    let mut link = operation.session.link(address)?;
+    link.ask(&["CLUSTER", "RESET", "SOFT"])?;
+    operation.record(format!("reset {address}"));
+    operation.wait_until(&format!("{address} to be empty"), || match Info::read(&mut link) {
+        Ok(info) if info.keys() == 0 && !info.is_replica() => None,
+        Ok(info) => Some(format!("it has {} keys", info.keys())),
+        Err(error) => Some(survey::reason(&error)),
+    })
+}
+
+/// Warns about nodes that still know the removed node, and describes that node's state.
+pub(super) fn farewell(session: &Session, picture: &Picture, leaving: &Member) -> String {
+    for silent in picture.silent.iter().filter(|silent| silent.seen.id != leaving.id) {
+        session.show.say(show::warning(&format!(
+            "{} does not answer; if it comes back, run `del-node` for {} again",
+            silent.seen.name(),
+            leaving.id
+        )));
     }
-    wait_for(entry, &session.login, "all nodes to forget it", |picture| {
-        let know = |node: &Node| node.others.iter().any(|other| other.id == leaving.id);
-        !picture.nodes.iter().any(know)
-    })?;
-    Ok(())
+    let name = leaving.name();
+    let is_address_reused = picture.nodes.iter().any(|node| node.me.address == leaving.address);
+    match picture.node(leaving.id) {
+        Some(_) => format!("{name} has left the cluster and is empty; it still runs"),
+        None if is_address_reused || !leaving.has_address() => {
+            format!("node {} has left the cluster", leaving.id)
+        }
+        None => format!(
+            "{name} has left the cluster without being told: if it is started again, {} makes it \
+             forget the others",
+            newcomer::reset(&leaving.address)
+        ),
+    }
 }

@@ -1,36 +1,40 @@
-//! What CLUSTER NODES says, of Redis and Valkey as of redpoll: one line a node.
+//! Parser for CLUSTER NODES, as redpoll, Redis and Valkey print it: one line per node.
 
 use super::address::Address;
 use crate::base::{NodeId, Slot, SlotSet};
 
-/// A node as some node sees it.
+/// One line of CLUSTER NODES: a node as the answering node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub id: NodeId,
     pub address: Address,
     pub bus_port: Option<u16>,
     pub is_myself: bool,
-    /// Of a replica; a node without one is a primary.
+    pub is_replica: bool,
+    /// A replica's primary. `None` for a primary, and for a replica whose primary was forgotten.
     pub primary: Option<NodeId>,
     pub health: Health,
     pub connected: bool,
     pub config_epoch: u64,
     pub slots: SlotSet,
-    /// Slots on their way; on a node's own line alone.
+    /// Slots in migrating or importing state. Only a node's own line lists them.
     pub open: Vec<OpenSlot>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
     Fine,
-    /// One node alone believes that it is down.
+    /// PFAIL: the answering node has not heard from it for the node timeout.
     Suspected,
+    /// FAIL: a majority of the primaries agrees that it is down.
     Failed,
-    /// It is only being introduced, or nobody knows where it is.
+    /// The answering node has no address for it.
     Unknown,
+    /// The handshake is not complete, so the ID is a random placeholder.
+    Handshake,
 }
 
-/// A slot between two nodes.
+/// A slot in migrating or importing state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OpenSlot {
     pub slot: Slot,
@@ -39,51 +43,61 @@ pub(super) struct OpenSlot {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
-    /// The node gives it to that one.
+    /// Migrating to this node.
     To(NodeId),
-    /// The node is given it by that one.
+    /// Importing from this node.
     From(NodeId),
 }
 
 impl Member {
     pub(super) fn is_primary(&self) -> bool {
-        self.primary.is_none()
+        !self.is_replica
+    }
+
+    pub(super) fn has_address(&self) -> bool {
+        !self.address.host.is_empty() && self.address.port != 0
+    }
+
+    /// The node's name in messages: its address, or its ID if it has no address.
+    pub(super) fn name(&self) -> String {
+        if self.has_address() { self.address.to_string() } else { self.id.to_string() }
     }
 }
 
-/// Reads the answer to CLUSTER NODES; `None` if it is none.
+/// Parses a reply to CLUSTER NODES. Returns `None` if a line is malformed, because a skipped line
+/// could hide the owner of some slots.
 pub(super) fn parse(text: &str) -> Option<Vec<Member>> {
     let members: Option<Vec<Member>> =
-        text.lines().filter(|line| !line.is_empty()).map(parse_line).collect();
+        text.lines().filter(|line| !line.trim().is_empty()).map(parse_line).collect();
     members.filter(|members| members.iter().any(|member| member.is_myself))
 }
 
 fn parse_line(line: &str) -> Option<Member> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-    let [id, place, flags, primary, _ping, _pong, epoch, link, slots @ ..] = fields.as_slice()
-    else {
-        return None;
-    };
-    let flags: Vec<&str> = flags.split(',').collect();
-    let has = |flag: &str| flags.contains(&flag);
-    let (address, bus_port) = parse_place(place)?;
+    // An announced address can contain spaces, so the fields are counted from the link state.
+    let link = fields.iter().rposition(|field| matches!(*field, "connected" | "disconnected"))?;
+    let (head, slots) = fields.split_at(link + 1);
+    let [id, endpoint @ .., flags, primary, _ping, _pong, epoch, link] = head else { return None };
+    let has = |flag: &str| flags.split(',').any(|known| known == flag);
+    let (address, bus_port) = parse_endpoint(&endpoint.join(" "))?;
+    let is_replica = has("slave") || has("replica");
+    let lacks_address = address.host.is_empty() || address.port == 0;
     let mut member = Member {
         id: id.parse().ok()?,
         address,
         bus_port,
         is_myself: has("myself"),
-        primary: match has("slave") || has("replica") {
-            true => Some(primary.parse().ok()?),
-            false => None,
-        },
+        is_replica,
+        primary: primary.parse().ok().filter(|_| is_replica),
         health: match () {
-            () if has("noaddr") || has("handshake") => Health::Unknown,
+            () if has("handshake") => Health::Handshake,
+            () if has("noaddr") || (lacks_address && !has("myself")) => Health::Unknown,
             () if has("fail") => Health::Failed,
             () if has("fail?") => Health::Suspected,
             () => Health::Fine,
         },
         connected: *link == "connected",
-        config_epoch: epoch.parse().ok()?,
+        config_epoch: epoch.parse().ok().or_else(|| epoch.parse().ok().map(i64::cast_unsigned))?,
         slots: SlotSet::empty(),
         open: Vec::new(),
     };
@@ -91,29 +105,32 @@ fn parse_line(line: &str) -> Option<Member> {
     Some(member)
 }
 
-/// `ip:port@bus_port[,hostname[,…]]`: a node that knows nobody yet has no ip.
-fn parse_place(text: &str) -> Option<(Address, Option<u16>)> {
-    let place = text.split(',').next()?;
-    let (place, bus_port) = match place.split_once('@') {
-        Some((place, bus_port)) => (place, Some(bus_port.parse().ok()?)),
-        None => (place, None),
+/// Parses `ip:port[@bus_port][,hostname[,name=value]...]`. The IP address can be empty.
+fn parse_endpoint(text: &str) -> Option<(Address, Option<u16>)> {
+    let before_comma = |text| str::split(text, ',').next().unwrap_or_default();
+    let address = |text: &str| {
+        let (host, port) = text.rsplit_once(':')?;
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        Some(Address::new(host, port.parse().ok()?))
     };
-    let (host, port) = place.rsplit_once(':')?;
-    Some((Address::new(host, port.parse().ok()?), bus_port))
+    let with_bus_port = text.match_indices('@').find_map(|(at, _)| {
+        // A server prints port + 10000 even if that is not a valid port.
+        let bus_port: u32 = before_comma(&text[at + 1..]).parse().ok()?;
+        Some((address(&text[..at])?, u16::try_from(bus_port).ok().filter(|port| *port != 0)))
+    });
+    with_bus_port.or_else(|| Some((address(before_comma(text))?, None)))
 }
 
-/// `n`, `a-b`, `[n->-id]` or `[n-<-id]`.
+/// Parses `n`, `a-b`, `[n->-id]` or `[n-<-id]`. Other entries in brackets claim no slot, and are
+/// skipped.
 fn parse_slots(member: &mut Member, text: &str) -> Option<()> {
     let slot = |text: &str| text.parse().ok().and_then(Slot::new);
     if let Some(open) = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')) {
-        let (number, mark) = match open.split_once("->-") {
-            Some((number, id)) => (number, Mark::To(id.parse().ok()?)),
-            None => {
-                let (number, id) = open.split_once("-<-")?;
-                (number, Mark::From(id.parse().ok()?))
-            }
+        let open = |arrow: &str, mark: fn(NodeId) -> Mark| {
+            let (number, id) = open.split_once(arrow)?;
+            Some(OpenSlot { slot: slot(number)?, mark: mark(id.parse().ok()?) })
         };
-        member.open.push(OpenSlot { slot: slot(number)?, mark });
+        member.open.extend(open("->-", Mark::To).or_else(|| open("-<-", Mark::From)));
         return Some(());
     }
     let (first, last) = text.split_once('-').unwrap_or((text, text));
@@ -152,12 +169,47 @@ e7d1eecce10fd6bb5eb35b9f99a514335d9ba9ca :30001@31001 myself,master - 0 0 1 conn
     }
 
     #[test]
-    fn whatever_is_cut_or_changed_is_refused_or_read() {
+    fn truncated_or_corrupt_text_does_not_panic() {
         for end in 0..TEXT.len() {
             let _ = parse(&TEXT[..end]);
             let _ = parse(&TEXT.replace(&TEXT[end..=end], "]"));
         }
         assert_eq!(parse("no such thing"), None);
-        assert_eq!(parse(""), None, "somebody is always there");
+        assert_eq!(parse(""), None, "the answering node is always listed");
+    }
+
+    fn peer(endpoint: &str, rest: &str) -> Member {
+        parse_line(&format!("{} {endpoint} {rest}", "a".repeat(40))).expect(endpoint)
+    }
+
+    #[test]
+    fn every_form_of_endpoint_is_parsed() {
+        for (endpoint, host, port, bus_port) in [
+            ("10.0.0.1:7000", "10.0.0.1", 7000, None),
+            ("10.0.0.1:7000@17000,", "10.0.0.1", 7000, Some(17000)),
+            ("fe80::1%eth0:7000@17000,a.example", "fe80::1%eth0", 7000, Some(17000)),
+            ("[::1]:7000@17000,,tls-port=0,client-ipv6=::1,nodename=a@1", "::1", 7000, Some(17000)),
+            ("a.example:60000@70000", "a.example", 60000, None),
+            ("odd, connected @host:7000@17000", "odd, connected @host", 7000, Some(17000)),
+            (":0@0", "", 0, None),
+        ] {
+            let member = peer(endpoint, "master - 0 0 1 connected 7");
+            assert_eq!((member.address, member.bus_port), (Address::new(host, port), bus_port));
+            assert_eq!(member.slots.len(), 1);
+        }
+    }
+
+    #[test]
+    fn lines_of_a_damaged_cluster_are_parsed() {
+        let orphan = peer("h:1@2", "slave,fail,nofailover - 0 0 0 disconnected");
+        assert!(!orphan.is_primary() && orphan.primary.is_none());
+        assert_eq!(orphan.health, Health::Failed);
+        let lost = peer(":0@0", "master,fail,noaddr - 1 1 18446744073709551615 disconnected 0-9");
+        assert_eq!((lost.health, lost.slots.len()), (Health::Unknown, 10));
+        assert_eq!(lost.name(), "a".repeat(40));
+        assert_eq!(peer("h:1@2", "handshake - 0 0 0 connected").health, Health::Handshake);
+        assert_eq!(peer("h:1@2", "noflags - 0 0 -1 connected").config_epoch, u64::MAX);
+        let newer = peer("h:1@2", "master,future - 0 0 1 connected 5 [6-9-?-future]");
+        assert_eq!((newer.health, newer.slots.len(), newer.open.len()), (Health::Fine, 1, 0));
     }
 }

@@ -27,16 +27,22 @@ mod link;
 mod member;
 mod migrations;
 mod mover;
+mod newcomer;
+mod operation;
 mod picture;
 mod plan;
 mod ranges;
 mod rebalance;
+mod replace;
 mod reshard;
 mod show;
 mod sizes;
 mod slots;
 mod snapshot;
+mod status;
 mod survey;
+mod sync;
+mod users;
 mod wait;
 
 use std::process::ExitCode;
@@ -106,6 +112,8 @@ enum Action {
     AddNode(join::Options),
     /// Move a node's slots to the others, and remove it from the cluster.
     DelNode(leave::Options),
+    /// Give a new node the role of a live or dead one, and remove that one.
+    ReplaceNode(replace::Options),
     /// Promote a replica in place of its primary.
     Failover(failover::Options),
     /// Show the owners of the slots, and the heaviest slots.
@@ -155,6 +163,7 @@ fn dispatch(session: Session, action: Action) -> Result<(), ToolError> {
         Action::Reshard(options) => reshard::reshard(&session, &options),
         Action::Rebalance(options) => rebalance::run(&session, &options),
         Action::AddNode(options) => join::run(&session, &options),
+        Action::ReplaceNode(options) => replace::run(&session, &options),
         Action::DelNode(options) => leave::run(&session, &options),
         Action::Failover(options) => failover::run(&session, &options),
         Action::Slots(options) => slots::run(&session, &options),

@@ -1,4 +1,4 @@
-//! The cluster at one moment, as all of its nodes see it. Plans are made from this alone.
+//! A topology snapshot: every node's view of the cluster. Plans are derived from it.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use super::error::ToolError;
 use super::member::{Health, Mark, Member};
 use crate::base::{NodeId, Slot, SlotSet};
 
-/// What each node said of itself and of the others.
+/// The replies of all nodes to CLUSTER NODES.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Picture {
-    /// Those that answered, by address.
+    /// The nodes that answered, sorted by address.
     pub nodes: Vec<Node>,
-    /// Those that others know and that did not answer.
+    /// The nodes that their peers know but that did not answer.
     pub silent: Vec<Silent>,
 }
 
@@ -30,11 +30,11 @@ pub(super) struct Silent {
     /// As another node sees it.
     pub seen: Member,
     pub why: String,
-    /// Whether it is there and refused to answer us.
+    /// Whether it runs and replied with an error, such as NOAUTH or LOADING.
     pub refused: bool,
 }
 
-/// A slot on its way from one node to another, as far as both remember.
+/// A slot whose key-by-key migration has started and not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Begun {
     pub slot: Slot,
@@ -47,12 +47,12 @@ impl Picture {
         self.nodes.iter().find(|node| node.me.id == id)
     }
 
-    /// Whether a node is reached by others, though it may not answer us.
+    /// Whether a peer has a working bus link to the node, which may not answer the tool.
     pub(super) fn is_reached(&self, id: NodeId) -> bool {
         self.nodes.iter().any(|node| node.me.id != id && node.sees(id))
     }
 
-    /// Nodes of which one does not know the other, though somebody does.
+    /// Pairs of answering nodes of which the first does not know the second.
     pub(super) fn strangers(&self) -> Vec<(&Member, &Member)> {
         let pairs = self.nodes.iter().flat_map(|node| {
             let is_unknown = |other: &&Node| {
@@ -69,25 +69,32 @@ impl Picture {
         self.nodes.iter().map(|node| &node.me).filter(|me| me.is_primary())
     }
 
-    /// The replicas of a primary that answered.
+    /// A primary's replicas that answered.
     pub(super) fn replicas(&self, primary: NodeId) -> impl Iterator<Item = &Member> {
         self.nodes.iter().map(|node| &node.me).filter(move |me| me.primary == Some(primary))
     }
 
-    /// Everybody, whether it answered or not.
+    /// All nodes, including the silent ones.
     pub(super) fn everybody(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().map(|node| &node.me).chain(self.silent.iter().map(|one| &one.seen))
     }
 
-    pub(super) fn name(&self, id: NodeId) -> String {
-        let found = self.everybody().find(|member| member.id == id);
-        found.map_or_else(|| id.to_string(), |member| member.address.to_string())
+    pub(super) fn member(&self, id: NodeId) -> Option<&Member> {
+        self.everybody().find(|member| member.id == id)
     }
 
-    /// Who owns each slot. Where several claim one, the newest claim counts, as among the nodes.
+    pub(super) fn silent(&self, id: NodeId) -> Option<&Silent> {
+        self.silent.iter().find(|silent| silent.seen.id == id)
+    }
+
+    pub(super) fn name(&self, id: NodeId) -> String {
+        self.member(id).map_or_else(|| id.to_string(), Member::name)
+    }
+
+    /// The owner of each slot. Of several claims, the one with the highest config epoch wins.
     pub(super) fn owners(&self) -> Vec<Option<NodeId>> {
         let mut owners: Vec<Option<(u64, NodeId)>> = vec![None; Slot::COUNT];
-        // A primary that does not answer has its slots until somebody takes them.
+        // A primary that does not answer keeps its slots until another node takes them.
         for member in self.everybody().filter(|member| member.is_primary()) {
             for slot in member.slots.iter() {
                 let claim = Some((member.config_epoch, member.id));
@@ -97,22 +104,19 @@ impl Picture {
         owners.into_iter().map(|owner| owner.map(|(_, id)| id)).collect()
     }
 
-    /// Slots that nobody owns.
+    /// The slots without an owner.
     pub(super) fn uncovered(&self) -> SlotSet {
         let owners = self.owners();
         Slot::all().filter(|slot| owners[slot.index()].is_none()).collect()
     }
 
-    /// The primary that `id` stands for: itself, or whose replica it is by now.
+    /// The primary of the node's shard: the node itself, or the one it now replicates from.
     pub(super) fn primary_of(&self, id: NodeId) -> Option<&Member> {
-        let member = self.everybody().find(|member| member.id == id)?;
-        match member.primary {
-            Some(primary) => self.everybody().find(|member| member.id == primary),
-            None => Some(member),
-        }
+        let member = self.member(id)?;
+        if member.is_primary() { Some(member) } else { self.member(member.primary?) }
     }
 
-    /// Moves that somebody has begun and not ended, and that can go on as they are.
+    /// The unfinished key-by-key migrations that can be resumed as they are.
     pub(super) fn begun(&self) -> Vec<Begun> {
         let owners = self.owners();
         let mut begun: BTreeMap<Slot, Option<Begun>> = BTreeMap::new();
@@ -136,7 +140,7 @@ impl Picture {
         begun.into_values().flatten().collect()
     }
 
-    /// The node that a person means by an address, an id, or the beginning of one.
+    /// The node with this address, ID or ID prefix.
     ///
     /// # Errors
     /// If there is none, or several.
@@ -148,23 +152,26 @@ impl Picture {
         };
         let mut found: Vec<&Member> = self.everybody().filter(is_meant).collect();
         if let Some(address) = address.as_ref().filter(|_| found.is_empty()) {
-            // Nodes know each other by numbers, people by names.
+            // Nodes know each other by IP address, but the user may have given a host name.
             let places = address.places();
             found.extend(self.everybody().filter(|member| places.contains(&member.address)));
         }
         match found.as_slice() {
             [one] => Ok(one),
             [] => {
-                let known: Vec<String> =
-                    self.everybody().map(|member| member.address.to_string()).collect();
+                let known: Vec<String> = self.everybody().map(Member::name).collect();
                 let known = known.join(", ");
                 Err(ToolError::Usage(format!("the cluster has no node {text}; it has {known}")))
             }
-            _ => Err(ToolError::Usage(format!("several nodes begin with {text}: write more"))),
+            several => {
+                let ids: Vec<String> = several.iter().map(|member| member.id.to_string()).collect();
+                let ids = ids.join(", ");
+                Err(ToolError::Usage(format!("{text} matches several nodes; name one of {ids}")))
+            }
         }
     }
 
-    /// Whether all who answered have the same picture of who owns what.
+    /// Whether all answering nodes agree on the owners of the slots.
     pub(super) fn agrees(&self) -> bool {
         let mut claims = self.nodes.iter().map(Node::claims);
         let first = claims.next();
@@ -173,14 +180,19 @@ impl Picture {
 }
 
 impl Node {
-    /// Who owns what, as this node sees it.
+    /// This node's line about `id`, which may be its own.
+    pub(super) fn view_of(&self, id: NodeId) -> Option<&Member> {
+        std::iter::once(&self.me).chain(&self.others).find(|member| member.id == id)
+    }
+
+    /// The slots of each owner, as this node sees them.
     pub(super) fn claims(&self) -> BTreeMap<NodeId, &SlotSet> {
         let all = std::iter::once(&self.me).chain(&self.others);
         let owners = all.filter(|member| !member.slots.is_empty());
         owners.map(|member| (member.id, &member.slots)).collect()
     }
 
-    /// Whether it can be reached by this one, as far as this one knows.
+    /// Whether this node has a bus link to `id`, and does not flag it as failing.
     pub(super) fn sees(&self, id: NodeId) -> bool {
         self.me.id == id
             || self

@@ -1,6 +1,6 @@
-//! Asks all nodes of a cluster what they see.
+//! Fetching the topology: CLUSTER NODES of every node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::address::Address;
@@ -8,157 +8,179 @@ use super::error::ToolError;
 use super::link::{Link, Login};
 use super::member::{self, Health, Member};
 use super::picture::{Node, Picture, Silent};
+use crate::base::NodeId;
 use crate::base::error::with_causes;
 
-/// A node that takes longer for its view of the cluster counts as silent.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// Nodes are asked by so many threads at a time.
-const TOGETHER: usize = 32;
-/// How long nodes may take to hear of a change; gossip needs a second or two.
-const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The reply timeout for the entry node, without which nothing can be inspected.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The reply timeout for the other nodes.
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The reply timeout for a node that its peers already flag as PFAIL or FAIL.
+const FAILING_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_THREADS: usize = 32;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the node at `entry` says, everybody it knows, and everybody these know: one may have
-/// forgotten another that has slots.
+/// Queries `entry`, every node that it knows, and every node that those know: one node may have
+/// forgotten another that owns slots.
 ///
 /// # Errors
-/// If the entry cannot be asked. What becomes of others is in the picture.
+/// If the entry node does not answer. Other nodes that do not answer are listed as silent.
 pub(super) fn survey(entry: &Address, login: &Login) -> Result<Picture, ToolError> {
     let first = ask_at(entry, login)?;
-    let mut asked = BTreeSet::from([first.me.id]);
     let mut picture = Picture { nodes: vec![first], silent: Vec::new() };
+    let mut tried: BTreeSet<(NodeId, Address)> = BTreeSet::new();
     loop {
-        // While nodes are introduced to each other, each has a name of its own for the other.
-        let has_name = |seen: &&Member| asked.len() == 1 || seen.health != Health::Unknown;
-        let known: Vec<&Member> =
-            picture.nodes.iter().flat_map(|node| &node.others).filter(has_name).collect();
-        let new = known.into_iter().filter(|seen| asked.insert(seen.id)).cloned();
-        let new: Vec<Member> = new.collect();
-        if new.is_empty() {
+        // Nodes can know a peer by different addresses, of which only one may be current.
+        let mut untried =
+            unanswered(&picture.nodes, |seen| !tried.contains(&(seen.id, seen.address.clone())));
+        untried.retain(|seen| tried.insert((seen.id, seen.address.clone())));
+        if untried.is_empty() {
             break;
         }
-        ask_all(&new, login, &mut picture);
+        ask_all(&untried, login, &mut picture);
     }
-    if let Some(place) = common_name(&picture.nodes, login) {
-        picture.nodes[0].me.address = place;
+    if let Some(address) = announced_address(&picture.nodes, login) {
+        picture.nodes[0].me.address = address;
     }
+    Ok(completed(picture))
+}
+
+/// Queries the nodes that answered before again. Silent nodes cost no further timeout.
+pub(super) fn refresh(known: &Picture, login: &Login) -> Picture {
+    let members: Vec<Member> = known.nodes.iter().map(|node| node.me.clone()).collect();
+    let mut picture = Picture { nodes: Vec::new(), silent: known.silent.clone() };
+    ask_all(&members, login, &mut picture);
+    completed(picture)
+}
+
+/// The most informative line about each node that `nodes` know and that is not among them.
+fn unanswered(nodes: &[Node], filter: impl Fn(&Member) -> bool) -> Vec<Member> {
+    let answered: BTreeSet<NodeId> = nodes.iter().map(|node| node.me.id).collect();
+    let rank = |seen: &Member| (seen.health != Health::Unknown, seen.config_epoch, seen.health);
+    let mut best: BTreeMap<NodeId, &Member> = BTreeMap::new();
+    for seen in nodes.iter().flat_map(|node| &node.others) {
+        if seen.health != Health::Handshake && !answered.contains(&seen.id) && filter(seen) {
+            let known = best.entry(seen.id).or_insert(seen);
+            if rank(seen) > rank(known) {
+                *known = seen;
+            }
+        }
+    }
+    best.into_values().cloned().collect()
+}
+
+/// Sorts the nodes, and keeps one current entry for each silent node that is still known.
+fn completed(mut picture: Picture) -> Picture {
+    let current = |seen: Member| {
+        let failure = picture.silent.iter().find(|silent| silent.seen.id == seen.id)?;
+        Some(Silent { seen, ..failure.clone() })
+    };
+    picture.silent = unanswered(&picture.nodes, |_| true).into_iter().filter_map(current).collect();
     picture.nodes.sort_by(|a, b| a.me.address.cmp(&b.me.address));
-    Ok(picture)
+    picture
+}
+
+/// Maps `items` on several threads, so that nodes that time out do so at the same time.
+pub(super) fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let mut results = Vec::with_capacity(items.len());
+    for part in items.chunks(MAX_THREADS) {
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = part.iter().map(|item| scope.spawn(|| work(item))).collect();
+            results.extend(threads.into_iter().map(|thread| thread.join().expect("no panic")));
+        });
+    }
+    results
 }
 
 fn ask_all(members: &[Member], login: &Login, picture: &mut Picture) {
-    for part in members.chunks(TOGETHER) {
-        let answers: Vec<_> = std::thread::scope(|scope| {
-            let threads: Vec<_> =
-                part.iter().map(|seen| scope.spawn(|| ask_known(seen, login))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
-        });
-        for (seen, answer) in part.iter().zip(answers) {
-            match answer {
-                Ok(node) => picture.nodes.push(node),
-                Err(error) => picture.silent.push(silent(seen.clone(), &error)),
+    for (seen, answer) in members.iter().zip(in_parallel(members, |seen| ask_known(seen, login))) {
+        match answer {
+            Ok(node) => picture.nodes.push(node),
+            Err(error) => {
+                let refused = matches!(error, ToolError::Refused { .. });
+                picture.silent.push(Silent { seen: seen.clone(), why: reason(&error), refused });
             }
         }
     }
 }
 
-/// Where the others find the first node, if that is not what it was asked at: `localhost`, for
-/// one, is somebody else for each of them. `None` also if we cannot reach it there.
-fn common_name(nodes: &[Node], login: &Login) -> Option<Address> {
+/// The address under which its peers know the entry node, if that differs from the one given (for
+/// example `localhost`) and the tool can reach the node there.
+fn announced_address(nodes: &[Node], login: &Login) -> Option<Address> {
     let (first, others) = nodes.split_first()?;
     let mut seen = others.iter().flat_map(|node| &node.others);
     let seen = seen.find(|seen| seen.id == first.me.id && seen.health == Health::Fine)?;
-    let is_other = seen.address != first.me.address;
-    let there = is_other.then(|| ask_at(&seen.address, login).ok()).flatten()?;
-    (there.me.id == first.me.id).then_some(there.me.address)
+    (seen.address != first.me.address && ask_known(seen, login).is_ok())
+        .then(|| seen.address.clone())
 }
 
-/// Who it is will be said with why it is silent.
-fn silent(seen: Member, error: &ToolError) -> Silent {
-    let (why, refused) = match error {
-        ToolError::Unreachable { cause, .. } => (cause.to_string(), false),
-        ToolError::Refused { command, answer, .. } => {
-            (format!("refused {command}: {answer}"), true)
-        }
-        other => (with_causes(other), false),
-    };
-    Silent { seen, why, refused }
+/// The text of an error without the node's address, for a sentence that already names the node.
+pub(super) fn reason(error: &ToolError) -> String {
+    match error {
+        ToolError::Unreachable { cause, .. } => cause.to_string(),
+        ToolError::Refused { command, answer, .. } => format!("refused {command}: {answer}"),
+        other => with_causes(other),
+    }
 }
 
 fn ask_known(seen: &Member, login: &Login) -> Result<Node, ToolError> {
-    if seen.health == Health::Unknown {
-        return Err(ToolError::Failed("nobody knows where it is".to_owned()));
-    }
-    let node = ask_at(&seen.address, login)?;
+    let timeout = match seen.health {
+        Health::Fine => REPLY_TIMEOUT,
+        Health::Suspected | Health::Failed => FAILING_TIMEOUT,
+        Health::Unknown | Health::Handshake => {
+            return Err(ToolError::Failed("no node knows its address".to_owned()));
+        }
+    };
+    let node = ask(&mut Link::open(&seen.address, login, timeout)?)?;
     if node.me.id != seen.id {
         return Err(ToolError::Failed(format!("another node answers there, {}", node.me.id)));
     }
     Ok(node)
 }
 
-/// How one node sees the cluster, asked on a connection of its own.
+/// [`ask`] on a new connection.
 ///
 /// # Errors
-/// If it does not answer, or is in no cluster.
+/// As [`ask`].
 pub(super) fn ask_at(address: &Address, login: &Login) -> Result<Node, ToolError> {
-    ask(&mut Link::open(address, login, ANSWER_LIMIT)?)
+    ask(&mut Link::open(address, login, ENTRY_TIMEOUT)?)
 }
 
-/// How one node sees the cluster.
+/// One node's view of the cluster. Does not wait for a node that is loading its dataset.
 ///
 /// # Errors
-/// If it does not answer, or is in no cluster.
+/// If the node does not answer, or is not in cluster mode.
 pub(super) fn ask(link: &mut Link) -> Result<Node, ToolError> {
-    const COMMAND: &str = "CLUSTER NODES";
-    let text = link.text(COMMAND)?;
-    let members = member::parse(&text).ok_or_else(|| link.strange(COMMAND))?;
-    let (me, others): (Vec<Member>, _) = members.into_iter().partition(|member| member.is_myself);
-    let mut me = me.into_iter().next().expect("one is itself");
-    me.address = link.address.clone();
+    const COMMAND: [&str; 2] = ["CLUSTER", "NODES"];
+    let reply = link.call(&COMMAND)?;
+    if let Some(error) = reply.error() {
+        return Err(link.refusal(&COMMAND, error));
+    }
+    let members = reply.text().and_then(|text| member::parse(&String::from_utf8_lossy(text)));
+    let (me, others): (Vec<Member>, _) =
+        members.into_iter().flatten().partition(|member| member.is_myself);
+    let mut me = me.into_iter().next().ok_or_else(|| link.strange("CLUSTER NODES"))?;
+    (me.address, me.health) = (link.address.clone(), Health::Fine);
     Ok(Node { me, others })
 }
 
-/// Looks at the cluster until `holds` does, which `what` names.
+/// The topology as soon as `holds` is true, or as it is after a few seconds: gossip may still be
+/// in transit.
 ///
 /// # Errors
-/// If that takes too long.
-pub(super) fn wait_for(
-    entry: &Address,
-    login: &Login,
-    what: &str,
-    mut holds: impl FnMut(&Picture) -> bool,
-) -> Result<Picture, ToolError> {
-    let until = Instant::now() + AGREEMENT_LIMIT;
-    loop {
-        let picture = survey(entry, login)?;
-        if holds(&picture) {
-            return Ok(picture);
-        }
-        if Instant::now() > until {
-            let seconds = AGREEMENT_LIMIT.as_secs();
-            return Err(ToolError::TooSlow { what: what.to_owned(), seconds });
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
-}
-
-/// The cluster when `holds` does, or as it is when that has not come true within some seconds:
-/// gossip may still be on its way.
-///
-/// # Errors
-/// If the entry cannot be asked.
+/// If the entry node does not answer.
 pub(super) fn settled(
     entry: &Address,
     login: &Login,
     holds: impl Fn(&Picture) -> bool,
 ) -> Result<Picture, ToolError> {
-    const LIMIT: Duration = Duration::from_secs(5);
-    let until = Instant::now() + LIMIT;
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let until = Instant::now() + TIMEOUT;
     loop {
         let picture = survey(entry, login)?;
         if holds(&picture) || Instant::now() > until {
             return Ok(picture);
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -69,6 +69,9 @@ pub(super) const FIGURES: &[Figure] = &[
             down.map(since).into()
         },
     ),
+    text("master_link_down_reason", "Why the link is down, once an attempt has failed.", |it| {
+        it.standing().upstream.as_ref().and_then(|primary| primary.last_error.clone()).into()
+    }),
     gauge("slave_priority", "The setting `replica-priority`.", |it| {
         it.standing().upstream.as_ref().map(|_| it.settings.replica_priority).into()
     }),

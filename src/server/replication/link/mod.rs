@@ -70,6 +70,13 @@ impl PrimaryLink {
             let Err(cut) = self.attempt(&host, port).await;
             let was_up = self.with_role(|role| role.is_linked());
             let (reason, now) = (with_causes(&cut), unix_millis());
+            self.with_role(|role| {
+                // INFO prints it, and it can quote the primary.
+                let printable = reason.replace(char::is_control, " ").chars().take(300).collect();
+                if let Some(upstream) = &mut role.upstream {
+                    upstream.last_error = Some(printable);
+                }
+            });
             if was_up || reason != told.0 || now.since(told.1) >= TELL_AGAIN {
                 tracing::warn!(host, port, reason = %reason, "link to the primary is down");
                 told = (reason, now);

@@ -1,4 +1,4 @@
-//! `fix`: mends what `check` finds, as far as no data are at stake.
+//! `fix`: repairs slot ownership and unfinished migrations, without deleting a key.
 
 mod plan;
 #[cfg(test)]
@@ -8,23 +8,25 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use self::plan::{Kind, Mend, Strays, plan};
+use self::plan::{Kind, Repair, Strays, plan};
 use super::address::Address;
 use super::error::ToolError;
+use super::failover::Mode;
 use super::link::{Link, Words, words};
 use super::member::Member;
 use super::mover::{MoveOptions, bring_home, carry_out};
+use super::operation::{Operation, RUN_AGAIN};
 use super::picture::{Picture, Silent};
 use super::survey::settled;
-use super::{Session, create, failover, health, ranges, reshard, show, survey};
+use super::{Session, check, databases, failover, health, newcomer, ranges, reshard, show, survey};
 use crate::base::{NodeId, Slot, SlotSet};
 
 #[derive(clap::Args)]
 pub(super) struct Options {
     /// Any node of the cluster, as HOST:PORT.
     node: Option<Address>,
-    /// Primaries that do not answer are lost: a replica takes the place of each, or others get its
-    /// slots if it has none; then its keys are lost, too.
+    /// Treat primaries that do not answer as lost: promote a replica of each, or assign its slots
+    /// to other nodes, without the keys, if it has no replica.
     #[arg(long, alias = "cluster-fix-with-unreachable-masters")]
     give_up_lost: bool,
     /// Only show what would be done.
@@ -45,26 +47,32 @@ struct Line {
 /// Shows what it would do, asks, and does it.
 ///
 /// # Errors
-/// If a node refuses, or something is left that only people can decide.
+/// If a node refuses, or a problem remains that needs an operator.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let entry = session.entry(options.node.as_ref());
     let mut picture = settled(&entry, &session.login, health::is_settled)?;
-    // Those that are given up count in elections.
+    // The primaries that are given up still count for the majority of an election.
     let whole = picture.clone();
-    let (succeeded, lost) = match options.give_up_lost {
+    let (succeeded, mut lost) = match options.give_up_lost {
         true => give_up(&mut picture)?,
-        false => (Vec::new(), SlotSet::empty()),
+        false => (Vec::new(), 0),
     };
-    let mends = plan(&picture, &strays(session, &picture)?);
+    let mut promotions = Vec::new();
+    for primary in &succeeded {
+        let (replica, has_copy) = failover::best_replica(session, &whole, primary)?;
+        lost += if has_copy { 0 } else { primary.slots.len() };
+        promotions.push(Promotion { primary, replica, has_copy });
+    }
+    let repairs = plan(&picture, &strays(session, &picture)?);
     let moves = reshard::begun(session, &picture)?;
     let strangers = picture.strangers();
-    let mut lines: Vec<Line> = succeeded.iter().map(|lost| succession(&picture, lost)).collect();
+    let mut lines: Vec<Line> = promotions.iter().map(Promotion::line).collect();
     lines.extend(strangers.iter().map(|(node, other)| Line {
         node: node.address.to_string(),
         what: format!("is introduced to {}", other.address),
         slots: String::new(),
     }));
-    lines.extend(mends.iter().map(|mend| line(&picture, mend)));
+    lines.extend(repairs.iter().map(|repair| line(&picture, repair)));
     lines.extend(super::plan::lines(&picture, &moves).into_iter().map(|line| Line {
         node: line.addresses[0].clone(),
         what: format!("gives the rest to {}", line.addresses[1]),
@@ -79,35 +87,46 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         return session.show.result(&lines);
     }
     if !lines.is_empty() {
-        let question = match lost.is_empty() {
-            true => "Do that?".to_owned(),
-            false => format!("Do that, and give up the keys of {} slots for lost?", lost.len()),
-        };
-        session.show.confirm(&question)?;
-        succeeded.iter().try_for_each(|lost| failover::succeed(session, &whole, lost.id))?;
-        for (node, other) in strangers {
-            create::meet(&mut session.link(&node.address)?, other)?;
-        }
-        for mend in &mends {
-            apply(session, &picture, mend, &options.moving)?;
-        }
-        if !moves.is_empty() {
-            carry_out(session, &picture, &moves, &options.moving)?;
-        }
+        session.show.confirm(&match lost {
+            0 => "Make these repairs?".to_owned(),
+            _ => format!("Make these repairs, and give up the keys of {lost} slots?"),
+        })?;
+        Operation::run(session, RUN_AGAIN, |operation| {
+            let has_majority = failover::check_majority(&whole).is_ok();
+            let mode = if has_majority { Mode::Force } else { Mode::Takeover };
+            for Promotion { primary, replica, .. } in promotions {
+                failover::promote(operation, &whole, replica, primary, mode)?;
+            }
+            for (node, other) in strangers {
+                newcomer::meet(&mut session.link(&node.address)?, other)?;
+                operation.record(format!("introduced {} to {}", node.address, other.address));
+            }
+            for repair in &repairs {
+                operation.check_interrupt("the next repair")?;
+                let Line { node, what, slots } = line(&picture, repair);
+                operation.record(format!("started: {node} {what} ({slots})"));
+                apply(session, &picture, repair, &options.moving)?;
+            }
+            if !moves.is_empty() {
+                operation.record("resumed unfinished slot migrations".to_owned());
+                carry_out(session, &picture, &moves, &options.moving)?;
+            }
+            Ok(())
+        })?;
     }
     finish(session, &entry, options.give_up_lost, &lines)
 }
 
-/// Takes primaries that do not answer out of the picture. Those that have a replica stay, and are
-/// returned, with the slots of all others.
+/// Removes silent nodes from the topology, except primaries with slots and a replica. Returns those
+/// primaries, and the number of slots of the removed ones.
 ///
 /// # Errors
-/// If one is not lost, but only silent to us.
-fn give_up(picture: &mut Picture) -> Result<(Vec<Member>, SlotSet), ToolError> {
+/// If a silent node still runs.
+fn give_up(picture: &mut Picture) -> Result<(Vec<Member>, usize), ToolError> {
     let is_there = |silent: &&Silent| silent.refused || picture.is_reached(silent.seen.id);
     if let Some(silent) = picture.silent.iter().find(is_there) {
-        let (address, why) = (&silent.seen.address, &silent.why);
-        let what = format!("{address} is not lost, the others reach it; it told us: {why}");
+        let (address, why) = (silent.seen.name(), &silent.why);
+        let what = format!("{address} is not lost, it runs or its peers reach it: {why}");
         return Err(ToolError::Unsound(what));
     }
     let silent = std::mem::take(&mut picture.silent).into_iter();
@@ -116,39 +135,50 @@ fn give_up(picture: &mut Picture) -> Result<(Vec<Member>, SlotSet), ToolError> {
     });
     picture.silent = succeeded;
     let succeeded = picture.silent.iter().map(|silent| silent.seen.clone()).collect();
-    Ok((succeeded, lost.iter().flat_map(|silent| silent.seen.slots.iter()).collect()))
+    Ok((succeeded, lost.iter().map(|silent| silent.seen.slots.len()).sum()))
 }
 
-fn succession(picture: &Picture, lost: &Member) -> Line {
-    let heirs = picture.replicas(lost.id).map(|heir| heir.address.to_string());
-    let heirs = heirs.collect::<Vec<_>>().join(" or ");
-    Line {
-        node: heirs,
-        what: format!("takes the place of {}", lost.address),
-        slots: ranges::show_short(&lost.slots),
+/// A replica that is to replace a lost primary.
+struct Promotion<'a> {
+    primary: &'a Member,
+    replica: &'a Member,
+    has_copy: bool,
+}
+
+impl Promotion<'_> {
+    fn line(&self) -> Line {
+        let caveat = if self.has_copy { "" } else { ", WITHOUT a copy of its data" };
+        Line {
+            node: self.replica.name(),
+            what: format!("takes the place of {}{caveat}", self.primary.name()),
+            slots: ranges::show_short(&self.primary.slots),
+        }
     }
 }
 
+/// Verifies the repairs, and reports the errors that `fix` cannot repair.
 fn finish(
     session: &Session,
     entry: &Address,
     gave_up: bool,
     lines: &[Line],
 ) -> Result<(), ToolError> {
-    let left = |picture: &Picture| -> Vec<health::Finding> {
-        let found = health::examine(picture).into_iter().filter(|one| one.trouble);
-        // Who was given up is no surprise.
-        found.filter(|one| !gave_up || one.in_the_way).collect()
-    };
     let picture = settled(entry, &session.login, health::is_settled)?;
-    let left = left(&picture);
+    // The nodes that were given up are expected to stay silent.
+    let is_left = |one: &health::Finding| one.trouble && (!gave_up || one.in_the_way);
+    let left = health::examine(&picture).into_iter().filter(is_left);
+    let left: Vec<String> = left.map(|one| format!("{}: {}", one.what, one.mend)).collect();
     if !left.is_empty() {
-        let left = left.into_iter().map(|one| format!("{}: {}", one.what, one.mend));
-        let left = left.collect::<Vec<_>>().join("; ");
-        return Err(ToolError::Unsound(format!("this is left: {left}")));
+        let done = if lines.is_empty() { "nothing was changed" } else { "the repairs were made" };
+        return Err(ToolError::Unsound(format!("{done}, and this is left: {}", left.join("; "))));
     }
-    let text = if lines.is_empty() { "there is nothing to mend" } else { "the cluster is sound" };
-    session.show.say(show::good(text));
+    let errors = check::diagnose(session, &picture).0.into_iter().filter(|one| one.trouble);
+    let warnings: Vec<_> = errors.map(|one| health::Finding { trouble: false, ..one }).collect();
+    check::report(session, &warnings);
+    session.show.say(show::good(match lines.is_empty() {
+        true => "there is nothing to mend in the assignment of slots",
+        false => "every slot has one owner, and all nodes that answer agree on it",
+    }));
     session.show.result(&lines)
 }
 
@@ -159,30 +189,27 @@ fn strays(session: &Session, picture: &Picture) -> Result<Strays, ToolError> {
     for primary in picture.primaries() {
         let is_foreign = |slot: &Slot| owners[slot.index()] != Some(primary.id);
         let foreign: Vec<Slot> = Slot::all().filter(is_foreign).collect();
-        let count = |slot: &Slot| words(&format!("CLUSTER COUNTKEYSINSLOT {slot}"));
-        let commands: Vec<Words> = foreign.iter().map(count).collect();
-        let counts = session.link(&primary.address)?.call_all(&commands)?;
-        let counts = counts.iter().map(|count| count.as_int().unwrap_or(0).unsigned_abs());
+        let counts = databases::count_keys(&mut session.link(&primary.address)?, &foreign)?;
         let found = foreign.into_iter().zip(counts).filter(|(_, count)| *count > 0);
         strays.insert(primary.id, found.collect());
     }
     Ok(strays)
 }
 
-fn line(picture: &Picture, mend: &Mend) -> Line {
+fn line(picture: &Picture, repair: &Repair) -> Line {
     let name = |id: NodeId| picture.name(id);
-    let what = match mend.kind {
+    let what = match repair.kind {
         Kind::Claim => "takes slots that nobody owns".to_owned(),
         Kind::Yield(owner) => format!("gives up its older claim in favour of {}", name(owner)),
         Kind::Learn(owner) => format!("is told that {} owns them", name(owner)),
         Kind::Close => "closes what a move left open".to_owned(),
         Kind::Bring(owner) => format!("brings keys that it has to {}", name(owner)),
     };
-    Line { node: name(mend.node), what, slots: ranges::show_short(&mend.slots) }
+    Line { node: name(repair.node), what, slots: ranges::show_short(&repair.slots) }
 }
 
-/// The slots of which a node does not hear within a moment that `owner` has them.
-fn unheard(link: &mut Link, owner: NodeId, slots: &SlotSet) -> Result<SlotSet, ToolError> {
+/// The slots whose new owner a node does not learn by gossip within a few seconds.
+fn unlearned(link: &mut Link, owner: NodeId, slots: &SlotSet) -> Result<SlotSet, ToolError> {
     const LIMIT: Duration = Duration::from_secs(3);
     let until = Instant::now() + LIMIT;
     loop {
@@ -199,27 +226,27 @@ fn unheard(link: &mut Link, owner: NodeId, slots: &SlotSet) -> Result<SlotSet, T
 fn apply(
     session: &Session,
     picture: &Picture,
-    mend: &Mend,
+    repair: &Repair,
     moving: &MoveOptions,
 ) -> Result<(), ToolError> {
-    let address = &picture.node(mend.node).expect("it has answered").me.address;
+    let address = &picture.node(repair.node).expect("it has answered").me.address;
     let mut link = session.link(address)?;
     let each = |line: &dyn Fn(Slot) -> String| -> Vec<Words> {
-        mend.slots.iter().map(|slot| words(&line(slot))).collect()
+        repair.slots.iter().map(|slot| words(&line(slot))).collect()
     };
-    let commands = match mend.kind {
+    let commands = match repair.kind {
         Kind::Claim => {
-            // It may believe that somebody owns them: that is taken back first.
+            // The node may still list an owner for them, which ADDSLOTS would refuse.
             let seen = survey::ask(&mut link)?;
             let taken: SlotSet = seen.claims().into_values().flat_map(SlotSet::iter).collect();
-            let taken = mend.slots.iter().filter(|slot| taken.contains(*slot)).collect();
+            let taken = repair.slots.iter().filter(|slot| taken.contains(*slot)).collect();
             let together = |command: &str, slots: &SlotSet| {
                 let command = words(command).into_iter().chain(ranges::words(slots));
                 (!slots.is_empty()).then(|| command.collect::<Words>())
             };
             let mut claim: Vec<Words> = Vec::new();
             claim.extend(together("CLUSTER DELSLOTSRANGE", &taken));
-            claim.extend(together("CLUSTER ADDSLOTSRANGE", &mend.slots));
+            claim.extend(together("CLUSTER ADDSLOTSRANGE", &repair.slots));
             claim.push(words("CLUSTER BUMPEPOCH"));
             claim
         }
@@ -228,15 +255,15 @@ fn apply(
             each(&|slot| format!("CLUSTER SETSLOT {slot} NODE {owner}"))
         }
         Kind::Learn(owner) => {
-            let unheard = unheard(&mut link, owner, &mend.slots)?;
+            let unlearned = unlearned(&mut link, owner, &repair.slots)?;
             let tell = |slot| words(&format!("CLUSTER SETSLOT {slot} NODE {owner}"));
-            unheard.iter().map(tell).collect()
+            unlearned.iter().map(tell).collect()
         }
         Kind::Close => each(&|slot| format!("CLUSTER SETSLOT {slot} STABLE")),
         Kind::Bring(owner) => {
             let owner = picture.node(owner).map(|node| &node.me);
             let Some(owner) = owner else { return Ok(()) };
-            return bring_home(session, address, owner, &mend.slots, moving);
+            return bring_home(session, address, owner, &repair.slots, moving);
         }
     };
     let replies = link.call_all(&commands)?;

@@ -1,7 +1,7 @@
-//! What would mend a cluster, from a picture of it and from who has keys where. Pure.
+//! The repair plan: a pure function of the topology and of where keys are.
 //!
-//! Nothing here deletes a key. Of two owners the newer counts, as among the nodes; a slot without
-//! an owner goes to who has most of its keys, and the others' keys are brought there.
+//! No repair deletes a key. Of two owners, the one with the higher config epoch wins. A slot
+//! without an owner goes to the node that has most of its keys, and the other keys are moved there.
 
 use std::collections::BTreeMap;
 
@@ -11,38 +11,38 @@ use crate::tools::cluster::picture::Picture;
 /// How many keys of slots that it does not own each primary has.
 pub(super) type Strays = BTreeMap<NodeId, BTreeMap<Slot, u64>>;
 
-/// One thing to do, for many slots.
+/// One action on many slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Mend {
+pub(super) struct Repair {
     pub kind: Kind,
-    /// Who is told.
+    /// The node that performs it.
     pub node: NodeId,
     pub slots: SlotSet,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// It takes slots that nobody owns.
+    /// Take slots that have no owner.
     Claim,
-    /// It believes that it owns slots of this node's.
+    /// Give up an outdated claim to this owner.
     Yield(NodeId),
-    /// It sees another owner than this one.
+    /// Learn that this node is the owner.
     Learn(NodeId),
-    /// It has marks of a move that there is not.
+    /// Clear a stale migrating or importing state.
     Close,
-    /// It has keys that belong to this node.
+    /// Move keys to this owner of their slots.
     Bring(NodeId),
 }
 
-/// Steps in the order in which they are to be taken. Moves that can go on are not among them.
-pub(super) fn plan(picture: &Picture, strays: &Strays) -> Vec<Mend> {
-    let mut mends: Vec<Mend> = Vec::new();
-    let mut add = |kind: Kind, node: NodeId, slot: Slot| match mends
+/// The repairs in order of execution. Migrations that can be resumed are not included.
+pub(super) fn plan(picture: &Picture, strays: &Strays) -> Vec<Repair> {
+    let mut repairs: Vec<Repair> = Vec::new();
+    let mut add = |kind: Kind, node: NodeId, slot: Slot| match repairs
         .iter_mut()
-        .find(|mend| mend.kind == kind && mend.node == node)
+        .find(|repair| repair.kind == kind && repair.node == node)
     {
-        Some(mend) => mend.slots.insert(slot),
-        None => mends.push(Mend { kind, node, slots: SlotSet::from_iter([slot]) }),
+        Some(repair) => repair.slots.insert(slot),
+        None => repairs.push(Repair { kind, node, slots: SlotSet::from_iter([slot]) }),
     };
     let mut owners = picture.owners();
     give_away(picture, strays, &mut owners, &mut add);
@@ -71,11 +71,11 @@ pub(super) fn plan(picture: &Picture, strays: &Strays) -> Vec<Mend> {
         }
     }
     // Owners first, then what depends on them.
-    mends.sort_by_key(|mend| (mend.kind, mend.node));
-    mends
+    repairs.sort_by_key(|repair| (repair.kind, repair.node));
+    repairs
 }
 
-/// Finds an owner for each slot that has none: who has most of its keys, else who has fewest slots.
+/// Assigns each ownerless slot to the node with most of its keys, else with the fewest slots.
 fn give_away(
     picture: &Picture,
     strays: &Strays,
@@ -90,7 +90,7 @@ fn give_away(
             |id: &NodeId| strays.get(id).and_then(|own| own.get(&slot)).copied().unwrap_or(0);
         let most = counts.keys().copied().max_by_key(|id| (keys(id), std::cmp::Reverse(*id)));
         let owner = most.filter(|id| keys(id) > 0).or_else(|| {
-            // Runs stay together while nobody has much fewer.
+            // Ranges stay contiguous unless another node has far fewer slots.
             let (fewest, least) = counts.iter().min_by_key(|(_, count)| **count)?;
             let near = latest.filter(|id| counts.get(id).is_some_and(|own| *own < least + 1024));
             Some(near.unwrap_or(*fewest))

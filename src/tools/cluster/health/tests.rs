@@ -1,5 +1,6 @@
 use super::super::member;
 use super::super::picture::{Node, Silent};
+use super::super::status::{Info, Migration, Named, Status};
 use super::*;
 
 const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -63,4 +64,100 @@ fn each_trouble_is_named() {
     let (a, b, c) = ((A, "0-5000"), (B, "5001-10000"), (C, "10001-16383"));
     let late = picture(&[[a, b, c], [b, a, c], [c, (A, "0-4999"), (B, "5000-10000")]]);
     assert_eq!(troubles(&late), ["h:99 sees other owners of the slots 5000"]);
+}
+
+/// The findings for primaries `h:97` and `h:98` and the first one's replica `h:99`, without those
+/// of the topology. `change` edits their statuses, which are healthy and equal.
+fn findings(change: impl FnOnce(&mut [Status; 3])) -> Vec<String> {
+    let mut picture = all_see("0-5000", "5001-16383", "");
+    let primary = picture.nodes[0].me.id;
+    let replica = &mut picture.nodes[2].me;
+    (replica.is_replica, replica.primary) = (true, Some(primary));
+    let mut statuses = [PRIMARY, PRIMARY, REPLICA].map(|fields| Status {
+        info: info(fields),
+        settings: named(&[("maxmemory", "0"), ("masterauth", "hunter2"), ("port", "1")]),
+        users: named(&[("app", "#1234")]),
+        functions: named(&[]),
+        migrations: Ok(Vec::new()),
+    });
+    change(&mut statuses);
+    let statuses = picture.nodes.iter().map(|node| node.me.id).zip(statuses).collect();
+    let topology = examine(&picture);
+    let found = examine_all(&picture, &statuses).into_iter().filter(|one| !topology.contains(one));
+    let show = |one: Finding| {
+        assert!(!one.in_the_way, "{one:?}");
+        format!("{}: {}", if one.trouble { "error" } else { "warning" }, one.what)
+    };
+    found.map(show).collect()
+}
+
+const PRIMARY: &str = "role:master master_repl_offset:50 connected_slaves:1";
+const REPLICA: &str = "role:slave master_link_status:up slave_repl_offset:50";
+
+fn info(fields: &str) -> Result<Info, String> {
+    Ok(Info::parse(&format!("redpoll_version:1.0 {fields}").replace(' ', "\r\n")))
+}
+
+fn named(pairs: &[(&str, &str)]) -> Result<Named, String> {
+    Ok(pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect())
+}
+
+#[test]
+fn each_info_field_that_shows_a_problem_gives_one_finding() {
+    assert_eq!(findings(|_| {}), [""; 0]);
+    let members = |other: &str| format!("shard_acks_needed:1 shard_members:{A},{other}");
+    let lacks = format!("shard_promise:waiting shard_lacks:{C}");
+    for (node, fields, expected) in [
+        (2, "slave_repl_offset:51", ""),
+        (2, "slave_repl_offset:49", "warning: replica h:99 lags behind h:97"),
+        (
+            2,
+            "master_link_status:down master_link_down_since_seconds:-1",
+            "error: replica h:99 has never",
+        ),
+        (
+            2,
+            "master_link_status:down master_sync_in_progress:1",
+            "error: replica h:99 is in a full",
+        ),
+        (0, &lacks, "error: the shard of h:97 waits for votes and serves no keys: h:99"),
+        (0, &members(C), ""),
+        (0, &members(&"d".repeat(40)), "error: h:97 cannot take writes: too few of its members"),
+        (0, "shard_promise:kept shard_acks_needed:2", "error: h:97 cannot take writes"),
+        (0, "shard_promise:acknowledged", "warning: the shard of h:97 does not have the guarantee"),
+        (1, "cluster_state:fail", "error: cluster_state is fail on h:98"),
+        (1, "aof_last_write_status:err", "warning: h:98 cannot save"),
+        (
+            1,
+            "redpoll_version:1.1",
+            "warning: versions differ: redpoll 1.0 on h:97, h:99; redpoll 1.1",
+        ),
+    ] {
+        let healthy = if node == 2 { REPLICA } else { PRIMARY };
+        let found = findings(|nodes| nodes[node].info = info(&format!("{healthy} {fields}")));
+        assert_eq!(found.len(), usize::from(!expected.is_empty()), "{fields}: {found:?}");
+        assert!(found.concat().starts_with(expected), "{fields}: {found:?}");
+    }
+}
+
+#[test]
+fn differences_are_warnings_that_show_no_secret() {
+    let found = findings(|nodes| {
+        nodes[1].settings =
+            named(&[("maxmemory", "9"), ("masterauth", "other"), ("port", "2"), ("own", "1")]);
+        nodes[1].users = named(&[("app", "#5678")]);
+        nodes[1].functions = named(&[("lib", "digest")]);
+        nodes[2].users = Err("NOPERM".to_owned());
+        let migration = Migration { target: None, slots: "1-2".to_owned(), is_paused: true };
+        nodes[0].migrations = Ok(vec![migration]);
+    });
+    let expected = [
+        "a migration of slots 1-2 from h:97 is paused",
+        "setting masterauth differs: value 1 on h:97, h:99; value 2 on h:98",
+        "setting maxmemory differs: 0 on h:97, h:99; 9 on h:98",
+        "users not checked on h:99 (h:99: NOPERM)",
+        "user app differs: definition 1 on h:97; definition 2 on h:98",
+        "function library lib differs: missing on h:97; definition 1 on h:98",
+    ];
+    assert_eq!(found, expected.map(|text| format!("warning: {text}")));
 }

@@ -1,0 +1,172 @@
+//! Problems that INFO shows: replication links, lag, shards that cannot take writes, persistence
+//! errors and running slot migrations.
+
+use super::{Finding, list};
+use crate::tools::cluster::member::Member;
+use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::show;
+use crate::tools::cluster::status::{GRACE, Info, Status, Statuses};
+
+/// What the rules of this module look at.
+struct Cluster<'a> {
+    picture: &'a Picture,
+    statuses: &'a Statuses,
+}
+
+/// `is_down_explained`: another finding already says why nodes may see the cluster as down.
+pub(super) fn examine(
+    picture: &Picture,
+    statuses: &Statuses,
+    is_down_explained: bool,
+) -> Vec<Finding> {
+    let cluster = Cluster { picture, statuses };
+    let (mut found, mut down) = (Vec::new(), Vec::new());
+    let (mut without_info, mut without_migrations) = (Vec::new(), Vec::new());
+    for me in picture.nodes.iter().map(|node| &node.me) {
+        let Some(status) = statuses.get(&me.id) else { continue };
+        without_migrations.extend(status.migrations.as_ref().err().map(|why| (me.name(), why)));
+        found.extend(cluster.migrations(me, status));
+        let info = match &status.info {
+            Ok(info) => info,
+            Err(why) => {
+                without_info.push((me.name(), why));
+                continue;
+            }
+        };
+        if me.is_replica {
+            found.extend(cluster.replica(me, info, status));
+        } else if info.is_loading() {
+            let what = format!("{} is loading its dataset", me.address);
+            found.push(Finding::error(what, "wait until it has finished"));
+        } else if !me.slots.is_empty() {
+            found.extend(cluster.shard(me, info, status));
+        }
+        found.extend(persistence(me, info));
+        down.extend((info.text("cluster_state") == "fail").then_some(&me.address));
+    }
+    if !down.is_empty() && !is_down_explained {
+        let what = format!("cluster_state is fail on {}", list(down));
+        found.push(Finding::error(what, "if this lasts, their logs give the reason"));
+    }
+    found.extend(Finding::not_checked("replication", &without_info));
+    found.extend(Finding::not_checked("slot migrations", &without_migrations));
+    found
+}
+
+impl Cluster<'_> {
+    fn info(&self, member: &Member) -> Option<&Info> {
+        self.statuses.get(&member.id)?.info.as_ref().ok()
+    }
+
+    /// Replaces the node IDs in an INFO field by addresses.
+    fn with_names(&self, text: &str) -> String {
+        let replace =
+            |text: String, node: &Member| text.replace(&node.id.to_string(), &node.name());
+        self.picture.everybody().fold(text.to_owned(), replace)
+    }
+
+    fn replica(&self, me: &Member, info: &Info, status: &Status) -> Option<Finding> {
+        let name = &me.address;
+        let Some(primary) = me.primary.and_then(|id| self.picture.member(id)) else {
+            let what = format!("replica {name} has no primary in the cluster");
+            return Some(Finding::error(what, "send it CLUSTER REPLICATE, or use `del-node`"));
+        };
+        if let Some(problem) = info.link_problem(&primary.name()) {
+            let remedy = match () {
+                () if self.picture.node(primary.id).is_none() => "see the error about its primary",
+                () if info.is_loading() || info.number("master_sync_in_progress") == 1 => {
+                    "wait until it has finished; it cannot replace its primary before"
+                }
+                () if status.setting("masterauth") == Some("") => {
+                    "its masterauth is not set: set it if the primary requires a password; \
+                     otherwise see the replica's log"
+                }
+                () => "check its masteruser and masterauth, and see its log",
+            };
+            return Some(Finding::error(format!("replica {name} {problem}"), remedy));
+        }
+        let behind = self.info(primary)?.offset().checked_sub(info.offset()).filter(|n| *n > 0)?;
+        let (seconds, bytes, primary) = (GRACE.as_secs(), show::bytes(behind), &primary.address);
+        Some(Finding::warning(
+            format!("replica {name} lags behind {primary} by more than {seconds} s ({bytes})"),
+            "a failover now would lose writes: check the replica's load and the network",
+        ))
+    }
+
+    /// Whether the shard of a primary takes writes, and with which guarantee.
+    fn shard(&self, me: &Member, info: &Info, status: &Status) -> Option<Finding> {
+        let name = &me.address;
+        if info.text("shard_promise") == "waiting" {
+            let lacks = self.with_names(info.text("shard_lacks"));
+            return Some(Finding::error(
+                format!("the shard of {name} waits for votes and serves no keys: {lacks}"),
+                "start the missing members; if they are lost, send CLUSTER FAILOVER GIVE-UP-DATA \
+                 to the most up-to-date node",
+            ));
+        }
+        if info.lacks_members(self.picture) {
+            let members = self.with_names(info.text("shard_members"));
+            return Some(Finding::error(
+                format!("{name} cannot take writes: too few of its members answer ({members})"),
+                "start them, or use `replace-node`; if they have been removed, send CLUSTER \
+                 FAILOVER GIVE-UP-DATA to the primary, which keeps its data",
+            ));
+        }
+        let required = |name| status.setting(name).and_then(|text| text.parse().ok()).unwrap_or(0);
+        let acks = info.number("shard_acks_needed").max(required("min-replicas-to-ack"));
+        let good = info.text("min_slaves_good_slaves").parse::<u64>().ok();
+        for (setting, needed, available) in [
+            ("min-replicas-to-ack", acks, Some(info.number("connected_slaves"))),
+            ("min-replicas-to-write", required("min-replicas-to-write"), good),
+        ] {
+            if let Some(available) = available.filter(|available| *available < needed) {
+                return Some(Finding::error(
+                    format!(
+                        "{name} cannot take writes: {setting} is {needed}, and {available} \
+                         replicas are connected"
+                    ),
+                    "start or add replicas, or lower the setting",
+                ));
+            }
+        }
+        let remedy = match (info.text("shard_promise"), info.text("shard_awaits")) {
+            ("starting", "") => "it starts when enough replicas with the setting are in sync; one \
+                                 that got it by CONFIG SET needs CLIENT KILL TYPE master"
+                .to_owned(),
+            ("starting", ids) => format!("it starts when {} are in sync", self.with_names(ids)),
+            ("acknowledged", _) => "set min-replicas-to-ack on all its nodes, and \
+                                    cluster-replica-no-failover on those that lack that setting"
+                .to_owned(),
+            _ => return None,
+        };
+        let what =
+            format!("the shard of {name} does not have the guarantee of min-replicas-to-ack");
+        Some(Finding::warning(what, remedy))
+    }
+
+    fn migrations(&self, me: &Member, status: &Status) -> Vec<Finding> {
+        let name = &me.address;
+        let mut found = Vec::new();
+        for migration in status.migrations.iter().flatten() {
+            let state = if migration.is_paused { "paused" } else { "running" };
+            let target = migration.target.map(|id| format!(" to {}", self.picture.name(id)));
+            let (slots, target) = (&migration.slots, target.unwrap_or_default());
+            let what = format!("a migration of slots {slots} from {name}{target} is {state}");
+            found.push(Finding::warning(what, "`migrations` shows, resumes or cancels it"));
+        }
+        // Redis 8.4 and later have their own protocol.
+        let tasks = self.info(me).map(|info| info.number("cluster_slot_migration_active_tasks"));
+        if found.is_empty() && tasks.is_some_and(|tasks| tasks > 0) {
+            let what = format!("a slot migration is running on {name}");
+            found.push(Finding::warning(what, "CLUSTER MIGRATION STATUS ALL shows it"));
+        }
+        found
+    }
+}
+
+fn persistence(me: &Member, info: &Info) -> Option<Finding> {
+    let fields = ["aof_last_write_status", "rdb_last_bgsave_status"];
+    let field = fields.into_iter().find(|field| info.text(field) == "err")?;
+    let what = format!("{} cannot save its data ({field}:err) and may refuse writes", me.address);
+    Some(Finding::warning(what, "check its disk and its log"))
+}

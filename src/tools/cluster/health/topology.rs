@@ -1,0 +1,173 @@
+//! Problems that CLUSTER NODES shows: slot ownership, silent nodes, bus links and redundancy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Finding, list};
+use crate::base::{NodeId, Slot, SlotSet};
+use crate::tools::cluster::member::{Health, Mark};
+use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::ranges;
+
+pub(super) fn examine(picture: &Picture) -> Vec<Finding> {
+    let mut found = Vec::new();
+    uncovered(picture, &mut found);
+    silent(picture, &mut found);
+    several_owners(picture, &mut found);
+    open_slots(picture, &mut found);
+    disagreement(picture, &mut found);
+    bus_links(picture, &mut found);
+    handshakes(picture, &mut found);
+    redundancy(picture, &mut found);
+    found
+}
+
+fn uncovered(picture: &Picture, found: &mut Vec<Finding>) {
+    let slots = picture.uncovered();
+    if !slots.is_empty() {
+        let what = format!("nobody owns the slots {}", ranges::show_short(&slots));
+        found.push(Finding::blocker(
+            what,
+            "`fix` assigns them, preferably to the nodes that have their keys",
+        ));
+    }
+}
+
+fn silent(picture: &Picture, found: &mut Vec<Finding>) {
+    for silent in &picture.silent {
+        let seen = &silent.seen;
+        let owns = match seen.slots.len() {
+            0 => String::new(),
+            count => format!(", which owns {count} slots,"),
+        };
+        let mend = match picture.replicas(seen.id).next() {
+            _ if silent.why.contains("LOADING") => "wait until it has loaded its dataset",
+            _ if silent.why.contains("BUSY") => "wait for its script, or send it SCRIPT KILL",
+            _ if silent.refused => "all nodes must know the same user and password: --user, -a",
+            _ if seen.slots.is_empty() => "start it, or use `replace-node` or `del-node`",
+            Some(_) => "start it, or promote its replica with `failover --force` or `replace-node`",
+            None => "start it; if it is lost with its keys, `fix --give-up-lost`",
+        };
+        let (address, why) = (seen.name(), &silent.why);
+        let what = match silent.refused {
+            true => format!("{address}{owns} {why}"),
+            false => format!("{address}{owns} does not answer: {why}"),
+        };
+        let kind = if seen.slots.is_empty() { Finding::error } else { Finding::blocker };
+        found.push(kind(what, mend.to_owned()));
+    }
+}
+
+fn several_owners(picture: &Picture, found: &mut Vec<Finding>) {
+    let primaries: Vec<_> = picture.primaries().collect();
+    for (index, one) in primaries.iter().enumerate() {
+        for other in &primaries[index + 1..] {
+            let both: SlotSet =
+                one.slots.iter().filter(|slot| other.slots.contains(*slot)).collect();
+            if !both.is_empty() {
+                let (one, other, slots) = (&one.address, &other.address, ranges::show_short(&both));
+                let what = format!("{one} and {other} both own the slots {slots}");
+                found.push(Finding::blocker(
+                    what,
+                    "gossip resolves this if they reach each other; otherwise run `fix`",
+                ));
+            }
+        }
+    }
+}
+
+fn open_slots(picture: &Picture, found: &mut Vec<Finding>) {
+    let mut by_pair: BTreeMap<(NodeId, NodeId), SlotSet> = BTreeMap::new();
+    let begun = picture.begun();
+    for one in &begun {
+        by_pair.entry((one.from, one.to)).or_default().insert(one.slot);
+    }
+    for ((from, to), slots) in by_pair {
+        let (from, to) = (picture.name(from), picture.name(to));
+        let what = format!("{} are on their way from {from} to {to}", ranges::show_short(&slots));
+        found.push(Finding::error(
+            format!("slots {what}"),
+            "if no tool is moving them, `fix`, `reshard` or `rebalance` completes the migration",
+        ));
+    }
+    for me in picture.nodes.iter().map(|node| &node.me) {
+        let stale = me.open.iter().filter(|open| !begun.iter().any(|one| one.slot == open.slot));
+        let (mut to, mut from) = (SlotSet::empty(), SlotSet::empty());
+        for open in stale {
+            match open.mark {
+                Mark::To(_) => to.insert(open.slot),
+                Mark::From(_) => from.insert(open.slot),
+            }
+        }
+        for (slots, state) in [(to, "migrating"), (from, "importing")] {
+            if !slots.is_empty() {
+                let slots = ranges::show_short(&slots);
+                let what = format!("{} has slots in {state} state: {slots}", me.address);
+                found.push(Finding::blocker(what, "`fix` closes them"));
+            }
+        }
+    }
+}
+
+fn disagreement(picture: &Picture, found: &mut Vec<Finding>) {
+    let owners = picture.owners();
+    for node in &picture.nodes {
+        let mut seen = vec![None; owners.len()];
+        for (id, slots) in node.claims() {
+            slots.iter().for_each(|slot| seen[slot.index()] = Some(id));
+        }
+        let other = |slot: &Slot| seen[slot.index()] != owners[slot.index()];
+        let other: SlotSet = Slot::all().filter(other).collect();
+        if !other.is_empty() {
+            let slots = ranges::show_short(&other);
+            let what = format!("{} sees other owners of the slots {slots}", node.me.address);
+            found.push(Finding::blocker(
+                what,
+                "gossip resolves this within seconds; otherwise run `fix`",
+            ));
+        }
+    }
+}
+
+/// Nodes that do not know or do not reach each other.
+fn bus_links(picture: &Picture, found: &mut Vec<Finding>) {
+    for node in &picture.nodes {
+        let unseen = picture.nodes.iter().filter(|other| !node.sees(other.me.id));
+        let unseen: Vec<String> = unseen.map(|other| other.me.address.to_string()).collect();
+        if !unseen.is_empty() {
+            let what = format!("{} does not reach {}", node.me.address, unseen.join(", "));
+            let mend = "if this lasts, open the bus port (port + 10000), or run `fix`";
+            found.push(Finding::error(what, mend));
+        }
+    }
+}
+
+fn handshakes(picture: &Picture, found: &mut Vec<Finding>) {
+    let seen = picture.nodes.iter().flat_map(|node| &node.others);
+    let pending = seen.filter(|seen| seen.health == Health::Handshake);
+    let addresses: BTreeSet<_> = pending.map(|seen| &seen.address).collect();
+    if !addresses.is_empty() {
+        let what = format!("the handshake with {} is not complete", list(addresses));
+        found.push(Finding::warning(what, "it completes, or expires after cluster-node-timeout"));
+    }
+}
+
+fn redundancy(picture: &Picture, found: &mut Vec<Finding>) {
+    let has_replicas = picture.everybody().any(|member| !member.is_primary());
+    for me in picture.primaries().filter(|me| !me.slots.is_empty()) {
+        let replicas: Vec<_> = picture.replicas(me.id).collect();
+        if replicas.is_empty() && has_replicas {
+            let what = format!("{} has no replica: its data has only one copy", me.address);
+            found.push(Finding::warning(what, "`add-node --replica-of` adds one"));
+        }
+    }
+    let owners = picture.primaries().filter(|me| !me.slots.is_empty()).count();
+    if has_replicas && owners < 3 {
+        let what =
+            format!("{owners} primaries with slots: a lost one has no majority to replace it");
+        found.push(Finding::warning(what, "`add-node` and `rebalance` make it three or more"));
+    }
+    if !has_replicas {
+        let what = "there are no replicas: a lost node takes its data with it".to_owned();
+        found.push(Finding::warning(what, "`add-node --replica-of` adds them"));
+    }
+}

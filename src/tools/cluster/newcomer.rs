@@ -1,0 +1,343 @@
+//! Bringing an empty node into a cluster with the cluster's users and functions: the common part
+//! of `add-node` and `replace-node`.
+
+use serde::Serialize;
+
+use super::address::Address;
+use super::error::ToolError;
+use super::health::{Finding, drift};
+use super::link::{Link, Login, words};
+use super::member::{Health, Member};
+use super::operation::Operation;
+use super::picture::{Node, Picture};
+use super::status::{self, Info, Status};
+use super::{REPLY_LIMIT, Session, check, show, survey, sync, users};
+
+const DEFAULT_USER: &str = "default";
+
+/// What is copied to a new node.
+#[derive(clap::Args)]
+pub(super) struct CopyOptions {
+    /// Do not copy the cluster's users to the new node.
+    #[arg(long)]
+    skip_users: bool,
+    /// Do not copy the cluster's function libraries to a new primary.
+    #[arg(long)]
+    skip_functions: bool,
+}
+
+/// A node that is about to join, or whose join was interrupted.
+pub(super) struct Newcomer {
+    pub node: Node,
+    link: Link,
+    /// The user that `link` runs as.
+    user: String,
+}
+
+/// The part of the JSON result that describes the copy.
+#[derive(Default, Serialize)]
+pub(super) struct Copied {
+    /// `None` if the users were skipped, or the tool may not copy them.
+    users_copied: Option<usize>,
+    /// The file in which the new node saved its users.
+    users_saved_in: Option<String>,
+    /// `None` if they were skipped, or came by replication.
+    functions_copied: Option<usize>,
+    /// How the new node differs from the node that it was modelled on.
+    differences: Vec<Finding>,
+}
+
+impl Newcomer {
+    /// Connects, and checks that the node is empty and in no other cluster, or already in this one.
+    ///
+    /// # Errors
+    /// If it is not.
+    pub(super) fn open(
+        session: &Session,
+        address: &Address,
+        picture: &Picture,
+    ) -> Result<Newcomer, ToolError> {
+        let (mut link, user) = match session.link_soon(address) {
+            Ok(link) => (link, session.login.user.clone().unwrap_or(DEFAULT_USER.into())),
+            // A new node may not have the cluster's users yet.
+            Err(refusal @ ToolError::Refused { .. }) => {
+                let mut link = Link::open(address, &Login::default(), REPLY_LIMIT)?;
+                status::query(&mut link, "PING").map_err(|_| refusal)?;
+                (link, DEFAULT_USER.into())
+            }
+            Err(error) => return Err(error),
+        };
+        let node = check_new(&mut link, picture)?;
+        Ok(Newcomer { node, link, user })
+    }
+
+    /// # Errors
+    /// If `primary` would refuse this node as a replica.
+    pub(super) fn check_credentials(&mut self, primary: &Member) -> Result<(), ToolError> {
+        sync::check_credentials(&mut self.link, primary)
+    }
+
+    /// The value of a setting: empty if the node has no such setting, `None` if it does not say.
+    pub(super) fn setting(&mut self, name: &str) -> Option<String> {
+        Some(status::settings(&mut self.link, name).ok()?.remove(name).unwrap_or_default())
+    }
+
+    /// Copies the users of `model`, and its functions unless they will come by replication.
+    ///
+    /// # Errors
+    /// If the node refuses one of them, or would not accept the tool's login.
+    pub(super) fn copy_from(
+        &mut self,
+        operation: &Operation<'_>,
+        model: &Member,
+        will_replicate: bool,
+        options: &CopyOptions,
+    ) -> Result<Copied, ToolError> {
+        let (session, address) = (operation.session, self.node.me.address.clone());
+        let mut copied = Copied::default();
+        let mut source = session.link(&model.address)?;
+        if !will_replicate && !options.skip_functions {
+            match self.copy_functions(operation, &mut source) {
+                Ok(count) => copied.functions_copied = Some(count),
+                Err(error) if is_unavailable(&error) => {
+                    session.show.say(show::warning(&format!("functions were not copied: {error}")));
+                }
+                Err(error) => return Err(error.after("--skip-functions copies no functions")),
+            }
+        }
+        let mut needs_saving = false;
+        if !options.skip_users {
+            match self.copy_users(operation, &mut source) {
+                Ok((count, are_default)) => {
+                    copied.users_copied = Some(count);
+                    needs_saving = count > 0 || !are_default;
+                }
+                Err(error) if is_unavailable(&error) => {
+                    session.show.say(show::warning(&format!("users were not copied: {error}")));
+                }
+                Err(error) => return Err(error.after("--skip-users copies no users")),
+            }
+        }
+        // From here on the node is used like any other, with the cluster's login.
+        self.link = session.link(&address)?;
+        if needs_saving {
+            copied.users_saved_in = self.save_users(operation);
+        }
+        Ok(copied)
+    }
+
+    /// Loads the libraries that the node lacks or has in another version. Returns their number.
+    fn copy_functions(
+        &mut self,
+        operation: &Operation<'_>,
+        source: &mut Link,
+    ) -> Result<usize, ToolError> {
+        let (mut wanted, present) =
+            (status::libraries(source)?, status::libraries(&mut self.link)?);
+        wanted.retain(|name, code| present.get(name) != Some(code));
+        for (name, code) in &wanted {
+            let command = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", code];
+            // The node has no replicas yet, but may be configured to require some.
+            let loaded = match self.link.ask(&command) {
+                Err(error) if is_reply(&error, "NOREPLICAS") => self.without_replicas(&command),
+                loaded => loaded.map(drop),
+            };
+            loaded.or_else(|error| if is_reply(&error, "NOACK") { Ok(()) } else { Err(error) })?;
+            operation.record(format!("copied function library {name} to {}", self.link.address));
+        }
+        Ok(wanted.len())
+    }
+
+    /// Runs a write while `min-replicas-to-write` is 0. The commands are sent together, so the
+    /// setting is restored even if the tool is killed.
+    fn without_replicas(&mut self, command: &[&[u8]]) -> Result<(), ToolError> {
+        const NAME: &str = "min-replicas-to-write";
+        let value = status::settings(&mut self.link, NAME)?.remove(NAME).unwrap_or_default();
+        let set = |value: &str| words(&format!("CONFIG SET {NAME} {value}"));
+        let write = command.iter().map(|word| word.to_vec()).collect();
+        let commands = [set("0"), write, set(&value)];
+        let replies = self.link.call_all(&commands)?;
+        // A failure to restore the setting matters most.
+        let mut results = commands.iter().zip(&replies).rev();
+        match results.find_map(|(command, reply)| Some((command, reply.error()?))) {
+            Some((command, error)) => Err(self.link.refusal(command, error)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns how many users were set, and whether the cluster has only the open default user.
+    fn copy_users(
+        &mut self,
+        operation: &Operation<'_>,
+        source: &mut Link,
+    ) -> Result<(usize, bool), ToolError> {
+        let (wanted, present) = (users::list(source)?, users::list(&mut self.link)?);
+        let address = &self.node.me.address;
+        let (mut names, mut result) = (Vec::new(), Ok(()));
+        for (name, rules) in users::to_copy(&wanted, &present, &self.user) {
+            let shown = show::escaped(name);
+            match users::set(&mut self.link, name, rules) {
+                Ok(left_out) if left_out.is_empty() => {}
+                Ok(left_out) => operation.session.show.say(show::warning(&format!(
+                    "{address} does not have all commands of user {shown}; left out: {}",
+                    left_out.join(" ")
+                ))),
+                Err(error) => {
+                    result = Err(error);
+                    break;
+                }
+            }
+            names.push(shown);
+        }
+        if !names.is_empty() {
+            operation.record(format!("copied the users {} to {address}", names.join(", ")));
+        }
+        result.map(|()| (names.len(), users::are_default(&wanted)))
+    }
+
+    fn save_users(&mut self, operation: &Operation<'_>) -> Option<String> {
+        let address = &self.node.me.address;
+        let why = match users::persist(&mut self.link) {
+            Ok(Some(file)) => {
+                operation.record(format!("saved the users of {address} in {file}"));
+                return Some(file);
+            }
+            Ok(None) => "it has neither an ACL file nor a configuration file".to_owned(),
+            Err(error) => survey::reason(&error),
+        };
+        let text = format!("{address} will lose the copied users when it restarts: {why}");
+        operation.session.show.say(show::warning(&text));
+        None
+    }
+
+    /// Introduces the node to all others, and waits until it sees the cluster as they do. Returns
+    /// the new topology.
+    ///
+    /// # Errors
+    /// If the node refuses, or the bus links do not come up.
+    pub(super) fn join(
+        &mut self,
+        operation: &Operation<'_>,
+        picture: &Picture,
+    ) -> Result<Picture, ToolError> {
+        operation.check_interrupt("the join")?;
+        let me = &self.node.me;
+        let mut all = picture.clone();
+        all.nodes.retain(|node| node.me.id != me.id);
+        all.silent.retain(|silent| silent.seen.id != me.id);
+        let is_linked = |node: &&Node| node.sees(me.id) && self.node.sees(node.me.id);
+        let strangers: Vec<&Node> = all.nodes.iter().filter(|node| !is_linked(node)).collect();
+        // One MEET would be enough, but gossip is slower.
+        for (index, node) in strangers.iter().enumerate() {
+            meet(&mut self.link, &node.me)?;
+            if index == 0 {
+                operation.record(format!("introduced {} to the cluster", me.address));
+            }
+        }
+        all.nodes.push(self.node.clone());
+        let what = format!("all nodes to know {}", me.address);
+        operation.wait_for_views(&all, &what, |picture| {
+            let own = picture.node(me.id)?;
+            picture
+                .nodes
+                .iter()
+                .find_map(|node| missing_link(node, me).or_else(|| missing_link(own, &node.me)))
+        })
+    }
+}
+
+/// Waits until a new node sees the cluster as up, if `model` does: it takes no slots before.
+///
+/// # Errors
+/// If it does not.
+pub(super) fn wait_until_up(
+    operation: &Operation<'_>,
+    new: &Member,
+    model: &Member,
+) -> Result<(), ToolError> {
+    let is_up = |node: &Member| {
+        let info = Info::fetch(&node.address, &operation.session.login);
+        info.is_ok_and(|info| info.text("cluster_state") != "fail")
+    };
+    operation.wait_until(&format!("{} to see the cluster as up", new.address), || {
+        (!is_up(new) && is_up(model)).then(|| "its cluster_state is fail".to_owned())
+    })
+}
+
+impl Copied {
+    /// Prints and keeps the differences between the new node and its model.
+    pub(super) fn compare(&mut self, session: &Session, new: &Member, model: &Member) {
+        let [theirs, own] = [model, new].map(|node| Status::fetch(&node.address, &session.login));
+        self.differences = drift::examine(&[(model, &theirs), (new, &own)]);
+        check::report(session, &self.differences);
+    }
+}
+
+/// Whether the tool's user may not run a command, or the node does not offer it.
+fn is_unavailable(error: &ToolError) -> bool {
+    is_reply(error, "NOPERM") || is_reply(error, "ERR unknown command")
+}
+
+fn is_reply(error: &ToolError, prefix: &str) -> bool {
+    matches!(error, ToolError::Refused { answer, .. } if answer.starts_with(prefix))
+}
+
+/// Checks that a node is empty and knows only nodes of `picture`, or is already part of it.
+///
+/// # Errors
+/// If it is not, or is not in cluster mode.
+pub(super) fn check_new(link: &mut Link, picture: &Picture) -> Result<Node, ToolError> {
+    let address = link.address.clone();
+    let refuse = |problem: &str| Err(ToolError::Failed(format!("{address} {problem}")));
+    let info = Info::read(link)?;
+    if info.number("cluster_enabled") != 1 {
+        return refuse("is no cluster node: start it with `--cluster-enabled yes`");
+    }
+    if info.is_loading() && !info.is_replica() {
+        return refuse("is loading a dataset; a new node must be empty");
+    }
+    let mut node = survey::ask(link)?;
+    if let Some(known) = picture.node(node.me.id) {
+        node.me.address = known.me.address.clone();
+        return Ok(node);
+    }
+    let is_foreign = |other: &Member| {
+        picture.member(other.id).is_none()
+            && (other.health != Health::Handshake || picture.nodes.is_empty())
+    };
+    if node.others.iter().any(is_foreign) || !node.me.slots.is_empty() {
+        return refuse(&format!("is part of a cluster already; {} takes it out", reset(&address)));
+    }
+    if info.keys() > 0 {
+        return refuse("has keys; a new node must be empty (FLUSHALL deletes them)");
+    }
+    Ok(node)
+}
+
+/// The command line that makes a node forget its cluster.
+pub(super) fn reset(address: &Address) -> String {
+    format!("`redis-cli -h {} -p {} CLUSTER RESET`", address.host, address.port)
+}
+
+/// Sends CLUSTER MEET for `known`.
+///
+/// # Errors
+/// If the node refuses.
+pub(super) fn meet(link: &mut Link, known: &Member) -> Result<(), ToolError> {
+    // CLUSTER MEET takes no host names.
+    let resolved = known.address.places().into_iter().next();
+    let Address { host, port } = resolved.unwrap_or_else(|| known.address.clone());
+    let (port, bus_port) = (port.to_string(), known.bus_port.map(|port| port.to_string()));
+    let mut command = vec!["CLUSTER", "MEET", &host, &port];
+    command.extend(bus_port.as_deref());
+    link.ask(&command).map(drop)
+}
+
+/// Why `node` has no working bus link to `other`; `None` if it has one.
+pub(super) fn missing_link(node: &Node, other: &Member) -> Option<String> {
+    let port = other.bus_port.map(|port| format!(" {port}")).unwrap_or_default();
+    (!node.sees(other.id)).then(|| {
+        let (node, other) = (&node.me.address, &other.address);
+        format!("{node} has no bus link to {other} (is its bus port{port} open?)")
+    })
+}

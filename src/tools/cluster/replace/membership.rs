@@ -1,0 +1,86 @@
+//! The steps of a replacement that concern the member list of a shard with `min-replicas-to-ack`.
+//! In other shards they do nothing.
+
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::member::Member;
+use crate::tools::cluster::operation::Operation;
+use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::status::Info;
+
+/// Waits until `obstacle` returns `None` for the INFO of `node`.
+fn wait_for_info(
+    operation: &Operation<'_>,
+    node: &Member,
+    what: &str,
+    obstacle: impl Fn(&Info) -> Option<String>,
+) -> Result<(), ToolError> {
+    operation.wait_until(what, || match Info::fetch(&node.address, &operation.session.login) {
+        Ok(info) => obstacle(&info),
+        Err(why) => Some(format!("{} does not answer: {why}", node.address)),
+    })
+}
+
+/// Waits until `node` is on the member list, if the shard has one.
+pub(super) fn wait_for_member(
+    operation: &Operation<'_>,
+    primary: &Member,
+    node: &Member,
+) -> Result<(), ToolError> {
+    let what = format!("{} to become a member of its shard", node.address);
+    wait_for_info(operation, primary, &what, |info| match info.text("shard_promise") {
+        "waiting" => Some(format!("the shard waits for votes: {}", info.text("shard_lacks"))),
+        _ if info.text("shard_members").is_empty() || info.lists_member(node.id) => None,
+        _ => Some(format!("shard_members of {} does not list it", primary.address)),
+    })
+}
+
+/// Waits until a forgotten node is off the member list, unless the shard would have too few.
+pub(super) fn wait_for_removal(
+    operation: &Operation<'_>,
+    primary: &Member,
+    old: &Member,
+) -> Result<(), ToolError> {
+    let what = format!("{} to leave its shard's member list", old.name());
+    wait_for_info(operation, primary, &what, |info| {
+        (info.lists_member(old.id) && info.has_spare_member())
+            .then(|| format!("shard_members of {} still lists it", primary.address))
+    })
+}
+
+/// A new member list needs a quorum of the old one, which a shard of two has lost with a member.
+/// The primary is then told to start a new list. It is the elected leader and intact, so it has
+/// every acknowledged write, and GIVE-UP-DATA gives up nothing. Returns whether it was told.
+pub(super) fn restart_if_stuck(
+    operation: &Operation<'_>,
+    picture: &Picture,
+    primary: &Member,
+) -> Result<bool, ToolError> {
+    let mut link = operation.session.link(&primary.address)?;
+    let info = Info::read(&mut link)?;
+    let is_leader = !info.is_replica()
+        && info.text("shard_promise") != "waiting"
+        && info.number("shard_whole") == 1
+        && picture.agrees();
+    let has_enough_replicas = info.number("connected_slaves") >= info.number("shard_acks_needed");
+    if !is_leader || !has_enough_replicas || !info.lacks_members(picture) {
+        return Ok(false);
+    }
+    link.ask(&["CLUSTER", "FAILOVER", "GIVE-UP-DATA"])?;
+    operation.record(format!("started a new member list on {}", primary.address));
+    Ok(true)
+}
+
+/// Waits until a new member list is in force, or waits only for replicas other than `old`.
+pub(super) fn wait_for_guarantee(
+    operation: &Operation<'_>,
+    primary: &Member,
+    old: &Member,
+) -> Result<(), ToolError> {
+    let what = format!("the shard of {} to take writes again", primary.address);
+    wait_for_info(operation, primary, &what, |info| {
+        let (promise, awaited) = (info.text("shard_promise"), info.text("shard_awaits"));
+        let is_starting =
+            promise == "starting" && (awaited.is_empty() || awaited.contains(&old.id.to_string()));
+        (is_starting || info.lists_member(old.id)).then(|| format!("shard_promise is {promise}"))
+    })
+}

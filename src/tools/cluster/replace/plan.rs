@@ -1,0 +1,145 @@
+//! What remains to be done to replace a node: a pure function of the current topology, so that an
+//! interrupted replacement resumes where it stopped.
+
+use crate::base::NodeId;
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::member::{Mark, Member};
+use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::{failover, join, leave};
+
+/// What the driver found out beyond the topology.
+#[derive(Default)]
+pub(super) struct Facts<'a> {
+    /// For a dead owner of slots: its best replica, and whether that has a copy of its data.
+    pub best_replica: Option<(&'a Member, bool)>,
+    /// For a dead primary without slots: the primary that took them over, if one did.
+    pub successor: Option<&'a Member>,
+}
+
+/// How the new node gets its role. The old node is removed afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Plan<'a> {
+    /// The new node is a primary: it has taken over already, or replaces a primary without slots.
+    Primary,
+    /// The new node replicates from this primary.
+    Replica(&'a Member),
+    /// The new node replicates from the old one, then takes over by a coordinated failover.
+    Failover,
+    /// This replica of the dead node is promoted, and the new node replicates from it.
+    Promote(&'a Member),
+}
+
+/// # Errors
+/// If the replacement could lose data, or the new node has another role in the cluster.
+pub(super) fn plan<'a>(
+    picture: &'a Picture,
+    old: &'a Member,
+    new: &Member,
+    facts: &Facts<'a>,
+) -> Result<Plan<'a>, ToolError> {
+    check_quiet(picture, old)?;
+    let follow = |primary: &'a Member| match primary.id == new.id {
+        true => Ok(Plan::Primary),
+        false => join::check_primary(picture, primary).map(|()| Plan::Replica(primary)),
+    };
+    let is_alive = picture.node(old.id).is_some();
+    let plan = match facts.successor {
+        _ if old.is_replica => follow(primary_of(picture, old)?)?,
+        _ if !old.slots.is_empty() && is_alive => {
+            failover::check_majority(picture)?;
+            Plan::Failover
+        }
+        _ if !old.slots.is_empty() => Plan::Promote(heir(picture, old, facts)?),
+        Some(successor) => follow(successor)?,
+        None => Plan::Primary,
+    };
+    let is_unused = new.is_primary() && new.slots.is_empty();
+    let is_resumed = match plan {
+        Plan::Primary => old.primary == Some(new.id) || facts.successor.is_some(),
+        Plan::Replica(primary) => new.primary == Some(primary.id),
+        Plan::Failover | Plan::Promote(_) => new.primary == Some(old.id),
+    };
+    if is_unused || is_resumed {
+        return Ok(plan);
+    }
+    let (new, old) = (new.name(), old.name());
+    Err(ToolError::Failed(format!(
+        "{new} is part of this cluster already, not in the shard of {old}"
+    )))
+}
+
+/// Refuses while the old node may still serve clients unseen, or slots migrate to or from it.
+fn check_quiet(picture: &Picture, old: &Member) -> Result<(), ToolError> {
+    leave::check_others(picture, old.id)?;
+    let name = old.name();
+    if let Some(silent) = picture.silent(old.id) {
+        if silent.refused {
+            return Err(ToolError::Unsound(format!("{name} runs, but {}", silent.why)));
+        }
+        if !old.slots.is_empty() && picture.is_reached(old.id) {
+            return Err(ToolError::Unsound(format!(
+                "{name} does not answer ({}), but its peers do not flag it as failing, so it may \
+                 still take writes: wait for cluster-node-timeout, or use `failover --force`",
+                silent.why
+            )));
+        }
+    }
+    let is_involved = |primary: &Member| {
+        primary.open.iter().any(|open| {
+            let (Mark::To(other) | Mark::From(other)) = open.mark;
+            [primary.id, other].contains(&old.id)
+        })
+    };
+    if picture.node(old.id).is_some() && picture.primaries().any(is_involved) {
+        let what = format!("slots are migrating to or from {name}: wait, or run `fix` first");
+        return Err(ToolError::Unsound(what));
+    }
+    Ok(())
+}
+
+fn primary_of<'a>(picture: &'a Picture, replica: &Member) -> Result<&'a Member, ToolError> {
+    let name = replica.name();
+    // The line about a dead replica still names the primary that it had before a failover.
+    match replica.primary.and_then(|id| picture.primary_of(id)) {
+        Some(primary) if picture.node(primary.id).is_some() => Ok(primary),
+        Some(primary) => Err(ToolError::Unsound(format!(
+            "the primary of {name}, {}, does not answer, so {name} may have the last copy of its \
+             data: replace the primary first",
+            primary.name()
+        ))),
+        None => Err(ToolError::Unsound(format!(
+            "{name} has no primary in the cluster: use `del-node` and `add-node`"
+        ))),
+    }
+}
+
+/// The replica that can take over from a dead owner of slots.
+fn heir<'a>(picture: &Picture, old: &Member, facts: &Facts<'a>) -> Result<&'a Member, ToolError> {
+    let (name, count) = (old.name(), old.slots.len());
+    let problem = match facts.best_replica {
+        Some((replica, true)) => return failover::check_majority(picture).map(|()| replica),
+        Some((replica, false)) => format!("its replica {} has not synced with it", replica.name()),
+        None => "it has no replica that answers".to_owned(),
+    };
+    Err(ToolError::Unsound(format!(
+        "{name} does not answer and {problem}, so the keys of its {count} slots would be lost: \
+         start it, or accept the loss with `fix --give-up-lost`"
+    )))
+}
+
+/// The primary that took over from a dead one. `shard`: the nodes that CLUSTER SHARDS lists with
+/// the dead one. Redis 7.0 lists none, so the fallback is one of the `promoted` primaries: the new
+/// node or its primary, else the one with the fewest replicas.
+pub(super) fn successor<'a>(
+    picture: &'a Picture,
+    new: &Member,
+    shard: &[NodeId],
+    promoted: &[NodeId],
+) -> Option<&'a Member> {
+    let owners = || picture.everybody().filter(|one| one.is_primary() && !one.slots.is_empty());
+    let guess = owners().filter(|owner| promoted.contains(&owner.id)).min_by_key(|owner| {
+        let is_resumed = owner.id == new.id || new.primary == Some(owner.id);
+        (!is_resumed, picture.replicas(owner.id).count())
+    });
+    owners().find(|owner| shard.contains(&owner.id)).or(guess)
+}

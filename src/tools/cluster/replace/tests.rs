@@ -1,0 +1,99 @@
+use super::plan::{Facts, Plan, plan, successor};
+use crate::base::NodeId;
+use crate::tools::cluster::member::{self, Member};
+use crate::tools::cluster::picture::{Node, Picture, Silent};
+
+fn id(letter: char) -> NodeId {
+    letter.to_string().repeat(40).parse().expect("an ID")
+}
+
+/// A node of a test cluster: its letter, the letter of its primary or `-`, and its slots.
+type Line<'a> = (char, char, &'a str);
+
+fn node((letter, primary, slots): Line<'_>, is_dead: bool) -> Member {
+    let (role, primary) = match primary {
+        '-' => ("master", "-".to_owned()),
+        _ => ("slave", id(primary).to_string()),
+    };
+    let fail = if is_dead { ",fail" } else { "" };
+    let line = format!("{} {letter}:1@2 myself,{role}{fail} {primary} 0 0 1 connected", id(letter));
+    member::parse(&format!("{line} {slots}")).expect("a line").remove(0)
+}
+
+/// These nodes, and two healthy primaries `e` and `f`.
+fn cluster(lines: &[Line<'_>], dead: &str) -> Picture {
+    let lines = lines.iter().chain(&[('e', '-', "100"), ('f', '-', "200")]);
+    let all: Vec<Member> = lines.map(|line| node(*line, dead.contains(line.0))).collect();
+    let mut picture = Picture::default();
+    for me in all.iter().cloned() {
+        if dead.contains(&me.address.host) {
+            picture.silent.push(Silent { seen: me, why: "refused".to_owned(), refused: false });
+        } else {
+            let others = all.iter().filter(|other| other.id != me.id).cloned().collect();
+            picture.nodes.push(Node { me, others });
+        }
+    }
+    picture
+}
+
+/// The plan for replacing `a` by `d`, or the refusal.
+fn outcome(picture: &Picture, facts: &Facts<'_>) -> String {
+    let fresh = node(('d', '-', ""), false);
+    let new = picture.member(id('d')).unwrap_or(&fresh);
+    match plan(picture, picture.member(id('a')).expect("the old node"), new, facts) {
+        Ok(Plan::Replica(primary)) => format!("Replica {}", primary.address.host),
+        Ok(Plan::Promote(replica)) => format!("Promote {}", replica.address.host),
+        Ok(plan) => format!("{plan:?}"),
+        Err(error) => error.to_string(),
+    }
+}
+
+#[test]
+fn each_stage_of_a_replacement_resumes_and_unsafe_ones_are_refused() {
+    let migrating = format!("1 [1->-{}]", id('e'));
+    let cases: &[(&[Line<'_>], &str, &str)] = &[
+        (&[('a', '-', "1")], "", "Failover"),
+        (&[('a', '-', "1"), ('d', '-', "")], "", "Failover"),
+        (&[('a', '-', "1"), ('d', 'a', "")], "", "Failover"),
+        (&[('a', 'd', ""), ('d', '-', "1")], "", "Primary"),
+        (&[('a', '-', "")], "", "Primary"),
+        (&[('a', 'e', "")], "a", "Replica e"),
+        (&[('a', 'e', ""), ('d', 'e', "")], "", "Replica e"),
+        (&[('a', 'b', ""), ('b', 'e', "")], "a", "Replica e"),
+        (&[('a', 'e', ""), ('d', 'f', "")], "", "not in the shard"),
+        (&[('a', '-', "1"), ('d', '-', "2")], "", "not in the shard"),
+        (&[('a', '-', ""), ('d', '-', "2")], "", "not in the shard"),
+        (&[('a', 'e', "")], "e", "may have the last copy"),
+        (&[('a', '-', "1")], "a", "would be lost"),
+        (&[('a', '-', "1")], "ef", "too few for an election"),
+        (&[('a', '-', &migrating)], "", "migrating"),
+    ];
+    for (lines, dead, expected) in cases {
+        let found = outcome(&cluster(lines, dead), &Facts::default());
+        assert!(found.contains(expected), "{lines:?} without {dead:?}: {found}");
+    }
+}
+
+#[test]
+fn a_dead_primary_is_succeeded_only_by_a_replica_with_a_copy() {
+    let mut picture = cluster(&[('a', '-', "1"), ('b', 'a', "")], "a");
+    let replica = node(('b', 'a', ""), false);
+    let facts = |has_copy| Facts { best_replica: Some((&replica, has_copy)), successor: None };
+    assert_eq!(outcome(&picture, &facts(true)), "Promote b");
+    assert!(outcome(&picture, &facts(false)).contains("has not synced"));
+    picture.nodes[0].others[0] = node(('a', '-', "1"), false);
+    assert!(outcome(&picture, &facts(true)).contains("may still take writes"));
+}
+
+#[test]
+fn the_successor_is_taken_from_the_shard_or_else_from_the_promoted_primaries() {
+    let picture = cluster(&[('a', '-', ""), ('b', 'e', "")], "a");
+    let find = |new, shard: &[NodeId], promoted: &[NodeId]| {
+        successor(&picture, &node(new, false), shard, promoted).map(|primary| primary.id)
+    };
+    let (fresh, both) = (('d', '-', ""), [id('e'), id('f')]);
+    assert_eq!(find(fresh, &[id('a'), id('e')], &both), Some(id('e')));
+    assert_eq!(find(fresh, &[id('a')], &both), Some(id('f')), "it has the fewest replicas");
+    assert_eq!(find(('d', 'e', ""), &[], &both), Some(id('e')), "an earlier run chose it");
+    assert_eq!(find(fresh, &[], &[]), None);
+}

@@ -1,0 +1,191 @@
+//! Attaching a replica to a primary, and waiting until it has the primary's data.
+
+use super::Session;
+use super::error::ToolError;
+use super::link::{Link, Login};
+use super::member::Member;
+use super::operation::Operation;
+use super::picture::Picture;
+use super::status::{self, Info, Named};
+use super::survey;
+use super::wait::Poll;
+
+/// Tries the replication credentials among a node's `settings` at its primary. Returns why the
+/// primary refuses them, as a clause; `None` if it accepts them or does not answer.
+pub(super) fn credentials_problem(settings: &Named, primary: &Member) -> Option<String> {
+    let setting = |name: &str| settings.get(name).filter(|value| !value.is_empty()).cloned();
+    // Without the setting, nothing is known about the credentials.
+    settings.get("masterauth")?;
+    let login = Login { user: setting("masteruser"), password: setting("masterauth") };
+    let link = Link::open(&primary.address, &login, survey::REPLY_TIMEOUT);
+    let Err(ToolError::Refused { answer, command, .. }) =
+        link.and_then(|mut link| status::query(&mut link, "PING"))
+    else {
+        return None;
+    };
+    let primary = &primary.address;
+    match command.as_str() {
+        "AUTH" => Some(format!("{primary} refuses its masteruser and masterauth ({answer})")),
+        _ if answer.starts_with("NOAUTH") => {
+            Some(format!("its masterauth is not set, and {primary} requires a password"))
+        }
+        _ => None,
+    }
+}
+
+/// Fails early where a replica could only wait in vain.
+///
+/// # Errors
+/// If `primary` refuses the replication credentials of the node behind `replica`.
+pub(super) fn check_credentials(replica: &mut Link, primary: &Member) -> Result<(), ToolError> {
+    let settings = status::settings(replica, "master*").unwrap_or_default();
+    let Some(problem) = credentials_problem(&settings, primary) else { return Ok(()) };
+    Err(ToolError::Failed(format!("{} cannot replicate: {problem}", replica.address)))
+}
+
+/// Makes `replica` a replica of `primary` unless it is one, and waits until it is in sync and all
+/// nodes know its role. Returns the new topology.
+///
+/// # Errors
+/// If the node refuses, or the sync stalls.
+pub(super) fn attach(
+    operation: &Operation<'_>,
+    picture: &Picture,
+    replica: &Member,
+    primary: &Member,
+) -> Result<Picture, ToolError> {
+    replicate(operation, replica, primary)?;
+    wait_for_sync(operation, replica, primary)?;
+    wait_for_role(operation, picture, replica, primary)
+}
+
+/// Sends CLUSTER REPLICATE, unless the node already replicates from `primary`.
+///
+/// # Errors
+/// If the node refuses.
+pub(super) fn replicate(
+    operation: &Operation<'_>,
+    replica: &Member,
+    primary: &Member,
+) -> Result<(), ToolError> {
+    let mut link = operation.session.link(&replica.address)?;
+    if replica.primary != Some(primary.id) {
+        link.ask(&["CLUSTER", "REPLICATE", &primary.id.to_string()])?;
+        operation.record(format!("made {} a replica of {}", replica.address, primary.address));
+    }
+    Ok(())
+}
+
+/// Waits until all nodes list `replica` as a replica of `primary`. Returns the new topology.
+///
+/// # Errors
+/// If a node does not learn it.
+pub(super) fn wait_for_role(
+    operation: &Operation<'_>,
+    picture: &Picture,
+    replica: &Member,
+    primary: &Member,
+) -> Result<Picture, ToolError> {
+    let role = format!("{} as a replica of {}", replica.address, primary.address);
+    operation.wait_for_views(picture, &format!("all nodes to list {role}"), |picture| {
+        let unaware = picture.nodes.iter().find(|node| {
+            node.view_of(replica.id).is_none_or(|seen| seen.primary != Some(primary.id))
+        });
+        Some(format!("{} does not list {role}", unaware?.me.address))
+    })
+}
+
+/// Waits until a replica's link is up, and it has applied what its primary had at that moment.
+/// There is no time limit while the sync makes progress.
+///
+/// # Errors
+/// If the primary refuses the replica's credentials, or the sync stalls.
+pub(super) fn wait_for_sync(
+    operation: &Operation<'_>,
+    replica: &Member,
+    primary: &Member,
+) -> Result<(), ToolError> {
+    let session: &Session = operation.session;
+    let (name, source) = (&replica.address, primary.name());
+    let (mut meter, mut goal, mut are_credentials_checked) = (Meter::default(), None, false);
+    operation.wait(&format!("{name} to sync with {source}"), || {
+        let fetch = |node: &Member| {
+            let info = Info::fetch(&node.address, &session.login);
+            info.map_err(|why| format!("{} does not answer: {why}", node.address))
+        };
+        let (theirs, own) = match fetch(primary).and_then(|theirs| Ok((theirs, fetch(replica)?))) {
+            Ok(both) => both,
+            Err(reason) => return Ok(Poll::Pending { progress: meter.progress, reason }),
+        };
+        let is_attached =
+            own.is_linked() && own.text("master_replid") == theirs.text("master_replid");
+        let mut applied = 0;
+        let reason = if is_attached {
+            applied = own.offset();
+            match goal.get_or_insert(theirs.offset()).saturating_sub(applied) {
+                0 => return Ok(Poll::Done(())),
+                behind => format!("{name} is {behind} bytes behind"),
+            }
+        } else {
+            goal = None;
+            if !std::mem::replace(&mut are_credentials_checked, true) {
+                check_credentials(&mut session.link(name)?, primary)?;
+            }
+            let problem = own.link_problem(&source).filter(|_| own.is_replica());
+            format!("{name} {}", problem.unwrap_or(format!("does not replicate from {source}")))
+        };
+        meter.observe([
+            theirs.number("current_save_keys_processed"),
+            own.number("master_sync_read_bytes"),
+            own.number("loading_loaded_bytes"),
+            applied,
+        ]);
+        Ok(Poll::Pending { progress: meter.progress, reason })
+    })
+}
+
+/// Turns the counters of a sync into one progress value. A sync that keeps failing and restarting
+/// moves its counters forever, so only the first few restarts count as progress.
+#[derive(Default)]
+struct Meter {
+    progress: u64,
+    counters: [Counter; 4],
+}
+
+#[derive(Clone, Copy, Default)]
+struct Counter {
+    highest: u64,
+    restarts: u8,
+}
+
+impl Meter {
+    const MAX_RESTARTS: u8 = 3;
+
+    fn observe(&mut self, values: [u64; 4]) {
+        for (counter, value) in self.counters.iter_mut().zip(values) {
+            if value > counter.highest {
+                counter.highest = value;
+                self.progress += 1;
+            } else if value < counter.highest && counter.restarts < Meter::MAX_RESTARTS {
+                *counter = Counter { highest: value, restarts: counter.restarts + 1 };
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_that_restarts_forever_stops_counting_as_progress() {
+        let mut meter = Meter::default();
+        let mut attempt = |bytes: u64| {
+            let before = meter.progress;
+            [0, bytes / 2, bytes].into_iter().for_each(|read| meter.observe([0, read, 0, 0]));
+            meter.progress > before
+        };
+        let progressed = [100, 100, 100, 100, 100, 100, 101].map(&mut attempt);
+        assert_eq!(progressed, [true, true, true, true, false, false, true]);
+    }
+}
