@@ -36,7 +36,7 @@ fn expect_alive(server: &TestServer) {
 }
 
 #[test]
-fn malformed_requests_get_the_references_errors() {
+fn malformed_requests_get_the_same_errors_as_on_redis() {
     let Some(reference) = start_oracle(&[]) else { return };
     let subject = TestServer::start(&[]);
     let long_line = [b'x'; 70_000];
@@ -93,7 +93,7 @@ fn malformed_requests_get_the_references_errors() {
 }
 
 #[test]
-fn unauthenticated_clients_have_the_references_limits() {
+fn unauthenticated_clients_have_the_same_limits_as_on_redis() {
     let password = ["--requirepass", "secret"];
     let Some(reference) = start_oracle(&password) else { return };
     let subject = TestServer::start(&password);
@@ -111,7 +111,7 @@ fn unauthenticated_clients_have_the_references_limits() {
 }
 
 #[test]
-fn random_bytes_get_the_references_answers() {
+fn random_bytes_get_the_same_replies_as_on_redis() {
     let Some(reference) = start_oracle(&[]) else { return };
     let subject = TestServer::start(&[]);
     let mut rng = fastrand::Rng::with_seed(7);
@@ -160,7 +160,7 @@ fn deep_nesting_is_refused_at_its_first_level() {
 }
 
 #[test]
-fn frames_cut_anywhere_do_no_harm() {
+fn truncated_requests_do_no_harm() {
     let subject = TestServer::start(&[]);
     let whole = encode(&["SET", "key", "a value of some length"]);
     for end in 0..whole.len() {
@@ -222,7 +222,7 @@ fn half_sent_requests_do_not_disturb_others() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_cut_off_at_its_limit() {
+fn client_that_does_not_read_is_disconnected_at_its_output_limit() {
     let subject = TestServer::start(&[]);
     let mut other = subject.client();
     let limit = "normal 1048576 0 0";

@@ -85,7 +85,7 @@ fn tell_replica(replica: &TestServer, lie: &[u8]) -> Arc<AtomicBool> {
 }
 
 #[test]
-fn histories_that_cannot_be_end_no_replica() {
+fn replica_survives_invalid_replication_ids_and_offsets() {
     let write = encode(&["SET", "key", "value"]);
     let beyond = [("repl-stream-db", "44")];
     let (plain, elsewhere) = (sized(&snapshot(&[])), sized(&snapshot(&beyond)));
@@ -109,7 +109,7 @@ fn histories_that_cannot_be_end_no_replica() {
 }
 
 #[test]
-fn copies_and_streams_that_are_none_end_no_replica() {
+fn replica_survives_malformed_snapshots_and_streams() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
     let copy = sized(&snapshot(&[]));
     let lies: [&[u8]; 10] = [
@@ -162,7 +162,7 @@ fn info_reports_a_full_sync_of_any_announced_size() {
 }
 
 #[test]
-fn commands_that_are_for_clients_do_not_end_the_link() {
+fn client_only_commands_in_the_stream_do_not_drop_the_link() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
     let commands = [
         &["EXEC"][..],
@@ -182,7 +182,7 @@ fn commands_that_are_for_clients_do_not_end_the_link() {
 
 /// A replica would have other data than its primary, and nobody would know.
 #[test]
-fn a_write_that_cannot_be_run_is_not_passed_over() {
+fn replica_does_not_skip_a_write_that_it_cannot_apply() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
     for (name, command) in [
         ("NOSUCH", &["NOSUCH", "key", "secret"][..]),
@@ -207,7 +207,7 @@ fn a_write_that_cannot_be_run_is_not_passed_over() {
 
 /// Nothing is thrown away for a copy that is no use.
 #[test]
-fn a_copy_that_cannot_be_read_replaces_nothing() {
+fn unreadable_full_sync_leaves_the_dataset_unchanged() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
     for (content, reason) in [
         (&b"\x00\x01a\x01b\x7f\x01v\x01x"[..], "value type 127 is not known here"),

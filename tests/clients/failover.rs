@@ -63,7 +63,7 @@ impl Drop for Story {
 }
 
 #[test]
-fn clients_go_on_when_a_replica_has_taken_over() {
+fn cluster_clients_continue_after_a_failover() {
     let Some(tools) = tools() else { return };
     let (mut primaries, replicas) = with_replicas();
     let ports: Vec<String> =

@@ -119,7 +119,7 @@ fn manage(words: &[&str]) {
 }
 
 #[test]
-fn applications_go_on_while_slots_move() {
+fn applications_keep_working_during_slot_migration() {
     let moved = std::env::var("REDPOLL_MOVED_SLOTS").map_or(SLOTS, |n| n.parse().expect("slots"));
     let slots = moved.to_string();
     let cluster = TestCluster::start(3);

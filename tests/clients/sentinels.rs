@@ -119,9 +119,10 @@ impl Crate {
 }
 
 #[test]
-fn clients_of_sentinels_go_on_whatever_becomes_of_a_primary() {
+fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
     let Some(tools) = tools() else { return };
-    if is_told_inside("sentinels::clients_of_sentinels_go_on_whatever_becomes_of_a_primary") {
+    if is_told_inside("sentinels::sentinel_clients_survive_a_killed_paused_or_partitioned_primary")
+    {
         return;
     }
     let mut group = Group::start();

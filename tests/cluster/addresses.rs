@@ -31,7 +31,7 @@ fn reaches(observer: &TestServer, of: &TestServer, ip: &str) -> bool {
 }
 
 #[test]
-fn a_node_that_comes_back_elsewhere_is_shown_there_by_all() {
+fn all_nodes_learn_the_new_address_of_a_restarted_node() {
     let at = |ip| [&CLUSTER[..], &["--bind", "127.0.0.1", ip, "--bind-source-addr", ip]].concat();
     let mut moving = TestServer::start(&at("127.0.0.81"));
     let others = [node(&[]), node(&[])];
@@ -47,7 +47,7 @@ fn a_node_that_comes_back_elsewhere_is_shown_there_by_all() {
 }
 
 #[test]
-fn a_node_may_announce_its_name() {
+fn node_can_announce_a_host_name() {
     let (named, other) = (node(&["--cluster-announce-ip", "localhost"]), node(&[]));
     join(&named, &other);
     eventually("it is reached by its name", || reaches(&other, &named, "localhost"));
@@ -63,7 +63,7 @@ fn a_node_may_announce_its_name() {
 }
 
 #[test]
-fn a_node_goes_on_while_its_file_cannot_be_written() {
+fn node_keeps_running_while_nodes_conf_is_unwritable() {
     let mut node = TestServer::start(&CLUSTER);
     let volume = node.folder().join("volume");
     fs::create_dir(&volume).expect("a folder");

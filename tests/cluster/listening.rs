@@ -63,7 +63,7 @@ fn shard_channels_belong_to_slots() {
 }
 
 #[test]
-fn who_waits_for_a_key_is_sent_where_its_slot_went() {
+fn blocked_client_is_redirected_when_its_slot_moves() {
     let cluster = TestCluster::start(3);
     let owner = cluster.first_owner(SLOT);
     let other = cluster.nodes.iter().find(|node| node.port() != owner.port()).expect("another");

@@ -53,7 +53,7 @@ fn expect_redirects(cluster: &TestCluster) {
 }
 
 #[test]
-fn stock_redis_cli_creates_checks_and_asks_a_cluster() {
+fn redis_cli_creates_checks_and_queries_a_cluster() {
     assert!(program_exists("redis-cli"), "redis-cli is missing: run scripts/test");
     let cluster = TestCluster::apart(&[Redpoll; 3]);
     let addresses = cluster.addresses();
@@ -115,7 +115,7 @@ fn expect_one_view(cluster: &TestCluster) {
 /// Two of three primaries crash. The third alone may suspect but not condemn them; when one is
 /// back, both condemn the other; when all are back, they are who they were.
 #[test]
-fn crashed_nodes_are_suspected_condemned_and_taken_back() {
+fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
     let mut cluster = TestCluster::start(3);
     expect_one_view(&cluster);
     let before: Vec<NodeView> = nodes_seen_by(&cluster.nodes[0]);
@@ -149,7 +149,7 @@ fn crashed_nodes_are_suspected_condemned_and_taken_back() {
 }
 
 #[test]
-fn a_node_restarted_in_order_keeps_its_identity() {
+fn node_keeps_its_identity_across_a_clean_restart() {
     let mut cluster = TestCluster::start(3);
     expect_one_view(&cluster);
     let before = nodes_seen_by(&cluster.nodes[0]);
@@ -163,7 +163,7 @@ fn a_node_restarted_in_order_keeps_its_identity() {
 
 /// A paused process keeps its connections open, as an overloaded machine does.
 #[test]
-fn a_node_that_hangs_is_condemned_and_returns() {
+fn paused_node_is_marked_fail_and_rejoins() {
     let cluster = TestCluster::start(3);
     suspect_after(SOON, &cluster.nodes);
     cluster.nodes[1].pause();

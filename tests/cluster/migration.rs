@@ -58,7 +58,7 @@ fn ask(nodes: &[TestServer], at: &mut Client, words: &[&str]) -> Value {
 }
 
 #[test]
-fn keys_of_all_kinds_move_while_clients_write_and_nobody_sees_an_error() {
+fn all_types_migrate_under_writes_without_client_errors() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let mut client = source.client();
@@ -130,7 +130,7 @@ fn hold(source: &TestServer, target: &TestServer) {
 }
 
 #[test]
-fn what_is_arriving_is_seen_by_nobody_and_goes_if_it_comes_to_nothing() {
+fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     // The first pieces of a copy are sent before there is anything to wait for.
@@ -169,7 +169,7 @@ fn what_is_arriving_is_seen_by_nobody_and_goes_if_it_comes_to_nothing() {
 
 /// Without the job nobody knows whose keys these are: they must not be served, nor come back.
 #[test]
-fn a_target_that_is_killed_drops_what_had_arrived() {
+fn killed_target_drops_partially_imported_keys() {
     let mut cluster = TestCluster::start(2);
     tell(&cluster.nodes[1], "CONFIG SET appendonly yes");
     hold(&cluster.nodes[0], &cluster.nodes[1]);
@@ -189,7 +189,7 @@ fn a_target_that_is_killed_drops_what_had_arrived() {
 
 /// The kill comes after more and more answered writes: before, in and after the hand-over.
 #[test]
-fn nothing_answered_is_lost_when_source_or_target_is_killed_on_the_way() {
+fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
     let mut cluster = TestCluster::start(2);
     let settings = "--appendonly yes --appendfsync always --cluster-enabled yes \
         --cluster-slot-migration-write-pause-timeout 1000 --cluster-node-timeout 3000";
@@ -226,7 +226,7 @@ fn nothing_answered_is_lost_when_source_or_target_is_killed_on_the_way() {
 }
 
 #[test]
-fn a_migration_waits_and_goes_on_as_an_operator_wants() {
+fn operator_can_pause_and_resume_a_migration() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     hold(source, target);
@@ -243,7 +243,7 @@ fn a_migration_waits_and_goes_on_as_an_operator_wants() {
 
 /// The target's replica has what arrives, and knows whose it is, whoever of the two leads.
 #[test]
-fn a_replica_of_the_target_drops_what_was_not_given_and_serves_what_was() {
+fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     let cluster = TestCluster::start(3);
     let mut replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
@@ -283,7 +283,7 @@ fn a_replica_of_the_target_drops_what_was_not_given_and_serves_what_was() {
 }
 
 #[test]
-fn a_target_can_be_told_to_fetch_slots_as_in_redis() {
+fn target_imports_slots_with_cluster_migration_import() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     tell(source, "SET {b}key value");

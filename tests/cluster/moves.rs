@@ -21,7 +21,7 @@ fn id(node: &TestServer) -> String {
 }
 
 #[test]
-fn moved_keys_are_found_when_the_source_or_the_target_has_been_succeeded() {
+fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
     for source_dies in [true, false] {
         let mut cluster = TestCluster::start(3);
         let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
@@ -71,7 +71,7 @@ fn open_slot(cluster: &TestCluster) {
 
 /// A key may have come although nobody was told so: then both ends have it.
 #[test]
-fn stock_redis_cli_mends_a_move_whose_answers_were_lost() {
+fn redis_cli_fixes_a_migration_whose_replies_were_lost() {
     let cluster = TestCluster::start(3);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let keys = [
@@ -101,7 +101,7 @@ fn stock_redis_cli_mends_a_move_whose_answers_were_lost() {
 
 /// What differs is for the operator to decide.
 #[test]
-fn a_key_with_another_value_stands_in_the_way() {
+fn migrate_fails_if_the_target_has_a_different_value() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     tell(source, "SET {b} one");
@@ -117,7 +117,7 @@ fn a_key_with_another_value_stands_in_the_way() {
 }
 
 #[test]
-fn a_replica_that_comes_later_knows_what_is_on_its_way() {
+fn new_replica_learns_migrating_and_importing_slots() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     open_slot(&cluster);
@@ -144,7 +144,7 @@ fn a_replica_that_comes_later_knows_what_is_on_its_way() {
 /// With `min-replicas-to-ack`, who succeeds the source does not have a key that clients were sent
 /// after, and who succeeds the target has it.
 #[test]
-fn nobody_is_sent_after_a_key_before_replicas_know_that_it_has_left() {
+fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
@@ -186,7 +186,7 @@ fn nobody_is_sent_after_a_key_before_replicas_know_that_it_has_left() {
 }
 
 #[test]
-fn only_who_needs_its_keys_waits_for_a_migrate() {
+fn migrate_blocks_only_clients_that_need_its_keys() {
     let source = TestServer::start(&["--worker-threads", "1", "--busy-reply-threshold", "1"]);
     let target = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = target.local_addr().expect("an address").port();

@@ -76,7 +76,7 @@ fn cluster(folder: &Path, still: &Path) -> TestCluster {
 }
 
 #[test]
-fn a_disk_that_stands_still_costs_no_failover_and_no_answer() {
+fn stalled_disk_causes_no_failover_and_blocks_no_other_client() {
     let folder = tempfile::tempdir().expect("a folder");
     let still = folder.path().join("still");
     let cluster = cluster(folder.path(), &still);

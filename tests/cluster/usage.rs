@@ -21,7 +21,7 @@ fn figures(node: &TestServer, slot: usize) -> BTreeMap<String, i64> {
 }
 
 #[test]
-fn a_slot_tells_what_its_commands_took() {
+fn slot_stats_report_the_usage_of_a_slot() {
     let cluster = TestCluster::start(3);
     let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
     let slot = 12182; // of `foo`
@@ -74,7 +74,7 @@ fn id(node: &TestServer) -> String {
 }
 
 #[test]
-fn one_walk_finds_the_keys_of_all_shards() {
+fn clusterscan_finds_the_keys_of_all_shards() {
     let cluster = TestCluster::start(3);
     let mut expected = Vec::new();
     for number in 0..40 {
@@ -123,7 +123,7 @@ fn one_walk_finds_the_keys_of_all_shards() {
 
 /// Commands about a slot come between others about its keys, which hold its lock.
 #[test]
-fn a_slot_is_counted_between_commands_on_its_keys() {
+fn slot_commands_run_between_commands_on_keys_of_that_slot() {
     let cluster = TestCluster::start(1);
     let mut client = cluster.nodes[0].client();
     let lines = [

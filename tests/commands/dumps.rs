@@ -22,7 +22,7 @@ fn restore(server: &mut Runner, key: &str, ttl: &str, payload: &[u8], options: &
 }
 
 #[test]
-fn refusals_come_in_the_order_of_the_reference() {
+fn restore_checks_its_arguments_in_the_same_order_as_redis() {
     let mut server = Runner::default();
     server.expect("SET k v", "OK");
     let payload = dump(&mut server, "k");
@@ -103,7 +103,7 @@ fn payloads_are_exchanged_with_the_reference() {
 
 /// What the reference makes, restored here and dumped again, is the same to the reference.
 #[test]
-fn every_type_survives_the_way_here_and_back() {
+fn every_type_survives_a_round_trip_from_redis() {
     let Some(oracle) = start_oracle(&["--enable-debug-command", "yes"]) else { return };
     let mut theirs = oracle.client();
     let mut ours = Runner::default();

@@ -39,7 +39,7 @@ fn a_refused_command_leaves_no_key_behind() {
 }
 
 #[test]
-fn pairs_look_different_in_each_protocol() {
+fn hash_pairs_have_the_reply_shape_of_each_protocol() {
     let mut server = Runner::default();
     server.expect("HSET h a 1", "1");
     server.expect("HRANDFIELD h 5 WITHVALUES", r#"["a" "1"]"#);
@@ -54,7 +54,7 @@ fn pairs_look_different_in_each_protocol() {
 }
 
 #[test]
-fn a_sample_has_no_field_twice() {
+fn hrandfield_returns_distinct_fields() {
     let mut server = Runner::default();
     for size in [20, 2000] {
         for field in 0..size {
@@ -71,7 +71,7 @@ fn a_sample_has_no_field_twice() {
 }
 
 #[test]
-fn a_scan_finds_every_field_that_stays() {
+fn hscan_returns_every_field_present_throughout() {
     let mut server = Runner::default();
     for field in 0..3000 {
         server.run(&format!("HSET h stays{field} v goes{field} v"));

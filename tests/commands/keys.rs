@@ -10,7 +10,7 @@ use crate::runner::{Runner, show};
 const FUTURE: u64 = 4_102_444_800_000;
 
 #[test]
-fn a_key_keeps_value_and_expiry_under_another_name() {
+fn rename_and_copy_keep_value_and_expiry() {
     let mut server = Runner::default();
     server.expect("HSET from a 1", "1");
     server.expect(&format!("PEXPIREAT from {FUTURE}"), "1");
@@ -32,7 +32,7 @@ fn a_key_keeps_value_and_expiry_under_another_name() {
 }
 
 #[test]
-fn databases_are_apart() {
+fn databases_are_isolated() {
     let mut server = Runner::default();
     server.expect("SET k zero", "OK");
     server.expect("COPY k k DB 3", "1");
@@ -98,7 +98,7 @@ fn an_expiry_in_the_past_deletes() {
 }
 
 #[test]
-fn a_scan_finds_every_key_that_stays() {
+fn scan_returns_every_key_present_throughout() {
     let mut server = Runner::default();
     for number in 0..3000 {
         server.run(&format!("SET stays{number} v"));
@@ -127,7 +127,7 @@ fn a_scan_finds_every_key_that_stays() {
 }
 
 #[test]
-fn keys_of_one_type_are_told_from_others() {
+fn scan_filters_by_type() {
     let mut server = Runner::default();
     server.expect("SET s v", "OK");
     server.expect("HSET h a 1", "1");

@@ -10,7 +10,7 @@ fn listens(address: &str, port: u16) -> bool {
 }
 
 #[test]
-fn the_node_listens_where_it_is_told_while_clients_stay() {
+fn config_set_port_moves_the_listener_and_keeps_clients() {
     let server = TestServer::start(&[]);
     let (old, new) = (server.port(), free_port());
     let mut client = server.client();
@@ -47,7 +47,7 @@ fn addresses_are_added_while_the_accepting_worker_is_busy() {
 }
 
 #[test]
-fn an_address_that_cannot_be_had_leaves_the_old_ones() {
+fn unavailable_port_leaves_the_old_listeners() {
     let (server, other) = (TestServer::start(&[]), TestServer::start(&[]));
     let refused = server.client().run(&format!("CONFIG SET port {}", other.port()));
     let reason = "ERR CONFIG SET failed (possibly related to argument 'port') - Unable to listen \
@@ -58,7 +58,7 @@ fn an_address_that_cannot_be_had_leaves_the_old_ones() {
 
 /// The tests' servers are started again then; otherwise a port taken by chance would fail a test.
 #[test]
-fn a_node_whose_port_is_taken_says_so_and_ends() {
+fn node_logs_an_error_and_exits_if_its_port_is_in_use() {
     let mut server = TestServer::start(&[]);
     server.kill();
     let taken = TcpListener::bind(("127.0.0.1", server.port())).expect("it is free");

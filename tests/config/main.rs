@@ -200,7 +200,7 @@ fn every_setting_is_known_and_has_the_same_default() {
 }
 
 #[test]
-fn every_value_is_accepted_refused_and_shown_alike() {
+fn every_value_is_accepted_rejected_and_shown_as_on_redis() {
     let Some(mut pair) = Pair::start() else { return };
     let (mut wrong, mut differed) = (Vec::new(), [false; DIFFERENCES.len()]);
     for name in comparable_names() {
@@ -229,7 +229,7 @@ fn every_value_is_accepted_refused_and_shown_alike() {
 }
 
 #[test]
-fn several_at_once_fail_alike() {
+fn config_set_of_several_settings_fails_as_on_redis() {
     let Some(mut pair) = Pair::start() else { return };
     let cases: [&[(&str, &str)]; 9] = [
         &[("hz", "20"), ("timeout", "5")],
@@ -273,7 +273,7 @@ fn the_oracle_reads_rewritten_files() {
 
 /// Settings that CONFIG SET refuses are compared through the command line.
 #[test]
-fn values_at_the_start_are_refused_alike() {
+fn startup_values_are_rejected_as_on_redis() {
     if start_oracle(&[]).is_none() {
         return;
     }

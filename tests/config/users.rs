@@ -14,7 +14,7 @@ fn start_with(file: &Path, directives: &[&str]) -> TestServer {
 }
 
 #[test]
-fn what_config_rewrite_writes_is_read_again_and_stays_private() {
+fn rewritten_config_is_reloaded_and_keeps_its_permissions() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("redis.conf");
     fs::write(&file, "\u{feff}# ours\r\nhz 20 # it's fast\r\n").expect("writable");
@@ -46,7 +46,7 @@ fn what_config_rewrite_writes_is_read_again_and_stays_private() {
 }
 
 #[test]
-fn requirepass_closes_a_default_user_who_was_opened() {
+fn requirepass_overrides_nopass_of_the_default_user() {
     let server = TestServer::start(&[]);
     let mut admin = server.client();
     let mut set = |words: &[&str]| assert!(admin.call(words).is_ok(), "{words:?}");

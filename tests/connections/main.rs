@@ -36,7 +36,7 @@ fn listed(operator: &mut Client, id: &Value, field: &str) -> u64 {
 }
 
 #[test]
-fn there_are_as_many_clients_as_maxclients_says() {
+fn maxclients_limits_connections() {
     let directives = ["--maxclients", "20"];
     let reference = start_oracle(&directives);
     for server in reference.iter().chain([&TestServer::start(&directives)]) {
@@ -65,7 +65,7 @@ fn there_are_as_many_clients_as_maxclients_says() {
 }
 
 #[test]
-fn clients_leave_files_for_the_node() {
+fn maxclients_reserves_file_descriptors_for_the_node() {
     let few = ["sh", "-c", "ulimit -n 160; exec \"$@\"", "sh"];
     let server = TestServer::start_under(&few, &["--cluster-enabled", "yes"]);
     let mut operator = server.client();
@@ -88,7 +88,7 @@ fn clients_leave_files_for_the_node() {
 }
 
 #[test]
-fn timeout_ends_those_who_wait_for_nothing() {
+fn timeout_closes_idle_clients_but_not_blocked_or_subscribed_ones() {
     let server = TestServer::start(&[]);
     let (mut operator, mut idle, mut waiting, mut listening) =
         (server.client(), server.client(), server.client(), server.client());
@@ -111,7 +111,7 @@ fn timeout_ends_those_who_wait_for_nothing() {
 
 /// Nothing else happens on that connection, so time alone must end it.
 #[test]
-fn who_reads_too_slowly_for_too_long_is_disconnected() {
+fn slow_reader_is_disconnected_at_the_soft_limit() {
     let server = TestServer::start(&["--client-output-buffer-limit", "normal 0 1mb 1"]);
     let mut operator = server.client();
     assert!(operator.call(&["SET", "big", &"x".repeat(1 << 20)]).is_ok());
@@ -124,7 +124,7 @@ fn who_reads_too_slowly_for_too_long_is_disconnected() {
 }
 
 #[test]
-fn what_a_client_has_not_read_is_listed_in_blocks() {
+fn client_list_reports_unread_output() {
     let server = TestServer::start(&[]);
     let (mut reader, mut operator) = (server.client(), server.client());
     let id = reader.run("CLIENT ID");
@@ -136,7 +136,7 @@ fn what_a_client_has_not_read_is_listed_in_blocks() {
 }
 
 #[test]
-fn an_idle_client_takes_little_memory_whatever_it_has_done() {
+fn idle_client_uses_little_memory_after_any_workload() {
     const CLIENTS: usize = 1000;
     let server = TestServer::start(&[]);
     let mut operator = server.client();

@@ -27,7 +27,7 @@ fn publish(node: &TestServer, publisher: usize, stop: &AtomicBool) -> usize {
 /// The control plane answers and the node does not grow, however much is published; all of it
 /// arrives at the other node, in order.
 #[test]
-fn a_storm_of_messages_delays_nobody_and_loses_nothing() {
+fn publish_flood_stalls_no_client_and_loses_no_message() {
     let cluster = TestCluster::start(2);
     let [near, far] = &cluster.nodes[..] else { panic!("two nodes") };
     let mut listener = far.client();

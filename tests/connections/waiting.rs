@@ -7,7 +7,7 @@ use std::time::Duration;
 use support::{TestServer, Value, encode, eventually};
 
 #[test]
-fn each_wait_ends_when_it_says() {
+fn each_blocking_command_has_its_own_timeout() {
     let server = TestServer::start(&[]);
     let (mut client, mut other) = (server.client(), server.client());
     client.send(&encode(&["BLPOP", "list", "1000"])).expect("sent");
@@ -18,7 +18,7 @@ fn each_wait_ends_when_it_says() {
 }
 
 #[test]
-fn who_waits_is_not_read_from_without_end() {
+fn input_of_a_blocked_client_is_bounded() {
     let server = TestServer::start(&[]);
     let mut client = TcpStream::connect(("127.0.0.1", server.port())).expect("connected");
     client.set_write_timeout(Some(Duration::from_secs(1))).expect("set");

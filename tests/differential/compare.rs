@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn times_may_differ_by_what_has_passed() {
+    fn times_may_differ_by_the_elapsed_time() {
         let near = |command: &str, seconds: u64, a: i64, b: i64| {
             let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
             let rule = rule(&Step::once(&words), Duration::from_secs(seconds));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_that_matter_are_seen() {
+    fn significant_differences_are_detected() {
         assert!(!equal_for("GET a", "$1|x|", "$1|y|"));
         assert!(!equal_for("GET a", "$-1|", "_|"));
         assert!(!equal_for("GET a", "-ERR a|", "-ERR b|"));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_that_are_open_are_not() {
+    fn unspecified_differences_are_ignored() {
         assert!(equal_for("TTL a", ":10|", ":11|"));
         assert!(equal_for("KEYS *", "*2|$1|a|$1|b|", "*2|$1|b|$1|a|"));
         assert!(equal_for("SRANDMEMBER a", "$1|a|", "$1|b|"));

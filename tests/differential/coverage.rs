@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_only_refused_is_named() {
+    fn commands_that_are_never_accepted_are_reported() {
         let names: BTreeSet<String> = ["get", "object|freq"].map(String::from).into();
         let mut coverage = Coverage::default();
         let words = |line: &str| -> Vec<Vec<u8>> { line.split(' ').map(Into::into).collect() };

@@ -31,7 +31,7 @@ fn value(server: &TestServer, name: &str) -> String {
 const LEFT_OUT: &[&str] = &[];
 
 #[test]
-fn figures_stand_where_redis_has_them() {
+fn info_fields_have_the_same_order_as_on_redis() {
     let Some(pair) = Pair::start() else { return };
     let names = |server: &TestServer| -> Vec<String> {
         let found = figures(server).into_iter();
@@ -70,7 +70,7 @@ fn be_busy(server: &TestServer) {
 }
 
 #[test]
-fn figures_that_redis_resets_are_reset() {
+fn resetstat_resets_the_same_fields_as_on_redis() {
     let Some(pair) = Pair::start() else { return };
     // What is above zero before CONFIG RESETSTAT, and after it.
     let reset = |server: &TestServer| {

@@ -42,7 +42,7 @@ const LISTS: &[Scenario] = &[
 ];
 
 #[test]
-fn those_who_wait_for_lists_are_served_as_the_reference_serves_them() {
+fn clients_blocked_on_lists_are_served_as_on_redis() {
     let Some(pair) = Pair::start() else { return };
     for protocol in [2, 3] {
         for scenario in LISTS {

@@ -92,7 +92,7 @@ fn promote_the_furthest(nodes: &mut [TestServer]) {
 }
 
 #[test]
-fn every_kind_of_answered_write_is_on_the_replica_that_is_furthest() {
+fn most_up_to_date_replica_has_every_kind_of_acknowledged_write() {
     let Some(reference) = start_oracle(&[]) else { return };
     let ledger = Ledger::with_grammars_of(&reference);
     drop(reference);

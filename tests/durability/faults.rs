@@ -275,8 +275,8 @@ fn start(hosts: &[Machine]) -> Cluster {
 }
 
 #[test]
-fn no_fault_of_nodes_on_hosts_of_their_own_loses_an_answered_write() {
-    if is_told_inside("faults::no_fault_of_nodes_on_hosts_of_their_own_loses_an_answered_write") {
+fn no_acknowledged_write_is_lost_under_random_faults() {
+    if is_told_inside("faults::no_acknowledged_write_is_lost_under_random_faults") {
         return;
     }
     let lasts = Duration::from_secs(variable("REDPOLL_FAULT_SECONDS", 30));

@@ -170,7 +170,7 @@ fn crashes(directives: &[&str], check: impl Fn(usize, usize, usize)) -> (usize, 
 }
 
 #[test]
-fn an_answered_write_is_on_a_replica_when_it_must_be() {
+fn acknowledged_writes_survive_with_min_replicas_to_ack() {
     let always = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "0"];
     let (answered, _) = crashes(&always, |round, answered, missing| {
         assert_eq!(missing, 0, "round {round}: of {answered} answered writes");
@@ -180,14 +180,14 @@ fn an_answered_write_is_on_a_replica_when_it_must_be() {
 
 /// Not a promise: what the setting is for. Prints how many answered writes a crash cost without it.
 #[test]
-fn without_it_a_crash_may_cost_answered_writes() {
+fn acknowledged_writes_may_be_lost_without_min_replicas_to_ack() {
     let (answered, missing) = crashes(&[], |_, _, _| {});
     assert!(missing <= answered);
 }
 
 /// Without a replica a write is applied and its client is told that nobody else has it.
 #[test]
-fn a_write_without_replicas_is_refused_in_time() {
+fn write_without_replicas_times_out_with_noack() {
     let directives = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "0"];
     let Pair { primary, mut replica } = Pair::start(&directives);
     let mut client = primary.client();

@@ -81,7 +81,7 @@ fn rounds(more: &[&str], happen: impl Fn(&mut TestServer, &mut fastrand::Rng)) {
 }
 
 #[test]
-fn a_primary_that_is_killed_and_started_at_once_costs_nothing() {
+fn primary_killed_and_restarted_at_once_loses_no_write() {
     rounds(&["--appendonly", "yes"], |primary, _| {
         primary.kill();
         primary.restart();
@@ -89,7 +89,7 @@ fn a_primary_that_is_killed_and_started_at_once_costs_nothing() {
 }
 
 #[test]
-fn a_primary_that_stands_still_for_a_while_costs_nothing() {
+fn paused_primary_loses_no_write() {
     rounds(&[], |primary, rng| {
         primary.pause();
         // About as long as it takes to elect another.
@@ -108,7 +108,7 @@ fn set(cluster: &Cluster, key: &str) {
 }
 
 #[test]
-fn a_shard_that_is_shut_down_goes_on_with_what_its_files_have() {
+fn shard_resumes_from_its_files_after_a_clean_shutdown() {
     let mut cluster = Cluster::start(&["--appendonly", "yes"]);
     cluster.wait_until_kept();
     set(&cluster, "b");
@@ -119,7 +119,7 @@ fn a_shard_that_is_shut_down_goes_on_with_what_its_files_have() {
 }
 
 #[test]
-fn replicas_that_are_taking_a_copy_go_on_with_what_they_had() {
+fn replicas_in_a_full_sync_fall_back_to_their_old_dataset() {
     let mut cluster = Cluster::start(&["--enable-debug-command", "yes"]);
     cluster.wait_until_kept();
     set(&cluster, "b");
@@ -154,7 +154,7 @@ fn a_shard_that_has_lost_its_data_waits_for_an_operator() {
 }
 
 #[test]
-fn a_promise_does_not_begin_while_a_replica_is_away() {
+fn guarantee_does_not_start_while_a_replica_is_down() {
     let mut cluster = Cluster::start(&[]);
     cluster.wait_until_kept();
     let primary = cluster.primary().expect("it keeps its word");
@@ -171,7 +171,7 @@ fn a_promise_does_not_begin_while_a_replica_is_away() {
 }
 
 #[test]
-fn a_failover_by_hand_has_the_words_of_the_shard() {
+fn manual_failover_obtains_the_shard_votes() {
     let cluster = Cluster::start(&[]);
     cluster.wait_until_kept();
     for (kind, replica) in [("", 1), ("FORCE", 2), ("TAKEOVER", 0)] {

@@ -43,7 +43,7 @@ fn wait_until_in_step(replica: &TestServer) {
 }
 
 #[test]
-fn a_replica_of_another_kind_that_may_take_over_is_said_to_end_the_promise() {
+fn promotable_redis_replica_suspends_the_guarantee() {
     let Some(mut cluster) = shard([Kind::Redpoll, Kind::Redpoll, Kind::Redis]) else { return };
     cluster.shard[1..].iter().for_each(wait_until_in_step);
     wait_for_promise(&cluster.shard[0], "acknowledged");
@@ -62,7 +62,7 @@ fn a_replica_of_another_kind_that_may_take_over_is_said_to_end_the_promise() {
 }
 
 #[test]
-fn a_shard_with_replicas_of_another_kind_alone_works_as_theirs_do() {
+fn shard_with_only_redis_replicas_fails_over_like_redis() {
     let Some(mut cluster) = shard([Kind::Redpoll, Kind::Redis, Kind::Redis]) else { return };
     cluster.shard[1..].iter().for_each(wait_until_in_step);
     wait_for_promise(&cluster.shard[0], "acknowledged");

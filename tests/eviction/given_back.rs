@@ -21,7 +21,7 @@ fn fill(server: &TestServer) -> u64 {
 }
 
 #[test]
-fn an_idle_node_keeps_no_memory_that_it_does_not_need() {
+fn idle_node_returns_free_memory_to_the_os() {
     let server = TestServer::start(&["--worker-threads", "2", "--jemalloc-bg-thread", "no"]);
     let full = fill(&server);
     let mut client = server.client();

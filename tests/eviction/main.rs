@@ -164,7 +164,7 @@ fn hoarder(server: &TestServer, bytes: usize, protected: bool) -> Client {
 }
 
 #[test]
-fn the_largest_connections_go_when_all_together_take_too_much() {
+fn maxmemory_clients_evicts_the_largest_connections() {
     let oracle = start_oracle(&["--maxmemory-clients", "8mb"]);
     let ours = TestServer::start(&["--maxmemory-clients", "8mb"]);
     for server in oracle.iter().chain([&ours]) {

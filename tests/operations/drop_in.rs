@@ -18,7 +18,7 @@ fn link(directory: &Path, name: &str) -> String {
 }
 
 #[test]
-fn every_program_name_runs_its_tool_and_tells_its_version() {
+fn every_program_name_runs_its_tool_and_prints_its_version() {
     for product in ["redpoll", "redis", "valkey", "redis7"] {
         let directory = tempfile::tempdir().expect("a directory");
         let directory = directory.path();

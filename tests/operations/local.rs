@@ -70,7 +70,7 @@ fn a_local_cluster_keeps_its_data_until_it_is_wiped() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_named_and_nothing_is_started() {
+fn up_reports_a_port_in_use_and_starts_nothing() {
     let folder = tempfile::tempdir().expect("a folder");
     let local = Local { dir: folder.path(), port: two_ports() };
     let taken = local.port + 1;
@@ -82,7 +82,7 @@ fn a_port_that_is_taken_is_named_and_nothing_is_started() {
 
 /// Whoever else has the port by now is not told to shut down.
 #[test]
-fn down_ends_only_what_up_has_started() {
+fn down_stops_only_the_nodes_that_up_started() {
     let folder = tempfile::tempdir().expect("a folder");
     let stranger = support::TestServer::start(&[]);
     let of_node = folder.path().join(stranger.port().to_string());
@@ -94,7 +94,7 @@ fn down_ends_only_what_up_has_started() {
 }
 
 #[test]
-fn a_tool_whose_reader_has_gone_ends_without_a_panic() {
+fn tool_does_not_panic_on_a_closed_stdout() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("dump.rdb");
     std::fs::write(&file, b"REDIS0011\xff\0\0\0\0\0\0\0\0").expect("a file");
@@ -107,7 +107,7 @@ fn a_tool_whose_reader_has_gone_ends_without_a_panic() {
 }
 
 #[test]
-fn a_watched_primary_is_replaced_and_all_know_it_the_next_day() {
+fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
     let folder = tempfile::tempdir().expect("a folder");
     let first = loop {
         let first = free_port();

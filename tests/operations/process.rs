@@ -34,7 +34,7 @@ fn told(socket: &UnixDatagram, address: &str) -> Vec<String> {
 }
 
 #[test]
-fn systemd_hears_when_clients_are_served_and_when_the_node_ends() {
+fn systemd_is_notified_of_readiness_and_shutdown() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("notify");
     let named = UnixDatagram::bind(&path).expect("a socket");
@@ -49,7 +49,7 @@ fn systemd_hears_when_clients_are_served_and_when_the_node_ends() {
 }
 
 #[test]
-fn a_log_file_that_was_renamed_is_opened_anew() {
+fn renamed_log_file_is_reopened() {
     let mut server = TestServer::start(&["--logfile", "node.log"]);
     let [log, old] = ["node.log", "node.log.1"].map(|name| server.folder().join(name));
     fs::rename(&log, &old).expect("it is there");
@@ -71,7 +71,7 @@ fn a_pid_file_that_cannot_be_written_is_a_warning() {
 }
 
 #[test]
-fn a_directory_that_is_not_there_is_named() {
+fn missing_directory_is_named_in_the_error() {
     let port = free_port().to_string();
     let words = ["server", "--port", &port, "--dir", "/nowhere/node1"];
     let (ok, said) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &words);
@@ -79,7 +79,7 @@ fn a_directory_that_is_not_there_is_named() {
 }
 
 #[test]
-fn systemd_takes_the_units_as_they_are() {
+fn systemd_accepts_the_unit_files() {
     if !program_exists("systemd-analyze") {
         return;
     }

@@ -246,7 +246,7 @@ fn nothing_acknowledged_is_lost_in_a_crash() {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_when_a_server_is_told_to_end() {
+fn nothing_acknowledged_is_lost_in_a_clean_shutdown() {
     nothing_is_lost(&["--appendonly", "yes", "--appendfsync", "no"], TestServer::stop);
     nothing_is_lost(&[], |server| {
         drop(server.client().try_call(&["SHUTDOWN", "SAVE"]));

@@ -63,7 +63,7 @@ fn crash(server: &mut TestServer, ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> {
 }
 
 #[test]
-fn a_crash_leaves_all_that_was_answered_whatever_was_written() {
+fn every_kind_of_acknowledged_write_survives_a_crash() {
     let Some(reference) = start_oracle(&[]) else { return };
     let ledger = Ledger::with_grammars_of(&reference);
     drop(reference);

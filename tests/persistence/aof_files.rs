@@ -66,7 +66,7 @@ fn a_rewrite_under_load_loses_nothing() {
 }
 
 #[test]
-fn the_file_is_turned_on_and_off_while_the_node_runs() {
+fn aof_is_turned_on_and_off_at_runtime() {
     let mut server = TestServer::start(&["--enable-debug-command", "yes"]);
     let mut client = server.client();
     fill(&mut client);
@@ -89,7 +89,7 @@ fn the_file_is_turned_on_and_off_while_the_node_runs() {
 
 /// The working directory may be gone when the first base can be made at last.
 #[test]
-fn a_file_is_not_begun_in_a_folder_that_was_left() {
+fn aof_is_not_created_in_a_deleted_working_directory() {
     let allowed = ["--enable-protected-configs", "yes", "--enable-debug-command", "yes"];
     let quick = ["--repl-diskless-sync-delay", "0", "--rdbcompression", "no"];
     let mut server = TestServer::start(&[allowed, quick].concat());
@@ -125,7 +125,7 @@ fn a_file_is_not_begun_in_a_folder_that_was_left() {
 }
 
 #[test]
-fn a_large_file_is_rewritten_by_itself() {
+fn large_aof_is_rewritten_automatically() {
     let growth = ["--auto-aof-rewrite-min-size", "100kb", "--auto-aof-rewrite-percentage", "0"];
     let server = TestServer::start(&[&growth[..], &["--appendonly", "yes"]].concat());
     let mut client = server.client();
@@ -176,7 +176,7 @@ pub fn refusal(server: &TestServer, more: &[&str]) -> String {
 
 /// Both would write to one place.
 #[test]
-fn no_other_process_writes_to_the_files() {
+fn second_process_cannot_open_the_same_aof() {
     let mut server = TestServer::start(&ALWAYS);
     let mut client = server.client();
     let refused = |server: &TestServer| {
@@ -198,7 +198,7 @@ fn no_other_process_writes_to_the_files() {
 }
 
 #[test]
-fn a_cut_off_end_is_dropped_or_refused() {
+fn truncated_aof_is_trimmed_or_rejected() {
     let mut server = TestServer::start(&[&ALWAYS[..], &["--aof-space-ahead", "0"]].concat());
     let mut client = server.client();
     client.run("SET first 1");
@@ -234,7 +234,7 @@ fn a_cut_off_end_is_dropped_or_refused() {
 }
 
 #[test]
-fn spoilt_files_are_refused() {
+fn corrupt_aof_files_are_rejected() {
     let mut server = TestServer::start(&ALWAYS);
     server.client().run("SET a 1");
     server.stop();
@@ -263,7 +263,7 @@ fn spoilt_files_are_refused() {
 
 /// A power cut leaves zero bytes where the file system had noted the length, but not written all.
 #[test]
-fn zeros_at_the_end_are_cut_off_as_any_torn_end() {
+fn trailing_zeros_are_truncated_like_a_torn_write() {
     for torn in [&b""[..], b"*3\r\n$3\r\nSET\r\n$6\r\nsecond\r\n$10\r\nhal"] {
         let mut server = TestServer::start(&["--appendonly", "yes"]);
         server.client().run("SET first 1");

@@ -26,7 +26,7 @@ fn snapshot(server: &TestServer) -> PathBuf {
 }
 
 #[test]
-fn a_snapshot_is_what_the_file_begins_with() {
+fn first_aof_is_created_from_the_snapshot() {
     let (mut server, before) = with_snapshot();
     server.restart();
     let mut client = server.client();
@@ -43,7 +43,7 @@ fn a_snapshot_is_what_the_file_begins_with() {
 
 /// The file that was begun last counts, however new the snapshot is.
 #[test]
-fn an_empty_folder_is_no_dataset_but_an_empty_file_is() {
+fn empty_aof_overrides_the_snapshot_but_an_empty_directory_does_not() {
     let (mut server, before) = with_snapshot();
     fs::create_dir(server.folder().join("appendonlydir")).expect("our own folder");
     server.restart();
@@ -57,7 +57,7 @@ fn an_empty_folder_is_no_dataset_but_an_empty_file_is() {
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_read_is_neither_passed_over_nor_replaced() {
+fn unreadable_snapshot_is_neither_skipped_nor_replaced() {
     let (mut server, before) = with_snapshot();
     let path = snapshot(&server);
     let whole = fs::read(&path).expect("the snapshot");
@@ -74,7 +74,7 @@ fn a_snapshot_that_cannot_be_read_is_neither_passed_over_nor_replaced() {
 }
 
 #[test]
-fn files_without_a_manifest_are_not_written_over() {
+fn aof_files_without_a_manifest_are_not_overwritten() {
     let (mut server, _) = with_snapshot();
     server.restart();
     add(&mut server.client());
@@ -103,7 +103,7 @@ fn files_without_a_manifest_are_not_written_over() {
 
 /// It asks for what it has missed, as it would without the file.
 #[test]
-fn a_replica_goes_on_from_its_snapshot() {
+fn replica_does_a_partial_resync_from_its_snapshot() {
     let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
     let address = format!("127.0.0.1 {}", primary.port());
     let follow = ["--replicaof", &address];
@@ -126,7 +126,7 @@ fn a_replica_goes_on_from_its_snapshot() {
 
 /// It was turned off for a while: what it has is older than the snapshot.
 #[test]
-fn a_file_that_was_left_behind_is_not_the_dataset() {
+fn stale_aof_does_not_override_a_newer_snapshot() {
     let mut server = TestServer::start(&ALWAYS);
     assert!(server.client().run("SET old 1").is_ok());
     server.stop();

@@ -95,7 +95,7 @@ fn survives(fsync: &str) {
 }
 
 #[test]
-fn a_full_disk_costs_nothing_that_was_acknowledged() {
+fn full_disk_loses_no_acknowledged_write() {
     survives("always");
     survives("everysec");
 }
@@ -118,7 +118,7 @@ fn set(client: &mut Client, prefix: &str, count: usize) {
 }
 
 #[test]
-fn a_snapshot_without_room_leaves_the_old_one_and_stops_writes() {
+fn snapshot_on_a_full_disk_keeps_the_old_file_and_stops_writes() {
     let directives = ["--save", "3600 100000", "--rdbcompression", "no", "--logfile", "/dev/null"];
     let mut server = TestServer::start_under(&["sh", "-c", LIMIT, "sh"], &directives);
     let mut client = server.client();
@@ -149,7 +149,7 @@ fn a_snapshot_without_room_leaves_the_old_one_and_stops_writes() {
 }
 
 #[test]
-fn a_rewrite_without_room_leaves_the_old_files() {
+fn rewrite_on_a_full_disk_keeps_the_old_files() {
     let directives = [
         ["--appendonly", "yes", "--appendfsync", "always", "--rdbcompression", "no"],
         ["--logfile", "/dev/null", "--auto-aof-rewrite-percentage", "0", "--databases", "16"],
@@ -271,7 +271,7 @@ fn survives_a_full_file_system(fsync: &str) {
 }
 
 #[test]
-fn a_full_file_system_costs_nothing_that_was_acknowledged() {
+fn full_file_system_loses_no_acknowledged_write() {
     survives_a_full_file_system("always");
     survives_a_full_file_system("everysec");
 }

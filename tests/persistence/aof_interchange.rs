@@ -170,18 +170,18 @@ fn hand_over_all(from: Kind, to: Kind) {
 }
 
 #[test]
-fn what_redis_wrote_is_loaded() {
+fn redpoll_loads_an_aof_from_redis() {
     hand_over_all(Kind::Redis, Kind::Redpoll);
 }
 
 #[test]
-fn what_we_wrote_is_loaded_by_redis() {
+fn redis_loads_an_aof_from_redpoll() {
     hand_over_all(Kind::Redpoll, Kind::Redis);
 }
 
 /// Versions before 7.0 had one file next to dump.rdb.
 #[test]
-fn the_single_file_of_older_versions_is_taken_over() {
+fn single_file_aof_of_older_redis_is_upgraded() {
     let mut server = TestServer::start(&DEBUG);
     let mut client = server.client();
     fill(&mut client);
@@ -203,7 +203,7 @@ fn the_single_file_of_older_versions_is_taken_over() {
 
 /// XCLAIM refuses a deleted entry, so the rewrite needs a placeholder.
 #[test]
-fn what_is_pending_although_it_was_deleted_survives_a_rewrite() {
+fn deleted_pending_entries_survive_a_rewrite() {
     for to in [Kind::Redpoll, Kind::Redis] {
         let plain = ["--aof-use-rdb-preamble", "no"];
         let (one, other) = (start(Kind::Redpoll, &plain), start(to, &plain));
@@ -228,7 +228,7 @@ fn what_is_pending_although_it_was_deleted_survives_a_rewrite() {
 }
 
 #[test]
-fn functions_in_the_file_are_loaded() {
+fn functions_in_the_aof_are_loaded() {
     let library = "#!lua name=l\nredis.register_function('f', function() return 1 end)";
     for preamble in ["yes", "no"] {
         let directives = ["--aof-use-rdb-preamble", preamble];

@@ -17,7 +17,7 @@ fn sizes(server: &TestServer) -> (u64, u64) {
 }
 
 #[test]
-fn space_is_there_while_it_is_of_use() {
+fn aof_is_preallocated_only_while_that_helps() {
     let mut server = TestServer::start(&ALWAYS);
     let mut client = server.client();
     fill(&mut client);
@@ -64,7 +64,7 @@ fn space_is_there_while_it_is_of_use() {
 }
 
 #[test]
-fn redis_loads_what_a_crash_left() {
+fn redis_loads_a_preallocated_aof_after_a_crash() {
     let mut server = TestServer::start(&ALWAYS);
     fill(&mut server.client());
     let before = digest(&mut server.client());
@@ -108,7 +108,7 @@ fn tear(path: &Path, marker: &[u8]) {
 }
 
 #[test]
-fn a_write_that_was_torn_is_none() {
+fn torn_write_is_discarded() {
     let mut server = TestServer::start(&ALWAYS);
     let mut client = server.client();
     for number in 0..10 {

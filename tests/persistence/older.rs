@@ -44,7 +44,7 @@ fn check_values(client: &mut Client) {
 }
 
 #[test]
-fn its_snapshot_is_loaded() {
+fn first_release_snapshot_is_loaded() {
     let server = start_with(&["--save", ""], |folder| {
         fs::copy(recorded("dump.rdb"), folder.join("dump.rdb")).expect("a copy");
     });
@@ -54,7 +54,7 @@ fn its_snapshot_is_loaded() {
 }
 
 #[test]
-fn its_append_only_files_are_loaded_and_go_on() {
+fn first_release_aof_is_loaded_and_continued() {
     let directives = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"];
     let mut server = start_with(&directives, |folder| {
         let to = folder.join("appendonlydir");
@@ -82,7 +82,7 @@ fn its_append_only_files_are_loaded_and_go_on() {
 }
 
 #[test]
-fn its_users_can_do_what_they_could() {
+fn first_release_users_keep_their_permissions() {
     let server = start_with(&["--aclfile", "users.acl"], |folder| {
         fs::copy(recorded("users.acl"), folder.join("users.acl")).expect("a copy");
     });
@@ -96,7 +96,7 @@ fn its_users_can_do_what_they_could() {
 }
 
 #[test]
-fn its_nodes_know_their_cluster() {
+fn first_release_nodes_conf_is_parsed() {
     let saved = nodes_conf::parse(&text("nodes.conf"), Millis(1), false).expect("it can be read");
     let saved = saved.expect("a node");
     let slot = |number| Slot::new(number).expect("a slot");

@@ -69,13 +69,13 @@ const BEYOND_DIGEST: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn its_snapshot_is_loaded_with_functions() {
+fn old_snapshot_is_loaded_with_functions() {
     let server = start_with(&[], |server| copy("dump.rdb", server.folder().join("dump.rdb")));
     assert_replies(&mut server.client(), &[&[("DEBUG DIGEST", SAVED)], BEYOND_DIGEST].concat());
 }
 
 #[test]
-fn its_aof_is_loaded_and_continued() {
+fn old_aof_is_loaded_and_continued() {
     let mut server = start_with(&["--appendonly", "yes", "--appendfsync", "always"], |server| {
         for part in ["manifest", "2.base.rdb", "2.incr.aof"] {
             let name = format!("appendonlydir/appendonly.aof.{part}");
@@ -90,7 +90,7 @@ fn its_aof_is_loaded_and_continued() {
 }
 
 #[test]
-fn its_shard_member_is_intact_after_a_clean_shutdown() {
+fn old_shard_member_is_intact_after_a_clean_shutdown() {
     let server = start_with(&["--min-replicas-to-ack", "1"], |server| {
         copy("member/dump.rdb", server.folder().join("dump.rdb"));
         let name = format!("member-{}.conf", server.port());
@@ -106,7 +106,7 @@ fn its_shard_member_is_intact_after_a_clean_shutdown() {
 }
 
 #[test]
-fn its_cluster_node_has_the_amended_slots_and_its_shard_state() {
+fn old_nodes_conf_keeps_in_place_updates_and_shard_state() {
     let ports = (21331..=21336).chain(31331..=31336).map(|port| (port, free_port())).collect();
     let server =
         start_with(&["--cluster-enabled", "yes", "--min-replicas-to-ack", "1"], |server| {
@@ -127,7 +127,7 @@ fn its_cluster_node_has_the_amended_slots_and_its_shard_state() {
 }
 
 #[test]
-fn its_sentinel_keeps_every_line() {
+fn old_sentinel_conf_keeps_every_line() {
     let ports: BTreeMap<_, _> =
         (21311..=21313).chain(21321..=21323).map(|port| (port, free_port())).collect();
     let directory = tempfile::tempdir().expect("a directory");
@@ -152,7 +152,7 @@ fn its_sentinel_keeps_every_line() {
 }
 
 #[test]
-fn its_backup_is_restored_and_its_plan_is_resumed() {
+fn old_backup_is_restored_and_old_plan_is_resumed() {
     let cluster = TestCluster::start(3);
     let node = &cluster.addresses()[0];
     let tool = |words: &[&str]| {

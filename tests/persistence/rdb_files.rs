@@ -10,7 +10,7 @@ use crate::aof_dataset::info;
 const BUSY: &str = "ERR Background save already in progress";
 
 #[test]
-fn a_node_with_save_points_saves_before_it_ends() {
+fn node_with_save_points_saves_on_shutdown() {
     let mut server = TestServer::start(&["--save", "3600 1"]);
     let mut client = server.client();
     client.run("SET kept value");
@@ -30,7 +30,7 @@ fn a_node_with_save_points_saves_before_it_ends() {
 }
 
 #[test]
-fn a_save_point_that_is_reached_saves() {
+fn reaching_a_save_point_starts_a_save() {
     let server = TestServer::start(&["--save", "1 2"]);
     let mut client = server.client();
     client.run("MSET a 1 b 2 c 3");
@@ -46,7 +46,7 @@ fn a_save_point_that_is_reached_saves() {
 }
 
 #[test]
-fn what_a_transaction_asks_for_is_saved_after_it() {
+fn saves_requested_in_a_transaction_run_after_it() {
     let server = TestServer::start(&[]);
     let mut client = server.client();
     for command in ["MULTI", "SET a 1", "BGREWRITEAOF", "BGSAVE", "BGSAVE SCHEDULE"] {
@@ -88,7 +88,7 @@ fn writes_are_refused_after_a_background_save_failed() {
 }
 
 #[test]
-fn a_corrupt_file_refuses_the_start() {
+fn corrupt_snapshot_prevents_startup() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("dump.rdb");
     let good = b"REDIS0010\xfe\x00\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";

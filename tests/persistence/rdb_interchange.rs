@@ -106,14 +106,14 @@ fn hand_over(from: Kind, to: Kind, more: &[&str]) {
 }
 
 #[test]
-fn redis_loads_what_is_saved_here() {
+fn redis_loads_a_snapshot_from_redpoll() {
     hand_over(Kind::Redpoll, Kind::Redis, &[]);
     hand_over(Kind::Redpoll, Kind::Redis, &["--rdbcompression", "no", "--rdbchecksum", "no"]);
     hand_over(Kind::Redpoll, Kind::Redis, &["--maxmemory-policy", "allkeys-lfu"]);
 }
 
 #[test]
-fn what_redis_saved_is_loaded_here() {
+fn redpoll_loads_a_snapshot_from_redis() {
     hand_over(Kind::Redis, Kind::Redpoll, &[]);
     hand_over(Kind::Redis, Kind::Redpoll, &["--maxmemory-policy", "allkeys-lru"]);
 }

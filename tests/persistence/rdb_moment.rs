@@ -28,7 +28,7 @@ fn write(port: u16, writer: u64, done: &AtomicBool) {
 }
 
 #[test]
-fn what_changes_together_is_together_in_every_snapshot() {
+fn snapshots_never_contain_part_of_a_transaction() {
     let server = TestServer::start(&["--worker-threads", "2"]);
     let mut copy = TestServer::start(&[]);
     let (port, done) = (server.port(), AtomicBool::new(false));

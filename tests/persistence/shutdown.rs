@@ -203,7 +203,7 @@ fn an_endless_script_before_the_first_base_is_killed_or_fails_the_shutdown() {
 }
 
 #[test]
-fn sigterm_beside_an_endless_script_saves_or_leaves_the_server_responsive() {
+fn sigterm_during_an_endless_script_saves_or_leaves_the_server_responsive() {
     for_each(&[false, true], |writes| {
         let mut server = TestServer::start(
             &[&DIRECTIVES[..], &["--busy-reply-threshold", "50", "--save", "3600 1"]].concat(),

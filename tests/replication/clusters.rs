@@ -66,7 +66,7 @@ fn count(ports: &[u16], stop: &AtomicBool, counted: &AtomicI64) {
 }
 
 #[test]
-fn a_failover_by_hand_loses_nothing() {
+fn manual_failover_loses_no_write() {
     let (cluster, replicas) = cluster();
     let old = &cluster.nodes[0];
     let everyone = || cluster.nodes.iter().chain(&replicas);
@@ -115,7 +115,7 @@ fn eventually_counts(counted: &AtomicI64) {
 }
 
 #[test]
-fn a_replica_takes_over_from_a_primary_that_is_gone() {
+fn replica_is_promoted_when_its_primary_fails() {
     let (mut cluster, replicas) = cluster();
     assert!(cluster.nodes[0].client().call(&["SET", KEY, "value"]).is_ok());
     let all: Vec<&TestServer> = replicas.iter().collect();

@@ -37,7 +37,7 @@ fn digest(node: &TestServer) -> String {
 }
 
 #[test]
-fn old_data_of_the_same_history_is_served_until_the_copy_is_complete() {
+fn old_dataset_with_the_same_replid_is_served_during_async_loading() {
     for kind in [Redis, Redpoll] {
         let (primary, proxy, replica) = swapping(kind);
         let old = digest(&replica);
@@ -82,7 +82,7 @@ fn old_data_of_the_same_history_is_served_until_the_copy_is_complete() {
 }
 
 #[test]
-fn a_copy_that_is_cut_anywhere_leaves_the_data_as_it_was() {
+fn interrupted_full_sync_leaves_the_dataset_unchanged() {
     let (primary, proxy, replica) = swapping(Redpoll);
     let sub = start(Redpoll, &[]);
     follow(&sub, replica.port());
@@ -108,7 +108,7 @@ fn a_copy_that_is_cut_anywhere_leaves_the_data_as_it_was() {
 const MODES: [(&str, bool); 3] = [("disabled", true), ("on-empty-db", true), ("swapdb", false)];
 
 #[test]
-fn data_of_another_history_comes_back_when_the_copy_fails() {
+fn dataset_with_another_replid_is_served_again_after_a_failed_full_sync() {
     for (mode, serves) in MODES {
         let primary = start(Redpoll, &[]);
         let replica = start(Redpoll, &["--repl-diskless-load", mode]);
@@ -155,7 +155,7 @@ fn an_empty_replica_loads_from_the_connection() {
 }
 
 #[test]
-fn an_append_only_file_begins_anew_with_a_copy_that_was_loaded_beside() {
+fn aof_is_recreated_after_async_loading() {
     let primary = start(Redpoll, &[]);
     let directives = ["--repl-diskless-load", "swapdb", "--appendonly", "yes"];
     let mut replica = start(Redpoll, &directives);
@@ -196,7 +196,7 @@ fn expect_files(kind: Kind, (save, remove, kept): (&str, &str, bool)) {
 }
 
 #[test]
-fn snapshots_made_for_copies_are_removed_where_nothing_is_persisted() {
+fn sync_files_are_deleted_if_persistence_is_off() {
     let cases =
         [("", "yes", false), ("", "no", true), ("3600 1", "yes", true), ("3600 1", "no", true)];
     std::thread::scope(|scope| {
@@ -207,7 +207,7 @@ fn snapshots_made_for_copies_are_removed_where_nothing_is_persisted() {
 }
 
 #[test]
-fn a_copy_is_counted_as_what_was_loaded_last() {
+fn full_sync_sets_rdb_last_load_keys_loaded() {
     for kind in [Redis, Redpoll] {
         for mode in ["disabled", "swapdb"] {
             let primary = start(Redpoll, &[]);
@@ -221,7 +221,7 @@ fn a_copy_is_counted_as_what_was_loaded_last() {
 }
 
 #[test]
-fn functions_come_with_a_copy_and_with_the_stream() {
+fn functions_are_replicated_by_full_sync_and_stream() {
     // It writes nothing, so a replica may call it.
     let source = |name: &str| {
         let function = "flags={'no-writes'}, callback=function() return 1 end";
@@ -247,7 +247,7 @@ fn functions_come_with_a_copy_and_with_the_stream() {
 }
 
 #[test]
-fn who_wants_no_keys_gets_a_copy_without() {
+fn rdb_filter_only_omits_the_keys() {
     for kind in [Redis, Redpoll] {
         let primary = start(kind, &["--repl-diskless-sync", "no"]);
         fill(&primary, "a:");

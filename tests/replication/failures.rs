@@ -6,7 +6,7 @@ use support::eventually;
 use crate::nodes::{follow, info, number, settle, start, tell};
 
 #[test]
-fn a_command_of_the_primary_that_fails_is_counted_or_ends_the_replica() {
+fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {
     for kind in [Redis, Redpoll] {
         let primary = start(Redpoll, &[]);
         let mut replica = start(kind, &["--replica-read-only", "no"]);
@@ -41,7 +41,7 @@ fn a_command_of_the_primary_that_fails_is_counted_or_ends_the_replica() {
 }
 
 #[test]
-fn a_failure_of_the_append_only_file_is_counted() {
+fn failed_command_from_the_aof_is_counted() {
     let mut server = start(Redpoll, &["--appendonly", "yes"]);
     tell(&server, "SET key string");
     server.stop();
@@ -56,7 +56,7 @@ fn a_failure_of_the_append_only_file_is_counted() {
 
 /// Valkey's primaries tell their replicas of slots that move.
 #[test]
-fn slots_that_move_are_no_failure() {
+fn propagated_cluster_setslot_is_not_an_error() {
     let mut server = start(Redpoll, &["--appendonly", "yes", "--cluster-enabled", "yes"]);
     server.stop();
     let file = server.folder().join("appendonlydir/appendonly.aof.1.incr.aof");
@@ -72,7 +72,7 @@ const ON_A_FULL_DISK: [&str; 4] =
     ["--replica-ignore-disk-write-errors", "yes", "--dbfilename", "blocked"];
 
 #[test]
-fn a_replica_that_cannot_save_ends_unless_it_is_told_to_go_on() {
+fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
     for kind in [Redis, Redpoll] {
         let primary = start(Redpoll, &[]);
         let mut replica = start(kind, &ON_A_FULL_DISK);

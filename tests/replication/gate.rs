@@ -42,7 +42,7 @@ fn a_write_is_not_acknowledged_before_there_is_a_replica() {
 }
 
 #[test]
-fn who_waits_for_ever_is_let_go_when_nothing_is_to_be_waited_for() {
+fn waiting_writer_is_released_by_a_setting_or_role_change() {
     let primary =
         start(Redpoll, &["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "0"]);
     let mut waiting = writer(&primary, b"SET k v\r\n");
@@ -57,7 +57,7 @@ fn who_waits_for_ever_is_let_go_when_nothing_is_to_be_waited_for() {
 }
 
 #[test]
-fn who_waits_for_a_file_is_told_that_there_is_none_any_more() {
+fn waitaof_fails_when_the_aof_is_turned_off() {
     let primary = start(Redpoll, &["--appendonly", "yes"]);
     let mut waiting = writer(&primary, b"WAITAOF 1 1 0\r\n");
     tell(&primary, "CONFIG SET appendonly no");

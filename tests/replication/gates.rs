@@ -68,7 +68,7 @@ fn writes_need_enough_replicas() {
 }
 
 #[test]
-fn wait_counts_replicas_that_have_it() {
+fn wait_counts_replicas_that_acknowledged_the_write() {
     for kind in [Redis, Redpoll] {
         let (primary, replica) = (start(Redpoll, &[]), start(kind, &[]));
         follow(&replica, primary.port());
@@ -86,7 +86,7 @@ fn wait_counts_replicas_that_have_it() {
 }
 
 #[test]
-fn who_waits_for_keys_is_let_go_when_the_node_becomes_a_replica() {
+fn blocked_client_is_disconnected_when_the_node_becomes_a_replica() {
     let (primary, replica) = (start(Redis, &[]), start(Redpoll, &[]));
     let mut waiting = replica.client();
     waiting.send(b"BLPOP list 0\r\n").expect("the server reads");
@@ -115,7 +115,7 @@ fn links_are_listed_and_can_be_killed() {
 }
 
 #[test]
-fn a_password_is_given_to_the_primary() {
+fn replica_authenticates_with_masterauth() {
     for (one, other) in [(Redis, Redpoll), (Redpoll, Redis)] {
         let primary = start(one, &["--requirepass", "secret"]);
         let replica = start(other, &[]);
@@ -128,7 +128,7 @@ fn a_password_is_given_to_the_primary() {
 }
 
 #[test]
-fn a_replica_goes_with_the_user_that_it_came_as() {
+fn replica_is_disconnected_when_its_user_is_deleted() {
     for kind in [Redis, Redpoll] {
         let (primary, replica) = (start(Redpoll, &[]), start(kind, &[]));
         tell(&primary, "ACL SETUSER copier on >secret +psync +replconf +ping");
@@ -146,7 +146,7 @@ fn a_replica_goes_with_the_user_that_it_came_as() {
 
 /// How far the history before was on the disk says nothing of the one that takes its place.
 #[test]
-fn what_a_replica_has_on_its_disk_is_counted_anew_with_a_copy() {
+fn full_sync_resets_the_fsynced_offset_of_a_replica() {
     let aof = ["--appendonly", "yes", "--appendfsync", "always"];
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &aof));
     let large = "x".repeat(100_000);

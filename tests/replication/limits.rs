@@ -42,7 +42,7 @@ fn client_of_replica(primary: &TestServer) -> String {
 }
 
 #[test]
-fn a_replica_that_is_too_far_behind_is_dropped_and_goes_on_later() {
+fn lagging_replica_is_disconnected_and_resyncs_partially() {
     for_each_pair(|kinds| {
         // Valkey keeps a replica that its backlog can still serve.
         if kinds.0 == Kind::Redis && !is_usual_reference() {
@@ -87,7 +87,7 @@ fn write_until_it_is_dropped(primary: &TestServer) {
 /// What it needs to go on is kept for a while, though the backlog has no room for it. Redis makes a
 /// full copy.
 #[test]
-fn a_replica_beyond_the_hard_limit_goes_on_where_it_was() {
+fn replica_beyond_the_hard_limit_resyncs_partially() {
     for_each_pair(|kinds| {
         if kinds.0 == Redis {
             return;
@@ -110,7 +110,7 @@ fn a_replica_beyond_the_hard_limit_goes_on_where_it_was() {
 
 /// Its copy takes longer than it takes to write more than the limit; with Redis that has no end.
 #[test]
-fn a_copy_is_not_given_up_for_what_is_written_meanwhile() {
+fn full_sync_is_not_aborted_by_concurrent_writes() {
     for_each_pair(|kinds| {
         if kinds.0 == Redis {
             return;
@@ -138,7 +138,7 @@ fn a_copy_is_not_given_up_for_what_is_written_meanwhile() {
 
 /// Nothing is kept for ever.
 #[test]
-fn a_replica_that_missed_much_more_than_the_limit_gets_a_copy() {
+fn replica_far_beyond_the_limit_gets_a_full_sync() {
     for_each_pair(|kinds| {
         let (primary, replica) = pair(kinds, &HARD_LIMIT, &[]);
         replica.pause();
@@ -151,7 +151,7 @@ fn a_replica_that_missed_much_more_than_the_limit_gets_a_copy() {
 }
 
 #[test]
-fn a_silent_primary_is_given_up() {
+fn replica_times_out_a_silent_primary() {
     for_each_pair(|kinds| {
         let (primary, replica) = pair(kinds, &["--repl-ping-replica-period", "1"], &[]);
         tell(&replica, "CONFIG SET repl-timeout 3");
@@ -166,7 +166,7 @@ fn a_silent_primary_is_given_up() {
 }
 
 #[test]
-fn a_silent_replica_is_given_up() {
+fn primary_times_out_a_silent_replica() {
     for_each_pair(|kinds| {
         let (primary, replica) = pair(kinds, &[], &[]);
         tell(&primary, "CONFIG SET repl-timeout 3");
@@ -180,7 +180,7 @@ fn a_silent_replica_is_given_up() {
 }
 
 #[test]
-fn a_backlog_without_replicas_is_dropped_and_the_history_renamed() {
+fn unused_backlog_is_freed_and_the_replid_changes() {
     for kind in [Redis, Redpoll] {
         let (primary, mut replica) = pair((kind, Redpoll), &["--repl-backlog-ttl", "1"], &[]);
         assert_eq!(info(&primary, "repl_backlog_active"), "1");
@@ -201,7 +201,7 @@ fn a_backlog_without_replicas_is_dropped_and_the_history_renamed() {
 }
 
 #[test]
-fn a_link_may_break_inside_a_hundred_megabytes() {
+fn partial_resync_resumes_inside_a_100_mb_value() {
     for_each_pair(|kinds| {
         let (primary, replica) = (start(kinds.0, &[]), start(kinds.1, &[]));
         tell(&primary, "CONFIG SET repl-backlog-size 256mb");

@@ -31,7 +31,7 @@ use support::{Client, Kind, Stop, TestServer, eventually, is_usual_reference};
 const PAIRS: [(Kind, Kind); 3] = [(Redis, Redpoll), (Redpoll, Redis), (Redpoll, Redpoll)];
 
 #[test]
-fn a_full_copy_and_then_the_stream() {
+fn replica_gets_a_full_sync_and_then_the_stream() {
     for (primary, replica) in PAIRS {
         for diskless in ["yes", "no"] {
             let primary = start(primary, &["--repl-diskless-sync", diskless]);
@@ -61,7 +61,7 @@ fn behind_proxy(primary: Kind, replica: Kind) -> (TestServer, Proxy, TestServer)
 }
 
 #[test]
-fn a_cut_link_is_made_good_from_the_log() {
+fn broken_link_recovers_by_partial_resync() {
     for (primary, replica) in PAIRS {
         let (primary, proxy, replica) = behind_proxy(primary, replica);
         proxy.close();
@@ -99,7 +99,7 @@ fn a_link_may_break_inside_a_transaction_and_inside_a_value() {
 }
 
 #[test]
-fn a_link_may_break_inside_a_full_copy() {
+fn replica_recovers_from_a_broken_link_during_a_full_sync() {
     for (primary, replica) in PAIRS {
         for diskless in ["yes", "no"] {
             let primary = start(primary, &["--repl-diskless-sync", diskless]);
@@ -116,7 +116,7 @@ fn a_link_may_break_inside_a_full_copy() {
 }
 
 #[test]
-fn a_replica_that_missed_too_much_gets_a_copy() {
+fn replica_beyond_the_backlog_gets_a_full_sync() {
     for (primary, replica) in PAIRS {
         let (primary, proxy, replica) = behind_proxy(primary, replica);
         assert!(primary.client().run("CONFIG SET repl-backlog-size 16384").is_ok());
@@ -134,7 +134,7 @@ fn a_replica_that_missed_too_much_gets_a_copy() {
 }
 
 #[test]
-fn replicas_of_replicas_read_the_same_bytes() {
+fn chained_replicas_receive_the_same_stream() {
     for kinds in [[Redis, Redpoll, Redis, Redpoll], [Redpoll, Redis, Redpoll, Redpoll]] {
         let nodes = kinds.map(|kind| start(kind, &[]));
         let [top, first, second, third] = &nodes;
@@ -159,7 +159,7 @@ fn replicas_of_replicas_read_the_same_bytes() {
 }
 
 #[test]
-fn several_replicas_share_one_copy() {
+fn several_replicas_share_one_full_sync() {
     // It waits until all three have asked.
     let waits = ["--repl-diskless-sync-delay", "600", "--repl-diskless-sync-max-replicas", "3"];
     let primary = start(Redpoll, &waits);
@@ -179,7 +179,7 @@ fn several_replicas_share_one_copy() {
 }
 
 #[test]
-fn what_expires_goes_when_the_primary_says_so() {
+fn replica_keeps_expired_keys_until_the_primary_deletes_them() {
     for (primary, replica) in PAIRS {
         let (primary, replica) = (start(primary, &[]), start(replica, &[]));
         follow(&replica, primary.port());
@@ -202,7 +202,7 @@ fn what_expires_goes_when_the_primary_says_so() {
 
 /// What the stream brings meanwhile comes after what is loaded, not between.
 #[test]
-fn a_replica_loads_its_dataset_again_under_the_stream() {
+fn replica_reloads_its_dataset_while_replicating() {
     let aof = ["--appendonly", "yes"];
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &aof));
     follow(&replica, primary.port());
@@ -233,7 +233,7 @@ fn a_replica_loads_its_dataset_again_under_the_stream() {
 
 /// What is loaded again may have expired meanwhile; replicas are told when it goes.
 #[test]
-fn what_expires_before_a_reload_goes_from_replicas_too() {
+fn keys_that_expire_before_a_reload_are_deleted_on_replicas() {
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &[]));
     follow(&replica, primary.port());
     settle(&primary, &[&replica]);

@@ -6,7 +6,7 @@ use support::eventually;
 use crate::nodes::{follow, info, settle, start, tell};
 
 #[test]
-fn what_a_replica_was_given_an_expiry_for_goes_without_its_primary() {
+fn writable_replica_expires_its_local_keys_itself() {
     for kind in [Redis, Redpoll] {
         let primary = start(Redpoll, &[]);
         let replica = start(kind, &["--replica-read-only", "no"]);

@@ -51,7 +51,7 @@ fn is(client: &mut Client, line: &str, expected: &str) {
 }
 
 #[test]
-fn what_a_replica_is_written_survives_a_crash() {
+fn replica_local_writes_survive_a_crash() {
     for kind in [Redis, Redpoll] {
         let (primary, mut replica) = (start(Redpoll, &[]), start(kind, &OWN));
         follow(&replica, primary.port());
@@ -104,7 +104,7 @@ fn what_a_replica_is_written_survives_a_crash() {
 
 /// Clients that wait on a replica are served what the stream brings.
 #[test]
-fn what_a_waiting_client_takes_from_the_stream_is_gone_after_a_crash() {
+fn element_popped_by_a_blocked_client_stays_gone_after_a_crash() {
     let primary = start(Redpoll, &[]);
     let mut replica = replica_of(&primary, &[]);
     let mut waiting = replica.client();
@@ -164,7 +164,7 @@ fn write(port: u16, id: u64, stop: &AtomicBool) {
 const MUCH: i64 = 50_000;
 
 #[test]
-fn own_writes_and_the_stream_are_in_the_file_in_the_order_in_which_they_were_run() {
+fn aof_has_local_and_replicated_writes_in_execution_order() {
     let primary = start(Redpoll, &[]);
     let mut replica = replica_of(&primary, &["--worker-threads", "3"]);
     let below = start(Redpoll, &[]);
@@ -204,7 +204,7 @@ fn own_writes_and_the_stream_are_in_the_file_in_the_order_in_which_they_were_run
 }
 
 #[test]
-fn what_a_replica_acknowledged_is_there_after_a_crash() {
+fn acknowledged_local_writes_survive_a_crash() {
     const ROUNDS: usize = 3;
     const WRITERS: usize = 3;
     let primary = start(Redpoll, &[]);
@@ -247,7 +247,7 @@ fn what_a_replica_acknowledged_is_there_after_a_crash() {
 
 /// What is not in the file is not acknowledged.
 #[test]
-fn a_full_disk_holds_back_what_a_replica_is_written() {
+fn full_disk_withholds_replies_to_local_writes() {
     const LIMIT: &str = "trap '' XFSZ; ulimit -S -f 400; exec \"$@\"";
     let primary = start(Redpoll, &[]);
     let mut directives = [&OWN[..], &["--logfile", "/dev/null"]].concat();
@@ -282,7 +282,7 @@ fn a_full_disk_holds_back_what_a_replica_is_written() {
 }
 
 #[test]
-fn a_node_keeps_its_own_writes_through_changes_of_its_role() {
+fn local_writes_survive_role_changes() {
     let lazily = [&OWN[..4], &["--appendfsync", "no"]].concat();
     let (first, mut second) = (start(Redpoll, &lazily), start(Redpoll, &lazily));
     follow(&second, first.port());
@@ -326,7 +326,7 @@ fn a_node_keeps_its_own_writes_through_changes_of_its_role() {
 
 /// A replica that makes room by itself.
 #[test]
-fn what_a_replica_evicts_is_gone_after_a_crash() {
+fn keys_evicted_on_a_replica_stay_gone_after_a_crash() {
     let primary = start(Redpoll, &[]);
     let policy = ["--replica-ignore-maxmemory", "no", "--maxmemory-policy", "allkeys-random"];
     let mut replica = replica_of(&primary, &policy);

@@ -19,7 +19,7 @@ fn save_and_restart(node: &mut TestServer) {
 }
 
 #[test]
-fn a_primary_that_comes_back_is_followed_without_a_new_copy() {
+fn restarted_primary_accepts_a_partial_resync() {
     for (primary, replica) in PAIRS {
         // What a replica has not read when its primary ends would cost it a copy.
         let patient = ["--shutdown-timeout", "100"];
@@ -40,7 +40,7 @@ fn a_primary_that_comes_back_is_followed_without_a_new_copy() {
 }
 
 #[test]
-fn a_replica_that_comes_back_goes_on_without_a_new_copy() {
+fn restarted_replica_does_a_partial_resync() {
     for (primary, replica) in PAIRS {
         let primary = start(primary, &[]);
         let mut replica =
@@ -60,7 +60,7 @@ fn a_replica_that_comes_back_goes_on_without_a_new_copy() {
 
 /// In a cluster the folder says that it is a replica, not the settings.
 #[test]
-fn a_replica_of_a_cluster_goes_on_without_a_new_copy() {
+fn restarted_cluster_replica_does_a_partial_resync() {
     for (primary, replica) in PAIRS {
         let cluster = TestCluster::of(&[primary]);
         let mut replica = TestCluster::apart(&[replica]).nodes.remove(0);
@@ -87,7 +87,7 @@ fn a_replica_of_a_cluster_goes_on_without_a_new_copy() {
 }
 
 #[test]
-fn a_flush_with_save_points_empties_the_file_too() {
+fn flushall_with_save_points_also_empties_the_snapshot() {
     for kind in [Redis, Redpoll] {
         let mut server = start(kind, &[]);
         let mut client = server.client();

@@ -10,7 +10,7 @@ use crate::nodes::{
 use crate::proxy::Proxy;
 
 #[test]
-fn a_promoted_replica_is_followed_without_a_new_copy() {
+fn promoted_replica_accepts_partial_resyncs() {
     for kinds in [[Redis, Redpoll, Redis], [Redpoll, Redpoll, Redpoll], [Redpoll, Redis, Redpoll]] {
         // Whoever hears a ping that the new primary does not has another history.
         let silent = ["--repl-ping-replica-period", "2147483647"];
@@ -39,7 +39,7 @@ fn a_promoted_replica_is_followed_without_a_new_copy() {
 }
 
 #[test]
-fn replicas_of_a_promoted_node_hear_of_the_new_name() {
+fn replicas_of_a_promoted_node_learn_the_new_replid() {
     for kinds in [[Redpoll, Redpoll, Redis], [Redis, Redpoll, Redpoll], [Redpoll, Redis, Redpoll]] {
         let nodes = kinds.map(|kind| start(kind, &[]));
         let [top, middle, bottom] = &nodes;
@@ -56,7 +56,7 @@ fn replicas_of_a_promoted_node_hear_of_the_new_name() {
 }
 
 #[test]
-fn a_primary_hands_its_role_over() {
+fn failover_command_swaps_primary_and_replica() {
     for kinds in [[Redpoll, Redis], [Redis, Redpoll], [Redpoll, Redpoll]] {
         let nodes = kinds.map(|kind| start(kind, &[]));
         let [old, new] = &nodes;
@@ -90,7 +90,7 @@ fn a_primary_hands_its_role_over() {
 }
 
 #[test]
-fn a_handover_that_cannot_be_is_refused_or_given_up() {
+fn impossible_failover_is_rejected_or_aborted() {
     let (primary, replica) = (start(Redpoll, &[]), start(Redis, &[]));
     let refused = |command: &str| primary.client().run(command).text();
     assert_eq!(refused("FAILOVER"), "ERR FAILOVER requires connected replicas.");
@@ -134,7 +134,7 @@ fn a_handover_that_cannot_be_is_refused_or_given_up() {
 
 /// By the time it can be asked it is a primary itself.
 #[test]
-fn a_handover_that_the_replica_refuses_ends_and_writes_go_on() {
+fn writes_resume_when_the_replica_rejects_a_failover() {
     for kinds in [[Redpoll, Redis], [Redis, Redpoll], [Redpoll, Redpoll]] {
         let (old, new) = (start(kinds[0], &[]), start(kinds[1], &[]));
         let proxy = Proxy::to(new.port());
@@ -196,7 +196,7 @@ fn a_node_that_starts_as_a_replica_takes_no_writes() {
 }
 
 #[test]
-fn a_replica_that_is_asked_for_a_count_keeps_the_bytes_of_its_primary() {
+fn pfcount_on_a_replica_does_not_modify_the_value() {
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &[]));
     follow(&replica, primary.port());
     primary.client().run("PFADD visitors one two three");

@@ -31,7 +31,7 @@ fn ends(node: &mut TestServer) {
 const CALLED_OFF: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 
 #[test]
-fn a_shutdown_waits_until_replicas_have_everything() {
+fn shutdown_waits_for_replicas_to_catch_up() {
     for kind in [Redis, Redpoll] {
         let (mut primary, replica) = behind(kind, &["--shutdown-timeout", "1000"]);
         let mut first = ask(&primary, &["SHUTDOWN"]);
@@ -80,7 +80,7 @@ fn a_shutdown_does_not_wait_for_ever() {
 }
 
 #[test]
-fn a_signal_shuts_down_as_the_settings_say() {
+fn shutdown_on_a_signal_obeys_the_settings() {
     for kind in [Redis, Redpoll] {
         let now = ["--shutdown-timeout", "1000", "--shutdown-on-sigterm", "now save"];
         let (mut primary, replica) = behind(kind, &now);
@@ -106,7 +106,7 @@ fn a_signal_shuts_down_as_the_settings_say() {
 }
 
 #[test]
-fn a_save_that_fails_calls_the_shutdown_off() {
+fn failed_save_cancels_the_shutdown() {
     for kind in [Redis, Redpoll] {
         let mut server = start(kind, &["--dbfilename", "taken"]);
         std::fs::create_dir_all(server.folder().join("taken/inside")).expect("a folder");
@@ -122,7 +122,7 @@ fn a_save_that_fails_calls_the_shutdown_off() {
 
 /// A replica that takes nothing of its full copy keeps the copy under way for `repl-timeout`.
 #[test]
-fn the_last_save_does_not_wait_for_a_full_copy() {
+fn final_save_does_not_wait_for_a_full_sync() {
     let mut primary = start(Redpoll, &["--repl-timeout", "1000", "--rdbcompression", "no"]);
     let mut client = primary.client();
     for index in 0..48 {

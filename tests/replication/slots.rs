@@ -40,7 +40,7 @@ fn cluster() -> (TestCluster, Vec<TestServer>) {
 }
 
 #[test]
-fn keys_of_a_slot_that_is_lost_go_everywhere() {
+fn keys_of_a_lost_slot_are_deleted_on_replicas_and_in_the_aof() {
     let (mut cluster, replicas) = cluster();
     let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
     for index in 0..50 {

@@ -41,7 +41,7 @@ fn cluster(other: Kind, replica: Kind) -> (TestCluster, TestServer) {
 }
 
 #[test]
-fn a_replica_keeps_the_data_of_a_primary_that_comes_back_without_them() {
+fn replica_is_promoted_when_its_primary_restarts_empty() {
     for (other, replica) in [(Redpoll, Redpoll), (Redis, Redpoll), (Redpoll, Redis)] {
         let (mut cluster, replica) = cluster(other, replica);
         cluster.nodes[0].kill();

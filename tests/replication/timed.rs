@@ -43,7 +43,7 @@ fn times(node: &TestServer, prefix: &str) -> String {
 }
 
 #[test]
-fn fields_that_expire_are_copied_and_streamed() {
+fn field_expiry_is_replicated_by_full_sync_and_stream() {
     for (primary, replica) in pairs() {
         for diskless in ["yes", "no"] {
             let primary = start(primary, &["--repl-diskless-sync", diskless]);
@@ -83,7 +83,7 @@ fn version(primary: &TestServer) -> String {
 }
 
 #[test]
-fn a_stream_is_of_the_version_that_it_needs() {
+fn full_sync_uses_the_rdb_version_that_its_values_need() {
     let primary = start(Redpoll, &["--repl-diskless-sync", "yes"]);
     let mut client = primary.client();
     client.run("SELECT 3");
@@ -97,7 +97,7 @@ fn a_stream_is_of_the_version_that_it_needs() {
 
 /// Redis 7.0 ends its process over a value that it does not know.
 #[test]
-fn a_replica_that_cannot_read_a_copy_is_told_so_and_tries_again() {
+fn replica_that_cannot_read_the_rdb_version_retries() {
     if !is_usual_reference() {
         return;
     }

@@ -23,7 +23,7 @@ fn others_go_on(server: &TestServer) {
 }
 
 #[test]
-fn who_needs_other_keys_does_not_notice_a_long_script() {
+fn long_script_does_not_block_clients_of_other_keys() {
     for workers in ["1", "2"] {
         let server = start(workers, &[]);
         let mut caller = begin_script(&server, &["EVAL", ENDLESS, "1", "mine"], "mine");
@@ -45,7 +45,7 @@ fn who_needs_other_keys_does_not_notice_a_long_script() {
 }
 
 #[test]
-fn a_script_that_has_everything_leaves_what_needs_no_keys_alone() {
+fn script_that_locks_all_keys_does_not_block_keyless_commands() {
     for workers in ["1", "2"] {
         let server = start(workers, &[]);
         let script = "redis.call('get', 'undeclared') while true do end";
@@ -64,7 +64,7 @@ fn a_script_that_has_everything_leaves_what_needs_no_keys_alone() {
 }
 
 #[test]
-fn what_has_written_ends_with_the_server_alone() {
+fn script_that_has_written_ends_only_by_shutdown() {
     let files = ["--appendonly", "yes", "--appendfsync", "always"];
     for script in [
         "redis.call('set', KEYS[1], 'half') while true do end",
@@ -90,7 +90,7 @@ fn what_has_written_ends_with_the_server_alone() {
 }
 
 #[test]
-fn a_rewrite_that_waits_for_a_script_stops_nobody() {
+fn rewrite_that_waits_for_a_script_blocks_no_client() {
     let server = start("2", &["--appendonly", "yes", "--appendfsync", "always"]);
     let mut caller = begin_script(&server, &["EVAL", ENDLESS, "1", "mine"], "mine");
     let mut client = server.client();
@@ -109,7 +109,7 @@ const LONG: &str = "local n = 0 for i = 1, 3e7 do n = n + 1 end
     return redis.call('append', KEYS[1], ARGV[1])";
 
 #[test]
-fn before_the_threshold_others_wait() {
+fn clients_wait_for_a_script_below_the_busy_threshold() {
     let server = TestServer::start(&["--worker-threads", "1"]);
     let mut callers: Vec<_> =
         (0..3).map(|_| begin(&server, &["EVAL", LONG, "1", "mine", "x"])).collect();
@@ -122,7 +122,7 @@ fn before_the_threshold_others_wait() {
 }
 
 #[test]
-fn a_transaction_with_a_script_leaves_others_alone() {
+fn long_script_in_a_transaction_does_not_block_other_clients() {
     for workers in ["1", "2"] {
         let server = start(workers, &[]);
         let mut client = server.client();
@@ -143,7 +143,7 @@ fn a_transaction_with_a_script_leaves_others_alone() {
 }
 
 #[test]
-fn who_waits_for_a_key_is_served_by_a_long_script() {
+fn blocked_clients_are_served_after_a_long_script() {
     let server = TestServer::start(&["--worker-threads", "2"]);
     let wait = |count: usize| {
         let wanted = format!("blocked_clients:{count}");
@@ -162,7 +162,7 @@ fn who_waits_for_a_key_is_served_by_a_long_script() {
 }
 
 #[test]
-fn a_replica_gets_what_its_script_does_not_use() {
+fn replica_applies_writes_to_keys_that_its_script_does_not_use() {
     let primary = start("1", &[]);
     let port = primary.port().to_string();
     let replica = start("2", &["--replicaof", "127.0.0.1", &port]);
@@ -188,7 +188,7 @@ fn a_replica_gets_what_its_script_does_not_use() {
 }
 
 #[test]
-fn a_replica_leads_although_a_script_reads() {
+fn replica_is_promoted_during_a_read_only_script() {
     let primary = start("1", &[]);
     let port = primary.port().to_string();
     let replica = start("1", &["--replicaof", "127.0.0.1", &port]);

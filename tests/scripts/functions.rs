@@ -16,7 +16,7 @@ fn stats(server: &TestServer) -> String {
 }
 
 #[test]
-fn a_long_function_holds_up_other_functions_alone() {
+fn long_function_blocks_other_functions_but_not_scripts() {
     for workers in ["1", "2"] {
         let server = start(workers, &[]);
         let mut client = server.client();
@@ -79,7 +79,7 @@ fn payloads_of_functions_are_exchanged_with_redis() {
 }
 
 #[test]
-fn redis_cli_saves_functions_alone() {
+fn redis_cli_saves_only_the_functions() {
     let server = TestServer::start(&[]);
     let mut client = server.client();
     client.call(&["FUNCTION", "LOAD", TOLD]);

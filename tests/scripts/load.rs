@@ -103,7 +103,7 @@ fn run(workers: &str, seed: u64) {
 }
 
 #[test]
-fn long_scripts_are_atomic_beside_everything_else() {
+fn long_scripts_are_atomic_under_concurrent_load() {
     run("1", 1);
     run("3", 100);
 }

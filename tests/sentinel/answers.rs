@@ -64,7 +64,7 @@ const QUESTIONS: &[&str] = &[
 ];
 
 #[test]
-fn answers_are_those_of_the_reference_in_both_protocols() {
+fn replies_match_redis_sentinel_in_both_protocols() {
     if !has_reference() {
         return;
     }
@@ -88,7 +88,7 @@ fn answers_are_those_of_the_reference_in_both_protocols() {
 }
 
 #[test]
-fn a_vote_outlives_the_process() {
+fn vote_survives_a_restart() {
     let server = TestServer::start(&[]);
     let port = server.port();
     let mut sentinel =
@@ -106,7 +106,7 @@ fn a_vote_outlives_the_process() {
 }
 
 #[test]
-fn passwords_are_asked_for_and_given_and_scripts_hear_of_events() {
+fn sentinel_authenticates_and_runs_notification_scripts() {
     let server = TestServer::start(&["--requirepass", "of-the-server"]);
     let lines = format!(
         "requirepass of-the-sentinel\nsentinel monitor m 127.0.0.1 {} 1\n\
@@ -134,7 +134,7 @@ fn passwords_are_asked_for_and_given_and_scripts_hear_of_events() {
 }
 
 #[test]
-fn the_name_of_the_program_makes_it_a_sentinel() {
+fn program_name_selects_sentinel_mode() {
     let folder = tempfile::tempdir().expect("a folder");
     let [program, file] =
         ["redpoll-sentinel", "sentinel.conf"].map(|name| folder.path().join(name));

@@ -5,7 +5,7 @@ use support::{Client, Kind, TestSentinel, TestServer, eventually};
 use crate::group::{Group, follows, has_reference};
 
 #[test]
-fn a_killed_primary_is_replaced_and_follows_when_it_is_back() {
+fn killed_primary_is_replaced_and_returns_as_a_replica() {
     let mut group = Group::start(Kind::Redpoll, &[], [Kind::Redpoll; 3]);
     let old = group.servers[0].port();
     let mut listeners: Vec<Client> = group.sentinels.iter().map(TestSentinel::client).collect();
@@ -53,7 +53,7 @@ fn sentinels_of_both_kinds_lead_and_vote_in_one_quorum() {
 }
 
 #[test]
-fn an_operator_has_a_primary_replaced() {
+fn sentinel_failover_command_replaces_the_primary() {
     let group = Group::start(Kind::Redpoll, &[], [Kind::Redpoll; 3]);
     let old = group.servers[0].port();
     let asked = || group.sentinels[0].client().run("SENTINEL FAILOVER m");

@@ -110,7 +110,7 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
 }
 
 #[test]
-fn no_answered_write_is_lost_with_its_primary() {
+fn failover_loses_no_acknowledged_write() {
     let mut group = promising();
     group.suspect_soon();
     round(&mut group, "started again without its data", |primary| {
@@ -126,7 +126,7 @@ fn no_answered_write_is_lost_with_its_primary() {
 }
 
 #[test]
-fn nobody_is_promoted_who_may_lack_an_answered_write() {
+fn replica_that_may_lack_an_acknowledged_write_is_not_promoted() {
     let mut group = promising();
     group.suspect_soon();
     assert!(group.servers[0].client().run("SET key value").is_ok());
@@ -155,7 +155,7 @@ fn nobody_is_promoted_who_may_lack_an_answered_write() {
 }
 
 #[test]
-fn an_operator_gives_up_what_nobody_has_any_more() {
+fn operator_forces_a_failover_after_data_loss() {
     let mut group = promising();
     assert!(group.servers[0].client().run("SET key value").is_ok());
     group.servers.iter_mut().for_each(TestServer::kill);
@@ -169,7 +169,7 @@ fn an_operator_gives_up_what_nobody_has_any_more() {
 
 /// Where one of the sentinels would promote anybody, nothing is promised, and INFO says so.
 #[test]
-fn a_sentinel_of_another_kind_leaves_all_as_it_is_there() {
+fn redis_sentinel_in_the_quorum_suspends_the_guarantee() {
     if !crate::group::has_reference() {
         return;
     }

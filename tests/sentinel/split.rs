@@ -115,8 +115,8 @@ fn split(number: u8, kind: Kind, settings: &[&str], apart: Duration) -> Outcome 
 }
 
 #[test]
-fn no_answered_write_is_lost_on_the_side_of_the_old_primary() {
-    if is_told_inside("split::no_answered_write_is_lost_on_the_side_of_the_old_primary") {
+fn partitioned_primary_loses_no_acknowledged_write() {
+    if is_told_inside("split::partitioned_primary_loses_no_acknowledged_write") {
         return;
     }
     let promise = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "200"];

@@ -20,7 +20,7 @@ fn round(sentinels: Kind) -> Duration {
 }
 
 #[test]
-fn a_replica_soon_takes_writes() {
+fn replica_accepts_writes_soon_after_the_primary_is_killed() {
     let rounds =
         std::env::var("REDPOLL_TAKEOVER_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
     let kinds = if has_reference() { &[Kind::Redpoll, Kind::Redis][..] } else { &[Kind::Redpoll] };

@@ -81,7 +81,7 @@ const READERS: &[&str] = &[
 ];
 
 #[test]
-fn readers_hear_of_changes() {
+fn readers_receive_invalidations() {
     compare(&[], READERS);
 }
 
@@ -182,7 +182,7 @@ fn prefixes_are_broadcast() {
 }
 
 #[test]
-fn another_connection_can_be_told_instead() {
+fn invalidations_can_be_redirected() {
     compare(
         &[],
         &[
@@ -225,7 +225,7 @@ fn another_connection_can_be_told_instead() {
 }
 
 #[test]
-fn wishes_that_make_no_sense_are_refused() {
+fn invalid_tracking_options_are_rejected() {
     compare(
         &[],
         &["

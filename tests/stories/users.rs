@@ -76,7 +76,7 @@ const REFUSALS: &[&str] = &[
 ];
 
 #[test]
-fn users_are_refused_what_the_reference_refuses_them() {
+fn permissions_are_enforced_as_on_redis() {
     compare(&[], REFUSALS);
 }
 
@@ -165,7 +165,7 @@ const CHANGES: &[&str] = &[
 ];
 
 #[test]
-fn changes_reach_connections_at_once() {
+fn acl_changes_apply_to_open_connections_at_once() {
     compare(&[], CHANGES);
 }
 
@@ -249,7 +249,7 @@ const RULES: &[&str] = &[
 ];
 
 #[test]
-fn rules_are_read_as_the_reference_reads_them() {
+fn acl_rules_are_parsed_as_on_redis() {
     let mut story = String::new();
     for rules in RULES {
         story += "root: ACL DELUSER t\n";

@@ -102,7 +102,7 @@ fn come_and_go(run: &Run, actor: u64) {
 }
 
 #[test]
-fn messages_come_in_order_and_only_to_those_who_listen() {
+fn messages_arrive_in_order_and_only_while_subscribed() {
     run(|run| {
         let ready = std::sync::Barrier::new(LISTENERS as usize + 1);
         std::thread::scope(|scope| {

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_request_gets_one_answer_however_it_is_cut() {
+    fn every_request_gets_one_reply_however_it_is_split() {
         let one = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
         for cut in 4..one.len() * 3 {
             let (all, mut out, mut requests) = (one.repeat(3), Vec::new(), Requests::default());

@@ -46,7 +46,7 @@ fn expression(rng: &mut Rng, depth: usize) -> String {
 }
 
 #[test]
-fn drawn_scripts_return_the_same() {
+fn random_scripts_have_equal_replies() {
     let seed = std::env::var("REDPOLL_DIFF_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let mut rng = Rng::from_seed(seed);
     let command = |number: usize| {

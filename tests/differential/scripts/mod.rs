@@ -53,7 +53,7 @@ fn compare(commands: &[Vec<Vec<u8>>]) -> Vec<String> {
 }
 
 #[test]
-fn scripts_return_the_same() {
+fn listed_scripts_have_equal_replies() {
     let script = |line: &str| line.replace('¶', "\n").into_bytes();
     let command = |line| vec![b"EVAL".to_vec(), script(line), b"0".to_vec()];
     let commands: Vec<_> = lines(include_str!("lines.txt")).map(command).collect();
@@ -62,7 +62,7 @@ fn scripts_return_the_same() {
 }
 
 #[test]
-fn commands_about_scripts_answer_the_same() {
+fn scripting_commands_have_equal_replies() {
     let words = |line: &str| words::split(line.as_bytes()).expect("balanced quotes");
     let commands: Vec<_> = lines(include_str!("commands.txt")).map(words).collect();
     let found = compare(&commands);
@@ -85,7 +85,7 @@ fn needs_newer_scripts(words: &[Vec<u8>]) -> bool {
 }
 
 #[test]
-fn replies_come_through_scripts_the_same() {
+fn commands_called_from_scripts_have_equal_replies() {
     const SCRIPTS: u64 = 12;
     let Some(pair) = Pair::start() else { return };
     let grammars = grammar::all(&mut pair.reference.client());

@@ -32,7 +32,7 @@ const MOMENTS: [Duration; 6] = [
 ];
 
 #[test]
-fn stories_are_told_alike() {
+fn scenarios_have_equal_replies() {
     // Most of the time they wait: all at once, each on servers of its own.
     let failures: Vec<String> = thread::scope(|scope| {
         let all: Vec<_> = STORIES.iter().map(|story| scope.spawn(|| failure(*story))).collect();

@@ -29,7 +29,7 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn whatever_happens_all_end_with_the_same_data() {
+fn all_nodes_converge_after_random_faults() {
     let runs = variable("REDPOLL_SOAK_RUNS").unwrap_or(1);
     let drawn = if runs == 1 { SEED } else { u64::from(std::process::id()) * 7919 + 1 };
     let first = variable("REDPOLL_SOAK_SEED").unwrap_or(drawn);

@@ -119,7 +119,7 @@ fn round(client: &mut Client, functions: &[(Form, Vec<String>)], seed: u64) -> (
 }
 
 #[test]
-fn node_answers_every_library_function_with_drawn_arguments() {
+fn node_answers_every_library_function_with_random_arguments() {
     with_large_stack(|| {
         let server = start();
         let mut client = server.client();

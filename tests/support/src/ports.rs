@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_port_is_returned_twice_nor_the_bus_port_of_another() {
+    fn free_port_never_repeats_a_port_or_a_bus_port() {
         let ports: BTreeSet<u16> = (0..200).map(|_| free_port()).collect();
         assert_eq!(ports.len(), 200);
         for port in &ports {
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_somebody_listens_on_is_left_out() {
+    fn free_port_skips_ports_in_use() {
         let next = free_port() + 1;
         let _taken = [next, next + 1 + BUS].map(|port| TcpListener::bind(("127.0.0.1", port)));
         for _ in 0..20 {
