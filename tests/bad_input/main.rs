@@ -1,5 +1,5 @@
-//! What no well-behaved client sends: the server answers as redis-server does, stays up, keeps
-//! serving others and does not grow.
+//! Malformed and abusive client input. The server must reply as redis-server does, keep serving
+//! other clients, and not grow.
 
 mod extremes;
 mod primary;
@@ -14,7 +14,7 @@ const MEGABYTE: u64 = 1 << 20;
 /// What a server may grow by while it is being abused.
 const GROWTH_MAX: u64 = 64 * MEGABYTE;
 
-/// Sends bytes, says that there is no more, and returns all that comes back.
+/// Sends bytes, closes the sending side, and returns all bytes received.
 fn exchange(server: &TestServer, bytes: &[u8]) -> String {
     let mut client = server.client();
     // A server that refuses early may close before everything is sent.
@@ -143,7 +143,8 @@ fn random_bytes_get_the_same_replies_as_on_redis() {
         let length = rng.usize(1..200);
         // No command starts so.
         let mut bytes = vec![b'~'];
-        // Zero bytes end lines in C, and only there; error texts of ours are UTF-8.
+        // Zero bytes are left out because they end strings in C, and high bytes because redpoll's
+        // error texts are UTF-8.
         bytes.extend((0..length).map(|_| rng.u8(1..128)));
         expect_equal(&reference, &subject, &bytes);
     }

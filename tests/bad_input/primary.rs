@@ -1,4 +1,4 @@
-//! What no well-behaved primary sends: the replica drops the link or goes on, and lives.
+//! A misbehaving primary. The replica must drop the link or continue, and never crash.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -11,10 +11,10 @@ use support::{TestServer, encode, eventually, free_port};
 use crate::expect_alive;
 
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
-/// A test that has not read by then has failed.
+/// The read timeout of the mock primary.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A snapshot without keys that says this of itself.
+/// A snapshot with these auxiliary fields and no keys.
 fn snapshot(said: &[(&str, &str)]) -> Vec<u8> {
     let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
     let said: Vec<u8> = said
@@ -45,7 +45,8 @@ fn request(from: &mut impl BufRead) -> Option<Vec<Vec<u8>>> {
     Some(words)
 }
 
-/// Greets one replica properly, and answers its PSYNC with `lie`, until the link is dropped.
+/// Performs a valid handshake with one replica and answers its PSYNC with `lie`. Returns when the
+/// link is dropped.
 fn tell(stream: TcpStream, lie: &[u8]) -> Option<()> {
     stream.set_read_timeout(Some(PATIENCE)).ok()?;
     let (mut to, mut from) = (stream.try_clone().ok()?, BufReader::new(stream));
@@ -60,7 +61,7 @@ fn tell(stream: TcpStream, lie: &[u8]) -> Option<()> {
     }
 }
 
-/// A replica that is told `lie`, and whether it has dropped the link over that.
+/// Starts a replica of a mock primary that sends `lie`. The flag is set when the link is dropped.
 fn told(lie: &[u8], directives: &[&str]) -> (TestServer, Arc<AtomicBool>) {
     let replica = TestServer::start(directives);
     let is_dropped = tell_replica(&replica, lie);
@@ -102,7 +103,9 @@ fn replica_survives_invalid_replication_ids_and_offsets() {
             scope.spawn(move || {
                 let (replica, _) = told(&lie, &[]);
                 let value = || replica.client().run("GET key").to_string();
-                eventually(&format!("{answer:?}: it goes on"), || value() == "\"value\"");
+                eventually(&format!("{answer:?}: the replica applies the stream"), || {
+                    value() == "\"value\""
+                });
             });
         }
     });
@@ -180,7 +183,7 @@ fn client_only_commands_in_the_stream_do_not_drop_the_link() {
     eventually("the last one was run", || value() == "\"value\"");
 }
 
-/// A replica would have other data than its primary, and nobody would know.
+/// Otherwise the replica would silently diverge from its primary.
 #[test]
 fn replica_does_not_skip_a_write_that_it_cannot_apply() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
@@ -194,18 +197,18 @@ fn replica_does_not_skip_a_write_that_it_cannot_apply() {
         let lie = [&answer[..], &sized(&snapshot(&[])), &stream].concat();
         let (replica, is_dropped) = told(&lie, &[]);
         eventually("the link is dropped", || is_dropped.load(Ordering::SeqCst));
-        eventually("it is told why", || {
+        eventually("the replica logs the reason", || {
             replica.log().contains(&format!("differ from the primary's: {name} cannot be run"))
         });
         assert!(!replica.log().contains("secret"));
-        // The next copy will most likely meet the same.
-        eventually("it takes its time", || replica.log().contains("after a pause seconds=1"));
+        // The next full sync will probably fail in the same way.
+        eventually("the replica backs off", || replica.log().contains("after a pause seconds=1"));
         let stats = replica.client().run("INFO stats").text();
         assert!(!stats.contains("unexpected_error_replies:0"), "{stats}");
     }
 }
 
-/// Nothing is thrown away for a copy that is no use.
+/// The replica must not discard its data for a snapshot that it cannot load.
 #[test]
 fn unreadable_full_sync_leaves_the_dataset_unchanged() {
     let answer = format!("+FULLRESYNC {ID} 7\r\n").into_bytes();
@@ -220,7 +223,7 @@ fn unreadable_full_sync_leaves_the_dataset_unchanged() {
             assert!(replica.client().run("SET own value").is_ok());
             let dropped = tell_replica(&replica, &[&answer[..], &sized(&copy)].concat());
             eventually("the link is dropped", || dropped.load(Ordering::SeqCst));
-            eventually("it is told why", || replica.log().contains(reason));
+            eventually("the replica logs the reason", || replica.log().contains(reason));
             eventually("the data is served", || {
                 replica.client().run("MGET own a").to_string().contains("value")
             });

@@ -83,10 +83,10 @@ fn cluster_clients_continue_after_a_failover() {
     };
     let mut stories = commands.map(start);
     stories.iter_mut().for_each(|story| story.expect("ready"));
-    // Whoever stands still for a moment has no replica take over, which might cost a write.
+    // A brief stall of another primary must not cause a failover, which could lose a write.
     forbid_elections([&replicas.nodes[0], &replicas.nodes[2]]);
     suspect_after(5_000, primaries.nodes.iter().chain(&replicas.nodes));
-    // What applications have been told is on the replica.
+    // Wait until the replica has every acknowledged write.
     let mut client = primaries.nodes[1].client();
     assert!(client.run("SET {jobs}last 1").is_ok());
     assert_eq!(client.run("WAIT 1 0").int(), 1);

@@ -1,8 +1,9 @@
-//! Client libraries on live nodes and clusters, unchanged: redis-py, valkey-py, ioredis, node-redis
-//! and the `redis` crate; and applications that live by scripts: Celery, BullMQ, locks, limiters.
+//! Unmodified client libraries against live nodes and clusters: redis-py, valkey-py, ioredis,
+//! node-redis and the `redis` crate. Also applications that depend on Lua scripts: Celery, BullMQ,
+//! locks and rate limiters.
 //!
-//! `scripts/test` installs the Python and Node libraries under target/test-tools; a missing one
-//! fails the test unless the variable `REDPOLL_CLIENTS` is `none`.
+//! `scripts/test` installs the Python and Node libraries under target/test-tools. A missing library
+//! fails the test unless `REDPOLL_CLIENTS` is `none`.
 
 mod failover;
 mod moving;
@@ -117,7 +118,7 @@ async fn the_redis_crate_uses_the_cluster_asynchronously() {
 
 fn cluster_client(cluster: &TestCluster) -> redis::cluster::ClusterClient {
     let builder = redis::cluster::ClusterClientBuilder::new(urls(cluster));
-    // One second is what it would wait: too little for a slow machine.
+    // The default of one second is too short for a slow machine.
     let patient = builder.connection_timeout(Duration::from_secs(60));
     patient.build().expect("three addresses")
 }
@@ -132,10 +133,10 @@ fn run_on_one_node(command: &mut Command) {
     assert_eq!(said.trim(), "passed");
 }
 
-/// Starts a script with pipes to it; what it complains of becomes the test's output.
+/// Starts a script with pipes, and forwards its stderr to the test's output.
 ///
-/// Node makes the pipes that it inherits non-blocking, and leaves them so when it is killed. Were
-/// that the pipe of the whole run, a later suite would die of printing much.
+/// Node makes inherited pipes non-blocking and leaves them so when it is killed. If it inherited
+/// the pipe of the whole test run, a later suite would fail when it prints much.
 fn start_script(command: &mut Command) -> Child {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("starting {command:?}: {error}"));

@@ -1,5 +1,5 @@
-//! Applications on clusters whose slots move: with whole slots handed over at once they never
-//! notice; when keys go one by one they may be refused, and lose nothing.
+//! Applications during slot migration. Atomic migration must be invisible to them. Key-by-key
+//! migration may cause retryable errors, but loses nothing.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +41,7 @@ impl Application {
         }
     }
 
-    /// Everything once, for the n-th time.
+    /// Runs round `n` of the workload and checks every reply.
     fn work(&mut self, tag: &str, n: i64) {
         let key = |name: &str| format!("{{{tag}}}:{name}");
         assert_eq!(self.ask::<i64>(|link| link.incr(key("count"), 1)), n, "{tag}");
@@ -77,7 +77,7 @@ fn tags(name: &str, moved: usize) -> Vec<String> {
     all().filter(is_first).take(8).chain(all().filter(|tag| !is_first(tag)).take(8)).collect()
 }
 
-/// Has applications of three kinds work while something happens.
+/// Runs applications on three client libraries while `happens` executes.
 fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnOnce()) {
     let Some(tools) = tools() else { return };
     let start = |name: &str, program: &mut Command| {
@@ -131,7 +131,7 @@ fn applications_keep_working_during_slot_migration() {
         let (is_done, said) = redis_cli(&reshard);
         assert!(is_done, "{said}");
     });
-    // It stays when it has left: applications may still be connected to it.
+    // The node keeps running after its removal, because applications may still be connected to it.
     let added = TestCluster::apart(&[Kind::Redpoll]);
     let fourth = added.addresses().remove(0);
     work_while(&cluster, "strict", 2 * moved, || {

@@ -1,5 +1,5 @@
-//! Clients that ask sentinels where the primary is, while one primary after the other is killed,
-//! stands still or is cut off: redis-py, ioredis, Perl's Redis and the `redis` crate.
+//! Sentinel clients (redis-py, ioredis, Perl's Redis and the `redis` crate) while successive
+//! primaries are killed, paused or partitioned.
 
 use std::io::Write;
 use std::path::Path;
@@ -15,7 +15,7 @@ use support::{Client, Kind, TestSentinel, TestServer, eventually, until};
 use crate::failover::Story;
 use crate::{script, tools};
 
-/// Clients do not wait longer for anything.
+/// The timeout of one client attempt.
 const LIMIT: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(180);
 
@@ -57,16 +57,16 @@ impl Group {
         named[0].filter(|_| named.iter().all(|one| *one == named[0]))
     }
 
-    /// The others follow the primary, and all sentinels know them.
+    /// Waits until the other servers replicate from the primary and all sentinels know them.
     fn wait_until_well(&self) {
         let is_well = |sentinel: &TestSentinel| {
             let info = sentinel.client().run("INFO sentinel").text();
             info.contains("status=ok") && info.contains("slaves=2,sentinels=3")
         };
-        eventually("the group is well", || {
+        eventually("the group is healthy", || {
             let Some(primary) = self.primary() else { return false };
             let ip = self.machines[primary].ip();
-            // Whose role changes loses its clients.
+            // A server disconnects its clients when its role changes.
             let ask = |port| Client::try_connect(port)?.try_call(&["INFO", "replication"]);
             let follows = |at: usize| {
                 let info = self.machines[at].run(|| ask(self.servers[at].port()));

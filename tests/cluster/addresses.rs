@@ -1,4 +1,4 @@
-//! Where nodes are, and the file in which they remember that.
+//! Node addresses and their persistence in `nodes.conf`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -55,10 +55,12 @@ fn node_can_announce_a_host_name() {
     let moved = format!("MOVED 15495 localhost:{}", named.port());
     eventually("clients are told the name", || other.client().run("GET a").text() == moved);
 
-    // Longer than what a message has room for.
+    // The name is too long for the address field of a bus message.
     let name = "redis-0.redis-headless.production.svc.cluster.local";
     assert!(named.client().call(&["CONFIG", "SET", "cluster-announce-ip", name]).is_ok());
-    eventually("it is where it is seen", || reaches(&other, &named, "127.0.0.1"));
+    eventually("the node is reached at its observed address", || {
+        reaches(&other, &named, "127.0.0.1")
+    });
     assert_eq!(named.client().run("PING").to_string(), "+PONG");
 }
 
@@ -71,8 +73,8 @@ fn node_keeps_running_while_nodes_conf_is_unwritable() {
     node.set_directives(&[&CLUSTER[..], &["--cluster-config-file", "volume/nodes.conf"]].concat());
     node.restart();
     let file = volume.join("nodes.conf");
-    eventually("it has begun", || file.exists());
-    eventually("it is no business of others", || {
+    eventually("nodes.conf exists", || file.exists());
+    eventually("only the owner can access nodes.conf", || {
         fs::metadata(&file).is_ok_and(|file| file.permissions().mode() & 0o077 == 0)
     });
 

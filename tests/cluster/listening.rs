@@ -1,4 +1,4 @@
-//! Messages across nodes, and connections that wait when a slot moves.
+//! Pub/sub across nodes, and blocked clients when a slot moves.
 
 use support::{Client, TestCluster, TestServer, eventually};
 
@@ -12,7 +12,8 @@ fn id_of(node: &TestServer) -> String {
 
 /// Gives the slot, which has no keys, to another node.
 fn hand_over(from: &TestServer, to: &TestServer) {
-    // Who imports a slot takes it with a new epoch, which the old owner cannot contest.
+    // The importing node takes the slot with a new config epoch, which the old owner cannot
+    // contest.
     let import = format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id_of(from));
     assert!(to.client().run(&import).is_ok());
     let command = format!("CLUSTER SETSLOT {SLOT} NODE {}", id_of(to));
@@ -57,7 +58,7 @@ fn shard_channels_belong_to_slots() {
     assert_eq!(message.to_string(), "[\"smessage\", \"a\", \"hi\"]");
 
     hand_over(owner, other);
-    let gone = listener.read().expect("word of the end of the subscription");
+    let gone = listener.read().expect("an unsubscribe message");
     assert_eq!(gone.to_string(), "[\"sunsubscribe\", \"a\", (integer) 0]");
     subscribed(&mut other.client(), "SSUBSCRIBE a");
 }

@@ -1,4 +1,4 @@
-//! Stories about clusters of processes: made with stock tools, broken, mended, and mixed with
+//! Clusters of real processes: creation with redis-cli, failures, recovery, and mixed clusters with
 //! redis-server nodes.
 
 mod addresses;
@@ -18,10 +18,10 @@ use support::{
     program_exists, redis_cli, suspect_after,
 };
 
-/// How long a node may be silent, in milliseconds, where one is to be suspected soon...
+/// The node timeout in milliseconds while a test expects a failure to be detected.
 const SOON: u32 = 2000;
-/// ...and where none is to be. Not before all are well again: a node that has failed is taken back
-/// after twice this time.
+/// The node timeout while no failure is expected. Set it only after all nodes have recovered: the
+/// FAIL flag is cleared after twice the node timeout.
 const LATE: u32 = 30_000;
 
 /// A key of each of three equal parts of the slots, with its slot.
@@ -101,7 +101,7 @@ fn all_nodes_report_the_same_owners() {
     assert_eq!(owners(&cluster.nodes[0])[1].items()[0], Value::Int(5461));
 }
 
-/// Every node says the same of all, once what is new has got around.
+/// Waits until all nodes have the same view of the cluster.
 #[track_caller]
 fn expect_one_view(cluster: &TestCluster) {
     let mut seen: Vec<Vec<NodeView>> = Vec::new();
@@ -112,8 +112,8 @@ fn expect_one_view(cluster: &TestCluster) {
     assert!(is_one, "{seen:#?}");
 }
 
-/// Two of three primaries crash. The third alone may suspect but not condemn them; when one is
-/// back, both condemn the other; when all are back, they are who they were.
+/// Two of three primaries crash. The survivor alone can mark them PFAIL but not FAIL. When one
+/// returns, the two mark the third as FAIL. When all are back, the view is the original one.
 #[test]
 fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
     let mut cluster = TestCluster::start(3);
@@ -133,7 +133,7 @@ fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
 
     cluster.nodes[1].restart();
     suspect_after(SOON, &cluster.nodes[1..2]);
-    eventually("the two that live condemn the third", || {
+    eventually("the two live nodes mark the third as FAIL", || {
         cluster.nodes[..2].iter().all(|node| view_of(node, &cluster.nodes[2]).has_flag("fail"))
     });
     let revived = view_of(&cluster.nodes[1], &cluster.nodes[1]);
@@ -142,7 +142,7 @@ fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
     cluster.nodes[2].restart();
     cluster.wait_until_up();
     suspect_after(LATE, &cluster.nodes);
-    eventually("everybody is who they were, in everybody's eyes", || {
+    eventually("every node has the original view", || {
         cluster.nodes.iter().all(|node| nodes_seen_by(node) == before)
     });
     expect_redirects(&cluster);
@@ -169,7 +169,7 @@ fn paused_node_is_marked_fail_and_rejoins() {
     cluster.nodes[1].pause();
     let condemned =
         || [0, 2].iter().all(|n| view_of(&cluster.nodes[*n], &cluster.nodes[1]).has_flag("fail"));
-    eventually("the hung node is condemned", condemned);
+    eventually("the paused node is marked FAIL", condemned);
     cluster.nodes[1].resume();
     cluster.wait_until_up();
 }
@@ -179,10 +179,10 @@ fn mixed_cluster_works(kinds: &[Kind]) {
     expect_redirects(&cluster);
     expect_one_view(&cluster);
     suspect_after(SOON, &cluster.nodes);
-    // The last node crashes: both kinds condemn it and take it back.
+    // The last node crashes. Both kinds of node mark it FAIL and accept it back.
     let last = cluster.nodes.len() - 1;
     cluster.nodes[last].kill();
-    eventually("all others condemn the last node", || {
+    eventually("all others mark the last node as FAIL", || {
         let (dead, others) = cluster.nodes.split_last().expect("three nodes");
         others.iter().all(|node| view_of(node, dead).has_flag("fail"))
     });

@@ -1,4 +1,4 @@
-//! Whole slots move at once, with their keys.
+//! Atomic slot migration.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -44,7 +44,7 @@ pub fn await_state(node: &TestServer, state: &str) {
     assert!(is_there, "expected {state}, not {last}");
 }
 
-/// Follows MOVED; any other error is the test's to see.
+/// Follows MOVED redirects and returns any other reply.
 fn ask(nodes: &[TestServer], at: &mut Client, words: &[&str]) -> Value {
     loop {
         let reply = at.call(words);
@@ -115,7 +115,7 @@ fn all_types_migrate_under_writes_without_client_errors() {
     assert!(source.client().run("GET {b}text").is_error_of("MOVED"));
 }
 
-/// A migration that does not come to its end before it is let go, and keys for it.
+/// Writes keys and starts a migration that is throttled until the test lifts the rate limit.
 fn hold(source: &TestServer, target: &TestServer) {
     let mut client = source.client();
     for at in 0..300 {
@@ -124,7 +124,7 @@ fn hold(source: &TestServer, target: &TestServer) {
     tell(source, "CONFIG SET cluster-migration-max-rate 100");
     migrate(source, "3300 3300", target);
     eventually("some keys have come", || {
-        // As Valkey, whose tools look there.
+        // Importing keys are counted here, as in Valkey, whose tools rely on it.
         target.client().run("CLUSTER COUNTKEYSINSLOT 3300") != Value::Int(0)
     });
 }
@@ -133,7 +133,7 @@ fn hold(source: &TestServer, target: &TestServer) {
 fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    // The first pieces of a copy are sent before there is anything to wait for.
+    // The first chunks of the snapshot are sent before the rate limit applies.
     tell(source, "SET {b}first value");
     hold(source, target);
     let mut client = target.client();
@@ -167,7 +167,7 @@ fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
     assert_eq!(nothing.text(), "ERR No migrations ongoing");
 }
 
-/// Without the job nobody knows whose keys these are: they must not be served, nor come back.
+/// The migration job is lost in the crash, so its keys must neither be served nor reappear.
 #[test]
 fn killed_target_drops_partially_imported_keys() {
     let mut cluster = TestCluster::start(2);
@@ -187,7 +187,8 @@ fn killed_target_drops_partially_imported_keys() {
     assert_eq!(target.client().run("DBSIZE"), Value::Int(300));
 }
 
-/// The kill comes after more and more answered writes: before, in and after the hand-over.
+/// Each round kills a node after more acknowledged writes: before, during and after the ownership
+/// transfer.
 #[test]
 fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
     let mut cluster = TestCluster::start(2);
@@ -214,7 +215,7 @@ fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
         victim.kill();
         victim.restart();
         cluster.wait_until_up();
-        eventually("one node serves all that was answered, and the other has nothing", || {
+        eventually("one node has every acknowledged write, and the other has no keys", || {
             let ask = |node: usize, command| cluster.nodes[node].client().run(command);
             let is_over = |node| ["", "success", "failed"].contains(&&*job(node, "state"));
             source = usize::from(ask(0, "GET {b}count").is_error());
@@ -234,14 +235,14 @@ fn operator_can_pause_and_resume_a_migration() {
     assert_eq!(job(source, "halted"), "1");
     tell(source, "CONFIG SET cluster-migration-max-rate 0");
     eventually("all is copied", || job(source, "state") == "waiting-to-pause");
-    eventually("that is told, too", || job(source, "keys_done") == "300");
+    eventually("the progress is reported", || job(source, "keys_done") == "300");
     tell(source, "SET {b}late value");
     tell(source, &format!("CLUSTER RESUMESLOTMIGRATIONS {}", job(source, "name")));
     await_state(source, "success");
     assert_eq!(target.client().run("GET {b}late").text(), "value");
 }
 
-/// The target's replica has what arrives, and knows whose it is, whoever of the two leads.
+/// The target's replica receives the imported keys and tracks their import state across failovers.
 #[test]
 fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     let cluster = TestCluster::start(3);
@@ -268,8 +269,10 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
 
     tell(source, "CONFIG SET cluster-migration-max-rate 0");
     tell(&replica, "CONFIG SET min-replicas-to-ack 1");
-    eventually("it leads", || replica.client().run("ROLE").items()[0].text() == "master");
-    eventually("it is followed", || {
+    eventually("the replica is promoted", || {
+        replica.client().run("ROLE").items()[0].text() == "master"
+    });
+    eventually("the new primary has an online replica", || {
         replica.client().run("INFO replication").text().contains("state=online")
     });
     migrate(source, "3300 3300", &replica);
@@ -277,7 +280,7 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     eventually("the replica shows them now", || target.client().run("DBSIZE") == Value::Int(300));
     suspect_after(SOON, cluster.nodes.iter().chain([&replica]));
     replica.kill();
-    eventually("the former target leads again", || {
+    eventually("the former target is primary again", || {
         target.client().run("STRLEN {b}1") == Value::Int(1000)
     });
 }
@@ -301,7 +304,7 @@ fn target_imports_slots_with_cluster_migration_import() {
     assert_eq!(client.run("CLUSTER MIGRATION CANCEL ALL"), Value::Int(0));
 }
 
-/// With Valkey 9 as the reference; others have nothing that could be asked for.
+/// Needs Valkey 9 as the reference; other references lack these commands.
 #[test]
 fn slots_move_to_valkey_and_back() {
     let cluster = TestCluster::of(&[Redpoll, Redis]);

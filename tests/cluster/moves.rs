@@ -1,4 +1,4 @@
-//! A slot is on its way between two primaries when one of them dies.
+//! Key-by-key slot migration with failures of the source or the target.
 
 use support::Kind::Redpoll;
 use support::{
@@ -33,7 +33,7 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
         eventually("it follows", || {
             primary.client().run("INFO replication").text().contains("state=online")
         });
-        // It must know both ends of the move before it hears of one.
+        // The replica must know both nodes before it receives the slot's migration state.
         let everyone: Vec<&TestServer> = cluster.nodes.iter().chain([&replica]).collect();
         wait_until_up(&everyone);
         tell(source, &format!("SET {KEY} value"));
@@ -52,7 +52,7 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
             false => (&cluster.nodes[0], &replica),
         };
         let asks = format!("-ASK 3300 127.0.0.1:{}", target.port());
-        eventually("clients are sent after the key", || {
+        eventually("clients get an ASK redirect", || {
             source.client().run(&format!("GET {KEY}")).to_string() == asks
         });
         eventually("the target has the key", || {
@@ -69,7 +69,7 @@ fn open_slot(cluster: &TestCluster) {
     tell(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
 }
 
-/// A key may have come although nobody was told so: then both ends have it.
+/// If the reply to a transfer is lost, both nodes have the key.
 #[test]
 fn redis_cli_fixes_a_migration_whose_replies_were_lost() {
     let cluster = TestCluster::start(3);
@@ -99,7 +99,7 @@ fn redis_cli_fixes_a_migration_whose_replies_were_lost() {
     assert_eq!(counts, [Value::Int(0), Value::Int(0), Value::Int(5)], "each key once");
 }
 
-/// What differs is for the operator to decide.
+/// The operator must resolve a conflict between different values.
 #[test]
 fn migrate_fails_if_the_target_has_a_different_value() {
     let cluster = TestCluster::start(2);
@@ -125,7 +125,7 @@ fn new_replica_learns_migrating_and_importing_slots() {
     for replica in &replicas {
         tell(replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
     }
-    // They must know both ends of the move before they hear of one.
+    // The replicas must know both nodes before they receive the slot's migration state.
     wait_until_up(&cluster.nodes.iter().chain(&replicas).collect::<Vec<_>>());
     for (replica, primary) in replicas.iter().zip([source, target]) {
         let replicate = format!("CLUSTER REPLICATE {}", id(primary));
@@ -141,8 +141,8 @@ fn new_replica_learns_migrating_and_importing_slots() {
     }
 }
 
-/// With `min-replicas-to-ack`, who succeeds the source does not have a key that clients were sent
-/// after, and who succeeds the target has it.
+/// With `min-replicas-to-ack`, once clients are redirected for a key, a promoted replica of the
+/// source must not have the key, and a promoted replica of the target must have it.
 #[test]
 fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     let cluster = TestCluster::start(2);
@@ -163,7 +163,7 @@ fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
         tell(node, "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 300");
     }
     let asks = format!("-ASK 3300 127.0.0.1:{}", target.port());
-    eventually("the shard keeps its writes", || {
+    eventually("the source replies with ASK", || {
         source.client().run("GET {b}1").to_string() == asks
     });
     replica.pause();
@@ -201,6 +201,6 @@ fn migrate_blocks_only_clients_that_need_its_keys() {
     assert_eq!(
         reader.read().expect("an answer"),
         Value::Int(0),
-        "it has waited, and heard no BUSY"
+        "the reader waited and got no BUSY error"
     );
 }

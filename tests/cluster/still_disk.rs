@@ -1,4 +1,4 @@
-//! A disk that takes nothing for ten seconds: whoever waits for it waits, and nobody else.
+//! A disk that stalls for ten seconds. Only commands that need the disk may wait.
 
 use std::fs;
 use std::path::Path;
@@ -9,12 +9,12 @@ use support::{
     wait_until_up,
 };
 
-/// How long the disk stands still: several times as long as a node may be silent.
+/// The duration of the stall: more than twice the node timeout.
 const STILL: Duration = Duration::from_secs(10);
-/// How long that is, in milliseconds.
+/// The node timeout in milliseconds.
 const PATIENCE: u32 = 4000;
 
-/// Syncs end when there is no file any more that the variable names.
+/// A preloaded library whose fsync blocks while the file named by `DISK_STANDS_STILL` exists.
 const SYNCS: &str = r#"
 #include <stdlib.h>
 #include <sys/syscall.h>
@@ -104,9 +104,9 @@ fn stalled_disk_causes_no_failover_and_blocks_no_other_client() {
         asked += 1;
     }
     assert!(asked > 0);
-    assert_eq!(roles(), before, "nobody was held for failed, or replaced");
+    assert_eq!(roles(), before, "no node was marked as failed or replaced");
     waits.set_read_limit(Duration::from_millis(50));
-    assert!(waits.read().is_err(), "an epoch is taken when it is on the disk");
+    assert!(waits.read().is_err(), "BUMPEPOCH must not reply before the epoch is saved");
 
     fs::remove_file(&still).expect("there");
     waits.set_read_limit(Duration::from_secs(120));

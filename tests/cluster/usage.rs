@@ -1,4 +1,4 @@
-//! What a cluster's slots hold and how much they are used.
+//! Per-slot statistics and commands: SLOT-STATS, CLUSTERSCAN and FLUSHSLOT.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ fn tell(node: &TestServer, command: &str) {
     assert!(reply.is_ok(), "{command}: {reply}");
 }
 
-/// The figures that SLOT-STATS tells of one slot.
+/// The metrics that SLOT-STATS reports for one slot.
 fn figures(node: &TestServer, slot: usize) -> BTreeMap<String, i64> {
     let told = node.client().run(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}"));
     let [of_slot] = <[Value; 1]>::try_from(told.items()).expect("one slot");
@@ -62,7 +62,7 @@ fn slot_stats_report_the_usage_of_a_slot() {
         assert_eq!(first.client().run(&format!("CLUSTER SLOT-STATS {words}")).text(), refusal);
     }
 
-    // Whoever gets the slot begins to count.
+    // The new owner counts from zero.
     tell(second, "CLUSTER SETSLOT 3300 IMPORTING {id}".replace("{id}", &id(first)).as_str());
     tell(second, "CLUSTER SETSLOT 3300 NODE {id}".replace("{id}", &id(second)).as_str());
     eventually("the slot is the other's", || figures(second, 3300)["key-count"] == 0);
@@ -121,7 +121,7 @@ fn clusterscan_finds_the_keys_of_all_shards() {
     assert_eq!(first.client().run("CLUSTER FLUSHSLOT 3300 SOON").text(), "ERR syntax error");
 }
 
-/// Commands about a slot come between others about its keys, which hold its lock.
+/// Slot commands are pipelined between key commands that hold the same slot's lock.
 #[test]
 fn slot_commands_run_between_commands_on_keys_of_that_slot() {
     let cluster = TestCluster::start(1);

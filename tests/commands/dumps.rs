@@ -1,4 +1,4 @@
-//! DUMP and RESTORE, among ourselves and with the reference server.
+//! DUMP and RESTORE, within redpoll and with the reference server.
 
 use redpoll::resp::Value;
 use support::start_oracle;
@@ -60,7 +60,7 @@ fn a_restored_key_has_the_expiry_it_was_given() {
     server.expect("PEXPIRETIME n", FUTURE);
     assert_eq!(restore(&mut server, "n", "0", &payload, "REPLACE"), "OK");
     server.expect("TTL n", "-1");
-    // What has expired already is not even made, but still replaces.
+    // An already expired key is not created, but still replaces the old one.
     assert_eq!(restore(&mut server, "n", "1", &payload, "REPLACE ABSTTL"), "OK");
     server.expect("EXISTS n", "0");
     server.expect("DBSIZE", "1");
@@ -101,7 +101,8 @@ fn payloads_are_exchanged_with_the_reference() {
     }
 }
 
-/// What the reference makes, restored here and dumped again, is the same to the reference.
+/// A payload from the reference, restored on redpoll and dumped again, gives the reference an equal
+/// value.
 #[test]
 fn every_type_survives_a_round_trip_from_redis() {
     let Some(oracle) = start_oracle(&["--enable-debug-command", "yes"]) else { return };

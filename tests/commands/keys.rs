@@ -1,4 +1,4 @@
-//! Keys whatever they hold.
+//! Generic key commands.
 
 use std::collections::BTreeSet;
 

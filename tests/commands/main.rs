@@ -1,4 +1,4 @@
-//! Commands run in-process: what single replies compared with the reference server cannot show.
+//! In-process command tests, for behaviour that the differential test cannot show.
 
 mod dumps;
 mod hashes;

@@ -1,4 +1,4 @@
-//! CONFIG SET of what the node listens on.
+//! CONFIG SET of `port` and `bind`.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -20,7 +20,8 @@ fn config_set_port_moves_the_listener_and_keeps_clients() {
     assert!(listens("127.0.0.1", old) && !listens("127.0.0.1", new));
 }
 
-/// One address is in both settings, and the worker whose socket has to go first is busy.
+/// The old and new settings share an address, and the worker that must close its socket first is
+/// busy.
 #[test]
 fn addresses_are_added_while_the_accepting_worker_is_busy() {
     let server = TestServer::start(&["--worker-threads", "2"]);
@@ -56,7 +57,7 @@ fn unavailable_port_leaves_the_old_listeners() {
     assert_eq!(server.client().run("PING").to_string(), "+PONG");
 }
 
-/// The tests' servers are started again then; otherwise a port taken by chance would fail a test.
+/// `TestServer` relies on this message to retry when another process has taken its port.
 #[test]
 fn node_logs_an_error_and_exits_if_its_port_is_in_use() {
     let mut server = TestServer::start(&[]);

@@ -252,7 +252,7 @@ fn config_set_of_several_settings_fails_as_on_redis() {
     }
 }
 
-/// What CONFIG REWRITE writes here, the oracle can read: one could go back with the same file.
+/// Redis must be able to read a rewritten file, so that users can switch back.
 #[test]
 fn the_oracle_reads_rewritten_files() {
     let Some(oracle) = start_oracle(&[]) else { return };
@@ -262,7 +262,7 @@ fn the_oracle_reads_rewritten_files() {
         let mut settings = Settings::default();
         let is_newer = |name: &&str| (*name, value) == ("notify-keyspace-events", "local");
         for name in comparable_names().filter(|name| !is_newer(name)) {
-            // Most values are none of most settings.
+            // Most values are invalid for most settings.
             let _ = settings.set(&[(name.as_bytes(), value.as_bytes())], Caller::Local);
         }
         fs::write(path, rewrite(b"", &settings, &[])).expect("a writable folder");

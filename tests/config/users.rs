@@ -1,4 +1,4 @@
-//! Users and passwords over a restart, and who on the machine can see them.
+//! Persistence of users and passwords across a restart, and their visibility to other local users.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

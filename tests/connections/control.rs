@@ -1,4 +1,4 @@
-//! What one client does to others: CLIENT PAUSE, CLIENT KILL, removing users. And QUIT.
+//! CLIENT PAUSE, CLIENT KILL, removal of users, and QUIT.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! How many connections there may be, for how long, and what each costs.
+//! Connection limits, timeouts and memory use.
 
 mod control;
 mod messages;
@@ -7,13 +7,13 @@ mod waiting;
 
 use support::{Client, TestServer, Value, encode, eventually, start_oracle};
 
-/// Connects without sending anything; what it is told, if it is refused.
+/// Connects without sending anything and returns the server's rejection.
 fn refusal(server: &TestServer) -> String {
     let mut client = server.client();
     client.read().map_or_else(|error| error.to_string(), |reply| reply.to_string())
 }
 
-/// So many clients, each of which has been answered.
+/// Connects `count` clients and checks that each gets a reply.
 fn clients(server: &TestServer, count: usize) -> Vec<Client> {
     let connect = |number| {
         let mut client = server.client();
@@ -41,7 +41,7 @@ fn maxclients_limits_connections() {
     let reference = start_oracle(&directives);
     for server in reference.iter().chain([&TestServer::start(&directives)]) {
         let mut held = Vec::new();
-        // Whoever looked whether the server has started may still be there.
+        // The connection of the startup probe may still be open.
         eventually("there are twenty", || {
             let mut client = server.client();
             if client.try_call(&["PING"]).is_ok_and(|reply| !reply.is_error()) {
@@ -52,7 +52,7 @@ fn maxclients_limits_connections() {
         for _ in 0..3 {
             assert_eq!(refusal(server), "-ERR max number of clients reached");
         }
-        // There is room as soon as one has seen its connection end.
+        // A new client is accepted as soon as an old one has seen its connection close.
         let mut last = held.pop().expect("there are twenty");
         last.send(&encode(&["QUIT"])).expect("sent");
         last.read_to_close().expect("+OK, and the end");
@@ -100,7 +100,7 @@ fn timeout_closes_idle_clients_but_not_blocked_or_subscribed_ones() {
     idle.read_to_close().expect("it is closed");
     let mut operator = server.client();
     operator.run("CONFIG SET timeout 0");
-    // Its time begins when it has been answered, or it would end before it can ask again.
+    // Idle time starts at the reply; otherwise the client would time out before its next command.
     assert!(operator.run("RPUSH list element").int() == 1);
     assert_eq!(waiting.read().expect("it still waits").items()[1].text(), "element");
     let (age, idle) = (listed(&mut operator, &id, "age"), listed(&mut operator, &id, "idle"));
@@ -109,7 +109,7 @@ fn timeout_closes_idle_clients_but_not_blocked_or_subscribed_ones() {
     assert_eq!(listening.read().expect("it still listens").items()[2].text(), "text");
 }
 
-/// Nothing else happens on that connection, so time alone must end it.
+/// The connection has no further activity, so a timer must close it.
 #[test]
 fn slow_reader_is_disconnected_at_the_soft_limit() {
     let server = TestServer::start(&["--client-output-buffer-limit", "normal 0 1mb 1"]);

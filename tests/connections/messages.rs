@@ -8,7 +8,7 @@ const PUBLISHERS: usize = 4;
 const PIPELINE: usize = 200;
 const MEGABYTE: u64 = 1 << 20;
 
-/// Publishes numbered messages until it is told to stop, then says so; how many there were.
+/// Publishes numbered messages until `stop` is set, then an end marker. Returns the count.
 fn publish(node: &TestServer, publisher: usize, stop: &AtomicBool) -> usize {
     let (mut client, mut sent) = (node.client(), 0);
     let padding = "x".repeat(1000);

@@ -1,4 +1,4 @@
-//! Connections that wait: how long, and what is read from them meanwhile.
+//! Blocked clients: timeouts and input backpressure.
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
@@ -23,8 +23,8 @@ fn input_of_a_blocked_client_is_bounded() {
     let mut client = TcpStream::connect(("127.0.0.1", server.port())).expect("connected");
     client.set_write_timeout(Some(Duration::from_secs(1))).expect("set");
     client.write_all(&encode(&["BLPOP", "list", "0"])).expect("sent");
-    // More than the system keeps for two sockets.
+    // More than the kernel buffers of both sockets hold.
     let pings = encode(&["PING"]).repeat(5_000_000);
-    let error = client.write_all(&pings).expect_err("nobody reads on");
+    let error = client.write_all(&pings).expect_err("the server stops reading");
     assert!(matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{error}");
 }

@@ -1,4 +1,4 @@
-//! When two replies count as equal.
+//! Rules for comparing two replies.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use support::Value;
 
 use support::script::{Step, is_open_sort};
 
-/// What the reference leaves open in the reply to one command.
+/// The part of a command's reply that is unspecified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     Exact,
-    /// The order of the elements is open.
+    /// The order of the elements is unspecified.
     Unordered,
     /// [`Rule::Unordered`], once the key's encoding is a table; packed ones have an order.
     UnorderedTable,
@@ -18,9 +18,9 @@ pub enum Rule {
     UnorderedTableOfPairs,
     /// Numbers may differ by so much.
     Near(i64),
-    /// Exact but for points in time, how long ago they are, and how a stream is laid out.
+    /// Exact, except for timestamps, idle times and a stream's internal layout.
     Times,
-    /// The values are open, their kinds and number are not.
+    /// Only the types and the number of the values are compared.
     Shape,
     /// How many elements there are.
     Length,
@@ -28,8 +28,8 @@ pub enum Rule {
     Errors,
 }
 
-/// The rule for a step, so long after the script began: what one server did at its beginning the
-/// other did no later than now, so that times may differ by that, and by how they are rounded.
+/// The rule for a step that runs `passed` after the script began. The servers may have executed an
+/// earlier step up to that far apart, so times may differ by `passed` plus rounding.
 pub fn rule(step: &Step, passed: Duration) -> Rule {
     let seconds = Rule::Near(2 + passed.as_secs() as i64);
     let upper: Vec<String> =
@@ -42,7 +42,7 @@ pub fn rule(step: &Step, passed: Duration) -> Rule {
         "SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER" | "RANDOMKEY" => Rule::Shape,
         "TTL" | "EXPIRETIME" => seconds,
         "PTTL" | "PEXPIRETIME" => Rule::Near(2000 + passed.as_millis() as i64),
-        // Small integers of all keys share one time of use in Redis.
+        // Redis shares small integer objects, and with them their access time.
         "OBJECT" if has("IDLETIME") => Rule::Shape,
         "SORT" | "SORT_RO" if !is_open_sort(&step.words) => Rule::Exact,
         "SORT" | "SORT_RO" if has("GET") => Rule::Length,

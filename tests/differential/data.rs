@@ -1,4 +1,4 @@
-//! What is asked about everything that is stored.
+//! Comparison of the stored data.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use support::script::Step;
 /// Where a payload is restored to be looked at.
 const COPY: &str = "{copy}\u{1}";
 
-/// What to ask about one key so that any difference in it shows.
+/// The commands that reveal any difference in one key.
 pub fn questions(kind: &str, key: &[u8]) -> Vec<Step> {
     let mut steps = vec![
         Step::once(&[b"TYPE", key]),
@@ -31,8 +31,8 @@ pub fn questions(kind: &str, key: &[u8]) -> Vec<Step> {
     steps
 }
 
-/// Has each server read what the other dumps. The reference then tells by its digest whether a copy
-/// of what the subject has is what it has itself.
+/// Restores each server's DUMP payload on the other. The reference then compares the digests of its
+/// own value and the restored one.
 pub fn cross(both: &mut Both, key: &[u8]) -> io::Result<Option<(String, Shown)>> {
     let (a, b) = both.ask(&[b"DUMP", key])?;
     let (Value::Bulk(a), Value::Bulk(b)) = (&a, &b) else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! Where each type leaves its packed encoding: the same thresholds, the same names.
+//! Encoding thresholds and names, compared with Redis.
 
 use crate::metadata;
 use crate::pair::{Mode, Pair};

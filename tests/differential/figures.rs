@@ -1,5 +1,4 @@
-//! What INFO says: which figures there are, in which order, and which of them CONFIG RESETSTAT sets
-//! back.
+//! INFO fields: their presence, their order, and the effect of CONFIG RESETSTAT.
 
 use std::collections::BTreeSet;
 
@@ -45,14 +44,14 @@ fn info_fields_have_the_same_order_as_on_redis() {
     assert_eq!(shared, expected);
 }
 
-/// The names of the figures that are numbers above zero.
+/// The names of the fields with a positive numeric value.
 fn raised(server: &TestServer) -> BTreeSet<String> {
     let is_raised = |value: &str| value.parse().is_ok_and(|value: f64| value > 0.0);
     let found = figures(server).into_iter().filter(|(_, _, value)| is_raised(value));
     found.map(|(_, name, _)| name).collect()
 }
 
-/// Has the server count something of most kinds.
+/// Runs a workload that raises most counters.
 fn be_busy(server: &TestServer) {
     let mut client = server.client();
     client.run("CONFIG SET appendonly yes");

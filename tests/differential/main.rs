@@ -27,22 +27,22 @@ use pair::{Mismatch, Mode, Pair};
 use support::script::{self, Generator, Step};
 use support::{Kind, TestServer, grammar, start_oracle};
 
-/// A test that nobody gives time to: it ends after so long, or earlier, after so many scripts. A
-/// fast machine is not to find what nobody looked for.
+/// The default run ends after this time or this many scripts, whichever comes first. The script
+/// limit keeps a fast machine from trying seeds that other machines never reach.
 const DEFAULT_SECONDS: u64 = 8;
 const DEFAULT_SCRIPTS: u64 = 60;
 /// A run of so many scripts has every command accepted at least once.
 const SCRIPTS_ENOUGH: u64 = 300;
 
-/// How far the scripts go.
+/// The limits of one run.
 #[derive(Clone, Copy)]
 struct Limits {
-    /// How long new ones are begun, and how many at most.
+    /// New scripts start until this time or the script count is reached.
     time: Duration,
     scripts: u64,
-    /// Differences after which it ends.
+    /// The run ends after this many differences.
     findings: usize,
-    /// How long a script that shows one is shortened.
+    /// The time spent shrinking a failing script.
     patience: Duration,
     in_cluster: bool,
 }
@@ -54,7 +54,7 @@ impl Limits {
         Limits { time, scripts: u64::MAX, findings: 15, patience, in_cluster: false }
     }
 
-    /// The time that is asked for, or the scripts that belong to every test.
+    /// The duration from the environment, or the default limits.
     fn wanted() -> Limits {
         match number_of("REDPOLL_DIFF_SECONDS") {
             Some(seconds) => Limits::seconds(seconds),
@@ -150,7 +150,7 @@ fn explore(pair: &mut Pair, first: u64, limits: Limits) -> (u64, Vec<Finding>) {
     let goes_on = |seed| seed - first < limits.scripts && Instant::now() < deadline;
     while (goes_on(seed) || seed == first) && findings.len() < limits.findings {
         let mut mode = Mode::of(seed);
-        // DEBUG is open on the reference that stands alone.
+        // DEBUG is enabled only on the standalone reference.
         mode.crosses &= !limits.in_cluster;
         let steps = generator.script(seed);
         if let Err(mismatch) = pair.run(&steps, mode) {

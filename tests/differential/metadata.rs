@@ -1,4 +1,4 @@
-//! What the servers say about their commands: COMMAND INFO, DOCS, GETKEYS, LIST.
+//! Command metadata: COMMAND INFO, DOCS, GETKEYS and LIST.
 
 use std::collections::BTreeSet;
 
@@ -105,7 +105,7 @@ fn shared_part(value: &Value, other: &Value) -> Value {
     value
 }
 
-/// Names the deepest place where two trees part.
+/// Records the deepest paths at which two replies differ.
 fn first_difference(path: &str, a: &Value, b: &Value, found: &mut Vec<String>) {
     let (a, b) = (&shared_part(a, b), &shared_part(b, a));
     if a == b {
@@ -186,7 +186,7 @@ fn keys_are_found_in_the_same_places() {
             }
         }
         questions.retain(|words| !is_known(&pair, words));
-        // All at once: many turns of two servers on a busy machine would take their time.
+        // One pipeline, because many round trips are slow on a busy machine.
         let sent: Vec<u8> = questions.iter().flat_map(|words| encode(words)).collect();
         for client in [&mut reference, &mut subject] {
             client.send(&sent).expect("the server reads");

@@ -16,31 +16,31 @@ pub struct Pair {
     pub subject: TestServer,
     pub known: Known,
     pub coverage: Coverage,
-    /// The subject fell silent: it is started anew before it is asked again.
+    /// The subject stopped replying and must be restarted before the next script.
     silent: bool,
     /// The commands that are counted.
     pub names: BTreeSet<String>,
 }
 
-/// What is said of a subject that does not reply.
+/// The mismatch text for a subject that does not reply.
 const BROKEN: &str = "the connection broke";
 
-/// How long a script is shortened that broke the subject.
+/// The time spent shrinking a script that broke the subject.
 const BROKEN_PATIENCE: Duration = Duration::from_secs(240);
 
 /// How a script is run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mode {
     pub protocol: u8,
-    /// Keys are chosen for eviction by how often they are used, so that OBJECT FREQ answers.
+    /// An LFU policy is set, so that OBJECT FREQ works.
     pub counts_uses: bool,
-    /// Somebody listens to all keyspace notifications, which are compared, too.
+    /// A client subscribes to all keyspace notifications, which are also compared.
     pub listens: bool,
     /// At the end each server reads the other's DUMP payloads.
     pub crosses: bool,
 }
 
-/// Where two servers parted.
+/// The first difference between the two servers.
 #[derive(Clone, Debug)]
 pub struct Mismatch {
     pub step: usize,
@@ -126,8 +126,8 @@ impl Pair {
         }
     }
 
-    /// A shorter script that still fails, found by leaving steps out for so long, or for four
-    /// minutes if the subject broke.
+    /// Shrinks a failing script by removing steps, for the given time, or for at least four minutes
+    /// if the subject broke.
     pub fn shorten(
         &mut self,
         steps: &[Step],

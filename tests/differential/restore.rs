@@ -1,5 +1,5 @@
-//! RESTORE of payloads that were damaged on the way, with a checksum that is right: the server must
-//! refuse them or read something from them, and live on either way.
+//! RESTORE of corrupted payloads with a valid checksum. The server may reject or accept them, but
+//! must not crash.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use support::{TestServer, Value, start_oracle};
 use crate::{DEFAULT_SECONDS, number_of};
 
 const SEED: u64 = 1;
-/// So many are tried in any case, and, unless somebody gives them time, so many at most.
+/// The minimum number of payloads, and the maximum unless `REDPOLL_DIFF_SECONDS` is set.
 const PAYLOADS_MIN: u64 = 100;
 const PAYLOADS_MAX: u64 = 2000;
 /// Version and checksum.

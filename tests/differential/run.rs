@@ -1,4 +1,4 @@
-//! One script on its way through both servers.
+//! Execution of one script on both servers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +19,7 @@ pub type Replies = (Value, Value);
 /// The same, to be shown.
 pub type Shown = (String, String);
 
-/// A server that says nothing for so long hangs.
+/// A server that does not reply within this time is considered hung.
 const SILENCE: Duration = Duration::from_secs(120);
 /// What expires must be gone after that.
 const EXPIRY_LIMIT: Duration = Duration::from_secs(120);
@@ -39,13 +39,14 @@ pub struct Run<'a> {
     coverage: &'a mut Coverage,
     mode: Mode,
     main: Both,
-    /// Writes what the main connections watch, and asks what they must not be asked.
+    /// A second pair of connections, for writes to watched keys and for queries that must not
+    /// disturb the main pair.
     pub other: Both,
     listeners: Option<Both>,
     /// `rdb_changes_since_last_save` when it was last looked at.
     changes: (i64, i64),
     queued: Vec<Step>,
-    /// Keys whose time was over.
+    /// Keys that have expired.
     expired: BTreeSet<String>,
 }
 
@@ -89,7 +90,7 @@ impl<'a> Run<'a> {
         Ok(Run { known, names, coverage, mode, main, other, listeners, changes, queued, expired })
     }
 
-    /// Carries a step out on both; `Some` if what they reply, or tell who listens, differs for no
+    /// Runs a step on both servers. Returns `Some` if the replies or notifications differ for no
     /// known reason.
     pub fn compared(&mut self, step: &Step) -> io::Result<Option<Shown>> {
         let replies = self.step(step)?;
@@ -140,8 +141,8 @@ impl<'a> Run<'a> {
         Ok((!same).then_some((reference, subject)))
     }
 
-    /// A range by member of a big sorted set whose scores differ: it means nothing, and where Redis
-    /// begins to look depends on chance.
+    /// Whether this is a lexicographic range over a skiplist with differing scores. The result is
+    /// unspecified, and in Redis it depends on the random skiplist levels.
     fn hangs_on_chance(&mut self, step: &Step) -> io::Result<bool> {
         let is_lex =
             |word: &Vec<u8>| word.to_ascii_uppercase().windows(3).any(|part| part == b"LEX");
@@ -227,17 +228,17 @@ impl<'a> Run<'a> {
         self.other.run("PUBLISH __key__:end x")?;
         let mut told = (heard(&mut listeners.reference)?, heard(&mut listeners.subject)?);
         if step.how == How::UntilExpired {
-            // It may be past already when it is set: then it is deleted at once.
+            // The expiry time may already be past when it is set; the key is then deleted at once.
             return self.changes();
         }
         let command = step.words[0].to_ascii_uppercase();
         if command.starts_with(b"SORT") || command == b"EXEC" {
-            // What is sorted by is looked up in an order that may be open.
+            // The order in which SORT looks up its weights may be unspecified.
             let missed = |event: &String| event.contains("keymiss");
             told.0.retain(|event| !missed(event));
             told.1.retain(|event| !missed(event));
         }
-        // What expires is told of when it is found, which may be any time.
+        // An expiry is notified when the server notices it, which may be at any time.
         let gone = &mut self.expired;
         gone.extend(told.0.iter().chain(&told.1).filter_map(|event| expired_key(event)));
         let lens = (told.0.len(), told.1.len());
@@ -254,7 +255,8 @@ impl<'a> Run<'a> {
         Ok(grown.filter(|_| !ends_differ))
     }
 
-    /// How much INFO says has changed since it was last looked at; `Some` if they differ.
+    /// Compares the growth of `rdb_changes_since_last_save` since the last call; `Some` if it
+    /// differs.
     fn changes(&mut self) -> io::Result<Option<Shown>> {
         let now = changes(&mut self.other)?;
         let (a, b) = (now.0 - self.changes.0, now.1 - self.changes.1);
@@ -321,7 +323,7 @@ fn expired_key(event: &str) -> Option<String> {
     channel.ends_with(":expired\"").then(|| key.trim_matches('"').to_owned())
 }
 
-/// Whether an event is the end of a key whose time was over: found expired, or deleted before that.
+/// Whether an event reports the removal of an expired key, by expiry or by an earlier deletion.
 fn is_end_of(expired: &BTreeSet<String>, event: &str) -> bool {
     let Some((channel, said)) = event.split_once('=') else { return false };
     let of = |key: &str| expired.contains(key);
@@ -332,7 +334,7 @@ fn is_end_of(expired: &BTreeSet<String>, event: &str) -> bool {
     }
 }
 
-/// The events up to the one that says that these are all: channel and message.
+/// Reads the events before the end marker, as `channel=message`.
 fn heard(listener: &mut Client) -> io::Result<Vec<String>> {
     let mut events = Vec::new();
     loop {

@@ -1,10 +1,10 @@
-//! Waiting for elements: several connections on each server, the same scenario on both.
+//! Blocking list commands: the same multi-connection scenario on both servers.
 
 use support::{Client, TestServer, encode, eventually};
 
 use crate::pair::Pair;
 
-/// What some connections wait for, and what another one does meanwhile.
+/// The blocking commands, and the commands that another connection runs meanwhile.
 type Scenario = (&'static [&'static str], &'static [&'static str]);
 
 const LISTS: &[Scenario] = &[
@@ -53,7 +53,7 @@ fn clients_blocked_on_lists_are_served_as_on_redis() {
     }
 }
 
-/// Everything that the connections and those who listen to events were told.
+/// Runs a scenario and returns all replies and keyspace events.
 fn play(server: &TestServer, protocol: u8, (waits, acts): &Scenario) -> Vec<String> {
     let mut actor = server.client();
     actor.run("FLUSHALL");
@@ -76,7 +76,7 @@ fn play(server: &TestServer, protocol: u8, (waits, acts): &Scenario) -> Vec<Stri
             told.push(waiter.read().expect("a reply when its time is over").to_string());
             continue;
         }
-        // Who was not served hears that it was unblocked, so that each has one reply.
+        // Unblock the clients that were not served, so that each gets one reply.
         told.push(actor.run(&format!("CLIENT UNBLOCK {id}")).to_string());
         told.push(waiter.read().expect("a reply").to_string());
     }

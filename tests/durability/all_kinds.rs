@@ -1,5 +1,5 @@
-//! As the rounds of [`super`], with every kind of write and two replicas, one of which has to have
-//! it: the one that is furthest takes over. Links break and replicas stand still meanwhile.
+//! Crash rounds as in [`super`], with every kind of write and two replicas, one of which must
+//! acknowledge. Links break and replicas pause meanwhile. The most up-to-date replica is promoted.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn offset(node: &TestServer) -> u64 {
     found.and_then(|number| number.parse().ok()).expect("an offset")
 }
 
-/// The first leads, the others follow and have everything.
+/// Makes the other nodes replicas of the first, and waits until they have caught up.
 fn link(nodes: &[TestServer]) {
     let (primary, replicas) = nodes.split_first().expect("a primary");
     for replica in replicas {
@@ -42,7 +42,7 @@ fn link(nodes: &[TestServer]) {
         };
         eventually("a replica is online", online);
     }
-    eventually("all have everything", || {
+    eventually("all replicas have caught up", || {
         replicas.iter().all(|replica| {
             has(replica, "master_link_status:up") && {
                 let end = replication(primary);
@@ -56,7 +56,7 @@ fn wait(rng: &mut Rng) {
     until(Duration::from_millis(rng.u64(..40)), || false);
 }
 
-/// One thing that costs no answered write.
+/// Injects one random event that must not lose an acknowledged write.
 fn happen(nodes: &[TestServer], rng: &mut Rng) {
     let replica = &nodes[rng.usize(1..nodes.len())];
     match rng.u32(..4) {
@@ -72,7 +72,7 @@ fn happen(nodes: &[TestServer], rng: &mut Rng) {
     wait(rng);
 }
 
-/// Writers write, things happen, the primary is killed.
+/// Runs writers, injects random events, and kills the primary.
 fn crash(nodes: &mut [TestServer], ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> {
     ledger.write_until(nodes[0].port(), WRITERS, rng, |rng| {
         (0..rng.usize(..4)).for_each(|_| happen(nodes, rng));
@@ -81,10 +81,10 @@ fn crash(nodes: &mut [TestServer], ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> 
     })
 }
 
-/// Whoever has most leads from now on.
+/// Promotes the replica with the highest offset.
 fn promote_the_furthest(nodes: &mut [TestServer]) {
     for replica in &nodes[1..] {
-        eventually("the primary is missed", || has(replica, "master_link_status:down"));
+        eventually("the replica's link is down", || has(replica, "master_link_status:down"));
     }
     let furthest = (1..nodes.len()).max_by_key(|&at| offset(&nodes[at])).expect("a replica");
     nodes.swap(0, furthest);
@@ -127,6 +127,6 @@ fn most_up_to_date_replica_has_every_kind_of_acknowledged_write() {
         }
         link(&nodes);
     }
-    println!("{rounds} crashes, {answered} answered commands");
+    println!("{rounds} crashes, {answered} acknowledged commands");
     assert!(answered > 0, "nothing was tested");
 }

@@ -1,4 +1,4 @@
-//! A cluster in which one shard promises to keep what it answers.
+//! A test cluster in which one shard has the durability guarantee.
 
 use support::{PATIENCE, TestServer, Value, eventually, until};
 
@@ -47,7 +47,7 @@ impl Cluster {
         Cluster::join(shard, (0..2).map(|_| start(of_cluster())).collect())
     }
 
-    /// Of nodes that do not know each other, the first of the shard leads.
+    /// Joins new nodes into a cluster. The shard's first node becomes its primary.
     pub fn join(shard: Vec<TestServer>, voters: Vec<TestServer>) -> Cluster {
         let cluster = Cluster { shard, voters };
         let first = &cluster.shard[0];
@@ -73,7 +73,8 @@ impl Cluster {
         self.shard.iter().chain(&self.voters)
     }
 
-    /// Who leads, if all agree on that: one that has just come back may believe that it still does.
+    /// The index of the primary, if all members agree on the term. A node that has just returned
+    /// may still consider itself primary.
     pub fn primary(&self) -> Option<usize> {
         let terms: Vec<String> = self.shard.iter().map(|node| info(node, "shard_term")).collect();
         let agree = !terms[0].is_empty() && terms.iter().all(|term| *term == terms[0]);
@@ -83,11 +84,11 @@ impl Cluster {
         self.shard.iter().position(leads).filter(|_| agree)
     }
 
-    /// All three are members and have everything; one of them leads, and the others follow it.
+    /// Whether the guarantee is active: three intact members, one primary and two linked replicas.
     pub fn is_kept(&self) -> bool {
         let leads = self.primary();
         let members = leads.map(|at| info(&self.shard[at], "shard_members"));
-        // One that is whole and has yet to link may be about to give up its data for a copy.
+        // An intact member that is not linked yet may be about to replace its data in a full sync.
         let is_linked = |node: &&TestServer| info(node, "master_link_status") == "up";
         members.is_some_and(|members| members.split(',').count() == 3)
             && self.shard.iter().filter(is_linked).count() == 2
@@ -99,7 +100,7 @@ impl Cluster {
         assert!(is_kept, "the shard does not keep its word:\n{}", self.state());
     }
 
-    /// What each node of the shard says of it.
+    /// Each member's view of the shard, for failure messages.
     fn state(&self) -> String {
         let fields = ["role", "master_port", "master_link_status", "master_repl_offset"];
         let fields =
@@ -117,12 +118,17 @@ impl Cluster {
             let words: Vec<&str> =
                 std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)).collect();
             let found = ask(self, &words).int();
-            assert_eq!(found, keys.len() as i64, "{name}: of {} answered writes", answered.len());
+            assert_eq!(
+                found,
+                keys.len() as i64,
+                "{name}: of {} acknowledged writes",
+                answered.len()
+            );
         }
     }
 }
 
-/// What the shard's primary answers, as soon as the cluster lets it.
+/// Retries a command on the shard's primary until it succeeds.
 pub fn ask(cluster: &Cluster, words: &[&str]) -> Value {
     let mut reply = None;
     eventually("the shard answers", || {

@@ -1,11 +1,10 @@
-//! A shard whose nodes stand on hosts of their own meets faults of every kind, one or two at a
-//! time: partitions of any shape, also of one direction, pauses, crashes, shutdowns, lost files. No
-//! write is ever missing that a client was answered, and the shard serves again.
+//! Fault injection on a shard whose nodes run on simulated hosts. Each round has one or two node
+//! faults (pause, crash, shutdown, lost files), a partition of any shape (also one-way), or both.
+//! No acknowledged write may be lost, and the shard must recover.
 //!
-//! `REDPOLL_FAULT_SECONDS` says how long that goes on, at least one round (30);
-//! `REDPOLL_ROUNDS_SEED` is the seed of the first round (1), and each later one has the next. A
-//! failure names its seed. What it does then is the same, how it falls together is up to the
-//! system.
+//! `REDPOLL_FAULT_SECONDS` sets the duration (30); at least one round runs. `REDPOLL_ROUNDS_SEED`
+//! is the first round's seed (1), and each later round uses the next. A failure names its seed. The
+//! seed fixes the faults, but not their exact timing.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -23,18 +22,17 @@ use super::variable;
 const MEMBERS: usize = 3;
 const HOSTS: usize = 5;
 const WRITERS: usize = 3;
-/// What a writer sends at once, and how long it then waits: most of the time nothing runs here.
+/// A writer sends this many commands and then pauses, which keeps the CPU mostly idle.
 const BURST: usize = 8;
 const PAUSE: Duration = Duration::from_millis(10);
 /// Rounds after which the keys are removed.
 const KEPT_ROUNDS: u64 = 8;
-/// A shard that can serve does so within this time after the last fault, on a machine with much
-/// else to do.
+/// A shard that can recover does so within this time of the last fault, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// So long is waited for one that perhaps cannot.
+/// The time to wait for a shard that may be unable to recover.
 const HOPE: Duration = Duration::from_secs(10);
 
-/// What happens to one node.
+/// The kind of fault that one node suffers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Blow {
     Pause,
@@ -45,13 +43,13 @@ enum Blow {
 #[derive(Clone, Debug)]
 struct Fate {
     blow: Blow,
-    /// It comes back without what it had written of the data.
+    /// The node restarts without its AOF and snapshot.
     loses_files: bool,
     after: Duration,
     span: Duration,
 }
 
-/// What a round does, all of it drawn before. The first host has whoever leads when it begins.
+/// The faults of one round, chosen in advance. Index 0 is the primary at the start of the round.
 #[derive(Debug)]
 struct Plan {
     fates: [Option<Fate>; MEMBERS],
@@ -61,7 +59,7 @@ struct Plan {
     cut_for: Duration,
 }
 
-/// Up to so many node timeouts.
+/// A random duration of up to `timeouts` node timeouts.
 fn some_time(rng: &mut Rng, timeouts: u64) -> Duration {
     Duration::from_millis(rng.u64(0..=timeouts * NODE_TIMEOUT))
 }
@@ -76,7 +74,8 @@ impl Fate {
         }
     }
 
-    /// Whether the node has to catch up before it counts again.
+    /// Whether the fault leaves the node recovering, so that it must catch up before it votes
+    /// again.
     fn costs_data(&self, is_saved: bool) -> bool {
         match self.blow {
             Blow::Pause => false,
@@ -97,24 +96,24 @@ impl Plan {
         Plan { fates, cuts, cut_after: some_time(rng, 1), cut_for: some_time(rng, 5) }
     }
 
-    /// How many members have lost something at once, at most.
+    /// The maximum number of members that are recovering at the same time.
     fn losses(&self, is_saved: bool) -> usize {
         self.fates.iter().flatten().filter(|fate| fate.costs_data(is_saved)).count()
     }
 }
 
-/// Who is cut off from whom.
+/// The shape of a partition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Shape {
     /// The cluster is in two parts.
     Parts,
-    /// Links are gone here and there.
+    /// Random links are down.
     Holes,
-    /// The same, but all members of the shard reach those who vote.
+    /// Random links between members are down, but all members reach the voting primaries.
     HolesInShard,
 }
 
-/// What does not get through: in one direction or both.
+/// Chooses the host pairs to disconnect, in one direction or both.
 fn cuts(rng: &mut Rng) -> Vec<(usize, usize)> {
     let shape = [Shape::Parts, Shape::Holes, Shape::HolesInShard][rng.usize(..3)];
     let is_one_way = rng.u8(..3) == 0;
@@ -139,7 +138,7 @@ fn cuts(rng: &mut Rng) -> Vec<(usize, usize)> {
     cuts
 }
 
-/// Sets keys of its own wherever they are taken; those that were answered.
+/// Writes unique keys to whichever node accepts them, and returns the acknowledged ones.
 fn write(nodes: &[SocketAddr], name: &str, stop: &AtomicBool) -> Vec<String> {
     let (mut answered, mut at, mut client) = (Vec::new(), 0, None);
     for burst in 0.. {
@@ -162,7 +161,7 @@ fn write(nodes: &[SocketAddr], name: &str, stop: &AtomicBool) -> Vec<String> {
     answered
 }
 
-/// Sets all at once; whether all were answered.
+/// Sets the keys in one pipeline. Returns whether all were acknowledged.
 fn set(client: &mut Client, keys: Vec<String>, answered: &mut Vec<String>) -> bool {
     let commands = keys.iter().flat_map(|key| support::encode(&["SET", key, "1"]));
     if client.send(&commands.collect::<Vec<u8>>()).is_err() {
@@ -196,7 +195,7 @@ fn meet(node: &mut TestServer, fate: &Fate) {
     node.restart();
 }
 
-/// Carries out a plan while clients write; what they were answered.
+/// Executes a plan while clients write, and returns the acknowledged keys.
 fn carry_out(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) -> Vec<String> {
     let nodes: Vec<SocketAddr> = cluster.shard.iter().map(TestServer::address).collect();
     let stop = AtomicBool::new(false);
@@ -229,26 +228,26 @@ fn carry_out(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) 
             cut(false);
         }
         met.into_iter().for_each(|node| node.join().expect("it is back"));
-        // Some of this happens after the last fault.
+        // Keep writing for a while after the last fault.
         until(some_time(&mut Rng::with_seed(plan.cuts.len() as u64), 2), || false);
         drop(ending);
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer")).collect()
     })
 }
 
-/// Has the node lead that has most; what only others had is gone.
+/// Forces a failover to the most up-to-date node. Writes that only other nodes had are lost.
 fn give_up(cluster: &Cluster) {
     let rank = |node: &&TestServer| {
         let offset = info(node, "master_repl_offset").parse::<u64>().unwrap_or(0);
         (info(node, "shard_whole") == "1", offset)
     };
     let furthest = cluster.shard.iter().max_by_key(rank).expect("three nodes");
-    eventually("an operator may give up what is lost", || {
+    eventually("the forced failover is accepted", || {
         cluster.is_kept() || furthest.client().run("CLUSTER FAILOVER GIVE-UP-DATA").is_ok()
     });
 }
 
-/// Whether the shard's nodes have append-only files from now on.
+/// Turns the AOF on or off on the shard's nodes.
 fn save(cluster: &mut Cluster, is_saved: bool) {
     let appendonly = if is_saved { "yes" } else { "no" };
     let directives = of_shard(&["--appendonly", appendonly]);
@@ -288,17 +287,18 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
     for seed in first.. {
         let plan = Plan::draw(&mut Rng::with_seed(seed));
         let is_saved = seed % 2 == 0;
-        println!("seed {seed}, {total} answered so far, files: {is_saved}, {plan:?}");
+        println!("seed {seed}, {total} acknowledged so far, AOF: {is_saved}, {plan:?}");
         save(&mut cluster, is_saved);
         let answered = carry_out(&mut cluster, &hosts, &plan, &seed.to_string());
         total += answered.len();
         kept.extend(answered);
         let (healed, may_wait) = (Instant::now(), plan.losses(is_saved) > 1);
         if until(if may_wait { HOPE } else { PATIENCE }, || cluster.is_kept()) {
-            println!("well after {:?}", healed.elapsed());
+            println!("recovered after {:?}", healed.elapsed());
             cluster.expect_keys(&format!("seed {seed}"), &kept);
         } else {
-            // Too few are left that have lost nothing: it waits, and forgets nothing by itself.
+            // Too few intact members remain. The shard waits for an operator instead of losing
+            // data.
             assert!(may_wait, "seed {seed}: the shard does not serve");
             give_up(&cluster);
             cluster.wait_until_kept();
@@ -310,9 +310,9 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
         }
         if begun.elapsed() >= lasts {
             let rounds = seed - first + 1;
-            println!("{rounds} rounds, {total} answered writes, given up {given_up} times");
+            println!("{rounds} rounds, {total} acknowledged writes, {given_up} forced failovers");
             break;
         }
     }
-    assert!(total > 0, "nothing was answered");
+    assert!(total > 0, "no write was acknowledged");
 }

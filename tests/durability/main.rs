@@ -1,8 +1,8 @@
-//! What an answer promises: with `min-replicas-to-ack` a write that was answered survives the
-//! primary.
+//! The durability guarantee: with `min-replicas-to-ack`, an acknowledged write survives the loss of
+//! the primary.
 //!
-//! `REDPOLL_ROUNDS` crashes as many primaries; without it a few, to know that it works.
-//! `REDPOLL_ROUNDS_SEED` says when each crashes and what is written (1).
+//! `REDPOLL_ROUNDS` sets how many primaries are killed (a few by default). `REDPOLL_ROUNDS_SEED`
+//! determines the writes and the moment of each crash (1).
 
 mod all_kinds;
 mod cluster;
@@ -18,7 +18,7 @@ use support::{Client, Stop, TestServer, encode, eventually, until};
 
 /// Connections that write at the same time.
 const WRITERS: usize = 4;
-/// Answers after which the primary is killed, at most: crashes fall into the middle of things.
+/// The primary is killed after a random number of replies below this, while writes are in flight.
 const ANSWERS_MAX: usize = 400;
 /// Keys that a writer sets at once, at most.
 const TOGETHER_MAX: usize = 8;
@@ -27,7 +27,7 @@ fn variable(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
 }
 
-/// A primary and its replica, in step.
+/// A primary and its replica, in sync.
 struct Pair {
     primary: TestServer,
     replica: TestServer,
@@ -45,14 +45,14 @@ impl Pair {
     fn link(&self) {
         let follow = format!("REPLICAOF 127.0.0.1 {}", self.primary.port());
         assert!(self.replica.client().run(&follow).is_ok());
-        eventually("the replica is in step", || {
+        eventually("the replica is in sync", || {
             let info = self.primary.client().run("INFO replication").text();
             info.contains("state=online")
                 && self.replica.client().run("ROLE").to_string().contains("connected")
         });
     }
 
-    /// The replica has taken over: who was killed comes back, empty, as its replica.
+    /// Restarts the killed primary, empty, as a replica of the promoted node.
     fn change_roles(&mut self) {
         std::mem::swap(&mut self.primary, &mut self.replica);
         self.replica.restart();
@@ -61,7 +61,7 @@ impl Pair {
     }
 }
 
-/// Sets keys of its own until the connection ends; those whose writes were answered.
+/// Writes unique keys until the connection ends, and returns the acknowledged ones.
 fn write(
     port: u16,
     writer: usize,
@@ -86,7 +86,7 @@ fn write(
     kept
 }
 
-/// Sends all at once; keeps those that are answered.
+/// Sets the keys in one pipeline and records the acknowledged ones.
 fn in_a_row(client: &mut Client, keys: &[String], kept: &mut Vec<String>) -> std::io::Result<()> {
     let commands = keys.iter().flat_map(|key| encode(&["SET", key, "value"]));
     client.send(&commands.collect::<Vec<u8>>())?;
@@ -98,7 +98,7 @@ fn in_a_row(client: &mut Client, keys: &[String], kept: &mut Vec<String>) -> std
     Ok(())
 }
 
-/// Sets all in one transaction; keeps all if EXEC is answered.
+/// Sets the keys in one transaction and records them if EXEC succeeds.
 fn in_a_transaction(
     client: &mut Client,
     keys: &[String],
@@ -121,8 +121,8 @@ fn count_of(client: &mut Client, keys: &[String]) -> i64 {
     client.call(&words).int()
 }
 
-/// Kills a primary under load and promotes its replica: writes that were answered, and how many of
-/// them the replica does not have.
+/// Kills a primary under load and promotes its replica. Returns the number of acknowledged writes
+/// and how many of them the replica lacks.
 fn crash(pair: &mut Pair, rng: &mut fastrand::Rng) -> (usize, usize) {
     let port = pair.primary.port();
     let (stop, answers) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -153,7 +153,7 @@ fn crash(pair: &mut Pair, rng: &mut fastrand::Rng) -> (usize, usize) {
     (kept.len(), kept.len() - found as usize)
 }
 
-/// Answered and missing writes of all rounds together, each round checked by `check`.
+/// Runs all rounds, passing each to `check`. Returns the totals of acknowledged and lost writes.
 fn crashes(directives: &[&str], check: impl Fn(usize, usize, usize)) -> (usize, usize) {
     let mut pair = Pair::start(directives);
     let mut rng = fastrand::Rng::with_seed(variable("REDPOLL_ROUNDS_SEED", 1));
@@ -165,7 +165,7 @@ fn crashes(directives: &[&str], check: impl Fn(usize, usize, usize)) -> (usize, 
         sum = (sum.0 + answered, sum.1 + missing);
         pair.change_roles();
     }
-    println!("{rounds} rounds, {directives:?}: {} of {} answered writes lost", sum.1, sum.0);
+    println!("{rounds} rounds, {directives:?}: {} of {} acknowledged writes lost", sum.1, sum.0);
     sum
 }
 
@@ -173,19 +173,19 @@ fn crashes(directives: &[&str], check: impl Fn(usize, usize, usize)) -> (usize, 
 fn acknowledged_writes_survive_with_min_replicas_to_ack() {
     let always = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "0"];
     let (answered, _) = crashes(&always, |round, answered, missing| {
-        assert_eq!(missing, 0, "round {round}: of {answered} answered writes");
+        assert_eq!(missing, 0, "round {round}: of {answered} acknowledged writes");
     });
     assert!(answered > 0);
 }
 
-/// Not a promise: what the setting is for. Prints how many answered writes a crash cost without it.
+/// A measurement only: prints how many acknowledged writes the crashes lose without the setting.
 #[test]
 fn acknowledged_writes_may_be_lost_without_min_replicas_to_ack() {
     let (answered, missing) = crashes(&[], |_, _, _| {});
     assert!(missing <= answered);
 }
 
-/// Without a replica a write is applied and its client is told that nobody else has it.
+/// Without a replica the write is applied, and its client gets NOACK.
 #[test]
 fn write_without_replicas_times_out_with_noack() {
     let directives = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "0"];

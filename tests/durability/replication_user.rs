@@ -31,7 +31,7 @@ fn false_votes_and_takeovers_change_neither_the_term_nor_a_role() {
     }
     let takeover = format!("PSYNC {} 1 FAILOVER", info(replica, "master_replid"));
     assert!(log_in(replica, REPLICA_RULES).run(&takeover).is_error());
-    // A leader that is overtaken campaigns after half a second.
+    // A primary whose term is stale starts an election after half a second.
     let has_changed = || info(primary, "shard_term") != term;
     assert!(!support::until(std::time::Duration::from_millis(1500), has_changed));
     assert!(ask(&cluster, &["SET", "{b}key", "value"]).is_ok());

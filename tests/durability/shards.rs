@@ -1,7 +1,7 @@
-//! Shards of real nodes under load: a primary is killed, or stands still, or is started again at
-//! once, and no write is missing that a client was answered.
+//! Shards of real nodes under load. The primary is killed and restarted at once, or paused, and no
+//! acknowledged write may be lost.
 //!
-//! `REDPOLL_ROUNDS` and `REDPOLL_ROUNDS_SEED` as for the other rounds.
+//! `REDPOLL_ROUNDS` and `REDPOLL_ROUNDS_SEED` apply as in the parent module.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +13,8 @@ use super::variable;
 
 const WRITERS: usize = 4;
 
-/// Sets keys of its own wherever they are taken, until told to stop; those that were answered.
+/// Writes unique keys to whichever node accepts them until `stop` is set. Returns the acknowledged
+/// ones.
 fn write(ports: &[u16], name: &str, stop: &AtomicBool) -> Vec<String> {
     let (mut at, mut answered) = (0, Vec::new());
     let connect = |port: u16| {
@@ -39,8 +40,8 @@ fn write(ports: &[u16], name: &str, stop: &AtomicBool) -> Vec<String> {
     answered
 }
 
-/// Clients write while `happen` does something to the shard, and until it is well again; how many
-/// answered writes there were, and which are missing.
+/// Applies `happen` to the primary while clients write, and waits for recovery. Checks that no
+/// acknowledged write is missing, and returns their number.
 fn round(cluster: &mut Cluster, name: &str, happen: impl Fn(&mut TestServer)) -> usize {
     let ports: Vec<u16> = cluster.shard.iter().map(TestServer::port).collect();
     let stop = AtomicBool::new(false);
@@ -54,7 +55,7 @@ fn round(cluster: &mut Cluster, name: &str, happen: impl Fn(&mut TestServer)) ->
         let ending = Stop(&stop);
         until(Duration::from_millis(300), || false);
         let mut primary = None;
-        eventually("somebody leads", || {
+        eventually("the shard has a primary", || {
             primary = cluster.primary();
             primary.is_some()
         });
@@ -76,7 +77,7 @@ fn rounds(more: &[&str], happen: impl Fn(&mut TestServer, &mut fastrand::Rng)) {
         let happen = |node: &mut TestServer| happen(node, &mut rng.borrow_mut());
         answered += round(&mut cluster, &number.to_string(), happen);
     }
-    println!("{answered} answered writes, none lost");
+    println!("{answered} acknowledged writes, none lost");
     assert!(answered > 0);
 }
 
@@ -98,7 +99,7 @@ fn paused_primary_loses_no_write() {
     });
 }
 
-/// Sets a key wherever it is taken.
+/// Sets a key on the current primary.
 fn set(cluster: &Cluster, key: &str) {
     eventually("a write is answered", || {
         let primary =
@@ -130,7 +131,9 @@ fn replicas_in_a_full_sync_fall_back_to_their_old_dataset() {
         assert!(!client.run(command).is_error(), "{command}");
     }
     let copies = |node: &&TestServer| info(node, "master_sync_in_progress") == "1";
-    eventually("both are being sent one", || cluster.shard.iter().filter(copies).count() == 2);
+    eventually("both replicas are in a full sync", || {
+        cluster.shard.iter().filter(copies).count() == 2
+    });
     cluster.shard[primary].kill();
     cluster.shard[primary].restart();
     cluster.wait_until_kept();
@@ -157,17 +160,17 @@ fn a_shard_that_has_lost_its_data_waits_for_an_operator() {
 fn guarantee_does_not_start_while_a_replica_is_down() {
     let mut cluster = Cluster::start(&[]);
     cluster.wait_until_kept();
-    let primary = cluster.primary().expect("it keeps its word");
+    let primary = cluster.primary().expect("the shard has a primary");
     let away = (primary + 1) % 3;
     let id = cluster.shard[away].client().run("CLUSTER MYID").text();
     cluster.shard[away].kill();
     let node = &cluster.shard[primary];
     assert!(node.client().run("CLUSTER FAILOVER GIVE-UP-DATA").is_ok());
-    eventually("it says for whom it waits", || info(node, "shard_awaits") == id);
+    eventually("INFO names the pending replica", || info(node, "shard_awaits") == id);
     eventually("a write is answered", || node.client().run("SET b 1").is_ok());
     assert_eq!(info(node, "shard_promise"), "starting");
     assert!(node.client().run(&format!("CLUSTER FORGET {id}")).is_ok());
-    eventually("it begins", || info(node, "shard_promise") == "kept");
+    eventually("the guarantee is active", || info(node, "shard_promise") == "kept");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Shards in which some replicas are redis-server nodes: they count for nothing that is promised,
-//! and everybody can see what is left of the promise.
+//! Shards with redis-server replicas. These cannot be members, and INFO shows how they limit the
+//! durability guarantee.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ fn start(kind: Kind, directives: &[String]) -> TestServer {
     TestServer::start_kind(kind, &directives)
 }
 
-/// A shard of these kinds, the first leads; `None` without redis-server, if that was wished for.
+/// A shard of these kinds whose first node is the primary; `None` if `REDPOLL_ORACLE` is `none`.
 fn shard(kinds: [Kind; 3]) -> Option<Cluster> {
     if std::env::var("REDPOLL_ORACLE").is_ok_and(|value| value == "none") {
         return None;
@@ -33,13 +33,13 @@ fn wait_for_promise(node: &TestServer, promise: &str) {
     eventually(promise, || info(node, "shard_promise") == promise);
 }
 
-/// A replica has its copy, and what this node answers is on one.
+/// Retries a write until it is acknowledged, which requires a synced replica.
 fn write(node: &TestServer, key: &str) {
     eventually("a write is answered", || node.client().run(&format!("SET {key} 1")).is_ok());
 }
 
 fn wait_until_in_step(replica: &TestServer) {
-    eventually("it is in step", || info(replica, "master_link_status") == "up");
+    eventually("the replica is in sync", || info(replica, "master_link_status") == "up");
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn promotable_redis_replica_suspends_the_guarantee() {
     write(&cluster.shard[0], "{b}2");
     cluster.shard[0].kill();
     wait_for_promise(&cluster.shard[1], "kept");
-    eventually("it leads", || info(&cluster.shard[1], "role") == "master");
+    eventually("the member is promoted", || info(&cluster.shard[1], "role") == "master");
     eventually("it has both", || {
         let found = cluster.shard[1].client().run("EXISTS b {b}2");
         !found.is_error() && found.int() == 2

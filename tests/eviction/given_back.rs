@@ -1,4 +1,4 @@
-//! Memory that is free goes back to the system, also when nobody asks the server for anything.
+//! Release of free memory to the operating system, even on an idle server.
 
 use support::{TestServer, encode, eventually};
 
@@ -28,5 +28,5 @@ fn idle_node_returns_free_memory_to_the_os() {
     assert!(client.call(&["FLUSHALL"]).is_ok());
     assert!(client.call(&["CONFIG", "SET", "jemalloc-bg-thread", "yes"]).is_ok());
     drop(client);
-    eventually("the memory is the system's", || server.resident_bytes() < full / 2);
+    eventually("resident memory has halved", || server.resident_bytes() < full / 2);
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use support::{Client, Kind, Stop, TestServer, encode, eventually, start_oracle};
 
 const MIB: u64 = 1 << 20;
-/// One per cent of it is more than what four connections may have been sent and not yet run, which
-/// counts as memory in use, too.
+/// One percent of this exceeds the pending input of four connections, which also counts as used
+/// memory.
 const LIMIT: u64 = 192 * MIB;
 const OOM: &str = "-OOM command not allowed when used memory > \\'maxmemory\\'.";
 const WRITERS: u64 = 4;
@@ -98,7 +98,7 @@ fn the_limit_holds_while_several_connections_write() {
     let mut client = server.client();
     for policy in POLICIES {
         if policy != "allkeys-s3fifo" {
-            // It has to take in the keys of the policy before it.
+            // S3-FIFO is not preceded by a flush: it must adopt the keys of the previous policy.
             assert_eq!(client.call(&["FLUSHALL"]).to_string(), "+OK");
         }
         let set = client.call(&["CONFIG", "SET", "maxmemory-policy", policy]);
@@ -174,7 +174,7 @@ fn maxmemory_clients_evicts_the_largest_connections() {
         let mut small = hoarder(server, 1_000_000, false);
         let mut large = hoarder(server, 4_000_000, false);
         let mut protected = hoarder(server, 5_000_000, true);
-        eventually("the largest that may go is gone", || evicted(&mut admin) == 1);
+        eventually("the largest evictable client is disconnected", || evicted(&mut admin) == 1);
         assert!(large.is_closed_after_draining());
         for client in [&mut small, &mut protected] {
             client.set_read_limit(Duration::from_millis(100));
@@ -183,11 +183,11 @@ fn maxmemory_clients_evicts_the_largest_connections() {
         eventually("the server has read what it was sent", || {
             figure(&mut admin, "memory", "mem_clients_normal") > 5_000_000
         });
-        // A reply that nobody reads counts, too.
+        // Unread replies also count.
         assert_eq!(admin.call(&["SET", "big", &"v".repeat(1 << 20)]).to_string(), "+OK");
         let mut deaf = server.client();
         deaf.send(&encode(&["GET", "big"]).repeat(40)).expect("the server reads");
-        eventually("it does not get far", || evicted(&mut admin) >= 2);
+        eventually("the client that does not read is evicted", || evicted(&mut admin) >= 2);
         assert_eq!(admin.call(&["CONFIG", "SET", "maxmemory-clients", "0"]).to_string(), "+OK");
         assert_eq!(server.client().call(&["PING"]).to_string(), "+PONG");
     }

@@ -54,7 +54,7 @@ fn a_local_cluster_keeps_its_data_until_it_is_wiped() {
 
     let (ok, said) = local.run(&["down"]);
     assert!(ok && said.contains("kept"), "{said}");
-    assert!(TcpStream::connect(("127.0.0.1", local.port)).is_err(), "it runs on");
+    assert!(TcpStream::connect(("127.0.0.1", local.port)).is_err(), "the node is still running");
     let (ok, said) = local.run(&["down"]);
     assert!(ok && said.contains("nothing is running"), "{said}");
 
@@ -80,7 +80,7 @@ fn up_reports_a_port_in_use_and_starts_nothing() {
     assert!(TcpStream::connect(("127.0.0.1", local.port)).is_err(), "a node was left running");
 }
 
-/// Whoever else has the port by now is not told to shut down.
+/// An unrelated process that now has the port must not be shut down.
 #[test]
 fn down_stops_only_the_nodes_that_up_started() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -123,7 +123,7 @@ fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
     let ask = |words: &[&str]| redis_cli(&[&["-p", &sentinel, "SENTINEL"], words].concat()).1;
     let named = || ask(&["GET-MASTER-ADDR-BY-NAME", "mymaster"]);
     assert_eq!(named(), format!("127.0.0.1\n{first}\n"));
-    // It has to have heard of the replicas, and that they are well.
+    // The sentinel must first discover the replicas and see that they are healthy.
     eventually("it finds a replica to promote", || ask(&["FAILOVER", "mymaster"]) == "OK\n");
     eventually("another one is the primary", || !named().contains(&first.to_string()));
     let new = named();

@@ -1,5 +1,5 @@
-//! What surrounds a node: the local cluster of the first day, supervisors, rotated logs, and the
-//! files that stand beside a start.
+//! Operating a node: the local cluster, supervisors, log rotation, crash reports and the manual's
+//! recipes.
 
 mod crash;
 mod drop_in;

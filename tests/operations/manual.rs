@@ -1,14 +1,14 @@
-//! The manual's recipes work as printed: each section of `docs/operations.md` that has blocks
-//! marked `sh` is run in an empty folder, in a network of its own, where all ports are free, and
-//! with processes of its own, which end with it.
+//! The recipes of `docs/operations.md`, run as printed. Each section with `sh` blocks runs in an
+//! empty directory, in its own network namespace (so all ports are free) and its own PID namespace
+//! (so its processes end with it).
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, fs};
 
-/// What the shell does beside the recipe: error replies are errors, and it waits for a server that
-/// was started in the background a moment ago, and for its data, as people do.
+/// Shell setup for every recipe. Error replies fail the recipe, and `redis-cli` waits until a
+/// server that was just started has loaded its data.
 const PRELUDE: &str = r#"
 set -euo pipefail
 ip link set lo up

@@ -1,4 +1,4 @@
-//! A node among supervisors, log rotation and missing folders.
+//! Supervisors, log rotation and missing directories.
 
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
@@ -25,7 +25,7 @@ fn told(socket: &UnixDatagram, address: &str) -> Vec<String> {
     loop {
         let text = next();
         if text.starts_with("READY=1") {
-            // At this very moment clients are served.
+            // The node must already serve clients when it reports readiness.
             assert_eq!(server.client().run("EXISTS key:1").to_string(), "(integer) 1");
             told.push(text);
             return told;
@@ -54,7 +54,7 @@ fn renamed_log_file_is_reopened() {
     let [log, old] = ["node.log", "node.log.1"].map(|name| server.folder().join(name));
     fs::rename(&log, &old).expect("it is there");
     let before = fs::read(&old).expect("it is there");
-    // What the path is relative to changes, too; the log stays where it was.
+    // A relative log path must keep referring to the same file after an attempt to change `dir`.
     let other = tempfile::tempdir().expect("a folder");
     let set = format!("CONFIG SET dir {}", other.path().display());
     let protected = server.client().run(&set);

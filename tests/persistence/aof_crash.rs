@@ -1,9 +1,9 @@
-//! Servers that end under load, again and again: whatever was acknowledged is there afterwards.
+//! Repeated crashes under load: every acknowledged write must survive.
 //!
-//! Each round runs writers, rewrites now and then, ends the server at a random moment, starts it
-//! again on what it left and looks for everything that was acknowledged. It is killed under
-//! `appendfsync always`, and told to end under weaker settings. `REDPOLL_CRASH_ROUNDS` sets the
-//! number of rounds, `REDPOLL_CRASH_SEED` the first seed (1); a failure names its own.
+//! Each round runs writers and occasional rewrites, stops the server at a random moment, restarts
+//! it and checks the acknowledged writes. The server is killed under `appendfsync always`, and shut
+//! down cleanly under weaker settings. `REDPOLL_CRASH_ROUNDS` sets the number of rounds and
+//! `REDPOLL_CRASH_SEED` the first seed (1). A failure names its seed.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,18 +12,18 @@ use support::{Client, Stop, TestServer, encode, until};
 
 const ROUNDS: u64 = 5;
 const WRITERS: u64 = 5;
-/// Commands that a writer has under way at most.
+/// The maximum number of commands that a writer has in flight.
 const PIPELINE_MAX: i64 = 20;
-/// Elements after which a list is begun anew, so that a round stays cheap.
+/// A list is deleted when it exceeds this length, so that rounds stay cheap.
 const LIST_MAX: i64 = 200;
 
-/// What one writer knows to be safe.
+/// The values that were acknowledged to one writer.
 #[derive(Clone, Copy, Debug, Default)]
 struct Acknowledged {
     counter: i64,
     pushed: i64,
     paired: i64,
-    /// How much further each may be: what was sent and not answered.
+    /// The number of unacknowledged commands, by which the counter may be higher.
     under_way: i64,
 }
 
@@ -38,7 +38,7 @@ pub fn variable(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }
 
-/// Writes until the server is gone, from where it stands; `answers` counts.
+/// Writes, starting at `from`, until the server is gone. Counts the replies in `answers`.
 fn write(
     port: u16,
     id: u64,
@@ -130,7 +130,7 @@ fn number(client: &mut Client, command: &[&str]) -> i64 {
     if reply.is_null() { 0 } else { reply.text().parse().expect("a number") }
 }
 
-/// Compares what is there with what was acknowledged; what is there.
+/// Checks the stored values against the acknowledged ones, and returns the stored values.
 fn look(client: &mut Client, id: u64, known: Acknowledged, seed: u64) -> Acknowledged {
     let list = format!("{id}:list");
     let mut found = Acknowledged {
@@ -156,7 +156,7 @@ fn look(client: &mut Client, id: u64, known: Acknowledged, seed: u64) -> Acknowl
     found
 }
 
-/// What was popped is gone, what was pushed and not popped is there, in order.
+/// Checks that popped elements are gone and that the other pushed elements are there, in order.
 fn look_at_queue(client: &mut Client, key: &str, known: Queue, seed: u64) {
     let items = client.call(&["LRANGE", key, "0", "-1"]).items();
     let items: Vec<i64> = items.iter().map(|item| item.text().parse().expect("a number")).collect();
@@ -170,7 +170,7 @@ fn look_at_queue(client: &mut Client, key: &str, known: Queue, seed: u64) {
     client.call(&["DEL", key]);
 }
 
-/// One round: what everybody knows when the server is gone.
+/// Runs one round. Updates `known` and returns the queue's acknowledged state.
 fn run(
     server: &mut TestServer,
     end: fn(&mut TestServer),

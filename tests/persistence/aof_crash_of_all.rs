@@ -1,7 +1,7 @@
-//! As [`super::aof_crash`], with every kind of write: what a server has after kill -9 is what it
-//! answered, and of what came after that nothing without what was sent before it.
+//! Crash rounds as in [`super::aof_crash`], with every kind of write. After kill -9 the server must
+//! have all acknowledged writes, plus a prefix of the unacknowledged ones.
 //!
-//! Meanwhile the file is rewritten, snapshots are saved, and the file is turned off and on.
+//! Meanwhile the AOF is rewritten and turned off and on, and snapshots are saved.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ const WRITERS: u8 = 4;
 /// Things that happen before a crash, at most.
 const EVENTS_MAX: usize = 5;
 
-/// Off, and on again; writes are safe again when the first base is complete.
+/// Turns the AOF off and on. Writes are durable again once the first base is complete.
 fn toggle(client: &mut Client, rng: &mut Rng) {
     assert!(client.run("CONFIG SET appendonly no").is_ok());
     wait(rng);
     assert!(client.run("CONFIG SET appendonly yes").is_ok());
-    // All of one moment.
+    // Read all fields from one INFO reply.
     let complete = ["aof_rewrite_in_progress:0\r", "aof_rewrite_scheduled:0\r"];
     let mut told = String::new();
     eventually("the file is complete", || {
@@ -34,7 +34,7 @@ fn wait(rng: &mut Rng) {
     until(Duration::from_millis(rng.u64(..40)), || false);
 }
 
-/// One thing that must not cost anything.
+/// Injects one random event that must not lose a write.
 fn happen(client: &mut Client, rng: &mut Rng) {
     let commands = [
         "BGREWRITEAOF",
@@ -52,7 +52,7 @@ fn happen(client: &mut Client, rng: &mut Rng) {
     wait(rng);
 }
 
-/// Writers write, things happen, the server is killed.
+/// Runs writers, injects random events, and kills the server.
 fn crash(server: &mut TestServer, ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> {
     ledger.write_until(server.port(), WRITERS, rng, |rng| {
         let mut client = server.client();
@@ -82,6 +82,6 @@ fn every_kind_of_acknowledged_write_survives_a_crash() {
             answered += sent.answered;
         }
     }
-    println!("{rounds} crashes, {answered} answered commands");
+    println!("{rounds} crashes, {answered} acknowledged commands");
     assert!(answered > 0, "nothing was tested");
 }

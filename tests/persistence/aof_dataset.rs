@@ -61,7 +61,7 @@ pub fn fill(client: &mut Client) {
     }
 }
 
-/// A second helping, so that something comes after a rewrite.
+/// Writes a few more commands, so that the AOF has something after a rewrite.
 pub fn add(client: &mut Client) {
     for line in ["APPEND text more", "LPOP list", "SREM ints 300", "XADD stream 8-* f x"] {
         assert!(!client.run(line).is_error(), "{line}");
@@ -88,7 +88,7 @@ pub fn rewrite(client: &mut Client) {
     assert_eq!(info(client, "aof_last_bgrewrite_status"), "ok");
 }
 
-/// The files of a server's append-only folder, in the order of the manifest.
+/// The files in a server's AOF directory, in manifest order.
 pub fn files(server: &TestServer) -> Vec<String> {
     let manifest = server.folder().join("appendonlydir/appendonly.aof.manifest");
     let manifest = std::fs::read_to_string(manifest).expect("a manifest");

@@ -1,4 +1,4 @@
-//! Rewriting under load, turning the file on and off, and files whose end is missing.
+//! AOF rewrites under load, turning the AOF on and off, and truncated files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -87,7 +87,7 @@ fn aof_is_turned_on_and_off_at_runtime() {
     assert_eq!(digest(&mut server.client()), before);
 }
 
-/// The working directory may be gone when the first base can be made at last.
+/// The working directory may be deleted before the first base can be written.
 #[test]
 fn aof_is_not_created_in_a_deleted_working_directory() {
     let allowed = ["--enable-protected-configs", "yes", "--enable-debug-command", "yes"];
@@ -102,20 +102,22 @@ fn aof_is_not_created_in_a_deleted_working_directory() {
         assert!(client.call(&["CONFIG", "SET", "dir", path]).is_ok());
     };
     go_to(&mut client, &elsewhere);
-    // A replica that does not read its copy, which no buffers hold: no base is begun meanwhile.
+    // A replica that does not read stalls its full sync, which delays the first base.
     let mut stalled = server.client();
     assert!(stalled.run("REPLCONF capa eof").is_ok());
     stalled.send(b"SYNC\r\n").expect("the server reads");
-    eventually("a copy is made", || server.log().contains("Starting BGSAVE for SYNC"));
+    eventually("the full sync starts", || server.log().contains("Starting BGSAVE for SYNC"));
     assert!(client.run("CONFIG SET appendonly yes").is_ok());
     fs::remove_dir_all(&elsewhere).expect("our own folder");
     drop(stalled);
-    eventually("it is told", || server.log().contains("could not turn on the append-only file"));
+    eventually("the failure is logged", || {
+        server.log().contains("could not turn on the append-only file")
+    });
     assert!(server.log().contains("could not find ."));
     assert!(!server.folder().join("appendonlydir").exists());
     assert_eq!(info(&mut client, "aof_last_bgrewrite_status"), "err");
     go_to(&mut client, server.folder());
-    eventually("it is begun", || info(&mut client, "aof_rewrites") == "1");
+    eventually("the AOF is created", || info(&mut client, "aof_rewrites") == "1");
     assert!(client.run("SET logged 1").is_ok());
     assert_eq!(client.run("WAITAOF 1 0 0").items()[0].int(), 1);
     server.kill();
@@ -163,7 +165,7 @@ pub fn last_file(server: &TestServer) -> PathBuf {
     server.folder().join("appendonlydir").join(name)
 }
 
-/// Runs a server on a folder that it must refuse; what it says.
+/// Starts a server on a directory that it must reject, and returns its output.
 pub fn refusal(server: &TestServer, more: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redpoll"));
     command.args(["server", "--port", &free_port().to_string(), "--bind", "127.0.0.1"]);
@@ -174,7 +176,7 @@ pub fn refusal(server: &TestServer, more: &[&str]) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Both would write to one place.
+/// Two processes would overwrite each other's writes.
 #[test]
 fn second_process_cannot_open_the_same_aof() {
     let mut server = TestServer::start(&ALWAYS);
@@ -261,7 +263,7 @@ fn corrupt_aof_files_are_rejected() {
     assert_eq!(server.client().run("GET a").text(), "1");
 }
 
-/// A power cut leaves zero bytes where the file system had noted the length, but not written all.
+/// A power failure leaves zeros where the file system had recorded the length but not the data.
 #[test]
 fn trailing_zeros_are_truncated_like_a_torn_write() {
     for torn in [&b""[..], b"*3\r\n$3\r\nSET\r\n$6\r\nsecond\r\n$10\r\nhal"] {

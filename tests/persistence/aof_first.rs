@@ -1,4 +1,4 @@
-//! `appendonly yes` for a node that has a snapshot, and no append-only file yet.
+//! `appendonly yes` on a node that has a snapshot but no AOF yet.
 
 use std::fs;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ fn first_aof_is_created_from_the_snapshot() {
     server.restart();
     let mut client = server.client();
     assert_eq!(digest(&mut client), before);
-    // What had expired is no longer there for what comes after.
+    // Later commands must not see the expired key.
     assert_eq!(client.run("INCR brief").int(), 1);
     add(&mut client);
     let before = digest(&mut client);
@@ -41,7 +41,7 @@ fn first_aof_is_created_from_the_snapshot() {
     assert_eq!(digest(&mut server.client()), before);
 }
 
-/// The file that was begun last counts, however new the snapshot is.
+/// An existing AOF takes precedence over the snapshot, even if it is empty.
 #[test]
 fn empty_aof_overrides_the_snapshot_but_an_empty_directory_does_not() {
     let (mut server, before) = with_snapshot();
@@ -91,7 +91,7 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
     server.restart();
     assert_eq!(digest(&mut server.client()), before);
     server.kill();
-    // A beginning that was interrupted before its last step.
+    // The creation of the AOF was interrupted before its last step.
     let incremental = folder.join(files(&server).pop().expect("a file"));
     fs::remove_file(incremental).expect("our own file");
     fs::remove_file(snapshot(&server)).expect("it is still there");
@@ -101,7 +101,7 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
     assert!(server.client().run("DBSIZE").int() > 10);
 }
 
-/// It asks for what it has missed, as it would without the file.
+/// The replica requests a partial resync, as it would without an AOF.
 #[test]
 fn replica_does_a_partial_resync_from_its_snapshot() {
     let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
@@ -124,7 +124,7 @@ fn replica_does_a_partial_resync_from_its_snapshot() {
     assert!(stats.contains("sync_full:1\r") && stats.contains("sync_partial_ok:1\r"), "{stats}");
 }
 
-/// It was turned off for a while: what it has is older than the snapshot.
+/// The AOF was off for a while, so it is older than the snapshot.
 #[test]
 fn stale_aof_does_not_override_a_newer_snapshot() {
     let mut server = TestServer::start(&ALWAYS);
@@ -143,7 +143,7 @@ fn stale_aof_does_not_override_a_newer_snapshot() {
     server.kill();
     server.restart();
     assert_eq!(server.client().run("EXISTS new newer").int(), 2);
-    // Where no snapshot was saved meanwhile the file is still the latest.
+    // If no snapshot was saved meanwhile, the AOF is still current.
     server.stop();
     server.set_directives(&["--save", ""]);
     server.restart();

@@ -1,8 +1,8 @@
-//! A disk that takes no more: writes are refused, reads are served, and what was acknowledged is
-//! written when there is room again.
+//! A full disk: writes are rejected, reads are served, and acknowledged writes reach the AOF once
+//! there is space again.
 //!
-//! The disk is full when a file may not grow beyond a limit, which can be lifted from outside.
-//! Where file systems may be mounted, a small one that really is full is tried, too.
+//! Most tests simulate it with a file size limit that can be lifted from outside. Where mounting is
+//! permitted, a small file system that really is full is also tested.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -144,7 +144,7 @@ fn snapshot_on_a_full_disk_keeps_the_old_file_and_stops_writes() {
     server.kill();
     server.restart();
     assert_eq!(server.client().run("DBSIZE").int(), 350);
-    // It would not end before it has saved, for which there is no room.
+    // A clean shutdown would fail, because there is no space for the final save.
     server.kill();
 }
 
@@ -232,10 +232,11 @@ fn survives_a_full_file_system(fsync: &str) {
     for round in 0..3 {
         let mut client = server.client();
         set(&mut client, &format!("{round}:"), 50);
-        // Under `everysec` an answered write is in the file a little later.
+        // Under `everysec` an acknowledged write reaches the file a little later.
         assert_eq!(client.run("WAITAOF 1 0 0").items()[0].int(), 1);
         disk.fill();
-        // What is not in a file yet is not acknowledged, or is in the log.
+        // A write that is not in the AOF yet is either unacknowledged or still in the replication
+        // log.
         let (mut writer, mut taken) = (Writer::connect(&server), 0);
         while writer.call(&["INCR", &format!("{round}:count")]).is_some_and(|r| !r.is_error()) {
             taken += 1;

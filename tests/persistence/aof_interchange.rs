@@ -1,4 +1,4 @@
-//! Folders that redis-server 7.0 wrote are loaded here, and the other way round.
+//! Exchange of AOF directories with redis-server 7.0, in both directions.
 
 use std::fs;
 use std::path::Path;
@@ -28,14 +28,14 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What a folder has been through before it is handed over.
+/// The operations that an AOF directory goes through before the other server loads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Past {
     /// Nothing but writes.
     Plain,
     /// Rewrites with writes in between.
     Rewritten,
-    /// Rewrites that came to nothing, so that there is a base with several increments.
+    /// Failed rewrites, which leave a base with several incremental files.
     Split,
     /// The file was off for a while.
     Paused,
@@ -121,7 +121,7 @@ fn pass_on(from: &mut TestServer, to: &mut TestServer) {
     from.stop();
     let manifest = from.folder().join("appendonlydir/appendonly.aof.manifest");
     let manifest = manifest.to_str().expect("a path");
-    // Valkey 9's does not know its own files.
+    // Valkey 9's checker rejects its own files.
     if is_usual_reference() {
         let (sound, told) = run_to_end("redis-check-aof", &[manifest]);
         assert!(sound, "{told}");
@@ -139,8 +139,7 @@ fn pass_on(from: &mut TestServer, to: &mut TestServer) {
     assert!(pending.contains("5-0"), "{pending}");
 }
 
-/// Fills a server, has another one load its files, go on with them, and the first one load what
-/// became of them.
+/// Fills one server. The other loads its AOF and appends to it, and the first loads the result.
 fn hand_over(from: Kind, to: Kind, more: &[&str], past: Past) {
     println!("{from:?} to {to:?}, {more:?}, {past:?}");
     let (Some(mut one), Some(mut other)) = (start(from, more), start(to, more)) else { return };

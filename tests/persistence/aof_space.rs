@@ -1,4 +1,4 @@
-//! Space that is written ahead in an append-only file, and what a crash leaves in it.
+//! AOF preallocation (`aof-space-ahead`), and recovery of a preallocated file after a crash.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use support::{TestServer, Value, eventually, run_to_end, start_oracle};
 use crate::aof_dataset::{add, digest, files, fill, info, rewrite};
 use crate::aof_files::{ALWAYS, last_file, refusal};
 
-/// Bytes of all files, and those that the server says it has written.
+/// The total size of the files, and the written size that INFO reports.
 fn sizes(server: &TestServer) -> (u64, u64) {
     let folder = server.folder().join("appendonlydir");
     let size = |name: &String| fs::metadata(folder.join(name)).expect("a file").len();
@@ -85,7 +85,7 @@ fn redis_loads_a_preallocated_aof_after_a_crash() {
     fs::rename(server.folder().join("appendonlydir"), &folder).expect("a folder of ours");
     other.restart();
     assert_eq!(digest(&mut other.client()), before);
-    // It goes on behind the space; what comes of that is loaded here.
+    // Redis appends after the preallocated space, and redpoll loads the result.
     add(&mut other.client());
     let before = digest(&mut other.client());
     other.kill();
@@ -99,7 +99,7 @@ fn redis_loads_a_preallocated_aof_after_a_crash() {
     assert_eq!(digest(&mut server.client()), before);
 }
 
-/// Makes what stands there look as if some sectors of the last write had not reached the disk.
+/// Overwrites the marker as if a sector of that write had not reached the disk.
 fn tear(path: &Path, marker: &[u8]) {
     let mut bytes = fs::read(path).expect("the file");
     let at = bytes.windows(marker.len()).position(|some| some == marker).expect("the last write");
@@ -132,7 +132,7 @@ fn torn_write_is_discarded() {
     assert_eq!(server.client().run("GET value").text(), "9".repeat(4000));
     let (file, after) = sizes(&server);
     assert!(file == after && (written..written + 64).contains(&after), "{file}, {after}");
-    // What was synced is not cut off, whatever has become of it.
+    // Fsynced data is never truncated, even if it is corrupt.
     server.client().call(&["SET", "value", &"y".repeat(4000)]);
     server.client().call(&["SET", "value", "z"]);
     server.kill();

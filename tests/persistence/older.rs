@@ -1,4 +1,4 @@
-//! What the first release left on a disk opens whole: `recorded/` has files that it wrote itself.
+//! Compatibility with the files of the first release, which are in `recorded/`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use support::{Client, Kind, TestServer};
 /// DEBUG DIGEST there, before and after the writes that only the append-only file has.
 const SAVED: &str = "5a8318fe5028e36e0bfa900ffaf66f59a592d250";
 const APPENDED: &str = "bcdb5d767c3a9c9671067f1521c8ee5048666065";
-/// The length of its latest append-only file. It ended with space, which is left out of the copy.
+/// The original length of the last AOF file. The recorded copy omits its preallocated space.
 const INCREMENT_LEN: usize = 1_048_768;
 const SPACE_LINE: usize = 64;
 

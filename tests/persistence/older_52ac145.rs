@@ -116,7 +116,7 @@ fn old_nodes_conf_keeps_in_place_updates_and_shard_state() {
     assert_eq!(nodes_seen_by(&server).len(), 6);
     let replies = [
         ("CLUSTER MYID", PRIMARIES[0]),
-        // Only the amendments have the config epoch 7 and the gap in the slots.
+        // Only the in-place updates have the config epoch 7 and the gap in the slots.
         ("CLUSTER NODES", " 7 connected 0-4 6-5460"),
         ("CLUSTER INFO", "cluster_current_epoch:7"),
         ("CLUSTER SAVECONFIG", "OK"),

@@ -1,4 +1,4 @@
-//! kill -9 while a snapshot is being written leaves the one before.
+//! kill -9 during a save must leave the previous snapshot.
 
 use std::fs;
 

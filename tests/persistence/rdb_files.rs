@@ -1,4 +1,4 @@
-//! When snapshots are saved and loaded, what INFO says of it, and what happens when they cannot be.
+//! Saving and loading snapshots: triggers, INFO fields and failures.
 
 use std::fs;
 use std::process::Command;
@@ -67,7 +67,7 @@ fn writes_are_refused_after_a_background_save_failed() {
     let server = TestServer::start(&["--save", "3600 100", "--dbfilename", "taken"]);
     let mut client = server.client();
     client.run("SET a 1");
-    // A folder with something in it cannot be replaced by a file.
+    // A file cannot replace a non-empty directory.
     fs::create_dir_all(server.folder().join("taken/inside")).expect("a folder");
     client.run("BGSAVE");
     eventually("it fails", || info(&mut client, "rdb_last_bgsave_status") == "err");

@@ -1,4 +1,4 @@
-//! A snapshot under writers is the dataset of one moment.
+//! Point-in-time consistency of snapshots under concurrent writes.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};

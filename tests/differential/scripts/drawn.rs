@@ -1,4 +1,4 @@
-//! Scripts that are drawn by chance: values, calls, errors and conversions inside each other.
+//! Random Lua scripts: nested values, calls, errors and conversions.
 
 use redpoll::base::Rng;
 

@@ -1,5 +1,5 @@
-//! Lua scripts and functions on both servers: what they return, what they are refused, and what
-//! they make of the replies of any command.
+//! Lua scripts and functions on both servers: results, errors, and the conversion of command
+//! replies.
 
 mod drawn;
 
@@ -14,7 +14,7 @@ use crate::metadata;
 use crate::pair::Pair;
 use redpoll::base::words;
 
-/// The lines of a file that say something.
+/// The lines of a file without blank lines and comments.
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter(|line| !line.is_empty() && !line.starts_with("# "))
 }
@@ -36,7 +36,7 @@ fn show(value: &Value) -> String {
 fn compare(commands: &[Vec<Vec<u8>>]) -> Vec<String> {
     let mut found = Vec::new();
     for protocol in ["2", "3"] {
-        // What scripts draw and set in their libraries lasts: each protocol has servers of its own.
+        // Random state and library settings persist, so each protocol gets new servers.
         let Some(pair) = Pair::start() else { return found };
         let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
         reference.call(&["HELLO", protocol]);

@@ -1,8 +1,9 @@
-//! Stories: scripts for several connections, played on both servers. Each connection must be told
-//! the same, in the same order.
+//! Multi-connection scenarios, run on both servers. Each connection must receive the same replies
+//! in the same order.
 //!
-//! A line is `name: COMMAND` for the connection of that name, `name:` to let it read, `name: close`
-//! or `sleep SECONDS`. `$name` is the id of a connection. What waits is given a moment.
+//! A line is `name: COMMAND` to send on the named connection, `name:` to read from it,
+//! `name: close`, or `sleep SECONDS`. `$name` is the id of a connection. The scenario continues
+//! after a short time if a command blocks.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -21,7 +22,7 @@ const STORIES: &[(&str, &str)] = &[
     ("clients", include_str!("clients.txt")),
 ];
 
-/// How long a command may take that is not waiting, at each attempt.
+/// The time allowed for a non-blocking command, for each successive attempt.
 const MOMENTS: [Duration; 6] = [
     Duration::from_millis(25),
     Duration::from_millis(150),
@@ -33,7 +34,7 @@ const MOMENTS: [Duration; 6] = [
 
 #[test]
 fn scenarios_have_equal_replies() {
-    // Most of the time they wait: all at once, each on servers of its own.
+    // Scenarios mostly wait, so they run concurrently, each on its own servers.
     let failures: Vec<String> = thread::scope(|scope| {
         let all: Vec<_> = STORIES.iter().map(|story| scope.spawn(|| failure(*story))).collect();
         all.into_iter().filter_map(|one| one.join().expect("a story ends")).collect()
@@ -41,7 +42,7 @@ fn scenarios_have_equal_replies() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// Where a story is told differently, however long it may take.
+/// The first difference in a scenario, if it differs on every attempt.
 fn failure((name, story): (&str, &str)) -> Option<String> {
     let pair = Pair::start()?;
     let mut found = None;
@@ -59,7 +60,7 @@ fn failure((name, story): (&str, &str)) -> Option<String> {
     found.map(|found| format!("{name}: {found}"))
 }
 
-/// What each connection was told, with the line of the story at which it was.
+/// The replies that each connection received, each with the current scenario line.
 type Told = BTreeMap<String, Vec<(String, String)>>;
 
 fn difference(reference: &Told, subject: &Told) -> Option<String> {
@@ -133,7 +134,7 @@ impl Stage<'_> {
         named.map_or(word.clone(), |(_, id)| id.to_string())
     }
 
-    /// Reads what all connections were told by now.
+    /// Reads the pending replies of all connections.
     fn listen(&mut self, line: &str, limit: Duration) {
         for (name, (client, _)) in &mut self.clients {
             client.set_read_limit(limit);

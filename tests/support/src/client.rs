@@ -1,4 +1,4 @@
-//! A raw blocking client: sends what it is told, returns what comes back, follows nothing.
+//! A minimal blocking RESP client. It does not follow redirects.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::Value;
 
-/// Far beyond what a slow machine needs: only a server that hangs is silent for so long.
+/// The I/O timeout. It is long enough that only a hung server reaches it.
 const REPLY_LIMIT: Duration = Duration::from_secs(120);
 
 pub struct Client {
@@ -15,7 +15,7 @@ pub struct Client {
 
 impl Client {
     /// # Panics
-    /// If nobody listens on that loopback port.
+    /// If no server listens on that loopback port.
     #[must_use]
     #[track_caller]
     pub fn connect(port: u16) -> Client {
@@ -23,13 +23,13 @@ impl Client {
     }
 
     /// # Errors
-    /// What the system reports.
+    /// If the connection fails.
     pub fn try_connect(port: u16) -> io::Result<Client> {
         Client::try_connect_to(([127, 0, 0, 1], port).into())
     }
 
     /// # Errors
-    /// What the system reports.
+    /// If the connection fails.
     pub fn try_connect_to(address: SocketAddr) -> io::Result<Client> {
         let stream = TcpStream::connect_timeout(&address, REPLY_LIMIT)?;
         stream.set_nodelay(true)?;
@@ -79,7 +79,7 @@ impl Client {
         Value::read(&mut self.stream)
     }
 
-    /// Everything the server still sends until it closes.
+    /// Reads until the server closes the connection.
     ///
     /// # Errors
     /// `WouldBlock` when it does not close within the read limit.
@@ -92,7 +92,7 @@ impl Client {
         }
     }
 
-    /// How long a read may take.
+    /// Sets the read timeout.
     ///
     /// # Panics
     /// If `limit` is zero.
@@ -100,15 +100,16 @@ impl Client {
         self.stream.get_ref().set_read_timeout(Some(limit)).expect("a limit above zero");
     }
 
-    /// Says that nothing more will be sent; replies can still be read.
+    /// Shuts down the sending side; replies can still be read.
     ///
     /// # Errors
-    /// What the system reports.
+    /// If the socket rejects the shutdown.
     pub fn close_write(&mut self) -> io::Result<()> {
         self.stream.get_ref().shutdown(std::net::Shutdown::Write)
     }
 
-    /// Reads what the server still sends; true if it then closes, false if it falls silent.
+    /// Discards incoming bytes. Returns true if the server closes the connection, false on a
+    /// timeout.
     pub fn is_closed_after_draining(&mut self) -> bool {
         let mut chunk = [0; 65_536];
         loop {

@@ -3,8 +3,8 @@
 use crate::{Client, Kind, TestServer, Value, eventually};
 
 const SLOTS: usize = 16384;
-/// Longer than a slow machine keeps a node from running: nobody is suspected for that. A story
-/// about a failure asks for less with [`suspect_after`].
+/// Long enough that a slow machine causes no PFAIL. A failover test lowers it with
+/// [`suspect_after`].
 const NODE_TIMEOUT: &str = "30000";
 
 /// Primaries that own all slots between them in equal, ascending parts.
@@ -45,8 +45,8 @@ impl TestCluster {
         cluster
     }
 
-    /// Nodes in cluster mode that do not know each other and own nothing. Those that will be
-    /// replicas stay with the primary they are given.
+    /// Starts nodes in cluster mode that do not know each other and own no slots. Replica migration
+    /// is off.
     ///
     /// # Panics
     /// If one does not start.
@@ -61,7 +61,7 @@ impl TestCluster {
                 NODE_TIMEOUT,
                 "--cluster-allow-replica-migration",
                 "no",
-                // However long an election takes.
+                // A replica stays eligible however long an election takes.
                 "--cluster-replica-validity-factor",
                 "0",
                 "--repl-diskless-sync-delay",
@@ -119,8 +119,8 @@ pub fn wait_until_up(nodes: &[&TestServer]) {
     });
 }
 
-/// Has replicas take over only when they are told to: whoever is suspected because it stood still
-/// for a moment remains who it is.
+/// Disables automatic failover on these replicas, so that a brief stall of a primary changes no
+/// role.
 ///
 /// # Panics
 /// If one refuses.
@@ -153,8 +153,7 @@ impl NodeView {
     }
 }
 
-/// Has the nodes that answer suspect others after so many milliseconds of silence, until they are
-/// restarted.
+/// Sets `cluster-node-timeout` on every reachable node, until it is restarted.
 ///
 /// # Panics
 /// If one refuses.
@@ -210,7 +209,7 @@ fn expect_ok(client: &mut Client, command: &str) {
     assert!(reply.is_ok(), "{command}: {reply}");
 }
 
-/// A text; empty if the node does not answer.
+/// Returns a command's bulk reply, or an empty string if the node does not send one.
 fn ask(node: &TestServer, command: &[&str]) -> String {
     let asked = Client::try_connect(node.port()).and_then(|mut client| client.try_call(command));
     match asked {

@@ -1,17 +1,17 @@
-//! Everything that a server holds, to be compared key by key.
+//! A key-by-key description of a server's dataset, for comparisons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::{Client, Value, encode};
 
-/// What is behind every key of some databases.
+/// A description of each key's value, indexed by `db/key`.
 pub type Contents = BTreeMap<String, String>;
 
-/// What Redis 7.0 does not tell its replicas of a group.
+/// Consumer group fields that Redis 7.0 does not replicate.
 const OPEN: [&str; 2] = ["entries-read", "lag"];
 
-/// [`contents_without`] what replicas of Redis' need not know.
+/// [`contents_without`] the fields that Redis does not replicate.
 ///
 /// # Panics
 /// If the server does not answer, or refuses DEBUG.
@@ -21,8 +21,8 @@ pub fn contents(databases: Range<u8>, client: &mut Client) -> Contents {
     contents_without(&OPEN, databases, client)
 }
 
-/// Values, as DEBUG DIGEST-VALUE has them, with the moments at which they expire and with what
-/// XINFO STREAM FULL says, but for times and these fields.
+/// Describes each key by its DEBUG DIGEST-VALUE, its expiry time and its XINFO STREAM FULL reply.
+/// Timestamps and the fields named in `open` are left out of that reply.
 ///
 /// # Panics
 /// As [`contents`].
@@ -38,7 +38,7 @@ pub fn contents_without(open: &[&str], databases: Range<u8>, client: &mut Client
             _ => None,
         });
         let keys: Vec<&[u8]> = keys.collect();
-        // Most are errors for most types.
+        // Most of these commands return an error for most types.
         let questions = keys.iter().flat_map(|&key| {
             [
                 vec![&b"DEBUG"[..], b"DIGEST-VALUE", key],
@@ -64,14 +64,14 @@ pub fn contents_without(open: &[&str], databases: Range<u8>, client: &mut Client
     found
 }
 
-/// A HyperLogLog without the count it keeps: PFCOUNT changes that on replicas of Redis' kind.
+/// A HyperLogLog without its cached cardinality, which PFCOUNT changes on a Redis replica.
 fn registers(client: &mut Client, key: &[u8]) -> String {
     let Value::Bulk(mut bytes) = client.call(&[b"GET", key]) else { return String::new() };
     bytes.iter_mut().take(16).skip(8).for_each(|byte| *byte = 0);
     bytes.escape_ascii().to_string()
 }
 
-/// When fields expire, which no digest tells.
+/// The expiry times of hash fields, which digests do not cover.
 fn lifetimes(client: &mut Client, key: &[u8], fields: &Value) -> String {
     let Value::Array(fields) = fields else { return String::new() };
     let fields = fields.iter().filter_map(|field| match field {
@@ -89,7 +89,7 @@ fn lifetimes(client: &mut Client, key: &[u8], fields: &Value) -> String {
     each.concat()
 }
 
-/// A reply without what stands behind these names.
+/// A reply in which the values of the named fields are replaced by null.
 fn without(names: &[&str], value: &Value) -> Value {
     let is_named = |value: &Value| match value {
         Value::Bulk(name) => names.iter().any(|known| known.as_bytes() == name),
@@ -102,7 +102,7 @@ fn without(names: &[&str], value: &Value) -> Value {
     Value::Array(items.iter().enumerate().map(each).collect())
 }
 
-/// Sends all at once; what is answered.
+/// Sends the commands as one pipeline and returns their replies.
 ///
 /// # Panics
 /// If the server does not answer all.
@@ -113,7 +113,7 @@ pub fn ask_all(client: &mut Client, commands: &[Vec<&[u8]>]) -> Vec<Value> {
     commands.iter().map(|_| client.read().expect("the server answers")).collect()
 }
 
-/// What the two have differently: the first ten of it.
+/// The first ten keys that differ.
 #[must_use]
 pub fn differences(one: &Contents, other: &Contents) -> Vec<String> {
     let names: BTreeSet<&String> = one.keys().chain(other.keys()).collect();

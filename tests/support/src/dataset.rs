@@ -1,4 +1,4 @@
-//! Whether two servers hold the same.
+//! Dataset digests, for comparing two servers.
 
 use crate::{Client, Value, is_usual_reference};
 

@@ -51,7 +51,7 @@ pub struct Parameter {
     pub token: Option<String>,
 }
 
-/// What the arguments of one command have to agree on.
+/// The state shared while the arguments of one command are generated.
 struct Choice<'a> {
     rng: &'a mut Rng,
     group: &'a str,

@@ -1,9 +1,9 @@
-//! Writers of whom every command is known, so that a server can be asked after a crash for all that
-//! it has answered.
+//! Recorded random writes, for checking after a crash that every acknowledged write survived.
 //!
-//! A writer has a database to itself and sends what a seed draws. Later a twin, a server that never
-//! crashes, runs the same: all that was answered, then one command after the other of what was only
-//! sent, until both have the same. What makes them differ by chance or by the clock is left out.
+//! Each writer has its own database and sends commands generated from a seed. Afterwards a twin, a
+//! server that never crashes, replays them: first all acknowledged commands, then the
+//! unacknowledged ones one at a time, until both datasets are equal. Commands whose effect depends
+//! on randomness or the clock are left out.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,29 +17,29 @@ use crate::{Client, TestServer, encode, grammar, until};
 /// Commands in flight.
 const PIPELINE_MAX: usize = 20;
 
-/// Commands that hang on chance, on the clock, or on other databases; and XSETID, after which a
-/// stream's count of entries may overflow: no command brings that back.
+/// Commands that depend on randomness, the clock or other databases. XSETID is also left out: it
+/// can overflow a stream's entry count, which no command can recreate.
 const LEFT_OUT: &[&str] =
     &["FLUSHALL", "MOVE", "SELECT", "SPOP", "SWAPDB", "XAUTOCLAIM", "XCLAIM", "XSETID"];
 
-/// What a node that was loaded from commands may have otherwise.
+/// Stream fields that may differ on a node that was loaded from commands.
 const OPEN: [&str; 4] = ["entries-read", "lag", "radix-tree-keys", "radix-tree-nodes"];
 
-/// What one connection has sent, and how much of it was answered.
+/// The commands that one connection has sent, and how many were acknowledged.
 #[derive(Default)]
 pub struct Sent {
     commands: Vec<Vec<u8>>,
     pub answered: usize,
 }
 
-/// Draws commands, and keeps the twin.
+/// The command generator and the twin server.
 pub struct Ledger {
     generator: Generator,
     twin: TestServer,
 }
 
 impl Ledger {
-    /// Grammars are the reference's.
+    /// Reads the command grammars from the reference server.
     ///
     /// # Panics
     /// If a server does not start.
@@ -51,8 +51,8 @@ impl Ledger {
         Ledger { generator: Generator::new(&grammars, |_| true), twin }
     }
 
-    /// Writers, each in a database of its own, write to a server until `end` has ended it, which is
-    /// called when the first write was answered; what each has sent.
+    /// Runs writers, each in its own database, and returns what each has sent. `end` is called
+    /// after the first reply and must stop the server.
     ///
     /// # Panics
     /// If no write is answered.
@@ -79,7 +79,7 @@ impl Ledger {
         })
     }
 
-    /// Writes to database `db` until the connection ends; `answers` counts.
+    /// Writes to database `db` until the connection ends, and counts the replies in `answers`.
     fn write(&self, port: u16, db: u8, rng: &mut Rng, answers: &AtomicU64) -> Sent {
         let mut sent = Sent::default();
         let Ok(mut client) = Client::try_connect(port) else { return sent };
@@ -110,10 +110,12 @@ impl Ledger {
         }
     }
 
-    /// Has the twin run what was answered, and as much of the rest as `subject` has run.
+    /// Replays on the twin the acknowledged commands, and as many further ones as `subject` has
+    /// executed.
     ///
     /// # Errors
-    /// What differs if all that was answered has been run, and if everything has.
+    /// If no prefix matches. The text lists the differences after the acknowledged commands and
+    /// after all commands.
     pub fn settle(&self, subject: &mut Client, db: u8, sent: &Sent) -> Result<(), String> {
         let found = everything(subject, db);
         let (mut writer, mut reader) = (self.twin.client(), self.twin.client());
@@ -146,7 +148,7 @@ fn run_all(client: &mut Client, commands: &[Vec<u8>]) {
     }
 }
 
-/// What is in a database, but not when exactly it expires: that follows from when it was written.
+/// The contents of a database without exact expiry times, which depend on when a key was written.
 fn everything(client: &mut Client, db: u8) -> Contents {
     let timeless = |text: String| match text.split_once(" until ") {
         Some((value, rest)) if !rest.starts_with("(integer) -1,") => {
@@ -159,7 +161,7 @@ fn everything(client: &mut Client, db: u8) -> Contents {
     found.into_iter().map(|(key, text)| (key, timeless(text))).collect()
 }
 
-/// Whether a step does the same whenever it is run.
+/// Whether a step is deterministic.
 fn is_certain(step: &Step) -> bool {
     let has = |word: &[u8]| step.words.iter().any(|own| own.eq_ignore_ascii_case(word));
     let name = step.words[0].to_ascii_uppercase();

@@ -1,11 +1,10 @@
-//! What the integration tests share: servers and clusters as processes, the reference server they
-//! are compared with, a raw client, waiting, and
-//! a generator of commands.
+//! Shared code of the integration tests: server and cluster processes, the reference server, a raw
+//! client, polling, and a command generator.
 //!
-//! The server under test is the `redpoll` binary that cargo built next to the running test. The
-//! variable `REDPOLL_BIN` names another command that takes redis.conf directives, so that a test
-//! can be tried against `redis-server` itself; `REDPOLL_REFERENCE` names another program than
-//! `redis-server` to be the reference.
+//! The server under test is the `redpoll` binary that cargo built next to the running test.
+//! `REDPOLL_BIN` names another command that takes redis.conf directives, so that a test can be
+//! tried against `redis-server` itself. `REDPOLL_REFERENCE` replaces `redis-server` as the
+//! reference.
 
 mod client;
 mod cluster;

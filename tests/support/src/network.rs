@@ -1,7 +1,7 @@
-//! Machines that can be cut off: network namespaces, joined by the one that the test runs in.
+//! Simulated hosts for partition tests: network namespaces, routed through the test's namespace.
 //!
-//! A story runs in a process of its own that is root of namespaces of its own: nothing that it does
-//! to the network, or to files under other names, is seen outside.
+//! Such a test re-runs itself as root of new user, network, mount and PID namespaces, so its
+//! changes to the network and to mounts are not visible outside.
 
 use std::fs::{self, File};
 use std::os::fd::AsFd;
@@ -12,19 +12,19 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::{eventually, run_to_end};
 
-/// Set where a story runs.
+/// The environment variable that marks the re-run inside the namespaces.
 const INSIDE: &str = "REDPOLL_TEST_INSIDE";
-/// Longer than any story takes.
+/// The time limit of the re-run; longer than any test takes.
 const LIMIT_SECONDS: &str = "4000";
-/// Where all machines reach what runs beside them, in the test's own namespace.
+/// The address at which all hosts reach processes in the test's own namespace.
 pub const HUB: &str = "10.9.0.1";
 
-/// Runs the test of this name again, alone and as described above. False there: the story is to be
-/// told. True when that has been done, or cannot be since the system allows no namespaces: then it
-/// says so.
+/// Re-runs the named test alone in new namespaces. Returns false in that re-run, where the caller
+/// must execute the test body. Returns true in the outer process, after the re-run has passed or
+/// was skipped because namespaces are not permitted.
 ///
 /// # Panics
-/// If the story fails.
+/// If the re-run fails.
 #[must_use]
 #[track_caller]
 pub fn is_told_inside(test: &str) -> bool {
@@ -57,7 +57,7 @@ fn shell(line: &str) {
     assert!(status.is_ok_and(|status| status.success()), "{line}");
 }
 
-/// A machine with a network of its own.
+/// A simulated host with its own network namespace.
 pub struct Machine {
     number: u8,
     holder: Child,
@@ -65,10 +65,10 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The machine of this number, joined to the test's namespace.
+    /// Creates the host with this number and connects it to the test's namespace.
     ///
     /// # Panics
-    /// If there can be none.
+    /// If the namespace or its link cannot be created.
     #[must_use]
     #[track_caller]
     pub fn new(number: u8) -> Machine {
@@ -98,22 +98,24 @@ impl Machine {
         format!("10.9.{}.2", self.number)
     }
 
-    /// A command that runs there what its arguments make up, in its own place.
+    /// A command prefix that executes its arguments on this host.
     #[must_use]
     pub fn enter(&self) -> Vec<String> {
         ["nsenter", "--target", &self.holder.id().to_string(), "--net"].map(String::from).into()
     }
 
-    /// What it sends to `other` vanishes, or gets there again. Says nothing of the way back.
+    /// Drops, or stops dropping, packets from this host to `other`. The opposite direction is
+    /// unaffected.
     pub fn cut_way_to(&self, other: &Machine, is_cut: bool) {
         let what = if is_cut { "add" } else { "del" };
         shell(&format!("ip rule {what} from {} to {} blackhole", self.ip(), other.ip()));
     }
 
-    /// Does something there: what is started, and what is connected, stays there.
+    /// Runs `work` on this host. Processes and sockets that it creates stay in the host's
+    /// namespace.
     ///
     /// # Panics
-    /// If that does.
+    /// If `work` panics.
     pub fn run<R: Send>(&self, work: impl FnOnce() -> R + Send) -> R {
         thread::scope(|scope| {
             let there = scope.spawn(|| {
@@ -125,12 +127,12 @@ impl Machine {
         })
     }
 
-    /// Pulls its plug. Others hear nothing of it, and it nothing of them.
+    /// Takes the host's link down, which partitions it from all others.
     pub fn cut(&self) {
         self.run(|| shell(&format!("ip link set far{} down", self.number)));
     }
 
-    /// The plug is back.
+    /// Brings the host's link up.
     pub fn join(&self) {
         let number = self.number;
         self.run(|| {

@@ -1,5 +1,5 @@
-//! Ports for the servers that tests start. None is given to two of them, whichever processes they
-//! belong to: tests of several checkouts may run on one machine at the same time.
+//! Port allocation for test servers. No port is given out twice, even across processes, so tests of
+//! several checkouts can run on one machine at the same time.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -12,8 +12,8 @@ const BUS: u16 = 10_000;
 /// No more than this, so that no port is the bus port of another.
 const COUNT: u16 = BUS;
 
-/// A port on which nobody listens, nor on its cluster bus port, and which no other call returns,
-/// in this or another process that runs.
+/// Returns a port that is unused, as is its cluster bus port. No other call returns the same port,
+/// in this or any other running process.
 ///
 /// # Panics
 /// If all are taken.
@@ -28,8 +28,8 @@ pub fn free_port() -> u16 {
         let Ok(hold) = UdpSocket::bind(("127.0.0.1", port)) else { continue };
         let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
         if is_free(port) && is_free(port + BUS) {
-            // A UDP socket of the same number, which nobody else can have, holds the port for as
-            // long as this process lives.
+            // An exclusive UDP socket with the same number reserves the port until this process
+            // exits.
             Box::leak(Box::new(hold));
             return port;
         }

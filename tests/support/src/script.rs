@@ -1,4 +1,4 @@
-//! Scripts: lists of commands made from a seed.
+//! Random command sequences ("scripts") generated from a seed.
 
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -33,7 +33,8 @@ impl Step {
         Step { words: words.iter().map(|word| word.to_vec()).collect(), how: How::Once }
     }
 
-    /// A range by member of a sorted set whose scores differ: what it holds hangs on chance.
+    /// Whether this is a lexicographic range command. Its result is unspecified if the scores
+    /// differ.
     #[must_use]
     pub fn hangs_on_chance(&self) -> bool {
         let is_lex =
@@ -156,8 +157,8 @@ impl Generator {
         steps
     }
 
-    /// Values that chance alone seldom makes: a stream with groups, places that are near each
-    /// other.
+    /// Creates values that random commands rarely produce: a stream with groups, or nearby geo
+    /// members.
     fn prepare(&self, rng: &mut Rng, serial: usize, steps: &mut Vec<Step>) {
         let mut lines = Vec::new();
         let key = words::pick(rng, &["x0", "x1"]);
@@ -179,7 +180,8 @@ impl Generator {
         steps.extend(lines.iter().map(|line| Step { words: words(line), how: How::Once }));
     }
 
-    /// A transaction that usually runs, with others who may write what it watches.
+    /// Adds a transaction that usually succeeds. The other connection may write to its watched
+    /// keys.
     fn transaction(&self, rng: &mut Rng, now: u64, steps: &mut Vec<Step>) {
         if !self.knows("watch") {
             return;
@@ -255,7 +257,7 @@ impl Generator {
         let popped = (grammar.name == "spop").then(|| command.get(1).cloned()).flatten();
         steps.push(Step { words: command, how });
         if let Some(key) = popped {
-            // Which members left is up to the server: start over.
+            // The server chooses which members it pops, so delete the set.
             steps.push(Step { words: vec![b"DEL".to_vec(), key], how: How::Once });
         }
     }
@@ -265,8 +267,8 @@ fn has_word(command: &[Vec<u8>], word: &[u8]) -> bool {
     command.iter().any(|own| own.eq_ignore_ascii_case(word))
 }
 
-/// Whether the order of a SORT is up to the server: elements of a set that are not sorted, or
-/// sorted by texts that may be equal.
+/// Whether the order of a SORT is unspecified: it does not sort, or sorts by strings that may be
+/// equal.
 pub fn is_open_sort(command: &[Vec<u8>]) -> bool {
     let by = command.iter().rposition(|word| word.eq_ignore_ascii_case(b"BY"));
     let pattern = by.and_then(|by| command.get(by + 1));
@@ -275,7 +277,7 @@ pub fn is_open_sort(command: &[Vec<u8>]) -> bool {
 
 /// Gives all keys of a step the same tag, with few exceptions.
 fn into_one_slot(rng: &mut Rng, step: &mut Step) {
-    // What cleans up after another step must find its key.
+    // A cleanup step must use the same key as the step before it.
     let is_cleaned = step.words[0] == b"DEL" || step.words[0].eq_ignore_ascii_case(b"SPOP");
     if !is_cleaned && words::chance(rng, 6) {
         return;
@@ -300,7 +302,7 @@ fn spoil(rng: &mut Rng, grammar: &Grammar, command: &mut Vec<Vec<u8>>) {
     match rng.u32(..4) {
         _ if at == command.len() => command.push(words::odd(rng)),
         0 => drop(command.remove(at)),
-        // A spoiled timeout may block for ever, a spoiled lifetime may end between two servers.
+        // A corrupted timeout may block forever; a corrupted TTL may expire on one server only.
         _ if grammar.blocking || NEWER.contains(&grammar.name.as_str()) => {}
         1 => command.push(words::odd(rng)),
         2 => command.insert(at, words::odd(rng)),

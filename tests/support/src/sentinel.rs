@@ -1,4 +1,4 @@
-//! A sentinel as a process: ours, or the reference's.
+//! A sentinel process: redpoll or the reference.
 
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
@@ -12,10 +12,9 @@ use crate::{Client, Kind, until};
 
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// A running sentinel on a loopback port, with its file in a folder of its own; killed when it is
-/// dropped.
+/// A running sentinel on a loopback port, with its own directory. It is killed when dropped.
 ///
-/// When the test fails, its log is printed.
+/// If the test fails, its log is printed.
 pub struct TestSentinel {
     kind: Kind,
     port: u16,
@@ -24,7 +23,8 @@ pub struct TestSentinel {
 }
 
 impl TestSentinel {
-    /// Starts one with these lines in its file, besides its port and folder.
+    /// Starts a sentinel whose configuration file has these lines in addition to its port and
+    /// directory.
     ///
     /// # Panics
     /// If it does not answer within two minutes.
@@ -79,7 +79,7 @@ impl TestSentinel {
         Client::connect(self.port)
     }
 
-    /// What its file says.
+    /// The contents of its configuration file.
     ///
     /// # Panics
     /// If it cannot be read.

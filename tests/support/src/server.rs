@@ -17,7 +17,7 @@ use crate::{Client, until};
 const START_LIMIT: Duration = Duration::from_secs(120);
 const STOP_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE_LIMIT: Duration = Duration::from_secs(120);
-/// Ports that are tried if somebody else is quicker to take them.
+/// How many ports are tried if other processes take them first.
 const PORTS_TRIED: usize = 5;
 /// How much of a log is printed when a test fails.
 const LOG_TAIL_LINES: usize = 100;
@@ -69,12 +69,12 @@ impl Kind {
     }
 }
 
-/// A running server on a loopback port with a folder of its own; stopped when dropped.
+/// A running server on a loopback port, with its own directory. It is stopped when dropped.
 ///
-/// When the test fails, its log is printed.
+/// If the test fails, its log is printed.
 pub struct TestServer {
     kind: Kind,
-    /// What runs the server: a command that gets the server's as its arguments.
+    /// A command prefix that runs the server.
     wrapper: Vec<String>,
     ip: Ipv4Addr,
     port: u16,
@@ -104,8 +104,8 @@ impl TestServer {
         TestServer::start_wrapped(kind, &[], directives)
     }
 
-    /// Starts redpoll by `wrapper`, a command that runs the command its arguments make up in its
-    /// place: `["sh", "-c", "ulimit -f 100; exec \"$@\"", "sh"]`.
+    /// Starts redpoll through `wrapper`, a command that executes its arguments:
+    /// `["sh", "-c", "ulimit -f 100; exec \"$@\"", "sh"]`.
     ///
     /// # Panics
     /// As [`TestServer::start`].
@@ -115,7 +115,7 @@ impl TestServer {
         TestServer::start_wrapped(Kind::Redpoll, wrapper, directives)
     }
 
-    /// [`TestServer::start_kind`] on that machine, where the test reaches it.
+    /// [`TestServer::start_kind`] on a simulated host.
     ///
     /// # Panics
     /// As [`TestServer::start`].
@@ -129,10 +129,11 @@ impl TestServer {
         server
     }
 
-    /// One that is not running yet: its folder can be filled before [`TestServer::restart`].
+    /// Creates a server without starting it, so that its directory can be filled before
+    /// [`TestServer::restart`].
     ///
     /// # Panics
-    /// If there is no temporary folder to be had.
+    /// If no temporary directory can be created.
     #[must_use]
     #[track_caller]
     pub fn stopped(kind: Kind, directives: &[&str]) -> TestServer {
@@ -145,11 +146,11 @@ impl TestServer {
             let mut server = TestServer::make(kind, wrapper, directives);
             match server.launch() {
                 Ok(()) => return server,
-                Err(Failure::PortTaken) => eprintln!("somebody took port {}", server.port),
+                Err(Failure::PortTaken) => eprintln!("another process took port {}", server.port),
                 Err(Failure::Other(what)) => panic!("{what}"),
             }
         }
-        panic!("somebody takes each port");
+        panic!("every port that was tried is in use");
     }
 
     #[track_caller]
@@ -194,7 +195,7 @@ impl TestServer {
     }
 
     /// # Errors
-    /// What the system reports.
+    /// If the connection fails.
     pub fn try_client(&self) -> io::Result<Client> {
         Client::try_connect_to(self.address())
     }
@@ -252,7 +253,7 @@ impl TestServer {
         signal("CONT", child.id());
         if !until(STOP_LIMIT, || matches!(child.try_wait(), Ok(Some(_)))) {
             let killed = child.kill().and_then(|()| child.wait().map(drop));
-            assert!(std::thread::panicking() || killed.is_err(), "deaf to SIGTERM");
+            assert!(std::thread::panicking() || killed.is_err(), "the server ignored SIGTERM");
         }
     }
 
@@ -261,8 +262,8 @@ impl TestServer {
         signal(name, self.pid());
     }
 
-    /// Stops the process from running without ending it, as an overloaded machine would. On return
-    /// all its threads stand still.
+    /// Pauses the process with SIGSTOP, as an overloaded machine would. Returns when all its
+    /// threads are stopped.
     ///
     /// # Panics
     /// If one still runs after two minutes.
@@ -273,7 +274,7 @@ impl TestServer {
             let threads = fs::read_dir(&threads).expect("the server is running");
             threads.map_while(Result::ok).all(|thread| {
                 let state = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-                // Behind the name, which may contain anything.
+                // The state follows the thread name, which may contain any character.
                 state.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with('T'))
             })
         };
@@ -284,7 +285,7 @@ impl TestServer {
         signal("CONT", self.pid());
     }
 
-    /// Starts it again with the same port, folder and directives.
+    /// Starts the server again with the same port, directory and directives.
     ///
     /// # Panics
     /// If it still runs, or does not answer within two minutes.
@@ -361,7 +362,7 @@ impl TestServer {
 /// Why a server did not start.
 #[derive(Debug)]
 enum Failure {
-    /// Somebody else has its port, or the one of its cluster bus.
+    /// Its port or its cluster bus port is in use.
     PortTaken,
     Other(String),
 }
@@ -384,7 +385,7 @@ pub fn is_usual_reference() -> bool {
     std::env::var_os("REDPOLL_REFERENCE").is_none()
 }
 
-/// The program of the reference's that ends so: `server` or `check-rdb`.
+/// The reference's program with this suffix, such as `server` or `check-rdb`.
 ///
 /// # Panics
 /// If `REDPOLL_REFERENCE` is no path that ends in `-server`.

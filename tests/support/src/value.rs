@@ -1,5 +1,4 @@
-//! A reply as a tree, with a recursive reader that is only good for tests: it trusts the server's
-//! lengths and its nesting.
+//! A parsed reply. The recursive reader is only fit for tests: it trusts lengths and nesting depth.
 
 use std::fmt;
 use std::io::{self, BufRead};
@@ -134,7 +133,7 @@ impl Value {
     #[must_use]
     pub fn timeless(&self) -> Value {
         const NAMES: [&str; 4] = ["seen-time", "idle", "radix-tree-keys", "radix-tree-nodes"];
-        /// Not every version has these at all.
+        /// Fields that only newer versions have.
         const NEWER: [&str; 9] = [
             "inactive",
             "active-time",
@@ -154,7 +153,7 @@ impl Value {
             Value::Bulk(name) => NAMES.iter().any(|known| known.as_bytes() == name),
             _ => false,
         };
-        /// Milliseconds since 1970 are larger, times that are given in scripts smaller.
+        /// Current Unix times in milliseconds are above this; times in generated scripts are below.
         const RECENT: i64 = 1_000_000_000_000;
         match self {
             Value::Int(RECENT..) => Value::Int(RECENT),

@@ -1,9 +1,9 @@
-//! Waiting for something to become true: the one place where a test may sleep.
+//! Polling for a condition. This is the only place where a test may sleep.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A failure takes so long to be seen; a machine that stands still for a while must not be one.
+/// The default timeout. It is long so that a stalled machine does not fail a test.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(10);
 
@@ -39,8 +39,8 @@ pub fn until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     }
 }
 
-/// Sets a flag when it is dropped: threads of a scope that go on until then end even if the test
-/// fails in between, which would otherwise wait for them for ever.
+/// A guard that sets a stop flag when dropped. Scoped threads that poll the flag then end even if
+/// the test panics, so the scope does not hang.
 pub struct Stop<'a>(pub &'a AtomicBool);
 
 impl Drop for Stop<'_> {

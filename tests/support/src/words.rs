@@ -1,5 +1,5 @@
-//! The words that generated commands are made of. Pools are small, so that commands meet each
-//! other's keys, fields and values; each pool has a few entries that are at or over a limit.
+//! Argument pools for generated commands. The pools are small, so that commands share keys, fields
+//! and values. Each pool has a few entries at or over a limit.
 
 use fastrand::Rng;
 
@@ -21,7 +21,7 @@ const VALUES: &[&[u8]] = &[
     b"\x00\xff\r\n",
 ];
 
-/// What looks like a number until it is looked at closely.
+/// Malformed numbers, edge cases and misplaced keywords.
 const ODD: &[&[u8]] = &[
     b"",
     b"abc",
@@ -56,8 +56,8 @@ const MEMBERS: &[&[u8]] = &[b"a", b"b", b"c", b"d", b"e", b"1", b"2", b"3"];
 
 const INTEGERS: &[&[u8]] = &[b"0", b"1", b"-1", b"2", b"-2", b"3", b"5", b"10", b"100", b"-100"];
 
-/// Nothing between: an offset of 2^31 is valid and costs 256 MB, and a negative count asks for so
-/// many random members, unless it is the least of all.
+/// There are no mid-size values: an offset of 2^31 is valid and allocates 256 MB, and any negative
+/// count but the minimum requests that many random members.
 const HUGE_INTEGERS: &[&[u8]] = &[
     b"9223372036854775807",
     b"-9223372036854775808",
@@ -143,7 +143,7 @@ pub fn key(rng: &mut Rng, group: &str) -> Vec<u8> {
     }
 }
 
-/// Is this one of the keys that commands meet each other at?
+/// Whether this is one of the shared keys.
 pub fn is_key(word: &[u8]) -> bool {
     KEYS_OF_GROUPS.iter().any(|(_, keys)| keys.iter().any(|key| key.as_bytes() == word))
 }
@@ -173,7 +173,7 @@ pub fn sort_pattern(rng: &mut Rng, name: &str) -> Vec<u8> {
     pick(rng, pool).to_vec()
 }
 
-/// A point in time: far ahead, long past, or none at all.
+/// A Unix time: far in the future, long past, or invalid.
 pub fn unix_time(rng: &mut Rng, now_seconds: u64) -> Vec<u8> {
     match rng.u32(..6) {
         0 => b"1".to_vec(),
@@ -204,7 +204,7 @@ fn database(rng: &mut Rng) -> Vec<u8> {
     pick(rng, &[&b"0"[..], b"0", b"1", b"2", b"3", b"16", b"-1", b"x"]).to_vec()
 }
 
-/// The bounds of ranges, by what they are ranges of.
+/// A range bound of the kind that the command takes.
 fn bound(rng: &mut Rng, command: &str, serial: usize) -> Vec<u8> {
     const LEX: &[&[u8]] = &[b"-", b"+", b"[a", b"(b", b"[c", b"(d", b"[e", b"-", b"+", b"a"];
     const SCORES: &[&[u8]] = &[b"-inf", b"+inf", b"0", b"1", b"(1", b"3000", b"(-1", b"2.5", b"("];
@@ -223,7 +223,7 @@ fn bound(rng: &mut Rng, command: &str, serial: usize) -> Vec<u8> {
     }
 }
 
-/// A string argument, by what it is called.
+/// A string argument, chosen by the argument's name.
 pub fn string(rng: &mut Rng, command: &str, name: &str, serial: usize) -> Vec<u8> {
     let one_of = |rng: &mut Rng, pool: &[&[u8]]| pick(rng, pool).to_vec();
     match name {
