@@ -1,10 +1,10 @@
-//! Hit ratios of the eviction policies, by the keyspace's own sampling and queues.
+//! Hit ratios of the eviction policies, using the keyspace's own sampling and queues.
 //!
-//! `cargo bench --bench eviction -- [keys] [requests]` replays traces against a cache of a share of
-//! all keys: a miss stores the key, and the policy decides what makes room for it. A request comes
-//! every millisecond, so that clocks of seconds and counters that decay by the minute see a
-//! realistic pace. The figures are of the second half, when the cache is warm. Same arguments, same
-//! figures.
+//! `cargo bench --bench eviction -- [keys] [requests]` replays traces against a cache that holds a
+//! fraction of all keys. A miss stores the key, and the policy chooses the key to evict. One
+//! request arrives per simulated millisecond, so that LRU clocks and LFU decay run at a realistic
+//! pace. The results cover the second half of the trace, when the cache is warm. They are
+//! deterministic.
 
 use redpoll::base::{KeyHasher, Millis, Rng, Slot};
 use redpoll::keyspace::{
@@ -58,7 +58,7 @@ impl Zipf {
     }
 }
 
-/// A name and the keys that are asked for, in order.
+/// A trace's name and its requested keys, in order.
 type Trace = (String, Vec<u64>);
 
 fn traces(keys: u64, requests: usize) -> Vec<Trace> {
@@ -68,7 +68,7 @@ fn traces(keys: u64, requests: usize) -> Vec<Trace> {
         let requested = (0..requests).map(|_| zipf.draw(&mut rng)).collect();
         traces.push((format!("Zipf {skew}"), requested));
     }
-    // A third of the requests walk through other keys, a tenth of all at a stretch, each once.
+    // A third of the requests scan new keys once each, in runs as long as a tenth of the key count.
     let (zipf, mut rng) = (Zipf::new(keys, 0.9), Rng::from_seed(6));
     let (stretch, mut scanned) = (keys as usize / 10, keys);
     let mut requested = Vec::with_capacity(requests);
@@ -79,7 +79,7 @@ fn traces(keys: u64, requests: usize) -> Vec<Trace> {
     }
     requested.truncate(requests);
     traces.push(("Zipf 0.9 with scans".into(), requested));
-    // What is asked for changes: the ranks move on through the keys.
+    // The popular keys drift through the key range.
     let mut rng = Rng::from_seed(7);
     let drift = |n: usize| n as u64 * keys / requests as u64;
     let requested = (0..requests).map(|n| (zipf.draw(&mut rng) + drift(n)) % keys).collect();

@@ -15,12 +15,12 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const NOW: Millis = Millis(1_700_000_000_000);
 const VALUE: [u8; 64] = [b'v'; 64];
 
-/// What the allocator has given out, and what the process holds of the system's memory for it.
+/// The allocator's allocated and resident bytes.
 fn memory() -> (usize, usize) {
     tikv_jemalloc_ctl::epoch::advance().expect("jemalloc keeps statistics");
     let allocated = tikv_jemalloc_ctl::stats::allocated::read();
     let resident = tikv_jemalloc_ctl::stats::resident::read();
-    (allocated.expect("a figure"), resident.expect("a figure"))
+    (allocated.expect("jemalloc keeps statistics"), resident.expect("jemalloc keeps statistics"))
 }
 
 fn name(number: u64) -> [u8; 16] {

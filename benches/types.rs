@@ -1,7 +1,7 @@
 //! Bytes per element and nanoseconds per operation of the value types.
 //!
-//! `cargo bench --bench types [name]`. The allocator is the server's, so that the process' own
-//! growth can stand beside what the types say of themselves.
+//! `cargo bench --bench types [name]`. The benchmark uses the server's allocator, so that actual
+//! allocations can be compared with the sizes that the types report.
 
 use std::hint::black_box;
 
@@ -32,7 +32,7 @@ fn resident() -> usize {
     tikv_jemalloc_ctl::stats::allocated::read().expect("jemalloc keeps statistics")
 }
 
-/// Nanoseconds that this thread has had a core: other load on the machine does not count.
+/// This thread's CPU time in nanoseconds, which excludes other load on the machine.
 fn busy() -> u64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux tells");
     stat.split(' ').next().and_then(|time| time.parse().ok()).expect("the first field is a time")

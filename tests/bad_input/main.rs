@@ -11,7 +11,7 @@ use std::time::Duration;
 use support::{Client, TestServer, encode, eventually, start_oracle};
 
 const MEGABYTE: u64 = 1 << 20;
-/// What a server may grow by while it is being abused.
+/// The memory growth that a server is allowed under abusive input.
 const GROWTH_MAX: u64 = 64 * MEGABYTE;
 
 /// Sends bytes, closes the sending side, and returns all bytes received.
@@ -141,7 +141,7 @@ fn random_bytes_get_the_same_replies_as_on_redis() {
     }
     for _ in 0..100 {
         let length = rng.usize(1..200);
-        // No command starts so.
+        // No command starts with this byte.
         let mut bytes = vec![b'~'];
         // Zero bytes are left out because they end strings in C, and high bytes because redpoll's
         // error texts are UTF-8.
@@ -280,7 +280,7 @@ fn garbage_on_the_bus_port_does_no_harm() {
         let mut stream =
             TcpStream::connect(("127.0.0.1", subject.port() + 10_000)).expect("the bus");
         stream.set_write_timeout(Some(Duration::from_secs(5))).expect("a limit above zero");
-        // It may hang up in the middle.
+        // The server may close the connection mid-frame.
         let _ = stream.write_all(frame);
         held.push(stream);
         expect_alive(&subject);

@@ -73,7 +73,7 @@ fn tell_replica(replica: &TestServer, lie: &[u8]) -> Arc<AtomicBool> {
     let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
     let is_dropped = Arc::new(AtomicBool::new(false));
     let (dropped, lie) = (Arc::clone(&is_dropped), lie.to_vec());
-    // It ends with the test.
+    // The thread ends with the test process.
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let _ = tell(stream, &lie);
@@ -180,7 +180,7 @@ fn client_only_commands_in_the_stream_do_not_drop_the_link() {
     let stream: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
     let (replica, _) = told(&[&answer[..], &sized(&snapshot(&[])), &stream].concat(), &[]);
     let value = || replica.client().run("GET key").to_string();
-    eventually("the last one was run", || value() == "\"value\"");
+    eventually("the last command is applied", || value() == "\"value\"");
 }
 
 /// Otherwise the replica would silently diverge from its primary.

@@ -47,7 +47,7 @@ impl Group {
         group
     }
 
-    /// Where the primary is, if all sentinels agree.
+    /// The index of the primary, if all sentinels agree.
     fn primary(&self) -> Option<usize> {
         let named = self.sentinels.iter().map(|sentinel| {
             let address = sentinel.client().run("SENTINEL GET-MASTER-ADDR-BY-NAME m").items();
@@ -78,7 +78,7 @@ impl Group {
     }
 }
 
-/// The `redis` crate's client, which asks again when something fails.
+/// A sentinel client from the `redis` crate that retries after a failure.
 struct Crate {
     runtime: tokio::runtime::Runtime,
     client: SentinelClient,
@@ -114,7 +114,7 @@ impl Crate {
             }
             is_done
         });
-        assert!(written, "no primary takes over");
+        assert!(written, "no primary accepted the write");
     }
 }
 

@@ -50,10 +50,10 @@ fn all_nodes_learn_the_new_address_of_a_restarted_node() {
 fn node_can_announce_a_host_name() {
     let (named, other) = (node(&["--cluster-announce-ip", "localhost"]), node(&[]));
     join(&named, &other);
-    eventually("it is reached by its name", || reaches(&other, &named, "localhost"));
+    eventually("the node is reached by its name", || reaches(&other, &named, "localhost"));
     assert!(named.client().run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
     let moved = format!("MOVED 15495 localhost:{}", named.port());
-    eventually("clients are told the name", || other.client().run("GET a").text() == moved);
+    eventually("redirects use the host name", || other.client().run("GET a").text() == moved);
 
     // The name is too long for the address field of a bus message.
     let name = "redis-0.redis-headless.production.svc.cluster.local";

@@ -93,7 +93,7 @@ fn all_types_migrate_under_writes_without_client_errors() {
             count
         });
         migrate(source, "3300 3300", target);
-        eventually("the slots are the target's", || {
+        eventually("the target owns the slot", || {
             target.client().run("GET {b}text").text() == "value"
         });
         stop.store(true, Ordering::Relaxed);
@@ -123,7 +123,7 @@ fn hold(source: &TestServer, target: &TestServer) {
     }
     tell(source, "CONFIG SET cluster-migration-max-rate 100");
     migrate(source, "3300 3300", target);
-    eventually("some keys have come", || {
+    eventually("the target has received some keys", || {
         // Importing keys are counted here, as in Valkey, whose tools rely on it.
         target.client().run("CLUSTER COUNTKEYSINSLOT 3300") != Value::Int(0)
     });
@@ -152,7 +152,7 @@ fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
     await_state(source, "cancelled");
     await_state(target, "failed");
     let is_empty = || target.client().run("CLUSTER COUNTKEYSINSLOT 3300") == Value::Int(0);
-    eventually("the copy is dropped", is_empty);
+    eventually("the imported keys are dropped", is_empty);
     assert_eq!(source.client().run("DBSIZE"), Value::Int(301));
 
     for (flushed, other) in [(target, source), (source, target)] {
@@ -178,7 +178,7 @@ fn killed_target_drops_partially_imported_keys() {
     cluster.nodes[1].restart();
     cluster.wait_until_up();
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    eventually("the copy is dropped", || {
+    eventually("the imported keys are dropped", || {
         target.client().run("CLUSTER COUNTKEYSINSLOT 3300") == Value::Int(0)
     });
     tell(source, "CONFIG SET cluster-migration-max-rate 0");
@@ -258,11 +258,11 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     let keys = |node: &TestServer| node.client().run("CLUSTER COUNTKEYSINSLOT 3300");
 
     hold(source, target);
-    eventually("they come to the replica, too", || keys(&replica) != Value::Int(0));
+    eventually("the replica has received some keys", || keys(&replica) != Value::Int(0));
     assert_eq!(replica.client().run("DBSIZE"), Value::Int(0));
     tell(&replica, "CLUSTER FAILOVER");
     await_state(source, "failed");
-    eventually("both have dropped them", || {
+    eventually("both nodes have dropped the keys", || {
         keys(&replica) == Value::Int(0) && keys(target) == Value::Int(0)
     });
     assert_eq!(source.client().run("DBSIZE"), Value::Int(300));
@@ -277,7 +277,9 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     });
     migrate(source, "3300 3300", &replica);
     await_state(source, "success");
-    eventually("the replica shows them now", || target.client().run("DBSIZE") == Value::Int(300));
+    eventually("the replica serves the imported keys", || {
+        target.client().run("DBSIZE") == Value::Int(300)
+    });
     suspect_after(SOON, cluster.nodes.iter().chain([&replica]));
     replica.kill();
     eventually("the former target is primary again", || {
@@ -298,7 +300,9 @@ fn target_imports_slots_with_cluster_migration_import() {
         let found = node.client().run(&format!("CLUSTER MIGRATION STATUS ID {task}")).items();
         found.first().map(|one| one.items()[2 * field + 1].text()).unwrap_or_default()
     };
-    eventually("both say so", || [source, target].iter().all(|node| state(node, 5) == "completed"));
+    eventually("both nodes report completion", || {
+        [source, target].iter().all(|node| state(node, 5) == "completed")
+    });
     assert_eq!((state(target, 4), state(source, 4)), ("import".to_owned(), "migrate".to_owned()));
     assert_eq!(client.run("GET {b}key").text(), "value");
     assert_eq!(client.run("CLUSTER MIGRATION CANCEL ALL"), Value::Int(0));

@@ -41,7 +41,7 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
         tell(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
         tell(source, &format!("MIGRATE 127.0.0.1 {} {KEY} 0 5000", target.port()));
         let expected = i64::from(!source_dies);
-        eventually("the replica has followed", || {
+        eventually("the replica has applied the change", || {
             replica.client().run("DBSIZE") == Value::Int(expected)
         });
         suspect_after(SOON, everyone);
@@ -135,7 +135,7 @@ fn new_replica_learns_migrating_and_importing_slots() {
         .iter()
         .zip([format!("[3300->-{}]", id(target)), format!("[3300-<-{}]", id(source))])
     {
-        eventually("it has heard of the slot", || {
+        eventually("the replica shows the slot's state", || {
             replica.client().run("CLUSTER NODES").text().contains(&mark)
         });
     }

@@ -65,7 +65,7 @@ fn slot_stats_report_the_usage_of_a_slot() {
     // The new owner counts from zero.
     tell(second, "CLUSTER SETSLOT 3300 IMPORTING {id}".replace("{id}", &id(first)).as_str());
     tell(second, "CLUSTER SETSLOT 3300 NODE {id}".replace("{id}", &id(second)).as_str());
-    eventually("the slot is the other's", || figures(second, 3300)["key-count"] == 0);
+    eventually("the second node owns the slot", || figures(second, 3300)["key-count"] == 0);
     assert_eq!(figures(second, 3300)["network-bytes-in"], 0);
 }
 

@@ -66,7 +66,7 @@ fn node_logs_an_error_and_exits_if_its_port_is_in_use() {
     let log = server.folder().join("server.log");
     std::thread::scope(|scope| {
         scope.spawn(move || {
-            eventually("it is said", || {
+            eventually("the error is logged", || {
                 fs::read_to_string(&log).expect("a log").contains("Address already in use")
             });
             drop(taken);

@@ -1,6 +1,6 @@
-//! The settings against redis-server 7.0: what is known, defaults, accepted values, errors.
+//! Settings compared with redis-server 7.0: names, defaults, accepted values and errors.
 //!
-//! Both sides are given the same changes; `DIFFERENCES` lists what may differ and why.
+//! Both sides get the same changes. `DIFFERENCES` lists what may differ and why.
 
 mod extremes;
 mod listening;
@@ -114,7 +114,7 @@ const VALUES: [&str; 58] = [
     "a.b-c",
 ];
 
-/// Both sides, changed alike.
+/// The oracle and redpoll's settings, which receive the same changes.
 struct Pair {
     client: Client,
     ours: Settings,
@@ -134,7 +134,8 @@ impl Pair {
         Some(Pair { client: server.client(), ours: loaded.settings, server })
     }
 
-    /// Asks the oracle, once more if it has hung up: it does when `timeout` is short.
+    /// Sends a command to the oracle. Retries once, because a short `timeout` closes the
+    /// connection.
     fn ask<A: AsRef<[u8]>>(&mut self, words: &[A]) -> Value {
         self.client.try_call(words).unwrap_or_else(|_| {
             self.client = self.server.client();
@@ -225,7 +226,7 @@ fn every_value_is_accepted_rejected_and_shown_as_on_redis() {
         }
     }
     assert!(wrong.is_empty(), "{} differences\n{}", wrong.len(), wrong.join("\n"));
-    assert_eq!(differed, [true; DIFFERENCES.len()], "a listed difference is none any more");
+    assert_eq!(differed, [true; DIFFERENCES.len()], "a listed difference no longer exists");
 }
 
 #[test]

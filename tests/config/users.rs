@@ -61,7 +61,7 @@ fn requirepass_overrides_nopass_of_the_default_user() {
     assert!(is_open());
     set(&["ACL", "SETUSER", "default", "resetpass", ">other"]);
     set(&["CONFIG", "SET", "requirepass", ""]);
-    assert!(!is_open(), "there was none to take away");
+    assert!(!is_open(), "an unchanged requirepass must not remove the password");
 }
 
 #[test]

@@ -12,17 +12,17 @@ pub enum Rule {
     Exact,
     /// The order of the elements is unspecified.
     Unordered,
-    /// [`Rule::Unordered`], once the key's encoding is a table; packed ones have an order.
+    /// [`Rule::Unordered`] if the key is encoded as a hash table; packed encodings are ordered.
     UnorderedTable,
-    /// The same for names and values in turn.
+    /// The same for alternating names and values.
     UnorderedTableOfPairs,
-    /// Numbers may differ by so much.
+    /// Numbers may differ by this much.
     Near(i64),
     /// Exact, except for timestamps, idle times and a stream's internal layout.
     Times,
     /// Only the types and the number of the values are compared.
     Shape,
-    /// How many elements there are.
+    /// Only the number of elements is compared.
     Length,
     /// Only errors are compared.
     Errors,
@@ -70,7 +70,7 @@ pub fn rule(step: &Step, passed: Duration) -> Rule {
         {
             Rule::Unordered
         }
-        // Expired keys count until they are swept.
+        // Expired keys are counted until active expiry deletes them.
         "DBSIZE" => Rule::Near(2),
         _ => Rule::Exact,
     }

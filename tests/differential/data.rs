@@ -8,7 +8,7 @@ use crate::compare::{equal, rule};
 use crate::run::{Both, Shown};
 use support::script::Step;
 
-/// Where a payload is restored to be looked at.
+/// The key under which a payload is restored for inspection.
 const COPY: &str = "{copy}\u{1}";
 
 /// The commands that reveal any difference in one key.

@@ -46,7 +46,7 @@ fn hashes_leave_listpack_where_the_reference_does() {
         check(&mut pair, &growth("h", |_| words(format!("HSET h f {long}")), &[1]));
         check(&mut pair, &growth("h", |_| words(format!("HSET h {long} v")), &[1]));
     }
-    // Shrinking does not lead back.
+    // Shrinking does not convert the encoding back.
     let mut steps = growth("h", |n| words(format!("HSET h f{n} v")), &[129]);
     steps.extend((1..129).map(|n| Step::once(&[b"HDEL", b"h", format!("f{n}").as_bytes()])));
     steps.push(Step::once(&[b"OBJECT", b"ENCODING", b"h"]));

@@ -26,7 +26,7 @@ fn value(server: &TestServer, name: &str) -> String {
     found.unwrap_or_else(|| panic!("no {name}")).2
 }
 
-/// Redis has these and there is no need for them here.
+/// Fields that Redis has and redpoll may omit.
 const LEFT_OUT: &[&str] = &[];
 
 #[test]

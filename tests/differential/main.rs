@@ -48,7 +48,7 @@ struct Limits {
 }
 
 impl Limits {
-    /// More findings would mostly repeat these.
+    /// Limits for a run of this duration. More than 15 findings would mostly be repeats.
     fn seconds(seconds: u64) -> Limits {
         let (time, patience) = (Duration::from_secs(seconds), Duration::from_secs(5));
         Limits { time, scripts: u64::MAX, findings: 15, patience, in_cluster: false }

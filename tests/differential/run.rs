@@ -43,7 +43,7 @@ pub struct Run<'a> {
     /// disturb the main pair.
     pub other: Both,
     listeners: Option<Both>,
-    /// `rdb_changes_since_last_save` when it was last looked at.
+    /// The previous values of `rdb_changes_since_last_save`.
     changes: (i64, i64),
     queued: Vec<Step>,
     /// Keys that have expired.
@@ -181,7 +181,7 @@ impl<'a> Run<'a> {
         equal(rule(step, passed), reference, subject, packed)
     }
 
-    /// Expired keys count until they are swept, which must not take long.
+    /// Waits for equal DBSIZE replies. Expired keys are counted until active expiry deletes them.
     fn same_size_soon(&mut self, how: How) -> bool {
         let asked = if how == How::ByOther { &mut self.other } else { &mut self.main };
         until(EXPIRY_LIMIT, || asked.ask(&["DBSIZE"]).is_ok_and(|(a, b)| a == b))
@@ -251,7 +251,7 @@ impl<'a> Run<'a> {
             return Ok(Some((shown(told.0), shown(told.1))));
         }
         let grown = self.changes()?;
-        // What is deleted counts as a change, what expires does not.
+        // A deletion counts as a change, but an expiry does not.
         Ok(grown.filter(|_| !ends_differ))
     }
 
@@ -306,7 +306,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// How much both have counted as changed.
+/// `rdb_changes_since_last_save` of both servers.
 fn changes(other: &mut Both) -> io::Result<(i64, i64)> {
     let (reference, subject) = other.run("INFO persistence")?;
     let count = |info: &Value| {

@@ -144,7 +144,7 @@ fn crash(pair: &mut Pair, rng: &mut fastrand::Rng) -> (usize, usize) {
         let was_enough = until(Duration::from_secs(120), enough);
         pair.primary.kill();
         drop(ending);
-        assert!(was_enough, "writes are answered");
+        assert!(was_enough, "too few writes were acknowledged");
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer")).collect()
     });
     let mut client = pair.replica.client();

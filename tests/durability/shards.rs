@@ -101,7 +101,7 @@ fn paused_primary_loses_no_write() {
 
 /// Sets a key on the current primary.
 fn set(cluster: &Cluster, key: &str) {
-    eventually("a write is answered", || {
+    eventually("a write is acknowledged", || {
         let primary =
             cluster.primary().map(|at| cluster.shard[at].client().run(&format!("SET {key} 1")));
         primary.is_some_and(|reply| reply.is_ok())
@@ -148,7 +148,7 @@ fn a_shard_that_has_lost_its_data_waits_for_an_operator() {
     cluster.shard.iter_mut().for_each(TestServer::kill);
     cluster.shard.iter_mut().for_each(TestServer::restart);
     let waits = |node: &TestServer| info(node, "shard_promise") == "waiting";
-    eventually("it waits", || cluster.shard.iter().any(waits));
+    eventually("a node reports the waiting state", || cluster.shard.iter().any(waits));
     let primary = cluster.shard.iter().find(|node| waits(node)).expect("just seen");
     assert!(primary.client().run("SET b 2").is_error_of("CLUSTERDOWN"));
     assert!(primary.client().run("CLUSTER FAILOVER GIVE-UP-DATA").is_ok());
@@ -167,7 +167,7 @@ fn guarantee_does_not_start_while_a_replica_is_down() {
     let node = &cluster.shard[primary];
     assert!(node.client().run("CLUSTER FAILOVER GIVE-UP-DATA").is_ok());
     eventually("INFO names the pending replica", || info(node, "shard_awaits") == id);
-    eventually("a write is answered", || node.client().run("SET b 1").is_ok());
+    eventually("a write is acknowledged", || node.client().run("SET b 1").is_ok());
     assert_eq!(info(node, "shard_promise"), "starting");
     assert!(node.client().run(&format!("CLUSTER FORGET {id}")).is_ok());
     eventually("the guarantee is active", || info(node, "shard_promise") == "kept");

@@ -35,7 +35,7 @@ fn wait_for_promise(node: &TestServer, promise: &str) {
 
 /// Retries a write until it is acknowledged, which requires a synced replica.
 fn write(node: &TestServer, key: &str) {
-    eventually("a write is answered", || node.client().run(&format!("SET {key} 1")).is_ok());
+    eventually("a write is acknowledged", || node.client().run(&format!("SET {key} 1")).is_ok());
 }
 
 fn wait_until_in_step(replica: &TestServer) {
@@ -55,7 +55,7 @@ fn promotable_redis_replica_suspends_the_guarantee() {
     cluster.shard[0].kill();
     wait_for_promise(&cluster.shard[1], "kept");
     eventually("the member is promoted", || info(&cluster.shard[1], "role") == "master");
-    eventually("it has both", || {
+    eventually("the new primary has both keys", || {
         let found = cluster.shard[1].client().run("EXISTS b {b}2");
         !found.is_error() && found.int() == 2
     });

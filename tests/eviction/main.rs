@@ -31,7 +31,7 @@ fn used(client: &mut Client) -> u64 {
     figure(client, "memory", "used_memory")
 }
 
-/// Sets keys of mixed sizes in pipelines; how many were refused.
+/// Sets keys of mixed sizes in pipelines, and returns the number of rejected writes.
 fn write(port: u16, writer: u64, bytes: u64, extra: &[&str]) -> u64 {
     let mut client = Client::connect(port);
     let values = SIZES.map(|size| "v".repeat(size));
@@ -55,7 +55,7 @@ fn write(port: u16, writer: u64, bytes: u64, extra: &[&str]) -> u64 {
     refused
 }
 
-/// Lets all writers write; (the most memory seen in use meanwhile, refusals).
+/// Runs all writers. Returns the peak used memory and the number of rejected writes.
 fn write_together(server: &TestServer, extra: &[&str]) -> (u64, u64) {
     let (port, done, refused) = (server.port(), AtomicBool::new(false), AtomicU64::new(0));
     let mut peak = 0;
@@ -115,8 +115,8 @@ fn the_limit_holds_while_several_connections_write() {
     }
 }
 
-/// Fills a server with keys that expire, then with keys that do not; the last reply, and how many
-/// keys that expire are left.
+/// Fills a server with volatile keys, then with persistent ones. Returns the last reply and the
+/// number of volatile keys left.
 fn outgrow(server: &TestServer) -> (String, u64) {
     let mut client = server.client();
     let limit = (used(&mut client) + 3 * MIB).to_string();

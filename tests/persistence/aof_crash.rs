@@ -108,14 +108,14 @@ fn pair(client: &mut Client, id: u64, at_once: bool) -> std::io::Result<i64> {
     Ok(last.expect("four replies").items()[0].int())
 }
 
-/// Pushes ascending numbers for [`pop`]; the last that was acknowledged.
+/// Pushes ascending numbers for [`pop`], and returns the last acknowledged one.
 fn produce(port: u16, key: &str) -> i64 {
     let Ok(mut client) = Client::try_connect(port) else { return 0 };
     let pushes = |number: &i64| client.try_call(&["RPUSH", key, &number.to_string()]).is_ok();
     (1..).take_while(pushes).last().unwrap_or(0)
 }
 
-/// Waits for numbers; the last that came.
+/// Pops numbers with BLPOP, and returns the last one.
 fn pop(port: u16, key: &str) -> i64 {
     let Ok(mut client) = Client::try_connect(port) else { return 0 };
     let mut last = 0;
@@ -160,7 +160,7 @@ fn look(client: &mut Client, id: u64, known: Acknowledged, seed: u64) -> Acknowl
 fn look_at_queue(client: &mut Client, key: &str, known: Queue, seed: u64) {
     let items = client.call(&["LRANGE", key, "0", "-1"]).items();
     let items: Vec<i64> = items.iter().map(|item| item.text().parse().expect("a number")).collect();
-    // One may have been popped, and one pushed, without an answer.
+    // One pop and one push may have been applied without a reply.
     let first = items.first().copied().unwrap_or(known.popped + 1);
     let last = items.last().copied().unwrap_or(known.popped + 1);
     let shown = format!("seed {seed}: {known:?}, and {first} to {last}");
@@ -209,7 +209,7 @@ fn run(
         let ending = Stop(ended);
         end(server);
         drop(ending);
-        assert!(is_tested, "no write is answered");
+        assert!(is_tested, "no write was acknowledged");
         for (known, writer) in known.iter_mut().zip(writers) {
             *known = writer.join().expect("a writer");
         }

@@ -45,7 +45,7 @@ fn happen(client: &mut Client, rng: &mut Rng) {
         "CONFIG SET aof-timestamp-enabled yes",
     ];
     match rng.usize(..commands.len() + 2) {
-        // It may be refused: another one is under way.
+        // The server may reject the command while another snapshot is in progress.
         at if at < commands.len() => drop(client.run(commands[at])),
         _ => toggle(client, rng),
     }

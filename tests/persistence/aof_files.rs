@@ -22,7 +22,7 @@ fn churn(port: u16, seed: u64, stop: &AtomicBool) {
         let value = "v".repeat(rng.usize(0..200));
         let number = rng.u32(0..100).to_string();
         client.call(&["SELECT", &db]);
-        // Some meet a key of another type: what fails must not be in the file.
+        // Some commands hit a key of another type. Failed commands must not be in the AOF.
         match rng.u32(0..8) {
             0 => client.call(&["SET", &key, &value]),
             1 => client.call(&["DEL", &key]),

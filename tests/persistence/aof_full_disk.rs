@@ -100,7 +100,7 @@ fn full_disk_loses_no_acknowledged_write() {
     survives("everysec");
 }
 
-/// Files of a folder, and of the one with the append-only files, that are half written.
+/// The temporary files in a directory and in its AOF directory.
 fn leftovers(folder: &Path) -> Vec<PathBuf> {
     let files = |folder: &Path| fs::read_dir(folder).map(Iterator::collect).unwrap_or_default();
     let all: [Vec<_>; 2] = [files(folder), files(&folder.join("appendonlydir"))];
@@ -199,7 +199,7 @@ impl SmallDisk {
         mounted.then_some(SmallDisk(folder))
     }
 
-    /// Takes all the room there is.
+    /// Uses up all free space.
     fn fill(&self) {
         let ballast = vec![b'x'; 4096];
         let mut file = fs::File::options().append(true).create(true).open(self.ballast());

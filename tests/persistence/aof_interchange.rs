@@ -80,7 +80,7 @@ impl Past {
     }
 }
 
-/// Has a rewrite begin and fail.
+/// Starts a rewrite and makes it fail.
 fn spoil_a_rewrite(server: &TestServer) {
     let mut client = server.client();
     let parts = files(server).len();
@@ -112,7 +112,7 @@ fn spoil_a_rewrite(server: &TestServer) {
     }
 }
 
-/// Has `to`, which is not running, load the files of `from`; stops that.
+/// Stops `from`, and starts `to` on a copy of its AOF directory.
 fn pass_on(from: &mut TestServer, to: &mut TestServer) {
     let mut client = from.client();
     eventually("a key expires", || client.run("EXISTS gone").int() == 0);

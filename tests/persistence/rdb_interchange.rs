@@ -100,7 +100,7 @@ fn hand_over(from: Kind, to: Kind, more: &[&str]) {
     other.restart();
     let mut client = other.client();
     assert_eq!(digest(&mut client), before);
-    // And once more through its own form.
+    // Also reload the data from a snapshot that this server wrote.
     assert!(client.run("DEBUG RELOAD").is_ok());
     assert_eq!(digest(&mut client), before);
 }

@@ -1,4 +1,4 @@
-//! Replicas in a cluster: failover by hand and by election, reads from replicas.
+//! Replicas in a cluster: manual failover, elections, and reads from replicas.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -40,8 +40,8 @@ fn is_primary(node: &TestServer) -> bool {
     info(node, "role") == "master"
 }
 
-/// Increments a counter wherever it is served, until told to stop; `counted` is what was
-/// acknowledged last.
+/// Increments a counter on whichever node serves it until `stop` is set. `counted` holds the last
+/// acknowledged value.
 fn count(ports: &[u16], stop: &AtomicBool, counted: &AtomicI64) {
     let mut at = 0;
     let mut client = Client::try_connect(ports[at]);
@@ -56,7 +56,7 @@ fn count(ports: &[u16], stop: &AtomicBool, counted: &AtomicI64) {
                 let port = reply.text().rsplit(':').next().and_then(|port| port.parse().ok());
                 client = Client::try_connect(port.expect("a port"));
             }
-            // Not now, or not here.
+            // The node is unreachable or rejects the write, so try the next one.
             _ => {
                 at = (at + 1) % ports.len();
                 client = Client::try_connect(ports[at]);
@@ -70,10 +70,11 @@ fn manual_failover_loses_no_write() {
     let (cluster, replicas) = cluster();
     let old = &cluster.nodes[0];
     let everyone = || cluster.nodes.iter().chain(&replicas);
-    // A primary votes for a replica of the same primary once in two node timeouts, and Redis asks
-    // again after four: so Redis is the first to ask, and what follows need not wait for minutes.
+    // A primary votes for a replica of the same primary once per two node timeouts, and Redis
+    // retries only after four. The Redis replica therefore goes first, so that the second failover
+    // need not wait for minutes.
     suspect_after(5_000, everyone());
-    // Nor is one to take over that nobody asked.
+    // No automatic failover may interfere.
     forbid_elections(everyone());
     let counted = AtomicI64::new(0);
     for new in replicas.iter().rev() {
@@ -89,7 +90,7 @@ fn manual_failover_loses_no_write() {
                     support::until(std::time::Duration::from_secs(2), || is_primary(new))
                 }
             });
-            eventually("the others follow", || {
+            eventually("the other nodes replicate from the new primary", || {
                 replicas
                     .iter()
                     .chain([old])
@@ -104,7 +105,7 @@ fn manual_failover_loses_no_write() {
         let others: Vec<&TestServer> =
             replicas.iter().chain([old]).filter(|node| !std::ptr::eq(*node, new)).collect();
         settle(new, &others);
-        assert_eq!(info(new, "sync_full"), "0", "{:?} has made a copy", new.kind());
+        assert_eq!(info(new, "sync_full"), "0", "{:?} served a full sync", new.kind());
     }
 }
 

@@ -1,4 +1,5 @@
-//! Full copies and what is served meanwhile: `repl-diskless-load`, `rdb-del-sync-files`, functions.
+//! Full syncs and what a replica serves during one: `repl-diskless-load`, `rdb-del-sync-files`,
+//! functions.
 
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestServer, eventually};
@@ -6,13 +7,13 @@ use support::{Kind, TestServer, eventually};
 use crate::nodes::{expect_equal, fill, follow, info, number, settle, start, tell};
 use crate::proxy::Proxy;
 
-/// Bytes of a copy that arrive before a link is held up: the greeting, and the copy's beginning.
+/// The bytes that pass before the proxy stalls: the handshake and the start of the snapshot.
 const PART: i64 = 3_000;
 
-/// Cuts the replica off, and writes more than the smallest backlog keeps.
+/// Disconnects the replica, and writes more than the smallest backlog holds.
 fn overrun(primary: &TestServer, proxy: &Proxy) {
     proxy.close();
-    // As long as the primary believes in the link it keeps everything for it.
+    // The primary keeps the log for a replica until it notices that the link is down.
     eventually("the link is gone", || number(primary, "connected_slaves") == 0);
     let mut client = primary.client();
     for index in 0..40 {
@@ -20,7 +21,7 @@ fn overrun(primary: &TestServer, proxy: &Proxy) {
     }
 }
 
-/// A primary and a replica that loads beside its data, in step, with a proxy between them.
+/// A primary and an in-sync replica with `repl-diskless-load swapdb`, connected through a proxy.
 fn swapping(primary: Kind) -> (TestServer, Proxy, TestServer) {
     let primary = start(primary, &[]);
     let replica = start(Redpoll, &["--repl-diskless-load", "swapdb"]);
@@ -44,13 +45,13 @@ fn old_dataset_with_the_same_replid_is_served_during_async_loading() {
         overrun(&primary, &proxy);
         proxy.hold_after(PART);
         proxy.open();
-        eventually("the copy is on its way", || proxy.is_holding());
-        eventually("it is loaded beside", || info(&replica, "async_loading") == "1");
+        eventually("the full sync is in progress", || proxy.is_holding());
+        eventually("async loading has started", || info(&replica, "async_loading") == "1");
         assert_eq!(info(&replica, "loading"), "0");
         assert_eq!(info(&replica, "master_sync_in_progress"), "1");
         let mut client = replica.client();
         assert_eq!(client.run("GET first:s").text(), "value");
-        assert!(client.run("GET k1").is_null(), "the copy is not seen in part");
+        assert!(client.run("GET k1").is_null(), "a partial snapshot must not be visible");
         assert_eq!(digest(&replica), old);
         for refused in ["BGSAVE", "SAVE", "BGREWRITEAOF", "REPLICAOF NO ONE", "PSYNC ? -1"] {
             assert!(client.run(refused).is_error_of("LOADING"), "{refused}");
@@ -60,19 +61,19 @@ fn old_dataset_with_the_same_replid_is_served_during_async_loading() {
         assert!(client.run("GET first:s").is_error_of("MASTERDOWN"));
         tell(&replica, "CONFIG SET replica-serve-stale-data yes");
 
-        // Who waits for an entry gets it from the copy.
+        // A client blocked on a stream gets the entry that the full sync brings.
         let mut waiting = replica.client();
         let read = support::encode(&["XREAD", "BLOCK", "0", "STREAMS", "new", "0"]);
         waiting.send(&read).expect("the server reads");
         eventually("it waits", || info(&replica, "blocked_clients") == "1");
         proxy.close();
-        eventually("the copy is given up", || info(&replica, "async_loading") == "0");
-        assert_eq!(digest(&replica), old, "a part of a copy changes nothing");
+        eventually("the full sync is aborted", || info(&replica, "async_loading") == "0");
+        assert_eq!(digest(&replica), old, "a partial snapshot must change nothing");
 
         primary.client().run("XADD new 1-1 field value");
         proxy.hold_after(PART);
         proxy.open();
-        eventually("the next one is on its way", || proxy.is_holding());
+        eventually("the next full sync is in progress", || proxy.is_holding());
         assert_eq!(digest(&replica), old);
         proxy.release();
         assert_eq!(waiting.read().expect("an entry").items().len(), 1);
@@ -93,9 +94,9 @@ fn interrupted_full_sync_leaves_the_dataset_unchanged() {
         fill(&primary, &format!("more{index}:"));
         proxy.hold_after(bytes);
         proxy.open();
-        eventually("it is on its way", || proxy.is_holding());
+        eventually("the full sync is in progress", || proxy.is_holding());
         proxy.close();
-        eventually("it is given up", || info(&replica, "master_sync_in_progress") == "0");
+        eventually("the full sync is aborted", || info(&replica, "master_sync_in_progress") == "0");
         assert_eq!(digest(&replica), old, "cut after {bytes} bytes");
         proxy.open();
         expect_equal(&primary, &[&replica, &sub]);
@@ -104,7 +105,8 @@ fn interrupted_full_sync_leaves_the_dataset_unchanged() {
     expect_equal(&primary, &[&replica, &sub]);
 }
 
-/// Modes, and whether a replica with data of its own serves that while a foreign copy comes.
+/// Each load mode, and whether a replica serves its old data while it receives a full sync with
+/// another replication ID.
 const MODES: [(&str, bool); 3] = [("disabled", true), ("on-empty-db", true), ("swapdb", false)];
 
 #[test]
@@ -118,7 +120,7 @@ fn dataset_with_another_replid_is_served_again_after_a_failed_full_sync() {
         let proxy = Proxy::to(primary.port());
         proxy.hold_after(PART);
         follow(&replica, proxy.port);
-        eventually("the copy is on its way", || proxy.is_holding());
+        eventually("the full sync is in progress", || proxy.is_holding());
         if serves {
             assert_eq!(replica.client().run("GET ours:s").text(), "value", "{mode}");
         } else {
@@ -127,7 +129,7 @@ fn dataset_with_another_replid_is_served_again_after_a_failed_full_sync() {
             assert_eq!(info(&replica, "loading"), "1");
         }
         proxy.close();
-        eventually("it is served again", || {
+        eventually("the old data is served again", || {
             replica.client().run("GET ours:s").to_string() == "\"value\""
         });
         assert_eq!(digest(&replica), old, "{mode}");
@@ -174,21 +176,21 @@ fn aof_is_recreated_after_async_loading() {
     eventually("it is loaded", || digest(&replica) == expected);
 }
 
-/// Whether a primary and its replica keep the files that copies are made and received by.
+/// Checks whether a primary and its replica keep the RDB files of a full sync.
 fn expect_files(kind: Kind, (save, remove, kept): (&str, &str, bool)) {
     let has_file = |node: &TestServer| node.folder().join("dump.rdb").exists();
     let directives = ["--repl-diskless-sync", "no", "--rdb-del-sync-files", remove];
     let (primary, replica) = (start(kind, &directives), start(kind, &directives));
     for node in [&primary, &replica] {
         assert!(node.client().call(&["CONFIG", "SET", "save", save]).is_ok());
-        // Whatever was there before is replaced by the copy's file.
+        // The full sync's file replaces an existing snapshot.
         tell(node, "SAVE");
         assert!(has_file(node));
     }
     fill(&primary, "a:");
     follow(&replica, primary.port());
     expect_equal(&primary, &[&replica]);
-    eventually("files are as they are to be", || {
+    eventually("the files are kept or deleted as configured", || {
         has_file(&primary) == kept && has_file(&replica) == kept
     });
     tell(&primary, "SAVE");
@@ -258,13 +260,13 @@ fn rdb_filter_only_omits_the_keys() {
             let filter = ["REPLCONF", "capa", "eof", "rdb-only", "1", "rdb-filter-only", filter];
             assert!(client.call(&filter).is_ok());
             client.send(b"SYNC\r\n").expect("the server reads");
-            let copy = client.read_to_close().expect("it ends with the copy");
+            let copy = client.read_to_close().expect("the connection closes after the snapshot");
             let text = String::from_utf8_lossy(&copy).into_owned();
             assert!(text.contains("$EOF:") && text.contains("REDIS00"), "{text:?}");
             assert!(!text.contains("a:s"), "{kind:?}");
         }
         let after = std::fs::read(primary.folder().join("dump.rdb")).expect("a snapshot");
-        assert_eq!(after, file, "it is not the snapshot's file");
+        assert_eq!(after, file, "dump.rdb must not be overwritten");
         let refused =
             |client: &str| primary.client().call(&["REPLCONF", "rdb-filter-only", client]);
         for bad in ["keys", "\"functions", "'functions", "functions x"] {

@@ -1,4 +1,4 @@
-//! What a replica does when its primary's commands fail, or its disk does.
+//! A replica's reaction to failed commands from its primary and to disk errors.
 
 use support::Kind::{Redis, Redpoll};
 use support::eventually;
@@ -26,7 +26,7 @@ fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {
         eventually("it is counted", || info(&replica, "unexpected_error_replies") == "2");
         assert_eq!(replica.client().run("GET after").text(), "value");
 
-        // Clients may write here: that explains it.
+        // The replica is writable, so the failure is tolerated.
         tell(&replica, "CONFIG SET propagation-error-behavior panic");
         push();
         eventually("it is counted", || info(&replica, "unexpected_error_replies") == "3");
@@ -54,7 +54,7 @@ fn failed_command_from_the_aof_is_counted() {
     assert_eq!(number(&server, "unexpected_error_replies"), 1);
 }
 
-/// Valkey's primaries tell their replicas of slots that move.
+/// A Valkey primary propagates CLUSTER SETSLOT to its replicas.
 #[test]
 fn propagated_cluster_setslot_is_not_an_error() {
     let mut server = start(Redpoll, &["--appendonly", "yes", "--cluster-enabled", "yes"]);
@@ -67,7 +67,7 @@ fn propagated_cluster_setslot_is_not_an_error() {
     assert_eq!(number(&server, "unexpected_error_replies"), 0);
 }
 
-/// Goes on without its disk; a folder of that name will be in the way of its snapshots.
+/// The replica ignores disk errors. The test creates a directory that blocks its snapshot file.
 const ON_A_FULL_DISK: [&str; 4] =
     ["--replica-ignore-disk-write-errors", "yes", "--dbfilename", "blocked"];
 
@@ -78,7 +78,7 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
         let mut replica = start(kind, &ON_A_FULL_DISK);
         follow(&replica, primary.port());
         settle(&primary, &[&replica]);
-        // Nothing can be saved under the name of a folder.
+        // A snapshot cannot replace a directory.
         let file = replica.folder().join("blocked");
         drop(std::fs::remove_file(&file));
         std::fs::create_dir(&file).expect("our own folder");
@@ -86,7 +86,9 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
         assert!(set.is_ok(), "{set}");
         replica.client().run("BGSAVE");
         eventually("it has failed", || info(&replica, "rdb_last_bgsave_status") == "err");
-        eventually("it says so", || replica.client().run("PING").is_error_of("MISCONF"));
+        eventually("the replica replies with MISCONF", || {
+            replica.client().run("PING").is_error_of("MISCONF")
+        });
         tell(&primary, "SET key value");
         settle(&primary, &[&replica]);
         tell(&replica, "CONFIG SET replica-ignore-disk-write-errors no");

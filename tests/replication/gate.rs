@@ -1,4 +1,4 @@
-//! Writes that wait for replicas: what ends the wait, and what does not.
+//! Writes that wait for replica acknowledgements, and the events that end the wait.
 
 use support::Kind::Redpoll;
 use support::{TestServer, eventually};
@@ -20,8 +20,8 @@ fn client_waits(node: &TestServer) -> bool {
     node.client().run("CLIENT LIST").text().lines().any(|line| line.contains("flags=b "))
 }
 
-/// Nobody else has the write, so nobody says that it is safe: whether the node was started with
-/// the setting or was told later.
+/// No replica has the write, so it must not be acknowledged, whether the setting came from the
+/// command line or from CONFIG SET.
 #[test]
 fn a_write_is_not_acknowledged_before_there_is_a_replica() {
     let primary =
@@ -36,7 +36,7 @@ fn a_write_is_not_acknowledged_before_there_is_a_replica() {
     let mut waiting = writer(&primary, b"SET k w\r\n");
     let replica = start(Redpoll, &[]);
     follow(&replica, primary.port());
-    assert!(waiting.read().expect("an answer").is_ok(), "the copy has it");
+    assert!(waiting.read().expect("an answer").is_ok(), "the full sync includes the write");
     settle(&primary, &[&replica]);
     assert_eq!(replica.client().run("GET k").text(), "w");
 }

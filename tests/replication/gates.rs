@@ -1,4 +1,5 @@
-//! What replicas, and primaries without enough of them, refuse.
+//! Admission checks on replicas and on primaries with too few replicas; WAIT; replica
+//! authentication.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use support::{Client, Kind, eventually, is_usual_reference, until};
 use crate::nodes::{follow, info, settle, start, tell, wait_until_linked};
 use crate::proxy::Proxy;
 
-/// What a replica of a kind answers in all situations, as one text.
+/// The replies of a replica of this kind in each replication state.
 fn answers(kind: Kind) -> Vec<String> {
     let primary = start(Redis, &[]);
     let replica = start(kind, &[]);
@@ -43,7 +44,7 @@ fn answers(kind: Kind) -> Vec<String> {
 fn replicas_refuse_what_redis_refuses() {
     let ours = answers(Redpoll);
     let theirs = answers(Redis);
-    // Other versions refuse the same in other words.
+    // Other versions word their errors differently.
     if is_usual_reference() {
         assert_eq!(ours, theirs);
     }
@@ -139,23 +140,23 @@ fn replica_is_disconnected_when_its_user_is_deleted() {
         tell(&primary, "ACL SETUSER copier >another");
         assert_eq!(info(&primary, "connected_slaves"), "1");
         assert_eq!(primary.client().run("ACL DELUSER copier").int(), 1);
-        eventually("it is cut off", || info(&replica, "master_link_status") == "down");
+        eventually("the replica's link is down", || info(&replica, "master_link_status") == "down");
         eventually("it is gone", || info(&primary, "connected_slaves") == "0");
     }
 }
 
-/// How far the history before was on the disk says nothing of the one that takes its place.
+/// The fsynced offset under the old replication ID says nothing about the new dataset.
 #[test]
 fn full_sync_resets_the_fsynced_offset_of_a_replica() {
     let aof = ["--appendonly", "yes", "--appendfsync", "always"];
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &aof));
     let large = "x".repeat(100_000);
     assert!(replica.client().call(&["SET", "own", &large]).is_ok());
-    // From now on nobody syncs what is written.
+    // From now on the AOF is not fsynced.
     tell(&replica, "CONFIG SET appendfsync no");
     follow(&replica, primary.port());
     settle(&primary, &[&replica]);
-    eventually("the file is begun anew", || {
+    eventually("the AOF is recreated", || {
         replica.log().contains("AOF rewrite finished successfully")
             && info(&replica, "aof_rewrite_in_progress") == "0"
     });

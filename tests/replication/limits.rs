@@ -1,5 +1,4 @@
-//! Limits: replicas that are too far behind, links that are silent, backlogs nobody needs, values
-//! that are large.
+//! Replication limits: lagging replicas, silent links, unused backlogs and large values.
 
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestServer, eventually, is_usual_reference};
@@ -10,7 +9,7 @@ use crate::nodes::{
 };
 use crate::proxy::Proxy;
 
-/// A primary and its replica, in step.
+/// A primary and its replica, in sync.
 fn pair(kinds: (Kind, Kind), of_primary: &[&str], of_replica: &[&str]) -> (TestServer, TestServer) {
     let (primary, replica) = (start(kinds.0, of_primary), start(kinds.1, of_replica));
     fill(&primary, "a:");
@@ -19,7 +18,7 @@ fn pair(kinds: (Kind, Kind), of_primary: &[&str], of_replica: &[&str]) -> (TestS
     (primary, replica)
 }
 
-/// Runs a story for all pairs at the same time: most of it is waiting.
+/// Runs a test for all pairs concurrently, because it mostly waits.
 fn for_each_pair(story: impl Fn((Kind, Kind)) + Sync) {
     let story = &story;
     std::thread::scope(|scope| {
@@ -62,7 +61,7 @@ fn lagging_replica_is_disconnected_and_resyncs_partially() {
         if kinds.0 == Redpoll {
             assert_eq!(number(&primary, "client_output_buffer_limit_disconnections"), 1);
         }
-        // What it has missed may take it longer than that.
+        // Catching up may take longer than the soft limit allows.
         set_limit("replica 0 0 0");
         replica.resume();
         expect_equal(&primary, &[&replica]);
@@ -71,8 +70,8 @@ fn lagging_replica_is_disconnected_and_resyncs_partially() {
     });
 }
 
-/// Writes more than the system keeps for a replica that reads nothing, 36 megabytes on some
-/// machines, and than the limit.
+/// Writes until the replica is disconnected. That takes more than the limit plus the kernel's
+/// socket buffers, which hold 36 MB on some machines.
 fn write_until_it_is_dropped(primary: &TestServer) {
     write_megabytes(primary, 45);
     eventually("it is dropped", || {
@@ -84,8 +83,8 @@ fn write_until_it_is_dropped(primary: &TestServer) {
     });
 }
 
-/// What it needs to go on is kept for a while, though the backlog has no room for it. Redis makes a
-/// full copy.
+/// The primary keeps the missed part of the log for a while, although it exceeds the backlog. Redis
+/// does a full sync instead.
 #[test]
 fn replica_beyond_the_hard_limit_resyncs_partially() {
     for_each_pair(|kinds| {
@@ -98,7 +97,7 @@ fn replica_beyond_the_hard_limit_resyncs_partially() {
             write_until_it_is_dropped(&primary);
             write_megabytes(&primary, 3);
             replica.resume();
-            // It catches up although it is further behind than the limit, and more comes.
+            // The replica catches up although its lag exceeds the limit and writes continue.
             write_megabytes(&primary, 10);
             expect_equal(&primary, &[&replica]);
             assert_eq!(number(&primary, "sync_full"), 1, "{kinds:?}");
@@ -108,7 +107,7 @@ fn replica_beyond_the_hard_limit_resyncs_partially() {
     });
 }
 
-/// Its copy takes longer than it takes to write more than the limit; with Redis that has no end.
+/// More than the limit is written during the full sync. Redis would restart such a sync forever.
 #[test]
 fn full_sync_is_not_aborted_by_concurrent_writes() {
     for_each_pair(|kinds| {
@@ -122,13 +121,13 @@ fn full_sync_is_not_aborted_by_concurrent_writes() {
         }
         follow(&replica, primary.port());
         let is_begun = || info(&primary, "slave0").contains("state=wait_bgsave");
-        eventually("it is to have a copy", is_begun);
+        eventually("the replica waits for its full sync", is_begun);
         replica.pause();
         write_megabytes(&primary, 40);
-        // Replicas are looked at once a second.
+        // The primary checks its replicas once a second.
         let looked_at = || client_of_replica(&primary).contains("cmd=psync");
         support::until(std::time::Duration::from_secs(3), || !looked_at());
-        assert!(looked_at(), "it is not dropped");
+        assert!(looked_at(), "the replica must not be disconnected");
         replica.resume();
         expect_equal(&primary, &[&replica]);
         assert_eq!(number(&primary, "sync_full"), 1, "{kinds:?}");
@@ -136,7 +135,7 @@ fn full_sync_is_not_aborted_by_concurrent_writes() {
     });
 }
 
-/// Nothing is kept for ever.
+/// The log that is kept for a disconnected replica is bounded.
 #[test]
 fn replica_far_beyond_the_limit_gets_a_full_sync() {
     for_each_pair(|kinds| {
@@ -205,7 +204,7 @@ fn partial_resync_resumes_inside_a_100_mb_value() {
     for_each_pair(|kinds| {
         let (primary, replica) = (start(kinds.0, &[]), start(kinds.1, &[]));
         tell(&primary, "CONFIG SET repl-backlog-size 256mb");
-        // Half of it may be on its way for longer than a replica may be behind.
+        // The transfer may exceed the replica's output buffer limit.
         let unlimited = ["CONFIG", "SET", "client-output-buffer-limit", "replica 0 0 0"];
         assert!(primary.client().call(&unlimited).is_ok());
         let proxy = Proxy::to(primary.port());

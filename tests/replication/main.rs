@@ -1,5 +1,5 @@
-//! Primaries and replicas of both kinds: full copies, links that break anywhere, chains, changes of
-//! roles, and what replicas refuse.
+//! Replication between redpoll and redis-server nodes: full syncs, broken links, chains, role
+//! changes, and what replicas reject.
 
 mod clusters;
 mod copies;
@@ -27,7 +27,7 @@ use proxy::Proxy;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, Stop, TestServer, eventually, is_usual_reference};
 
-/// Who follows whom.
+/// The tested combinations of primary and replica.
 const PAIRS: [(Kind, Kind); 3] = [(Redis, Redpoll), (Redpoll, Redis), (Redpoll, Redpoll)];
 
 #[test]
@@ -50,7 +50,7 @@ fn replica_gets_a_full_sync_and_then_the_stream() {
     }
 }
 
-/// A replica behind a proxy, in step with its primary.
+/// A replica behind a proxy, in sync with its primary.
 fn behind_proxy(primary: Kind, replica: Kind) -> (TestServer, Proxy, TestServer) {
     let (primary, replica) = (start(primary, &[]), start(replica, &[]));
     let proxy = Proxy::to(primary.port());
@@ -93,7 +93,7 @@ fn a_link_may_break_inside_a_transaction_and_inside_a_value() {
             eventually("the link was cut", || !proxy.is_armed());
             expect_equal(&primary, &[&replica]);
         }
-        assert_eq!(number(&primary, "sync_full"), 1, "everything was made good from the log");
+        assert_eq!(number(&primary, "sync_full"), 1, "every resync must be partial");
         assert!(number(&primary, "sync_partial_ok") >= 5);
     }
 }
@@ -121,7 +121,7 @@ fn replica_beyond_the_backlog_gets_a_full_sync() {
         let (primary, proxy, replica) = behind_proxy(primary, replica);
         assert!(primary.client().run("CONFIG SET repl-backlog-size 16384").is_ok());
         proxy.close();
-        // As long as the primary believes in the link it keeps everything for it.
+        // The primary keeps the log for a replica until it notices that the link is down.
         eventually("the link is gone", || number(&primary, "connected_slaves") == 0);
         let mut client = primary.client();
         for index in 0..40 {
@@ -154,17 +154,17 @@ fn chained_replicas_receive_the_same_stream() {
             expect_equal(top, &[first, second, third]);
         }
         let fulls = [top, first, second].map(|node| number(node, "sync_full"));
-        assert_eq!(fulls, [1, 1, 1], "cuts were made good from logs");
+        assert_eq!(fulls, [1, 1, 1], "every resync must be partial");
     }
 }
 
 #[test]
 fn several_replicas_share_one_full_sync() {
-    // It waits until all three have asked.
+    // The primary waits until all three replicas have requested a sync.
     let waits = ["--repl-diskless-sync-delay", "600", "--repl-diskless-sync-max-replicas", "3"];
     let primary = start(Redpoll, &waits);
     fill(&primary, "a:");
-    // Valkey 9 gets one of its own, in another form.
+    // Valkey 9 would get a separate sync in another format.
     let third = if is_usual_reference() { Redis } else { Redpoll };
     let replicas = [third, Redpoll, Redpoll].map(|kind| start(kind, &[]));
     replicas.iter().for_each(|replica| follow(replica, primary.port()));
@@ -173,7 +173,7 @@ fn several_replicas_share_one_full_sync() {
     fill(&primary, "b:");
     expect_equal(&primary, &all);
     let made = || primary.log().matches("full resync finished").count();
-    eventually("it is said", || made() > 0);
+    eventually("the full sync is logged", || made() > 0);
     assert_eq!(made(), 1);
     assert_eq!(number(&primary, "sync_full"), 3);
 }
@@ -191,16 +191,16 @@ fn replica_keeps_expired_keys_until_the_primary_deletes_them() {
         settle(&primary, &[&replica]);
         let mut reader = replica.client();
         eventually("it is hidden", || reader.run("GET short").is_null());
-        // It is there until the primary says otherwise.
+        // The replica keeps the key until the primary deletes it.
         assert_eq!(reader.run("DBSIZE").to_string(), "(integer) 2");
-        // Each has a clock of its own, read at other moments.
-        eventually("the primary sees it, too", || client.run("GET short").is_null());
+        // Each node reads its own clock, at different moments.
+        eventually("the key has also expired on the primary", || client.run("GET short").is_null());
         expect_equal(&primary, &[&replica]);
         assert_eq!(reader.run("DBSIZE").to_string(), "(integer) 1");
     }
 }
 
-/// What the stream brings meanwhile comes after what is loaded, not between.
+/// Commands that arrive during the reload must be applied after it, not interleaved with it.
 #[test]
 fn replica_reloads_its_dataset_while_replicating() {
     let aof = ["--appendonly", "yes"];
@@ -223,7 +223,7 @@ fn replica_reloads_its_dataset_while_replicating() {
         for command in ["DEBUG LOADAOF", "DEBUG RELOAD"].repeat(6) {
             let is_quiet = || info(&replica, "aof_rewrite_in_progress") == "0";
             eventually("the file is complete", is_quiet);
-            // A snapshot of this moment may have to wait for another.
+            // The reload's snapshot may have to wait for another snapshot.
             eventually("it is loaded", || replica.client().run(command).is_ok());
         }
     });
@@ -231,7 +231,7 @@ fn replica_reloads_its_dataset_while_replicating() {
     assert_eq!(number(&primary, "sync_full"), 1);
 }
 
-/// What is loaded again may have expired meanwhile; replicas are told when it goes.
+/// A key may have expired when it is reloaded. Its deletion must still be propagated.
 #[test]
 fn keys_that_expire_before_a_reload_are_deleted_on_replicas() {
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &[]));

@@ -1,13 +1,13 @@
-//! What the stories ask of servers: roles, offsets, data.
+//! Helpers that start servers and check their roles, offsets and data.
 
 use std::time::Duration;
 
 use support::{Client, Kind, TestServer, Value, eventually, until};
 
-/// A server that is quick to make full copies and lets itself be asked for digests.
+/// Starts a server with no full sync delay and with DEBUG enabled.
 ///
-/// It does not ping its replicas: pings are bytes of the history, and two nodes that are to have
-/// the same one must not write them on their own. Nor does it give up a link that is silent.
+/// It does not ping its replicas: pings are part of the replication stream, so they would make the
+/// offsets of two nodes diverge. It also does not time out a silent link.
 #[track_caller]
 pub fn start(kind: Kind, directives: &[&str]) -> TestServer {
     let common = [
@@ -68,7 +68,7 @@ pub fn wait_until_online(primary: &TestServer, count: usize) {
     });
 }
 
-/// Waits until all have the primary's history to its end.
+/// Waits until all replicas have the primary's replication ID and offset.
 #[track_caller]
 pub fn settle(primary: &TestServer, replicas: &[&TestServer]) {
     eventually("every replica has everything", || {
@@ -81,7 +81,8 @@ pub fn settle(primary: &TestServer, replicas: &[&TestServer]) {
     });
 }
 
-/// Everything settled, and the same data everywhere, as soon as what has expired is gone.
+/// Waits until all replicas are in sync and have the primary's data, allowing time for expired keys
+/// to be deleted.
 #[track_caller]
 pub fn expect_equal(primary: &TestServer, replicas: &[&TestServer]) {
     let digest = |node: &TestServer| support::digest(&mut node.client());
@@ -106,7 +107,7 @@ pub fn expect_equal(primary: &TestServer, replicas: &[&TestServer]) {
 /// How long expired keys may stay.
 const EXPIRY_LIMIT: Duration = Duration::from_secs(120);
 
-/// The first keys that differ, for whoever has to find out why.
+/// The first keys that differ, for the failure message.
 fn differences(one: &TestServer, other: &TestServer) -> Vec<String> {
     let (mut one, mut other) = (one.client(), other.client());
     let mut found = Vec::new();

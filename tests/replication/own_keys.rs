@@ -1,4 +1,4 @@
-//! Replicas that clients may write to: keys of their own expire there, and nobody else is told.
+//! Writable replicas expire their local keys themselves and do not propagate the deletions.
 
 use support::Kind::{Redis, Redpoll};
 use support::eventually;
@@ -20,7 +20,7 @@ fn writable_replica_expires_its_local_keys_itself() {
         }
         settle(&primary, &[&replica, &below]);
         let size = |expected: &str| replica.client().run("DBSIZE").to_string() == expected;
-        assert!(size("(integer) 3"), "the primary says when a key is gone");
+        assert!(size("(integer) 3"), "only the primary deletes its expired keys");
 
         tell(&replica, "SET later value EX 1000");
         tell(&replica, "SET lasting value EX 1000");
@@ -31,17 +31,21 @@ fn writable_replica_expires_its_local_keys_itself() {
         replica.client().run("PEXPIRE shared 1");
         eventually("what expired here is gone", || size("(integer) 4"));
         assert_eq!(replica.client().run("EXISTS kept later lasting").to_string(), "(integer) 3");
-        eventually("one is to be looked at later", || {
+        eventually("one local key with a TTL is tracked", || {
             info(&replica, "slave_expires_tracked_keys") == "1"
         });
         eventually("they are counted", || info(&replica, "expired_keys") == "3");
-        assert_eq!(below.client().run("DBSIZE").to_string(), "(integer) 3", "it is not told");
+        assert_eq!(
+            below.client().run("DBSIZE").to_string(),
+            "(integer) 3",
+            "local deletions must not be propagated"
+        );
         settle(&primary, &[&replica, &below]);
 
         // Expired keys are no obstacle to writes.
         tell(&replica, "DEBUG SET-ACTIVE-EXPIRE 0");
         tell(&replica, "SET counter 7 PX 1");
-        eventually("its time is over", || {
+        eventually("the key has expired", || {
             replica.client().run("EXISTS counter").to_string() == "(integer) 0"
         });
         assert_eq!(replica.client().run("INCR counter").to_string(), "(integer) 1");

@@ -1,5 +1,5 @@
-//! Writable replicas with an append-only file: it has what their own clients write, too, in the
-//! order in which that and the primary's stream were run.
+//! Writable replicas with an AOF. The AOF must contain both replica-local writes and the primary's
+//! stream, in execution order.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::nodes::{expect_equal, follow, info, number, settle, start, tell, wait
 const OWN: [&str; 6] =
     ["--replica-read-only", "no", "--appendonly", "yes", "--appendfsync", "always"];
 
-/// Waits until the file is of this dataset: a copy has it begun anew.
+/// Waits until the AOF has been recreated after a full sync.
 fn wait_until_kept(replica: &TestServer) {
     eventually("there is a base", || {
         number(replica, "aof_rewrites") > 0 && info(replica, "aof_rewrite_in_progress") == "0"
     });
 }
 
-/// A writable replica that follows `primary`, with its file.
+/// A writable replica of `primary` with a complete AOF.
 fn replica_of(primary: &TestServer, directives: &[&str]) -> TestServer {
     let replica = start(Redpoll, &[&OWN[..], directives].concat());
     follow(&replica, primary.port());
@@ -28,8 +28,8 @@ fn replica_of(primary: &TestServer, directives: &[&str]) -> TestServer {
     replica
 }
 
-/// Ends a server as a crash would when its file has everything, and starts it by itself: it has
-/// the same data.
+/// Kills a server once its AOF is written, restarts it as a primary, and checks that its data is
+/// unchanged.
 fn expect_reloaded(node: &mut TestServer) {
     eventually("everything is written", || info(node, "aof_buffer_length") == "0");
     let state = |node: &TestServer| {
@@ -64,16 +64,16 @@ fn replica_local_writes_survive_a_crash() {
         }
         stream.run("PEXPIRE lapsed 1");
         settle(&primary, &[&replica]);
-        eventually("their time is over", || own.run("EXISTS theirs lapsed").int() == 0);
+        eventually("the keys have expired", || own.run("EXISTS theirs lapsed").int() == 0);
         own.run("SELECT 3");
         is(&mut own, "SET elsewhere 1", "OK");
         own.run("SELECT 0");
-        // What has expired is no part of what is written, then and when it is loaded.
+        // A write must ignore expired keys, both when it runs and when it is replayed.
         is(&mut own, "INCR theirs", "(integer) 1");
         if kind == Redpoll {
             is(&mut own, "SUNIONSTORE union lapsed lasting", "(integer) 1");
         } else {
-            // There it would be part of the union when the file is loaded.
+            // Redis would include the expired set in the union when it loads the AOF.
             stream.run("DEL lapsed");
         }
         for line in ["MULTI", "INCR shared", "SELECT 4", "RPUSH mine a b", "EXEC", "SELECT 0"] {
@@ -85,12 +85,12 @@ fn replica_local_writes_survive_a_crash() {
         settle(&primary, &[&replica]);
         is(&mut own, "SADD set 1 2 3 4 5", "(integer) 5");
         own.run("SPOP set");
-        // A message is no data.
+        // PUBLISH is not written to the AOF.
         eventually("everything is written", || info(&replica, "aof_buffer_length") == "0");
         let size = info(&replica, "aof_current_size");
         is(&mut own, "PUBLISH channel message", "(integer) 0");
         assert_eq!(info(&replica, "aof_current_size"), size);
-        // One of its own that goes, and one that is to stay.
+        // One local key expires and one stays.
         is(&mut own, "SET short value PX 1", "OK");
         is(&mut own, "SET long value EX 100000", "OK");
         eventually("it is removed", || info(&replica, "slave_expires_tracked_keys") == "1");
@@ -102,7 +102,7 @@ fn replica_local_writes_survive_a_crash() {
     }
 }
 
-/// Clients that wait on a replica are served what the stream brings.
+/// Writes from the primary can unblock clients of a replica.
 #[test]
 fn element_popped_by_a_blocked_client_stays_gone_after_a_crash() {
     let primary = start(Redpoll, &[]);
@@ -111,7 +111,7 @@ fn element_popped_by_a_blocked_client_stays_gone_after_a_crash() {
     waiting.send(&encode(&["BLPOP", "queue", "0"])).expect("it reads");
     eventually("it waits", || info(&replica, "blocked_clients") == "1");
     let mut stream = primary.client();
-    // In one piece: the second does not come before the one that waits.
+    // One pipeline: the blocked client must be served before the second command runs.
     let commands = [vec!["RPUSH", "queue", "a"], vec!["LPUSH", "queue", "b"]];
     let piece: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
     stream.send(&piece).expect("it reads");
@@ -121,11 +121,12 @@ fn element_popped_by_a_blocked_client_stays_gone_after_a_crash() {
     expect_reloaded(&mut replica);
 }
 
-/// Commands of a writer, on keys that all of them write: what is left tells their order.
+/// A writer's next commands. All writers use the same keys, so the values reveal the execution
+/// order.
 fn commands(id: u64, number: u32, rng: &mut fastrand::Rng) -> Vec<Vec<String>> {
     let words = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<String>>();
     let (key, tag) = (rng.u32(0..2), format!("{id}:{number}"));
-    // Nothing of it goes again, or it would show no order.
+    // Nothing is deleted, because that would hide the order.
     let single = |rng: &mut fastrand::Rng| match rng.u32(0..4) {
         0 | 1 => format!("RPUSH list:{key} {tag}"),
         2 => format!("APPEND text:{key} {tag},"),
@@ -143,7 +144,7 @@ fn commands(id: u64, number: u32, rng: &mut fastrand::Rng) -> Vec<Vec<String>> {
     }
 }
 
-/// Writes until it is told to stop, some commands at a time.
+/// Sends short pipelines until `stop` is set.
 fn write(port: u16, id: u64, stop: &AtomicBool) {
     let (mut client, mut rng) = (Client::connect(port), fastrand::Rng::with_seed(id));
     for turn in 0.. {
@@ -191,7 +192,7 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
                 assert!(!client.run("BGREWRITEAOF").is_error());
             }
             rewritten(before);
-            // What came before is in the base: its order shows nothing.
+            // Earlier writes are in the base, which does not test their order.
             let size = || number(&replica, "aof_current_size");
             let base = size();
             eventually("much is written after that", || size() > base + MUCH);
@@ -199,7 +200,7 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
     });
     settle(&primary, &[&replica, &below]);
     expect_equal(&primary, &[&below]);
-    assert_eq!(number(&replica, "sync_full"), 1, "it heard of nothing but the stream");
+    assert_eq!(number(&replica, "sync_full"), 1, "the sub-replica must need only one full sync");
     expect_reloaded(&mut replica);
 }
 
@@ -237,7 +238,7 @@ fn acknowledged_local_writes_survive_a_crash() {
             let found: i64 = client.run(&format!("INCR own:{id}")).int() - 1;
             assert!((counted..=counted + 1).contains(&found), "{found} of {counted}");
         }
-        // It gets a copy: nothing of its own is left.
+        // The full sync discards the replica's local keys.
         follow(&replica, primary.port());
         settle(&primary, &[&replica]);
         wait_until_kept(&replica);
@@ -245,7 +246,7 @@ fn acknowledged_local_writes_survive_a_crash() {
     }
 }
 
-/// What is not in the file is not acknowledged.
+/// A write that is not in the AOF must not be acknowledged.
 #[test]
 fn full_disk_withholds_replies_to_local_writes() {
     const LIMIT: &str = "trap '' XFSZ; ulimit -S -f 400; exec \"$@\"";
@@ -293,7 +294,7 @@ fn local_writes_survive_role_changes() {
     is(&mut client, "SET as:replica 1", "OK");
     tell(&first, "SET shared 1");
     settle(&first, &[&second]);
-    // It is a primary with what it has not written yet.
+    // The replica is promoted while its local writes may not be in the AOF yet.
     tell(&first, &format!("FAILOVER TO 127.0.0.1 {}", second.port()));
     is(&mut client, "INCR as:replica", "(integer) 2");
     wait_until_linked(&first);
@@ -301,7 +302,11 @@ fn local_writes_survive_role_changes() {
     is(&mut client, "APPEND as:primary 1", "(integer) 1");
     assert_eq!(client.run("WAITAOF 1 0 0").items()[0].int(), 1);
     settle(&second, &[&first]);
-    assert_eq!(number(&second, "sync_partial_ok"), 1, "the first goes on with its history");
+    assert_eq!(
+        number(&second, "sync_partial_ok"),
+        1,
+        "the former primary must do a partial resync"
+    );
     let mut below = first.client();
     is(&mut below, "SET below 1", "OK");
     below.run("SELECT 2");
@@ -314,7 +319,7 @@ fn local_writes_survive_role_changes() {
     expect_reloaded(&mut second);
     is(&mut first.client(), "EXISTS below shared", "(integer) 2");
 
-    // Another dataset: nothing is left of the one before.
+    // A full sync replaces the whole dataset.
     follow(&first, second.port());
     settle(&second, &[&first]);
     wait_until_kept(&first);
@@ -324,7 +329,7 @@ fn local_writes_survive_role_changes() {
     is(&mut first.client(), "EXISTS below after", "(integer) 1");
 }
 
-/// A replica that makes room by itself.
+/// The replica evicts keys by itself.
 #[test]
 fn keys_evicted_on_a_replica_stay_gone_after_a_crash() {
     let primary = start(Redpoll, &[]);

@@ -1,4 +1,4 @@
-//! A small proxy between a replica and its primary: links are cut with it, at once or after a
+//! A TCP proxy between a replica and its primary. It can close or stall links, at once or after a
 //! number of bytes.
 
 use std::io::{Read, Write};
@@ -10,26 +10,26 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use support::{free_port, until};
 
-/// Bytes carried at a time: cuts fall anywhere.
+/// The bytes forwarded per read.
 const CHUNK: usize = 4096;
-/// A test that has not let go by then has failed.
+/// The longest time that a link is stalled.
 const HOLD_MAX: Duration = Duration::from_secs(120);
 
 struct Shared {
     target: u16,
     open: Mutex<Vec<TcpStream>>,
-    /// What may still go to the replica before the link is cut.
+    /// The bytes that may still reach the replica before the link is closed.
     allowance: AtomicI64,
-    /// The link is held up then, not cut.
+    /// Stall the link instead of closing it when the allowance is used up.
     holds: AtomicBool,
     is_holding: AtomicBool,
-    /// How often links were cut by hand.
+    /// The number of calls to `cut`.
     cuts: AtomicU64,
     is_closed: AtomicBool,
     is_gone: AtomicBool,
 }
 
-/// Listens on a port of its own and carries bytes to and from `target`.
+/// A proxy that listens on its own port and forwards bytes to and from `target`.
 pub struct Proxy {
     pub port: u16,
     shared: Arc<Shared>,
@@ -63,14 +63,14 @@ impl Proxy {
         Proxy { port, shared }
     }
 
-    /// Cuts the links there are; new ones are let through.
+    /// Closes the open links. New links are accepted.
     pub fn cut(&self) {
         self.shared.cuts.fetch_add(1, Ordering::SeqCst);
         let links = std::mem::take(&mut *self.shared.open.lock());
         links.iter().for_each(|link| drop(link.shutdown(Shutdown::Both)));
     }
 
-    /// Cuts the links there are and refuses others, until [`Proxy::open`].
+    /// Closes the open links and rejects new ones until [`Proxy::open`].
     pub fn close(&self) {
         self.shared.is_closed.store(true, Ordering::SeqCst);
         self.cut();
@@ -80,30 +80,30 @@ impl Proxy {
         self.shared.is_closed.store(false, Ordering::SeqCst);
     }
 
-    /// Has the link cut, once, when `bytes` more have gone to the replica.
+    /// Closes the link, once, after `bytes` more have reached the replica.
     pub fn cut_after(&self, bytes: i64) {
         self.shared.allowance.store(bytes, Ordering::SeqCst);
     }
 
-    /// Has the link held up, once, when `bytes` more have gone to the replica, until
-    /// [`Proxy::release`] or a cut.
+    /// Stalls the link, once, after `bytes` more have reached the replica. [`Proxy::release`] or a
+    /// cut ends the stall.
     pub fn hold_after(&self, bytes: i64) {
         self.shared.holds.store(true, Ordering::SeqCst);
         self.cut_after(bytes);
     }
 
-    /// Whether a link is held up.
+    /// Whether a link is stalled.
     pub fn is_holding(&self) -> bool {
         self.shared.is_holding.load(Ordering::SeqCst)
     }
 
-    /// Lets go on what is held up, or would be.
+    /// Ends a stall, or cancels a scheduled one.
     pub fn release(&self) {
         self.shared.allowance.store(i64::MAX, Ordering::SeqCst);
         self.shared.holds.store(false, Ordering::SeqCst);
     }
 
-    /// Whether the cut that was asked for is still to come.
+    /// Whether a scheduled cut is still pending.
     pub fn is_armed(&self) -> bool {
         self.shared.allowance.load(Ordering::SeqCst) < i64::MAX / 2
     }

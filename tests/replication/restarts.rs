@@ -1,4 +1,4 @@
-//! Nodes that go down with a snapshot and come back: replicas go on from where they were.
+//! Partial resync after a primary or replica restarts from a snapshot.
 
 use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, eventually, nodes_seen_by};
@@ -21,7 +21,7 @@ fn save_and_restart(node: &mut TestServer) {
 #[test]
 fn restarted_primary_accepts_a_partial_resync() {
     for (primary, replica) in PAIRS {
-        // What a replica has not read when its primary ends would cost it a copy.
+        // A replica that lags when its primary exits would need a full sync.
         let patient = ["--shutdown-timeout", "100"];
         let (mut primary, replica) = (start(primary, &patient), start(replica, &[]));
         fill(&primary, "a:");
@@ -58,7 +58,7 @@ fn restarted_replica_does_a_partial_resync() {
     }
 }
 
-/// In a cluster the folder says that it is a replica, not the settings.
+/// In a cluster, `nodes.conf` makes the node a replica, not the settings.
 #[test]
 fn restarted_cluster_replica_does_a_partial_resync() {
     for (primary, replica) in PAIRS {
@@ -108,7 +108,7 @@ fn flushall_with_save_points_also_empties_the_snapshot() {
         client.run("DEL y");
         client.run("BGSAVE");
         assert!(client.run("FLUSHALL").is_ok());
-        eventually("it is given up", || info(&server, "rdb_bgsave_in_progress") == "0");
+        eventually("the save is cancelled", || info(&server, "rdb_bgsave_in_progress") == "0");
         assert_eq!(info(&server, "rdb_last_bgsave_status"), "ok");
         server.kill();
         server.restart();

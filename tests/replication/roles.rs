@@ -1,4 +1,4 @@
-//! Changes of roles: promotion, coming back, handing over.
+//! Role changes: promotion, rejoining as a replica, and FAILOVER.
 
 use support::Kind::{Redis, Redpoll};
 use support::{TestServer, eventually};
@@ -12,7 +12,7 @@ use crate::proxy::Proxy;
 #[test]
 fn promoted_replica_accepts_partial_resyncs() {
     for kinds in [[Redis, Redpoll, Redis], [Redpoll, Redpoll, Redpoll], [Redpoll, Redis, Redpoll]] {
-        // Whoever hears a ping that the new primary does not has another history.
+        // A node that received a ping which the new primary missed would need a full sync.
         let silent = ["--repl-ping-replica-period", "2147483647"];
         let nodes = kinds.map(|kind| start(kind, &silent));
         let [old, new, other] = &nodes;
@@ -51,7 +51,7 @@ fn replicas_of_a_promoted_node_learn_the_new_replid() {
         tell(middle, "REPLICAOF NO ONE");
         fill(middle, "b:");
         expect_equal(middle, &[bottom]);
-        assert_eq!(number(middle, "sync_full"), 1, "the one of the beginning");
+        assert_eq!(number(middle, "sync_full"), 1, "only the initial full sync");
     }
 }
 
@@ -76,7 +76,7 @@ fn failover_command_swaps_primary_and_replica() {
             node.client().run("CONFIG GET replicaof").items().pop().map(|value| value.text())
         };
         let expected = [Some(format!("127.0.0.1 {}", new.port())), Some(String::new())];
-        eventually("the settings follow", || [named(old), named(new)] == expected);
+        eventually("the replicaof setting is updated", || [named(old), named(new)] == expected);
         fill(new, "b:");
         expect_equal(new, &[old]);
         assert_eq!(number(new, "sync_full"), 0);
@@ -123,16 +123,18 @@ fn impossible_failover_is_rejected_or_aborted() {
     tell(&primary, "FAILOVER ABORT");
     assert_eq!(info(&primary, "master_failover_state"), "no-failover");
     assert!(writer.read().expect("a reply").is_ok());
-    // Writes wait and go on when the time is over.
+    // Writes are paused, and resume when the failover times out.
     tell(&primary, "FAILOVER TIMEOUT 500");
     assert!(primary.client().run("SET k w").is_ok());
-    eventually("it is given up", || info(&primary, "master_failover_state") == "no-failover");
+    eventually("the failover is aborted", || {
+        info(&primary, "master_failover_state") == "no-failover"
+    });
     assert_eq!(info(&primary, "role"), "master");
     replica.resume();
     settle(&primary, &[&replica]);
 }
 
-/// By the time it can be asked it is a primary itself.
+/// The replica is already a primary when the failover request reaches it.
 #[test]
 fn writes_resume_when_the_replica_rejects_a_failover() {
     for kinds in [[Redpoll, Redis], [Redis, Redpoll], [Redpoll, Redpoll]] {
@@ -144,15 +146,17 @@ fn writes_resume_when_the_replica_rejects_a_failover() {
         settle(&old, &[&new]);
         wait_until_online(&old, 1);
         tell(&old, &format!("FAILOVER TO 127.0.0.1 {} FORCE TIMEOUT 1", proxy.port));
-        eventually("it is asked", || info(&old, "master_failover_state") == "failover-in-progress");
+        eventually("the failover is in progress", || {
+            info(&old, "master_failover_state") == "failover-in-progress"
+        });
         let mut writer = old.client();
         writer.send(b"SET k w\r\n").expect("the server reads");
         tell(&new, "REPLICAOF NO ONE");
         proxy.open();
-        eventually("it is over", || {
+        eventually("the failover has ended", || {
             info(&old, "role") == "master" && info(&old, "master_failover_state") == "no-failover"
         });
-        // It has waited, or met a replica.
+        // The write was either paused or rejected by the temporary replica.
         let reply = writer.read().expect("a reply");
         assert!(reply.is_ok() || reply.is_error_of("READONLY"), "{reply}");
         assert!(old.client().run("SET k x").is_ok());
@@ -169,7 +173,7 @@ fn data_is_kept_when_the_primary_comes_back_empty() {
     let keys = replica.client().run("DBSIZE");
     primary.kill();
     primary.restart();
-    eventually("the copy is refused", || {
+    eventually("the full sync is rejected", || {
         replica.log().contains("replica-refuse-empty-primary is set")
     });
     assert_eq!(replica.client().run("DBSIZE"), keys);
@@ -177,7 +181,8 @@ fn data_is_kept_when_the_primary_comes_back_empty() {
     expect_equal(&primary, &[&replica]);
 }
 
-/// From the first moment on: what it took before it knew its primary nobody else would have.
+/// This must hold from the first moment: a write accepted before the node connects to its primary
+/// would exist nowhere else.
 #[test]
 fn a_node_that_starts_as_a_replica_takes_no_writes() {
     let mut node = start(Redpoll, &[]);
@@ -203,8 +208,8 @@ fn pfcount_on_a_replica_does_not_modify_the_value() {
     settle(&primary, &[&replica]);
     assert_eq!(replica.client().run("PFCOUNT visitors").to_string(), "(integer) 3");
     let bytes = |node: &TestServer| node.client().run("GET visitors").to_string();
-    assert_eq!(bytes(&replica), bytes(&primary), "the count is not kept");
+    assert_eq!(bytes(&replica), bytes(&primary), "the replica must not cache the count");
     assert_eq!(primary.client().run("PFCOUNT visitors").to_string(), "(integer) 3");
     settle(&primary, &[&replica]);
-    assert_eq!(bytes(&replica), bytes(&primary), "the primary's is");
+    assert_eq!(bytes(&replica), bytes(&primary), "the primary's cached count is replicated");
 }

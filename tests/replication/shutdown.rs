@@ -1,11 +1,11 @@
-//! SHUTDOWN and signals: waiting for replicas that are behind, calling it off, the last save.
+//! SHUTDOWN and signals: waiting for lagging replicas, aborting, and the final save.
 
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, TestServer, encode, eventually};
 
 use crate::nodes::{follow, info, settle, start, wait_until_linked};
 
-/// A primary with a replica that does not hear of the last write, as it does not run.
+/// A primary with a paused replica that has missed the last write.
 fn behind(kind: Kind, directives: &[&str]) -> (TestServer, TestServer) {
     let (primary, replica) = (start(kind, directives), start(Redpoll, &[]));
     follow(&replica, primary.port());
@@ -17,7 +17,7 @@ fn behind(kind: Kind, directives: &[&str]) -> (TestServer, TestServer) {
     (primary, replica)
 }
 
-/// Asks and does not wait for the answer.
+/// Sends a command without reading its reply.
 fn ask(node: &TestServer, words: &[&str]) -> Client {
     let mut client = node.client();
     client.send(&encode(words)).expect("the server reads");
@@ -94,8 +94,8 @@ fn shutdown_on_a_signal_obeys_the_settings() {
         let waits = |primary: &TestServer| !info(primary, "shutdown_in_milliseconds").is_empty();
         eventually("it waits", || waits(&primary));
         primary.signal("TERM");
-        eventually("it is asked twice", || primary.log().matches("SIGTERM").count() == 2);
-        assert!(primary.client().run("SHUTDOWN ABORT").is_ok(), "asking twice changes nothing");
+        eventually("both signals are logged", || primary.log().matches("SIGTERM").count() == 2);
+        assert!(primary.client().run("SHUTDOWN ABORT").is_ok(), "a second SIGTERM changes nothing");
         assert!(!waits(&primary));
         primary.signal("INT");
         eventually("it waits", || waits(&primary));
@@ -120,7 +120,7 @@ fn failed_save_cancels_the_shutdown() {
     }
 }
 
-/// A replica that takes nothing of its full copy keeps the copy under way for `repl-timeout`.
+/// A replica that does not read keeps its full sync running until `repl-timeout`.
 #[test]
 fn final_save_does_not_wait_for_a_full_sync() {
     let mut primary = start(Redpoll, &["--repl-timeout", "1000", "--rdbcompression", "no"]);
@@ -131,7 +131,7 @@ fn final_save_does_not_wait_for_a_full_sync() {
     let mut stalled = primary.client();
     assert!(stalled.run("REPLCONF capa eof").is_ok());
     stalled.send(b"SYNC\r\n").expect("the server reads");
-    eventually("the copy is under way", || primary.log().contains("Starting BGSAVE for SYNC"));
+    eventually("the full sync has started", || primary.log().contains("Starting BGSAVE for SYNC"));
     assert!(client.run("SAVE").is_error_of("ERR Background save already in progress"));
     drop(ask(&primary, &["SHUTDOWN", "SAVE", "NOW"]));
     ends(&mut primary);
@@ -160,8 +160,8 @@ fn the_dataset_is_reloaded_while_snapshots_are_made() {
     }
     wait_until_linked(&replica);
     let loaded = || replica.client().run("DBSIZE").to_string() == "(integer) 30";
-    eventually("the copy was made", loaded);
-    // What is there is replaced by what is in the file, what is not there is added.
+    eventually("the full sync is complete", loaded);
+    // MERGE replaces the keys that are in the file and keeps the others.
     client.run("SET k0 short");
     client.run("SET more 1");
     assert!(client.run("DEBUG RELOAD NOSAVE NOFLUSH").is_error());

@@ -1,5 +1,4 @@
-//! Slots that go to another primary take their keys with them, also on replicas and in the
-//! append-only file.
+//! When a primary loses a slot, the slot's keys are also deleted on its replicas and in its AOF.
 
 use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, Value, eventually};
@@ -33,7 +32,7 @@ fn cluster() -> (TestCluster, Vec<TestServer>) {
         eventually("it replicates", || replica.client().run(&replicate).is_ok());
     }
     tell(first, "CONFIG SET appendonly yes");
-    eventually("the file is begun", || {
+    eventually("the AOF is created", || {
         info(first, "aof_rewrite_in_progress") == "0" && info(first, "aof_rewrites") == "1"
     });
     (cluster, replicas)

@@ -1,4 +1,4 @@
-//! Primaries of a cluster that come back without their data: a replica that has them takes over.
+//! Cluster primaries that restart without their data. A replica that has the data must be promoted.
 
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestCluster, TestServer, eventually, nodes_seen_by};
@@ -7,7 +7,7 @@ use crate::nodes::{info, settle};
 
 /// A key of the first half of the slots.
 const KEY: &str = "b";
-/// So long that nobody is suspected, and nobody gives up, however slow the machine is.
+/// Timeouts long enough that none expires, however slow the machine is.
 const PATIENCE: [&str; 6] = [
     "--cluster-enabled",
     "yes",
@@ -45,7 +45,7 @@ fn replica_is_promoted_when_its_primary_restarts_empty() {
     for (other, replica) in [(Redpoll, Redpoll), (Redis, Redpoll), (Redpoll, Redis)] {
         let (mut cluster, replica) = cluster(other, replica);
         cluster.nodes[0].kill();
-        // It can do nothing while we look at its primary.
+        // Pause the replica so that it cannot be promoted while the test inspects its primary.
         replica.pause();
         cluster.nodes[0].restart();
         let old = &cluster.nodes[0];
@@ -55,7 +55,7 @@ fn replica_is_promoted_when_its_primary_restarts_empty() {
         assert!(sync.is_error_of("LOADING"), "{sync}");
         replica.resume();
         eventually("the replica takes over", || info(&replica, "role") == "master");
-        eventually("it serves what it had", || {
+        eventually("the promoted replica serves its data", || {
             replica.client().call(&["GET", KEY]).to_string() == "\"value\""
         });
         settle(&replica, &[old]);
@@ -87,5 +87,5 @@ fn a_primary_that_comes_back_with_its_data_or_without_replicas_serves() {
     cluster.nodes[0].kill();
     std::fs::remove_file(cluster.nodes[0].folder().join("dump.rdb")).expect("it was saved");
     cluster.nodes[0].restart();
-    eventually("it serves nothing", || serves(&cluster.nodes[0], "(null bulk)"));
+    eventually("the node serves an empty dataset", || serves(&cluster.nodes[0], "(null bulk)"));
 }

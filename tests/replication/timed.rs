@@ -1,4 +1,4 @@
-//! Hashes with fields that expire, between servers that have such.
+//! Replication of hash field expiry, between servers that support it.
 
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, TestServer, eventually, is_usual_reference, knows};
@@ -72,13 +72,13 @@ fn field_expiry_is_replicated_by_full_sync_and_stream() {
     }
 }
 
-/// What a stream says that it is before it comes to what not everybody can read.
+/// The RDB version in the header of a diskless full sync.
 fn version(primary: &TestServer) -> String {
     let mut client = primary.client();
     assert!(client.run("REPLCONF capa eof rdb-only 1").is_ok());
     client.send(b"SYNC\r\n").expect("the server reads");
-    let copy = client.read_to_close().expect("it ends with the copy");
-    let at = copy.windows(5).position(|bytes| bytes == b"REDIS").expect("a copy");
+    let copy = client.read_to_close().expect("the connection closes after the snapshot");
+    let at = copy.windows(5).position(|bytes| bytes == b"REDIS").expect("an RDB header");
     String::from_utf8_lossy(&copy[at..at + 9]).into_owned()
 }
 
@@ -95,7 +95,7 @@ fn full_sync_uses_the_rdb_version_that_its_values_need() {
     assert_eq!(version(&primary), "REDIS0010");
 }
 
-/// Redis 7.0 ends its process over a value that it does not know.
+/// Redis 7.0 would exit on an unknown value type, so the header must announce the newer version.
 #[test]
 fn replica_that_cannot_read_the_rdb_version_retries() {
     if !is_usual_reference() {

@@ -5,7 +5,7 @@ use crate::{BUSY, ENDLESS, begin, begin_script, reply, show, start};
 const KILLED: &str = "-ERR Script killed by user with SCRIPT KILL...";
 const UNKILLABLE: &str = "-UNKILLABLE Sorry the script already executed write commands";
 
-/// Everything that does not need the script's keys.
+/// Checks the commands that do not need the script's keys.
 fn others_go_on(server: &TestServer) {
     let mut client = server.client();
     for (line, expected) in [
@@ -32,7 +32,7 @@ fn long_script_does_not_block_clients_of_other_keys() {
         for line in ["SET mine 1", "KEYS *", "SCAN 0", "FLUSHALL", "MGET other mine"] {
             assert_eq!(show(&client.run(line)), BUSY, "{line}");
         }
-        // Those before it in a pipeline are served.
+        // In a pipeline, only the command that needs the script's key gets BUSY.
         client.send(&encode(&["GET", "other"])).expect("sent");
         client.send(&encode(&["GET", "mine"])).expect("sent");
         client.send(&encode(&["GET", "other"])).expect("sent");
@@ -104,7 +104,7 @@ fn rewrite_that_waits_for_a_script_blocks_no_client() {
     eventually("the file is rewritten", rewritten);
 }
 
-/// Ends by itself, after a time in which others have come to wait for it.
+/// A script that ends by itself, but runs long enough for other clients to queue behind it.
 const LONG: &str = "local n = 0 for i = 1, 3e7 do n = n + 1 end
     return redis.call('append', KEYS[1], ARGV[1])";
 
@@ -181,7 +181,7 @@ fn replica_applies_writes_to_keys_that_its_script_does_not_use() {
     assert!(reply(&mut caller).starts_with(KILLED));
     is_there("mine", "\"3\"");
     is_there("other", "\"4\"");
-    // What a long script writes is waited for like anything else.
+    // WAIT covers the writes of a long script, too.
     assert_eq!(show(&writer.call(&["EVAL", LONG, "1", "mine", "x"])), ":2");
     assert_eq!(show(&writer.run("WAIT 1 0")), ":1");
     is_there("mine", "\"3x\"");
@@ -198,5 +198,5 @@ fn replica_is_promoted_during_a_read_only_script() {
     let mut caller = begin_script(&replica, &["EVAL_RO", ENDLESS, "1", "mine"], "mine");
     assert_eq!(show(&client.run("REPLICAOF NO ONE")), "+OK");
     assert!(reply(&mut caller).starts_with(KILLED));
-    eventually("it leads", || show(&client.run("SET mine 1")) == "+OK");
+    eventually("the promoted replica accepts writes", || show(&client.run("SET mine 1")) == "+OK");
 }

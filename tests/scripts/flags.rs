@@ -29,7 +29,7 @@ impl Call {
         self.words[0].ends_with("_RO")
     }
 
-    /// The outcome on a node with which nothing is the matter.
+    /// The outcome on a healthy primary.
     fn usual_outcome(&self) -> &'static str {
         if self.declares_writes() && self.is_read_only_command() { "ERR" } else { "ran" }
     }

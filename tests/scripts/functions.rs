@@ -43,7 +43,7 @@ const TOLD: &str = "#!lua name=told
         flags={'no-writes', 'allow-stale'}, description='says one'}
     redis.register_function('sum', function(keys, args) return args[1] + args[2] end)";
 
-/// Has the functions of [`TOLD`], whole.
+/// Checks that the server has the complete library [`TOLD`].
 fn is_told(client: &mut Client) {
     let list = client.run("FUNCTION LIST WITHCODE").items();
     let [library] = &list[..] else { panic!("one library: {list:?}") };

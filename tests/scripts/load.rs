@@ -47,7 +47,7 @@ fn audit(client: &mut Client) {
     assert_eq!(sum, BALANCE * ACCOUNTS as i64, "{balances:?}");
 }
 
-/// Adds one to a counter by WATCH; how often that worked.
+/// Increments a counter with WATCH until `stop` is set. Returns the number of successes.
 fn count_up(client: &mut Client, stop: &AtomicBool) -> i64 {
     let mut added = 0;
     while !stop.load(Ordering::SeqCst) {
@@ -96,7 +96,7 @@ fn run(workers: &str, seed: u64) {
     });
     audit(&mut client);
     assert_eq!(show(&client.run("GET counter")), format!("\"{added}\""));
-    // The file has the same.
+    // The AOF must reproduce the same state.
     assert_eq!(show(&client.run("DEBUG LOADAOF")), "+OK");
     audit(&mut client);
     assert_eq!(show(&client.run("GET counter")), format!("\"{added}\""));

@@ -14,20 +14,20 @@ const ENDLESS: &str = "while true do end";
 const BUSY: &str =
     "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
 
-/// A server that soon says that it is busy, with so many workers.
+/// A server with this many workers and a low busy threshold.
 fn start(workers: &str, more: &[&str]) -> TestServer {
     let usual = ["--worker-threads", workers, "--busy-reply-threshold", "50"];
     TestServer::start(&[&usual, more].concat())
 }
 
-/// Begins a command on a connection of its own, which gets the reply later.
+/// Sends a command on a new connection without reading its reply.
 fn begin(server: &TestServer, words: &[&str]) -> Client {
     let mut client = server.client();
     client.send(&encode(words)).expect("the server reads");
     client
 }
 
-/// Begins a script, and waits until those are told that it runs who want this key.
+/// Starts a script and waits until clients that access `key` get BUSY.
 fn begin_script(server: &TestServer, words: &[&str], key: &str) -> Client {
     let client = begin(server, words);
     let mut other = server.client();

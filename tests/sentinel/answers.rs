@@ -1,4 +1,4 @@
-//! What a sentinel answers, beside the reference's; what it keeps; whom it lets in.
+//! A sentinel's replies compared with redis-sentinel, its saved state, and authentication.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,7 +7,7 @@ use support::{Client, Kind, TestSentinel, TestServer, eventually};
 
 use crate::group::has_reference;
 
-/// Asked in this order. What each answers depends on those before.
+/// Commands in the order in which they are sent. Each reply depends on the earlier commands.
 const QUESTIONS: &[&str] = &[
     "SENTINEL",
     "SENTINEL nonsense",
@@ -68,7 +68,7 @@ fn replies_match_redis_sentinel_in_both_protocols() {
     if !has_reference() {
         return;
     }
-    // There is nobody at port 0 by whom the two could find each other.
+    // No server listens on port 0, so the two sentinels cannot discover each other.
     let lines = "sentinel monitor m 127.0.0.1 0 1";
     for protocol in ["HELLO 2", "HELLO 3"] {
         let sentinels = [Kind::Redis, Kind::Redpoll].map(|kind| TestSentinel::start(kind, lines));
@@ -101,7 +101,11 @@ fn vote_survives_a_restart() {
     let id = sentinel.client().run("SENTINEL MYID");
     sentinel.kill();
     sentinel.restart();
-    assert_eq!(ask(&sentinel, "other"), "*", "it has voted, and does not know for whom");
+    assert_eq!(
+        ask(&sentinel, "other"),
+        "*",
+        "the epoch of the vote is saved, but not the candidate"
+    );
     assert_eq!(sentinel.client().run("SENTINEL MYID"), id);
 }
 
@@ -117,7 +121,7 @@ fn sentinel_authenticates_and_runs_notification_scripts() {
     let mut client = sentinel.client();
     assert!(client.run("SENTINEL MASTERS").is_error_of("NOAUTH"));
     assert!(client.run("AUTH of-the-sentinel").is_ok());
-    eventually("it is let in", || {
+    eventually("the sentinel has authenticated", || {
         let run_id = client.run("SENTINEL MASTER m").field("runid");
         run_id.is_some_and(|id| id.text().len() == 40)
     });
@@ -128,7 +132,7 @@ fn sentinel_authenticates_and_runs_notification_scripts() {
     assert!(client.run(&set).is_ok());
     assert!(client.run("SENTINEL SET m quorum 2").is_ok());
     let event = format!("+set master m 127.0.0.1 {} quorum 2", server.port());
-    eventually("the script has heard of it", || {
+    eventually("the script has received the event", || {
         fs::read_to_string(&told).unwrap_or_default().lines().any(|line| line == event)
     });
 }
@@ -142,7 +146,7 @@ fn program_name_selects_sentinel_mode() {
     let port = support::free_port();
     fs::write(&file, format!("port {port}\ndir {}\n", folder.path().display())).expect("a file");
     let mut child = std::process::Command::new(program).arg(&file).spawn().expect("it runs");
-    eventually("it answers as one", || {
+    eventually("the process reports the sentinel role", || {
         let role = Client::try_connect(port).and_then(|mut client| client.try_call(&["ROLE"]));
         role.is_ok_and(|role| role.items()[0].text() == "sentinel")
     });

@@ -1,4 +1,4 @@
-//! Primaries die, and clients are told where to go.
+//! Failovers run by sentinels, and their announcement to clients.
 
 use support::{Client, Kind, TestSentinel, TestServer, eventually};
 
@@ -25,7 +25,8 @@ fn killed_primary_is_replaced_and_returns_as_a_replica() {
     assert!(group.sentinels.iter().all(|sentinel| sentinel.file().contains(&promoted)));
 }
 
-/// One that leads a failover, one that agrees, and one that only votes; servers of either kind.
+/// One sentinel leads the failover, one agrees that the primary is down, and one only votes. The
+/// servers are of either kind.
 #[test]
 fn sentinels_of_both_kinds_lead_and_vote_in_one_quorum() {
     if !has_reference() {
@@ -39,7 +40,7 @@ fn sentinels_of_both_kinds_lead_and_vote_in_one_quorum() {
                 let set = format!("SENTINEL SET m {set}");
                 assert!(group.sentinels[at].client().run(&set).is_ok(), "{set}");
             };
-            // Never enough for it to begin a failover itself.
+            // With this quorum the second sentinel never starts a failover itself.
             ask(1, "quorum 3");
             (0..2).for_each(|at| ask(at, "down-after-milliseconds 2000"));
             let old = group.servers[0].port();
@@ -57,8 +58,10 @@ fn sentinel_failover_command_replaces_the_primary() {
     let group = Group::start(Kind::Redpoll, &[], [Kind::Redpoll; 3]);
     let old = group.servers[0].port();
     let asked = || group.sentinels[0].client().run("SENTINEL FAILOVER m");
-    eventually("it has heard of a replica that is well", || asked().is_ok());
-    eventually("all name another", || group.named().is_some_and(|port| port != old));
+    eventually("the sentinel knows a healthy replica", || asked().is_ok());
+    eventually("all sentinels report a new primary", || {
+        group.named().is_some_and(|port| port != old)
+    });
     let new = group.named().expect("they agree");
-    eventually("the old primary, which lives, follows", || follows(old, new));
+    eventually("the old primary becomes a replica", || follows(old, new));
 }

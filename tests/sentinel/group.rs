@@ -4,14 +4,14 @@ use support::{
     Client, Kind, TestSentinel, TestServer, Value, eventually, program_exists, reference,
 };
 
-/// A primary with two replicas, and those who watch them.
+/// A primary with two replicas, and their sentinels.
 pub struct Group {
     pub servers: Vec<TestServer>,
     pub sentinels: Vec<TestSentinel>,
 }
 
 impl Group {
-    /// Nobody is held for down before [`Group::suspect_soon`].
+    /// Starts a group. No server is marked as down before [`Group::suspect_soon`].
     pub fn start(servers: Kind, directives: &[&str], sentinels: [Kind; 3]) -> Group {
         let primary = TestServer::start_kind(servers, directives);
         let port = primary.port();
@@ -25,7 +25,7 @@ impl Group {
         );
         let sentinels = sentinels.map(|kind| TestSentinel::start(kind, &lines)).into();
         let group = Group { servers, sentinels };
-        eventually("all know each other, and the replicas are in step", || {
+        eventually("the sentinels know all nodes, and the replicas are in sync", || {
             let links = group.servers[1..].iter().all(|server| {
                 server.client().run("INFO replication").text().contains("master_link_status:up")
             });
@@ -63,7 +63,7 @@ impl Group {
         ports.iter().all(|port| *port == ports[0]).then_some(ports[0])
     }
 
-    /// Kills the primary; returns the port of the one that follows.
+    /// Kills the primary and returns the port of the promoted replica.
     pub fn replace_primary(&mut self) -> u16 {
         self.suspect_soon();
         let old = self.servers[0].port();
@@ -71,10 +71,10 @@ impl Group {
         self.await_another(old)
     }
 
-    /// Waits until another than `old` is the primary; returns its port.
+    /// Waits until a server other than `old` is the primary, and returns its port.
     pub fn await_another(&self, old: u16) -> u16 {
         let mut new = old;
-        eventually("all name another primary", || {
+        eventually("all sentinels report a new primary", || {
             new = self.named().unwrap_or(old);
             new != old
         });
@@ -83,7 +83,7 @@ impl Group {
     }
 }
 
-/// What a server answers; an error if it does not, as one whose role changes while it is asked.
+/// Sends a command on a new connection. It can fail, because a role change disconnects clients.
 fn ask(port: u16, words: &[&str]) -> std::io::Result<Value> {
     Client::try_connect(port)?.try_call(words)
 }

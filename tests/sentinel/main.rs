@@ -1,4 +1,4 @@
-//! Sentinels as processes: ours and the reference's, in one quorum, over servers of both kinds.
+//! Sentinel processes: redpoll and redis-sentinel in one quorum, monitoring servers of both kinds.
 
 mod answers;
 mod deployment;

@@ -14,7 +14,7 @@ fn a_primary_that_moves_is_found_by_its_name() {
     let mount = |words: &[&str]| {
         assert!(Command::new("mount").args(words).status().is_ok_and(|status| status.success()));
     };
-    // Names of addresses, in this process' own view of the system's files.
+    // A private `/etc/hosts`, visible only in this mount namespace.
     let folder = tempfile::tempdir().expect("a folder");
     let hosts = folder.path().join("hosts");
     let name = |lines: &str| fs::write(&hosts, lines).expect("a file of its own");
@@ -42,7 +42,7 @@ fn a_primary_that_moves_is_found_by_its_name() {
     eventually("the replica is known", || knows("slaves=1") && knows("status=ok"));
     assert!(primary_is("db-1"));
 
-    // It comes back elsewhere before anybody holds it for down.
+    // The primary returns at another address before the sentinel marks it as down.
     assert!(sentinel.client().run("SENTINEL SET m down-after-milliseconds 600000").is_ok());
     primary.kill();
     name("127.0.0.3 db-1\n127.0.0.4 db-2\n");
@@ -52,7 +52,7 @@ fn a_primary_that_moves_is_found_by_its_name() {
         let flags = sentinel.client().run("SENTINEL MASTER m").field("flags");
         flags.is_some_and(|flags| flags.text() == "master")
     });
-    eventually("so has the replica", || {
+    eventually("the replica has found the primary", || {
         replica.client().run("INFO replication").text().contains("master_link_status:up")
     });
 

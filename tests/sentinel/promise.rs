@@ -1,5 +1,5 @@
-//! Groups that keep answered writes: a primary is killed, started again empty, or stands still,
-//! and no write is missing that a client was answered.
+//! Sentinel groups with the durability guarantee. The primary is killed and restarted empty,
+//! paused, or replaced on request, and no acknowledged write may be lost.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -32,9 +32,9 @@ fn promising() -> Group {
     group
 }
 
-/// One server leads, all are members and have everything.
+/// Waits until the guarantee is active: one primary and three intact members.
 fn wait_until_kept(group: &Group) {
-    eventually("the group keeps its word", || {
+    eventually("the guarantee is active", || {
         let leads =
             |it: &&TestServer| info(it, "role") == "master" && info(it, "shard_promise") == "kept";
         let mut leaders = group.servers.iter().filter(leads);
@@ -53,7 +53,8 @@ fn port_of(group: &Group) -> Option<u16> {
     })
 }
 
-/// Sets keys of its own wherever sentinels say, until told to stop; those that were answered.
+/// Writes unique keys to the primary that the sentinels name until `stop` is set. Returns the
+/// acknowledged ones.
 fn write(group: &Group, name: &str, stop: &AtomicBool) -> Vec<String> {
     let mut answered = Vec::new();
     let connect = || {
@@ -76,10 +77,11 @@ fn write(group: &Group, name: &str, stop: &AtomicBool) -> Vec<String> {
     answered
 }
 
-/// Clients write while `happen` does something to the primary, and until all is well again.
+/// Applies `happen` to the primary while clients write, waits for recovery, and checks the
+/// acknowledged writes.
 fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
     let stop = AtomicBool::new(false);
-    let old = port_of(group).expect("somebody leads");
+    let old = port_of(group).expect("the group has a primary");
     let at = group.servers.iter().position(|server| server.port() == old).expect("one of ours");
     let mut primary = group.servers.remove(at);
     let answered: Vec<String> = std::thread::scope(|scope| {
@@ -89,7 +91,7 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
         let ending = Stop(stop);
         until(Duration::from_millis(300), || false);
         happen(&mut primary);
-        eventually("another takes writes", || {
+        eventually("a new primary accepts writes", || {
             let port = port_of(group).filter(|port| *port != old);
             port.is_some_and(takes_writes)
         });
@@ -99,12 +101,12 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
     primary.resume();
     group.servers.push(primary);
     wait_until_kept(group);
-    let mut client = Client::connect(port_of(group).expect("somebody leads"));
+    let mut client = Client::connect(port_of(group).expect("the group has a primary"));
     for keys in answered.chunks(500) {
         let words: Vec<&str> =
             std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)).collect();
         let found = client.call(&words).int();
-        assert_eq!(found, keys.len() as i64, "{name}: of {} answered writes", answered.len());
+        assert_eq!(found, keys.len() as i64, "{name}: of {} acknowledged writes", answered.len());
     }
     assert!(!answered.is_empty());
 }
@@ -117,11 +119,11 @@ fn failover_loses_no_acknowledged_write() {
         primary.kill();
         primary.restart();
     });
-    round(&mut group, "stands still", |primary| primary.pause());
+    round(&mut group, "paused", |primary| primary.pause());
     let sentinel = group.sentinels[0].port();
     round(&mut group, "replaced on request", |_| {
         let mut ask = || Client::connect(sentinel).run("SENTINEL FAILOVER m").is_ok();
-        eventually("there is somebody to promote", &mut ask);
+        eventually("a replica can be promoted", &mut ask);
     });
 }
 
@@ -131,7 +133,7 @@ fn replica_that_may_lack_an_acknowledged_write_is_not_promoted() {
     group.suspect_soon();
     assert!(group.servers[0].client().run("SET key value").is_ok());
     let check = |group: &Group| group.sentinels[0].client().run("SENTINEL CKQUORUM m").to_string();
-    eventually("the sentinel has heard that replicas have all", || {
+    eventually("the sentinel knows that the replicas have caught up", || {
         check(&group).contains("OK 3 usable")
     });
     group.servers[2].pause();
@@ -141,11 +143,13 @@ fn replica_that_may_lack_an_acknowledged_write_is_not_promoted() {
         group.sentinels.iter().map(log).collect::<String>()
     };
     eventually("a sentinel says what it waits for", || log(&group).contains("+failover-waits"));
-    eventually("so does CKQUORUM", || check(&group).contains("every acknowledged write"));
+    eventually("CKQUORUM reports the missing member", || {
+        check(&group).contains("every acknowledged write")
+    });
     assert_eq!(info(&group.servers[1], "role"), "slave");
     group.servers[2].resume();
     let replicas = &group.servers[1..];
-    eventually("one of the two leads when both are there", || {
+    eventually("one of the two replicas is promoted", || {
         replicas.iter().any(|server| info(server, "role") == "master")
     });
     eventually("the write is there", || {
@@ -167,7 +171,7 @@ fn operator_forces_a_failover_after_data_loss() {
     eventually("it serves", || group.servers[0].client().run("SET key value").is_ok());
 }
 
-/// Where one of the sentinels would promote anybody, nothing is promised, and INFO says so.
+/// redis-sentinel could promote any replica, so the guarantee is off and INFO shows that.
 #[test]
 fn redis_sentinel_in_the_quorum_suspends_the_guarantee() {
     if !crate::group::has_reference() {
@@ -175,6 +179,8 @@ fn redis_sentinel_in_the_quorum_suspends_the_guarantee() {
     }
     let mut group =
         Group::start(Kind::Redpoll, &PROMISE, [Kind::Redpoll, Kind::Redpoll, Kind::Redis]);
-    eventually("it says so", || info(&group.servers[0], "shard_promise") == "acknowledged");
+    eventually("INFO shows that the guarantee is off", || {
+        info(&group.servers[0], "shard_promise") == "acknowledged"
+    });
     group.replace_primary();
 }

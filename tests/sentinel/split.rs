@@ -1,8 +1,8 @@
-//! The classic split: a primary and its clients on one side, sentinels and replicas on the other.
-//! How many answered writes are gone when the two sides meet again.
+//! Split brain: a primary and its clients on one side of a partition, sentinels and replicas on the
+//! other. The test counts the acknowledged writes that are lost when the partition heals.
 //!
-//! `REDPOLL_SPLIT_SECONDS` says how long the sides are apart, and has settings tried that lose
-//! some, also with Redis.
+//! `REDPOLL_SPLIT_SECONDS` sets the partition's duration, and also measures settings that do lose
+//! writes, on redpoll and on Redis.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,22 +10,26 @@ use std::time::{Duration, Instant};
 use support::network::{HUB, Machine, is_told_inside};
 use support::{Client, Kind, Stop, TestSentinel, TestServer, eventually, until};
 
-/// What became of the answered writes of one client.
+/// The fate of one client's acknowledged writes.
 struct Outcome {
     answered: usize,
     lost: usize,
-    /// For how long all that was answered is gone.
+    /// The period whose acknowledged writes were lost.
     span: Duration,
 }
 
 impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Outcome { answered, lost, span } = self;
-        write!(f, "{lost} of {answered} answered writes lost, those of {:.1} s", span.as_secs_f64())
+        write!(
+            f,
+            "{lost} of {answered} acknowledged writes lost, those of {:.1} s",
+            span.as_secs_f64()
+        )
     }
 }
 
-/// Writes until it is told to stop; what was answered, and when.
+/// Writes until `stop` is set. Returns the acknowledged keys with their times.
 fn write(port: u16, stop: &AtomicBool) -> Vec<(String, Instant)> {
     let mut client = Client::connect(port);
     client.set_read_limit(Duration::from_millis(500));
@@ -68,7 +72,7 @@ fn split(number: u8, kind: Kind, settings: &[&str], apart: Duration) -> Outcome 
         let address = sentinels[0].client().run("SENTINEL GET-MASTER-ADDR-BY-NAME m").items();
         address[1].text().parse::<u16>().expect("a port")
     };
-    // Whose role changes loses its clients.
+    // A server disconnects its clients when its role changes.
     let info = |server: &TestServer| {
         let told = Client::try_connect(server.port())
             .and_then(|mut client| client.try_call(&["INFO", "replication"]));
@@ -83,7 +87,7 @@ fn split(number: u8, kind: Kind, settings: &[&str], apart: Duration) -> Outcome 
     });
     if kind == Kind::Redpoll && settings.contains(&"--min-replicas-to-ack") {
         let is_kept = || machine.run(|| info(&primary)).contains("shard_promise:kept");
-        eventually("the group keeps its word", is_kept);
+        eventually("the guarantee is active", is_kept);
     }
     let stop = AtomicBool::new(false);
     let answered = std::thread::scope(|scope| {

@@ -1,6 +1,6 @@
-//! How long nobody takes writes when a primary is killed: with our sentinels, and with Redis'.
+//! Write downtime after a primary is killed, under redpoll's sentinels and under Redis'.
 //!
-//! `REDPOLL_TAKEOVER_ROUNDS` says how often each is tried, in turn; it prints the times.
+//! `REDPOLL_TAKEOVER_ROUNDS` sets the number of alternating rounds. The test prints the times.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use support::{Kind, TestServer, eventually};
 
 use crate::group::{Group, has_reference, takes_writes};
 
-/// From the kill to the first write that is answered, with servers of our kind.
+/// The time from the kill to the first acknowledged write, with redpoll servers.
 fn round(sentinels: Kind) -> Duration {
     let mut group = Group::start(Kind::Redpoll, &[], [sentinels; 3]);
     group.suspect_soon();

@@ -1,4 +1,4 @@
-//! Client-side caching: who hears of which change, in which form and order.
+//! Client-side caching: the recipients, form and order of invalidations.
 
 use super::compare;
 

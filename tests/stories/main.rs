@@ -1,8 +1,8 @@
-//! Stories of several connections, told to redis-server and to redpoll: both must answer the same.
+//! Multi-connection scenarios that run on redis-server and on redpoll. Both must reply the same.
 //!
-//! A line is a connection's name and what it sends: `ann: GET k`. `ann?` reads what has come to it
-//! in the meantime, `ann!` says that it was disconnected; `$ann` stands for its id. A connection
-//! begins with its first line and speaks RESP2 unless it says HELLO 3.
+//! A line is a connection's name and its command: `ann: GET k`. `ann?` reads the messages that have
+//! arrived since, `ann!` checks whether the connection was closed, and `$ann` stands for its id. A
+//! connection opens at its first line and speaks RESP2 unless it sends HELLO 3.
 
 mod caching;
 mod invalidation_order;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use support::{Client, TestServer, Value, start_oracle};
 
-/// Tells each story to a fresh pair of servers with these directives.
+/// Runs the scenarios on a new pair of servers with these directives, and compares the replies.
 fn compare(directives: &[&str], stories: &[&str]) {
     let Some(reference) = start_oracle(directives) else { return };
     let subject = TestServer::start(directives);
@@ -29,7 +29,7 @@ fn compare(directives: &[&str], stories: &[&str]) {
     }
 }
 
-/// Everything that the connections read, line by line.
+/// Runs a scenario and returns what the connections read, line by line.
 fn tell(server: &TestServer, story: &str) -> Vec<String> {
     let mut people: BTreeMap<&str, (i64, Client)> = BTreeMap::new();
     let mut told = Vec::new();
@@ -38,7 +38,7 @@ fn tell(server: &TestServer, story: &str) -> Vec<String> {
         let (name, what) = (&line[..end], &line[end..]);
         if !people.contains_key(name) {
             let mut client = server.client();
-            // Who has to log in first is not told its id, nor does anybody need it.
+            // An unauthenticated client cannot get its id, and no scenario needs it.
             let id = client.run("CLIENT ID");
             let id = if id.is_error() { 0 } else { id.int() };
             people.insert(name, (id, client));
@@ -58,7 +58,7 @@ fn tell(server: &TestServer, story: &str) -> Vec<String> {
     told
 }
 
-/// Ids and versions are each server's own.
+/// Masks client ids and HELLO replies, which differ between servers.
 fn without_ids(read: String, people: &BTreeMap<&str, (i64, Client)>) -> String {
     if read.contains("\"proto\"") {
         return "greeted".to_owned();
@@ -76,7 +76,7 @@ fn without_ids(read: String, people: &BTreeMap<&str, (i64, Client)>) -> String {
     read
 }
 
-/// What has come before the answer to a PING.
+/// The messages that arrive before the reply to a PING.
 fn pending(client: &mut Client) -> String {
     client.send(b"*1\r\n$4\r\nPING\r\n").expect("it is connected");
     let mut read = Vec::new();

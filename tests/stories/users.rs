@@ -1,4 +1,4 @@
-//! Users and what they are refused.
+//! ACL users and their permissions.
 
 use std::fs;
 
@@ -80,7 +80,7 @@ fn permissions_are_enforced_as_on_redis() {
     compare(&[], REFUSALS);
 }
 
-/// Rights that are changed, by others and by the user itself, while connections use them.
+/// Permissions that change while connections use them, also by the user's own commands.
 const CHANGES: &[&str] = &[
     "
     root: ACL SETUSER u reset on nopass ~* &* +@all
@@ -287,7 +287,7 @@ fn acl_rules_are_parsed_as_on_redis() {
     );
 }
 
-/// Both read the same file, write the same, and refuse the same, all of it or nothing.
+/// Both servers load, save and reject the same ACL files, and load a file completely or not at all.
 #[test]
 fn users_are_kept_in_a_file() {
     const BEFORE: &str = "\n  user b on nopass ~* +@all\r\nuser a on >p ~k*   +get (+set ~a)\n";
@@ -326,7 +326,7 @@ fn users_are_kept_in_a_file() {
     };
     let Some(theirs) = told("theirs", &|directives| start_oracle(directives)) else { return };
     let ours = told("ours", &|directives| Some(TestServer::start(directives)));
-    for (ours, theirs) in ours.expect("it was told").iter().zip(&theirs) {
+    for (ours, theirs) in ours.expect("the scenario ran").iter().zip(&theirs) {
         assert_eq!(ours, theirs);
     }
 }

@@ -1,6 +1,6 @@
-//! Many connections on several workers at once, and what must hold whatever comes between what:
-//! transactions are atomic, no watched change is lost, every element is popped once and in order,
-//! messages arrive in order and only between the ends of a subscription.
+//! Concurrency stress tests on several workers. Transactions must be atomic, WATCH must miss no
+//! change, every element is popped once and in order, and messages arrive in order and only during
+//! a subscription.
 
 mod messages;
 mod queues;
@@ -21,7 +21,7 @@ struct Run {
     port: u16,
     seed: u64,
     until: Instant,
-    /// Nothing more is produced.
+    /// Set when the producers have finished.
     done: AtomicBool,
 }
 
@@ -43,9 +43,9 @@ fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// A run on a server of its own; the seed is told if it fails.
+/// Runs a stress test on its own server, and prints the seed.
 fn run(act: impl FnOnce(&Run)) {
-    // Who listens may be slow to read.
+    // Subscribers may read slowly.
     let unlimited = ["--client-output-buffer-limit", "pubsub 0 0 0"];
     let server = TestServer::start(&[&["--worker-threads", "3"], &unlimited[..]].concat());
     let seed = variable("REDPOLL_STRESS_SEED", 1);
@@ -147,7 +147,7 @@ fn transactions_are_atomic_and_no_watched_change_is_lost() {
             sums
         });
         println!("{moved} transfers, {added} increments");
-        assert!(moved > 0 && added > 0, "it did something");
+        assert!(moved > 0 && added > 0, "nothing was tested");
         assert_eq!(number(&client.run("GET counter")), added as i64);
     });
 }

@@ -1,4 +1,4 @@
-//! Messages: some publish, some listen all the time, some come and go.
+//! Pub/sub under stress, with permanent subscribers and subscribers that come and go.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -11,10 +11,10 @@ const PUBLISHERS: u64 = 2;
 const LISTENERS: u64 = 3;
 const GUESTS: u64 = 2;
 const CHANNELS: usize = 3;
-/// Messages sent before their receipt is looked at.
+/// The limit on messages per pipeline.
 const BURST: usize = 16;
 
-/// Publishes `publisher number`, numbered by channel, until time is over; then says so.
+/// Publishes `publisher:number`, numbered per channel, until the time is over. Returns the count.
 fn publish(run: &Run, actor: u64) -> u64 {
     let (mut rng, mut client, mut numbers) = (run.rng(actor), run.client(), [0; CHANNELS]);
     let mut sent = 0;
@@ -36,7 +36,7 @@ fn publish(run: &Run, actor: u64) -> u64 {
     sent
 }
 
-/// Checks that each publisher's messages come in order; `complete`: and none is missing.
+/// A checker of each publisher's message order. With `complete`, it also rejects gaps.
 #[derive(Default)]
 struct Order(BTreeMap<(String, String), u64>);
 
@@ -50,7 +50,7 @@ impl Order {
     }
 }
 
-/// Listens from the beginning to the end; how many messages came.
+/// Stays subscribed for the whole run, and returns the number of messages.
 fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> u64 {
     let (mut client, mut order, mut count) = (run.client(), Order::default(), 0);
     let pattern = actor.is_multiple_of(2);
@@ -71,7 +71,7 @@ fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> u64 {
     }
 }
 
-/// Comes and goes: after the end of its subscriptions nothing but replies arrives.
+/// Subscribes and unsubscribes repeatedly. No message may arrive after the unsubscription.
 fn come_and_go(run: &Run, actor: u64) {
     let (mut rng, mut client, mut order) = (run.rng(actor), run.client(), Order::default());
     while run.goes_on() {
@@ -123,7 +123,7 @@ fn messages_arrive_in_order_and_only_while_subscribed() {
                 assert_eq!(listener.join().expect("no failure"), published);
             }
             println!("{published} messages");
-            assert!(published > 0, "it did something");
+            assert!(published > 0, "nothing was tested");
         });
     });
 }

@@ -1,4 +1,4 @@
-//! Queues: some push, some move, some pop, and some are told to stop waiting.
+//! Blocking lists under stress: producers, movers, consumers and CLIENT UNBLOCK.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ const CONSUMERS: u64 = 4;
 const MOVERS: u64 = 2;
 /// In different slots. What is pushed to the first is moved to the last.
 const QUEUES: [&str; 4] = ["in", "q1", "q2", "out"];
-/// Elements that wait to be popped at the most.
+/// Producers pause while more than this many elements are queued.
 const BACKLOG_MAX: i64 = 200;
 
 /// Pushes `producer:queue:number`; the elements.
@@ -49,7 +49,7 @@ fn wait_for_consumers(run: &Run, client: &mut Client) {
 
 /// Whether nothing is left, and nothing will come.
 fn is_over(run: &Run, client: &mut Client) -> bool {
-    // In this order: what is moved is in one of them at any time.
+    // Check `done` first. An element that is being moved is always in one of the queues.
     run.done.load(Ordering::SeqCst) && client.run("EXISTS in q1 q2 out").int() == 0
 }
 

@@ -1,4 +1,4 @@
-//! One `epoll_wait` for all that are ready, then a `recvfrom` and a `sendto` for each.
+//! The epoll variant: one `epoll_wait`, then a `recvfrom` and a `sendto` per ready connection.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -37,7 +37,7 @@ pub fn serve(listener: std::net::TcpListener) -> io::Result<()> {
                 connections[event.token().0] = None;
             }
         }
-        // Answers come last, so that a client of several connections is woken once.
+        // Replies are sent last, so that a client with several connections is woken once.
         for event in events.iter().filter(|event| event.token() != LISTENER) {
             if let Some(connection) = &mut connections[event.token().0] {
                 send(connection);
@@ -71,8 +71,7 @@ fn accept(
     }
 }
 
-/// Reads once, unless the buffer was too small for what had come; says whether the connection is
-/// still there.
+/// Reads once, or again if the buffer was filled. Returns whether the connection is still open.
 fn receive(connection: &mut Connection, input: &mut [u8]) -> bool {
     loop {
         match connection.stream.read(input) {
@@ -88,7 +87,7 @@ fn receive(connection: &mut Connection, input: &mut [u8]) -> bool {
     }
 }
 
-/// A client that does not read what it has asked for is none that measures: the rest is dropped.
+/// Unsent bytes are dropped: a benchmark client always reads its replies.
 fn send(connection: &mut Connection) {
     if !connection.out.is_empty() {
         let _ = connection.stream.write(&connection.out);

@@ -1,6 +1,6 @@
-//! `floor epoll|io-uring PORT`: a server that counts requests and answers them, and does nothing
-//! else. What it costs is the system's share of every request: no server can be cheaper that makes
-//! the same system calls.
+//! `floor epoll|io-uring PORT`: a server that only counts requests and sends fixed replies. It
+//! measures the kernel's cost per request, a lower bound for any server that makes the same system
+//! calls.
 
 mod epoll;
 mod replies;
@@ -8,7 +8,7 @@ mod uring;
 
 use std::net::TcpListener;
 
-/// Connections it serves at most; more are closed at once.
+/// The connection limit; further connections are closed at once.
 const CONNECTIONS_MAX: usize = 4096;
 
 fn main() -> std::io::Result<()> {

@@ -1,15 +1,15 @@
-//! How many requests have come, without looking into them: a connection's are all of the same
-//! length, as a load generator sends them, so that counting lines is enough.
+//! Request counting without parsing. A load generator sends requests of one shape per connection,
+//! so counting lines is enough.
 
-/// What is answered to a request of two words, such as GET: a value of 64 bytes.
+/// The reply to a two-argument request such as GET: a value of 64 bytes.
 const VALUE: &[u8] = b"$64\r\nvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvv\r\n";
 
 /// Where a connection's requests begin and end.
 #[derive(Default)]
 pub struct Requests {
-    /// Lines of the request that has come in part.
+    /// The lines received of an incomplete request.
     lines: usize,
-    /// Lines that each has, and its answer; none before the first has come.
+    /// The lines per request and the reply; `None` before the first request.
     each: Option<(usize, &'static [u8])>,
 }
 
@@ -25,7 +25,7 @@ impl Requests {
     }
 }
 
-/// A request of n words has a line that says so, and two for each word.
+/// The lines per request and the reply. A request has one header line and two lines per argument.
 fn shape(bytes: &[u8]) -> (usize, &'static [u8]) {
     let digits = bytes.iter().skip(1).take_while(|byte| byte.is_ascii_digit());
     let words = digits.fold(0, |words, digit| words * 10 + usize::from(digit - b'0'));

@@ -1,5 +1,5 @@
-//! One `io_uring_enter` for everything: a request once made receives for as long as a connection
-//! lasts, into buffers that all share, and the answers of a turn are handed over together.
+//! The io_uring variant: one `io_uring_enter` per iteration. A multishot receive fills shared
+//! buffers for the life of a connection, and the replies of an iteration are submitted together.
 
 use std::alloc::{Layout, alloc_zeroed, handle_alloc_error};
 use std::io;
@@ -16,7 +16,8 @@ const BUFFERS: u16 = 512;
 const BUFFER_BYTES: usize = 16 * 1024;
 const GROUP: u16 = 0;
 
-/// What a completion is about, in the lower bits of its number; the rest is the connection's.
+/// The operation, in the low two bits of a completion's user data. The other bits are the
+/// connection's index.
 const ACCEPT: u64 = 0;
 const RECEIVE: u64 = 1;
 const SEND: u64 = 2;
@@ -24,7 +25,7 @@ const SEND: u64 = 2;
 struct Connection {
     stream: TcpStream,
     requests: Requests,
-    /// What the system is sending; it must stay where it is until that has ended.
+    /// The bytes that the kernel is sending. They must not move until the send completes.
     sending: Vec<u8>,
     next: Vec<u8>,
     is_sending: bool,
@@ -32,7 +33,7 @@ struct Connection {
     has_ended: bool,
 }
 
-/// Buffers that the system fills in the order in which they were given to it.
+/// A ring of provided buffers, which the kernel fills in order.
 struct Buffers {
     ring: *mut BufRingEntry,
     memory: Vec<u8>,
@@ -48,7 +49,7 @@ impl Buffers {
         if ring.is_null() {
             handle_alloc_error(layout);
         }
-        // SAFETY: the ring has as many entries, begins a page, and is never freed.
+        // SAFETY: the ring has `BUFFERS` entries, is page-aligned, and is never freed.
         unsafe { uring.submitter().register_buf_ring_with_flags(ring as u64, BUFFERS, GROUP, 0)? };
         let memory = vec![0; usize::from(BUFFERS) * BUFFER_BYTES];
         let mut buffers = Buffers { ring, memory, tail: 0 };
@@ -60,7 +61,7 @@ impl Buffers {
         &self.memory[usize::from(buffer) * BUFFER_BYTES..][..length]
     }
 
-    /// The system may fill it again.
+    /// Returns a buffer to the kernel.
     fn give(&mut self, buffer: u16) {
         let start = self.memory[usize::from(buffer) * BUFFER_BYTES..].as_mut_ptr();
         // SAFETY: the index is below the ring's length, and the system reads only those entries
@@ -115,7 +116,8 @@ pub fn serve(listener: &TcpListener) -> io::Result<()> {
 }
 
 fn push(uring: &mut IoUring, entry: squeue::Entry) {
-    // SAFETY: what entries point to lives in a connection until they have ended.
+    // SAFETY: the memory that an entry points to is owned by its connection until the operation
+    // completes.
     while unsafe { uring.submission().push(&entry) }.is_err() {
         uring.submit().expect("the system takes what is queued");
     }
@@ -129,7 +131,7 @@ fn start(
     if accepted < 0 {
         return Err(io::Error::from_raw_os_error(-accepted));
     }
-    // SAFETY: the system has just opened it, and nobody else knows it.
+    // SAFETY: the kernel has just opened the descriptor, and nothing else owns it.
     let stream = unsafe { <TcpStream as std::os::fd::FromRawFd>::from_raw_fd(accepted) };
     let number = connections.iter().position(Option::is_none).unwrap_or(connections.len());
     if number == CONNECTIONS_MAX {
@@ -147,7 +149,7 @@ fn start(
     Ok(())
 }
 
-/// Receives until further notice.
+/// Starts a multishot receive.
 fn ask(uring: &mut IoUring, stream: &TcpStream, number: usize) {
     let receive = opcode::RecvMulti::new(Fd(stream.as_raw_fd()), GROUP).build();
     push(uring, receive.user_data((number as u64) << 2 | RECEIVE));

@@ -1,9 +1,8 @@
-//! `pace PORT CONNECTIONS RATE SECONDS`: asks GET of random keys at a fixed rate, whether answers
-//! come or not, and prints how long they took: `P50 P99 P99.9 WORST ANSWERED`, in microseconds.
+//! `pace PORT CONNECTIONS RATE SECONDS`: an open-loop latency benchmark. It sends GETs of random
+//! keys at a fixed rate and prints `P50 P99 P99.9 WORST ANSWERED`, with latencies in microseconds.
 //!
-//! A request's time begins when it was due, not when it could be sent: a server that stops for a
-//! while makes all wait that would have come meanwhile. The thread never sleeps, so it needs a core
-//! of its own.
+//! Latency is measured from the time a request was due, not from when it was sent, which avoids
+//! coordinated omission. The thread never sleeps, so it needs its own core.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -13,14 +12,14 @@ use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
 const KEYS: u64 = 1_000_000;
-/// How long answers may be late at the end.
+/// How long to wait for outstanding replies at the end.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 struct Connection {
     stream: TcpStream,
-    /// When each request was due that has not been answered.
+    /// The due times of the outstanding requests.
     due: VecDeque<Instant>,
-    /// A line that has come in part.
+    /// An incomplete line.
     rest: Vec<u8>,
     /// The next line is the value of an answer whose first line has been read.
     in_value: bool,
@@ -55,7 +54,7 @@ fn connect(poll: &Poll, port: u16, count: usize) -> io::Result<Vec<Connection>> 
     (0..count).map(open).collect()
 }
 
-/// Sends `total` requests, each when it is due, and returns how long those took that were answered.
+/// Sends `total` requests on schedule, and returns the latencies of those that got a reply.
 fn ask(
     poll: &mut Poll,
     connections: &mut [Connection],
@@ -72,7 +71,8 @@ fn ask(
             let connection = &mut connections[sent as usize % connections.len()];
             let name = (key >> 32) % KEYS;
             let request = format!("*2\r\n$3\r\nGET\r\n$16\r\nkey:{name:012}\r\n");
-            // So little always fits, unless the server has not read for very long.
+            // A request always fits in the socket buffer, unless the server has not read for very
+            // long.
             connection.stream.write_all(request.as_bytes())?;
             connection.due.push_back(due(sent));
             sent += 1;
@@ -86,7 +86,7 @@ fn ask(
     Ok(times)
 }
 
-/// Counts answers by their lines: a value has two, unless there is none.
+/// Counts replies by their lines: a value has two, a null reply one.
 fn read(connection: &mut Connection, now: Instant, times: &mut Vec<Duration>) -> io::Result<()> {
     let mut bytes = [0; 16 * 1024];
     loop {

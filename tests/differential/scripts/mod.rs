@@ -32,7 +32,7 @@ fn show(value: &Value) -> String {
     shown
 }
 
-/// Asks both servers the same and lists what they answer differently.
+/// Sends the same commands to both servers and lists the differing replies.
 fn compare(commands: &[Vec<Vec<u8>>]) -> Vec<String> {
     let mut found = Vec::new();
     for protocol in ["2", "3"] {
@@ -69,8 +69,7 @@ fn scripting_commands_have_equal_replies() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// What scripts do with the reply of a command: hand it on, in the form of either protocol, or take
-/// it apart.
+/// Scripts that return a command's reply, in either protocol, or inspect it.
 const RELAYS: [&str; 3] = [
     "return redis.pcall(unpack(ARGV))",
     "redis.setresp(3) return redis.pcall(unpack(ARGV))",

@@ -1,4 +1,4 @@
-//! What must be equal: everything on every node, and everything that their files hold.
+//! The soak test's checks: all nodes and all their files must hold the same data.
 
 use std::fs;
 use std::ops::Range;
@@ -13,16 +13,16 @@ use support::{
 use super::world::{Node, World};
 use crate::nodes::{expect_equal, info, settle};
 
-/// How long what has expired may be seen on one side only.
+/// How long an expired key may remain on one side only.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 const DATABASES: Range<u8> = 0..16;
 
-/// What a base that Redis made of commands does not tell of a group, either: which entries are
-/// pending that have been deleted from the stream, and whose they are. XCLAIM cannot say that.
+/// Consumer group fields that may also differ if Redis wrote the AOF base as commands. XCLAIM
+/// cannot recreate pending entries that were deleted from the stream.
 const OPEN_IN_COMMANDS: [&str; 5] = ["entries-read", "lag", "pel-count", "pending", "consumers"];
 
-/// The databases' counts are those of what is there.
+/// Checks that the key counts in INFO match the actual keys.
 fn expect_counts(node: &TestServer) {
     let mut last = Vec::new();
     let are_right = until(PATIENCE, || {
@@ -49,13 +49,13 @@ fn wrong_counts(client: &mut Client) -> Vec<String> {
         let line = told.lines().find(|line| line.starts_with(&format!("db{db}:")));
         let is_right = line.map_or(keys.is_empty(), |line| line.starts_with(&seen));
         if !is_right {
-            wrong.push(format!("{seen} told as {line:?}"));
+            wrong.push(format!("{seen} reported as {line:?}"));
         }
     }
     wrong
 }
 
-/// Waits until both have the same.
+/// Waits until both sides have the same contents.
 fn expect_same(what: &str, mut one: impl FnMut() -> Contents, mut other: impl FnMut() -> Contents) {
     let mut last = Vec::new();
     let same = until(PATIENCE, || {
@@ -65,7 +65,7 @@ fn expect_same(what: &str, mut one: impl FnMut() -> Contents, mut other: impl Fn
     assert!(same, "{what}:\n  {}", last.join("\n  "));
 }
 
-/// Histories, offsets and data of all nodes are equal.
+/// Checks that all nodes have the same replication ID, offset and data.
 pub fn same_everywhere(world: &World) {
     let top = world.top();
     let replicas = world.replicas();
@@ -91,14 +91,14 @@ fn name(server: &TestServer) -> String {
     format!("{:?} {}", server.kind(), server.port())
 }
 
-/// Servers that load files of others, to be looked at.
+/// Spare servers that load the files of other nodes for inspection.
 #[derive(Default)]
 pub struct Loaders {
     servers: Vec<TestServer>,
 }
 
 impl Loaders {
-    /// A server of this kind, not running, with an empty folder.
+    /// A stopped server of this kind with an empty directory.
     fn empty(&mut self, kind: Kind) -> &mut TestServer {
         let known = self.servers.iter().position(|server| server.kind() == kind);
         let at = known.unwrap_or_else(|| {
@@ -116,7 +116,7 @@ impl Loaders {
     }
 }
 
-/// What every node has on its disk is what it has in memory, whoever loads it.
+/// Checks that each node's files match its memory, when loaded by either kind of server.
 pub fn same_from_files(world: &World, loaders: &mut Loaders) {
     let kinds: &[Kind] =
         if world.is_of_one_kind() { &[Kind::Redpoll] } else { &[Kind::Redpoll, Kind::Redis] };

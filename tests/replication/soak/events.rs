@@ -1,4 +1,4 @@
-//! What happens to the nodes.
+//! The soak test's random events.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use super::settings::{change_of, eviction_of};
 use super::world::{World, ask, ask_in_words};
 use crate::nodes::info;
 
-/// How long a primary may take to hand its role over before that is given up.
+/// The time limit of a manual failover.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(120);
 
-/// How a node ends.
+/// The ways to stop a node.
 const ENDINGS: &[&str] = &["KILL", "TERM", "SHUTDOWN SAVE", "SHUTDOWN NOSAVE", "SHUTDOWN"];
 
-/// How long the primary stands still: writers wait for it.
+/// How long the primary is paused. It is short because the writers wait for it.
 const STANDSTILL: Duration = Duration::from_millis(30);
 
 impl World {
@@ -36,7 +36,7 @@ impl World {
         }
     }
 
-    /// One thing, drawn by chance; what it is called.
+    /// Applies one random event to a node and returns its description.
     fn happen_to(&mut self, at: usize, rng: &mut Rng, load: &Load) -> String {
         match rng.u32(..42) {
             0..=8 => self.happen_to_link(at, rng),
@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// To the link that leads to a node, or the connections of its replicas.
+    /// Disrupts the proxy in front of a node, or the node's replication connections.
     fn happen_to_link(&mut self, at: usize, rng: &mut Rng) -> String {
         let proxy = &self.nodes[at].proxy;
         match rng.u32(..9) {
@@ -87,7 +87,7 @@ impl World {
         "cut".to_owned()
     }
 
-    /// It stands still: a primary for a moment only.
+    /// Pauses a node. The primary is paused only briefly.
     fn pause(&mut self, at: usize) -> String {
         let is_top = at == self.top_index();
         let node = &mut self.nodes[at];
@@ -100,7 +100,7 @@ impl World {
         "pause".to_owned()
     }
 
-    /// Memory becomes short, or is no longer.
+    /// Sets `maxmemory` near the current usage, or lifts the limit.
     fn squeeze(&mut self, at: usize, rng: &mut Rng) -> String {
         let node = &self.nodes[at];
         let used: i64 = info(&node.server, "used_memory").parse().unwrap_or_default();
@@ -110,7 +110,7 @@ impl World {
         self.tell(at, &format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}"))
     }
 
-    /// A replica goes its own way for a while, writes what nobody is to keep, and comes back.
+    /// Promotes a replica, writes data that must later be discarded, and makes it a replica again.
     fn part(&mut self, at: usize, seed: u64, load: &Load) -> String {
         if at == self.top_index() || !ask(&self.nodes[at], "REPLICAOF NO ONE") {
             return "nothing".to_owned();
@@ -124,8 +124,8 @@ impl World {
         format!("{command}, {}", ask(&self.nodes[at], command))
     }
 
-    /// DEBUG RELOAD and LOADAOF. Redis deletes what has expired meanwhile without a word to its
-    /// replicas, and takes its primary's commands while it loads.
+    /// DEBUG RELOAD or LOADAOF, on redpoll only. Redis deletes expired keys during a reload without
+    /// propagating that, and applies its primary's commands while it loads.
     fn reload(&self, at: usize, from_log: bool) -> String {
         let node = &self.nodes[at];
         match (node.server.kind(), from_log && node.has_aof) {
@@ -142,7 +142,7 @@ impl World {
         format!("{name} {value}, {is_set}")
     }
 
-    /// Follows another one.
+    /// Points a replica at another node.
     fn rewire(&mut self, at: usize, rng: &mut Rng) -> String {
         let to = rng.usize(..self.nodes.len());
         if at != self.top_index() && !self.descends(to, at) {
@@ -153,8 +153,7 @@ impl World {
         "nothing".to_owned()
     }
 
-    /// The primary hands its role to one of its replicas, which need not have everything if
-    /// `by_force`.
+    /// Runs FAILOVER to one of the primary's replicas. With `by_force` the replica may be lagging.
     fn hand_over(&mut self, to: usize, by_force: bool) -> String {
         let from = self.top_index();
         if self.nodes[to].parent != Some(from) || !self.nodes[from].is_running {
@@ -168,20 +167,20 @@ impl World {
         }
         let (old, new) = (&self.nodes[from].server, &self.nodes[to].server);
         let mut done = false;
-        eventually("the handover ends", || {
+        eventually("the failover ends", || {
             done = info(old, "role") == "slave" && info(new, "role") == "master";
             done || info(old, "master_failover_state") == "no-failover"
                 && info(old, "role") == "master"
         });
         let settled = until(HANDOVER_LIMIT, || info(old, "master_failover_state") == "no-failover");
-        assert!(settled, "a handover without end");
+        assert!(settled, "the failover never ended");
         if done {
             self.become_top(to);
         }
         format!("handover, {done}")
     }
 
-    /// The primary is gone: another one takes its place.
+    /// Kills the primary and promotes another node.
     fn take_over(&mut self, to: usize) -> String {
         let from = self.top_index();
         if from == to {

@@ -1,5 +1,5 @@
-//! What writers do: scripts made from the reference's grammar, and commands whose effect is drawn
-//! by chance or by the clock, which replicas must be told.
+//! The soak test's workload: scripts generated from the reference's grammar, and commands whose
+//! effect depends on randomness or the clock and must be propagated deterministically.
 
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,8 +14,9 @@ use super::world::World;
 const PIPELINE_MAX: usize = 16;
 const COMMANDS_MAX: usize = 120;
 
-/// `{k}` is one of few keys, `{m}` one of few members, `{n}` a number, `{t}` a moment close to now
-/// in milliseconds, `{T}` one in seconds, `{p}` the port of a server that keeps what it is given.
+/// Command templates. `{k}` selects one of a few keys, `{m}` one of a few members, and `{n}` a
+/// number. `{t}` is a time close to now in milliseconds, `{T}` one in seconds, and `{p}` the port
+/// of the MIGRATE target.
 const BY_CHANCE: &[&str] = &[
     "SET s{k} {n} PX 30",
     "SET s{k} {n} EX 1000",
@@ -89,7 +90,7 @@ const BY_CHANCE: &[&str] = &[
     "FLUSHALL",
 ];
 
-/// What only redpoll takes.
+/// Commands that only redpoll supports.
 const OF_OUR_OWN: &[&str] = &[
     "HSET h{k} {m} {n}",
     "HEXPIRE h{k} 1 FIELDS 2 a b",
@@ -110,11 +111,11 @@ const OF_OUR_OWN: &[&str] = &[
 /// Keys that are dumped, to be restored as another of the same kind.
 const DUMPED: &[&str] = &["s", "n", "l", "h", "t", "z", "x", "p", "g"];
 
-/// See the module's head.
+/// The generator of the writers' commands.
 pub struct Load {
     generator: Generator,
     lines: Vec<&'static str>,
-    /// Has told the grammar, and gets what is migrated.
+    /// The source of the grammar, and the target of MIGRATE.
     reference: TestServer,
 }
 
@@ -129,7 +130,7 @@ impl Load {
         Load { generator: Generator::new(&grammars, |_| true), lines, reference }
     }
 
-    /// Writes what follows from `seed`; a connection that ends, or is refused, ends it.
+    /// Sends the commands generated from `seed`. Returns early if the connection fails.
     pub fn write(&self, port: u16, seed: u64) {
         let Ok(mut client) = Client::try_connect(port) else { return };
         let mut rng = Rng::with_seed(seed);

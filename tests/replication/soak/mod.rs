@@ -1,9 +1,10 @@
-//! Nodes of both kinds that replicate each other, under writers, while links break, files are
-//! written, turned on and off, and nodes end in every way and come back: at the end all have the
-//! same history and the same data, and so has whoever loads their files.
+//! The replication soak test. A tree of redpoll and redis-server nodes runs under writers while
+//! links break, files are rewritten and turned on and off, and nodes stop and restart. At the end
+//! all nodes must have the same replication ID, offset and data, and their files must load to that
+//! data.
 //!
-//! `REDPOLL_SOAK_SEED` replays a run, `REDPOLL_SOAK_STEPS` makes it longer, `REDPOLL_SOAK_RUNS`
-//! does so many of them, each with a seed of its own.
+//! `REDPOLL_SOAK_SEED` replays a run, `REDPOLL_SOAK_STEPS` sets its length, and `REDPOLL_SOAK_RUNS`
+//! sets the number of runs, each with its own seed.
 
 mod check;
 mod events;
@@ -17,10 +18,10 @@ use check::Loaders;
 use load::Load;
 use world::World;
 
-/// The seed of the run that belongs to every test; others are asked for.
+/// The seed of the default run.
 const SEED: u64 = 3;
 const STEPS: u64 = 20;
-/// Steps between two looks at everything.
+/// The number of steps between two full checks.
 const CHECK_EVERY: u64 = 20;
 
 fn variable(name: &str) -> Option<u64> {

@@ -1,9 +1,9 @@
-//! Settings that make a difference here: those that a node starts with, those that change.
+//! The soak test's random settings, at startup and at runtime.
 
 use fastrand::Rng;
 use support::Kind::{self, Redpoll};
 
-/// Drawn for one node; it has them again whenever it starts.
+/// Random directives for one node, which it keeps across restarts.
 pub fn directives(kind: Kind, rng: &mut Rng) -> Vec<String> {
     let mut drawn = Vec::new();
     let mut draw = |name: &str, values: &[&str]| {
@@ -27,7 +27,7 @@ pub fn directives(kind: Kind, rng: &mut Rng) -> Vec<String> {
     draw("shutdown-timeout", &["0", "1"]);
     if kind == Redpoll {
         draw("worker-threads", &["1", "2", "3"]);
-        // What a change of the setting may make writers wait.
+        // Bounds the writers' wait when `min-replicas-to-ack` is turned on.
         draw("min-replicas-ack-timeout", &["20"]);
     }
     let always = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"];
@@ -37,7 +37,7 @@ pub fn directives(kind: Kind, rng: &mut Rng) -> Vec<String> {
 
 const EITHER: &[&str] = &["yes", "no"];
 
-/// What a running node may be told.
+/// Settings that may be changed on a running node.
 const CHANGES: &[(&str, &[&str])] = &[
     ("aof-use-rdb-preamble", EITHER),
     ("aof-timestamp-enabled", EITHER),
@@ -61,7 +61,7 @@ const CHANGES: &[(&str, &[&str])] = &[
 /// Only redpoll has it.
 const OF_OUR_OWN: (&str, &[&str]) = ("min-replicas-to-ack", &["0", "1"]);
 
-/// What keeps nodes from ever being equal, and writers from writing, is over.
+/// Commands that undo the settings which block writers or keep nodes from converging.
 pub fn healthy(kind: Kind) -> Vec<&'static [&'static str]> {
     let mut told: Vec<&[&str]> = vec![
         &["CONFIG", "SET", "maxmemory", "0"],
@@ -84,7 +84,7 @@ pub fn change_of(kind: Kind, rng: &mut Rng) -> (&'static str, &'static str) {
     (name, values[rng.usize(..values.len())])
 }
 
-/// What is evicted if memory is short.
+/// A random eviction policy.
 pub fn eviction_of(kind: Kind, rng: &mut Rng) -> &'static str {
     let policies = [
         "noeviction",

@@ -1,4 +1,4 @@
-//! The nodes, who follows whom, how they end and come back.
+//! The soak test's nodes: their replication tree, shutdowns and restarts.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::proxy::Proxy;
 pub struct Node {
     pub server: TestServer,
     pub has_aof: bool,
-    /// Leads to it.
+    /// The proxy through which replicas reach this node.
     pub proxy: Proxy,
     directives: Vec<String>,
-    /// Whom it follows.
+    /// The index of the node's primary.
     pub parent: Option<usize>,
     pub is_paused: bool,
     pub is_running: bool,
@@ -67,7 +67,7 @@ impl World {
         world
     }
 
-    /// What nodes have counted since they were started, for whoever asks what a run has tested.
+    /// Prints each node's counters since its start, to show what a run has exercised.
     pub fn tell_counts(&self) {
         let fields =
             ["expired_keys", "evicted_keys", "sync_full", "sync_partial_ok", "aof_rewrites"];
@@ -77,16 +77,16 @@ impl World {
         }
     }
 
-    /// Whether all are redpoll, so that there may be what redis-server does not know.
+    /// Whether all nodes are redpoll, so that commands unknown to redis-server may be used.
     pub fn is_of_one_kind(&self) -> bool {
         self.nodes.iter().all(|node| node.server.kind() == Redpoll)
     }
 
     pub fn top_index(&self) -> usize {
-        self.nodes.iter().position(|node| node.parent.is_none()).expect("one follows nobody")
+        self.nodes.iter().position(|node| node.parent.is_none()).expect("the tree has a root")
     }
 
-    /// Whom all follow in the end.
+    /// The primary at the root of the tree.
     pub fn top(&self) -> &TestServer {
         &self.nodes[self.top_index()].server
     }
@@ -95,7 +95,7 @@ impl World {
         self.nodes.iter().filter(|node| node.parent.is_some()).map(|node| &node.server).collect()
     }
 
-    /// Starts a node as it is to be by now.
+    /// Starts a node with its current role and AOF setting.
     pub fn launch(&mut self, at: usize) {
         let upstream = self.nodes[at].parent.map(|parent| self.nodes[parent].proxy.port);
         let node = &mut self.nodes[at];
@@ -115,7 +115,8 @@ impl World {
         match how {
             "KILL" => node.server.kill(),
             command => {
-                // It ends without an answer, or refuses: Redis does while it writes its first base.
+                // The node exits without a reply or refuses. Redis refuses while it writes its
+                // first AOF base.
                 if command == "TERM" {
                     drop(run_to_end("kill", &["-TERM", &node.server.pid().to_string()]));
                 } else {
@@ -132,7 +133,7 @@ impl World {
         let node = &self.nodes[at];
         let Some(parent) = node.parent else {
             if info(&node.server, "role") == "slave" {
-                eventually("it leads", || ask(node, "REPLICAOF NO ONE"));
+                eventually("the node is promoted", || ask(node, "REPLICAOF NO ONE"));
             }
             return;
         };
@@ -140,7 +141,7 @@ impl World {
         let follows = info(&node.server, "role") == "slave"
             && info(&node.server, "master_port") == port.to_string();
         if !follows {
-            // It is refused while a dataset is loaded.
+            // REPLICAOF is rejected while a dataset is loading.
             eventually("it follows", || ask(node, &format!("REPLICAOF 127.0.0.1 {port}")));
         }
     }
@@ -149,7 +150,7 @@ impl World {
         at == from || self.nodes[at].parent.is_some_and(|parent| self.descends(parent, from))
     }
 
-    /// Everybody runs, and follows whom it should; nothing is cut any more.
+    /// Restarts and resumes all nodes, restores all links, and reapplies the replication tree.
     pub fn heal(&mut self) {
         for at in 0..self.nodes.len() {
             self.resume(at);
@@ -163,13 +164,13 @@ impl World {
         (0..self.nodes.len()).for_each(|at| self.follow_parent(at));
         for node in &self.nodes {
             for words in healthy(node.server.kind()) {
-                eventually("it is told", || ask_in_words(node, words));
+                eventually("the setting is accepted", || ask_in_words(node, words));
             }
         }
     }
 
-    /// Redis 7.0 crashes now and then where a transaction serves who waits for a key: that is no
-    /// failure of ours.
+    /// Redis 7.0 occasionally crashes when a transaction unblocks a client. That must not fail the
+    /// test.
     fn bury(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if node.is_running && node.server.kind() == Redis && node.server.is_gone() {
@@ -186,7 +187,7 @@ impl World {
     }
 }
 
-/// Tells a node something it may refuse; whether it obeyed.
+/// Sends a command that the node may reject, and returns whether it succeeded.
 pub fn ask(node: &Node, command: &str) -> bool {
     ask_in_words(node, &command.split(' ').collect::<Vec<_>>())
 }

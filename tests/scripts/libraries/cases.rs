@@ -1,4 +1,4 @@
-//! Calls of library functions as Lua source, drawn from a seed.
+//! Random calls of library functions as Lua source, generated from a seed.
 
 use fastrand::Rng;
 

@@ -1,5 +1,6 @@
-//! No call of a library function ends the node. The functions are found in the interpreter's
-//! globals, and the commands in the command table, so a new one is tested without a change here.
+//! No call of a Lua library function may crash the node. The functions are found in the
+//! interpreter's globals, and the commands in the command table, so a new one is tested without a
+//! change here.
 
 mod cases;
 

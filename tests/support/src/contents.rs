@@ -109,7 +109,7 @@ fn without(names: &[&str], value: &Value) -> Value {
 #[track_caller]
 pub fn ask_all(client: &mut Client, commands: &[Vec<&[u8]>]) -> Vec<Value> {
     let bytes: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
-    client.send(&bytes).expect("the server reads");
+    client.send(&bytes).expect("the request is sent");
     commands.iter().map(|_| client.read().expect("the server answers")).collect()
 }
 

@@ -63,7 +63,7 @@ fn value(client: &mut Client, name: &[u8]) -> String {
 fn bytes(value: &Value) -> Vec<u8> {
     match value {
         Value::Bulk(bytes) => bytes.clone(),
-        other => panic!("no string: {other}"),
+        other => panic!("expected a string: {other}"),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::contents::{Contents, contents_without, differences};
 use crate::script::{Generator, How, Step};
 use crate::{Client, TestServer, encode, grammar, until};
 
-/// Commands in flight.
+/// The maximum number of commands in flight.
 const PIPELINE_MAX: usize = 20;
 
 /// Commands that depend on randomness, the clock or other databases. XSETID is also left out: it
@@ -74,7 +74,7 @@ impl Ledger {
             let is_answered = || answers.load(Ordering::Relaxed) > 0;
             let begun = until(Duration::from_secs(120), is_answered);
             end(rng);
-            assert!(begun, "writes are answered");
+            assert!(begun, "no write was acknowledged");
             writers.into_iter().map(|writer| writer.join().expect("a writer")).collect()
         })
     }

@@ -43,7 +43,7 @@ pub fn is_told_inside(test: &str) -> bool {
     command.args([LIMIT_SECONDS, "unshare", "--map-root-user", "--net", "--mount", "--pid"]);
     command.args(["--fork", "--kill-child", "--mount-proc"]).arg(this);
     command.args([test, "--exact", "--nocapture"]).env(INSIDE, test).stdin(Stdio::null());
-    let output = command.output().expect("util-linux is there");
+    let output = command.output().expect("util-linux is installed");
     let said = String::from_utf8_lossy(&output.stdout);
     let complaints = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{}\n{said}\n{complaints}", output.status);
@@ -74,10 +74,12 @@ impl Machine {
     pub fn new(number: u8) -> Machine {
         let own = fs::read_link("/proc/self/ns/net").expect("a namespace");
         let holder = Command::new("unshare").args(["--net", "sleep", "infinity"]).spawn();
-        let holder = holder.expect("util-linux is there");
+        let holder = holder.expect("util-linux is installed");
         let pid = holder.id();
         let path = format!("/proc/{pid}/ns/net");
-        eventually("it has a namespace", || fs::read_link(&path).is_ok_and(|its| its != own));
+        eventually("the host has its own namespace", || {
+            fs::read_link(&path).is_ok_and(|its| its != own)
+        });
         let namespace = File::open(&path).expect("just seen");
         let (far, near) = (format!("far{number}"), format!("near{number}"));
         shell(&format!(
@@ -120,7 +122,8 @@ impl Machine {
         thread::scope(|scope| {
             let there = scope.spawn(|| {
                 let kind = Some(LinkNameSpaceType::Network);
-                move_into_link_name_space(self.namespace.as_fd(), kind).expect("root here");
+                move_into_link_name_space(self.namespace.as_fd(), kind)
+                    .expect("the test is root in its namespace");
                 work()
             });
             there.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))

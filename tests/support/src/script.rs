@@ -58,7 +58,7 @@ impl Step {
     }
 }
 
-/// Commands that cannot be compared, with the reason.
+/// Commands whose replies cannot be compared.
 const LEFT_OUT: &[&str] = &[
     "migrate",
     "wait", // need other servers

@@ -64,7 +64,7 @@ impl Value {
         matches!(self, Value::Error(_))
     }
 
-    /// An error whose text starts so.
+    /// Whether this is an error whose text starts with `code`.
     #[must_use]
     pub fn is_error_of(&self, code: &str) -> bool {
         matches!(self, Value::Error(text) if text.starts_with(code.as_bytes()))
@@ -121,7 +121,7 @@ impl Value {
         }
     }
 
-    /// The value behind a name in a map or in a flat array of names and values.
+    /// The value of a named field in a map or in a flat array of names and values.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<Value> {
         let items = self.items();
