@@ -1,4 +1,4 @@
-//! This node's part in replication. Sentinels parse the section: names and order are Redis'.
+//! INFO's Replication section. Sentinels parse it, so its names and order are those of Redis.
 
 use super::figure::{Figure, Lines, each, gauge, text};
 use super::reading::Reading;
@@ -12,7 +12,7 @@ pub(super) const FIGURES: &[Figure] = &[
     text("role", "`master` or `slave`.", |it| {
         if it.standing().upstream.is_none() { "master" } else { "slave" }.into()
     }),
-    text("master_host", "Where the primary is.", |it| {
+    text("master_host", "The primary's host.", |it| {
         it.standing().upstream.as_ref().map(|primary| primary.host.as_str()).into()
     }),
     gauge("master_port", "The primary's port.", |it| {
@@ -22,15 +22,19 @@ pub(super) const FIGURES: &[Figure] = &[
         let word = |is_up| if is_up { "up" } else { "down" };
         it.standing().is_linked().map(word).into()
     }),
-    gauge("master_last_io_seconds_ago", "Since the primary was heard of; -1: it is away.", |it| {
-        let is_up = it.standing().is_linked();
-        is_up.map(|is_up| if is_up { it.standing().heard_secs } else { -1 }).into()
-    }),
-    gauge("master_sync_in_progress", "1 while a full copy comes from the primary.", |it| {
+    gauge(
+        "master_last_io_seconds_ago",
+        "Seconds since the primary sent data; -1 if the link is down.",
+        |it| {
+            let is_up = it.standing().is_linked();
+            is_up.map(|is_up| if is_up { it.standing().heard_secs } else { -1 }).into()
+        },
+    ),
+    gauge("master_sync_in_progress", "1 during a full sync from the primary.", |it| {
         let primary = it.standing().upstream.as_ref();
         primary.map(|primary| primary.link == LinkStatus::Sync).into()
     }),
-    gauge("slave_read_repl_offset", "Bytes of the primary's history that have come.", |it| {
+    gauge("slave_read_repl_offset", "Replication offset received from the primary.", |it| {
         let standing = it.standing();
         let received = |primary: &Upstream| match primary.link {
             LinkStatus::Connected => primary.received,
@@ -38,27 +42,27 @@ pub(super) const FIGURES: &[Figure] = &[
         };
         standing.upstream.as_ref().map(received).into()
     }),
-    gauge("slave_repl_offset", "Bytes of the primary's history that are in the data.", |it| {
+    gauge("slave_repl_offset", "Replication offset applied to the dataset.", |it| {
         it.standing().upstream.as_ref().map(|_| it.standing().applied).into()
     }),
-    gauge("master_sync_total_bytes", "Bytes of the copy that comes; 0 or -1: unknown.", |it| {
+    gauge("master_sync_total_bytes", "Size of the full sync; 0 or -1 if unknown.", |it| {
         it.standing().copy.as_ref().map(|copy| copy.total).into()
     }),
-    gauge("master_sync_read_bytes", "Bytes of the copy that have come.", |it| {
+    gauge("master_sync_read_bytes", "Bytes of the full sync received.", |it| {
         it.standing().copy.as_ref().map(|copy| copy.received).into()
     }),
-    gauge("master_sync_left_bytes", "Bytes of the copy that have not.", |it| {
+    gauge("master_sync_left_bytes", "Bytes of the full sync not yet received.", |it| {
         it.standing().copy.as_ref().map(|copy| copy.left).into()
     }),
-    gauge("master_sync_perc", "How much of the copy has come, in percent.", |it| {
+    gauge("master_sync_perc", "Progress of the full sync, in percent.", |it| {
         it.standing().copy.as_ref().map(|copy| copy.percent).into()
     }),
-    gauge("master_sync_last_io_seconds_ago", "Seconds since anything of the copy came.", |it| {
+    gauge("master_sync_last_io_seconds_ago", "Seconds since full sync data last arrived.", |it| {
         it.standing().copy.as_ref().map(|copy| copy.idle_secs).into()
     }),
     gauge(
         "master_link_down_since_seconds",
-        "For how long the link is down; -1: it was never up.",
+        "Seconds since the link went down; -1 if it was never up.",
         |it| {
             let standing = it.standing();
             let down =
@@ -82,57 +86,58 @@ pub(super) const FIGURES: &[Figure] = &[
         it.standing().upstream.as_ref().map(|_| it.settings.replica_announced).into()
     }),
     gauge("connected_slaves", "Replicas of this node.", |it| it.standing().replicas.len().into()),
-    gauge("min_slaves_good_slaves", "Those that `min-replicas-to-write` counts.", |it| {
+    gauge("min_slaves_good_slaves", "Replicas that count for `min-replicas-to-write`.", |it| {
         let is_asked =
             it.settings.min_replicas_to_write > 0 && it.settings.min_replicas_max_lag > 0;
         is_asked.then_some(it.standing().good_replicas).into()
     }),
     each(
         "slave<n>",
-        "One replica: where it is, how far it has got, for how many seconds it has been silent.",
+        "One replica: its address, state, acknowledged offset and lag in seconds.",
         replicas,
     ),
-    text("master_failover_state", "How far FAILOVER is.", |it| {
+    text("master_failover_state", "The state of a coordinated FAILOVER.", |it| {
         it.standing().failover.name().into()
     }),
-    text("master_replid", "The name of this node's history.", |it| {
+    text("master_replid", "This node's replication ID.", |it| {
         it.standing().identity.id.to_string().into()
     }),
-    text("master_replid2", "The name that the history had before, or zeros.", |it| {
+    text("master_replid2", "The previous replication ID, or zeros.", |it| {
         let second = it.standing().identity.second;
         second.map_or("0".repeat(40), |second| second.id.to_string()).into()
     }),
-    gauge("master_repl_offset", "Bytes of this node's history.", |it| it.standing().end.into()),
-    gauge("second_repl_offset", "Up to which byte `master_replid2` holds, or -1.", |it| {
+    gauge("master_repl_offset", "This node's replication offset.", |it| it.standing().end.into()),
+    gauge("second_repl_offset", "The offset up to which `master_replid2` is valid, or -1.", |it| {
         it.standing().identity.second.map_or(-1, |second| second.until as i64).into()
     }),
-    gauge("repl_backlog_active", "1 if the end of the history is kept.", |it| {
+    gauge("repl_backlog_active", "1 if there is a replication backlog.", |it| {
         it.standing().kept_after.is_some().into()
     }),
     gauge("repl_backlog_size", "The setting `repl-backlog-size`.", |it| {
         it.settings.repl_backlog_size.into()
     }),
-    gauge("repl_backlog_first_byte_offset", "The first byte of the history that is kept.", |it| {
+    gauge("repl_backlog_first_byte_offset", "The offset of the backlog's first byte.", |it| {
         it.standing().kept_after.map_or(0, |after| after + 1).into()
     }),
-    gauge("repl_backlog_histlen", "Bytes of the history that are kept.", |it| {
+    gauge("repl_backlog_histlen", "Bytes in the backlog.", |it| {
         it.standing().kept_after.map_or(0, |after| it.standing().end.saturating_sub(after)).into()
     }),
     text(
         "shard_promise",
-        "Where `min-replicas-to-ack` is set. `kept`: no failover loses an answered write. \
-         `starting`: not yet. `acknowledged`: a node that cannot be a member could take over. \
-         `waiting`: this node may not lead.",
+        "The state of the durability guarantee of `min-replicas-to-ack`. `kept`: no failover \
+         loses an acknowledged write. `starting`: not active yet. `acknowledged`: writes wait \
+         for replicas, but a node that cannot be a member could be promoted. `waiting`: this \
+         node has not won its shard's election.",
         |it| it.standing().shard.as_ref().map(|shard| shard.promise).into(),
     ),
-    text("shard_lacks", "For whom a node waits that may not lead.", |it| {
+    text("shard_lacks", "What this node is waiting for before it can lead its shard.", |it| {
         it.standing().shard.as_ref().and_then(|shard| shard.lacks.clone()).into()
     }),
-    text("shard_awaits", "Replicas that have to follow before the promise begins.", |it| {
+    text("shard_awaits", "Replicas that must catch up before the guarantee starts.", |it| {
         let awaited = it.standing().shard.as_ref().map(|shard| &shard.awaited);
         awaited.filter(|awaited| !awaited.is_empty()).map(|awaited| names(awaited)).into()
     }),
-    text("shard_term", "The term that this node leads, follows or has given its word for.", |it| {
+    text("shard_term", "The term that this node leads, replicates or has voted in.", |it| {
         it.standing()
             .shard
             .as_ref()
@@ -140,15 +145,17 @@ pub(super) const FIGURES: &[Figure] = &[
             .map(|term| term.to_string())
             .into()
     }),
-    gauge("shard_whole", "1 if this node has all that it has acknowledged.", |it| {
-        it.standing().shard.as_ref().map(|shard| shard.is_whole).into()
-    }),
-    text("shard_members", "Nodes whose data count.", |it| {
+    gauge(
+        "shard_whole",
+        "1 if this node is intact: it has every write that it acknowledged.",
+        |it| it.standing().shard.as_ref().map(|shard| shard.is_whole).into(),
+    ),
+    text("shard_members", "The node IDs on the shard's member list.", |it| {
         it.standing().shard.as_ref().map(|shard| names(&shard.members)).into()
     }),
     gauge(
         "shard_acks_needed",
-        "How many of them besides the primary have to have a write.",
+        "Members besides the primary that must acknowledge a write.",
         |it| it.standing().shard.as_ref().map(|shard| shard.needed).into(),
     ),
 ];
@@ -174,27 +181,27 @@ fn replicas(lines: &mut Lines, reading: &Reading<'_>) {
     }
 }
 
-/// Whom this node follows and who follows it, at one moment.
+/// A snapshot of this node's replication state: its primary, its replicas and its offsets.
 pub(super) struct Standing {
     identity: Identity,
     end: u64,
-    /// Bytes of the history before those that are kept.
+    /// The offset after which the backlog starts.
     kept_after: Option<u64>,
     /// `None` on a primary.
     upstream: Option<Upstream>,
-    /// Since the primary was heard of.
+    /// Seconds since the primary last sent data.
     heard_secs: i64,
-    /// How much of the primary's history the data has.
+    /// The offset up to which the primary's stream has been applied.
     applied: u64,
     copy: Option<Copying>,
     replicas: Vec<Replica>,
     good_replicas: usize,
     failover: Failover,
-    /// `None` where nothing is promised.
+    /// `None` if the durability guarantee is off.
     shard: Option<Report>,
 }
 
-/// A full copy that comes from the primary.
+/// The progress of a full sync from the primary.
 struct Copying {
     total: i64,
     received: u64,
@@ -238,7 +245,7 @@ impl Copying {
     fn of(primary: &Upstream, now: Millis) -> Option<Copying> {
         let idle_secs = |heard| now.since(heard).as_secs() as i64;
         let Some(Transfer { total, received, heard }) = primary.transfer else {
-            // It is being made: nobody knows how large it will be.
+            // The primary is still creating the snapshot, so its size is unknown.
             let idle_secs = idle_secs(primary.heard);
             let unknown = Copying { total: -1, received: 0, left: -1, percent: -0.0, idle_secs };
             return (primary.link == LinkStatus::Sync).then_some(unknown);
