@@ -18,7 +18,7 @@ fn with_replicas() -> (TestCluster, TestCluster) {
     for (primary, replica) in primaries.nodes.iter().zip(&replicas.nodes) {
         let replicate =
             format!("CLUSTER REPLICATE {}", primary.client().run("CLUSTER MYID").text());
-        eventually("it replicates", || replica.client().run(&replicate).is_ok());
+        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     }
     let is_linked = |node: &TestServer| {
         node.client().run("INFO replication").text().contains("master_link_status:up")

@@ -70,7 +70,7 @@ fn blocked_client_is_redirected_when_its_slot_moves() {
     let other = cluster.nodes.iter().find(|node| node.port() != owner.port()).expect("another");
     let mut waiting = owner.client();
     waiting.send(b"BLPOP a 0\r\n").expect("sent");
-    eventually("it waits", || {
+    eventually("the client is blocked", || {
         owner.client().run("INFO clients").text().contains("blocked_clients:1\r\n")
     });
     hand_over(owner, other);

@@ -10,8 +10,8 @@ pub fn replica_of(cluster: &TestCluster, primary: usize, kind: Kind) -> TestServ
     let (replica, primary) = (TestCluster::apart(&[kind]).nodes.remove(0), &cluster.nodes[primary]);
     tell(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(primary));
-    eventually("it knows its primary", || replica.client().run(&replicate).is_ok());
-    eventually("it is in sync", || shows(&replica, "master_link_status:up"));
+    eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
+    eventually("the replica is in sync", || shows(&replica, "master_link_status:up"));
     wait_until_up(&cluster.nodes.iter().chain([&replica]).collect::<Vec<_>>());
     replica
 }

@@ -250,8 +250,8 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     tell(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(target));
-    eventually("it replicates", || replica.client().run(&replicate).is_ok());
-    eventually("it follows", || {
+    eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
+    eventually("the replica is online", || {
         target.client().run("INFO replication").text().contains("state=online")
     });
     wait_until_up(&cluster.nodes.iter().chain([&replica]).collect::<Vec<_>>());

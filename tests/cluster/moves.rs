@@ -29,8 +29,8 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
         let primary = if source_dies { source } else { target };
         tell(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
         let replicate = format!("CLUSTER REPLICATE {}", id(primary));
-        eventually("it replicates", || replica.client().run(&replicate).is_ok());
-        eventually("it follows", || {
+        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
+        eventually("the replica is online", || {
             primary.client().run("INFO replication").text().contains("state=online")
         });
         // The replica must know both nodes before it receives the slot's migration state.
@@ -129,7 +129,7 @@ fn new_replica_learns_migrating_and_importing_slots() {
     wait_until_up(&cluster.nodes.iter().chain(&replicas).collect::<Vec<_>>());
     for (replica, primary) in replicas.iter().zip([source, target]) {
         let replicate = format!("CLUSTER REPLICATE {}", id(primary));
-        eventually("it replicates", || replica.client().run(&replicate).is_ok());
+        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     }
     for (replica, mark) in replicas
         .iter()
@@ -150,8 +150,8 @@ fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
     tell(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(source));
-    eventually("it replicates", || replica.client().run(&replicate).is_ok());
-    eventually("it follows", || {
+    eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
+    eventually("the replica is online", || {
         source.client().run("INFO replication").text().contains("state=online")
     });
     tell(source, "MSET {b}1 value {b}2 value");

@@ -65,11 +65,11 @@ fn cluster(folder: &Path, still: &Path) -> TestCluster {
         tell(node, &format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port()));
     }
     let first = nodes[0].client().run("CLUSTER MYID").text();
-    eventually("it replicates", || {
+    eventually("CLUSTER REPLICATE is accepted", || {
         nodes[3].client().run(&format!("CLUSTER REPLICATE {first}")).is_ok()
     });
     wait_until_up(&nodes.iter().collect::<Vec<_>>());
-    eventually("it follows", || {
+    eventually("the replica is online", || {
         nodes[0].client().run("INFO replication").text().contains("state=online")
     });
     TestCluster { nodes }

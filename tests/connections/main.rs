@@ -117,7 +117,7 @@ fn slow_reader_is_disconnected_at_the_soft_limit() {
     assert!(operator.call(&["SET", "big", &"x".repeat(1 << 20)]).is_ok());
     let mut slow = server.client();
     slow.send(&encode(&["GET", "big"]).repeat(64)).expect("sent");
-    eventually("it is disconnected", || {
+    eventually("the slow client is disconnected", || {
         let info = operator.run("INFO stats").text();
         info.contains("client_output_buffer_limit_disconnections:1\r")
     });

@@ -72,7 +72,9 @@ fn a_blocked_client_is_closed_when_the_reply_that_serves_it_is_too_large() {
     let (mut blocked, mut writer) = (server.client(), server.client());
     let line = format!("XREAD BLOCK 0 STREAMS{}{}", " new".repeat(4000), " $".repeat(4000));
     blocked.send(&bytes_of(&[&line])).expect("sent");
-    eventually("it blocks", || writer.run("INFO clients").text().contains("blocked_clients:1"));
+    eventually("the client is blocked", || {
+        writer.run("INFO clients").text().contains("blocked_clients:1")
+    });
     writer.run(&format!("XADD new 1 f {}", "v".repeat(10 * VALUE_BYTES)));
     assert!(blocked.is_closed_after_draining());
     assert!(peak_bytes(&server) < PEAK_BYTES_MAX);

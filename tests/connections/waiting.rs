@@ -11,7 +11,9 @@ fn each_blocking_command_has_its_own_timeout() {
     let server = TestServer::start(&[]);
     let (mut client, mut other) = (server.client(), server.client());
     client.send(&encode(&["BLPOP", "list", "1000"])).expect("sent");
-    eventually("it waits", || other.run("INFO clients").text().contains("blocked_clients:1\r"));
+    eventually("the client is blocked", || {
+        other.run("INFO clients").text().contains("blocked_clients:1\r")
+    });
     other.run("RPUSH list x");
     assert_eq!(client.read().expect("served").items()[1], Value::Bulk(b"x".to_vec()));
     assert!(client.run("BLPOP list 0.01").is_null(), "the second one is short");

@@ -67,7 +67,9 @@ fn play(server: &TestServer, protocol: u8, (waits, acts): &Scenario) -> Vec<Stri
         let id = waiter.run("CLIENT ID").int();
         waiter.send(&encode(&line.split(' ').collect::<Vec<_>>())).expect("it is connected");
         let soon_over = line.contains("0.01");
-        eventually("it waits", || soon_over || blocked(&mut actor) == waiters.len() + 1);
+        eventually("the client is blocked", || {
+            soon_over || blocked(&mut actor) == waiters.len() + 1
+        });
         waiters.push((id, waiter));
     }
     let mut told: Vec<String> = acts.iter().map(|line| actor.run(line).to_string()).collect();

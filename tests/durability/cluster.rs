@@ -64,7 +64,9 @@ impl Cluster {
         let id = cluster.shard[0].client().run("CLUSTER MYID").text();
         for replica in &cluster.shard[1..] {
             let replicate = format!("CLUSTER REPLICATE {id}");
-            eventually("it follows", || replica.client().run(&replicate).is_ok());
+            eventually("CLUSTER REPLICATE is accepted", || {
+                replica.client().run(&replicate).is_ok()
+            });
         }
         cluster
     }

@@ -255,7 +255,7 @@ fn save(cluster: &mut Cluster, is_saved: bool) {
     for node in &mut cluster.shard {
         node.set_directives(&directives);
         assert!(node.client().run(&format!("CONFIG SET appendonly {appendonly}")).is_ok());
-        eventually("its file is complete", || {
+        eventually("the AOF is complete", || {
             let told = node.client().run("INFO persistence").text();
             let lines = ["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
             lines.iter().all(|line| told.contains(line))

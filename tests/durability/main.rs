@@ -57,7 +57,7 @@ impl Pair {
         std::mem::swap(&mut self.primary, &mut self.replica);
         self.replica.restart();
         self.link();
-        eventually("it is emptied", || self.primary.client().run("FLUSHALL").is_ok());
+        eventually("FLUSHALL is accepted", || self.primary.client().run("FLUSHALL").is_ok());
     }
 }
 

@@ -180,7 +180,7 @@ fn manual_failover_obtains_the_shard_votes() {
     for (kind, replica) in [("", 1), ("FORCE", 2), ("TAKEOVER", 0)] {
         set(&cluster, "b");
         let command = format!("CLUSTER FAILOVER {kind}");
-        eventually("it takes over", || {
+        eventually("the replica is promoted", || {
             cluster.shard[replica].client().run(&command);
             until(Duration::from_secs(3), || cluster.primary() == Some(replica))
         });

@@ -69,11 +69,11 @@ fn shard_with_only_redis_replicas_fails_over_like_redis() {
     write(&cluster.shard[0], "b");
     cluster.shard[0].kill();
     let leads = |node: &TestServer| info(node, "role") == "master";
-    eventually("one of them takes over", || cluster.shard[1..].iter().any(leads));
+    eventually("a Redis replica is promoted", || cluster.shard[1..].iter().any(leads));
     cluster.shard[0].restart();
-    eventually("it follows", || info(&cluster.shard[0], "role") == "slave");
+    eventually("the old primary becomes a replica", || info(&cluster.shard[0], "role") == "slave");
     wait_until_in_step(&cluster.shard[0]);
-    eventually("it takes over again", || {
+    eventually("the old primary is promoted again", || {
         cluster.shard[0].client().run("CLUSTER FAILOVER");
         until(Duration::from_secs(6), || leads(&cluster.shard[0]))
     });

@@ -41,7 +41,9 @@ fn every_program_name_runs_its_tool_and_prints_its_version() {
             fs::write(directory.join(tool), text).expect("a file");
             let mut running = Program::start(directory, &[&program, tool]);
             let mut client = running.connect(port);
-            eventually("it is ready", || running.output().contains(&format!("* {READY}\n")));
+            eventually("the ready line is logged", || {
+                running.output().contains(&format!("* {READY}\n"))
+            });
             assert_eq!(client.run("ROLE").items()[0].text(), role);
             drop(client.try_call(&["SHUTDOWN"]));
             assert!(running.wait().success());
@@ -69,7 +71,7 @@ fn the_ready_line_comes_once_and_after_loading() {
         // With an AOF, the first start converts the snapshot and the second loads the result.
         for _ in 0..if appendonly == "yes" { 2 } else { 1 } {
             let program = Program::start(server.folder(), &words);
-            eventually("it is ready", || program.output().contains(READY));
+            eventually("the ready line is logged", || program.output().contains(READY));
             assert_eq!(server.client().run("DBSIZE").to_string(), "(integer) 100000");
             assert_eq!(program.output().to_lowercase().matches(&READY.to_lowercase()).count(), 1);
         }

@@ -124,11 +124,15 @@ fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
     let named = || ask(&["GET-MASTER-ADDR-BY-NAME", "mymaster"]);
     assert_eq!(named(), format!("127.0.0.1\n{first}\n"));
     // The sentinel must first discover the replicas and see that they are healthy.
-    eventually("it finds a replica to promote", || ask(&["FAILOVER", "mymaster"]) == "OK\n");
+    eventually("the sentinel finds a replica to promote", || {
+        ask(&["FAILOVER", "mymaster"]) == "OK\n"
+    });
     eventually("another one is the primary", || !named().contains(&first.to_string()));
     let new = named();
     let follows = |role: String| role.starts_with("slave\n");
-    eventually("the old one follows", || follows(redis_cli(&["-p", &first.to_string(), "ROLE"]).1));
+    eventually("the old primary becomes a replica", || {
+        follows(redis_cli(&["-p", &first.to_string(), "ROLE"]).1)
+    });
     assert!(local.run(&["down"]).0);
     let (ok, said) = up();
     assert!(ok, "{said}");

@@ -126,7 +126,7 @@ fn snapshot_on_a_full_disk_keeps_the_old_file_and_stops_writes() {
     assert!(client.run("SAVE").is_ok());
     set(&mut client, "more:", 300);
     assert!(!client.run("BGSAVE").is_error());
-    eventually("it fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
+    eventually("the save fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
     assert!(client.run("SET a 1").is_error_of("MISCONF Redis is configured to save RDB snapshots"));
     assert!(client.run("SAVE").is_error());
     assert_eq!(leftovers(server.folder()), Vec::<PathBuf>::new());
@@ -136,10 +136,10 @@ fn snapshot_on_a_full_disk_keeps_the_old_file_and_stops_writes() {
     assert_eq!(client.run("DBSIZE").int(), 50, "the old snapshot");
     set(&mut client, "more:", 300);
     client.run("BGSAVE");
-    eventually("it fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
+    eventually("the save fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
     make_room(&server);
     client.run("BGSAVE");
-    eventually("it succeeds", || info(&mut client, "rdb_last_bgsave_status") == "ok");
+    eventually("the save succeeds", || info(&mut client, "rdb_last_bgsave_status") == "ok");
     assert!(client.run("SET a 1").is_ok());
     server.kill();
     server.restart();
@@ -163,7 +163,7 @@ fn rewrite_on_a_full_disk_keeps_the_old_files() {
     set(&mut client, "second:", 140);
     for attempt in 1..4 {
         assert!(!client.run("BGREWRITEAOF").is_error());
-        eventually("it fails", || {
+        eventually("the rewrite fails", || {
             info(&mut client, "aof_rewrite_in_progress") == "0"
                 && info(&mut client, "aof_last_bgrewrite_status") == "err"
         });

@@ -95,7 +95,7 @@ fn spoil_a_rewrite(server: &TestServer) {
     if server.kind() == Kind::Redis {
         let children = format!("/proc/{0}/task/{0}/children", server.pid());
         let mut child = String::new();
-        eventually("it has a child", || {
+        eventually("Redis has forked", || {
             child = fs::read_to_string(&children).expect("its children");
             !child.trim().is_empty()
         });
@@ -244,7 +244,7 @@ fn functions_in_the_aof_are_loaded() {
         let mut ours = TestServer::stopped(Kind::Redpoll, &DEBUG);
         copy(&theirs.folder().join("appendonlydir"), &ours.folder().join("appendonlydir"));
         ours.restart();
-        eventually("it is loaded", || ours.client().run("PING").text() == "PONG");
+        eventually("the AOF is loaded", || ours.client().run("PING").text() == "PONG");
         let mut client = ours.client();
         assert_eq!(client.run("MGET before after").to_string(), "[\"1\", \"2\"]");
         assert_eq!(client.run("FCALL f 0").int(), 1);
@@ -253,6 +253,6 @@ fn functions_in_the_aof_are_loaded() {
         ours.stop();
         ours.restart();
         let answers = || ours.client().run("FCALL f 0").to_string() == "(integer) 1";
-        eventually("it is loaded again", answers);
+        eventually("the AOF is loaded again", answers);
     }
 }

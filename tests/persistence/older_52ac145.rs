@@ -97,7 +97,9 @@ fn old_shard_member_is_intact_after_a_clean_shutdown() {
         copy("member/member-21312.conf", server.folder().join(name));
     });
     let mut client = server.client();
-    eventually("it is intact", || client.run("INFO replication").text().contains("shard_whole:1"));
+    eventually("the member is intact", || {
+        client.run("INFO replication").text().contains("shard_whole:1")
+    });
     let term = "shard_term:2-f75270e361fe88b4be8ebbb88143986dff5b63af";
     let voter = "26b27977813139f400273157b8c64ea39b237276";
     let replies =

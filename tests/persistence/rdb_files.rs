@@ -34,7 +34,7 @@ fn reaching_a_save_point_starts_a_save() {
     let server = TestServer::start(&["--save", "1 2"]);
     let mut client = server.client();
     client.run("MSET a 1 b 2 c 3");
-    eventually("it is saved", || info(&mut client, "rdb_changes_since_last_save") == "0");
+    eventually("the snapshot is saved", || info(&mut client, "rdb_changes_since_last_save") == "0");
     assert!(server.folder().join("dump.rdb").exists());
     assert!(client.run("LASTSAVE").int() > 1_700_000_000);
     eventually("the save ends", || info(&mut client, "rdb_bgsave_in_progress") == "0");
@@ -57,8 +57,8 @@ fn saves_requested_in_a_transaction_run_after_it() {
     let rewriting = "Background append only file rewriting scheduled";
     let saving = "Background saving scheduled";
     assert_eq!(replies, ["OK", rewriting, saving, saving]);
-    eventually("it is saved", || info(&mut client, "rdb_changes_since_last_save") == "0");
-    eventually("it is rewritten", || info(&mut client, "aof_rewrites") == "1");
+    eventually("the snapshot is saved", || info(&mut client, "rdb_changes_since_last_save") == "0");
+    eventually("the AOF is rewritten", || info(&mut client, "aof_rewrites") == "1");
     assert!(server.folder().join("dump.rdb").exists());
 }
 
@@ -70,7 +70,7 @@ fn writes_are_refused_after_a_background_save_failed() {
     // A file cannot replace a non-empty directory.
     fs::create_dir_all(server.folder().join("taken/inside")).expect("a folder");
     client.run("BGSAVE");
-    eventually("it fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
+    eventually("the save fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
     let refusal = client.run("SET a 2").to_string();
     assert!(refusal.starts_with("-MISCONF Redis is configured to save RDB snapshots"), "{refusal}");
     assert!(client.run("PING").is_error_of("MISCONF"));
@@ -83,7 +83,7 @@ fn writes_are_refused_after_a_background_save_failed() {
     assert!(client.run("SET a 3").is_error_of("MISCONF"));
     fs::remove_dir_all(server.folder().join("taken")).expect("a folder");
     client.run("BGSAVE");
-    eventually("it succeeds", || info(&mut client, "rdb_last_bgsave_status") == "ok");
+    eventually("the save succeeds", || info(&mut client, "rdb_last_bgsave_status") == "ok");
     assert!(client.run("SET a 3").is_ok());
 }
 
@@ -150,7 +150,7 @@ fn a_file_has_the_version_that_its_values_need() {
         assert_eq!(head("dump.rdb"), expected);
         client.run("BGREWRITEAOF");
         let done = (rewrites + 1).to_string();
-        eventually("it is rewritten", || info(&mut client, "aof_rewrites") == done);
+        eventually("the AOF is rewritten", || info(&mut client, "aof_rewrites") == done);
         assert_eq!(head(bases[rewrites]), expected);
         client.run("HSET h field value other value");
         client.run("HPEXPIRE h 99999999 FIELDS 1 field");
@@ -160,7 +160,7 @@ fn a_file_has_the_version_that_its_values_need() {
         server.set_directives(&["--appendonly", appendonly]);
         server.restart();
         let mut client = server.client();
-        eventually("it is loaded", || client.run("DBSIZE").to_string() == "(integer) 2");
+        eventually("the dataset is loaded", || client.run("DBSIZE").to_string() == "(integer) 2");
         assert!(client.run("HPTTL h FIELDS 1 field").items()[0].int() > 0);
     }
 }
@@ -189,7 +189,9 @@ fn files_are_written_where_dir_says() {
         assert!(client.run("CONFIG SET appendonly yes").is_ok());
         eventually("the files are there", || server.folder().join("there/appendonlydir").exists());
         // Redis does not end before its first base is complete.
-        eventually("they are complete", || info(&mut client, "aof_rewrite_in_progress") == "0");
+        eventually("the first base is complete", || {
+            info(&mut client, "aof_rewrite_in_progress") == "0"
+        });
         assert!(!server.folder().join("appendonlydir").exists());
     }
     // All or nothing.

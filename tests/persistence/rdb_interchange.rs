@@ -147,7 +147,7 @@ fn libraries_of_functions_are_loaded() {
             fs::copy(&file, other.folder().join("dump.rdb")).expect("a copy");
         }
         other.restart();
-        eventually("it is loaded", || other.client().run("GET k").to_string() == "\"v\"");
+        eventually("the dataset is loaded", || other.client().run("GET k").to_string() == "\"v\"");
         assert_eq!(other.client().run("FCALL f 0").int(), 1);
     }
 }

@@ -42,7 +42,7 @@ fn snapshots_never_contain_part_of_a_transaction() {
         for _ in 0..SNAPSHOTS {
             let saves = info(&mut client, "rdb_saves");
             client.run("BGSAVE");
-            eventually("it is saved", || {
+            eventually("the snapshot is saved", || {
                 info(&mut client, "rdb_saves") != saves
                     && info(&mut client, "rdb_bgsave_in_progress") == "0"
             });

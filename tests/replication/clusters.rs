@@ -24,7 +24,7 @@ fn cluster() -> (TestCluster, Vec<TestServer>) {
         let meet = format!("CLUSTER MEET 127.0.0.1 {}", first.port());
         assert!(replica.client().run(&meet).is_ok());
         let replicate = format!("CLUSTER REPLICATE {id}");
-        eventually("it replicates", || replica.client().run(&replicate).is_ok());
+        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     }
     settle(first, &replicas.iter().collect::<Vec<_>>());
     let everyone = |node: &TestServer| {
@@ -84,7 +84,7 @@ fn manual_failover_loses_no_write() {
             let writer = scope.spawn(|| count(&ports, &stop, &counted));
             let ending = Stop(&stop);
             eventually_counts(&counted);
-            eventually("it takes over", || {
+            eventually("the replica is promoted", || {
                 is_primary(new) || {
                     new.client().run("CLUSTER FAILOVER");
                     support::until(std::time::Duration::from_secs(2), || is_primary(new))
@@ -131,18 +131,18 @@ fn replica_is_promoted_when_its_primary_fails() {
     }
     suspect_after(2_000, cluster.nodes.iter().chain(&replicas));
     cluster.nodes[0].kill();
-    eventually("one takes over", || replicas.iter().any(is_primary));
+    eventually("a replica is promoted", || replicas.iter().any(is_primary));
     suspect_after(30_000, cluster.nodes.iter().chain(&replicas));
     let takes_writes = |node: &TestServer| node.client().call(&["SET", KEY, "after"]).is_ok();
     let mut new = None;
-    eventually("it takes writes", || {
+    eventually("the new primary accepts writes", || {
         new = replicas.iter().position(takes_writes);
         new.is_some()
     });
     let new = new.expect("just seen");
     settle(&replicas[new], &[&replicas[1 - new]]);
     cluster.nodes[0].restart();
-    eventually("the old one follows", || !is_primary(&cluster.nodes[0]));
+    eventually("the old primary becomes a replica", || !is_primary(&cluster.nodes[0]));
     settle(&replicas[new], &[&cluster.nodes[0], &replicas[1 - new]]);
     let mut client = cluster.nodes[0].client();
     client.run("READONLY");

@@ -65,7 +65,7 @@ fn old_dataset_with_the_same_replid_is_served_during_async_loading() {
         let mut waiting = replica.client();
         let read = support::encode(&["XREAD", "BLOCK", "0", "STREAMS", "new", "0"]);
         waiting.send(&read).expect("the server reads");
-        eventually("it waits", || info(&replica, "blocked_clients") == "1");
+        eventually("the client is blocked", || info(&replica, "blocked_clients") == "1");
         proxy.close();
         eventually("the full sync is aborted", || info(&replica, "async_loading") == "0");
         assert_eq!(digest(&replica), old, "a partial snapshot must change nothing");
@@ -173,7 +173,7 @@ fn aof_is_recreated_after_async_loading() {
     });
     replica.stop();
     replica.restart();
-    eventually("it is loaded", || digest(&replica) == expected);
+    eventually("the AOF is loaded", || digest(&replica) == expected);
 }
 
 /// Checks whether a primary and its replica keep the RDB files of a full sync.

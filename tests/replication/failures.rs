@@ -17,26 +17,26 @@ fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {
             assert!(primary.client().run("LPUSH key element").to_string().starts_with("(integer)"))
         };
         push();
-        eventually("it is counted", || info(&replica, "unexpected_error_replies") == "1");
+        eventually("the error is counted", || info(&replica, "unexpected_error_replies") == "1");
         let mut client = primary.client();
         for line in ["MULTI", "LPUSH key other", "SET after value", "EXEC"] {
             client.run(line);
         }
         settle(&primary, &[&replica]);
-        eventually("it is counted", || info(&replica, "unexpected_error_replies") == "2");
+        eventually("the error is counted", || info(&replica, "unexpected_error_replies") == "2");
         assert_eq!(replica.client().run("GET after").text(), "value");
 
         // The replica is writable, so the failure is tolerated.
         tell(&replica, "CONFIG SET propagation-error-behavior panic");
         push();
-        eventually("it is counted", || info(&replica, "unexpected_error_replies") == "3");
+        eventually("the error is counted", || info(&replica, "unexpected_error_replies") == "3");
         tell(&replica, "CONFIG RESETSTAT");
         assert_eq!(number(&replica, "unexpected_error_replies"), 0);
         tell(&replica, "CONFIG SET propagation-error-behavior panic-on-replicas");
         tell(&replica, "CONFIG SET replica-read-only yes");
         assert!(!replica.is_gone());
         push();
-        eventually("it ends", || replica.is_gone());
+        eventually("the replica exits", || replica.is_gone());
     }
 }
 
@@ -50,7 +50,7 @@ fn failed_command_from_the_aof_is_counted() {
     content.extend(b"*3\r\n$5\r\nLPUSH\r\n$3\r\nkey\r\n$1\r\nx\r\n");
     std::fs::write(&file, content).expect("our own folder");
     server.restart();
-    eventually("it is loaded", || info(&server, "loading") == "0");
+    eventually("the AOF is loaded", || info(&server, "loading") == "0");
     assert_eq!(number(&server, "unexpected_error_replies"), 1);
 }
 
@@ -63,7 +63,7 @@ fn propagated_cluster_setslot_is_not_an_error() {
     let told = b"*4\r\n$7\r\nCLUSTER\r\n$7\r\nSETSLOT\r\n$1\r\n5\r\n$6\r\nSTABLE\r\n";
     std::fs::write(&file, told).expect("our own folder");
     server.restart();
-    eventually("it is loaded", || info(&server, "loading") == "0");
+    eventually("the AOF is loaded", || info(&server, "loading") == "0");
     assert_eq!(number(&server, "unexpected_error_replies"), 0);
 }
 
@@ -85,7 +85,7 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
         let set = replica.client().call(&["CONFIG", "SET", "save", "900 1"]);
         assert!(set.is_ok(), "{set}");
         replica.client().run("BGSAVE");
-        eventually("it has failed", || info(&replica, "rdb_last_bgsave_status") == "err");
+        eventually("the save fails", || info(&replica, "rdb_last_bgsave_status") == "err");
         eventually("the replica replies with MISCONF", || {
             replica.client().run("PING").is_error_of("MISCONF")
         });
@@ -93,6 +93,6 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
         settle(&primary, &[&replica]);
         tell(&replica, "CONFIG SET replica-ignore-disk-write-errors no");
         tell(&primary, "SET key other");
-        eventually("it ends", || replica.is_gone());
+        eventually("the replica exits", || replica.is_gone());
     }
 }

@@ -12,7 +12,7 @@ const REFUSAL: &str =
 fn writer(node: &TestServer, request: &[u8]) -> support::Client {
     let mut client = node.client();
     client.send(request).expect("the server reads");
-    eventually("it waits", || client_waits(node));
+    eventually("the client is blocked", || client_waits(node));
     client
 }
 
@@ -53,7 +53,7 @@ fn waiting_writer_is_released_by_a_setting_or_role_change() {
     let other = start(Redpoll, &[]);
     follow(&primary, other.port());
     assert_eq!(waiting.read().expect("an answer").text(), REFUSAL);
-    eventually("it is a replica", || info(&primary, "role") == "slave");
+    eventually("the node becomes a replica", || info(&primary, "role") == "slave");
 }
 
 #[test]

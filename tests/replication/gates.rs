@@ -61,7 +61,9 @@ fn writes_need_enough_replicas() {
     let replica = start(Redis, &[]);
     follow(&replica, primary.port());
     eventually("writes are taken", || client.run("SET k v").is_ok());
-    eventually("it is counted", || info(&primary, "min_slaves_good_slaves") == "1");
+    eventually("the replica is counted as good", || {
+        info(&primary, "min_slaves_good_slaves") == "1"
+    });
     replica.pause();
     eventually("writes are refused again", || client.run("SET k v").text() == refusal);
     replica.resume();
@@ -91,7 +93,7 @@ fn blocked_client_is_disconnected_when_the_node_becomes_a_replica() {
     let (primary, replica) = (start(Redis, &[]), start(Redpoll, &[]));
     let mut waiting = replica.client();
     waiting.send(b"BLPOP list 0\r\n").expect("the server reads");
-    eventually("it waits", || info(&replica, "blocked_clients") == "1");
+    eventually("the client is blocked", || info(&replica, "blocked_clients") == "1");
     follow(&replica, primary.port());
     let reply = waiting.read().expect("an answer");
     assert!(reply.is_error_of("UNBLOCKED force unblock"), "{reply}");
@@ -108,10 +110,10 @@ fn links_are_listed_and_can_be_killed() {
     assert!(list(&mut primary.client(), "replica").contains("flags=S "));
     assert!(list(&mut replica.client(), "master").contains("flags=M "));
     assert_eq!(primary.client().run("CLIENT KILL TYPE replica").to_string(), "(integer) 1");
-    eventually("it is back", || info(&primary, "sync_partial_ok") == "1");
+    eventually("the replica has resynced", || info(&primary, "sync_partial_ok") == "1");
     settle(&primary, &[&replica]);
     assert_eq!(replica.client().run("CLIENT KILL TYPE master").to_string(), "(integer) 1");
-    eventually("it is back", || info(&primary, "sync_partial_ok") == "2");
+    eventually("the replica has resynced", || info(&primary, "sync_partial_ok") == "2");
     settle(&primary, &[&replica]);
 }
 
@@ -141,7 +143,7 @@ fn replica_is_disconnected_when_its_user_is_deleted() {
         assert_eq!(info(&primary, "connected_slaves"), "1");
         assert_eq!(primary.client().run("ACL DELUSER copier").int(), 1);
         eventually("the replica's link is down", || info(&replica, "master_link_status") == "down");
-        eventually("it is gone", || info(&primary, "connected_slaves") == "0");
+        eventually("the primary has no replica", || info(&primary, "connected_slaves") == "0");
     }
 }
 

@@ -57,7 +57,7 @@ fn lagging_replica_is_disconnected_and_resyncs_partially() {
         set_limit("replica 0 1mb 1");
         replica.pause();
         write_megabytes(&primary, 40);
-        eventually("it is dropped", || info(&primary, "connected_slaves") == "0");
+        eventually("the replica is disconnected", || info(&primary, "connected_slaves") == "0");
         if kinds.0 == Redpoll {
             assert_eq!(number(&primary, "client_output_buffer_limit_disconnections"), 1);
         }
@@ -74,7 +74,7 @@ fn lagging_replica_is_disconnected_and_resyncs_partially() {
 /// socket buffers, which hold 36 MB on some machines.
 fn write_until_it_is_dropped(primary: &TestServer) {
     write_megabytes(primary, 45);
-    eventually("it is dropped", || {
+    eventually("the replica is disconnected", || {
         let is_dropped = || info(primary, "connected_slaves") == "0";
         support::until(std::time::Duration::from_secs(5), is_dropped) || {
             write_megabytes(primary, 10);
@@ -170,7 +170,7 @@ fn primary_times_out_a_silent_replica() {
         let (primary, replica) = pair(kinds, &[], &[]);
         tell(&primary, "CONFIG SET repl-timeout 3");
         replica.pause();
-        eventually("it is dropped", || info(&primary, "connected_slaves") == "0");
+        eventually("the replica is disconnected", || info(&primary, "connected_slaves") == "0");
         fill(&primary, "b:");
         replica.resume();
         expect_equal(&primary, &[&replica]);
@@ -214,7 +214,7 @@ fn partial_resync_resumes_inside_a_100_mb_value() {
         primary.client().call(&["SET", "large", &"x".repeat(100_000_000)]);
         eventually("the link was cut", || !proxy.is_armed());
         let has_it = || replica.client().run("STRLEN large").to_string() == "(integer) 100000000";
-        eventually("it arrives", has_it);
+        eventually("the replica has the value", has_it);
         expect_equal(&primary, &[&replica]);
         assert_eq!(number(&primary, "sync_full"), 1, "{kinds:?}");
         assert_eq!(number(&primary, "sync_partial_ok"), 1);

@@ -45,7 +45,7 @@ fn replica_gets_a_full_sync_and_then_the_stream() {
             assert_eq!(number(&primary, "sync_full"), 1);
             assert_eq!(info(&replica, "role"), "slave");
             let state = format!("port={},state=online", replica.port());
-            eventually("it is online", || info(&primary, "slave0").contains(&state));
+            eventually("the replica is online", || info(&primary, "slave0").contains(&state));
         }
     }
 }
@@ -190,7 +190,7 @@ fn replica_keeps_expired_keys_until_the_primary_deletes_them() {
         client.run("SET long 1 EX 1000");
         settle(&primary, &[&replica]);
         let mut reader = replica.client();
-        eventually("it is hidden", || reader.run("GET short").is_null());
+        eventually("the replica hides the expired key", || reader.run("GET short").is_null());
         // The replica keeps the key until the primary deletes it.
         assert_eq!(reader.run("DBSIZE").to_string(), "(integer) 2");
         // Each node reads its own clock, at different moments.
@@ -224,7 +224,7 @@ fn replica_reloads_its_dataset_while_replicating() {
             let is_quiet = || info(&replica, "aof_rewrite_in_progress") == "0";
             eventually("the file is complete", is_quiet);
             // The reload's snapshot may have to wait for another snapshot.
-            eventually("it is loaded", || replica.client().run(command).is_ok());
+            eventually("the reload succeeds", || replica.client().run(command).is_ok());
         }
     });
     expect_equal(&primary, &[&replica]);
@@ -244,7 +244,7 @@ fn keys_that_expire_before_a_reload_are_deleted_on_replicas() {
     settle(&primary, &[&replica]);
     assert!(client.run("DEBUG RELOAD").is_ok());
     client.run("DEBUG SET-ACTIVE-EXPIRE 1");
-    eventually("it is gone everywhere", || {
+    eventually("the key is deleted on both nodes", || {
         [&primary, &replica].iter().all(|node| node.client().run("DBSIZE").int() == 1)
     });
     expect_equal(&primary, &[&replica]);

@@ -34,7 +34,7 @@ fn writable_replica_expires_its_local_keys_itself() {
         eventually("one local key with a TTL is tracked", || {
             info(&replica, "slave_expires_tracked_keys") == "1"
         });
-        eventually("they are counted", || info(&replica, "expired_keys") == "3");
+        eventually("the expired keys are counted", || info(&replica, "expired_keys") == "3");
         assert_eq!(
             below.client().run("DBSIZE").to_string(),
             "(integer) 3",

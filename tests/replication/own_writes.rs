@@ -39,7 +39,7 @@ fn expect_reloaded(node: &mut TestServer) {
     let before = state(node);
     node.kill();
     node.restart();
-    eventually("it is loaded", || info(node, "loading") == "0");
+    eventually("the AOF is loaded", || info(node, "loading") == "0");
     assert_eq!(state(node), before);
     assert_eq!(info(node, "role"), "master");
 }
@@ -93,7 +93,9 @@ fn replica_local_writes_survive_a_crash() {
         // One local key expires and one stays.
         is(&mut own, "SET short value PX 1", "OK");
         is(&mut own, "SET long value EX 100000", "OK");
-        eventually("it is removed", || info(&replica, "slave_expires_tracked_keys") == "1");
+        eventually("the short-lived key is deleted", || {
+            info(&replica, "slave_expires_tracked_keys") == "1"
+        });
         expect_reloaded(&mut replica);
         let mut own = replica.client();
         is(&mut own, "GET shared", "7");
@@ -109,7 +111,7 @@ fn element_popped_by_a_blocked_client_stays_gone_after_a_crash() {
     let mut replica = replica_of(&primary, &[]);
     let mut waiting = replica.client();
     waiting.send(&encode(&["BLPOP", "queue", "0"])).expect("it reads");
-    eventually("it waits", || info(&replica, "blocked_clients") == "1");
+    eventually("the client is blocked", || info(&replica, "blocked_clients") == "1");
     let mut stream = primary.client();
     // One pipeline: the blocked client must be served before the second command runs.
     let commands = [vec!["RPUSH", "queue", "a"], vec!["LPUSH", "queue", "b"]];
@@ -186,7 +188,9 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
             let mut client = replica.client();
             if round == 1 {
                 tell(&replica, "CONFIG SET appendonly no");
-                eventually("it is turned off", || info(&replica, "aof_current_size").is_empty());
+                eventually("the AOF is turned off", || {
+                    info(&replica, "aof_current_size").is_empty()
+                });
                 tell(&replica, "CONFIG SET appendonly yes");
             } else {
                 assert!(!client.run("BGREWRITEAOF").is_error());
@@ -232,7 +236,7 @@ fn acknowledged_local_writes_survive_a_crash() {
             writers.into_iter().map(|writer| writer.join().expect("a writer")).collect::<Vec<_>>()
         });
         replica.restart();
-        eventually("it is loaded", || info(&replica, "loading") == "0");
+        eventually("the AOF is loaded", || info(&replica, "loading") == "0");
         let mut client = replica.client();
         for (id, counted) in counted.into_iter().enumerate() {
             let found: i64 = client.run(&format!("INCR own:{id}")).int() - 1;

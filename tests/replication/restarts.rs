@@ -9,7 +9,7 @@ use crate::nodes::{expect_equal, fill, follow, info, number, settle, start};
 fn save_and_end(node: &mut TestServer) {
     let save = support::encode(&["SHUTDOWN", "SAVE"]);
     node.client().send(&save).expect("the server reads");
-    eventually("it ends", || node.is_gone());
+    eventually("the node exits", || node.is_gone());
     node.stop();
 }
 
@@ -69,11 +69,11 @@ fn restarted_cluster_replica_does_a_partial_resync() {
         let meet = format!("CLUSTER MEET 127.0.0.1 {}", primary.port());
         assert!(replica.client().run(&meet).is_ok());
         let replicate = format!("CLUSTER REPLICATE {id}");
-        eventually("it replicates", || replica.client().run(&replicate).is_ok());
+        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
         assert!(primary.client().run("SET before 1").is_ok());
         settle(primary, &[&replica]);
         let knows_it = || nodes_seen_by(primary).iter().any(|node| node.has_flag("slave"));
-        eventually("it is known", knows_it);
+        eventually("the primary knows the replica", knows_it);
         let copies = number(primary, "sync_full");
         save_and_end(&mut replica);
         assert!(primary.client().run("SET missed 1").is_ok());

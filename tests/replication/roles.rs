@@ -119,7 +119,9 @@ fn impossible_failover_is_rejected_or_aborted() {
     assert_eq!(info(&primary, "master_failover_state"), "waiting-for-sync");
     let mut writer = primary.client();
     writer.send(b"SET k x\r\n").expect("the server reads");
-    eventually("it waits", || primary.client().run("CLIENT LIST").text().contains("flags=b"));
+    eventually("the writer is paused", || {
+        primary.client().run("CLIENT LIST").text().contains("flags=b")
+    });
     tell(&primary, "FAILOVER ABORT");
     assert_eq!(info(&primary, "master_failover_state"), "no-failover");
     assert!(writer.read().expect("a reply").is_ok());

@@ -25,7 +25,7 @@ fn ask(node: &TestServer, words: &[&str]) -> Client {
 }
 
 fn ends(node: &mut TestServer) {
-    eventually("it ends", || node.is_gone());
+    eventually("the node exits", || node.is_gone());
 }
 
 const CALLED_OFF: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
@@ -35,7 +35,9 @@ fn shutdown_waits_for_replicas_to_catch_up() {
     for kind in [Redis, Redpoll] {
         let (mut primary, replica) = behind(kind, &["--shutdown-timeout", "1000"]);
         let mut first = ask(&primary, &["SHUTDOWN"]);
-        eventually("it waits", || !info(&primary, "shutdown_in_milliseconds").is_empty());
+        eventually("the shutdown is pending", || {
+            !info(&primary, "shutdown_in_milliseconds").is_empty()
+        });
         let mut second = ask(&primary, &["SHUTDOWN", "NOW"]);
         assert_eq!(primary.client().run("GET k").text(), "new");
         let mut writer = ask(&primary, &["SET", "k", "newest"]);
@@ -54,7 +56,9 @@ fn shutdown_waits_for_replicas_to_catch_up() {
         assert_eq!(info(&primary, "shutdown_in_milliseconds"), "");
 
         let waiting = ask(&primary, &["SHUTDOWN", "NOSAVE"]);
-        eventually("it waits", || !info(&primary, "shutdown_in_milliseconds").is_empty());
+        eventually("the shutdown is pending", || {
+            !info(&primary, "shutdown_in_milliseconds").is_empty()
+        });
         replica.resume();
         ends(&mut primary);
         drop(waiting);
@@ -92,13 +96,13 @@ fn shutdown_on_a_signal_obeys_the_settings() {
         let (mut primary, replica) = behind(kind, &["--shutdown-timeout", "1000"]);
         primary.signal("TERM");
         let waits = |primary: &TestServer| !info(primary, "shutdown_in_milliseconds").is_empty();
-        eventually("it waits", || waits(&primary));
+        eventually("the shutdown is pending", || waits(&primary));
         primary.signal("TERM");
         eventually("both signals are logged", || primary.log().matches("SIGTERM").count() == 2);
         assert!(primary.client().run("SHUTDOWN ABORT").is_ok(), "a second SIGTERM changes nothing");
         assert!(!waits(&primary));
         primary.signal("INT");
-        eventually("it waits", || waits(&primary));
+        eventually("the shutdown is pending", || waits(&primary));
         primary.signal("INT");
         ends(&mut primary);
         replica.resume();
@@ -139,7 +143,7 @@ fn final_save_does_not_wait_for_a_full_sync() {
     primary.stop();
     primary.restart();
     let loaded = || primary.client().run("DBSIZE").to_string() == "(integer) 48";
-    eventually("it is loaded", loaded);
+    eventually("the snapshot is loaded", loaded);
 }
 
 #[test]

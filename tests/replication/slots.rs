@@ -29,7 +29,7 @@ fn cluster() -> (TestCluster, Vec<TestServer>) {
     for replica in &replicas {
         tell(replica, &format!("CLUSTER MEET 127.0.0.1 {}", first.port()));
         let replicate = format!("CLUSTER REPLICATE {id}");
-        eventually("it replicates", || replica.client().run(&replicate).is_ok());
+        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     }
     tell(first, "CONFIG SET appendonly yes");
     eventually("the AOF is created", || {

@@ -29,7 +29,7 @@ fn cluster(other: Kind, replica: Kind) -> (TestCluster, TestServer) {
     let id = first.client().run("CLUSTER MYID").text();
     assert!(replica.client().run(&format!("CLUSTER MEET 127.0.0.1 {}", first.port())).is_ok());
     let replicate = format!("CLUSTER REPLICATE {id}");
-    eventually("it replicates", || replica.client().run(&replicate).is_ok());
+    eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     assert!(first.client().call(&["SET", KEY, "value"]).is_ok());
     settle(first, &[&replica]);
     let knows = |node: &&TestServer| nodes_seen_by(node).iter().any(|node| node.has_flag("slave"));
@@ -74,7 +74,7 @@ fn a_primary_that_comes_back_with_its_data_or_without_replicas_serves() {
     let serves = |node: &TestServer, expected: &str| {
         node.client().call(&["GET", KEY]).to_string() == expected
     };
-    eventually("it serves what it has saved", || serves(&cluster.nodes[0], "\"value\""));
+    eventually("the node serves its saved data", || serves(&cluster.nodes[0], "\"value\""));
     settle(&cluster.nodes[0], &[&replica]);
     assert_eq!(info(&cluster.nodes[0], "role"), "master");
 

@@ -106,7 +106,9 @@ fn replica_that_cannot_read_the_rdb_version_retries() {
     client.run("HSET h f1 v f2 v");
     client.run("HPEXPIRE h 99999999 FIELDS 1 f1");
     follow(&replica, primary.port());
-    eventually("it refuses", || replica.log().contains("Can't handle RDB format version 12"));
+    eventually("the replica rejects the RDB version", || {
+        replica.log().contains("Can't handle RDB format version 12")
+    });
     client.run("HPERSIST h FIELDS 1 f1");
     expect_equal(&primary, &[&replica]);
 }

@@ -133,7 +133,7 @@ fn long_script_in_a_transaction_does_not_block_other_clients() {
         client.call(&["EVAL", "while redis.call('get', KEYS[1]) == '2' do end", "1", "mine"]);
         client.send(&encode(&["EXEC"])).expect("sent");
         let mut other = server.client();
-        eventually("it is busy", || show(&other.run("GET mine")) == BUSY);
+        eventually("the script is busy", || show(&other.run("GET mine")) == BUSY);
         assert_eq!(show(&other.run("PING")), "+PONG");
         assert_eq!(show(&other.run("SCRIPT KILL")), "+OK");
         let replies = reply(&mut client);
@@ -194,7 +194,7 @@ fn replica_is_promoted_during_a_read_only_script() {
     let replica = start("1", &["--replicaof", "127.0.0.1", &port]);
     let mut client = replica.client();
     let is_linked = || client.run("INFO replication").text().contains("master_link_status:up");
-    eventually("it is linked", is_linked);
+    eventually("the link is up", is_linked);
     let mut caller = begin_script(&replica, &["EVAL_RO", ENDLESS, "1", "mine"], "mine");
     assert_eq!(show(&client.run("REPLICAOF NO ONE")), "+OK");
     assert!(reply(&mut caller).starts_with(KILLED));

@@ -18,9 +18,9 @@ fn killed_primary_is_replaced_and_returns_as_a_replica() {
         assert_eq!(message[2].text(), format!("m 127.0.0.1 {old} 127.0.0.1 {new}"));
     }
     let other = group.servers[1..].iter().map(TestServer::port).find(|port| *port != new);
-    eventually("the other replica follows", || follows(other.expect("two"), new));
+    eventually("the other replica is reconfigured", || follows(other.expect("two"), new));
     group.servers[0].restart();
-    eventually("the old primary follows", || follows(old, new));
+    eventually("the old primary becomes a replica", || follows(old, new));
     let promoted = format!("sentinel monitor m 127.0.0.1 {new} 2");
     assert!(group.sentinels.iter().all(|sentinel| sentinel.file().contains(&promoted)));
 }
@@ -48,7 +48,7 @@ fn sentinels_of_both_kinds_lead_and_vote_in_one_quorum() {
             let new = group.await_another(old);
             assert!(group.sentinels[0].log().contains("+elected-leader"), "{sentinels:?}");
             let other = group.servers[1..].iter().map(TestServer::port).find(|port| *port != new);
-            eventually("the other replica follows", || follows(other.expect("two"), new));
+            eventually("the other replica is reconfigured", || follows(other.expect("two"), new));
         }
     }
 }

@@ -78,7 +78,7 @@ impl Group {
             new = self.named().unwrap_or(old);
             new != old
         });
-        eventually("it takes writes", || takes_writes(new));
+        eventually("the new primary accepts writes", || takes_writes(new));
         new
     }
 }

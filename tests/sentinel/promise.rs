@@ -168,7 +168,9 @@ fn operator_forces_a_failover_after_data_loss() {
     assert!(group.servers[0].client().run("GET key").is_error_of("LOADING"));
     assert!(group.servers[0].client().run("FAILOVER GIVE-UP-DATA").is_ok());
     wait_until_kept(&group);
-    eventually("it serves", || group.servers[0].client().run("SET key value").is_ok());
+    eventually("the primary accepts writes", || {
+        group.servers[0].client().run("SET key value").is_ok()
+    });
 }
 
 /// redis-sentinel could promote any replica, so the guarantee is off and INFO shows that.

@@ -30,7 +30,7 @@ fn replica_of_a_host_name_is_redirected_whether_or_not_names_are_resolved() {
         let (primary, replica, _sentinel) =
             start(&format!("sentinel resolve-hostnames {resolves}"));
         assert!(replica.client().run(&format!("REPLICAOF localhost {}", free_port())).is_ok());
-        eventually("it replicates from the primary", || follows(replica.port(), primary.port()));
+        eventually("the replica points to the primary", || follows(replica.port(), primary.port()));
     }
 }
 
@@ -44,7 +44,7 @@ fn server_with_data_is_not_made_a_replica_of_an_empty_primary() {
     eventually("the sentinel refuses", || sentinel.log().contains("-slave-reconf-refused"));
     assert_eq!(replica.client().run("GET only").text(), "copy");
     assert!(primary.client().run("SET new data").is_ok());
-    eventually("it replicates from the primary", || follows(replica.port(), primary.port()));
+    eventually("the replica points to the primary", || follows(replica.port(), primary.port()));
 }
 
 #[test]
@@ -101,14 +101,14 @@ fn former_primary_is_demoted_although_a_sentinel_announces_it_under_another_name
     let mut listener = replica.client();
     listener.run("SUBSCRIBE __sentinel__:hello");
     for _ in 0..5 {
-        eventually("it announces", || {
+        eventually("the other sentinel sends a hello", || {
             listener.read().expect("a hello").to_string().contains(",other,")
         });
     }
     // The former primary's return is then noticed only after the other sentinel has announced it.
     assert!(sentinel.client().run("SENTINEL DEBUG publish-period 1000").is_ok());
     return_with_own_data(&mut primary, &replica, &sentinel);
-    eventually("it replicates from the new primary", || follows(primary.port(), replica.port()));
+    eventually("the old primary points to the new one", || follows(primary.port(), replica.port()));
 }
 
 #[test]
@@ -123,6 +123,8 @@ fn lone_sentinel_below_its_quorum_does_not_replace_unrelated_data() {
     let sentinel = TestSentinel::start(Kind::Redpoll, &lines);
     assert!(sentinel.client().run("SENTINEL DEBUG info-period 200 publish-period 200").is_ok());
     let decisions = ["-slave-reconf-refused", "+convert-to-slave"];
-    eventually("it decides", || decisions.iter().any(|event| sentinel.log().contains(event)));
+    eventually("the sentinel logs a decision", || {
+        decisions.iter().any(|event| sentinel.log().contains(event))
+    });
     assert!(takes_writes(real.port()) && !sentinel.log().contains("+convert-to-slave"));
 }

@@ -102,7 +102,7 @@ fn split(number: u8, kind: Kind, settings: &[&str], apart: Duration) -> Outcome 
     });
     machine.join();
     let new = named();
-    eventually("the old primary follows", || {
+    eventually("the old primary becomes a replica", || {
         machine.run(|| info(&primary)).contains("master_link_status:up")
     });
     let mut client = Client::connect(new);

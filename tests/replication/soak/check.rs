@@ -121,7 +121,7 @@ pub fn same_from_files(world: &World, loaders: &mut Loaders) {
     let kinds: &[Kind] =
         if world.is_of_one_kind() { &[Kind::Redpoll] } else { &[Kind::Redpoll, Kind::Redis] };
     for node in &world.nodes {
-        eventually("it is saved", || node.server.client().run("SAVE").is_ok());
+        eventually("the snapshot is saved", || node.server.client().run("SAVE").is_ok());
         for &kind in kinds {
             from_snapshot(&node.server, kind, loaders);
             if node.has_aof {

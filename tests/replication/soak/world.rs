@@ -142,7 +142,9 @@ impl World {
             && info(&node.server, "master_port") == port.to_string();
         if !follows {
             // REPLICAOF is rejected while a dataset is loading.
-            eventually("it follows", || ask(node, &format!("REPLICAOF 127.0.0.1 {port}")));
+            eventually("REPLICAOF is accepted", || {
+                ask(node, &format!("REPLICAOF 127.0.0.1 {port}"))
+            });
         }
     }
 
