@@ -2,7 +2,7 @@
 //! changes, and what replicas reject.
 
 mod clusters;
-mod copies;
+mod full_sync;
 mod databases;
 mod failures;
 mod gate;
