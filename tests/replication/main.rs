@@ -5,7 +5,7 @@ mod clusters;
 mod full_sync;
 mod databases;
 mod failures;
-mod gate;
+mod acknowledged_writes;
 mod gates;
 mod limits;
 mod nodes;
