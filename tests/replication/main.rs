@@ -6,7 +6,7 @@ mod full_sync;
 mod databases;
 mod failures;
 mod acknowledged_writes;
-mod gates;
+mod admission;
 mod limits;
 mod nodes;
 mod own_keys;
