@@ -9,7 +9,7 @@ mod acknowledged_writes;
 mod admission;
 mod limits;
 mod nodes;
-mod own_keys;
+mod local_keys;
 mod own_writes;
 mod proxy;
 mod restarts;
