@@ -10,7 +10,7 @@ mod admission;
 mod limits;
 mod nodes;
 mod local_keys;
-mod own_writes;
+mod local_writes;
 mod proxy;
 mod restarts;
 mod roles;
