@@ -17,7 +17,7 @@ mod roles;
 mod shutdown;
 mod slots;
 mod soak;
-mod succession;
+mod empty_primary;
 mod timed;
 
 use std::sync::atomic::{AtomicBool, Ordering};
