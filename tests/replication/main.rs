@@ -18,7 +18,7 @@ mod shutdown;
 mod slots;
 mod soak;
 mod empty_primary;
-mod timed;
+mod field_expiry;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
