@@ -9,7 +9,7 @@ mod migration;
 mod moves;
 mod saved_state;
 mod stale_replica;
-mod still_disk;
+mod stalled_disk;
 mod usage;
 
 use support::Kind::{Redis, Redpoll};
