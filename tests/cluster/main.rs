@@ -3,7 +3,7 @@
 
 mod addresses;
 mod imports;
-mod listening;
+mod pubsub;
 mod loading;
 mod migration;
 mod moves;
