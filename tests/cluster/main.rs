@@ -6,7 +6,7 @@ mod imports;
 mod pubsub;
 mod loading;
 mod migration;
-mod moves;
+mod key_migration;
 mod saved_state;
 mod stale_replica;
 mod stalled_disk;
