@@ -10,7 +10,7 @@ mod key_migration;
 mod saved_state;
 mod stale_replica;
 mod stalled_disk;
-mod usage;
+mod slot_stats;
 
 use support::Kind::{Redis, Redpoll};
 use support::{
