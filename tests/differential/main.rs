@@ -10,7 +10,7 @@ mod compare;
 mod coverage;
 mod data;
 mod encodings;
-mod figures;
+mod info_fields;
 mod known;
 mod metadata;
 mod pair;
