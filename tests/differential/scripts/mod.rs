@@ -1,7 +1,7 @@
 //! Lua scripts and functions on both servers: results, errors, and the conversion of command
 //! replies.
 
-mod drawn;
+mod random;
 
 use std::collections::HashSet;
 use std::time::Instant;
