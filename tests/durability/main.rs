@@ -9,7 +9,7 @@ mod cluster;
 mod faults;
 mod replication_user;
 mod shards;
-mod strangers;
+mod redis_replicas;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
