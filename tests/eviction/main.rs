@@ -1,7 +1,7 @@
 //! `maxmemory` on a live server: the limit holds while several connections write, whatever the
 //! policy, and refusals are those of redis-server.
 
-mod given_back;
+mod memory_release;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
