@@ -6,7 +6,7 @@ mod failover;
 mod group;
 mod many;
 mod names;
-mod promise;
+mod guarantee;
 mod repair;
 mod split;
 mod takeover;
