@@ -1,6 +1,6 @@
 //! Sentinel processes: redpoll and redis-sentinel in one quorum, monitoring servers of both kinds.
 
-mod answers;
+mod replies;
 mod deployment;
 mod failover;
 mod group;
