@@ -3,14 +3,14 @@
 
 mod addresses;
 mod imports;
-mod pubsub;
+mod key_migration;
 mod loading;
 mod migration;
-mod key_migration;
+mod pubsub;
 mod saved_state;
+mod slot_stats;
 mod stale_replica;
 mod stalled_disk;
-mod slot_stats;
 
 use support::Kind::{Redis, Redpoll};
 use support::{

@@ -7,9 +7,9 @@
 mod all_kinds;
 mod cluster;
 mod faults;
+mod redis_replicas;
 mod replication_user;
 mod shards;
-mod redis_replicas;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;

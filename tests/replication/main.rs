@@ -1,24 +1,24 @@
 //! Replication between redpoll and redis-server nodes: full syncs, broken links, chains, role
 //! changes, and what replicas reject.
 
-mod clusters;
-mod full_sync;
-mod databases;
-mod failures;
 mod acknowledged_writes;
 mod admission;
+mod clusters;
+mod databases;
+mod empty_primary;
+mod failures;
+mod field_expiry;
+mod full_sync;
 mod limits;
-mod nodes;
 mod local_keys;
 mod local_writes;
+mod nodes;
 mod proxy;
 mod restarts;
 mod roles;
 mod shutdown;
 mod slots;
 mod soak;
-mod empty_primary;
-mod field_expiry;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

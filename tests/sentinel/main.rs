@@ -1,12 +1,12 @@
 //! Sentinel processes: redpoll and redis-sentinel in one quorum, monitoring servers of both kinds.
 
-mod replies;
 mod deployment;
 mod failover;
 mod group;
+mod guarantee;
 mod many;
 mod names;
-mod guarantee;
 mod repair;
+mod replies;
 mod split;
 mod takeover;
