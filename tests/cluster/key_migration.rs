@@ -89,8 +89,8 @@ fn redis_cli_fixes_a_migration_whose_replies_were_lost() {
         tell(source, &format!("MIGRATE 127.0.0.1 {} {key} 0 5000 COPY", target.port()));
     }
     let address = format!("127.0.0.1:{}", source.port());
-    let (mended, output) = redis_cli(&["--cluster", "fix", &address]);
-    assert!(mended, "{output}");
+    let (is_fixed, output) = redis_cli(&["--cluster", "fix", &address]);
+    assert!(is_fixed, "{output}");
     let (good, output) = redis_cli(&["--cluster", "check", &address]);
     assert!(good && output.contains("[OK] All 16384 slots covered."), "{output}");
     let counts = cluster.nodes.iter().map(|node| node.client().run("DBSIZE"));
@@ -193,10 +193,10 @@ fn migrate_blocks_only_clients_that_need_its_keys() {
     tell(&source, "SET leaving value");
     let (mut mover, mut reader) = (source.client(), source.client());
     mover.send(format!("MIGRATE 127.0.0.1 {port} leaving 0 600000\r\n").as_bytes()).expect("sent");
-    let (mut courier, _) = target.accept().expect("it comes");
+    let (mut connection, _) = target.accept().expect("it comes");
     reader.send(b"EXISTS leaving\r\n").expect("sent");
     (0..50).for_each(|_| tell(&source, "SET staying value"));
-    std::io::Write::write_all(&mut courier, b"+OK\r\n+OK\r\n").expect("SELECT and RESTORE");
+    std::io::Write::write_all(&mut connection, b"+OK\r\n+OK\r\n").expect("SELECT and RESTORE");
     assert!(mover.read().expect("an answer").is_ok());
     assert_eq!(
         reader.read().expect("an answer"),

@@ -99,7 +99,7 @@ impl Cluster {
 
     pub fn wait_until_kept(&self) {
         let is_kept = until(PATIENCE, || self.is_kept());
-        assert!(is_kept, "the shard does not keep its word:\n{}", self.state());
+        assert!(is_kept, "the durability guarantee is not active:\n{}", self.state());
     }
 
     /// Each member's view of the shard, for failure messages.

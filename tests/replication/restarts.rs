@@ -74,14 +74,14 @@ fn restarted_cluster_replica_does_a_partial_resync() {
         settle(primary, &[&replica]);
         let knows_it = || nodes_seen_by(primary).iter().any(|node| node.has_flag("slave"));
         eventually("the primary knows the replica", knows_it);
-        let copies = number(primary, "sync_full");
+        let full_syncs = number(primary, "sync_full");
         save_and_end(&mut replica);
         assert!(primary.client().run("SET missed 1").is_ok());
         replica.restart();
         settle(primary, &[&replica]);
         assert_eq!(info(&replica, "role"), "slave");
         assert_eq!(replica.client().run("DBSIZE").to_string(), "(integer) 2");
-        assert_eq!(number(primary, "sync_full"), copies, "{:?}", replica.kind());
+        assert_eq!(number(primary, "sync_full"), full_syncs, "{:?}", replica.kind());
         assert_eq!(number(primary, "sync_partial_ok"), 1);
     }
 }

@@ -29,7 +29,7 @@ struct Arg {
     children: Vec<Arg>,
 }
 
-/// One command or subcommand: its words and what may follow them.
+/// The name and argument grammar of one command or subcommand.
 #[derive(Clone, Debug)]
 pub struct Grammar {
     /// `get` or `object|encoding`.
