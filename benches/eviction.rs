@@ -90,7 +90,7 @@ fn traces(keys: u64, requests: usize) -> Vec<Trace> {
     traces
 }
 
-/// A cache of `capacity` keys; what it keeps is up to the policy.
+/// A cache of `capacity` keys under one eviction policy.
 struct Cache<'a> {
     keyspace: Keyspace,
     policy: &'a Policy,

@@ -62,7 +62,7 @@ fn set(held: &mut Held<'_>, key: &Key<'_>) {
 
 fn get(held: &mut Held<'_>, key: &Key<'_>) {
     let text = held.string(key).expect("a string").expect("present");
-    // What a reply does: copy the value.
+    // Copy the value, as a reply would.
     let mut out = [0u8; 64];
     out.copy_from_slice(text.text(&mut itoa::Buffer::new()));
     black_box(out);

@@ -26,7 +26,7 @@ fn main() {
     }
 }
 
-/// What the allocator has given out.
+/// The allocator's allocated bytes.
 fn resident() -> usize {
     tikv_jemalloc_ctl::epoch::advance().expect("jemalloc keeps statistics");
     tikv_jemalloc_ctl::stats::allocated::read().expect("jemalloc keeps statistics")

@@ -12,7 +12,7 @@ fn length(number: u64) -> Vec<u8> {
     [&[0x81][..], &number.to_be_bytes()].concat()
 }
 
-/// Runs commands that may be refused but must be answered, and reloads what they leave.
+/// Runs commands that may fail but must get a reply, then checks that the data survives a reload.
 fn exercise(client: &mut Client, commands: &str) {
     commands.split(", ").for_each(|command| drop(client.run(command)));
     let before = digest(client);

@@ -18,7 +18,7 @@ const SLOTS: usize = 100;
 const COUNT: &str =
     "redis.call('HSET', KEYS[2], 'count', ARGV[1]) return redis.call('INCR', KEYS[1])";
 
-/// What `moving_client.py` does, through the `redis` crate.
+/// The workload of `moving_client.py`, on the `redis` crate.
 struct Application {
     link: ClusterConnection,
     is_patient: bool,
@@ -57,7 +57,7 @@ impl Application {
         let done = self.ask(|link| {
             let mut transaction = redis::pipe();
             transaction.atomic().incr(key("a"), 1).incr(key("b"), 1);
-            // MULTI and what is queued are answered before EXEC.
+            // Skip the replies to MULTI and to the queued commands.
             let done = link.req_packed_commands(&transaction.get_packed_pipeline(), 3, 1)?;
             <(i64, i64)>::from_redis_value(&done[0])
         });

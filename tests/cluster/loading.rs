@@ -1,4 +1,4 @@
-//! What the cluster shows while a node loads its data.
+//! The cluster's view of a node that is loading its data.
 
 use support::Kind::Redpoll;
 use support::{Kind, TestCluster, TestServer, eventually, wait_until_up};

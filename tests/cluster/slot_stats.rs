@@ -32,7 +32,7 @@ fn slot_stats_report_the_usage_of_a_slot() {
         assert!(!client.run(line).is_error_of("ERR"), "{line}");
     }
     let told = figures(third, slot);
-    // What Valkey counts.
+    // These are the byte counts that Valkey reports.
     assert_eq!((told["network-bytes-in"], told["network-bytes-out"]), (31 + 60, 5 + 5 + 9 + 9));
     assert!(told["key-count"] == 1 && told["memory-bytes"] > 0);
     assert!(

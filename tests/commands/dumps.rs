@@ -14,7 +14,7 @@ fn dump(server: &mut Runner, key: &str) -> Vec<u8> {
     payload.to_vec()
 }
 
-/// Runs RESTORE; its reply.
+/// Runs RESTORE and returns its reply.
 fn restore(server: &mut Runner, key: &str, ttl: &str, payload: &[u8], options: &str) -> String {
     let mut args = vec![b"RESTORE", key.as_bytes(), ttl.as_bytes(), payload];
     args.extend(options.split_whitespace().map(str::as_bytes));

@@ -16,7 +16,7 @@ const ADDRESSES: [&str; 4] = ["bind", "port", "cluster-announce-", "replica-anno
 /// Settings that lock the test out if it loses its connection. They are only tried one by one.
 const LOCKING: [&str; 3] = ["maxclients", "requirepass", "masterauth"];
 
-/// In so many rounds of combinations the test waits for the timers.
+/// The number of rounds in which the test also waits for the timers.
 const ROUNDS_WITH_TIMERS: usize = 4;
 
 /// Tried on every setting, together with the bounds and choices that the setting itself names.

@@ -45,7 +45,7 @@ const DIFFERENCES: [(&str, &str, &str); 6] = [
     ("oom-score-adj-values", "900 1 ", "the oracle takes a missing number for zero"),
 ];
 
-/// What Valkey calls settings that Redis 7.0 has under other names.
+/// Valkey's names for settings that Redis 7.0 has under other names.
 const NEWER_NAMES: [&str; 4] = [
     "primaryauth",
     "primaryuser",
@@ -143,7 +143,7 @@ impl Pair {
         })
     }
 
-    /// CONFIG SET on both sides; the two replies.
+    /// Runs CONFIG SET on both sides and returns the two replies.
     fn set(&mut self, pairs: &[(&str, &str)]) -> [String; 2] {
         let words = pairs.iter().flat_map(|(name, value)| [*name, *value]);
         let words: Vec<&str> = ["CONFIG", "SET"].into_iter().chain(words).collect();

@@ -4,7 +4,7 @@
 use support::{Client, TestServer, encode, eventually};
 
 const VALUE_BYTES: usize = 15_000;
-/// So many values make a reply of 600 MB.
+/// This many values make a reply of 600 MB.
 const REPEATS: usize = 40_000;
 const PEAK_BYTES_MAX: u64 = 300 << 20;
 

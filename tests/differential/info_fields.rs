@@ -60,7 +60,7 @@ fn be_busy(server: &TestServer) {
         drop(client.run(line));
     }
     eventually("the key has expired", || value(server, "expired_keys") == "1");
-    // Redis frees what consists of few blocks at once, and a list of many elements does.
+    // Redis frees a value with few allocations synchronously, even a long list, so use a set.
     let members = (0..10_000).map(|member| member.to_string());
     let set: Vec<String> = ["SADD", "set"].map(str::to_owned).into_iter().chain(members).collect();
     drop(client.call(&set));
@@ -71,7 +71,7 @@ fn be_busy(server: &TestServer) {
 #[test]
 fn resetstat_resets_the_same_fields_as_on_redis() {
     let Some(pair) = Pair::start() else { return };
-    // What is above zero before CONFIG RESETSTAT, and after it.
+    // The fields that are positive before and after CONFIG RESETSTAT.
     let reset = |server: &TestServer| {
         be_busy(server);
         let before = raised(server);

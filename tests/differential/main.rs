@@ -1,10 +1,10 @@
-//! Generated scripts, run on redis-server and on redpoll: every reply and everything stored must be
-//! equal, and so must what both say about their commands.
+//! The differential test. Generated scripts run on redis-server and on redpoll; all replies, the
+//! stored data and the command metadata must be equal.
 //!
-//! By default the same scripts run everywhere, as many of them as there is time for.
-//! `REDPOLL_DIFF_SECONDS` sets how long scripts run, however many these are, `REDPOLL_DIFF_SEED`
-//! where the seeds start (default 1). The scripts' grammar is read from the reference's COMMAND
-//! DOCS and restricted to the commands that the server under test lists.
+//! By default every machine runs the same scripts, as many as fit in the time limit.
+//! `REDPOLL_DIFF_SECONDS` sets the duration and lifts the limit on their number.
+//! `REDPOLL_DIFF_SEED` sets the first seed (1). The grammar comes from the reference's COMMAND
+//! DOCS, restricted to the commands that the server under test lists.
 
 mod compare;
 mod coverage;
@@ -31,7 +31,7 @@ use support::{Kind, TestServer, grammar, start_oracle};
 /// limit keeps a fast machine from trying seeds that other machines never reach.
 const DEFAULT_SECONDS: u64 = 8;
 const DEFAULT_SCRIPTS: u64 = 60;
-/// A run of so many scripts has every command accepted at least once.
+/// In a run of at least this many scripts, every command must be accepted at least once.
 const SCRIPTS_ENOUGH: u64 = 300;
 
 /// The limits of one run.

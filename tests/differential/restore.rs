@@ -15,7 +15,7 @@ const PAYLOADS_MIN: u64 = 100;
 const PAYLOADS_MAX: u64 = 2000;
 /// Version and checksum.
 const FOOTER_BYTES: usize = 10;
-/// What a few damaged values may cost.
+/// The limit on the server's resident memory after all corrupted payloads.
 const MEMORY_MAX: u64 = 600 << 20;
 
 /// Commands that make one value of every type and encoding, under the key `k`.
@@ -142,7 +142,7 @@ fn damaged(rng: &mut Rng, payloads: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = payloads[rng.usize(..payloads.len())].clone();
     bytes.truncate(bytes.len() - FOOTER_BYTES);
     for _ in 0..rng.usize(1..4) {
-        // Lengths and headers stand at the start.
+        // Lengths and headers are near the start.
         let near = if rng.bool() { bytes.len().min(24) } else { bytes.len() };
         let at = rng.usize(..near.max(1));
         match rng.u32(..8) {

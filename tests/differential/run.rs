@@ -13,15 +13,15 @@ use crate::known::Known;
 use crate::pair::{Mode, Pair};
 use support::script::{How, Step};
 
-/// What both servers replied.
+/// The replies of the reference and the subject.
 pub type Replies = (Value, Value);
 
-/// The same, to be shown.
+/// The two replies as text.
 pub type Shown = (String, String);
 
 /// A server that does not reply within this time is considered hung.
 const SILENCE: Duration = Duration::from_secs(120);
-/// What expires must be gone after that.
+/// The time within which an expired key must be deleted.
 const EXPIRY_LIMIT: Duration = Duration::from_secs(120);
 
 /// A connection to each server.
@@ -317,7 +317,7 @@ fn changes(other: &mut Both) -> io::Result<(i64, i64)> {
     Ok((count(&reference), count(&subject)))
 }
 
-/// The key that an event says has expired.
+/// The key of an `expired` event.
 fn expired_key(event: &str) -> Option<String> {
     let (channel, key) = event.split_once('=')?;
     channel.ends_with(":expired\"").then(|| key.trim_matches('"').to_owned())

@@ -1,4 +1,4 @@
-//! What a user with only a replica's permissions can do to a shard.
+//! The effect on a shard of a user that has only a replica's permissions.
 
 use support::{Client, TestServer, Value, encode, eventually};
 

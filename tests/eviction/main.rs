@@ -151,7 +151,7 @@ fn volatile_policies_refuse_writes_when_nothing_volatile_is_left() {
     }
 }
 
-/// A connection that is sending an argument of a little more than so many bytes.
+/// A connection that has sent `bytes` of a slightly longer argument.
 fn hoarder(server: &TestServer, bytes: usize, protected: bool) -> Client {
     let mut client = server.client();
     if protected {

@@ -5,8 +5,8 @@ use support::{TestServer, encode, eventually};
 const KEYS: usize = 100_000;
 const PIPELINE: usize = 1000;
 
-/// Resident bytes with so many keys of 500 bytes, written through several connections, so that
-/// every worker has had its part.
+/// Writes keys of 500 bytes through several connections, so that every worker allocates. Returns
+/// the resident bytes.
 fn fill(server: &TestServer) -> u64 {
     let value = "v".repeat(500);
     let mut clients: Vec<_> = (0..4).map(|_| server.client()).collect();

@@ -10,7 +10,7 @@ use support::{
 
 const READY: &str = "Ready to accept connections";
 
-/// Links `name` in the directory to the binary; the path of the link.
+/// Creates a link `name` to the binary in the directory, and returns its path.
 fn link(directory: &Path, name: &str) -> String {
     let path = directory.join(name);
     symlink(binary(), &path).expect("a link");

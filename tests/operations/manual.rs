@@ -45,7 +45,7 @@ fn recipes(manual: &str) -> BTreeMap<&str, String> {
     found
 }
 
-/// Runs a recipe; what it has printed if it fails.
+/// Runs a recipe. On failure, the error holds its output.
 fn run(recipe: &str) -> Result<(), String> {
     let folder = tempfile::tempdir().expect("a folder");
     let ours = Path::new(env!("CARGO_BIN_EXE_redpoll")).parent().expect("a folder");
@@ -54,7 +54,7 @@ fn run(recipe: &str) -> Result<(), String> {
     shell.args(["300", "unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"]);
     shell.args(["--mount-proc", "bash", "-c", &format!("{PRELUDE}{recipe}")]);
     shell.current_dir(folder.path()).env("PATH", path).stdin(Stdio::null());
-    // Files, not pipes: what was started in the background has them open, too.
+    // Use files, not pipes: background processes would keep a pipe open.
     let log = folder.path().join("printed");
     let printed = fs::File::create(&log).expect("a file");
     shell.stdout(printed.try_clone().expect("a file")).stderr(printed);

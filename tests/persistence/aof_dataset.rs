@@ -1,4 +1,4 @@
-//! A dataset of every type, and the digest that tells whether two are the same.
+//! A dataset of every type, and helpers for AOF tests.
 
 pub use support::digest;
 use support::{Client, TestServer, eventually};

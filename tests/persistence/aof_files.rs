@@ -12,7 +12,7 @@ use crate::aof_dataset::{add, digest, files, fill, info, rewrite};
 pub const ALWAYS: [&str; 6] =
     ["--appendonly", "yes", "--appendfsync", "always", "--enable-debug-command", "yes"];
 
-/// Changes keys of several types in several databases until it is told to stop.
+/// Changes keys of several types in several databases until `stop` is set.
 fn churn(port: u16, seed: u64, stop: &AtomicBool) {
     let mut client = Client::connect(port);
     let mut rng = fastrand::Rng::with_seed(seed);

@@ -28,7 +28,7 @@ fn make_room(server: &TestServer) {
     assert!(done, "{told}");
 }
 
-/// A connection that notices when it is not answered because the disk is full.
+/// A connection that detects when its reply is withheld because the disk is full.
 struct Writer {
     client: Client,
     other: Client,
@@ -51,8 +51,7 @@ impl Writer {
     }
 }
 
-/// Sets keys until one is refused, or not answered because the disk is full; how many were
-/// acknowledged.
+/// Sets keys until the disk is full, and returns the number of acknowledged writes.
 fn fill(server: &TestServer) -> usize {
     let value = "v".repeat(1000);
     let mut writer = Writer::connect(server);

@@ -26,7 +26,7 @@ fn a_crash_during_a_save_leaves_the_old_file() {
         client.run("BGSAVE");
         server.kill();
         let left = fs::read(&file).expect("a snapshot");
-        // It may have been complete already; then it is a whole one.
+        // The save may have finished before the kill. The new file is then complete.
         kept += i64::from(left != saved);
         server.restart();
     }

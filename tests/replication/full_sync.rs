@@ -224,7 +224,7 @@ fn full_sync_sets_rdb_last_load_keys_loaded() {
 
 #[test]
 fn functions_are_replicated_by_full_sync_and_stream() {
-    // It writes nothing, so a replica may call it.
+    // The function is read-only, so a replica may call it.
     let source = |name: &str| {
         let function = "flags={'no-writes'}, callback=function() return 1 end";
         format!("#!lua name={name}\nredis.register_function{{function_name='{name}', {function}}}")

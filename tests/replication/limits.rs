@@ -33,7 +33,7 @@ fn write_megabytes(node: &TestServer, count: usize) {
     }
 }
 
-/// The limit is reached soon; the backlog is smaller.
+/// A low hard limit, which is still above the backlog size.
 const HARD_LIMIT: [&str; 2] = ["--client-output-buffer-limit", "replica 2mb 0 0"];
 
 fn client_of_replica(primary: &TestServer) -> String {

@@ -60,7 +60,7 @@ pub fn wait_until_linked(replica: &TestServer) {
     eventually("the link is up", || is_linked(replica));
 }
 
-/// Waits until the primary has so many replicas to which it sends its stream.
+/// Waits until the primary has `count` online replicas.
 #[track_caller]
 pub fn wait_until_online(primary: &TestServer, count: usize) {
     eventually("replicas are online", || {

@@ -71,7 +71,7 @@ fn failover_command_swaps_primary_and_replica() {
         });
         wait_until_linked(old);
         assert_eq!(info(old, "master_failover_state"), "no-failover");
-        // What CONFIG REWRITE would write.
+        // This is the value that CONFIG REWRITE would write.
         let named = |node: &TestServer| {
             node.client().run("CONFIG GET replicaof").items().pop().map(|value| value.text())
         };

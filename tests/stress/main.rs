@@ -16,7 +16,7 @@ const BALANCE: i64 = 1_000;
 const MOVERS: u64 = 3;
 const COUNTERS: u64 = 3;
 
-/// What the connections of a run have in common.
+/// The state shared by the connections of a run.
 struct Run {
     port: u16,
     seed: u64,
@@ -56,7 +56,7 @@ fn run(act: impl FnOnce(&Run)) {
     assert_eq!(server.client().run("PING").to_string(), "+PONG");
 }
 
-/// Sends commands at once; their replies.
+/// Sends the commands as one pipeline and returns their replies.
 fn pipeline(client: &mut Client, lines: &[String]) -> Vec<Value> {
     let words = |line: &String| encode(&line.split(' ').collect::<Vec<_>>());
     let bytes: Vec<u8> = lines.iter().flat_map(words).collect();
@@ -68,7 +68,7 @@ fn number(value: &Value) -> i64 {
     value.text().parse().expect("a number")
 }
 
-/// Moves amounts between accounts; how many transactions ran.
+/// Moves amounts between accounts, and returns the number of transactions.
 fn move_amounts(run: &Run, actor: u64) -> u64 {
     let (mut rng, mut client, mut moved) = (run.rng(actor), run.client(), 0);
     while moved == 0 || run.goes_on() {
@@ -107,7 +107,7 @@ fn audit(run: &Run, actor: u64) {
     }
 }
 
-/// Adds one with WATCH; how often that worked.
+/// Increments a counter with WATCH, and returns the number of successes.
 fn count_up(run: &Run, actor: u64) -> u64 {
     let (mut rng, mut client, mut added) = (run.rng(actor), run.client(), 0);
     while added == 0 || run.goes_on() {

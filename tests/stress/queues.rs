@@ -15,7 +15,7 @@ const QUEUES: [&str; 4] = ["in", "q1", "q2", "out"];
 /// Producers pause while more than this many elements are queued.
 const BACKLOG_MAX: i64 = 200;
 
-/// Pushes `producer:queue:number`; the elements.
+/// Pushes elements of the form `producer:queue:number`, and returns them.
 fn produce(run: &Run, producer: u64) -> Vec<String> {
     let (mut rng, mut client, mut pushed) = (run.rng(producer), run.client(), Vec::new());
     let mut numbers = [0; QUEUES.len()];
@@ -53,7 +53,7 @@ fn is_over(run: &Run, client: &mut Client) -> bool {
     run.done.load(Ordering::SeqCst) && client.run("EXISTS in q1 q2 out").int() == 0
 }
 
-/// Moves what comes into the first queue to the last.
+/// Moves elements from the first queue to the last.
 fn relay(run: &Run, actor: u64) {
     let (mut rng, mut client) = (run.rng(actor), run.client());
     while !is_over(run, &mut client) {
@@ -62,7 +62,7 @@ fn relay(run: &Run, actor: u64) {
     }
 }
 
-/// Pops; the elements in their order.
+/// Pops elements and returns them in order.
 fn consume(run: &Run, actor: u64) -> Vec<String> {
     let (mut rng, mut client, mut popped) = (run.rng(actor), run.client(), Vec::new());
     client.run(&format!("CLIENT SETNAME consumer{actor}"));

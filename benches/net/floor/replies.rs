@@ -4,7 +4,7 @@
 /// The reply to a two-argument request such as GET: a value of 64 bytes.
 const VALUE: &[u8] = b"$64\r\nvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvv\r\n";
 
-/// Where a connection's requests begin and end.
+/// The request boundaries of one connection.
 #[derive(Default)]
 pub struct Requests {
     /// The lines received of an incomplete request.

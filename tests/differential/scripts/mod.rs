@@ -19,7 +19,7 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter(|line| !line.is_empty() && !line.starts_with("# "))
 }
 
-/// A reply without what differs between any two servers: the addresses of values.
+/// A reply with memory addresses masked, because they differ between any two servers.
 fn show(value: &Value) -> String {
     let text = value.to_string();
     let mut parts = text.split("0x");

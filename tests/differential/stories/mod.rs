@@ -154,7 +154,7 @@ impl Stage<'_> {
 
 const CLOSED: &str = "closed";
 
-/// The next reply or message, without what differs between any two servers.
+/// The next reply or message, with server-specific parts masked.
 fn read(client: &mut Client) -> Option<String> {
     let value = match client.read() {
         Ok(value) => value,

@@ -160,7 +160,7 @@ fn from_log(node: &Node, kind: Kind, loaders: &mut Loaders) {
     eventually("no rewrite is under way", is_quiet);
     let what = format!("{} and {kind:?} with its append-only files", name(&node.server));
     let (mut last, folder) = (Vec::new(), "appendonlydir");
-    // What was written a moment ago may not be in the file yet.
+    // A recent write may not be in the file yet.
     let same = until(PATIENCE, || {
         let loader = loaders.empty(kind);
         copy(&node.server.folder().join(folder), &loader.folder().join(folder));

@@ -68,7 +68,7 @@ fn arguments(rng: &mut Rng, has_globals: bool) -> Vec<String> {
     (0..count).map(draw).collect()
 }
 
-/// So many further arguments that the stack is nearly full, just full or beyond its limit.
+/// Sometimes, a number of extra arguments that brings the stack close to its limit or beyond it.
 fn padding(rng: &mut Rng) -> Option<usize> {
     (rng.u8(..6) == 0).then(|| rng.usize(7_976..8_000))
 }

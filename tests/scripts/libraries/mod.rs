@@ -96,7 +96,7 @@ fn with_large_stack(test: fn()) {
     assert!(thread.expect("a thread").join().is_ok(), "the test has failed");
 }
 
-/// One call of every function in every form; how many calls that were, and how many succeeded.
+/// Calls every function in every form once. Returns the numbers of calls and of successes.
 fn round(client: &mut Client, functions: &[(Form, Vec<String>)], seed: u64) -> (usize, usize) {
     let (rng, mut calls, mut successes) = (&mut Rng::with_seed(seed), 0, 0);
     for (form, names) in functions {

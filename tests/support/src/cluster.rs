@@ -166,7 +166,7 @@ pub fn suspect_after<'a>(millis: u32, nodes: impl IntoIterator<Item = &'a TestSe
     }
 }
 
-/// What CLUSTER NODES says on one node, by ascending port.
+/// A node's parsed CLUSTER NODES reply, sorted by port.
 ///
 /// # Panics
 /// If a line is not as Redis writes it.

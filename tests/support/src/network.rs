@@ -94,7 +94,7 @@ impl Machine {
         machine
     }
 
-    /// Its address.
+    /// The host's IP address.
     #[must_use]
     pub fn ip(&self) -> String {
         format!("10.9.{}.2", self.number)

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 /// The first port. All of them, and the bus ports, lie below those that Linux gives to connections
 /// (32768 and up).
 const FIRST: u16 = 10_500;
-/// How much higher a server's port for the cluster bus is.
+/// The offset of a server's cluster bus port from its client port.
 const BUS: u16 = 10_000;
 /// No more than this, so that no port is the bus port of another.
 const COUNT: u16 = BUS;

@@ -94,7 +94,7 @@ impl TestSentinel {
         fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
 
-    /// Where its files are.
+    /// The sentinel's directory.
     #[must_use]
     pub fn folder(&self) -> &std::path::Path {
         self.folder.path()

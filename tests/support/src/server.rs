@@ -177,7 +177,7 @@ impl TestServer {
         self.kind
     }
 
-    /// Where it keeps its files.
+    /// The server's working directory.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
@@ -205,7 +205,7 @@ impl TestServer {
         (self.ip, self.port).into()
     }
 
-    /// Everything it has logged so far.
+    /// The server's log so far.
     #[must_use]
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
@@ -225,13 +225,13 @@ impl TestServer {
         kilobytes.expect("VmRSS in kB") * 1024
     }
 
-    /// Has the process ended?
+    /// Whether the process has exited.
     pub fn is_gone(&mut self) -> bool {
         let ended = |child: &mut Child| matches!(child.try_wait(), Ok(Some(_)));
         self.child.as_mut().is_none_or(ended)
     }
 
-    /// Ends it at once, as a crash would.
+    /// Kills the server with SIGKILL, as a crash would.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("our own child");
@@ -239,7 +239,7 @@ impl TestServer {
         }
     }
 
-    /// Asks it to shut down and waits for that.
+    /// Sends SIGTERM and waits for the server to exit.
     ///
     /// # Panics
     /// If it takes longer than two minutes.
@@ -249,7 +249,7 @@ impl TestServer {
             return; // its number may be another's by now
         }
         signal("TERM", child.id());
-        // It may be paused.
+        // The process may be paused.
         signal("CONT", child.id());
         if !until(STOP_LIMIT, || matches!(child.try_wait(), Ok(Some(_)))) {
             let killed = child.kill().and_then(|()| child.wait().map(drop));

@@ -25,7 +25,7 @@ pub fn eventually_within(limit: Duration, what: &str, condition: impl FnMut() ->
     assert!(until(limit, condition), "not within {limit:?}: {what}");
 }
 
-/// Polls `condition` until it holds or `limit` is over; says whether it held.
+/// Polls `condition` until it holds or `limit` has passed. Returns whether it held.
 pub fn until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + limit;
     loop {

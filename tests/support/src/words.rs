@@ -3,7 +3,7 @@
 
 use fastrand::Rng;
 
-/// Longer than what any small encoding holds.
+/// A value too long for any packed encoding.
 pub const LONG: &[u8] = &[b'L'; 70];
 
 const VALUES: &[&[u8]] = &[
@@ -128,7 +128,7 @@ pub fn odd(rng: &mut Rng) -> Vec<u8> {
     pick(rng, ODD).to_vec()
 }
 
-/// A key that usually holds what commands of this group work on.
+/// A key that usually has the type that this command group needs.
 pub fn key(rng: &mut Rng, group: &str) -> Vec<u8> {
     let own = KEYS_OF_GROUPS.iter().find(|(name, _)| *name == group);
     match own {
@@ -165,7 +165,7 @@ pub fn pattern(rng: &mut Rng) -> Vec<u8> {
     pick(rng, PATTERNS).to_vec()
 }
 
-/// What SORT sorts by, or gets.
+/// A BY or GET pattern for SORT.
 pub fn sort_pattern(rng: &mut Rng, name: &str) -> Vec<u8> {
     let by: &[&[u8]] = &[b"s*", b"s*", b"h*->a", b"h*->1", b"*", b"nosort", b"x*->f", b"h*->"];
     let get: &[&[u8]] = &[b"#", b"s*", b"h*->a", b"h*->b", b"*", b"l*", b"none", b"h*->"];
