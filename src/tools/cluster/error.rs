@@ -20,8 +20,6 @@ pub(super) enum ToolError {
     Strange { node: Address, command: String },
     #[error("{node}: the migration {}", outcome(.state, .why))]
     Migration { node: Address, state: String, why: String },
-    #[error("timed out after {seconds} seconds waiting for {what}")]
-    TooSlow { what: String, seconds: u64 },
     #[error("timed out waiting for {what}, after {seconds} seconds without progress: {reason}")]
     Stalled { what: String, seconds: u64, reason: String },
     #[error("could not {what}")]

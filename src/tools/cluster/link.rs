@@ -203,16 +203,6 @@ impl Link {
         }
     }
 
-    /// [`Link::ask`] for a command whose answer is a number.
-    ///
-    /// # Errors
-    /// As [`Link::ask`], and if the answer is none.
-    pub(super) fn number(&mut self, line: &str) -> Result<u64, ToolError> {
-        let reply = self.ask(&words(line))?;
-        let number = reply.as_int().and_then(|number| u64::try_from(number).ok());
-        number.ok_or_else(|| self.strange(line))
-    }
-
     /// The error for a command that this node refused.
     pub(super) fn refusal<A: AsRef<[u8]>>(&self, command: &[A], answer: &[u8]) -> ToolError {
         // A node that does not know AUTH or MIGRATE repeats the arguments, with the password.

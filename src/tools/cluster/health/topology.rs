@@ -128,15 +128,20 @@ fn disagreement(picture: &Picture, found: &mut Vec<Finding>) {
     }
 }
 
-/// Nodes that do not know or do not reach each other.
+/// Nodes that answer, but that their peers do not know, do not reach, or flag as failing.
 fn bus_links(picture: &Picture, found: &mut Vec<Finding>) {
-    for node in &picture.nodes {
-        let unseen = picture.nodes.iter().filter(|other| !node.sees(other.me.id));
-        let unseen: Vec<String> = unseen.map(|other| other.me.address.to_string()).collect();
-        if !unseen.is_empty() {
-            let what = format!("{} does not reach {}", node.me.address, unseen.join(", "));
-            let mend = "if this lasts, open the bus port (port + 10000), or run `fix`";
-            found.push(Finding::error(what, mend));
+    for me in picture.nodes.iter().map(|node| &node.me) {
+        let peers = picture.nodes.iter().filter(|peer| !peer.sees(me.id));
+        let (linked, unlinked): (Vec<_>, Vec<_>) =
+            peers.partition(|peer| peer.view_of(me.id).is_some_and(|seen| seen.connected));
+        for (peers, state, remedy) in [
+            (unlinked, "is not reached by", "if this lasts, open its bus port, or run `fix`"),
+            (linked, "is flagged as failing by", "if this lasts, its log gives the reason"),
+        ] {
+            if !peers.is_empty() {
+                let peers = list(peers.iter().map(|peer| &peer.me.address));
+                found.push(Finding::error(format!("{} {state} {peers}", me.address), remedy));
+            }
         }
     }
 }
@@ -160,7 +165,7 @@ fn redundancy(picture: &Picture, found: &mut Vec<Finding>) {
             found.push(Finding::warning(what, "`add-node --replica-of` adds one"));
         }
     }
-    let owners = picture.primaries().filter(|me| !me.slots.is_empty()).count();
+    let owners = picture.everybody().filter(|member| !member.slots.is_empty()).count();
     if has_replicas && owners < 3 {
         let what =
             format!("{owners} primaries with slots: a lost one has no majority to replace it");

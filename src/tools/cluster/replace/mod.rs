@@ -15,7 +15,7 @@ use super::link::Link;
 use super::member::Member;
 use super::newcomer::{self, Copied, CopyOptions, Newcomer};
 use super::operation::{Operation, RUN_AGAIN};
-use super::picture::Picture;
+use super::picture::{Node, Picture};
 use super::status::{self, Info, Status};
 use super::{Session, leave, show, survey, sync};
 use crate::base::NodeId;
@@ -129,14 +129,18 @@ fn fetch_topology(
         picture = survey::settled(&picture.nodes[0].me.address, &session.login, is_settled)?;
     }
     if let (Err(_), Ok(address)) = (picture.find(&name), name.parse::<Address>()) {
-        let link = Link::open(&address, &session.login, survey::REPLY_TIMEOUT);
-        let forgotten = link.and_then(|mut link| survey::ask(&mut link)).ok().filter(|old| {
+        let forgotten = ask(session, &address).filter(|old| {
             let knows_cluster = old.others.iter().any(|other| picture.node(other.id).is_some());
             knows_cluster && picture.member(old.me.id).is_none() && old.me.slots.is_empty()
         });
         picture.nodes.extend(forgotten);
     }
     Ok((picture, name))
+}
+
+/// The view of the node at `address`, if one answers there.
+fn ask(session: &Session, address: &Address) -> Option<Node> {
+    survey::ask(&mut Link::open(address, &session.login, survey::REPLY_TIMEOUT).ok()?).ok()
 }
 
 /// The old node; `None` if it has left and the new one is in the cluster. The new node may have the
@@ -291,6 +295,12 @@ impl Replacement<'_> {
         let position = picture.nodes.iter().position(|node| is_leaving && node.me.id == old.id);
         let leaving = position.map(|position| picture.nodes.remove(position));
         if let Plan::Promote(replica) = self.plan {
+            // The old node may have come back while the user read the question.
+            if old.has_address()
+                && ask(operation.session, &old.address).is_some_and(|it| it.me.id == old.id)
+            {
+                return Err(ToolError::Unsound(format!("{} answers again", old.address)));
+            }
             picture = failover::promote(operation, &picture, replica, old, Mode::Force)?;
         }
         picture = newcomer.join(operation, &picture)?;
