@@ -1,5 +1,5 @@
-//! `redpoll completions` and `redpoll manual`: what shells and `man` want to know, from the
-//! declaration of the command line.
+//! `redpoll completions` and `redpoll manual`: shell completions and manual pages, generated from
+//! the declaration of the command line.
 
 use std::io;
 use std::path::Path;
@@ -14,15 +14,15 @@ pub fn completions(mut command: clap::Command, shell: Shell) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Writes a page for each command into a folder, which is made.
+/// Writes a manual page for each command into `dir`, which is created if necessary.
 #[must_use]
-pub fn pages(command: clap::Command, folder: &Path) -> ExitCode {
+pub fn pages(command: clap::Command, dir: &Path) -> ExitCode {
     let written =
-        std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(command, folder));
+        std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir));
     match written {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("redpoll manual: could not write to {}: {error}", folder.display());
+            eprintln!("redpoll manual: could not write to {}: {error}", dir.display());
             ExitCode::FAILURE
         }
     }

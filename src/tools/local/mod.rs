@@ -1,5 +1,5 @@
-//! `redpoll local up` and `local down`: a small cluster on this machine, or a primary with replicas
-//! and sentinels, with the data in `./.redpoll/`.
+//! The `redpoll local` tool, which starts and stops a small deployment on this machine: a cluster,
+//! or a primary with replicas and sentinels. The nodes' files are in `./.redpoll/` by default.
 
 mod node;
 mod watched;
@@ -17,42 +17,42 @@ use crate::base::Slot;
 use crate::base::error::with_causes;
 use crate::resp::Value;
 
-/// Where the nodes keep their files unless another folder is named.
+/// The default directory for the nodes' files.
 const DIR: &str = ".redpoll";
 
-/// What `redpoll local` can do.
+/// The subcommands of `redpoll local`.
 #[derive(Subcommand)]
 pub enum Action {
-    /// Start the nodes and join them; nodes that are there already are left as they are.
+    /// Start the nodes and form a cluster; nodes that are already running are left unchanged.
     Up {
-        /// Primaries; the slots are divided between them.
+        /// The number of primaries; the slots are divided evenly among them.
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
         masters: u16,
-        /// Replicas of each primary.
+        /// The number of replicas per primary.
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=5))]
         replicas: u16,
-        /// No cluster, but one primary, two replicas, and three sentinels that watch them.
+        /// Start one primary, two replicas and three sentinels instead of a cluster.
         #[arg(long, conflicts_with_all = ["masters", "replicas"])]
         sentinel: bool,
-        /// The first node's port; the others follow.
+        /// The first node's port; the other nodes use consecutive ports.
         #[arg(long, default_value_t = 7001)]
         port: u16,
-        /// Where the nodes keep their files.
+        /// The directory for the nodes' files.
         #[arg(long, default_value = DIR)]
         dir: PathBuf,
     },
-    /// Stop the nodes that `up` started; they save their data, which the next `up` finds.
+    /// Stop the nodes that `up` started; they save their data, and the next `up` loads it.
     Down {
-        /// Where the nodes keep their files.
+        /// The directory for the nodes' files.
         #[arg(long, default_value = DIR)]
         dir: PathBuf,
-        /// Delete their files, too.
+        /// Delete the nodes' files instead of saving their data.
         #[arg(long)]
         wipe: bool,
     },
 }
 
-/// Why a local cluster could not be started or stopped.
+/// A failure to start or stop the local nodes.
 #[derive(Debug, thiserror::Error)]
 enum LocalError {
     #[error("{what}")]
@@ -61,19 +61,19 @@ enum LocalError {
         #[source]
         cause: io::Error,
     },
-    #[error("{node} answered {command} with: {answer}")]
+    #[error("{node} replied to {command} with: {answer}")]
     Refused { node: SocketAddr, command: String, answer: String },
-    #[error("{what} did not happen within {seconds} seconds; see {log}")]
+    #[error("timed out after {seconds} seconds waiting for {what}; see {log}")]
     TooSlow { what: String, seconds: u64, log: String },
-    #[error("the node on port {port} has ended: {why}")]
+    #[error("the node on port {port} exited: {why}")]
     Ended { port: u16, why: String },
-    #[error("port {port} cannot be had, so nothing was started; `--port` names another first port")]
+    #[error("port {port} is unavailable, so no node was started; choose other ports with `--port`")]
     PortTaken {
         port: u16,
         #[source]
         cause: io::Error,
     },
-    #[error("port {0} leaves no room for the bus port 10000 above it")]
+    #[error("port {0} is too high: each node also needs a cluster bus port, 10000 above its own")]
     Port(u16),
 }
 
@@ -104,7 +104,7 @@ fn up(masters: u16, replicas: u16, port: u16, dir: &Path) -> Result<(), LocalErr
         node.start(&[&place[..], &cluster].concat())
     });
     if let Err(error) = started.and_then(|()| form(&nodes, usize::from(masters))) {
-        // What has been started has nothing that is not in its files.
+        // The nodes that were just started have no unsaved data.
         stop(&to_start, Data::Forget)?;
         return Err(error);
     }
@@ -118,7 +118,7 @@ fn up(masters: u16, replicas: u16, port: u16, dir: &Path) -> Result<(), LocalErr
     Ok(())
 }
 
-/// Those with the ports from `port` on.
+/// Returns `count` nodes with consecutive ports, starting at `port`.
 fn nodes(dir: &Path, port: u16, count: u16) -> Result<Vec<Node>, LocalError> {
     if port.checked_add(count).is_none_or(|end| end > 55_535) {
         return Err(LocalError::Port(port));
@@ -136,12 +136,12 @@ fn last(nodes: &[Node]) -> u16 {
     nodes.last().map_or(0, Node::port)
 }
 
-/// The option that names `dir`, unless it is the usual one.
+/// The `--dir` option for `dir`, or an empty string for the default directory.
 fn named(dir: &Path) -> String {
     if dir == Path::new(DIR) { String::new() } else { format!(" --dir {}", dir.display()) }
 }
 
-/// Makes a cluster of running nodes, or waits until they are the one again that they were.
+/// Forms a cluster from new nodes, or waits until restarted nodes have re-formed their cluster.
 fn form(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     nodes.iter().try_for_each(Node::wait_until_loaded)?;
     let are_new = nodes.iter().map(Node::is_new).collect::<Result<Vec<_>, _>>()?;
@@ -150,7 +150,7 @@ fn form(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
         join(nodes, masters)?;
     }
     for node in nodes {
-        node.wait("agreement on all slots", Node::is_ok)?;
+        node.wait("cluster_state:ok", Node::is_ok)?;
     }
     if is_new {
         replicate(nodes, masters)?;
@@ -158,7 +158,7 @@ fn form(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// Divides the slots between the first `masters` and introduces every node to the first.
+/// Divides the slots among the first `masters` nodes, and makes all other nodes meet the first one.
 fn join(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     for (index, node) in nodes[..masters].iter().enumerate() {
         let first = index * Slot::COUNT / masters;
@@ -175,18 +175,18 @@ fn join(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// Has every further node replicate one of the first `masters`.
+/// Assigns the remaining nodes as replicas to the first `masters` nodes, round-robin.
 fn replicate(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     let (primaries, replicas) = nodes.split_at(masters);
     for (replica, primary) in replicas.iter().zip(primaries.iter().cycle()) {
         let id = primary.asks("CLUSTER", "MYID")?;
-        replica.wait("knowing its primary", |node| {
+        replica.wait("the replica to accept CLUSTER REPLICATE", |node| {
             let answer = node.call(&["CLUSTER", "REPLICATE", &id]);
             Ok(answer.is_ok_and(|answer| answer == Value::ok()))
         })?;
     }
     for replica in replicas {
-        replica.wait("the link to its primary", |node| {
+        replica.wait("the replica's link to its primary", |node| {
             Ok(node.asks("INFO", "replication")?.contains("master_link_status:up"))
         })?;
     }
@@ -215,7 +215,7 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
     stop(&running, if wipe { Data::Forget } else { Data::Keep })?;
     running.iter().for_each(|node| println!("port {}: stopped", node.port()));
     if wipe {
-        // Only what is ours: the folder may hold other things.
+        // Delete only the nodes' subdirectories, because `dir` may contain other files.
         for node in &nodes {
             let failed =
                 |cause| failed(format!("could not delete {}", node.dir().display()), cause);
@@ -228,7 +228,7 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// Ends nodes, all at the same time, so that none takes another's place meanwhile.
+/// Stops the nodes concurrently, so that no failover happens in between.
 fn stop(nodes: &[&Node], data: Data) -> Result<(), LocalError> {
     let ended: Vec<_> = std::thread::scope(|scope| {
         let ends: Vec<_> = nodes.iter().map(|&node| scope.spawn(move || node.end(data))).collect();

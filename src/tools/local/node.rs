@@ -1,4 +1,4 @@
-//! One process of a local setup: its process, its folder, and what it answers.
+//! A node of a local deployment: its process, its directory, and a minimal client for it.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -14,28 +14,28 @@ use crate::resp::Value;
 use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::server::net::{Socket, look_for_port};
 
-/// How long nodes may take to agree on something.
+/// The timeout of [`Node::wait`].
 const PATIENCE: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(50);
-/// The bus port is so far above the port for clients.
+/// The distance from a node's client port to its cluster bus port.
 const BUS_OFFSET: u16 = 10_000;
 
-/// What becomes of the data of a node that ends.
+/// Whether a node saves its data when it stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Data {
     Keep,
     Forget,
 }
 
-/// One node of the local cluster.
+/// A server or sentinel of the local deployment, which may or may not be running.
 pub(super) struct Node {
     address: SocketAddr,
     dir: PathBuf,
 }
 
-/// Its process.
+/// Process management.
 impl Node {
-    /// The node that has `port`, and its files in a folder named after it.
+    /// The node on `port`. Its files are in the subdirectory of `dir` named after the port.
     pub(super) fn new(dir: &Path, port: u16) -> Node {
         let dir = dir.join(port.to_string());
         Node { address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), dir }
@@ -49,18 +49,18 @@ impl Node {
         &self.dir
     }
 
-    /// Whether a process that was started for this folder runs: the one whose number is noted
-    /// there, if it works there. Numbers are given again, and another server may have the port.
+    /// Whether the process in the pid file exists and has this node's directory as its working
+    /// directory. The pid or port alone proves nothing, since another process may have reused it.
     pub(super) fn is_running(&self) -> bool {
         let Ok(pid) = fs::read_to_string(self.pid_path()) else { return false };
         let works_in = fs::read_link(format!("/proc/{}/cwd", pid.trim()));
         works_in.is_ok_and(|dir| fs::canonicalize(&self.dir).is_ok_and(|own| own == dir))
     }
 
-    /// Finds out whether the ports it needs can be had.
+    /// Checks that the node's client port and cluster bus port are free.
     ///
     /// # Errors
-    /// If one is taken.
+    /// If either port is unavailable.
     pub(super) fn look_for_ports(&self) -> Result<(), LocalError> {
         for port in [self.port(), self.port() + BUS_OFFSET] {
             look_for_port(port).map_err(|cause| LocalError::PortTaken { port, cause })?;
@@ -68,10 +68,10 @@ impl Node {
         Ok(())
     }
 
-    /// Starts the process, as `redpoll` with these arguments.
+    /// Starts the current executable with `arguments`, in the node's directory.
     ///
     /// # Errors
-    /// If its files cannot be made, or there is no process to be had.
+    /// If the node's files cannot be created, or the process cannot be spawned.
     pub(super) fn start(&self, arguments: &[&str]) -> Result<(), LocalError> {
         let context = |what: &str| format!("could not {what} in {}", self.dir.display());
         fs::create_dir_all(&self.dir).map_err(|cause| failed(context("create files"), cause))?;
@@ -91,17 +91,17 @@ impl Node {
             .map_err(|cause| failed(context("write the pid"), cause))
     }
 
-    /// Has it end, if it runs, however long it saves.
+    /// Shuts the node down if it is running, and waits for its exit without a timeout.
     ///
     /// # Errors
-    /// If it refuses; it runs on.
+    /// If the node refuses SHUTDOWN. It then keeps running.
     pub(super) fn end(&self, data: Data) -> Result<(), LocalError> {
         let how: &[&str] = match data {
             Data::Keep => &["SHUTDOWN", "SAVE"],
             Data::Forget => &["SHUTDOWN", "NOSAVE", "NOW"],
         };
         while self.is_running() {
-            // Who ends gives no answer.
+            // A successful SHUTDOWN has no reply.
             if let Ok(answer) = self.call_within(None, how) {
                 return Err(self.refused("SHUTDOWN", &answer));
             }
@@ -119,7 +119,7 @@ impl Node {
         self.dir.join("log")
     }
 
-    /// The last line of its log: why it has ended, if it has.
+    /// The last line of the server log, which gives the reason if the node has exited.
     fn last_words(&self) -> String {
         let log = fs::read(self.log()).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
@@ -127,11 +127,11 @@ impl Node {
     }
 }
 
-/// What it says.
+/// Commands sent to the node.
 impl Node {
-    /// Waits until it serves clients, however long it loads.
+    /// Waits until the node replies to PING, and then until CLUSTER MYID succeeds.
     pub(super) fn wait_until_loaded(&self) -> Result<(), LocalError> {
-        self.wait("an answer", |node| Ok(node.call(&["PING"]).is_ok()))?;
+        self.wait("a reply to PING", |node| Ok(node.call(&["PING"]).is_ok()))?;
         self.asks("CLUSTER", "MYID").map(drop)
     }
 
@@ -139,13 +139,13 @@ impl Node {
         Ok(self.asks("CLUSTER", "INFO")?.contains("cluster_state:ok\r\n"))
     }
 
-    /// Whether it has never been part of a cluster: one that was stopped remembers its slots.
+    /// Whether the node knows of no assigned slot. A restarted cluster node remembers its slots.
     pub(super) fn is_new(&self) -> Result<bool, LocalError> {
         Ok(self.asks("CLUSTER", "INFO")?.contains("cluster_slots_assigned:0\r\n"))
     }
 
-    /// The text that a command of two words answers. A node that loads is asked again: it is
-    /// there, whether it loads its files or a copy of its primary's data.
+    /// Sends a command with one argument, and returns the text of its reply. Retries without a
+    /// timeout while the node replies LOADING, as it does at startup and during a full sync.
     pub(super) fn asks(&self, command: &str, what: &str) -> Result<String, LocalError> {
         loop {
             let answer = self.call(&[command, what]).map_err(|cause| {
@@ -161,10 +161,10 @@ impl Node {
         }
     }
 
-    /// Waits until `done`, which `what` names.
+    /// Polls until `done` returns true. `what` describes the condition in the timeout error.
     ///
     /// # Errors
-    /// If that takes too long, or the node ends.
+    /// If the wait times out, the node exits, or `done` fails.
     pub(super) fn wait(
         &self,
         what: &str,
@@ -197,7 +197,7 @@ impl Node {
     }
 
     fn refused(&self, command: &str, answer: &Value) -> LocalError {
-        let text = answer.error().or(answer.text()).unwrap_or(b"something else");
+        let text = answer.error().or(answer.text()).unwrap_or(b"a reply of an unexpected type");
         let answer = String::from_utf8_lossy(text).into_owned();
         LocalError::Refused { node: self.address, command: command.to_owned(), answer }
     }

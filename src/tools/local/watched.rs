@@ -1,4 +1,4 @@
-//! `redpoll local up --sentinel`: a primary, its replicas, and sentinels that watch them.
+//! `redpoll local up --sentinel`: a primary, its replicas, and sentinels that monitor them.
 
 use std::fs;
 use std::path::Path;
@@ -8,13 +8,14 @@ use super::{LocalError, nodes, say_how_to_stop, stop};
 
 const SERVERS: usize = 3;
 const SENTINELS: usize = 3;
-/// What clients ask for.
+/// The name under which the sentinels monitor the primary.
 const GROUP: &str = "mymaster";
 
-/// Starts those that do not run; each keeps in its own file what part it plays by now.
+/// Starts the nodes that are not running. A restarted node reads its current role from its own
+/// configuration file.
 ///
 /// # Errors
-/// If one does not start, or they do not find each other.
+/// If a node fails to start, or the sentinels do not discover all nodes in time.
 pub(super) fn up(port: u16, dir: &Path) -> Result<(), LocalError> {
     let nodes = nodes(dir, port, (SERVERS + SENTINELS) as u16)?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
@@ -58,12 +59,12 @@ fn start(node: &Node, first: u16) -> Result<(), LocalError> {
     node.start(&[command, "redpoll.conf"])
 }
 
-/// Waits until each sentinel has found all servers and all sentinels.
+/// Waits until each sentinel has discovered all servers and all sentinels.
 fn wait_until_watched(nodes: &[Node]) -> Result<(), LocalError> {
     let all = format!(",slaves={},sentinels={SENTINELS}\r\n", SERVERS - 1);
     for sentinel in &nodes[SERVERS..] {
-        sentinel.wait("a look at all servers and sentinels", |node| {
-            // One that has just been started may not answer yet.
+        sentinel.wait("the sentinel to discover all nodes", |node| {
+            // A sentinel that has just started may not accept connections yet.
             let Ok(info) = node.asks("INFO", "sentinel") else { return Ok(false) };
             Ok(info.contains("status=ok") && info.contains(&all))
         })?;
