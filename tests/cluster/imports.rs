@@ -1,8 +1,8 @@
 //! What the target of a slot migration accepts: values above its limits for clients, streams in any
 //! state, and function libraries.
 
-use support::Kind::Redpoll;
-use support::{TestCluster, TestServer, Value, eventually};
+use support::Kind::{Redpoll, Valkey91};
+use support::{TestCluster, TestServer, Value, eventually, wait_until_up};
 
 use crate::migration::{await_state, id, migrate, tell};
 
@@ -15,6 +15,8 @@ const STREAM_CHANGES: &[&[&str]] = &[
     &["XDEL KEY 1", "XTRIM KEY MAXLEN 3"],
     &["XDEL KEY 4", "XTRIM KEY MAXLEN 3"],
     &["XGROUP CREATE KEY late 1", "XREADGROUP GROUP late two STREAMS KEY >", "XDEL KEY 2 6"],
+    &["XNACK KEY early FATAL IDS 3 4 1 2", "XDEL KEY 1"],
+    &["XSETID KEY 4102444800000", "XADD KEY IDMP p i * f v", "XADD KEY IDMPAUTO q MAXLEN 1 * f v"],
 ];
 
 fn run(node: &TestServer, command: &str) -> Value {
@@ -28,6 +30,7 @@ fn describe(node: &TestServer, key: &str) -> String {
     let info = run(node, &format!("XINFO STREAM {key}"));
     let names = ["last-generated-id", "max-deleted-entry-id", "entries-added"];
     let counters = names.map(|name| info.field(name).expect("a known field"));
+    let counters = (counters, info.field("iids-tracked"));
     let commands = [format!("XRANGE {key} - +"), format!("XINFO GROUPS {key}")];
     let pending = run(node, &format!("XPENDING {key} early"));
     format!("{counters:?} {:?} {pending}", commands.map(|command| run(node, &command)))
@@ -112,4 +115,37 @@ fn a_replica_that_is_named_as_the_target_keeps_its_keys() {
     tell(primary, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", id(replica)));
     await_state(primary, "failed");
     assert_eq!(run(replica, "DBSIZE").int(), 1);
+}
+
+#[test]
+fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promoted() {
+    if !Valkey91.is_installed() {
+        return;
+    }
+    let settings = ["--cluster-enabled", "yes", "--enable-debug-command", "yes"];
+    let [source, target] = &[(); 2].map(|()| TestServer::start_kind(Valkey91, &settings));
+    tell(source, "CLUSTER ADDSLOTSRANGE 0 8191");
+    tell(target, "CLUSTER ADDSLOTSRANGE 8192 16383");
+    tell(source, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
+    wait_until_up(&[source, target]);
+    tell(source, "SET {b}arriving 1");
+    tell(target, "SET {a}own 1");
+    tell(target, "CONFIG SET repl-diskless-sync-delay 0");
+    tell(source, "DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
+    migrate(source, "3300 3300", target);
+    eventually("the key arrives", || run(target, "CLUSTER COUNTKEYSINSLOT 3300").int() == 1);
+    let spare = TestCluster::apart(&[Redpoll]);
+    let replica = &spare.nodes[0];
+    tell(replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
+    let replicate = format!("CLUSTER REPLICATE {}", id(target));
+    eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
+    eventually("the replica has both keys", || replica.client().run("DBSIZE") == Value::Int(2));
+    eventually("the replica has saved the import", || {
+        let saved = std::fs::read_to_string(replica.folder().join("nodes.conf"));
+        saved.is_ok_and(|saved| saved.contains("redpoll-arriving"))
+    });
+    target.pause();
+    tell(replica, "CLUSTER FAILOVER TAKEOVER");
+    eventually("the partial slot is dropped", || run(replica, "DBSIZE").int() == 1);
+    target.resume();
 }

@@ -46,7 +46,7 @@ pub fn write(sources: &[Arc<[u8]>], compress: bool) -> Vec<u8> {
 pub fn read(payload: &[u8]) -> Result<Vec<Vec<u8>>, PayloadError> {
     let (signed, stored) = payload.split_last_chunk::<8>().ok_or(PayloadError::Footer)?;
     let (libraries, version) = signed.split_last_chunk::<2>().ok_or(PayloadError::Footer)?;
-    if u16::from_le_bytes(*version) > super::VERSION_MAX
+    if !matches!(u16::from_le_bytes(*version), 0..=super::VERSION_MAX | super::VERSION_VALKEY)
         || u64::from_le_bytes(*stored) != checksum(signed)
     {
         return Err(PayloadError::Footer);

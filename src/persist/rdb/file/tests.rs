@@ -394,3 +394,73 @@ proptest! {
         prop_assert_eq!(read_later(&bytes).map(|seen| seen.keys).map_err(told), at_once);
     }
 }
+
+/// A sink that skips unsupported keys, and checks and rewrites the streams that it gets.
+#[derive(Default)]
+struct Skipping {
+    skipped: Vec<(Vec<u8>, String)>,
+    imported_slots: usize,
+}
+
+impl Sink for Skipping {
+    fn key(&mut self, record: Record) -> Result<(), Fault> {
+        if let Loaded::Stream(stream) = &record.value {
+            stream.check();
+            let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
+            dump::read(&dump::write(Object::Stream(stream), false), &limits).expect("our own form");
+        }
+        Ok(())
+    }
+
+    fn unsupported(&mut self, _: u8, key: &[u8], type_name: &str) -> Result<(), Fault> {
+        self.skipped.push((key.to_vec(), type_name.to_owned()));
+        Ok(())
+    }
+
+    fn slot_import(&mut self, _: &[u8], slots: crate::base::SlotSet) {
+        self.imported_slots += slots.len();
+    }
+
+    fn function(&mut self, _: Vec<u8>) -> Result<(), Fault> {
+        Ok(())
+    }
+}
+
+const REDIS_8_8: &[u8] =
+    include_bytes!("../../../../tests/persistence/recorded/redis88/unsupported.rdb");
+const VALKEY_IMPORTING: &[u8] =
+    include_bytes!("../../../../tests/persistence/recorded/valkey91/importing.rdb");
+
+fn read_skipping(bytes: &[u8]) -> Result<(Skipping, Outcome), RdbError> {
+    let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
+    let mut sink = Skipping::default();
+    let outcome =
+        load(bytes, Loading { limits: &limits, databases: 16, checksum: true }, &mut sink)?;
+    Ok((sink, outcome))
+}
+
+#[test]
+fn sink_can_skip_unsupported_keys_and_learns_of_slot_imports() {
+    let (mut sink, outcome) = read_skipping(REDIS_8_8).unwrap();
+    sink.skipped.sort();
+    let expected = [("array", "array"), ("vectors", "vectorset")];
+    assert_eq!(sink.skipped, expected.map(|(key, name)| (key.into(), name.to_owned())));
+    assert_eq!((outcome.version, outcome.keys, outcome.is_checked), (14, 5, true));
+    // Slots 0 to 5 and 100 to 16000.
+    assert_eq!(read_skipping(VALKEY_IMPORTING).unwrap().0.imported_slots, 6 + 15_901);
+}
+
+#[test]
+fn truncated_or_corrupt_files_of_newer_servers_are_refused() {
+    for file in [REDIS_8_8, VALKEY_IMPORTING] {
+        for at in 0..file.len() {
+            assert!(read_skipping(&file[..at]).is_err(), "truncated at {at}");
+            for byte in [0, 1, 0x3f, 0x80, 0x81, 0xc3, 0xff, file[at] ^ 1] {
+                let mut corrupt = file.to_vec();
+                corrupt[at] = byte;
+                assert_eq!(read_skipping(&corrupt).is_ok(), byte == file[at], "{byte} at {at}");
+                drop(read_later(&corrupt));
+            }
+        }
+    }
+}
