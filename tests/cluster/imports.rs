@@ -111,7 +111,8 @@ fn a_replica_that_is_named_as_the_target_keeps_its_keys() {
     let cluster = TestCluster::start(1);
     let (primary, replica) = (&cluster.nodes[0], &crate::loading::replica_of(&cluster, 0, Redpoll));
     tell(primary, "SET b value");
-    eventually("the replica has the key", || run(replica, "DBSIZE").int() == 1);
+    eventually("the replica has the key", || arrived() == Value::Int(0));
+    assert_eq!(run(replica, "DBSIZE").int(), 1);
     tell(primary, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", id(replica)));
     await_state(primary, "failed");
     assert_eq!(run(replica, "DBSIZE").int(), 1);
@@ -139,7 +140,8 @@ fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promot
     tell(replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(target));
     eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
-    eventually("the replica has both keys", || replica.client().run("DBSIZE") == Value::Int(2));
+    let arrived = || replica.client().run("CLUSTER COUNTKEYSINSLOT 3300");
+    eventually("the replica has the arriving key", || arrived() == Value::Int(1));
     eventually("the replica has saved the import", || {
         let saved = std::fs::read_to_string(replica.folder().join("nodes.conf"));
         saved.is_ok_and(|saved| saved.contains("redpoll-arriving"))

@@ -1,7 +1,8 @@
 //! Hash field expiry: the HEXPIRE family and HPERSIST.
 
 use super::fields::{
-    BAD_COUNT, BAD_NUMBER, FIELDS_ARG, HEXPIRE_EVENT, HPERSIST_EVENT, read_fields, read_time,
+    BAD_COUNT, BAD_NUMBER, FIELDS_ARG, HEXPIRE_EVENT, HPERSIST_EVENT, read_fields,
+    read_fields_then, read_time,
 };
 use crate::base::Millis;
 use crate::commands::expiry::When;
@@ -144,8 +145,13 @@ fn set_expiry(cx: &mut Ctx<'_>, args: &mut Args<'_>, when: When) -> CmdResult<Re
     let key = args.key()?;
     cx.db.view::<Hash>(&key)?;
     let at = read_time(args, when, cx.now)?;
-    let condition = Condition::read(args);
-    let fields = read_fields(args, BAD_COUNT)?;
+    let mut condition = Condition::read(args);
+    let fields = read_fields_then(args, BAD_COUNT, |args| {
+        if matches!(condition, Condition::None) {
+            condition = Condition::read(args);
+        }
+        Ok(())
+    })?;
     // Only a primary deletes expired fields. A replica waits for the primary's HDEL.
     let past = at <= cx.now && cx.db.expiry == Expiry::Delete;
     cx.out.array(fields.len());

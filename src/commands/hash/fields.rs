@@ -38,14 +38,32 @@ pub type Fields<'a> = SmallVec<[&'a [u8]; 8]>;
 /// If FIELDS is missing or the count does not match the fields; `bad_number` if the count is not a
 /// positive integer.
 pub fn read_fields<'a>(args: &mut Args<'a>, bad_number: CmdError) -> CmdResult<Fields<'a>> {
+    read_fields_then(args, bad_number, |_| Ok(()))
+}
+
+/// As [`read_fields`], and then calls `trailing` if arguments are left. Redis 8.8 accepts an option
+/// after the fields, and propagates it there.
+///
+/// # Errors
+/// As [`read_fields`], or the error of `trailing`.
+pub fn read_fields_then<'a>(
+    args: &mut Args<'a>,
+    bad_number: CmdError,
+    trailing: impl FnOnce(&mut Args<'a>) -> CmdResult<()>,
+) -> CmdResult<Fields<'a>> {
     if !args.take_word("FIELDS") {
         return Err(MISSING_FIELDS);
     }
     let count = args.int().ok().and_then(|count| usize::try_from(count).ok());
-    if count.filter(|&count| count > 0).ok_or(bad_number)? != args.left() {
+    let count = count.filter(|&count| count > 0).ok_or(bad_number)?;
+    if count > args.left() {
         return Err(MISMATCH);
     }
-    (0..args.left()).map(|_| args.bytes()).collect()
+    let fields = (0..count).map(|_| args.bytes()).collect();
+    if args.left() > 0 {
+        trailing(args)?;
+    }
+    if args.left() > 0 { Err(MISMATCH) } else { fields }
 }
 
 /// Reads the fields' expiry time.

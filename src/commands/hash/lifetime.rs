@@ -1,7 +1,8 @@
 //! HGETEX, HSETEX and HGETDEL: reading or writing fields together with their expiry.
 
 use super::fields::{
-    BAD_NUMBER, FIELDS_ARG, Fields, HEXPIRE_EVENT, HPERSIST_EVENT, read_fields, read_time,
+    BAD_NUMBER, FIELDS_ARG, Fields, HEXPIRE_EVENT, HPERSIST_EVENT, read_fields, read_fields_then,
+    read_time,
 };
 use crate::base::Millis;
 use crate::commands::expiry::When;
@@ -49,7 +50,7 @@ impl Lifetime {
     }
 }
 
-/// The options between HSETEX's key and its fields.
+/// HSETEX's options. They can stand before and after its fields.
 struct Options {
     lifetime: Lifetime,
     /// Whether all of the fields have to exist, or none of them may.
@@ -59,16 +60,17 @@ struct Options {
 }
 
 impl Options {
-    /// Reads the options up to FIELDS.
-    fn read(args: &mut Args<'_>, now: Millis) -> CmdResult<Options> {
+    /// Reads the options, and the fields with their values.
+    fn read<'a>(args: &mut Args<'a>, now: Millis) -> CmdResult<(Options, Fields<'a>)> {
+        let mut pairs = None;
         let mut options =
             Options { lifetime: Lifetime::Unspecified, all_exist: None, key_exists: None };
-        loop {
+        while args.left() > 0 {
             let mut said = Lifetime::take(args, now)?;
             if said.is_none() {
                 let token = args.token().ok_or(NO_FIELDS)?;
                 match token.upper() {
-                    b"FIELDS" => return Ok(options),
+                    b"FIELDS" if pairs.is_none() => pairs = Some(read_pairs(args)?),
                     b"KEEPTTL" => said = Some(Lifetime::Keep),
                     word @ (b"FNX" | b"FXX") => {
                         if options.all_exist.replace(word == b"FXX").is_some() {
@@ -80,6 +82,7 @@ impl Options {
                             return Err(CmdError::Syntax);
                         }
                     }
+                    _ if pairs.is_some() => return Err(args.wrong_arity()),
                     _ => return Err(CmdError::echoing(&[b"ERR unknown argument: ", token.raw()])),
                 }
             }
@@ -90,6 +93,7 @@ impl Options {
                 options.lifetime = lifetime;
             }
         }
+        Ok((options, pairs.ok_or(NO_FIELDS)?))
     }
 }
 
@@ -128,12 +132,20 @@ pub const HGETEX: Command = Command::new(
 fn hgetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     cx.db.get::<Hash>(&key)?;
-    let lifetime = if args.take_word("PERSIST") {
-        Lifetime::Persist
-    } else {
-        Lifetime::take(args, cx.now)?.unwrap_or(Lifetime::Unspecified)
+    let now = cx.now;
+    let read_lifetime = |args: &mut Args<'_>| -> CmdResult<Lifetime> {
+        if args.take_word("PERSIST") {
+            return Ok(Lifetime::Persist);
+        }
+        Ok(Lifetime::take(args, now)?.unwrap_or(Lifetime::Unspecified))
     };
-    let fields = read_fields(args, BAD_NUMBER)?;
+    let mut lifetime = read_lifetime(args)?;
+    let fields = read_fields_then(args, BAD_NUMBER, |args| {
+        if lifetime == Lifetime::Unspecified {
+            lifetime = read_lifetime(args)?;
+        }
+        Ok(())
+    })?;
     cx.propagate_nothing();
     if let Lifetime::Until(at) = lifetime
         && is_past(cx, at)
@@ -260,8 +272,7 @@ pub const HSETEX: Command = Command::new(
 
 fn hsetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    let options = Options::read(args, cx.now)?;
-    let pairs = read_pairs(args)?;
+    let (options, pairs) = Options::read(args, cx.now)?;
     let limits = cx.limits();
     let hash = cx.db.get::<Hash>(&key)?;
     if options.key_exists.is_some_and(|wanted| hash.is_some() != wanted) {
@@ -296,16 +307,17 @@ fn hsetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Flag(true))
 }
 
-/// Reads `numfields` and all that follows.
+/// Reads `numfields` and so many fields with their values.
 fn read_pairs<'a>(args: &mut Args<'a>) -> CmdResult<Fields<'a>> {
     if args.left() == 0 {
         return Err(args.wrong_arity());
     }
     let count = args.int().ok().filter(|count| (1..=i64::from(i32::MAX)).contains(count));
-    if count.ok_or(BAD_PAIRS)? * 2 != args.left() as i64 {
+    let count = count.ok_or(BAD_PAIRS)? * 2;
+    if count > args.left() as i64 {
         return Err(args.wrong_arity());
     }
-    (0..args.left()).map(|_| args.bytes()).collect()
+    (0..count).map(|_| args.bytes()).collect()
 }
 
 fn set_pairs(hash: &mut Hash, pairs: &[&[u8]], keep_lifetimes: bool, limits: &Limits) {

@@ -84,11 +84,11 @@ impl<'a> Options<'a> {
                 break ids::read_wanted(args.bytes()?)?;
             }
         };
-        if message.is_some() && id != Wanted::Next && !idempotency::is_replayed(cx) {
+        if message.is_some() && id != Wanted::Next && !super::is_replayed(cx) {
             return Err(EXPLICIT_ID);
         }
         let is_plain = matches!(id, Wanted::Exactly(_)) && !trim.are_newer() && message.is_none();
-        let trim = trim.finish(cx.settings)?;
+        let trim = trim.finish(cx)?;
         if args.left() == 0 || !args.left().is_multiple_of(2) {
             return Err(args.wrong_arity());
         }
@@ -167,8 +167,7 @@ fn answer_duplicate(
     message: &Message<'_>,
     wanted: Wanted,
 ) -> CmdResult<bool> {
-    let (limits, now, is_replayed) =
-        (cx.limits().stream_idmp, cx.now, idempotency::is_replayed(cx));
+    let (limits, now, is_replayed) = (cx.limits().stream_idmp, cx.now, super::is_replayed(cx));
     let Some(mut stream) = cx.db.get_mut::<Stream>(key)? else { return Ok(false) };
     let Some(id) = message.original(&stream, wanted, is_replayed, now) else { return Ok(false) };
     stream

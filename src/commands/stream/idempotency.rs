@@ -14,7 +14,6 @@ use crate::keyspace::Key;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
-use crate::state::ClientFlags;
 use crate::types::stream::{Added, Idempotency, IdmpLimits, content_id};
 use crate::types::{Stream, StreamId};
 
@@ -39,12 +38,6 @@ pub const IDMP_ARG: Arg = Arg::one_of(
 )
 .since("8.6.0")
 .optional();
-
-/// Whether another node has already run the command: the primary, the source of a slot migration,
-/// or the writer of the AOF.
-pub fn is_replayed(cx: &Ctx<'_>) -> bool {
-    cx.client.flags.intersects(ClientFlags::PRIMARY.union(ClientFlags::IMPORTS))
-}
 
 /// The identity of a producer's message.
 pub struct Message<'a> {
@@ -232,7 +225,7 @@ fn xidmprecord(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::owned(format!("ERR {what} ID must be non-empty")));
         }
     }
-    let (limits, now, is_replayed) = (cx.limits().stream_idmp, cx.now, is_replayed(cx));
+    let (limits, now, is_replayed) = (cx.limits().stream_idmp, cx.now, super::is_replayed(cx));
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(CmdError::NoSuchKey)?;
     if stream.get(id).is_none() {
         return Err(NO_ENTRY);

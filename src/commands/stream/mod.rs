@@ -18,7 +18,8 @@ mod references;
 mod reply;
 mod trim;
 
-use super::Command;
+use super::{Command, Ctx};
+use crate::state::ClientFlags;
 
 pub const COMMANDS: &[&Command] = &[
     &pending::XACK,
@@ -52,6 +53,12 @@ pub const COMMANDS: &[&Command] = &[
     &edit::XSETID,
     &trim::XTRIM,
 ];
+
+/// Whether another node has already run the command: the primary, the source of a slot migration,
+/// or the writer of the AOF.
+fn is_replayed(cx: &Ctx<'_>) -> bool {
+    cx.client.flags.intersects(ClientFlags::PRIMARY.union(ClientFlags::IMPORTS))
+}
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,6 @@ use super::propagate::ExactTrim;
 use super::references::{Losses, REFERENCES_ARG, References};
 use super::{ids, propagate};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::config::Settings;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
 };
@@ -48,6 +47,8 @@ pub struct Trim {
     pub how: stream::Trim,
     /// None: nothing was said, which older versions understand.
     references: Option<References>,
+    /// Whether another node has already run the command.
+    is_replayed: bool,
 }
 
 /// What a trim has done.
@@ -74,7 +75,12 @@ impl Trim {
                 count
             }
             References::Acked => {
+                let before = stream.ids();
                 let (count, others) = stream.trim_acknowledged(self.how);
+                if self.is_replayed {
+                    // Only Redis propagates ACKED, and its trims leave the highest deleted ID.
+                    stream.set_ids(before.last, None, Some(before.max_deleted));
+                }
                 losses.deleted = others;
                 count
             }
@@ -151,20 +157,22 @@ impl TrimOptions {
     /// # Errors
     /// If they contradict each other.
     #[inline]
-    pub fn finish(self, settings: &Settings) -> CmdResult<Option<Trim>> {
+    pub fn finish(self, cx: &Ctx<'_>) -> CmdResult<Option<Trim>> {
         let Some(keep) = self.keep else {
             return if self.limit.is_some() { Err(LIMIT_ALONE) } else { Ok(None) };
         };
-        if self.limit.is_some() && !self.approximate {
+        // Redis and Valkey propagate `~ n LIMIT m` as `= n LIMIT m`, and ignore that limit.
+        let is_replayed = super::is_replayed(cx);
+        if self.limit.is_some() && !self.approximate && !is_replayed {
             return Err(LIMIT_EXACT);
         }
-        let by_nodes = match settings.stream_node_max_entries {
+        let by_nodes = match cx.settings.stream_node_max_entries {
             0 => ENTRIES_UNBOUNDED,
             entries => entries.saturating_mul(NODES_MAX).min(ENTRIES_MAX),
         };
         let limit = if self.approximate { self.limit.unwrap_or(by_nodes) } else { 0 };
         let how = stream::Trim { keep, whole_nodes: self.approximate, limit };
-        Ok(Some(Trim { how, references: self.references }))
+        Ok(Some(Trim { how, references: self.references, is_replayed }))
     }
 }
 
@@ -196,7 +204,7 @@ fn xtrim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::Syntax);
         }
     }
-    let trim = options.finish(cx.settings)?.ok_or(CmdError::Syntax)?;
+    let trim = options.finish(cx)?.ok_or(CmdError::Syntax)?;
     let Some(mut stream) = cx.db.get_mut::<Stream>(&key)? else {
         return Ok(Reply::Int(0));
     };

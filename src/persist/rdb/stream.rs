@@ -152,7 +152,10 @@ pub(super) fn read<R: Read>(
         let state = read_idempotency(reader)?;
         // Redis writes its settings into every stream. Dropping them where they equal this node's
         // keeps the stream readable by older servers.
-        if !state.is_unused() || state.limits() != limits.stream_idmp {
+        // A stream with released entries is written with the built-in limits if it has none.
+        let is_implied = state.limits() == limits.stream_idmp
+            && (state.limits() == IdmpLimits::DEFAULT || !stream.is_extended());
+        if !state.is_unused() || !is_implied {
             stream.change_idempotency(state.limits(), |own| *own = state);
         }
     }

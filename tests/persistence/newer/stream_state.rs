@@ -157,7 +157,7 @@ fn limits_from_the_settings_survive_a_reload_and_records_count_as_memory() {
     let mut client = server.client();
     run_all(
         &mut client,
-        "XADD s 1-0 a 1\nXGROUP CREATE s g 0\nXNACK s g FAIL IDS 1 1-0 FORCE\nDEBUG RELOAD",
+        "XADD s 1-0 a 1\nXGROUP CREATE s g 0\nXNACK s g FAIL IDS 1 1-0 FORCE\nDEBUG RELOAD\nDEBUG RELOAD",
     );
     assert_eq!(describe_stream(&mut client, "s").field("idmp-maxsize"), Some(Value::Int(500)));
     let before = client.run("MEMORY USAGE s").int();

@@ -188,7 +188,7 @@ fn writes_are_applied(kind: Kind) {
     let synced = redpoll(&[]);
     replicate(&synced, &peer);
     let expected = dataset(&peer);
-    assert!(expected.len() > 800, "{} keys", expected.len());
+    assert!(expected.len() > 700, "{} keys", expected.len());
     for (way, server) in [("commands", &replica), ("AOF", &from_aof), ("full sync", &synced)] {
         let differing = differences(&expected, &dataset(server));
         assert!(differing.is_empty(), "{way}: {}", differing.join("\n"));

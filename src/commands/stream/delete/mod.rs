@@ -52,7 +52,7 @@ fn xdelex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         for &id in &ids {
             let is_there = stream.get(id).is_some();
             fates.push(match references {
-                References::Acked if is_there && stream.is_needed(id) => Fate::Needed,
+                References::Acked if stream.is_needed(id) => Fate::Needed,
                 _ => {
                     delete(&mut stream, id, references, &mut losses);
                     if is_there { Fate::Gone } else { Fate::Missing }

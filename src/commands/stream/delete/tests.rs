@@ -86,7 +86,7 @@ fn what_a_group_needs_stays() {
         XREADGROUP GROUP three c COUNT 1 STREAMS s > => [[\"s\" [[\"1-0\" [\"f\" \"v\"]]]]]
         XDELEX s ACKED IDS 2 1 2 => [:2 :2]
         XACKDEL s three ACKED IDS 1 1 => [:1]
-        XDELEX s ACKED IDS 3 1 2 3 => [:-1 :2 :-1]
+        XDELEX s ACKED IDS 3 1 2 3 => [:-1 :2 :2]
         XGROUP DESTROY s three => :1
         XDELEX s ACKED IDS 1 2 => [:1]
         XLEN s => :0
