@@ -174,6 +174,9 @@ fn read_idempotency<R: Read>(reader: &mut Reader<R>) -> Result<Idempotency, RdbE
         let producer = reader.string()?;
         for _ in 0..reader.length()? {
             let (iid, id) = (reader.string()?, read_id(reader)?);
+            if producer.is_empty() || iid.is_empty() {
+                return Err(reader.error(Fault::Malformed("stream idempotency record")));
+            }
             if state.find(&producer, &iid, Millis::ZERO).is_some() {
                 return Err(reader.error(Fault::Duplicate));
             }
