@@ -111,8 +111,7 @@ fn a_replica_that_is_named_as_the_target_keeps_its_keys() {
     let cluster = TestCluster::start(1);
     let (primary, replica) = (&cluster.nodes[0], &crate::loading::replica_of(&cluster, 0, Redpoll));
     tell(primary, "SET b value");
-    eventually("the replica has the key", || arrived() == Value::Int(0));
-    assert_eq!(run(replica, "DBSIZE").int(), 1);
+    eventually("the replica has the key", || run(replica, "DBSIZE").int() == 1);
     tell(primary, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", id(replica)));
     await_state(primary, "failed");
     assert_eq!(run(replica, "DBSIZE").int(), 1);
@@ -148,6 +147,7 @@ fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promot
     });
     target.pause();
     tell(replica, "CLUSTER FAILOVER TAKEOVER");
-    eventually("the partial slot is dropped", || run(replica, "DBSIZE").int() == 1);
+    eventually("the partial slot is dropped", || arrived() == Value::Int(0));
+    assert_eq!(run(replica, "DBSIZE").int(), 1);
     target.resume();
 }
