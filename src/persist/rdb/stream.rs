@@ -20,7 +20,9 @@ use std::ops::RangeInclusive;
 use super::object::Pause;
 use super::{Fault, RdbError, Reader, Writer};
 use crate::base::Millis;
-use crate::types::stream::{Delivery, Group, Idempotency, IdmpLimits, Ids, StreamId};
+use crate::types::stream::{
+    Delivery, Group, Idempotency, IdmpLimits, Ids, StreamId, is_deleted_node,
+};
 use crate::types::{Collection, Limits, Stream};
 
 /// How a number is written that is not known.
@@ -125,9 +127,12 @@ pub(super) fn read<R: Read>(
         let id = reader.string()?.try_into();
         let id = id.map_err(|_| reader.error(Fault::Malformed("stream node's id")))?;
         let node = reader.string()?;
-        stream
-            .push_node(StreamId::from_bytes(id), &node)
-            .map_err(|_| reader.error(Fault::Malformed("stream node")))?;
+        let id = StreamId::from_bytes(id);
+        // An approximate trim with DELREF can leave a node of deleted entries in Redis 8.8.
+        let is_obsolete = || layout >= Layout::Three && is_deleted_node(id, &node);
+        if stream.push_node(id, &node).is_err() && !is_obsolete() {
+            return Err(reader.error(Fault::Malformed("stream node")));
+        }
     }
     let len = reader.length()?;
     if len != stream.len() as u64 {

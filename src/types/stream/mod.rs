@@ -23,7 +23,7 @@ pub use extended::any_extended;
 pub use group::{Consumer, Delivery, Group, Pending};
 pub use id::{IdText, Ids, StreamId};
 pub use idempotency::{Idempotency, IdmpLimits, content_id};
-pub use node::{Added, Fields};
+pub use node::{Added, Fields, is_deleted_node};
 use node::{Node, Place, Summary};
 pub use trim::{Keep, Trim};
 

@@ -268,6 +268,18 @@ pub(super) fn delete(pack: &mut Pack, node_id: StreamId, places: &[usize]) {
 
 /// Checks a dump's node completely; returns its number of live entries and the last one's id.
 pub(super) fn parse(id: StreamId, bytes: &[u8]) -> Result<(usize, StreamId), Malformed> {
+    let (live, last) = validate(id, bytes)?;
+    Ok((live, last.ok_or(Malformed)?))
+}
+
+/// Whether a dump's node is well formed, and all of its entries are deleted.
+#[must_use]
+pub fn is_deleted_node(id: StreamId, bytes: &[u8]) -> bool {
+    matches!(validate(id, bytes), Ok((0, None)))
+}
+
+/// As [`parse`], but accepts a node without live entries.
+fn validate(id: StreamId, bytes: &[u8]) -> Result<(usize, Option<StreamId>), Malformed> {
     let list = Listpack::parse(bytes)?;
     let node = Node::read(id, list).ok_or(Malformed)?;
     let (mut at, mut last, mut live, mut deleted) = (node.entries_at, None, 0, 0);
@@ -282,8 +294,5 @@ pub(super) fn parse(id: StreamId, bytes: &[u8]) -> Result<(usize, StreamId), Mal
         live += usize::from(!place.deleted);
         deleted += usize::from(place.deleted);
     }
-    match last {
-        Some(last) if (live, deleted) == (node.live, node.deleted) && live > 0 => Ok((live, last)),
-        _ => Err(Malformed),
-    }
+    if (live, deleted) == (node.live, node.deleted) { Ok((live, last)) } else { Err(Malformed) }
 }

@@ -268,6 +268,17 @@ fn what_is_pending_belongs_to_one_consumer() {
     ));
 }
 
+/// Redis 8.8 after `XDEL s 3` and `XTRIM s MINID ~ 3 DELREF`, with three entries per node.
+#[test]
+fn stream_node_without_live_entries_is_dropped() {
+    let payload = hex("1b021000000000000000010000000000000000c327330e3300000014000001030101018166\
+        0240080000200103817602046013e0000a0002a00a0101ff10000000000000000400000000000000001d1d0000\
+        000a0001010001010181660200010201000100018176020401ff010400040003000400406440640000000e0008\
+        9ed57820e78a28");
+    let loaded = read(&payload, &limits(512)).expect("well formed");
+    assert_eq!(elements(&loaded), [b"4-0"]);
+}
+
 #[test]
 fn collections_of_other_versions_are_read() {
     let ziplist = b"\x15\x15\0\0\0\x12\0\0\0\x04\0\x00\x01f\x03\xf2\x02\x01n\x03\xf8\xff";
