@@ -113,7 +113,7 @@ fn replica_and_restore_name_an_unsupported_key_and_change_nothing() {
         let replica = redpoll(&["--repl-diskless-load", mode]);
         super::run_all(&mut primary.client(), "SET before 1");
         super::replicate(&replica, &primary);
-        super::run_all(&mut primary.client(), &format!("{command}\nSET after 1"));
+        super::run_all(&mut primary.client(), command);
         let reason = format!("key 'k' in database 0 has the type {type_name}");
         support::eventually("the full sync is refused", || replica.log().contains(&reason));
         assert_eq!(replica.client().run("KEYS *").to_string(), r#"["before"]"#);

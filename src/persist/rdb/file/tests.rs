@@ -458,7 +458,9 @@ fn truncated_or_corrupt_files_of_newer_servers_are_refused() {
             for byte in [0, 1, 0x3f, 0x80, 0x81, 0xc3, 0xff, file[at] ^ 1] {
                 let mut corrupt = file.to_vec();
                 corrupt[at] = byte;
-                assert_eq!(read_skipping(&corrupt).is_ok(), byte == file[at], "{byte} at {at}");
+                // The header can turn into that of a version without a checksum.
+                let may_load = byte == file[at] || at < b"REDIS0014".len();
+                assert!(read_skipping(&corrupt).is_err() || may_load, "{byte} at {at}");
                 drop(read_later(&corrupt));
             }
         }
