@@ -29,7 +29,7 @@ struct Rule {
     is_absent: bool,
 }
 
-/// How well a category describes what is still to be told.
+/// How well a category describes the commands that no rule covers yet.
 struct Fit<'a> {
     category: &'a Category,
     same: usize,
@@ -147,18 +147,18 @@ impl Commands {
 
     /// As few rules as categories make possible; `None` if one of them names a newer command.
     ///
-    /// As Redis: the category with the fewest exceptions comes first, until none is worth it; what
-    /// a category has told counts as an exception to the next, though it may be told twice.
+    /// As Redis: the category with the fewest exceptions comes first, until none is worth it; a
+    /// command that one category covers counts as an exception to the next.
     fn summarize(&self, catalog: &Catalog) -> Option<Vec<u8>> {
         let base = self.begins_with_all;
         let mut text = self.base_rule();
         let sign = |on: bool| if on { "+" } else { "-" };
-        let mut told = Commands::new(catalog, base);
+        let mut covered = Commands::new(catalog, base);
         let mut left = self.clone();
         let mut used = Categories::empty();
         while let Some(fit) = left.best_category(catalog, used) {
             used |= fit.category.category;
-            told.change_category(fit.category, !base);
+            covered.change_category(fit.category, !base);
             left.change_category(fit.category, base);
             text.extend(format!(" {}@{}", sign(!base), fit.category.name).into_bytes());
         }
@@ -166,15 +166,15 @@ impl Commands {
             let with_subcommands = std::iter::once(index).chain(entry.subcommands.iter().copied());
             for index in with_subcommands {
                 let on = self.allowed.get(index);
-                if on != told.allowed.get(index) {
+                if on != covered.allowed.get(index) {
                     if catalog.entry(index).is_newer {
                         return None;
                     }
-                    told.change(catalog, index, on);
+                    covered.change(catalog, index, on);
                     text.extend(format!(" {}{}", sign(on), catalog.entry(index).name).into_bytes());
                 }
             }
-            // They say nothing of a command that is allowed anyway.
+            // First arguments are redundant if the whole command is allowed.
             let first_args = self.first_args.get(&index).filter(|_| !self.allowed.get(index));
             for arg in first_args.into_iter().flatten() {
                 text.extend(format!(" +{}|", entry.name).into_bytes());
@@ -184,8 +184,8 @@ impl Commands {
         Some(text)
     }
 
-    /// The category that tells most of what differs from the base, if one tells more right than
-    /// wrong.
+    /// The category that best covers the commands that differ from the base, if one has more such
+    /// commands than exceptions.
     fn best_category<'a>(&self, catalog: &'a Catalog, used: Categories) -> Option<Fit<'a>> {
         let mut best: Option<Fit<'_>> = None;
         for category in catalog.categories() {

@@ -1,4 +1,4 @@
-//! Why a rule, or a list of rules, makes no sense. Each `Display` is a part of what clients see.
+//! Errors of ACL rules. Each `Display` is a part of an error reply.
 
 /// What is wrong with one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

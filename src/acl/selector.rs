@@ -18,10 +18,10 @@ bitflags! {
     }
 }
 
-/// What is to be allowed.
+/// The permissions that a request needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
-    /// The command's number; `None` for one that everybody may run.
+    /// The command's number; `None` for one that needs no permission.
     pub command: Option<usize>,
     pub first_arg: Option<&'a [u8]>,
     pub keys: &'a [(&'a [u8], Access)],
@@ -152,7 +152,7 @@ impl Selector {
     }
 
     /// # Errors
-    /// What speaks against it.
+    /// The reason why this selector denies the request.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
         self.databases.check(&asked.databases)?;
         if !self.allows_command(asked) {
@@ -202,7 +202,7 @@ impl Selector {
         self.allows_all_keys(Access::READ)
     }
 
-    /// The rules about keys. Other patterns beside one for all keys say nothing, and could not be
+    /// The rules about keys. Other patterns beside one for all keys are redundant, and could not be
     /// read back.
     #[must_use]
     pub fn describe_keys(&self) -> Vec<u8> {

@@ -51,7 +51,7 @@ impl std::fmt::Debug for Digest {
     }
 }
 
-/// One user. A snapshot: whoever changes a user makes a new one.
+/// One user. It is immutable once shared: a change makes a new value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// Tells a user from another one that had the same name before.
@@ -61,7 +61,7 @@ pub struct User {
     pub enabled: bool,
     /// Every password is right.
     pub no_password: bool,
-    /// Whether payloads of RESTORE are checked in depth, if that was said.
+    /// Whether payloads of RESTORE are checked in depth, if a rule sets it.
     sanitize: Option<bool>,
     passwords: Vec<Digest>,
     root: Selector,
@@ -104,7 +104,7 @@ impl User {
         self.is_unrestricted
     }
 
-    /// Whether who connects is this user without saying so.
+    /// Whether a new connection is logged in as this user without AUTH.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.enabled && self.no_password
@@ -139,7 +139,7 @@ impl User {
     }
 
     /// # Errors
-    /// The most telling of what speaks against it, if no selector allows it.
+    /// The greatest reason for a denial, if no selector allows the request.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
         let mut denied = Denied::Database(None);
         for selector in self.all_selectors() {
@@ -167,7 +167,7 @@ impl User {
     /// Follows several rules, of which those in parentheses may be cut in pieces.
     ///
     /// # Errors
-    /// [`SetUserError`] for the first that makes no sense; those before have been followed.
+    /// [`SetUserError`] for the first invalid rule; those before it have been applied.
     pub fn apply_all<R: AsRef<[u8]>>(
         &mut self,
         catalog: &Catalog,
@@ -184,7 +184,7 @@ impl User {
     /// Follows one rule.
     ///
     /// # Errors
-    /// [`RuleError`] if it makes no sense.
+    /// [`RuleError`] if it is invalid.
     pub fn apply(
         &mut self,
         catalog: &Catalog,

@@ -1,10 +1,10 @@
-//! The first line of a script, `#!lua flags=…`, which says what it may do.
+//! A script's shebang line, `#!lua flags=…`, which declares what it may do.
 
 use crate::base::words;
 use crate::spec::{CmdError, CmdResult};
 
 bitflags::bitflags! {
-    /// What a script says of itself.
+    /// The flags that a script declares.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct ScriptFlags: u8 {
         const NO_WRITES = 1 << 0;
@@ -12,7 +12,7 @@ bitflags::bitflags! {
         const ALLOW_STALE = 1 << 2;
         const NO_CLUSTER = 1 << 3;
         const ALLOW_CROSS_SLOT = 1 << 4;
-        /// It says nothing: each of its commands is judged by itself.
+        /// There is no shebang: each command is checked by itself.
         const UNDECLARED = 1 << 5;
     }
 }
@@ -41,7 +41,7 @@ impl ScriptFlags {
     }
 }
 
-/// What a script says of itself, and where it begins: at the end of the first line, so that lines
+/// A script's flags, and the offset where it begins: at the end of the first line, so that lines
 /// are counted as they were written.
 ///
 /// # Errors

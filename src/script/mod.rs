@@ -29,7 +29,7 @@ use crate::spec::CmdError;
 /// What a script that was killed ends with.
 pub const KILLED: &str = "Script killed by user with SCRIPT KILL...";
 
-/// Who hears of the writes of a script, besides this node.
+/// The destinations to which a script's writes are propagated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Audience {
     pub file: bool,

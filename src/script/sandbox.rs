@@ -1,4 +1,4 @@
-//! What scripts find: globals that they can read and not change.
+//! The sandbox of scripts: read-only globals.
 
 use super::arguments::excerpt;
 use super::libraries::{bits, cjson, cmsgpack, load, math, os, redis, strings, structs};

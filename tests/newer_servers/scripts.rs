@@ -74,6 +74,7 @@ fn blocking_commands_reply_at_once() {
             ("return redis.call('BLPOP', 'k', 0)", "(null bulk)"),
             ("return redis.call('BRPOPLPUSH', 'k', 'j', 0)", "(null bulk)"),
             ("return redis.call('BZPOPMIN', 'k', 0)", "(null bulk)"),
+            ("return redis.call('XREAD', 'BLOCK', 0, 'STREAMS', 'k', '$')", "(null bulk)"),
             ("return redis.call('WAIT', 1, 0)", "0"),
             ("return redis.call('WAITAOF', 0, 1, 0)", "[0, 0]"),
             (
@@ -121,9 +122,13 @@ fn scripts_and_libraries_of_valkey_run() {
         end)";
     let peers = &[Kind::Valkey91];
     check_scripts(peers, &[("#!LUA\nreturn {server.call('PING'), server == redis}", "[+PONG, 1]")]);
+    let ours = TestServer::start(&[]);
     for server in servers(peers, &[]) {
         let mut client = server.client();
         assert_eq!(client.call(&["FUNCTION", "LOAD", LIBRARY]).text(), "shop");
-        check(&mut client, "FCALL put 1 k => +OK\nGETDEL k => \"new\"");
+        let Value::Bulk(dump) = client.run("FUNCTION DUMP") else { panic!("no payload") };
+        let restored = ours.client().call(&[&b"FUNCTION"[..], b"RESTORE", &dump, b"FLUSH"]);
+        assert!(restored.is_ok(), "{restored}");
+        check(&mut ours.client(), "FCALL put 1 k => +OK\nGETDEL k => \"new\"");
     }
 }

@@ -1,4 +1,4 @@
-//! What there is: categories, users, oneself.
+//! The ACL subcommands that list categories and users.
 
 use super::change::FLAGS;
 use crate::acl::Selector;

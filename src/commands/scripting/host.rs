@@ -1,4 +1,4 @@
-//! What a running script sees of the server: commands, which pass the gates that a client's pass.
+//! The host of a running script: its commands pass the same admission checks as a client's.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
@@ -75,7 +75,7 @@ mod refusal {
     );
 }
 
-/// What a command called by a script that will run again is told; nobody hears it.
+/// The error for the commands of a script that will be retried. No client sees it.
 const IN_VAIN: CmdError = CmdError::text("ERR The script starts anew");
 
 /// Others do not wait for a script that takes longer.
@@ -161,7 +161,7 @@ impl<'r, 'a> Run<'r, 'a> {
         IN_VAIN
     }
 
-    /// Has the script go where nobody waits for it, if it takes long and still can.
+    /// Moves a slow script to a thread for long scripts, if it can still be rolled back.
     fn make_off(&mut self, took: Duration) -> bool {
         let leaves = self.may_leave && took >= SHORT && self.anew.is_none();
         if leaves {
@@ -178,7 +178,7 @@ impl<'r, 'a> Run<'r, 'a> {
         Ok(command)
     }
 
-    /// What needs nothing but the command and the script.
+    /// The checks that depend only on the command and the script.
     fn check(&self, command: &Registered) -> CmdResult<()> {
         if command.flags.contains(Flags::NO_SCRIPT) {
             return Err(CmdError::NotFromScript);
@@ -214,7 +214,7 @@ impl<'r, 'a> Run<'r, 'a> {
         })
     }
 
-    /// In a cluster a script that says what it does keeps to one slot.
+    /// In a cluster a script with a shebang keeps to one slot.
     fn check_slots(
         &mut self,
         command: &'static Registered,
@@ -325,7 +325,7 @@ impl<'r, 'a> Run<'r, 'a> {
 
 const NOBODY: Audience = Audience { file: false, replicas: false };
 
-/// Writes what a script says into the server's log.
+/// Writes a script's message into the server's log.
 pub(super) fn log(importance: Importance, text: &[u8]) {
     let text = String::from_utf8_lossy(text);
     match importance {

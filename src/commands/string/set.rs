@@ -142,7 +142,7 @@ fn set_with_options(
             None => true,
             Some(Condition::Absent) => old.is_none(),
             Some(Condition::Present) => old.is_some(),
-            // What is not there is not the one, but another.
+            // A missing key is unequal to every value.
             Some(Condition::Value(expected)) => {
                 old.map_or(!expected.equal, |old| expected.meets(old))
             }

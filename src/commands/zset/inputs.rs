@@ -39,7 +39,7 @@ impl Aggregate {
     }
 }
 
-/// What is no number counts as 0.
+/// NaN counts as 0.
 fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -122,7 +122,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Tells `each` of the members with their scores, until it has enough and says false.
+    /// Calls `each` with every member and its score, until it returns false.
     fn walk(self, mut each: impl FnMut(ValueRef<'a>, f64) -> bool) {
         match self {
             Source::Nothing => {}

@@ -1,4 +1,4 @@
-//! What a signal to stop does: a set of words.
+//! The options of `shutdown-on-sigterm` and `shutdown-on-sigint`.
 
 use bitflags::bitflags;
 
