@@ -83,6 +83,16 @@ fn no_command_reaches_a_forbidden_selected_database() {
 }
 
 #[test]
+fn commands_on_whole_slots_need_all_databases() {
+    let server = TestServer::start(&["--cluster-enabled", "yes"]);
+    let mut client = server.client();
+    check(&mut client, "ACL SETUSER u on nopass ~* +@all db=0 => +OK\nAUTH u x => +OK");
+    for words in ["FLUSHSLOT 1", "MIGRATESLOTS SLOTSRANGE 1 1 NODE x", "CANCELSLOTMIGRATIONS"] {
+        check(&mut client, &format!("CLUSTER {words} => {DENIED}"));
+    }
+}
+
+#[test]
 fn database_rules_are_checked_and_listed() {
     for server in servers(&[Kind::Valkey91], &[]) {
         let mut client = server.client();

@@ -18,7 +18,7 @@ use crate::config::table::Fsync;
 use crate::replication::Reach;
 use crate::replication::journal::encode;
 use crate::resp::Value;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
 use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
 use crate::state::control::LocalFacts;
@@ -48,6 +48,7 @@ pub const CLUSTER_MIGRATESLOTS: Command = Command::new(
             ],
         )
         .multiple()],
+        databases: DatabaseUse::All,
         ..CommandSpec::BASE
     },
     cluster_migrateslots,
@@ -88,6 +89,7 @@ pub const CLUSTER_CANCELSLOTMIGRATIONS: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: FLAGS,
         args: JOBS,
+        databases: DatabaseUse::All,
         ..CommandSpec::BASE
     },
     cluster_cancelslotmigrations,
@@ -155,6 +157,7 @@ pub const CLUSTER_MIGRATION: Command = Command::new(
                 Arg::block("status", WHICH).token("STATUS"),
             ],
         )],
+        databases: DatabaseUse::All,
         ..CommandSpec::BASE
     },
     cluster_migration,

@@ -43,11 +43,11 @@ macro_rules! types {
 
             /// For how many seconds a stream recognizes a repeated message of XADD IDMP or
             /// IDMPAUTO. A stream keeps the value that it first used; XCFGSET changes it.
-            stream_idmp_duration: u32 = 100, Int(1..=86_400), AtRuntime;
+            stream_idmp_duration: u32 = 100, Int(1..=86_400), AtRuntime + NEWER;
 
             /// How many messages of each producer a stream remembers for XADD IDMP and IDMPAUTO.
             /// A stream keeps the value that it first used; XCFGSET changes it.
-            stream_idmp_maxsize: u32 = 100, Int(1..=10_000), AtRuntime;
+            stream_idmp_maxsize: u32 = 100, Int(1..=10_000), AtRuntime + NEWER;
         } }
     };
 }
