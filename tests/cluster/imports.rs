@@ -60,7 +60,7 @@ fn streams_with_deleted_pending_entries_move_without_dangerous_commands() {
 }
 
 #[test]
-fn large_values_move_whatever_the_target_allows_its_clients() {
+fn large_values_migrate_despite_the_client_limits_of_the_target() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let large = "x".repeat(3 << 20);

@@ -1,5 +1,5 @@
-//! What is on the disk: files that redis-server wrote are loaded here and the other way round, and
-//! what was acknowledged survives crashes, cut-off files and full disks.
+//! Persistence: file exchange with redis-server, and survival of acknowledged writes through
+//! crashes, truncated files and full disks.
 
 mod aof_crash;
 mod aof_crash_of_all;
