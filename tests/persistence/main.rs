@@ -15,5 +15,5 @@ mod older_52ac145;
 mod rdb_crash;
 mod rdb_files;
 mod rdb_interchange;
-mod rdb_moment;
+mod rdb_consistency;
 mod shutdown;
