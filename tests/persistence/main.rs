@@ -8,7 +8,7 @@ mod aof_files;
 mod aof_first;
 mod aof_full_disk;
 mod aof_interchange;
-mod aof_space;
+mod aof_preallocation;
 mod newer;
 mod older;
 mod older_52ac145;
