@@ -2,7 +2,7 @@
 //! crashes, truncated files and full disks.
 
 mod aof_crash;
-mod aof_crash_of_all;
+mod aof_crash_all_commands;
 mod aof_dataset;
 mod aof_files;
 mod aof_first;
