@@ -41,7 +41,7 @@ fn a_server_in_use_is_imported_with_all_that_changes() {
 }
 
 #[test]
-fn a_server_is_imported_by_who_follows_it_as_a_replica() {
+fn a_server_in_use_is_imported_through_replication() {
     for kind in [Redpoll].into_iter().chain(has_redis().then_some(Redis)) {
         let source = import_live(kind, &["--as-replica"]);
         assert!(source.client().run("INFO stats").text().contains("sync_full:1"));

@@ -4,6 +4,7 @@ mod cut_over;
 mod live;
 mod newer;
 mod plain;
+mod seeded;
 
 use std::fs::{self, File};
 use std::process::{Child, Command};

@@ -184,3 +184,14 @@ fn a_database_of_a_valkey_cluster_is_chosen_and_the_others_are_reported() {
     assert!(said.contains("[OK] 1 keys") && said.contains("database 0 of the source"), "{said}");
     assert_eq!(ask(&cluster, "GET one").text(), "1");
 }
+
+#[test]
+fn an_import_as_replica_does_not_block_slot_migrations_of_valkey() {
+    if !Valkey91.is_installed() {
+        return;
+    }
+    let (source, cluster) = (TestCluster::of(&[Valkey91]), TestCluster::start(1));
+    let import = Import::live(&cluster.nodes[0], &source.nodes[0], &["--as-replica"]);
+    run_all(&source.nodes[0], &["SET key 1", "CLUSTER SETSLOT 0 STABLE TIMEOUT 5000"]);
+    assert!(import.interrupt(0).contains("[OK] 1 keys"));
+}

@@ -25,6 +25,8 @@ use crate::tools::cluster::show::{self, Show};
 const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
 /// A shorter outage is not reported.
 const OUTAGE_NOTICE: Duration = Duration::from_secs(1);
+/// A shorter delay in copying changes is not reported.
+const LAG_NOTICE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How the import learns which keys change.
@@ -141,6 +143,7 @@ impl<'a> Follower<'a> {
         let mut failing_since: Option<Instant> = None;
         loop {
             self.stop_if_interrupted()?;
+            let started = Instant::now();
             let must_check = failing_since.is_some() || self.next_check.is_due();
             let checked = if must_check { self.check() } else { Ok(()) };
             let error = match checked.and_then(|()| step(self)) {
@@ -155,7 +158,7 @@ impl<'a> Follower<'a> {
                 let (seconds, cause) = (OUTAGE_LIMIT.as_secs(), with_causes(&error));
                 return Err(ToolError::Failed(format!("after retrying for {seconds} s, {cause}")));
             }
-            if outage > OUTAGE_NOTICE {
+            if outage.max(started.elapsed()) > OUTAGE_NOTICE {
                 self.report_lag(&with_causes(&error));
             }
             std::thread::sleep(RETRY_PAUSE);
@@ -349,7 +352,11 @@ impl<'a> Follower<'a> {
         if !self.stale.is_empty() {
             return self.catch_up();
         }
+        let started = Instant::now();
         self.drain()?;
+        if started.elapsed() > LAG_NOTICE {
+            self.report_lag("copying the latest changes takes several seconds");
+        }
         if self.next_poll.is_due() { self.poll() } else { Ok(()) }
     }
 }

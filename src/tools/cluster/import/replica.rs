@@ -29,6 +29,8 @@ struct Replica {
     /// For requests: a primary does not answer on a replication link. Opened after the snapshot.
     control: Option<Link>,
     login: Login,
+    /// The replication ID, until [`Replica::hide_version`] has run.
+    replication_id: Option<String>,
     /// The replication offset up to which the stream has been received.
     offset: u64,
     parser: Parser,
@@ -60,16 +62,20 @@ pub(super) fn start(address: &Address, login: &Login) -> Result<(Listener, Snaps
     // A server may refuse either. The first saves it from writing a file. Without the second,
     // Valkey 9 assumes a replica that cannot read expiring hash fields.
     stream.call(&["REPLCONF", "capa", "eof"])?;
-    stream.call(&["REPLCONF", "version", "9.0.0"])?;
+    let has_version = stream.call(&["REPLCONF", "version", "9.0.0"])?.error().is_none();
     let psync = ["PSYNC", "?", "-1"];
     stream.send(&encode_command(&psync))?;
     let line = stream.line()?;
-    let offset =
-        line.strip_prefix("+FULLRESYNC ").and_then(|it| it.split(' ').nth(1)?.parse().ok());
-    let offset =
-        offset.ok_or_else(|| stream.refusal(&psync, line.trim_start_matches('-').as_bytes()))?;
+    let position = line.strip_prefix("+FULLRESYNC ").and_then(|rest| {
+        let mut words = rest.split(' ');
+        Some((words.next()?.to_owned(), words.next()?.parse().ok()?))
+    });
+    let (id, offset) =
+        position.ok_or_else(|| stream.refusal(&psync, line.trim_start_matches('-').as_bytes()))?;
+    let replication_id = has_version.then_some(id);
     let (login, parser, batch) = (login.clone(), Parser::new(), Batch::new());
-    let mut replica = Replica { stream, control: None, login, offset, parser, batch };
+    let mut replica =
+        Replica { stream, control: None, login, replication_id, offset, parser, batch };
     let (sender, parts) = mpsc::sync_channel(BUFFERED_PARTS);
     let mut sender = Some(sender);
     let listener = Listener::spawn(move |pending| {
@@ -77,7 +83,8 @@ pub(super) fn start(address: &Address, login: &Login) -> Result<(Listener, Snaps
         // finds the failure recorded.
         sender.as_ref().map_or(Ok(()), |sender| replica.receive_snapshot(sender))?;
         sender = None;
-        replica.receive_stream(pending)
+        replica.receive_stream(pending)?;
+        replica.hide_version()
     });
     Ok((listener, Snapshot { parts, current: Cursor::default() }))
 }
@@ -89,6 +96,22 @@ impl Replica {
             Ok(())
         })?;
         self.stream.limit_waits(ACK_INTERVAL)
+    }
+
+    /// Moves the stream to a connection that announces no version, by a partial resync. Valkey's
+    /// CLUSTER SETSLOT waits for every replica of a recent version, and this one acknowledges
+    /// nothing: the source could not be resharded.
+    fn hide_version(&mut self) -> Result<(), ToolError> {
+        let Some(id) = self.replication_id.take() else { return Ok(()) };
+        let mut stream = Link::open(&self.stream.address, &self.login, REPLY_LIMIT)?;
+        let next = self.offset.saturating_add(1).to_string();
+        stream.send(&encode_command(&["PSYNC", &id, &next]))?;
+        // If the backlog is too short, the first connection still serves the import.
+        if stream.line().is_ok_and(|line| line.starts_with("+CONTINUE")) {
+            stream.limit_waits(ACK_INTERVAL)?;
+            self.stream = stream;
+        }
+        Ok(())
     }
 
     /// Reads the stream up to the primary's current offset.

@@ -1,7 +1,7 @@
 //! The ledger: a three-way merge between the source, the target, and the value last copied.
 //!
 //! A key whose value in the target is not the one that the import left there was written by an
-//! application, and the import never touches it again. The ledger needs about 80 bytes per key,
+//! application, and the import never touches it again. The ledger needs about 120 bytes per key,
 //! whatever the size of the key and its value, and 16 more per expiring hash field.
 
 use std::collections::BTreeMap;
