@@ -6,7 +6,7 @@ use crate::base::{Slot, SlotSet};
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, words};
-use crate::tools::cluster::member::Health;
+use crate::tools::cluster::member::{Health, Member};
 use crate::tools::cluster::picture::Node;
 use crate::tools::cluster::survey;
 
@@ -131,7 +131,9 @@ impl Topology {
         while let Some(NodeReading { node, info }) = readings.pop() {
             asked.insert(node.me.id);
             topology.known.insert(node.me.address.clone());
-            for other in node.others.iter().filter(|other| other.health != Health::Unknown) {
+            let is_member =
+                |it: &&Member| !matches!(it.health, Health::Unknown | Health::Handshake);
+            for other in node.others.iter().filter(is_member) {
                 topology.known.insert(other.address.clone());
                 other.slots.without(&assigned).iter().for_each(|slot| assigned.insert(slot));
                 // A node that is marked as failed may take long to refuse a connection.
