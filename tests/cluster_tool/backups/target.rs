@@ -1,5 +1,6 @@
 //! Restores into a cluster that fails, is full, or loses the tool.
 
+use redpoll::base::Rng;
 use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, eventually};
 use tempfile::TempDir;
@@ -87,4 +88,27 @@ fn a_restore_into_a_full_cluster_fails_and_counts_the_restored_keys() {
         done(&resume);
         assert_eq!(node.client().run("DBSIZE").int(), KEYS as i64);
     }
+}
+
+#[test]
+fn a_large_key_is_complete_after_a_failover_that_loses_its_first_pieces() {
+    const ELEMENTS: i64 = 40;
+    let (source, mut rng) = (TestCluster::start(1).nodes.remove(0), Rng::from_seed(1));
+    let mut element = vec![0; 100_000];
+    for _ in 0..ELEMENTS {
+        rng.fill(&mut element);
+        source.client().call(&[&b"RPUSH"[..], b"{b}list", &element]);
+    }
+    let (backup, mut shards) = (backup_of(&source), Shards::start(Redpoll));
+    let mut old_primary = shards.primary(0).client();
+    ok(shards.primary(0), "CONFIG SET proto-max-bulk-len 1mb");
+    ok(shards.primary(0), "ACL SETUSER default -psync -sync");
+    ok(shards.primary(0), "CLIENT KILL TYPE replica");
+    let restore = Background::start(&["restore", &shards.entry(), text(backup.path())]);
+    eventually("the first piece is written", || old_primary.run("DBSIZE").int() > 0);
+    assert!(old_primary.run("CLIENT PAUSE 100000 WRITE").is_ok());
+    shards.promote_replica("CLUSTER FAILOVER TAKEOVER", |old| ok(old, "CLIENT UNPAUSE"));
+    restore.succeeds();
+    assert_eq!(shards.primary(0).client().run("LLEN {b}list").int(), ELEMENTS);
+    assert_eq!(shards.keys(), 1);
 }

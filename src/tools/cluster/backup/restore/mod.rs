@@ -67,7 +67,11 @@ pub(in crate::tools::cluster) fn run(
     let mut restore = Restore::new(session, options, &backup, &target).map_err(unchanged)?;
     restore.write(target).map_err(|error| {
         let (keys, advice) = (restore.most_written(), continuation(options));
-        error.after(format!("at least {keys} keys were written; {advice}"))
+        let libraries = match backup.libraries.len() {
+            0 => String::new(),
+            count => format!(", and up to {count} function libraries were loaded"),
+        };
+        error.after(format!("at least {keys} keys were written{libraries}; {advice}"))
     })?;
     restore.report()
 }
