@@ -4,28 +4,6 @@ use super::error::ToolError;
 use super::link::Link;
 use crate::resp::Value;
 
-/// Copies a node's libraries to another node and returns their number. It copies source code,
-/// because the format of FUNCTION DUMP depends on the server version.
-///
-/// # Errors
-/// If either node refuses.
-pub(super) fn copy(from: &mut Link, to: &mut Link) -> Result<usize, ToolError> {
-    let command = ["FUNCTION", "LIST", "WITHCODE"];
-    let reply = from.call(&command)?;
-    match reply.error() {
-        // Versions before 7 have no functions.
-        Some(text) if text.starts_with(b"ERR unknown command") => return Ok(0),
-        Some(text) => return Err(from.refusal(&command, text)),
-        None => {}
-    }
-    let libraries = reply.items().unwrap_or_default();
-    for library in libraries {
-        let code = code(library).ok_or_else(|| from.strange("FUNCTION LIST"))?;
-        to.ask(&[b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", code])?;
-    }
-    Ok(libraries.len())
-}
-
 /// Loads a library on a node. Returns false if the node keeps a conflicting library instead.
 ///
 /// # Errors
