@@ -1,5 +1,5 @@
-//! What the target of a migration and its replicas remember of it, also over a restart: without the
-//! job these keys are nobody's.
+//! Import state, which the target of a migration and its replicas persist. Without it, a restarted
+//! node could not tell that imported keys belong to an unfinished migration.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,31 +8,32 @@ use std::str::FromStr;
 use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
 use crate::cluster::nodes_conf::ranges;
 
-/// Slots whose keys are here, or partly, and which are still another node's.
+/// Slots whose keys this node has imported, fully or partly, but which another node still owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// Their source. That notes what it has granted in the same form, with the target here.
+    /// The source node. A source records its grants in the same form, with the target in this
+    /// field.
     pub peer: NodeId,
     pub slots: SlotSet,
-    /// The source has given the slots away, with the claim of this epoch. Known to replicas before
-    /// anybody hears of it.
+    /// The source's config epoch when it granted the slots; `None` before the grant. The target's
+    /// replicas learn of the grant before any other node does.
     pub granted: Option<ConfigEpoch>,
 }
 
-/// By the names of their jobs.
+/// Import states by job name.
 pub type Arrivals = BTreeMap<JobId, Arrival>;
 
-/// All slots that are arriving.
+/// All slots that are being imported.
 #[must_use]
 pub fn slots_of(arrivals: &Arrivals) -> SlotSet {
     arrivals.values().flat_map(|arrival| arrival.slots.iter()).collect()
 }
 
-/// Arrivals as `nodes.conf` has them, in one word.
+/// Import states in the form stored in `nodes.conf`: a single token without spaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Text(pub Arrivals);
 
-/// The text is not that of arrivals.
+/// The error for a text that is not a valid list of import states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a list of arriving slots")]
 pub struct NoArrivals;

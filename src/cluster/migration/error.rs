@@ -1,8 +1,8 @@
-//! Why a migration is not begun, in Valkey's words, and in Redis' for what is asked in its way.
+//! Errors that reject a slot migration. The texts are Valkey's, or Redis' for `CLUSTER MIGRATION`.
 
 use crate::base::Slot;
 
-/// `Display` is the error's exact text after its code, `ERR`.
+/// The reason why a migration command is rejected. `Display` gives the exact text after `ERR`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JobError {
     #[error("Slot migration can only be used on primary nodes.")]

@@ -1,4 +1,4 @@
-//! The source's part: which slots go, and when they are held. Then comes [`super::grant`].
+//! The source side of a slot migration, up to the write pause. [`super::grant`] has the rest.
 
 use tracing::warn;
 
@@ -9,7 +9,7 @@ use crate::cluster::machine::Machine;
 use crate::resp::Value;
 
 impl Machine {
-    /// CLUSTER MIGRATESLOTS: all blocks are looked at before the first is begun.
+    /// CLUSTER MIGRATESLOTS. Validates all blocks before it starts the first export.
     pub(super) fn migrate_slots(&mut self, blocks: &[Block]) -> Result<Value, AdminError> {
         self.may_migrate()?;
         let mut targets = Vec::with_capacity(blocks.len());
@@ -28,7 +28,7 @@ impl Machine {
         Ok(Value::ok())
     }
 
-    /// Whether slots can be moved as a whole here now.
+    /// Checks that this node can take part in an atomic slot migration now.
     pub(super) fn may_migrate(&self) -> Result<(), JobError> {
         if self.table.me().is_replica() {
             return Err(JobError::OnReplica);
@@ -69,7 +69,7 @@ impl Machine {
     fn begin_export(&mut self, block: &Block, target: NodeId) {
         let id = block.name.unwrap_or_else(|| JobId::random(&mut self.rng));
         let (source, now) = (self.my_id(), self.now);
-        let address = self.table.get(target).expect("it was looked up").address.clone();
+        let address = self.table.get(target).expect("the target was validated").address.clone();
         let route = Route {
             me: source,
             ranges: block.ranges.clone(),
@@ -81,7 +81,7 @@ impl Machine {
         self.order(Order::Export(id, Errand::Begin(Box::new(route))));
     }
 
-    /// The link of a job has something to tell.
+    /// Handles an event from the connection of an export.
     pub(in crate::cluster) fn told_of_job(&mut self, id: JobId, told: Told) {
         let now = self.now;
         if self.told_of_task(id, &told) {
@@ -102,21 +102,21 @@ impl Machine {
             }
             Told::IsNear if stage == Stage::WaitingToPause => self.hold_slots(id),
             Told::WantsSlots if stage == Stage::Paused => self.grant_slots(id),
-            Told::IsNear => {} // it was held back meanwhile
+            Told::IsNear => {} // the job has left that stage
             Told::WantsPause | Told::WantsSlots => {
                 self.end_job(id, Stage::Failed, "Unexpected state machine transition");
             }
             Told::Refused(_) if stage == Stage::TakingBack => {}
             Told::Refused(reason) => self.end_job(id, Stage::Failed, &reason),
             Told::Lost(_) if stage.is_granted() => {
-                warn!(job = %id, "the target is gone: others will say who has the slots");
+                warn!(job = %id, "connection to migration target lost after the grant");
             }
             Told::Lost(reason) => self.end_job(id, Stage::Failed, &reason),
         }
     }
 
-    /// Holds what would change the slots. A replica of this node that takes over by agreement must
-    /// not meet that: it would take slots with it that have just gone.
+    /// Pauses writes to the slots, unless the export is paused or a manual failover is in progress.
+    /// The promoted replica would otherwise claim slots that have just been granted to the target.
     fn hold_slots(&mut self, id: JobId) {
         if self.manual.replica.is_some() || self.jobs.get_mut(id).is_some_and(|job| job.is_halted) {
             return;
@@ -125,7 +125,8 @@ impl Machine {
         self.order(Order::Export(id, Errand::Drain));
     }
 
-    /// One of this node's replicas is to take over by agreement; whether it may.
+    /// Whether a manual failover to one of this node's replicas may start: not while a grant is
+    /// unresolved. If it may, exports that have paused writes fail.
     pub(in crate::cluster) fn gives_way_to_failover(&mut self) -> bool {
         if self.given().next().is_some() {
             return false;
@@ -177,13 +178,13 @@ impl Machine {
         }
     }
 
-    /// Ends exports, all or those that are named.
+    /// Cancels the named exports, or all if `names` is empty.
     pub(super) fn cancel_jobs(&mut self, names: &[String]) -> Result<Value, AdminError> {
         for id in self.exports_named(names)? {
             match self.jobs.get_mut(id).map(|job| job.stage) {
-                // The operator gives up what the target may have been written.
+                // The operator accepts the loss of any writes that the target has served.
                 Some(Stage::Unsettled) => self.take_back(id),
-                // That is settled in a moment, and not here.
+                // The grant is about to be resolved by the normal rules.
                 Some(Stage::Granted | Stage::TakingBack) | None => {}
                 Some(_) => self.end_job(id, Stage::Cancelled, ""),
             }
@@ -191,7 +192,7 @@ impl Machine {
         Ok(Value::ok())
     }
 
-    /// Has exports wait, or go on.
+    /// Pauses or resumes exports.
     pub(super) fn halt_jobs(&mut self, names: &[String], on: bool) -> Result<Value, AdminError> {
         for id in self.exports_named(names)? {
             if let Some(job) = self.jobs.get_mut(id) {

@@ -1,9 +1,11 @@
-//! Slots that this node has given away, until it knows what came of that.
+//! Slot grants: the source's rules between granting slots and learning whether the target took
+//! them.
 //!
-//! The grant leaves when it is on the disk. From then on the target may answer writes to the slots,
-//! whether this node hears of it or not. So silence proves nothing: they come back only when the
-//! target refuses, when it or its successor answers without claiming them though it would have by
-//! now, or when an operator gives the target up. Until then they share its fate.
+//! The source sends the grant only after it has persisted it. From then on the target may
+//! acknowledge writes to the slots, whether or not the source learns of its claim, so a timeout
+//! alone proves nothing. The source takes the slots back only if the target refuses them, if the
+//! target or its promoted replica responds after the deadline without claiming them, or if an
+//! operator cancels the migration. Until then the slots are unavailable while the target is.
 
 use tracing::warn;
 
@@ -16,8 +18,8 @@ use crate::cluster::machine::Machine;
 use crate::cluster::node::Node;
 use crate::cluster::nodes_conf::ranges;
 
-/// By how much the epoch in which slots are taken back is beyond the highest known: a target that
-/// took them, and told nobody, has used the next one after the highest that it knew.
+/// How far above the highest known epoch the source takes slots back. A target that took them and
+/// could not announce it has used the epoch after the highest one that it knew.
 const EPOCHS_BEYOND: u64 = 64;
 
 impl Machine {
@@ -34,7 +36,8 @@ impl Machine {
         self.hold(Action::Migration(Order::Export(id, Errand::Grant(epoch))));
     }
 
-    /// These actions will not be performed, for want of a disk: slots that they grant stay.
+    /// Fails the exports whose grants are among these actions, which are dropped because
+    /// `nodes.conf` could not be saved. The slots stay with this node.
     pub(in crate::cluster) fn withdraw_grants(&mut self, unsaid: &[Action]) {
         for action in unsaid {
             if let Action::Migration(Order::Export(id, Errand::Grant(_))) = action {
@@ -43,13 +46,13 @@ impl Machine {
         }
     }
 
-    /// What was given away and nobody has claimed yet.
+    /// The exports whose slots are granted but not yet claimed by any node.
     pub(super) fn given(&self) -> impl Iterator<Item = &Job> {
         self.jobs.running().filter(|job| job.is_given())
     }
 
-    /// Leaves out of what this node claims what it gave away in an earlier epoch: to claim that in
-    /// the present one would beat who has taken it, and cost what was written there.
+    /// Removes from this node's claim the slots that it granted in an earlier config epoch. A claim
+    /// in the current epoch would override the target's, and lose the writes served there.
     pub(in crate::cluster) fn without_given(&self, mut slots: SlotSet) -> SlotSet {
         let epoch = self.table.me().config_epoch;
         for job in self.given().filter(|job| job.given_in < epoch) {
@@ -58,15 +61,15 @@ impl Machine {
         slots
     }
 
-    /// The slots that this node has given to whom claims them in an epoch: they are gone, whatever
-    /// its own epoch is by now.
+    /// The slots that this node has granted to the shard of `subject`, which claims them in
+    /// `epoch`. That claim wins, whatever this node's own config epoch is by now.
     pub(in crate::cluster) fn given_to(&self, subject: NodeId, epoch: ConfigEpoch) -> SlotSet {
         let is_taker = |target| subject == target || self.shares_shard(subject, target);
         let given = self.given().filter(|job| job.given_in <= epoch && is_taker(job.target));
         given.flat_map(|job| job.slots.iter()).collect()
     }
 
-    /// What a restart has to know of that.
+    /// The unresolved grants, in the form that is persisted.
     pub(in crate::cluster) fn grants(&self) -> Arrivals {
         let grant = |job: &Job| Arrival {
             peer: job.target,
@@ -76,7 +79,7 @@ impl Machine {
         self.given().map(|job| (job.id, grant(job))).collect()
     }
 
-    /// After a restart: these slots may be another's.
+    /// Restores the unresolved grants after a restart: another node may own these slots.
     pub(in crate::cluster) fn recall_grants(&mut self, grants: Arrivals) {
         for (id, Arrival { peer, slots, granted }) in grants {
             let job = Job::new(id, Side::Export, (self.my_id(), peer), ranges(&slots), self.now);
@@ -85,12 +88,12 @@ impl Machine {
         }
     }
 
-    /// Slots that nobody is known to serve: clients are told so instead of having to wait.
+    /// Granted slots whose target is unreachable. Clients get an error instead of waiting.
     pub(in crate::cluster) fn unsettled_slots(&self) -> impl Iterator<Item = Slot> {
         self.given().filter(|job| job.stage == Stage::Unsettled).flat_map(|job| job.slots.iter())
     }
 
-    /// Who would claim what a target was granted: itself, or whoever has succeeded it.
+    /// The node that would claim the slots granted to `target`: the target, or its replacement.
     fn claimant(&self, target: NodeId) -> Option<&Node> {
         let node = self.table.get(target)?;
         let is_gone = node.has(NodeFlags::FAIL) && node.slot_count == 0;
@@ -99,13 +102,14 @@ impl Machine {
         Some(heir.unwrap_or(self.table.primary_of(node)))
     }
 
-    /// Time passed, and nobody has claimed the slots of a job.
+    /// Periodic check of an export whose granted slots no node has claimed yet.
     pub(super) fn tend_grant(&mut self, id: JobId) {
         let now = self.now;
         let is_in_touch = !self.is_in_doubt() && now < self.lease();
         let patience = self.settings.job_pause_max.max(self.settings.twice_timeout());
         let Some(job) = self.jobs.get_mut(id) else { return };
-        // Who was stopped or cut off meanwhile has missed what was said.
+        // While this node was paused or partitioned it may have missed the claim, so the wait
+        // restarts.
         if !is_in_touch {
             job.heard = now;
         }
@@ -118,8 +122,8 @@ impl Machine {
             Some(node) if node.is_me() || node.vouched_at > claimed_by => self.take_back(id),
             Some(node) if node.ping_sent.is_none() => self.ping(node.id),
             Some(node) if node.has(NodeFlags::FAILING) && stage == Stage::Granted => {
-                warn!(job = %id, node = %target, "the target may have taken the slots: nobody \
-                    serves them until it is back, or CLUSTER CANCELSLOTMIGRATIONS gives it up");
+                warn!(job = %id, node = %target, "migration target unreachable after the grant: \
+                    slots are unavailable until it returns or CLUSTER CANCELSLOTMIGRATIONS is run");
                 self.enter_stage(id, Stage::Unsettled);
                 self.pending.view = true;
             }
@@ -127,17 +131,17 @@ impl Machine {
         }
     }
 
-    /// Nobody has claimed the slots: they stay, also if the target believes to have them.
+    /// Takes back unclaimed slots, with an epoch that overrides any claim the target has made.
     pub(super) fn take_back(&mut self, id: JobId) {
-        warn!(job = %id, "the target has not claimed the slots in time: they stay here");
+        warn!(job = %id, "migration target did not claim the slots in time: taking them back");
         let highest = self.table.max_epoch(self.current_epoch);
         self.withhold_claims(true);
         self.take_epoch(Epoch(highest.saturating_add(EPOCHS_BEYOND)));
         self.enter_stage(id, Stage::TakingBack);
     }
 
-    /// What this node owns is on the disk: it claims again what it has taken back. Before, whoever
-    /// claims what it was given has it.
+    /// Called once slot ownership is persisted: this node resumes its claim to the slots that it
+    /// took back. Until then, a claim by the target still wins.
     pub(in crate::cluster) fn claim_taken_back(&mut self) {
         let is_due = |job: &&Job| job.stage == Stage::TakingBack;
         let due: Vec<JobId> = self.jobs.running().filter(is_due).map(|job| job.id).collect();

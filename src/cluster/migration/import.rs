@@ -1,4 +1,4 @@
-//! The target's part: whose slots may come, what is said to their source, and taking them.
+//! The target side of a slot migration: accepting an import, and claiming the slots.
 
 use tracing::{info, warn};
 
@@ -8,13 +8,14 @@ use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;
 use crate::resp::Value;
 
-/// Sources, and replicas that may have come later, hear of a job this often.
+/// The interval at which the target sends ACK to sources and repeats its imports to replicas, which
+/// may have connected since.
 const LIFE_EVERY: Millis = Millis(1000);
 const FAILED_OVER: &str = "A failover occurred during slot import";
 
 impl Machine {
-    /// A source wants to bring slots. It hears of the consent when that is on the disk: keys that a
-    /// restart finds must not be taken for anybody's.
+    /// Starts an import at the request of a source. The reply waits until the import state is
+    /// persisted, so that a restart does not mistake the imported keys for this node's own.
     pub(super) fn establish(
         &mut self,
         client: u64,
@@ -46,7 +47,7 @@ impl Machine {
         Ok(Value::ok())
     }
 
-    /// The source has said something, or is gone.
+    /// Handles a control message from the source, or the loss of its connection.
     pub(super) fn heard_source(&mut self, client: u64, word: Heard) {
         let now = self.now;
         let Some(job) = self.jobs.by_client(client) else { return };
@@ -56,7 +57,7 @@ impl Machine {
         }
         match (word, stage) {
             (Heard::Ack, Stage::WaitingForAck) => self.enter_stage(id, Stage::ReceivingSnapshot),
-            _ if stage.is_granted() => {} // it is settled
+            _ if stage.is_granted() => {} // the outcome no longer depends on the source
             (Heard::Epoch(epoch), _) => self.heard_epoch(id, epoch),
             (Heard::Ack, _) => {}
             (Heard::SnapshotEof, Stage::WaitingForAck | Stage::ReceivingSnapshot) => {
@@ -83,33 +84,33 @@ impl Machine {
         }
     }
 
-    /// The slots are this node's to take, unless that was said long ago: the source would have
-    /// taken them back before everybody has heard of the claim.
+    /// Takes the granted slots, unless the grant came too long after the request: the source could
+    /// then take them back before the claim has reached all nodes.
     fn take_granted(&mut self, id: JobId) {
         let Some(job) = self.jobs.get_mut(id) else { return };
         let (slots, asked, given_in) = (job.slots.clone(), job.since, job.given_in);
         let is_late = self.now.since(asked) > self.settings.half_timeout();
         if is_late || self.manual.replica.is_some() || !self.is_ok() {
-            warn!(job = %id, is_late, "granted slots are not taken");
+            warn!(job = %id, is_late, "slot migration: granted slots were not taken");
             self.end_job(id, Stage::Failed, "The slots were not taken when they were granted");
             return;
         }
-        // The claim is made when it is on the disk, and everybody hears of it then.
+        // The claim is announced to all nodes only after it is persisted.
         self.withhold_claims(true);
         let me = self.my_id();
         slots.iter().for_each(|slot| self.table.assign(slot, me));
-        // The source may have got its epoch a moment ago, and told nobody else.
+        // The source may have just raised its epoch, without announcing it to any other node.
         self.raise_epoch(self.current_epoch.max(Epoch(given_in.0)));
         if self.bump_epoch().is_none() && self.table.me().config_epoch <= given_in {
             self.take_epoch(self.current_epoch.next());
         }
         self.pending.state = true;
-        info!(job = %id, slots = slots.len(), "slots taken");
+        info!(job = %id, slots = slots.len(), "slot migration: took ownership of the slots");
         self.enter_stage(id, Stage::Granted);
     }
 
-    /// A claim that the disk has taken too long for is not made: the source may be about to take
-    /// the slots back. Their keys stay until the disk knows that, too.
+    /// Withdraws claims that took too long to persist, because the source may be about to take the
+    /// slots back. The keys stay until the withdrawal is persisted too.
     pub(in crate::cluster) fn give_back_late_slots(&mut self) {
         let is_late = |job: &&Job| {
             let waited = self.now.since(job.since);
@@ -117,7 +118,7 @@ impl Machine {
         };
         for job in self.jobs.running().filter(is_late).cloned().collect::<Vec<Job>>() {
             if self.table.get(job.source).is_some() {
-                warn!(job = %job.id, "the disk was too slow: granted slots are not claimed");
+                warn!(job = %job.id, "nodes.conf save too slow: granted slots are not claimed");
                 self.withhold_claims(true);
                 job.slots.iter().for_each(|slot| self.table.assign(slot, job.source));
                 self.enter_stage(job.id, Stage::TakingBack);
@@ -125,8 +126,8 @@ impl Machine {
         }
     }
 
-    /// What this node owns is on the disk, and everybody hears of it: what it has taken is served.
-    /// Before, the source might still take it back.
+    /// Called once slot ownership is persisted and announced: this node starts serving the slots
+    /// that it has taken. Until then the source could still take them back.
     pub(in crate::cluster) fn serve_taken(&mut self) {
         let is_taken = |job: &&Job| job.is_import() && job.stage == Stage::Granted;
         let taken: Vec<JobId> = self.jobs.running().filter(is_taken).map(|job| job.id).collect();
@@ -156,7 +157,7 @@ impl Machine {
         }
     }
 
-    /// Data has come by a connection: its source lives.
+    /// Records that data has arrived on an import connection, which shows that its source is alive.
     pub fn heard_data(&mut self, client: u64, at: Millis) {
         let Some(id) = self.jobs.by_client(client).map(|job| job.id) else { return };
         if let Some(job) = self.jobs.get_mut(id) {
@@ -164,7 +165,7 @@ impl Machine {
         }
     }
 
-    /// The connections by which keys come.
+    /// The client ID and job of each running import.
     pub fn importers(&self) -> impl Iterator<Item = (u64, JobId)> {
         self.jobs.running().filter_map(|job| match job.side {
             Side::Import { client } => Some((client, job.id)),
@@ -172,14 +173,15 @@ impl Machine {
         })
     }
 
-    /// Slots of which there are keys here that are not to be seen.
+    /// Slots that are being imported and that this shard does not own. Clients cannot see their
+    /// keys.
     pub(in crate::cluster) fn hidden_slots(&self) -> SlotSet {
         let served_by = self.table.served_by();
         let arriving = super::arrival::slots_of(&self.table.arriving);
         arriving.iter().filter(|slot| self.table.owner_id(*slot) != Some(served_by)).collect()
     }
 
-    /// Shows sources that this node lives, and replicas what is arriving.
+    /// Sends a keepalive to each source, and repeats the running imports to the replicas.
     pub(super) fn show_life(&mut self) {
         if self.now.since(self.jobs.showed_life) < LIFE_EVERY {
             return;
@@ -196,7 +198,7 @@ impl Machine {
         }
     }
 
-    /// On a replica: its primary tells of a migration to it.
+    /// On a replica: applies an import event from its primary.
     pub(super) fn follow_record(&mut self, record: Record) {
         let Some(primary) = self.table.me().primary else { return };
         match record {
@@ -219,7 +221,7 @@ impl Machine {
                 self.save();
             }
             Record::Finish { job, stage } => {
-                // What has succeeded is settled by the primary's claim.
+                // After a successful import, the primary's slot claim updates this replica.
                 if stage != Stage::Success && self.table.arriving.remove(&job).is_some() {
                     self.save();
                 }
@@ -227,8 +229,8 @@ impl Machine {
         }
     }
 
-    /// The slots that this replica claims with its primary's if it takes over: they were granted to
-    /// it, and their source has not taken them back.
+    /// Removes and returns the imported slots that this replica claims on promotion, in addition to
+    /// its primary's: those that the source has granted and not taken back.
     pub(in crate::cluster) fn granted_arrivals(&mut self) -> Vec<Slot> {
         let is_granted = |arrival: &Arrival| {
             let source = self.table.get(arrival.peer);
@@ -245,8 +247,8 @@ impl Machine {
         taken.flat_map(|arrival| arrival.slots.iter().collect::<Vec<_>>()).collect()
     }
 
-    /// Drops the keys of slots that were arriving by a job that is over, or that this node knows
-    /// only from its primary or from before a restart.
+    /// Drops the keys of imports that have no running job: the job has ended, or this node knows it
+    /// only from its former primary or from before a restart.
     pub(super) fn drop_orphans(&mut self) {
         let may_drop = self.table.me().is_primary()
             && self.data.is_loaded
@@ -263,7 +265,7 @@ impl Machine {
             let others = arrival.slots.iter().filter(|slot| self.table.owner_id(*slot) != Some(me));
             let others: Vec<Slot> = others.collect();
             if !others.is_empty() {
-                info!(job = %id, "what had arrived by a migration that came to nothing is dropped");
+                info!(job = %id, "deleting the keys imported by a failed slot migration");
             }
             others.into_iter().for_each(|slot| self.pending.lost.insert(slot));
             self.save();

@@ -1,19 +1,20 @@
-//! Whole slots on their way to another node, as jobs.
+//! Atomic slot migration: the state machine of migration jobs.
 //!
-//! The source copies the keys of the slots while it serves them, then sends what is written
-//! meanwhile. When little is left it holds what would change them, the target gets the rest and
-//! asks for the slots, and takes them in one step. Until then nobody sees the keys there; whatever
-//! goes wrong before, the target drops them and the source serves on.
+//! The source sends a snapshot of the slots while it keeps serving them, then streams the writes
+//! made since. When little is left to send, it pauses writes to the slots. The target receives the
+//! rest, requests the slots and takes them in one step. Until then clients cannot see the keys on
+//! the target. After any earlier failure, the target drops them and the source keeps serving.
 //!
-//! # Who owns the slots, at any moment
-//! - The source gives them away by one word, the grant, and serves nothing of them from then on
-//!   until it knows what came of it: [`grant`] has the rules.
-//! - The target claims them only if the grant comes soon after it has asked, and is on its disk
-//!   soon after that: [`import`].
-//! - Replicas of the target have the keys, too, and know of the job by [`Arrival`]s. One that takes
-//!   over drops what was never granted, and claims what was.
+//! # Slot ownership
 //!
-//! The words between the nodes are Valkey 9's.
+//! - The source transfers the slots with one message, the grant. It then serves no command for them
+//!   until it knows the outcome: [`grant`] has the rules.
+//! - The target claims the slots only if the grant arrives soon after its request, and if it
+//!   persists the claim soon after that: see [`import`].
+//! - The target's replicas receive the keys too, and record the job in an [`Arrival`]. A promoted
+//!   replica claims the slots that were granted and drops the keys of the others.
+//!
+//! The control messages between the nodes are those of Valkey 9.
 
 mod admin;
 pub mod arrival;
@@ -38,7 +39,7 @@ use super::Action;
 use super::machine::Machine;
 use crate::base::{ConfigEpoch, JobId, Millis, NodeId, Slot, SlotSet};
 
-/// Where a job stands. The names are those that clients see.
+/// The state of a migration job. [`Stage::name`] gives the name that clients see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     // At the source, in this order.
@@ -47,16 +48,16 @@ pub enum Stage {
     WaitingToSnapshot,
     Snapshotting,
     Replicating,
-    /// The target has the copy, and too much is left to be sent.
+    /// The target has the snapshot, but too many changes are still unsent to pause writes.
     WaitingToPause,
-    /// What would change the slots waits.
+    /// Writes to the slots are paused.
     Paused,
-    /// The slots are the target's if it takes them. There: it has, and tells nobody before that is
-    /// on the disk.
+    /// On the source: the target may take the slots. On the target: it has taken them, and
+    /// announces that once it is persisted.
     Granted,
-    /// The target has failed, and may have taken them: nobody serves them until that is known.
+    /// The target has failed and may have taken the slots. No node serves them until that is known.
     Unsettled,
-    /// They were not claimed in time: they are the source's, as soon as that is on the disk.
+    /// The slots were not claimed in time. They return to the source once that is persisted.
     TakingBack,
     // At the target.
     WaitingForAck,
@@ -91,7 +92,7 @@ impl Stage {
         }
     }
 
-    /// Whether the source has given the slots away, and what comes of that is open.
+    /// Whether the source has granted the slots and the outcome is still open.
     fn is_granted(self) -> bool {
         matches!(self, Stage::Granted | Stage::Unsettled | Stage::TakingBack)
     }
@@ -102,23 +103,23 @@ impl Stage {
     }
 }
 
-/// How far the copying has got.
+/// The progress of an export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub keys_done: u64,
     pub keys_total: u64,
     pub bytes_done: u64,
-    /// Of the data in memory: what is sent takes a little more or less.
+    /// The size of the data in memory, which differs slightly from the bytes sent.
     pub bytes_total: u64,
     pub bytes_per_second: u64,
-    /// Bytes of the log that have not been looked through.
+    /// Bytes of the replication log that the export has not yet read.
     pub bytes_behind: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Export,
-    /// By the connection with this id.
+    /// An import on the connection with this client ID.
     Import {
         client: u64,
     },
@@ -131,28 +132,28 @@ pub struct Job {
     pub side: Side,
     pub source: NodeId,
     pub target: NodeId,
-    /// As the operator gave them.
+    /// The slot ranges as the operator gave them.
     pub ranges: Vec<(Slot, Slot)>,
     pub slots: SlotSet,
     pub stage: Stage,
-    /// Since when.
+    /// When the job entered its current stage.
     pub since: Millis,
     pub created: Millis,
-    /// When the other node was last heard. At a source that has given the slots away: since when a
-    /// claim would have been heard.
+    /// When the last message from the other node arrived. On a source after the grant: since when
+    /// this node has been able to receive the target's claim.
     pub heard: Millis,
     pub message: String,
-    /// An operator has the copying wait.
+    /// An operator has paused the export.
     pub is_halted: bool,
     pub progress: Progress,
-    /// For how long writes waited.
+    /// How long writes were paused.
     pub write_pause: Millis,
-    /// That of the source when it gave the slots away.
+    /// The source's config epoch when it granted the slots.
     pub given_in: ConfigEpoch,
 }
 
 impl Job {
-    /// One that has just begun.
+    /// A job in its initial stage.
     fn new(
         id: JobId,
         side: Side,
@@ -183,22 +184,22 @@ impl Job {
         matches!(self.side, Side::Import { .. })
     }
 
-    /// Whether its slots may be the target's, as far as their source knows.
+    /// Whether this is an export whose slots the target may have taken.
     fn is_given(&self) -> bool {
         !self.is_import() && self.stage.is_granted()
     }
 }
 
-/// The jobs of a node, those that are over among them.
+/// The running and recently finished migration jobs of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
     /// The newest first.
     list: VecDeque<Job>,
-    /// What this node is to get, as Redis' tools say it.
+    /// The imports requested with Redis' `CLUSTER MIGRATION IMPORT`.
     tasks: VecDeque<task::Task>,
-    /// What the data plane was last told to hold.
+    /// The paused slots last sent to the data plane.
     held: Held,
-    /// When the sources were last shown that this node lives.
+    /// When keepalives were last sent to the sources.
     showed_life: Millis,
 }
 
@@ -219,7 +220,7 @@ impl Jobs {
         self.list.iter_mut().find(|job| job.id == id && !job.stage.is_over())
     }
 
-    /// The running job whose keys come by a connection.
+    /// The running import on a client's connection.
     fn by_client(&self, client: u64) -> Option<&Job> {
         self.running().find(|job| job.side == Side::Import { client })
     }
@@ -234,7 +235,7 @@ impl Jobs {
         }
     }
 
-    /// What is to be held for the jobs as they are.
+    /// The slots that must be paused in the jobs' current stages.
     fn wants_held(&self) -> Held {
         let mut held = Held::default();
         for job in self.running() {
@@ -267,12 +268,12 @@ impl Machine {
 
     fn add_job(&mut self, job: Job) {
         tracing::info!(job = %job.id, source = %job.source, target = %job.target,
-            slots = job.slots.len(), "slot migration begun");
+            slots = job.slots.len(), "slot migration started");
         self.jobs.list.push_front(job);
         self.pending.view = true;
     }
 
-    /// Enters a stage of a job that is under way.
+    /// Moves a running job to another stage.
     fn enter_stage(&mut self, id: JobId, stage: Stage) {
         let now = self.now;
         let Some(job) = self.jobs.get_mut(id) else { return };
@@ -283,7 +284,7 @@ impl Machine {
         (job.stage, job.since) = (stage, now);
     }
 
-    /// Ends a job, for better or worse.
+    /// Ends a job with the final `stage`: success, failure or cancellation.
     fn end_job(&mut self, id: JobId, stage: Stage, message: &str) {
         let Some(job) = self.jobs.get_mut(id) else { return };
         message.clone_into(&mut job.message);
@@ -298,7 +299,8 @@ impl Machine {
             Side::Export => self.order(Order::Export(id, Errand::Stop)),
             Side::Import { client } => {
                 if stage != Stage::Success {
-                    // The source learns that it keeps the slots, whatever it was about to say.
+                    // The source must learn that it keeps the slots, even if it is about to grant
+                    // them.
                     self.order(Order::Refuse { client, reason: message.to_owned() });
                 }
                 self.order(Order::Close { client });
@@ -317,8 +319,8 @@ impl Machine {
         });
     }
 
-    /// Looks at what has become of slots and roles, and what follows for jobs. To be called before
-    /// the data plane hears of it.
+    /// Updates the jobs after a change of slot ownership or role. Must be called before the change
+    /// is published to the data plane.
     pub(super) fn review_jobs(&mut self) {
         let running: Vec<(JobId, bool)> =
             self.jobs.running().map(|job| (job.id, job.is_import())).collect();
@@ -328,8 +330,9 @@ impl Machine {
         self.drop_orphans();
     }
 
-    /// Has the data plane hold what is to be held from now on: what is taken before it is seen to
-    /// be here, and what was given away until it is seen to be elsewhere.
+    /// Updates the paused slots in the data plane. New pauses go to `out`, ahead of the new view,
+    /// so that taken slots are paused before they appear as local. Pauses are lifted after it, so
+    /// that granted slots stay paused until they appear as another node's.
     pub(super) fn settle_holds(&mut self, out: &mut Vec<Action>) {
         if self.jobs.running().next().is_none() && self.jobs.held.is_empty() {
             return;
@@ -348,7 +351,7 @@ impl Machine {
         self.jobs.held = held;
     }
 
-    /// Time passed.
+    /// Periodic work: timeouts, retries and keepalives.
     pub(super) fn tend_jobs(&mut self) {
         let running: Vec<(JobId, bool)> =
             self.jobs.running().map(|job| (job.id, job.is_import())).collect();

@@ -1,33 +1,33 @@
-//! What the machine has done for migrations, and what it is told of them.
+//! Actions and events exchanged between the migration state machine and its driver.
 
 use super::{Progress, Stage};
 use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
 
-/// What is to be done, in order with the machine's other actions.
+/// A migration action. The driver performs it in order with the state machine's other actions.
 #[derive(Clone, Debug)]
 pub enum Order {
-    /// The link of a job of this node, its source.
+    /// A command for the connection of an export from this node.
     Export(JobId, Errand),
-    /// Have the owner of slots bring them here, under this name.
+    /// Ask the owner of the slots to migrate them to this node, under this job name.
     Ask(JobId, Box<Route>),
-    /// What the data plane is to hold from now on, instead of what it held before.
+    /// Replace the data plane's set of paused slots.
     Hold(Held),
-    /// Say a word to the source at the other end of a connection.
+    /// Send a control message to the source on this connection.
     Say { client: u64, word: Word },
-    /// Say that this node has not taken the slots, and will not.
+    /// Notify the source that this node has not taken the slots and will not take them.
     Refuse { client: u64, reason: String },
-    /// End a connection by which keys came, soon.
+    /// Close an import connection soon.
     Close { client: u64 },
-    /// Write a command for this node's replicas.
+    /// Propagate a command to this node's replicas.
     Tell(Vec<String>),
 }
 
 /// Slots for which commands wait until their owner is settled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Held {
-    /// What may write waits.
+    /// Slots for which commands that may write are paused.
     pub writes: SlotSet,
-    /// Everything waits.
+    /// Slots for which all commands are paused.
     pub all: SlotSet,
 }
 
@@ -37,28 +37,28 @@ impl Held {
         self.writes.is_empty() && self.all.is_empty()
     }
 
-    /// What is held by either.
+    /// The union of two sets of paused slots.
     pub(super) fn and(&self, other: &Held) -> Held {
         let both = |one: &SlotSet, other: &SlotSet| one.iter().chain(other.iter()).collect();
         Held { writes: both(&self.writes, &other.writes), all: both(&self.all, &other.all) }
     }
 }
 
-/// What the link of an export is to do.
+/// A command for the connection of an export.
 #[derive(Clone, Debug)]
 pub enum Errand {
     Begin(Box<Route>),
-    /// What would change the slots is held: when nobody is at it any more, the rest is sent, and
-    /// then that it was all.
+    /// Writes to the slots are paused: wait for running commands, send the remaining changes, then
+    /// send `PAUSED`.
     Drain,
-    /// The target may take the slots, in a later epoch than this one, which is their owner's.
+    /// Grant the slots. The target must claim them with a higher epoch than this one, the source's.
     Grant(ConfigEpoch),
-    /// The copying waits, or goes on.
+    /// Pause (`true`) or resume the export.
     Halt(bool),
     Stop,
 }
 
-/// From where to where.
+/// The endpoints and slots of a migration.
 #[derive(Clone, Debug)]
 pub struct Route {
     /// This node.
@@ -70,27 +70,27 @@ pub struct Route {
     pub port: u16,
 }
 
-/// What the link of an export has to tell.
+/// An event from the connection of an export.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Told {
-    /// It has come so far by itself.
+    /// The export has advanced to this stage on its own.
     Reached(Stage),
-    /// The target lives.
+    /// The target has sent a keepalive.
     Alive,
     Progress(Progress),
-    /// The target has the copy.
+    /// The target has the snapshot and requests the write pause.
     WantsPause,
-    /// Little is left to be sent.
+    /// Few enough changes are unsent that writes may be paused.
     IsNear,
-    /// The target has everything, and asks for the slots.
+    /// The target has all data and requests the slots.
     WantsSlots,
     /// The target has refused: it has not taken the slots, and will not.
     Refused(String),
-    /// The link is gone.
+    /// The connection is lost.
     Lost(String),
 }
 
-/// Words of a target.
+/// A control message (`CLUSTER SYNCSLOTS` subcommand) from the target to the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
     Ack,

@@ -1,4 +1,4 @@
-//! What operators are told of migrations.
+//! Dispatch of the migration subcommands, and the reply of `CLUSTER GETSLOTMIGRATIONS`.
 
 use super::{Command, Job, JobError, Side, Stage};
 use crate::base::Millis;
@@ -7,10 +7,11 @@ use crate::cluster::machine::Machine;
 use crate::resp::Value;
 
 impl Machine {
-    /// Runs a subcommand about migrations.
+    /// Runs a migration subcommand.
     ///
     /// # Errors
-    /// What whoever sent it did wrong.
+    ///
+    /// If the request is invalid in the node's current state.
     pub(in crate::cluster) fn run_migration(
         &mut self,
         command: &Command,
@@ -48,7 +49,7 @@ impl Machine {
         }
     }
 
-    /// SETSLOT and whole slots do not go together.
+    /// Fails if an atomic migration is running, during which SETSLOT is not allowed.
     pub(in crate::cluster) fn no_job_runs(&self) -> Result<(), JobError> {
         match self.jobs.running().next() {
             None => Ok(()),
@@ -58,7 +59,7 @@ impl Machine {
     }
 }
 
-/// A job as GETSLOTMIGRATIONS shows it: the fields of Valkey in their order, then those it has not.
+/// A job as GETSLOTMIGRATIONS shows it: Valkey's fields in Valkey's order, then redpoll's own.
 fn describe(job: &Job, now: Millis) -> Value {
     let text = |text: &str| Value::bulk(text.as_bytes());
     let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));

@@ -1,8 +1,8 @@
-//! Redis' way to the same end: the operator tells the target which slots it is to get
-//! (`CLUSTER MIGRATION`), and it sees to that until they are there.
+//! Import tasks (Redis' `CLUSTER MIGRATION`): the operator names slots on the target, which retries
+//! until it owns them.
 //!
-//! The target asks the owner of the slots to bring them, under the name of the task. An attempt
-//! that comes to nothing is made again; if another node has the slots by then, that one is asked.
+//! The target asks the slots' owner to export them, with the task's ID as the job name. It retries
+//! a failed attempt, with the new owner if the slots have moved since.
 
 use super::{Job, JobError, Jobs, Order, Route, Side, Stage, Told};
 use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
@@ -12,19 +12,19 @@ use crate::cluster::nodes_conf::ranges;
 use crate::resp::Value;
 
 const RETRY: Millis = Millis(1000);
-/// How long the owner has to begin.
+/// How long the owner may take to start the export.
 const PATIENCE: Millis = Millis(10_000);
-/// Tasks that are over and remembered.
+/// How many finished tasks are remembered.
 const TASKS_MAX: usize = 32;
 
-/// See the head of this file.
+/// An import requested with `CLUSTER MIGRATION IMPORT`. Each attempt is one migration job.
 #[derive(Clone, Debug)]
 pub struct Task {
     id: JobId,
     slots: SlotSet,
     source: NodeId,
     created: Millis,
-    /// When the owner is asked next, or was asked.
+    /// When the next request to the owner is due, or when the pending one was sent.
     asks_at: Millis,
     is_asked: bool,
     ended: Option<Millis>,
@@ -82,7 +82,7 @@ impl Machine {
         owner.ok_or(JobError::NoRanges)
     }
 
-    /// Looks what has become of tasks, and makes the next attempt where one is due.
+    /// Updates the tasks from their jobs' outcomes, and starts the attempts that are due.
     pub(super) fn tend_tasks(&mut self) {
         let (now, me) = (self.now, self.my_id());
         for at in 0..self.jobs.tasks.len() {
@@ -102,7 +102,7 @@ impl Machine {
             } else if let Some(reason) = failure {
                 task.fail(now, reason);
             } else if is_late {
-                task.fail(now, "the owner of the slots does not begin".to_owned());
+                task.fail(now, "the slots' owner did not start the export in time".to_owned());
             } else if !task.is_asked && now >= task.asks_at {
                 match owner {
                     Ok(owner) => {
@@ -133,7 +133,7 @@ impl Machine {
         self.order(Order::Ask(id, Box::new(route)));
     }
 
-    /// What came of asking the owner; whether there is such a task.
+    /// Handles the outcome of a request to the owner. Returns whether such a task is running.
     pub(super) fn told_of_task(&mut self, id: JobId, told: &Told) -> bool {
         let now = self.now;
         let is_it = |task: &&mut Task| task.id == id && task.ended.is_none();
@@ -144,7 +144,7 @@ impl Machine {
         true
     }
 
-    /// CLUSTER MIGRATION CANCEL; how many were cancelled.
+    /// CLUSTER MIGRATION CANCEL. Returns the number of cancelled tasks.
     pub(super) fn cancel_tasks(&mut self, name: Option<&str>) -> Value {
         let now = self.now;
         let mut cancelled = Vec::new();
@@ -160,7 +160,7 @@ impl Machine {
         Value::Int(cancelled.len() as i64)
     }
 
-    /// CLUSTER MIGRATION STATUS: tasks of this node, and what it brings to others.
+    /// CLUSTER MIGRATION STATUS: this node's import tasks and exports.
     pub(super) fn report_tasks(&self, name: Option<&str>) -> Value {
         let is_wanted = |id: JobId| name.is_none_or(|name| id.to_string() == name);
         let me = self.my_id();
@@ -183,9 +183,9 @@ impl Task {
         self.asks_at = self.asks_at.min(now + RETRY);
     }
 
-    /// The attempt came to nothing.
+    /// Records a failed attempt and schedules the next.
     fn fail(&mut self, now: Millis, reason: String) {
-        tracing::info!(task = %self.id, reason, "slots have not come: tried again");
+        tracing::info!(task = %self.id, reason, "slot import failed, retrying");
         (self.is_asked, self.asks_at) = (false, now + RETRY);
         (self.retries, self.last_error) = (self.retries + 1, reason);
     }
@@ -246,7 +246,7 @@ fn describe_export(job: &Job) -> Value {
     facts.value()
 }
 
-/// What STATUS says of a task.
+/// The fields that STATUS reports for a task.
 struct Facts<'a> {
     id: JobId,
     slots: &'a SlotSet,
@@ -255,7 +255,7 @@ struct Facts<'a> {
     state: &'a str,
     last_error: &'a str,
     retries: u64,
-    /// When it was created, begun and ended.
+    /// When the task was created, started and ended.
     times: [Option<Millis>; 3],
     write_pause: Millis,
 }

@@ -24,12 +24,12 @@ impl LocalKeys for NoKeys {
     }
 }
 
-/// The machine of a node that has the slots 0 to 99; b has the next hundred, c those to 299.
+/// The state machine of a node that owns slots 0 to 99; b owns 100 to 199, and c 200 to 299.
 fn machine(me: &str, open: &str) -> Machine {
-    machine_beside(me, open, ["100-199", "200-299"])
+    machine_with_peers(me, open, ["100-199", "200-299"])
 }
 
-fn machine_beside(me: &str, open: &str, others: [&str; 2]) -> Machine {
+fn machine_with_peers(me: &str, open: &str, others: [&str; 2]) -> Machine {
     let line = |id: &str, port: u16, epoch: u64, slots: &str| {
         let flags = if id == me { "myself,master" } else { "master" };
         let open = if id == me { open } else { "" };
@@ -56,7 +56,7 @@ fn migrate(machine: &mut Machine, line: &str) -> Result<Value, AdminError> {
 }
 
 #[test]
-fn what_cannot_be_migrated_is_refused_in_valkeys_words() {
+fn invalid_migrations_are_rejected_with_valkeys_errors() {
     let cases = [
         ("SLOTSRANGE 0 16384 NODE {b}", "Invalid or out of range slot"),
         ("SLOTSRANGE 5 1 NODE {b}", "Start slot number 5 is greater than end slot number 1."),
@@ -99,7 +99,7 @@ fn establish(source: &str, slots: (u16, u16)) -> Command {
 }
 
 #[test]
-fn a_target_takes_slots_when_they_are_granted_and_drops_what_came_to_nothing() {
+fn target_takes_granted_slots_and_drops_keys_of_failed_imports() {
     let mut target = machine(B, "");
     for (command, expected) in [
         (establish(B, (100, 101)), "Source node is target node itself"),
@@ -141,9 +141,9 @@ fn a_target_takes_slots_when_they_are_granted_and_drops_what_came_to_nothing() {
 }
 
 #[test]
-fn a_source_holds_gives_away_and_takes_back() {
-    // Nobody else has slots: it need not hear from a majority first.
-    let mut source = machine_beside(A, "", ["", ""]);
+fn source_pauses_grants_and_takes_back_slots() {
+    // No other node owns slots, so the source needs no lease from a majority.
+    let mut source = machine_with_peers(A, "", ["", ""]);
     migrate(&mut source, &format!("SLOTSRANGE 0 9 NODE {B}")).expect("allowed");
     let job = source.jobs().iter().next().expect("one job").id;
     let mut tell = |now: u64, told: Told| {
@@ -192,7 +192,7 @@ fn stage(machine: &Machine) -> Option<Stage> {
     machine.jobs().iter().next().map(|job| job.stage)
 }
 
-/// The disk does all that it was asked for, and what follows from that.
+/// Completes all requested saves, and those that they trigger.
 fn save(machine: &mut Machine, now: Millis) {
     for number in 0..10 {
         machine.step(now, Input::Saved { number, is_done: true }, &mut Vec::new());
@@ -200,7 +200,7 @@ fn save(machine: &mut Machine, now: Millis) {
 }
 
 #[test]
-fn arrivals_are_read_as_they_were_written() {
+fn import_state_round_trips_through_text() {
     let slots = [0, 1, 2, 700, 16383].into_iter().filter_map(Slot::new).collect();
     let arrival = |granted| Arrival { peer: A.parse().expect("an id"), slots, granted };
     let one = arrival(Some(ConfigEpoch(12)));

@@ -1,15 +1,15 @@
-//! Why the link of a migration ends, in Valkey's words where it has some.
+//! Reasons why an export connection ends, with Valkey's messages where it has them.
 
 use std::io;
 
 use super::tail::Unfit;
 use crate::cluster::migration::Told;
 
-/// Why a link ends.
+/// The reason why an export connection ends.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum End {
-    /// The machine has it end.
-    #[error("it was ended")]
+    /// The state machine stopped the export.
+    #[error("The export was stopped")]
     Stopped,
     #[error("Unable to connect to target node: {0}")]
     Unreachable(io::Error),
@@ -26,14 +26,14 @@ pub(super) enum End {
     Broken(#[from] io::Error),
     #[error("Failed to perform snapshot")]
     NoCopy,
-    #[error("The target is too slow for what is written")]
+    #[error("The target cannot keep up with the writes to the slots")]
     Behind,
     #[error(transparent)]
     Unfit(#[from] Unfit),
 }
 
 impl End {
-    /// What the machine is told of it.
+    /// The event to report to the state machine, if any.
     pub(super) fn told(self) -> Option<Told> {
         match self {
             End::Stopped => None,

@@ -1,8 +1,9 @@
-//! The connection to the target.
+//! The export connection from the source to the target.
 //!
-//! Three things go on side by side: what the machine wants done, what the target says, and what is
-//! sent. What is sent comes in one order, so that the target may run it as it comes: a portion's
-//! copy, then what was written to all slots copied so far up to the moment of the next one.
+//! Three futures run concurrently: one receives the state machine's commands, one reads the
+//! target's messages, and one sends data. The data is ordered so that the target can apply it on
+//! arrival: the snapshot of one batch of slots, then the writes to all slots sent so far, up to the
+//! start of the next batch's snapshot.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -29,33 +30,33 @@ use crate::replication::LogReader;
 use crate::server::bus::Event;
 use crate::server::walk::give_way;
 
-/// Read from the log at a time.
+/// Bytes read from the replication log at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// So much is sent in a moment: then writes may be held for it.
+/// A backlog of this size is sent quickly enough that writes may be paused for it.
 const NEAR_BYTES: u64 = 256 * 1024;
-/// How often the target is shown that this node lives, and it is looked at what changes by itself.
+/// The polling interval for settings, progress and due keepalives.
 const TICK: Duration = Duration::from_millis(100);
 const ACK_EVERY: Duration = Duration::from_secs(1);
-/// How often the machine hears how far it is.
+/// The interval of progress reports to the state machine.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 
-/// See the head of this file.
+/// The source's connection to the target, with the state of the export that runs on it.
 pub(super) struct Link {
     pub(super) job: JobId,
     pub(super) route: Route,
     pub(super) ways: Ways,
-    /// What the machine wants, where what is sent looks at it.
+    /// The state machine's latest commands, which the sending future reads.
     is_halted: Cell<bool>,
     drains: Cell<bool>,
-    /// The target may take the slots; in which epoch they were this node's.
+    /// Set once the slots are granted: this node's config epoch at the grant.
     given_in: Cell<Option<ConfigEpoch>>,
-    /// The target has the copy and waits for the rest.
+    /// The target has the snapshot and waits for the remaining changes.
     is_awaited: Cell<bool>,
     news: Notify,
-    /// When the target was last shown that this node lives.
+    /// When the last keepalive was sent to the target.
     showed_life: Cell<Instant>,
     progress: Cell<Progress>,
-    /// When it was last told, and how many bytes were done then.
+    /// When progress was last reported, and how many bytes were done then.
     reported: Cell<Option<(Instant, u64)>>,
     tail: RefCell<Tail>,
     functions: Functions,
@@ -80,11 +81,11 @@ impl Link {
         }
     }
 
-    /// Runs until the link is over, on a thread of its own.
+    /// Runs the export to its end. Called on a dedicated thread.
     pub(super) fn run(self, mut errands: UnboundedReceiver<Errand>) {
         let runtime = match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
-            Err(error) => return tracing::error!(%error, "no runtime for a slot migration"),
+            Err(error) => return tracing::error!(%error, "slot export could not start"),
         };
         runtime.block_on(async {
             self.log_wanted(true).await;
@@ -94,7 +95,7 @@ impl Link {
                 end = self.bring() => end,
             };
             self.log_wanted(false).await;
-            tracing::debug!(job = %self.job, reason = %end, "link of a slot migration ended");
+            tracing::debug!(job = %self.job, reason = %end, "slot export connection ended");
             if let Some(told) = end.told() {
                 self.tell(told).await;
             }
@@ -102,7 +103,7 @@ impl Link {
     }
 
     async fn tell(&self, told: Told) {
-        // Without a receiver the process is ending.
+        // The receiver is gone only if the process is exiting.
         drop(self.ways.events.send(Event::Migration { job: self.job, told }).await);
     }
 
@@ -110,7 +111,8 @@ impl Link {
         self.tell(Told::Reached(stage)).await;
     }
 
-    /// Has what is written logged, as long as somebody needs it.
+    /// Registers or unregisters this export as a user of the replication log, which records writes
+    /// only while it has users.
     async fn log_wanted(&self, on: bool) {
         let server = std::sync::Arc::clone(&self.ways.server);
         let change = move || {
@@ -147,7 +149,7 @@ impl Link {
             biased;
             end = self.listen(&mut read) => end,
             sent = self.send_all(&mut write) => match sent {
-                // It may have said why.
+                // The target may have sent the reason before it closed the connection.
                 Err(End::Broken(error)) => {
                     let heard = timeout(TICK, self.listen(&mut read)).await;
                     heard.unwrap_or(End::Broken(error))
@@ -159,7 +161,7 @@ impl Link {
     }
 }
 
-/// What the target says.
+/// Receiving the target's control messages.
 impl Link {
     async fn listen(&self, read: &mut Reader) -> End {
         loop {
@@ -176,13 +178,13 @@ impl Link {
                     self.news.notify_one();
                 }
                 "REQUEST-FAILOVER" => self.tell(Told::WantsSlots).await,
-                _ => {} // a capability, or a word of a later version
+                _ => {} // a capability, or a message of a later version
             }
         }
     }
 }
 
-/// What is sent.
+/// Sending the snapshot and the change stream.
 impl Link {
     async fn send_all(&self, write: &mut Writer) -> Result<Infallible, End> {
         self.reach(Stage::WaitingToSnapshot).await;
@@ -228,8 +230,8 @@ impl Link {
         self.follow(write, &place).await
     }
 
-    /// Waits until so many bytes of the copy may be sent. Whoever changes the rate need not wait
-    /// for what was reckoned by the old one.
+    /// Waits until the rate limit allows `bytes` more of the snapshot. A change of the limit ends
+    /// the wait.
     async fn await_turn(&self, pace: &mut Pace, bytes: usize) {
         let rate = || self.ways.server.settings.load().cluster_migration_max_rate;
         let wanted = rate();
@@ -242,8 +244,8 @@ impl Link {
         }
     }
 
-    /// The copy of some slots is of the moment at which `reader` is: what was written to others
-    /// before comes first.
+    /// Starts a batch whose snapshot was taken at the offset of `reader`. First sends the writes to
+    /// earlier batches up to that offset.
     async fn begin_portion(
         &self,
         write: &mut Writer,
@@ -263,13 +265,13 @@ impl Link {
         Ok(())
     }
 
-    /// How much of the log is kept for a target that is slow: as much as for a replica.
+    /// How much of the replication log is retained for a slow target: as much as for a replica.
     fn room(&self) -> u64 {
         let limit = self.ways.server.settings.load().client_output_buffer_limit.replica;
         if limit.hard == 0 { u64::MAX } else { limit.hard }
     }
 
-    /// Sends what the log has for the slots up to `end`.
+    /// Sends the writes to the slots from the replication log, up to offset `end`.
     async fn send_log(&self, write: &mut Writer, place: &LogReader, end: u64) -> Result<(), End> {
         let log = &self.ways.server.log;
         while place.offset() < end {
@@ -284,13 +286,13 @@ impl Link {
                 place.advance_to(place.offset() + piece.len() as u64);
             }
             write.write_all(&out).await?;
-            // Where nothing was to be sent, others would wait.
+            // An empty write does not yield, which would starve the other two futures.
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    /// The target has the copy: sends what is written, until the slots are given away.
+    /// After the snapshot: streams the writes to the slots until the slots are granted.
     async fn follow(&self, write: &mut Writer, place: &LogReader) -> Result<Infallible, End> {
         let log = &self.ways.server.log;
         let mut offered = None;
@@ -322,7 +324,7 @@ impl Link {
             }
         };
         say_granted(write, epoch).await?;
-        // The target has the last word, on this link or on the bus.
+        // The target reports the outcome, on this connection or on the cluster bus.
         std::future::pending().await
     }
 
@@ -331,17 +333,18 @@ impl Link {
         u64::try_from(wanted).map_or(u64::MAX, |wanted| wanted.max(NEAR_BYTES))
     }
 
-    /// What would change the slots is held: where the log ends when nobody is at it any more.
+    /// With writes to the slots paused, waits for running commands and returns the log's end
+    /// offset.
     async fn end_of_writes(&self) -> u64 {
         let server = std::sync::Arc::clone(&self.ways.server);
         let look = move || {
             let _alone = server.keyspace.gate().exclusive();
             server.log.end()
         };
-        tokio::task::spawn_blocking(look).await.expect("it does not panic")
+        tokio::task::spawn_blocking(look).await.expect("reading the log offset does not panic")
     }
 
-    /// Waits for news, of the log too, or for the next look; shows the target that this node lives.
+    /// Waits for a command, a message, new log data or the next tick, and sends a keepalive if due.
     async fn wait_a_little(&self, write: &mut Writer) -> io::Result<()> {
         let log = &self.ways.server.log;
         let end = log.end();
@@ -365,7 +368,7 @@ impl Link {
         say(write, "ACK").await
     }
 
-    /// Tells the machine now and then how far it is.
+    /// Reports progress to the state machine, at most once per `REPORT_EVERY`.
     async fn report(&self, mut progress: Progress) {
         let now = Instant::now();
         let reported = self.reported.get();

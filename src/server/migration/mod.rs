@@ -1,10 +1,10 @@
-//! Bringing whole slots to another node: a thread for each migration from this one. What it may do
-//! and when, `cluster::migration` decides.
+//! The I/O driver of atomic slot migration: one thread per export from this node. The state machine
+//! in `cluster::migration` makes the decisions.
 //!
-//! - [`link`]: the connection, and what goes over it in which order.
-//! - [`words`]: what is said on it besides keys.
-//! - [`portion`]: the keys of some slots at a time, as a walk has them.
-//! - [`tail`]: what is written to the slots meanwhile, picked out of the log.
+//! - [`link`]: the connection, and the order of the data on it.
+//! - [`words`]: the handshake and the control messages.
+//! - [`portion`]: the snapshot, one batch of slots at a time.
+//! - [`tail`]: the writes to the slots since their snapshot, filtered from the replication log.
 //! - [`functions`]: the function libraries, if the target asks for them.
 
 mod end;
@@ -27,7 +27,7 @@ use crate::base::JobId;
 use crate::cluster::migration::{Errand, Told};
 use crate::state::Server;
 
-/// What a link needs of the process.
+/// The parts of the server that an export connection uses.
 #[derive(Clone)]
 pub(super) struct Ways {
     pub server: Arc<Server>,
@@ -35,12 +35,12 @@ pub(super) struct Ways {
     pub events: Sender<Event>,
 }
 
-/// The migrations under way.
+/// The command channels of the running exports.
 #[derive(Default)]
 pub(super) struct Exports(BTreeMap<JobId, UnboundedSender<Errand>>);
 
 impl Exports {
-    /// Has the link of a job do something; the first errand starts its thread.
+    /// Sends a command to an export's connection. The first command starts its thread.
     pub(super) fn order(&mut self, job: JobId, errand: Errand, ways: Ways) {
         self.0.retain(|_, errands| !errands.is_closed());
         match errand {
@@ -60,7 +60,7 @@ impl Exports {
                 }
             }
             errand => {
-                // A link that has ended has said so, or is about to.
+                // A connection that has ended has reported that, or is about to.
                 let _ended = self.0.get(&job).map(|errands| errands.send(errand));
             }
         }

@@ -1,11 +1,11 @@
-//! `cluster-migration-max-rate`: how fast a copy may be sent.
+//! The rate limiter for `cluster-migration-max-rate`.
 
 use std::time::{Duration, Instant};
 
-/// What may be sent at once after a pause, as a part of a second.
+/// The burst allowed after an idle period, as time at the allowed rate.
 const BURST: Duration = Duration::from_millis(50);
 
-/// Spreads bytes over time.
+/// A rate limiter for bytes.
 pub(super) struct Pace {
     /// When everything that was sent so far would have been sent at the allowed rate.
     paid_until: Option<Instant>,
@@ -16,8 +16,8 @@ impl Pace {
         Pace { paid_until: None }
     }
 
-    /// How long to wait, for what was sent before, until so many bytes more may be sent at `rate`
-    /// bytes a second; 0 is no limit.
+    /// Accounts for `bytes` at `rate` bytes per second (0 means unlimited), and returns how long
+    /// the caller must wait before sending them.
     pub(super) fn delay(&mut self, now: Instant, bytes: usize, rate: u64) -> Duration {
         if rate == 0 {
             self.paid_until = None;
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_take_their_time() {
+    fn delay_follows_the_rate_limit() {
         let (mut pace, begun) = (Pace::new(), Instant::now());
         let mut now = begun;
         for _ in 0..101 {

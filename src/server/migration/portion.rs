@@ -1,5 +1,5 @@
-//! The copy of the slots, some at a time: a walk holds up others that want one, and what writers
-//! put aside for it takes memory, so none lasts long.
+//! The snapshot of migrating slots, taken in batches. Each snapshot is kept short, because it
+//! delays other snapshots and its copy-on-write data takes memory.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -13,28 +13,28 @@ use crate::replication::LogReader;
 use crate::server::walk::{Form, Urgency, Wanted, begin_in_turn};
 use crate::state::{Lane, Server};
 
-/// Bytes of data that a walk is for, unless a single slot has more.
+/// The most data in one batch, unless a single slot is larger.
 const PORTION_BYTES: u64 = 32 * 1024 * 1024;
-/// Pieces that may wait to be sent.
+/// The capacity of the channel from the snapshot thread to the connection.
 const PIECES_MAX: usize = 16;
 
-/// Slots that are copied together, with what they have.
+/// A batch of slots that share one snapshot, with their size.
 pub(super) struct Portion {
     pub slots: SlotSet,
     pub keys: u64,
     pub bytes: u64,
 }
 
-/// What a walk hands over.
+/// A message from the snapshot thread.
 pub(super) enum Piece {
-    /// The copy is of this moment: what the log has from there on is not in it.
+    /// The snapshot has started. It contains no write at or after this reader's offset.
     Begin(LogReader),
     Keys(Bytes, u64),
-    /// All of it.
+    /// The snapshot is complete.
     End,
 }
 
-/// Divides slots into portions.
+/// Divides slots into batches.
 pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<Portion> {
     let mut portions: Vec<Portion> = Vec::new();
     for slot in slots.iter() {
@@ -55,7 +55,7 @@ fn size_of(server: &Server, slot: Slot) -> (u64, u64) {
     (keys as u64, bytes)
 }
 
-/// Walks over some slots on a thread of its own. The channel ends early if that fails.
+/// Takes a snapshot of the slots on another thread. On failure the channel closes without `End`.
 pub(super) fn walk(server: &Arc<Server>, slots: SlotSet) -> Receiver<Piece> {
     let (pieces, received) = channel(PIECES_MAX);
     let server = Arc::clone(server);
@@ -67,7 +67,7 @@ fn hand_over(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {
     let wanted = Wanted { form: Form::Commands, slots: Some(slots), functions: false };
     let waits = || !pieces.is_closed();
     let begun = begin_in_turn(server, &wanted, Urgency::Waits, waits, |_| {
-        server.log.reader(server.log.end()).expect("the end can be read")
+        server.log.reader(server.log.end()).expect("the log's end is always readable")
     });
     let Some((mut dataset, reader)) = begun else { return };
     if pieces.blocking_send(Piece::Begin(reader)).is_err() {
@@ -76,10 +76,10 @@ fn hand_over(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {
     let never = AtomicBool::new(false);
     let given = dataset.hand_over(Some(Lane::Export), &never, |chunk| {
         let piece = Piece::Keys(chunk.bytes, chunk.keys);
-        pieces.blocking_send(piece).map_err(|_| std::io::Error::other("nobody wants it"))
+        pieces.blocking_send(piece).map_err(|_| std::io::Error::other("the export has ended"))
     });
     match given {
         Ok(()) => drop(pieces.blocking_send(Piece::End)),
-        Err(error) => tracing::debug!(%error, "copy of slots not made"),
+        Err(error) => tracing::debug!(%error, "snapshot for slot export failed"),
     }
 }

@@ -1,39 +1,40 @@
-//! What is written to slots while they are copied, picked out of the log.
+//! The change stream of a migration: writes to its slots, filtered from the replication log.
 
 use crate::base::{Slot, SlotSet};
 use crate::commands::{Table, keys};
 use crate::replication::journal::encode;
 use crate::resp::{Batch, Limits, Parser, RawRequest};
 
-/// Requests looked at between two looks for more.
+/// The most requests parsed at a time.
 const PARSED_MAX: usize = 256;
 
-/// Why the log cannot be followed.
+/// The reason why the change stream cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Unfit {
     #[error("Data was flushed")]
     Flushed,
-    #[error("A command concerns slots that move and others that stay")]
+    #[error("A command wrote to both migrating and non-migrating slots")]
     Mixed,
-    #[error("The log cannot be read")]
+    #[error("The replication log cannot be parsed")]
     Garbled,
 }
 
-/// See the head of this file.
+/// A parser that extracts the commands for a set of slots from the replication log.
 #[derive(Default)]
 pub(super) struct Tail {
-    /// The slots whose copy is of an earlier moment than what comes next.
+    /// The slots whose snapshot precedes the next bytes of the log.
     pub slots: SlotSet,
     parser: Parser,
     batch: Batch,
 }
 
 impl Tail {
-    /// Takes the next bytes of the log, and appends the commands to `out` that concern the slots.
-    /// What is invisible until all of it is there needs no transactions.
+    /// Parses the next bytes of the log, and appends the commands for the slots to `out`. MULTI and
+    /// EXEC are left out, because the target hides the keys until the migration is complete.
     ///
     /// # Errors
-    /// If what has happened cannot be told by commands for these slots alone.
+    ///
+    /// If a change cannot be expressed by commands for these slots alone.
     pub(super) fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Unfit> {
         self.parser.feed(bytes);
         loop {
@@ -84,7 +85,7 @@ mod tests {
             .flat_map(|line| encode_command(&line.split(' ').collect::<Vec<_>>()))
             .collect();
         let mut out = Vec::new();
-        // However the log is cut.
+        // The result must not depend on how the log is split into chunks.
         for piece in all.chunks(7) {
             tail.take(piece, &mut out)?;
         }
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_concerns_the_slots_is_picked() {
+    fn only_commands_for_the_slots_are_forwarded() {
         let all = picked(&[
             "SELECT 0",
             "MULTI",

@@ -1,5 +1,4 @@
-//! The words that source and target say to each other besides keys: those before any key, and how
-//! the target's are read.
+//! The handshake and control messages (`CLUSTER SYNCSLOTS`) between source and target.
 
 use std::io;
 use std::time::Duration;
@@ -18,13 +17,13 @@ use crate::resp::client::encode_command;
 use crate::server::bus::Event;
 use crate::server::net::{Dialer, Stream};
 
-/// The longest line of a target that is read.
+/// The longest line accepted from a target.
 const LINE_MAX: u64 = 64 * 1024;
 
 pub(super) type Reader = BufReader<ReadHalf<Stream>>;
 pub(super) type Writer = WriteHalf<Stream>;
 
-/// Opens a connection to another node's port for clients, and logs in as a replica would.
+/// Connects to another node's client port and authenticates as a replica would.
 pub(super) async fn open(ways: &Ways, route: &Route) -> Result<(Reader, Writer), End> {
     let settings = ways.server.settings();
     let patience = patience(ways);
@@ -49,7 +48,7 @@ fn patience(ways: &Ways) -> Duration {
     Duration::from_secs(u64::from(ways.server.settings.load().repl_timeout))
 }
 
-/// Has the owner of slots bring them to this node.
+/// Asks the owner of the slots to migrate them to this node.
 pub(in crate::server) async fn ask(ways: Ways, job: JobId, route: Route) {
     let asked = async {
         let (mut read, mut write) = open(&ways, &route).await?;
@@ -68,11 +67,11 @@ pub(in crate::server) async fn ask(ways: Ways, job: JobId, route: Route) {
         Ok(()) => Told::Alive,
         Err(end) => Told::Lost(end.to_string()),
     };
-    // Without a receiver the process is ending.
+    // The receiver is gone only if the process is exiting.
     drop(ways.events.send(Event::Migration { job, told }).await);
 }
 
-/// The words before any key.
+/// The handshake.
 impl Link {
     pub(super) async fn shake_hands(&self) -> Result<(Reader, Writer), End> {
         let (mut read, mut write) = open(&self.ways, &self.route).await?;
@@ -111,8 +110,8 @@ pub(super) async fn say(write: &mut Writer, word: &str) -> io::Result<()> {
     write.write_all(&encode_command(&["CLUSTER", "SYNCSLOTS", word])).await
 }
 
-/// Gives the slots away, and says which epoch their new owner's has to beat. The first is a word by
-/// which Valkey's nodes do nothing.
+/// Grants the slots, preceded by the epoch that the target's claim must exceed. The epoch is sent
+/// as a capability, which Valkey nodes ignore.
 pub(super) async fn say_granted(write: &mut Writer, epoch: ConfigEpoch) -> io::Result<()> {
     let epoch = epoch.to_string();
     let mut words = encode_command(&["CLUSTER", "SYNCSLOTS", "CAPA", "EPOCH", &epoch]);
@@ -120,7 +119,7 @@ pub(super) async fn say_granted(write: &mut Writer, epoch: ConfigEpoch) -> io::R
     write.write_all(&words).await
 }
 
-/// The third word of the next command.
+/// Reads the target's next command and returns its subcommand, the third argument.
 pub(super) async fn word(read: &mut Reader) -> Result<String, End> {
     let head = line(read).await?;
     if head.starts_with('-') {
@@ -130,11 +129,11 @@ pub(super) async fn word(read: &mut Reader) -> Result<String, End> {
     let count: usize = head.strip_prefix('*').and_then(|n| n.parse().ok()).ok_or_else(garbled)?;
     let mut words = Vec::new();
     for _ in 0..count.min(WORDS_MAX) {
-        line(read).await?; // its length: no word here has a line end in it
+        line(read).await?; // the length; these arguments contain no newline
         words.push(line(read).await?);
     }
     words.into_iter().nth(2).ok_or_else(garbled)
 }
 
-/// Words of a target's command.
+/// The most arguments read from one command of the target.
 const WORDS_MAX: usize = 16;
