@@ -18,7 +18,7 @@ pub struct Entry {
     pub is_newer: bool,
 }
 
-/// Every command, by the number that it has in the command table.
+/// All commands that ACL rules can name, by their index in the command table.
 #[derive(Debug)]
 pub struct Catalog {
     entries: Vec<Entry>,
@@ -26,7 +26,7 @@ pub struct Catalog {
     categories: Vec<Category>,
 }
 
-/// Of one category: its commands, and these with all their subcommands.
+/// A category with its commands, both with and without their subcommands.
 #[derive(Debug)]
 pub(super) struct Category {
     pub category: Categories,
@@ -46,7 +46,7 @@ impl Catalog {
         Catalog { entries, by_name, categories }
     }
 
-    /// How many names there are.
+    /// The number of commands and subcommands.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
@@ -62,7 +62,7 @@ impl Catalog {
         &self.entries[index]
     }
 
-    /// The command or subcommand of this full name, whatever its case.
+    /// Looks up a command or subcommand by its full name, ignoring case.
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<usize> {
         let name = name.to_ascii_lowercase();
@@ -75,7 +75,7 @@ impl Catalog {
         absent::is_command(name)
     }
 
-    /// The commands that are no subcommands, with their numbers.
+    /// The top-level commands with their indexes.
     pub fn top_level(&self) -> impl Iterator<Item = (usize, &Entry)> {
         self.entries.iter().enumerate().filter(|(_, entry)| !entry.is_subcommand)
     }
@@ -105,7 +105,7 @@ impl Category {
     }
 }
 
-/// A mark for each name of the catalog.
+/// A bit set with one bit per catalog entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Marks(Box<[u64]>);
 
@@ -123,7 +123,7 @@ impl Marks {
         self.put_in(index / 64, 1 << (index % 64), on);
     }
 
-    /// Puts all that are marked there.
+    /// Sets to `on` every bit that is set in `there`.
     pub fn put_all(&mut self, there: &Marks, on: bool) {
         for (word, &bits) in there.0.iter().enumerate() {
             self.put_in(word, bits, on);
@@ -135,7 +135,7 @@ impl Marks {
         *word = if on { *word | bits } else { *word & !bits };
     }
 
-    /// How many are marked in both.
+    /// The number of bits that are set in both sets.
     pub fn common(&self, other: &Marks) -> usize {
         self.0.iter().zip(&other.0).map(|(one, other)| (one & other).count_ones() as usize).sum()
     }

@@ -1,5 +1,5 @@
-//! Users as text: lines `user <name> <rule>…`, in a file of their own or in redis.conf. `#` begins
-//! a comment, at the start of a line or by itself behind the rules.
+//! The ACL file format: lines `user <name> <rule>…`, in an `aclfile` or in redis.conf. `#` starts a
+//! comment at the start of a line, or as a separate token after the rules.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use super::user::merge;
 use super::users::DEFAULT_USER;
 use super::{Catalog, NewUsers, RuleError, User, Users};
 
-/// Why users could not be read; nothing was changed.
+/// The error for invalid user declarations. The users are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct FileError(String);
 
 impl Users {
-    /// Every user as a line of a file.
+    /// All users in ACL file format, one per line.
     #[must_use]
     pub fn to_text(&self, catalog: &Catalog) -> Vec<u8> {
         let mut text = Vec::new();
@@ -26,12 +26,12 @@ impl Users {
         text
     }
 
-    /// The users that a file's text declares; a default user whom it does not declare is as new,
-    /// and needs `password` if there is one. All but the default user are others than those of
-    /// before, whatever their names.
+    /// Parses an ACL file. If it does not declare the default user, that user is reset and requires
+    /// `password`, if given. All other users get new IDs, even if their names existed before.
     ///
     /// # Errors
-    /// All that is wrong with the text, in one line.
+    ///
+    /// All errors in the text, on one line.
     pub fn from_text(
         &self,
         text: &[u8],
@@ -78,10 +78,11 @@ impl Users {
         Err(FileError(errors))
     }
 
-    /// The table with users that lines of redis.conf declare, each a name and its rules.
+    /// Returns the table with the users of redis.conf added. Each line is a name and its rules.
     ///
     /// # Errors
-    /// What is wrong with the first line that is.
+    ///
+    /// The error of the first invalid line.
     pub fn with_lines(
         &self,
         lines: &[Vec<Vec<u8>>],
@@ -102,7 +103,7 @@ impl Users {
             if has_blanks(name) {
                 return Err(FileError("Spaces not allowed in ACL usernames".to_owned()));
             }
-            // What it is without such a line does not count.
+            // A declared default user does not inherit the built-in permissions.
             let is_default = *name == DEFAULT_USER;
             let reset = is_default.then(|| b"reset".to_vec());
             let rules: Vec<_> = reset.iter().chain(rules).collect();
@@ -112,7 +113,7 @@ impl Users {
         Ok(users)
     }
 
-    /// The user that a name and rules declare, or what is wrong with them.
+    /// Builds a user from a name and rules, or returns the error text.
     fn declared<R: AsRef<[u8]>>(
         &mut self,
         name: &[u8],

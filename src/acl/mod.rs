@@ -1,14 +1,14 @@
-//! L3: access control: who may run which commands on which keys and channels.
+//! L3: access control lists (ACL): the commands, keys and channels that each user may access.
 //!
-//! [`Users`] is the table of users, an immutable value: a change makes a new one, which shares what
-//! stayed as it was. A [`User`] has
-//! passwords and selectors; a request is allowed if one selector allows its command, all its keys
-//! and all its channels. What a user may do is computed when the user changes, so that asking costs
-//! a bit test and a walk over patterns, and nothing at all for a user who may do everything.
+//! [`Users`] is the immutable table of users. A change creates a new table, which shares the
+//! unchanged users. A [`User`] has passwords and selectors; a request is allowed if one selector
+//! allows its command, all its keys and all its channels. Permissions are computed when a user
+//! changes, so a check costs a bit test and a scan of the patterns, and nothing for an unrestricted
+//! user.
 //!
-//! Pure: what commands there are comes as a [`Catalog`], files are read and written by others.
-//! Rules, their order and every text are those of Redis 7.0.15; the rules about databases are
-//! those of Valkey 9.1.
+//! The module does no I/O: the caller supplies the commands as a [`Catalog`], and reads and writes
+//! the files. Rules, their order and all texts are those of Redis 7.0.15; the rules about databases
+//! are those of Valkey 9.1.
 
 mod absent;
 mod catalog;

@@ -1,4 +1,4 @@
-//! Rules against what Redis made of them, and properties that hold for any rules.
+//! Tests of ACL rules against Redis' recorded output, and properties that hold for any rules.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -44,7 +44,7 @@ fn listed(rules: &str) -> String {
     }
 }
 
-/// Every line was seen at Redis 7.0.15.
+/// Each expected line was recorded from Redis 7.0.15.
 #[test]
 fn rules_are_listed_as_redis_lists_them() {
     let cases = [
@@ -85,7 +85,7 @@ fn rules_are_listed_as_redis_lists_them() {
 }
 
 #[test]
-fn rules_that_make_no_sense_are_refused_by_name() {
+fn invalid_rules_are_named_in_the_error() {
     let cases = [
         ("foo", "Syntax error"),
         ("%X~a", "Syntax error"),
@@ -146,7 +146,7 @@ fn one_selector_has_to_allow_all_of_a_request() {
 }
 
 #[test]
-fn nothing_is_asked_of_who_may_do_everything() {
+fn unrestricted_users_skip_permission_checks() {
     assert!(user("+@all ~* &*").is_ok_and(|user| user.is_unrestricted()));
     assert!(user("(+@all ~* &*)").is_ok_and(|user| user.is_unrestricted()));
     for less in ["+@all ~*", "+@all &* ~a", "+@all ~* &* -get", "~* &* +get"] {
@@ -155,7 +155,7 @@ fn nothing_is_asked_of_who_may_do_everything() {
 }
 
 #[test]
-fn files_of_users_are_read_whole_or_not_at_all() {
+fn acl_files_load_atomically() {
     let catalog = catalog();
     let new = NewUsers { catalog: &catalog, all_channels: false };
     let users = Users::new(&catalog).with_rules(b"old", &["on"], new).expect("rules");
@@ -273,7 +273,7 @@ fn rule() -> impl Strategy<Value = &'static str> {
 }
 
 proptest! {
-    /// What is listed makes the same user again: nothing is lost by saving and loading.
+    /// The listed rules rebuild the same user, so saving and loading lose nothing.
     #[test]
     fn listed_rules_make_the_same_user(rules in vec(rule(), 0..24)) {
         let catalog = catalog();
@@ -296,9 +296,9 @@ proptest! {
         prop_assert_eq!(made.is_unrestricted(), again.is_unrestricted());
     }
 
-    /// Whatever ACL SETUSER takes is read back from a file, the same.
+    /// Any user that ACL SETUSER accepts is read back unchanged from a file.
     #[test]
-    fn users_survive_their_file(rules in vec(any_rule(), 0..12), name in "[!-~é]{1,6}") {
+    fn users_round_trip_in_a_file(rules in vec(any_rule(), 0..12), name in "[!-~é]{1,6}") {
         let catalog = catalog();
         let new = NewUsers { catalog: &catalog, all_channels: false };
         let mut users = Users::new(&catalog);
@@ -313,7 +313,7 @@ proptest! {
         prop_assert_eq!(again.expect("users").to_text(&catalog), text);
     }
 
-    /// Any bytes are a rule or an error.
+    /// Arbitrary bytes are either a valid rule or an error.
     #[test]
     fn no_rule_panics(rules in vec(vec(any::<u8>(), 0..12), 0..4)) {
         let catalog = catalog();
@@ -323,7 +323,7 @@ proptest! {
     }
 }
 
-/// A rule with odd names in it, also within a selector.
+/// A rule with unusual names, possibly inside a selector.
 fn any_rule() -> impl Strategy<Value = String> {
     let odd = prop::sample::select(vec!["~", "&", "%R~", "+get|", "+select|", "+", "-", "", "on"]);
     let word = (odd, "[ab()#~&|*\"'\\\\ \t\r\n\u{1}\u{a0}é]{0,4}")
@@ -332,7 +332,7 @@ fn any_rule() -> impl Strategy<Value = String> {
     prop_oneof![word, selector, rule().prop_map(str::to_owned)]
 }
 
-/// As a file is read: cut at every blank.
+/// Splits rules at every space, as the file parser does.
 fn listed_words(rules: &[Vec<u8>]) -> Vec<Vec<u8>> {
     rules.join(&b' ').split(|&byte| byte == b' ').map(<[u8]>::to_vec).collect()
 }

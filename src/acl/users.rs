@@ -6,11 +6,11 @@ use super::selector::has_blanks;
 use super::{Catalog, SetUserError, User};
 use crate::base::SharedMap;
 
-/// The user that a connection is before it logs in.
+/// The user of a connection that has not authenticated.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// Every user by name. There is always a default user; its id is 0. A copy costs nothing, and
-/// changing one user of it no more with many users than with a few.
+/// All users by name. The default user always exists, with ID 0. Clones share their structure, so
+/// cloning the table and changing one user are cheap even with many users.
 #[derive(Clone, Debug)]
 pub struct Users {
     by_name: SharedMap<Arc<User>>,
@@ -18,16 +18,16 @@ pub struct Users {
     next_id: u64,
 }
 
-/// How new users and selectors begin.
+/// The defaults for new users and selectors.
 #[derive(Clone, Copy, Debug)]
 pub struct NewUsers<'a> {
     pub catalog: &'a Catalog,
-    /// `acl-pubsub-default`: all channels are free.
+    /// `acl-pubsub-default`: all channels are allowed.
     pub all_channels: bool,
 }
 
 impl Users {
-    /// The default user, who may do everything.
+    /// A table with only an unrestricted default user.
     #[must_use]
     pub fn new(catalog: &Catalog) -> Users {
         let default = Arc::new(User::unrestricted(catalog, 0, DEFAULT_USER));
@@ -51,17 +51,18 @@ impl Users {
         self.by_name.values()
     }
 
-    /// The table with rules added to a user, who is made if there is none.
+    /// Returns the table with rules applied to a user, which is created if it does not exist.
     ///
     /// # Errors
-    /// [`SetUserError`] if the name or a rule makes no sense.
+    ///
+    /// [`SetUserError`] if the name or a rule is invalid.
     pub fn with_rules<R: AsRef<[u8]>>(
         &self,
         name: &[u8],
         rules: &[R],
         new: NewUsers<'_>,
     ) -> Result<Users, SetUserError> {
-        // Logs and lists of clients show names.
+        // Names appear in logs and in CLIENT LIST, so new ones must not have control characters.
         let is_odd = self.get(name).is_none() && name.iter().any(u8::is_ascii_control);
         if has_blanks(name) || is_odd {
             return Err(SetUserError::InvalidName);
@@ -81,10 +82,10 @@ impl Users {
     pub fn with_default_password(&self, password: Option<&[u8]>, new: NewUsers<'_>) -> Users {
         let rule = password.map_or(b"nopass".to_vec(), |password| [b">", password].concat());
         let rules = [b"resetpass".to_vec(), rule];
-        self.with_rules(DEFAULT_USER, &rules, new).expect("both rules make sense")
+        self.with_rules(DEFAULT_USER, &rules, new).expect("both rules are valid")
     }
 
-    /// A user who is not in the table yet.
+    /// Creates a user with the next ID, without adding it to the table.
     pub(super) fn fresh(&mut self, name: &[u8], new: NewUsers<'_>) -> User {
         self.next_id += 1;
         User::new(new.catalog, self.next_id, name, new.all_channels)
@@ -98,7 +99,7 @@ impl Users {
         self.by_name.insert(&user.name, Arc::clone(&user));
     }
 
-    /// The table without some users, and how many these are. Nobody removes the default user.
+    /// Returns the table without some users, and the number removed. The default user always stays.
     #[must_use]
     pub fn without<R: AsRef<[u8]>>(&self, names: &[R]) -> (Users, usize) {
         let mut users = self.clone();
@@ -109,8 +110,8 @@ impl Users {
         (users, removed)
     }
 
-    /// A table with the default user alone, who needs the password if there is one, and whose ids
-    /// go on after this one's.
+    /// A table with only the default user, who requires `password` if given. Its user IDs continue
+    /// after this table's.
     pub(super) fn emptied(&self, password: Option<&[u8]>, new: NewUsers<'_>) -> Users {
         let users = Users { next_id: self.next_id, ..Users::new(new.catalog) };
         match password {

@@ -1,10 +1,10 @@
-//! Arguments of functions that scripts call, and the errors for wrong ones, in Lua's words.
+//! Argument checks for functions that scripts call, with Lua's error texts.
 
 use std::borrow::Cow;
 
 use super::lua::{Frame, Kind, Raise};
 
-/// Cuts a number to an integer as the processor does: what does not fit is the least one.
+/// Truncates a number to an integer as x86 does: a value out of range becomes `i64::MIN`.
 #[must_use]
 pub fn truncated(number: f64) -> i64 {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
@@ -28,7 +28,8 @@ impl Frame<'_> {
     }
 
     /// # Errors
-    /// If the argument is none, and says none.
+    ///
+    /// If the argument is neither a number nor a numeric string.
     #[inline]
     pub fn number_argument(&self, index: usize) -> Result<f64, Raise> {
         self.number(index).ok_or_else(|| self.wrong_type(index, "number"))
@@ -41,9 +42,10 @@ impl Frame<'_> {
         self.number_argument(index).map(truncated)
     }
 
-    /// The integer, or `default` if there is none.
+    /// The integer argument, or `default` if it is missing.
     ///
     /// # Errors
+    ///
     /// As [`Frame::number_argument`].
     pub fn integer_or(&self, index: usize, default: i64) -> Result<i64, Raise> {
         match self.kind(index) {
@@ -52,26 +54,28 @@ impl Frame<'_> {
         }
     }
 
-    /// Sees to it that the argument is a string: numbers become one.
+    /// Checks that the argument is a string. A number is converted in place.
     ///
     /// # Errors
-    /// If it is something else.
+    ///
+    /// If it has another type.
     #[inline]
     pub fn check_string(&self, index: usize) -> Result<(), Raise> {
         if self.make_string(index) { Ok(()) } else { Err(self.wrong_type(index, "string")) }
     }
 
-    /// The bytes of an argument that [`Frame::check_string`] has seen.
+    /// The bytes of an argument that has passed [`Frame::check_string`].
     #[inline]
     #[must_use]
     pub fn text(&self, index: usize) -> &[u8] {
         self.bytes(index).expect("the argument is a string")
     }
 
-    /// Makes sure that so many values can be added.
+    /// Ensures that `values` more values fit on the stack.
     ///
     /// # Errors
-    /// If not.
+    ///
+    /// A stack overflow error that names `what`.
     pub fn make_room(&self, values: usize, what: &str) -> Result<(), Raise> {
         match self.reserve(values) && !self.is_deep() {
             true => Ok(()),

@@ -1,22 +1,22 @@
-//! What a script was seen to do, which tells where it is to run the next time.
+//! Script profiles: the observed behaviour of a script, which decides how it runs the next time.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-/// So many short runs in a row make a script one that is short, and as many quick ones one that is
-/// quick.
+/// The number of consecutive short (or quick) runs after which a script counts as short (or quick).
 const SHORT_RUNS: u32 = 16;
-/// What takes longer is not quick: others may wait for a few quick ones together.
+/// The longest run that counts as quick. Other clients may wait for several quick runs in a row.
 const QUICK: Duration = Duration::from_micros(30);
 
-/// See the module's head.
+/// The profile of one script or function: how long it ran, and whether it used undeclared keys.
 #[derive(Debug, Default)]
 pub struct Habits {
-    /// It works on keys that it does not declare: it is to have the keyspace to itself.
+    /// The script accesses undeclared keys, so it needs the exclusive keyspace lock.
     roams: AtomicBool,
-    /// It took long, or did what cannot be taken back: it is to run where nobody waits for it.
+    /// The script ran long or did something that cannot be rolled back, so it is offloaded to the
+    /// long-script thread.
     is_long: AtomicBool,
-    /// Short runs since then.
+    /// Short runs since the last long one.
     short_runs: AtomicU32,
     /// Quick runs in a row, of those that were timed.
     quick_runs: AtomicU32,
@@ -37,19 +37,20 @@ impl Habits {
         self.is_long.load(Ordering::Relaxed)
     }
 
-    /// Whether it has always ended soon of late.
+    /// Whether the script's recent runs were all short.
     #[must_use]
     pub fn is_short(&self) -> bool {
         self.short_runs.load(Ordering::Relaxed) >= SHORT_RUNS
     }
 
-    /// Whether it has always taken as little time as an ordinary command, and its own keys.
+    /// Whether the script's recent runs were as fast as ordinary commands and used only declared
+    /// keys.
     #[must_use]
     pub fn is_quick(&self) -> bool {
         self.quick_runs.load(Ordering::Relaxed) >= SHORT_RUNS && !self.roams() && !self.is_long()
     }
 
-    /// How long a run took. Not every one of a quick script has to be timed.
+    /// Records the duration of a run. The caller need not time every run of a quick script.
     pub fn note_time(&self, took: Duration) {
         if took > QUICK {
             self.quick_runs.store(0, Ordering::Relaxed);
@@ -58,14 +59,14 @@ impl Habits {
         }
     }
 
-    /// It is not to run among others the next time.
+    /// Records a long run, so that the next run is offloaded.
     pub fn note_long(&self) {
         self.quick_runs.store(0, Ordering::Relaxed);
         self.is_long.store(true, Ordering::Relaxed);
         self.short_runs.store(0, Ordering::Relaxed);
     }
 
-    /// It has ended soon, where it could have taken long.
+    /// Records a run that ended soon although it was allowed to run long.
     pub fn note_short(&self) {
         if self.short_runs.fetch_add(1, Ordering::Relaxed) + 1 >= SHORT_RUNS {
             self.is_long.store(false, Ordering::Relaxed);
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_is_short_when_it_has_been_so_for_a_while() {
+    fn script_is_short_after_consecutive_short_runs() {
         let habits = Habits::default();
         assert!(!habits.is_long() && !habits.is_short());
         habits.note_long();
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_quick_until_it_is_not_once() {
+    fn one_slow_run_ends_quick_status() {
         let habits = Habits::default();
         let run = |count| (0..count).for_each(|_| habits.note_time(QUICK));
         run(SHORT_RUNS - 1);

@@ -1,4 +1,4 @@
-//! An interpreter with the sandbox of Redis' scripts, and the scripts it has compiled.
+//! The interpreter for EVAL scripts: a sandboxed Lua state and its cache of compiled scripts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,39 +9,39 @@ use super::{Host, Random, sandbox};
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
 
-/// Compiled scripts that an interpreter keeps; with more it forgets all.
+/// The capacity of the cache of compiled scripts. A full cache is cleared.
 const COMPILED_MAX: usize = 1_000;
 
 /// A script's identity: the SHA-1 of its text.
 pub type Sha = [u8; 20];
 
-/// A script and what it is called with.
+/// A script with its keys and arguments.
 pub struct Script<'a> {
     pub sha: Sha,
-    /// Its text behind the first line, if that says what it may do.
+    /// The source code, without the shebang line.
     pub body: &'a [u8],
     pub keys: RawRequest<'a>,
     pub args: RawRequest<'a>,
 }
 
-/// How a script failed.
+/// The error with which a script failed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ScriptError {
-    /// The whole text, its code first.
+    /// The error text, starting with its code.
     pub text: Vec<u8>,
-    /// A command failed with it, where it was counted.
+    /// The error comes from a command, so the error statistics already include it.
     pub is_counted: bool,
 }
 
-/// See the module's head.
+/// A sandboxed Lua state that compiles, caches and runs EVAL scripts.
 pub struct Interpreter {
     lua: Lua,
-    /// Notes where errors happen.
+    /// The error handler, which records where an error was raised.
     handler: Chunk,
     keys: WordTable,
     args: WordTable,
     compiled: BTreeMap<Sha, Chunk>,
-    /// The one of them that was asked for last.
+    /// The most recently used compiled script.
     latest: Option<(Sha, Chunk)>,
 }
 
@@ -51,7 +51,7 @@ fn name_of(sha: &Sha) -> String {
 }
 
 impl Interpreter {
-    /// One whose scripts may have so many bytes.
+    /// An interpreter that is limited to `memory_max` bytes.
     #[must_use]
     pub fn new(memory_max: usize, random: Arc<Random>) -> Interpreter {
         let mut lua = Lua::new(memory_max, random);
@@ -63,7 +63,7 @@ impl Interpreter {
         Interpreter { lua, handler, keys, args, compiled: BTreeMap::new(), latest: None }
     }
 
-    /// Bytes that the interpreter has.
+    /// The bytes allocated by the interpreter.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.lua.memory()
@@ -77,7 +77,7 @@ impl Interpreter {
         }
     }
 
-    /// Gives back the memory of all compiled scripts. Their texts are kept elsewhere.
+    /// Frees all compiled scripts. The server's script cache keeps their source code.
     #[cold]
     fn forget_compiled(&mut self) {
         self.latest = None;
@@ -87,10 +87,11 @@ impl Interpreter {
         self.lua.collect_garbage();
     }
 
-    /// Compiles a script, unless it is kept.
+    /// Compiles a script, unless it is cached.
     ///
     /// # Errors
-    /// What is wrong with its text.
+    ///
+    /// The compiler's error.
     pub fn compile(&mut self, sha: Sha, body: &[u8]) -> CmdResult<()> {
         self.chunk(sha, body).map(drop)
     }
@@ -118,11 +119,12 @@ impl Interpreter {
         Ok(chunk)
     }
 
-    /// Runs a script and writes what it returns. `on_error` hears of errors in that which were not
-    /// counted when they happened.
+    /// Runs a script and writes its result. `on_error` is called for errors in the result that the
+    /// error statistics do not include yet.
     ///
     /// # Errors
-    /// If it cannot be compiled, or ends with an error.
+    ///
+    /// If the script does not compile, or raises an error.
     pub fn run(
         &mut self,
         script: &Script<'_>,
@@ -163,7 +165,7 @@ pub(super) fn push_words(frame: &mut Frame<'_>, words: RawRequest<'_>) -> Pushed
     Ok(())
 }
 
-/// Writes the value on top. An error, unless it is part of something, is the script's.
+/// Writes the top value as the reply. An error at the top level is returned as the script's error.
 pub(super) fn write_value(
     frame: &mut Frame<'_>,
     out: &mut Encoder,
@@ -182,7 +184,7 @@ pub(super) fn write_value(
     Ok(write_result(frame, out, on_error)?)
 }
 
-/// The error on top, with the script's name and the place where it happened.
+/// Reads the error at the top of the stack, and adds the script's name and the error's location.
 pub(super) fn read_error(frame: &mut Frame<'_>, name: &str) -> ScriptError {
     let error = frame.top();
     if frame.kind(error) != Kind::Table {

@@ -1,4 +1,4 @@
-//! The random numbers of `math.random`: the same on every node, from its start on.
+//! The generator behind `math.random`. It produces the same sequence on every node after startup.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,7 +10,7 @@ const FACTOR: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
 const MASK: u64 = (1 << 48) - 1;
 const START: u64 = 0x1234_ABCD_330E;
-/// The lowest bits that a seed leaves.
+/// The low 16 bits of the state after seeding.
 const SEEDED_LOW: u64 = 0x330E;
 /// Values are taken modulo this.
 const RANGE: u64 = (1 << 31) - 1;
@@ -22,7 +22,7 @@ impl Default for Random {
 }
 
 impl Random {
-    /// From 0 on, below 1.
+    /// The next number, in the range [0, 1).
     pub fn next(&self) -> f64 {
         let step = |state: u64| state.wrapping_mul(FACTOR).wrapping_add(INCREMENT) & MASK;
         let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| Some(step(at)));

@@ -1,4 +1,4 @@
-//! Scripts on an interpreter without a server. What they answer is what Redis does.
+//! Tests of scripts on an interpreter without a server. The expected replies are those of Redis.
 
 use std::sync::Arc;
 
@@ -6,11 +6,11 @@ use super::*;
 use crate::resp::client::ReplyDecoder;
 use crate::resp::{Proto, Value};
 
-/// A server that repeats what it is asked, as an array, and sends some replies as they are told.
+/// A mock host that echoes each command as an array, and returns some given replies verbatim.
 struct Echo {
     logged: Vec<Vec<u8>>,
     audience: Vec<Audience>,
-    /// How often a script may go on.
+    /// The number of polls after which the script is killed.
     patience: usize,
 }
 
@@ -162,7 +162,7 @@ fn values_become_replies() {
 }
 
 #[test]
-fn scripts_can_ask_for_the_replies_of_the_third_protocol() {
+fn scripts_can_request_resp3_replies() {
     let mut bench = Bench::new();
     for (script, expected) in [
         (
@@ -183,7 +183,7 @@ fn scripts_can_ask_for_the_replies_of_the_third_protocol() {
 }
 
 #[test]
-fn errors_say_where_they_happened() {
+fn errors_include_their_location() {
     let mut bench = Bench::new();
     let name = "4c4072b2b44689260a81bb26a459f4463cfbb09e";
     let expected = format!("-ERR user_script:1: boo script: {name}, on @user_script:1.");
@@ -272,7 +272,7 @@ fn greedy_scripts_end_in_an_error() {
 }
 
 #[test]
-fn scripts_that_do_not_end_can_be_ended() {
+fn endless_scripts_can_be_killed() {
     for script in [
         "while true do end",
         "while true do pcall(function() while true do end end) end",
@@ -291,7 +291,7 @@ fn scripts_that_do_not_end_can_be_ended() {
 }
 
 #[test]
-fn json_goes_both_ways() {
+fn json_is_encoded_and_decoded() {
     check(&[
         ("return cjson.encode({[1]=1,[3]='a/b'})", "\"[1,null,\\\"a\\\\/b\\\"]\""),
         ("return cjson.decode('{\"a\":[1,null,2.5]}').a", "[:1 nil :2]"),
@@ -415,7 +415,7 @@ fn structs_and_bits() {
 }
 
 #[test]
-fn patterns_match_as_lua_has_them() {
+fn patterns_match_as_in_lua() {
     check(&[
         ("return {('key=value'):find('(%w+)=(%w+)')}", "[:1 :9 \"key\" \"value\"]"),
         ("return {('hello world'):gsub('o', '0', 1)}", "[\"hell0 world\" :1]"),
@@ -470,7 +470,7 @@ fn scripts_talk_to_the_host() {
 
 /// The next script gets the same tables.
 #[test]
-fn what_scripts_do_to_their_arguments_ends_with_them() {
+fn changes_to_keys_and_argv_do_not_reach_the_next_script() {
     const SEEN: &str = "local all = {} for k, v in pairs(KEYS) do all[#all+1] = k..v end \
                         return {#KEYS, #ARGV, KEYS.x == nil, getmetatable(ARGV) == nil, all}";
     const EXPECTED: &str = "[:2 :1 :1 :1 [\"1k1\" \"2k2\"]]";

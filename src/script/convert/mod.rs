@@ -1,4 +1,4 @@
-//! Replies as scripts see them, and what scripts return as replies.
+//! Conversion between RESP replies and Lua values.
 
 mod reply;
 mod result;

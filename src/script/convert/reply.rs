@@ -1,14 +1,15 @@
-//! A command's reply, as a value for the script that called it.
+//! Conversion of a command's reply to a Lua value.
 
 use crate::base::number::parse_i64;
 use crate::resp::Proto;
 use crate::script::lua::{Frame, Pushed, Raise};
 
-/// Adds the value of an encoded reply, one of ours.
+/// Pushes the Lua value of a reply that this server has encoded.
 ///
 /// # Errors
+///
 /// If it is nested too deep or too large for the interpreter, or the command gave no reply that a
-/// script can have.
+/// script can use.
 #[inline]
 pub fn push_reply(frame: &mut Frame<'_>, encoded: &[u8]) -> Result<(), Raise> {
     Reader { rest: encoded }.push_value(frame)
@@ -78,7 +79,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A text in a table of its own.
+    /// Pushes a string wrapped in a table with one field.
     fn push_wrapped(&mut self, frame: &mut Frame<'_>, field: &str) -> Pushed {
         frame.push_table(0, 1)?;
         frame.push_bytes(field.as_bytes())?;
@@ -88,7 +89,8 @@ impl<'a> Reader<'a> {
 
     fn push_array(&mut self, frame: &mut Frame<'_>, len: usize) -> Result<(), Raise> {
         frame.make_room(4, "in a reply")?;
-        // Where nils may come, the length that a script sees depends on how the table grew.
+        // If the array may contain nils, the length that a script sees depends on how the table
+        // grew.
         frame.push_table(if frame.proto() == Proto::Resp2 { len } else { 0 }, 0)?;
         let table = frame.top();
         for index in 1..=len {
@@ -111,7 +113,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A table of keys, in a field of a table of its own.
+    /// Pushes a map or set as a table, wrapped in a table with one field.
     fn push_keyed(
         &mut self,
         frame: &mut Frame<'_>,
@@ -133,7 +135,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A text for people, behind its format and a colon.
+/// Pushes a verbatim string, whose encoding is its format, a colon and the text.
 fn push_verbatim(frame: &mut Frame<'_>, text: &[u8]) -> Pushed {
     let (format, text) = text.get(..3).zip(text.get(4..)).ok_or_else(unreadable)?;
     frame.push_table(0, 1)?;

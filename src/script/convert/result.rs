@@ -1,7 +1,7 @@
-//! What a script returns, as the reply to its caller.
+//! Conversion of a script's return value to a reply.
 //!
 //! Tables can share strings and subtables, so a reply can be far larger than the memory of its
-//! script. Both `script-memory-max` and the limit of the client's output apply while it is written.
+//! script. Both `script-memory-max` and the client's output buffer limit apply while it is written.
 
 use crate::resp::{Encoder, Proto};
 use crate::script::arguments::truncated;
@@ -10,11 +10,13 @@ use crate::script::lua::{Frame, Kind, Raise};
 /// The work of writing a value, in the steps of [`Frame::spend`].
 const STEPS_PER_VALUE: usize = 16;
 
-/// Writes the value on top. `on_error` hears of errors in it that were not counted when they
-/// happened. Writing stops when `out` is over its limit, which closes the client.
+/// Writes the top value as a reply. `on_error` is called for errors in it that the error statistics
+/// do not include yet. Writing stops when `out` exceeds its limit, which closes the client.
 ///
 /// # Errors
-/// If the reply is larger than a script's memory, or the script is to end. A part may be written.
+///
+/// If the reply exceeds the script memory limit, or the script is killed. Part of the reply may
+/// have been written.
 #[inline]
 pub fn write_result(
     frame: &mut Frame<'_>,
@@ -28,7 +30,7 @@ pub fn write_result(
     }
 }
 
-/// Why a reply is not written to its end.
+/// The reason why writing a reply stopped early.
 enum Stop {
     OutputLimit,
     Error(Raise),
@@ -50,19 +52,19 @@ struct Writer<'a, 'lua> {
     len_max: usize,
 }
 
-/// Up to the first zero, where texts of C end.
+/// The text up to the first NUL, like a C string.
 fn up_to_zero(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-/// Up to the first zero, and without line breaks.
+/// The text up to the first NUL, with line breaks replaced by spaces.
 fn one_line(text: &[u8]) -> Vec<u8> {
     let clean = |&byte: &u8| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte };
     up_to_zero(text).iter().map(clean).collect()
 }
 
 impl Writer<'_, '_> {
-    /// Writes the value on top and takes it off.
+    /// Pops the top value and writes it.
     fn value(&mut self) -> Written {
         // No single value is larger than the script's memory, so this bounds the whole.
         if self.out.len() > self.len_max {
@@ -101,7 +103,7 @@ impl Writer<'_, '_> {
         Ok(self.frame.kind(table + 1) == kind)
     }
 
-    /// Writes the table on top: as what its first known field says, or as an array.
+    /// Writes the top table as the reply type of its first special field, or else as an array.
     fn table(&mut self) -> Written {
         let table = self.frame.top();
         let field = table + 1;
@@ -131,7 +133,7 @@ impl Writer<'_, '_> {
         Ok(())
     }
 
-    /// Writes the table on top as a text with its format, if it has both.
+    /// Writes the top table as a verbatim string, if it has both a format and a text.
     fn verbatim(&mut self) -> Result<bool, Raise> {
         let (frame, table) = (&*self.frame, self.frame.top());
         frame.push_field(table, b"format")?;
@@ -188,7 +190,7 @@ impl Writer<'_, '_> {
     }
 }
 
-/// What is no number can have a sign here.
+/// Writes a double. Unlike in other replies, NaN keeps its sign.
 fn write_double(out: &mut Encoder, value: f64) {
     match (value.is_nan() && value.is_sign_negative(), out.proto()) {
         (false, _) => out.double(value),

@@ -1,8 +1,8 @@
-//! Loading libraries, all or none.
+//! Atomic loading of function libraries.
 //!
-//! New libraries are compiled and run beside the installed ones, which are replaced only when
-//! nothing can fail any more. So a refusal has nothing to undo, and the installed libraries keep
-//! the values of their local variables.
+//! New libraries are compiled and run while the installed ones stay in place. Those are replaced
+//! only when nothing can fail any more. So an error needs no rollback, and the installed libraries
+//! keep the values of their local variables.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::spec::{CmdError, CmdResult};
 /// The memory that a trusted library may take, whatever the limit is.
 const TRUSTED_BYTES_MAX: usize = 1 << 30;
 
-/// What becomes of the installed libraries.
+/// The treatment of the installed libraries, as in FUNCTION RESTORE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
     /// All stay. A new library must not have the name of one of them.
@@ -25,7 +25,7 @@ pub enum Policy {
     Flush,
 }
 
-/// Where the text of a library comes from.
+/// The origin of a library's source code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     Client,
@@ -52,7 +52,8 @@ impl Change<'_> {
     /// Loads one more library, and returns its name.
     ///
     /// # Errors
-    /// If the text makes no library, or its name is taken.
+    ///
+    /// If the code is not a valid library, or its name is taken.
     pub fn add(&mut self, code: &[u8], origin: Origin, host: &mut dyn Host) -> CmdResult<Vec<u8>> {
         let (name, start) = read_name(code)?;
         let is_installed = self.libraries.libraries.contains_key(&name);

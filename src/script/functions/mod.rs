@@ -1,6 +1,7 @@
-//! Libraries of functions: scripts that are loaded once and called by name.
+//! Function libraries (FUNCTION, FCALL): scripts that are loaded once and called by name.
 //!
-//! All have one interpreter, since what a library keeps between calls is there for every caller.
+//! All libraries share one interpreter, because the state that a library keeps between calls must
+//! be visible to every caller.
 
 mod change;
 mod register;
@@ -28,22 +29,22 @@ pub struct Function {
     callback: Chunk,
 }
 
-/// Functions that came together.
+/// A library: the functions registered by one FUNCTION LOAD.
 #[derive(Debug)]
 pub struct Library {
     pub name: Vec<u8>,
-    /// The whole text, its first line included.
+    /// The source code, including the shebang line.
     pub code: Arc<[u8]>,
     pub functions: Vec<Function>,
 }
 
-/// What a function is called with.
+/// The keys and arguments of a function call.
 pub struct Arguments<'a> {
     pub keys: RawRequest<'a>,
     pub args: RawRequest<'a>,
 }
 
-/// Why a name is refused.
+/// The error text for an invalid name.
 const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and \
                         must be at least one character long";
 
@@ -51,10 +52,11 @@ fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
 }
 
-/// The name that the first line of a library says, and where the line ends.
+/// Parses a library's shebang line. Returns the library name and the offset of the line's end.
 ///
 /// # Errors
-/// If it is none that is known.
+///
+/// If the line is missing or invalid.
 pub fn read_name(code: &[u8]) -> CmdResult<(Vec<u8>, usize)> {
     if !code.starts_with(b"#!") {
         return Err(CmdError::text("ERR Missing library metadata"));
@@ -85,19 +87,19 @@ pub fn read_name(code: &[u8]) -> CmdResult<(Vec<u8>, usize)> {
     Ok((name, end))
 }
 
-/// See the module's head.
+/// The installed function libraries and their interpreter.
 pub struct Libraries {
     lua: Lua,
     handler: Chunk,
-    /// The table behind the globals.
+    /// The contents of the read-only globals table.
     globals: Chunk,
     libraries: BTreeMap<Vec<u8>, Library>,
-    /// Where each function is, by its name in lower case.
+    /// The library and index of each function, by its lower-case name.
     functions: BTreeMap<Vec<u8>, (Vec<u8>, usize)>,
 }
 
 impl Libraries {
-    /// None yet; functions may have so many bytes.
+    /// An empty set of libraries, whose interpreter is limited to `memory_max` bytes.
     #[must_use]
     pub fn new(memory_max: usize, random: Arc<Random>) -> Libraries {
         let mut lua = Lua::new(memory_max, random);
@@ -120,7 +122,7 @@ impl Libraries {
         self.lua.memory()
     }
 
-    /// In the order of their names.
+    /// All libraries, sorted by name.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Library> {
         self.libraries.values()
     }
@@ -131,7 +133,7 @@ impl Libraries {
         self.libraries.values().map(|library| library.functions.len()).sum()
     }
 
-    /// The function of that name, whatever its case.
+    /// Looks up a function by name, ignoring case.
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<&Function> {
         let (library, index) = self.functions.get(&name.to_ascii_lowercase())?;
@@ -146,7 +148,7 @@ impl Libraries {
         self.functions.iter().map(|(name, place)| (name.clone(), flags(place))).collect()
     }
 
-    /// Deletes a library; whether there was one.
+    /// Deletes a library. Returns whether it existed.
     pub fn delete(&mut self, name: &[u8]) -> bool {
         let existed = self.remove(name);
         self.lua.tidy_up();
@@ -179,17 +181,19 @@ impl Libraries {
         true
     }
 
-    /// Lets the garbage collector have what a library keeps.
+    /// Releases a library's values to the garbage collector.
     fn release(&mut self, library: Library) {
         for function in library.functions {
             self.lua.forget(function.callback);
         }
     }
 
-    /// Calls a function and writes what it returns, as [`super::Interpreter::run`] does.
+    /// Calls a function and writes its result, as [`super::Interpreter::run`] does. The function
+    /// must exist.
     ///
     /// # Errors
-    /// If there is none of that name, or it ends with an error.
+    ///
+    /// If the function raises an error.
     pub fn call(
         &mut self,
         name: &[u8],

@@ -1,4 +1,4 @@
-//! Running the text of a library, which registers its functions.
+//! Function registration (`redis.register_function`) while a library is loaded.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::script::{Host, sandbox};
 use crate::spec::{CmdError, CmdResult};
 
 impl Libraries {
-    /// Runs a library's text, which says what functions it has.
+    /// Runs a library's code and returns the functions that it registers.
     pub(super) fn register(
         &mut self,
         body: &[u8],
@@ -34,7 +34,7 @@ fn run(
     handler: Chunk,
     globals: Chunk,
 ) -> Result<CmdResult<Vec<Function>>, Raise> {
-    // The library, what it registers, what it sees, where errors go.
+    // Stack indexes: the library, its registered functions, its environment, the error handler.
     let (library, list, scene, errors) = (1, 2, 3, 4);
     frame.push_table(0, 0)?;
     push_scene(frame, list)?;
@@ -56,8 +56,8 @@ fn run(
     Ok(Err(CmdError::echoing(&[b"ERR Error registering functions: ", text])))
 }
 
-/// Adds what a library sees while it is loaded: a table `redis` that can register functions, which
-/// are added to the table at `list`.
+/// Pushes the environment of a library that is being loaded: a table `redis` that can register
+/// functions, which are added to the table at `list`.
 fn push_scene(frame: &mut Frame<'_>, list: usize) -> Pushed {
     frame.push_table(0, 1)?;
     let scene = frame.top();
@@ -97,7 +97,7 @@ fn collect(frame: &mut Frame<'_>, list: usize) -> Result<Vec<Function>, Raise> {
         functions.push(Function { name, description, flags, habits, callback });
         frame.truncate(entry - 1);
     }
-    // What is registered from now on comes too late.
+    // Later calls of `redis.register_function` are rejected.
     frame.push_bool(true)?;
     frame.set_field(list, "is_closed")?;
     Ok(functions)
@@ -183,7 +183,7 @@ fn add(frame: &mut Frame<'_>, entry: usize) -> Outcome {
     Ok(0)
 }
 
-/// Reads arguments that have names, whatever their case.
+/// Reads the named arguments, ignoring the case of their names.
 fn read_named(frame: &mut Frame<'_>, entry: usize) -> Result<(), Raise> {
     if frame.kind(1) != Kind::Table {
         let text = "calling redis.register_function with a single argument is only applicable to \
@@ -193,7 +193,7 @@ fn read_named(frame: &mut Frame<'_>, entry: usize) -> Result<(), Raise> {
     frame.push_nil()?;
     let (key, value) = (entry + 1, entry + 2);
     while frame.next(1)? {
-        // A number would be a string, too, but is no name.
+        // A number would convert to a string, but is not accepted as a name.
         let is_number = frame.kind(key) == Kind::Number;
         let name = if is_number { Some(&b""[..]) } else { frame.bytes(key) };
         let Some(name) = name.map(<[u8]>::to_ascii_lowercase) else {

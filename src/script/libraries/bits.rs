@@ -2,7 +2,7 @@
 
 use crate::script::lua::{Frame, Outcome, Pushed, Raise};
 
-/// Adds the library's table.
+/// Pushes the library's table.
 pub fn push(frame: &mut Frame<'_>) -> Pushed {
     frame.push_table(0, 12)?;
     let table = frame.top();
@@ -22,8 +22,8 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
     frame.define(table, "tohex", to_hex)
 }
 
-/// Added to a number, it moves the lowest bits of the whole part to the lowest of the mantissa, and
-/// rounds to even.
+/// Adding this to a number rounds it to even and moves the low bits of its integer part to the low
+/// bits of the mantissa.
 const SHIFTER: f64 = 6_755_399_441_055_744.0;
 
 fn bits(frame: &Frame<'_>, index: usize) -> Result<u32, Raise> {
@@ -51,7 +51,7 @@ fn shift(frame: &Frame<'_>, of: fn(u32, u32) -> u32) -> Outcome {
     push_bits(frame, of(bits(frame, 1)?, bits(frame, 2)? & 31))
 }
 
-/// Digits from the lowest; a negative number of them asks for capitals.
+/// `tohex`: the lowest hexadecimal digits. A negative digit count selects upper case.
 fn to_hex(frame: &mut Frame<'_>) -> Outcome {
     let value = bits(frame, 1)?;
     let digits = if frame.top() < 2 { 8 } else { bits(frame, 2)?.cast_signed() };

@@ -3,7 +3,7 @@
 use crate::script::arguments::truncated;
 use crate::script::lua::{Buffer, Builder, Frame, Kind, Outcome, Pushed, Raise};
 
-/// Adds the library's table.
+/// Pushes the library's table.
 pub fn push(frame: &mut Frame<'_>) -> Pushed {
     frame.push_table(0, 8)?;
     let table = frame.top();
@@ -47,7 +47,7 @@ fn pack(frame: &mut Frame<'_>) -> Outcome {
     Ok(1)
 }
 
-/// Packs the value on top, and takes it off.
+/// Pops the top value and packs it.
 fn pack_value(frame: &mut Frame<'_>, out: &mut Buffer<'_>, depth: usize) -> Result<(), Raise> {
     let value = frame.top();
     match frame.kind(value) {
@@ -64,8 +64,7 @@ fn pack_value(frame: &mut Frame<'_>, out: &mut Buffer<'_>, depth: usize) -> Resu
     Ok(())
 }
 
-/// The first of these markers whose length field is wide enough, and the length in it: one byte,
-/// two, or four.
+/// Writes a length with the first marker whose length field (1, 2 or 4 bytes) is wide enough.
 fn pack_length(out: &mut Vec<u8>, markers: [Option<u8>; 3], len: usize) {
     let [one, two, four] = markers;
     match (one, two) {
@@ -158,8 +157,8 @@ fn pack_table(frame: &mut Frame<'_>, out: &mut Buffer<'_>, depth: usize) -> Resu
     Ok(())
 }
 
-/// Unpacks `limit` values from `offset` on; all there are if both are zero. Otherwise where the
-/// next one begins comes first, -1 for nowhere.
+/// Unpacks `limit` values from `offset`, or all values if both are zero. Otherwise the first result
+/// is the offset of the next value, or -1 at the end.
 fn unpack(frame: &mut Frame<'_>, limit: i64, offset: i64) -> Outcome {
     frame.truncate(1);
     let ([input], mut results) = frame.split_texts()?;
@@ -192,7 +191,7 @@ struct Reader<'a> {
     rest: &'a [u8],
 }
 
-/// Why something cannot be unpacked.
+/// The reason why the input cannot be unpacked.
 enum Broken {
     Short,
     Format,
@@ -222,18 +221,18 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// An integer of so many bytes, at most eight.
+    /// Reads an unsigned integer of up to eight bytes.
     fn number(&mut self, bytes: usize) -> Result<u64, Broken> {
         Ok(self.take(bytes)?.iter().fold(0, |sum, &byte| sum << 8 | u64::from(byte)))
     }
 
-    /// One with a sign.
+    /// Reads a signed integer of up to eight bytes.
     fn signed(&mut self, bytes: usize) -> Result<f64, Broken> {
         let unused = 64 - 8 * bytes as u32;
         Ok((self.number(bytes)?.cast_signed() << unused >> unused) as f64)
     }
 
-    /// Adds the next value.
+    /// Pushes the next value.
     fn push_value(&mut self, frame: &mut Builder<'_, '_>) -> Result<(), Broken> {
         frame.make_room(
             1,

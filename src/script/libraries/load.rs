@@ -55,7 +55,8 @@ fn load(frame: &mut Frame<'_>) -> Outcome {
     }
     let (mut text, piece) = (frame.buffer(), 3);
     loop {
-        // A reader that is a library function runs no instruction at which the script could end.
+        // A reader that is a library function runs no Lua instruction, so the hook could not kill
+        // it.
         frame.spend(STEPS_PER_PIECE)?;
         frame.push_copy(1)?;
         match frame.call(0, 1, 0) {

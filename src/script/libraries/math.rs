@@ -1,4 +1,4 @@
-//! What of `math` is not Lua's own: random numbers.
+//! Replacements for `math.random` and `math.randomseed`.
 
 use crate::script::lua::{Frame, Outcome, Pushed, Raise};
 

@@ -1,4 +1,4 @@
-//! The libraries that scripts find besides Lua's own, and replacements for some of those.
+//! The libraries that Redis adds to Lua, and replacements for some standard functions.
 
 pub mod bits;
 pub mod cjson;
@@ -22,7 +22,7 @@ impl Frame<'_> {
         self.set_field(table, name)
     }
 
-    /// Sets texts of the library at `table`.
+    /// Sets string fields of the library at `table`.
     fn describe(&mut self, table: usize, texts: &[(&str, &str)]) -> Pushed {
         for (name, text) in texts {
             self.push_bytes(text.as_bytes())?;
@@ -32,7 +32,7 @@ impl Frame<'_> {
     }
 }
 
-/// Changes one of the numbers that some functions share.
+/// Changes one of the settings that a library's functions share.
 fn change(settings: &Settings, index: usize, value: i32) {
     let mut values = settings.get();
     values[index] = value;

@@ -2,7 +2,7 @@
 
 use crate::script::lua::{Frame, Pushed};
 
-/// Adds the table.
+/// Pushes the table.
 pub fn push(frame: &mut Frame<'_>) -> Pushed {
     frame.push_table(0, 1)?;
     let table = frame.top();

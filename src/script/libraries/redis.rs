@@ -11,7 +11,7 @@ use crate::script::{Audience, Importance};
 /// The version of Valkey whose scripting interface redpoll has.
 const VALKEY_VERSION: &str = "9.1.0";
 
-/// Adds the table as functions see it while their library is loaded: without commands.
+/// Pushes the table as functions see it while their library is loaded: without commands.
 pub fn push_basic(frame: &mut Frame<'_>) -> Pushed {
     frame.push_table(0, 24)?;
     let table = frame.top();
@@ -32,7 +32,7 @@ pub fn push_basic(frame: &mut Frame<'_>) -> Pushed {
     frame.describe(table, &[("SERVER_NAME", "redpoll")])
 }
 
-/// Adds the table as running scripts see it.
+/// Pushes the table as running scripts see it.
 pub fn push(frame: &mut Frame<'_>) -> Pushed {
     push_basic(frame)?;
     let table = frame.top();
@@ -53,7 +53,7 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
     Ok(())
 }
 
-/// Adds to the table on top what only EVAL's scripts have.
+/// Adds the debugging functions, which only EVAL scripts have, to the top table.
 pub fn add_debugging(frame: &mut Frame<'_>) -> Pushed {
     let table = frame.top();
     frame.define(table, "breakpoint", |frame| push_bool(frame, false))?;
@@ -71,7 +71,7 @@ fn version_number(version: &str) -> u32 {
     version.split('.').fold(0, |sum, part| sum << 8 | part.parse::<u32>().unwrap_or(0))
 }
 
-/// Adds an error as scripts see it: a table.
+/// Pushes an error as scripts see it: a table.
 pub fn push_error(frame: &mut Frame<'_>, text: &[u8]) -> Pushed {
     frame.push_table(0, 4)?;
     let table = frame.top();
@@ -132,7 +132,7 @@ fn push_number(request: &mut OwnedRequest, number: f64) {
 fn call(frame: &mut Frame<'_>, raises: bool) -> Outcome {
     let mut buffers = frame.take_buffers();
     let result = run(frame, &mut buffers);
-    // One large value must not stay for good.
+    // Large buffers are freed instead of reused.
     if buffers.reply.heap_bytes() + buffers.request.heap_bytes() < BUFFERS_KEPT_MAX {
         frame.put_buffers(buffers);
     }
@@ -167,7 +167,7 @@ fn run(frame: &mut Frame<'_>, buffers: &mut Buffers) -> Outcome {
     Ok(1)
 }
 
-/// The only argument up to its first zero, if it is a string.
+/// The argument up to its first NUL, if there is exactly one and it is a string.
 fn only_string(frame: &mut Frame<'_>) -> Result<Option<Vec<u8>>, Raise> {
     let text = frame.bytes(1).filter(|_| frame.top() == 1);
     let text = text.map(|text| text.split(|&byte| byte == 0).next().unwrap_or_default().to_vec());

@@ -1,9 +1,9 @@
-//! `struct`: numbers and strings packed as a format says, as C would lay them out.
+//! The `struct` library: packs numbers and strings by a format string, in C's layout.
 
 use crate::script::arguments::truncated;
 use crate::script::lua::{Frame, Outcome, Pushed, Raise};
 
-/// Adds the library's table.
+/// Pushes the library's table.
 pub fn push(frame: &mut Frame<'_>) -> Pushed {
     frame.push_table(0, 3)?;
     let table = frame.top();
@@ -12,9 +12,9 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
     frame.define(table, "size", size)
 }
 
-/// Integers have so many bytes at most; what is beyond eight is zero.
+/// The largest integer size. Bytes beyond the eighth are zero.
 const INT_BYTES_MAX: usize = 32;
-/// What `!` alone aligns to.
+/// The alignment of `!` without a number.
 const NATURAL_ALIGN: usize = 8;
 
 /// A format that is being read.
@@ -24,7 +24,7 @@ struct Format<'a> {
     align: usize,
 }
 
-/// One letter of a format, with the size that it says.
+/// One option of a format, with its size.
 struct Item {
     letter: u8,
     size: usize,
@@ -71,7 +71,7 @@ impl<'a> Format<'a> {
         sum.map(|sum| sum as usize).ok_or_else(|| Raise::here("integral size overflow"))
     }
 
-    /// Bytes to leave out before an item that would begin `at` so many.
+    /// The padding before an item at offset `at`.
     fn padding(&self, at: usize, item: &Item) -> usize {
         if item.size == 0 || item.letter == b'c' {
             return 0;
@@ -80,7 +80,7 @@ impl<'a> Format<'a> {
         size.wrapping_sub(at & (size - 1)) & (size - 1)
     }
 
-    /// Follows a letter that is no item.
+    /// Applies a control option, such as byte order or alignment.
     fn control(&mut self, letter: u8) -> Result<(), Raise> {
         match letter {
             b' ' => {}
@@ -101,7 +101,7 @@ impl<'a> Format<'a> {
         Ok(())
     }
 
-    /// The lowest bytes of `value`, zeros if there are no more, in order.
+    /// Writes the low `size` bytes of `value` in the current byte order, padded with zeros.
     fn put(&self, out: &mut Vec<u8>, value: u64, size: usize) {
         let start = out.len();
         out.extend((0..size).map(|at| value.checked_shr(8 * at as u32).unwrap_or(0) as u8));
@@ -116,7 +116,7 @@ impl<'a> Format<'a> {
     }
 }
 
-/// The number as 64 bits without a sign, as the processor makes them.
+/// Converts a number to an unsigned 64-bit integer as the C cast does.
 fn unsigned(number: f64) -> u64 {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
     if number >= TWO_TO_63 {
@@ -128,7 +128,7 @@ fn unsigned(number: f64) -> u64 {
 
 fn pack(frame: &mut Frame<'_>) -> Outcome {
     frame.check_string(1)?;
-    // The first argument that is missing is said to be nil.
+    // Errors report the first missing argument as nil.
     frame.push_nil()?;
     let (mut format, mut packed, mut argument) = (Format::new(frame.text(1)), frame.buffer(), 1);
     while let Some(item) = format.next()? {

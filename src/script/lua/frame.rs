@@ -1,4 +1,4 @@
-//! What a function called by a script sees: a stack of values, its arguments first.
+//! The Lua stack as a Rust function sees it, with the function's arguments at the bottom.
 
 use std::cell::Cell;
 use std::os::raw::{c_int, c_void};
@@ -11,14 +11,14 @@ use super::native::{self, Outcome, Raise};
 use super::shared::Shared;
 use super::state::Chunk;
 
-/// What a value is.
+/// The type of a Lua value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// There is no value there.
     None,
     Nil,
     Boolean,
-    /// A bare address: JSON's null is the only one.
+    /// A light userdata. JSON's null is the only one.
     Address,
     Number,
     String,
@@ -29,27 +29,28 @@ pub enum Kind {
 }
 
 /// The result of adding a value: an error if the stack is full, the memory limit is reached or the
-/// script is to end.
+/// script is killed.
 pub type Pushed = Result<(), Raise>;
 
-/// How many numbers a group of functions can have to itself.
+/// The number of integer settings that a group of functions can share.
 pub const SETTINGS: usize = 12;
 /// Numbers that some functions share, see [`Frame::push_settings`].
 pub type Settings = Cell<[i32; SETTINGS]>;
 
-/// See the module's head. Values are counted from 1; those that are not there are [`Kind::None`].
+/// A safe view of the Lua stack of one call. Indexes start at 1; an index without a value has
+/// [`Kind::None`].
 ///
-/// What only adds values takes `&self`, so that bytes of a string may be looked at meanwhile.
+/// Methods that only push values take `&self`, so a string's bytes can stay borrowed meanwhile.
 pub struct Frame<'lua> {
     pub(super) state: *mut lua_State,
     pub(super) shared: &'lua Shared,
-    /// Values that can be added before there has to be asked for room.
+    /// The number of values that can be pushed before more stack space must be reserved.
     free: Cell<usize>,
-    /// The memory limit applies. It does not to what the server adds around a script.
+    /// Whether the memory limit applies. It does not apply to values that the server itself pushes.
     pub(super) is_metered: bool,
 }
 
-/// How many are asked for at once.
+/// The number of stack slots reserved at a time.
 const ROOM: usize = 16;
 /// The work of adding a value, in the steps of [`Frame::spend`].
 const STEPS_PER_VALUE: usize = 16;
@@ -60,10 +61,12 @@ pub(super) const FIELD_BYTES: usize = 40;
 const PRESIZED_MAX: usize = 1 << 26;
 
 impl<'lua> Frame<'lua> {
-    /// The frame below all scripts.
+    /// The bottom frame, outside any script.
     ///
     /// # Safety
-    /// `state` belongs to the interpreter of `shared`, and nobody else uses it meanwhile.
+    ///
+    /// `state` belongs to the interpreter of `shared`, and no other code uses it while the frame
+    /// lives.
     pub(super) unsafe fn new(state: *mut lua_State, shared: &'lua Shared) -> Frame<'lua> {
         Frame { state, shared, free: Cell::new(0), is_metered: false }
     }
@@ -77,7 +80,7 @@ impl<'lua> Frame<'lua> {
         Frame { state, shared, free: Cell::new(ffi::LUA_MINSTACK as usize), is_metered: true }
     }
 
-    /// How many values there are.
+    /// The number of values on the stack.
     #[inline]
     #[must_use]
     pub fn top(&self) -> usize {
@@ -103,7 +106,7 @@ impl<'lua> Frame<'lua> {
         }
     }
 
-    /// What scripts call the value's type.
+    /// The Lua name of the value's type.
     #[must_use]
     pub fn type_name(&self, index: usize) -> &'static str {
         match self.kind(index) {
@@ -127,7 +130,7 @@ impl<'lua> Frame<'lua> {
         unsafe { ffi::lua_toboolean(self.state, index as c_int) != 0 }
     }
 
-    /// The number, or the one that a string says.
+    /// The value as a number, if it is a number or a numeric string.
     #[inline]
     #[must_use]
     pub fn number(&self, index: usize) -> Option<f64> {
@@ -139,7 +142,7 @@ impl<'lua> Frame<'lua> {
         }
     }
 
-    /// The bytes of a string; `None` if the value is none.
+    /// The bytes of a string; `None` for any other value.
     #[inline]
     #[must_use]
     pub fn bytes(&self, index: usize) -> Option<&[u8]> {
@@ -154,7 +157,7 @@ impl<'lua> Frame<'lua> {
         })
     }
 
-    /// Makes a string of a number in its place; whether the value is a string now.
+    /// Converts a number to a string in place. Returns whether the value is now a string.
     #[inline]
     pub fn make_string(&self, index: usize) -> bool {
         match self.kind(index) {
@@ -167,7 +170,7 @@ impl<'lua> Frame<'lua> {
         }
     }
 
-    /// Makes sure that so many values can be added.
+    /// Reserves stack space for `values` more values. Returns whether that succeeded.
     #[inline]
     #[must_use]
     pub fn reserve(&self, values: usize) -> bool {
@@ -231,7 +234,7 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// The address zero: JSON's null.
+    /// Pushes a null light userdata, which is JSON's null.
     pub fn push_null(&self) -> Pushed {
         self.room()?;
         // SAFETY: there is room.
@@ -239,7 +242,7 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// An empty table with room for so many elements and fields.
+    /// Pushes an empty table, presized for `elements` array elements and `fields` hash fields.
     #[inline]
     pub fn push_table(&self, elements: usize, fields: usize) -> Pushed {
         let (elements, fields) = (elements.min(PRESIZED_MAX), fields.min(PRESIZED_MAX));
@@ -250,7 +253,7 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// Another of the value at `index`.
+    /// Pushes a copy of the value at `index`.
     #[inline]
     pub fn push_copy(&self, index: usize) -> Pushed {
         assert!(self.kind(index) != Kind::None, "there is a value to copy");
@@ -260,7 +263,7 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// A function in Rust.
+    /// Pushes a Rust function.
     pub fn push_function<F>(&self, function: F) -> Pushed
     where
         F: Fn(&mut Frame<'_>) -> Outcome + Copy,
@@ -272,7 +275,7 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// Numbers for functions to share, see [`Frame::push_bound`].
+    /// Pushes settings that several functions can share, see [`Frame::push_bound`].
     pub fn push_settings(&self, values: [i32; SETTINGS]) -> Pushed {
         self.afford(size_of::<Settings>())?;
         self.room()?;
@@ -285,7 +288,7 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// A function that has the settings at `index`.
+    /// Pushes a function that is bound to the settings at index `settings`.
     pub fn push_bound<F>(&mut self, function: F, settings: usize) -> Pushed
     where
         F: Fn(&mut Frame<'_>) -> Outcome + Copy,
@@ -295,7 +298,8 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// Makes a function that has the values on top, settings first, and takes their place.
+    /// Pops `values` values, of which the first are settings, and pushes a closure with them as
+    /// upvalues.
     pub fn bind<F>(&mut self, function: F, values: usize)
     where
         F: Fn(&mut Frame<'_>) -> Outcome + Copy,
@@ -307,10 +311,10 @@ impl<'lua> Frame<'lua> {
         unsafe { ffi::lua_pushcclosure(self.state, native::call::<F>, values as c_int) }
     }
 
-    /// Adds the value of that number which the running function was bound to.
+    /// Pushes upvalue `number` of the running function.
     pub fn push_bound_value(&self, number: usize) -> Pushed {
         self.room()?;
-        // SAFETY: there is room; what is no value of the function is nil.
+        // SAFETY: there is room, and Lua accepts the index of a missing upvalue.
         unsafe {
             ffi::lua_pushvalue(self.state, ffi::lua_upvalueindex(number as c_int));
         }
@@ -331,7 +335,7 @@ impl<'lua> Frame<'lua> {
         }
     }
 
-    /// Takes the value on top off, and has the interpreter keep it.
+    /// Pops the top value and stores it in the Lua registry.
     pub fn keep(&mut self) -> Chunk {
         assert!(self.top() > 0, "there is a value to keep");
         // SAFETY: there is one, and memory is not refused. Only the frame below all scripts keeps
@@ -339,7 +343,7 @@ impl<'lua> Frame<'lua> {
         unsafe { Chunk(ffi::luaL_ref(self.state, ffi::LUA_REGISTRYINDEX)) }
     }
 
-    /// Adds a value that the interpreter keeps.
+    /// Pushes a value from the Lua registry.
     #[inline]
     pub fn push_chunk(&self, chunk: Chunk) -> Pushed {
         self.room()?;
@@ -348,16 +352,16 @@ impl<'lua> Frame<'lua> {
         Ok(())
     }
 
-    /// Takes all values but the first `top` off.
+    /// Pops all values above index `top`.
     #[inline]
     pub fn truncate(&mut self, top: usize) {
         if top < self.top() {
-            // SAFETY: only values that are there go.
+            // SAFETY: the new top is below the current one.
             unsafe { ffi::lua_settop(self.state, top as c_int) }
         }
     }
 
-    /// Takes the value on top off and puts it in the place of another.
+    /// Pops the top value and stores it at `index`.
     pub fn replace(&mut self, index: usize) {
         assert!(index > 0 && index < self.top(), "there is a value to replace");
         // SAFETY: both are there.
@@ -376,40 +380,41 @@ impl<'lua> Frame<'lua> {
         assert_eq!(self.kind(table), Kind::Table, "only tables have elements");
     }
 
-    /// Adds the element `number` of a table.
+    /// Pushes the element `number` of a table.
     #[inline]
     pub fn push_element(&self, table: usize, number: usize) -> Pushed {
         self.assert_table(table);
         self.room()?;
-        // SAFETY: it is a table, whose metatable is not asked.
+        // SAFETY: it is a table, and raw access calls no metamethod.
         unsafe { ffi::lua_rawgeti_(self.state, table as c_int, number as c_int) };
         Ok(())
     }
 
-    /// Adds the field `name` of a table.
+    /// Pushes the field `name` of a table.
     #[inline]
     pub fn push_field(&self, table: usize, name: &[u8]) -> Pushed {
         self.assert_table(table);
         self.push_bytes(name)?;
-        // SAFETY: as above; the name's place takes the value.
+        // SAFETY: as above; the value replaces the name on the stack.
         unsafe { ffi::lua_rawget_(self.state, table as c_int) };
         Ok(())
     }
 
-    /// Takes the value on top as the element `number` of a table.
+    /// Pops the top value into element `number` of a table.
     #[inline]
     pub fn set_element(&mut self, table: usize, number: usize) -> Pushed {
         self.assert_table(table);
         assert!(table < self.top(), "the value is above the table");
-        // SAFETY: it is a table, whose metatable is not asked.
+        // SAFETY: it is a table, and raw access calls no metamethod.
         unsafe { ffi::lua_rawseti_(self.state, table as c_int, number as c_int) };
         self.afford(0)
     }
 
-    /// Takes the two values on top as a key of a table and what it has.
+    /// Pops a key and a value, and stores them in a table.
     ///
     /// # Errors
-    /// Nothing and what is no number cannot be keys, and the table may outgrow the memory limit.
+    ///
+    /// If the key is nil or NaN, or the table outgrows the memory limit.
     pub fn set(&mut self, table: usize) -> Pushed {
         self.assert_table(table);
         let key = self.top() - 1;
@@ -421,34 +426,34 @@ impl<'lua> Frame<'lua> {
             }
             _ => {}
         }
-        // SAFETY: it is a table, whose metatable is not asked, and the key can be one.
+        // SAFETY: it is a table, raw access calls no metamethod, and the key is valid.
         unsafe { ffi::lua_rawset(self.state, table as c_int) };
         self.afford(0)
     }
 
-    /// Takes the value on top as the field `name` of a table.
+    /// Pops the top value into the field `name` of a table.
     pub fn set_field(&mut self, table: usize, name: &str) -> Pushed {
         self.push_bytes(name.as_bytes())?;
         self.insert(self.top() - 1);
         self.set(table)
     }
 
-    /// Takes the key on top and puts the next of the table, with its value, there; false when there
-    /// is none. The first follows nothing.
+    /// Pops a key, and pushes the table's next key and value. Returns false at the end. The
+    /// iteration starts with nil as the key.
     ///
-    /// The table must not get new keys meanwhile.
+    /// No key may be added to the table during the iteration.
     #[inline]
     pub fn next(&mut self, table: usize) -> Result<bool, Raise> {
         self.assert_table(table);
         self.room()?;
-        // SAFETY: it is a table, and the key one of it, or nothing.
+        // SAFETY: it is a table, and the key is one of its keys or nil.
         Ok(unsafe { ffi::lua_next(self.state, table as c_int) != 0 })
     }
 
-    /// Whether a table has its own idea of what is in it.
+    /// Whether the value has a metatable.
     pub fn has_metatable(&self, index: usize) -> Result<bool, Raise> {
         self.room()?;
-        // SAFETY: what is pushed, if anything, goes at once.
+        // SAFETY: there is room, and the metatable, if any, is popped at once.
         unsafe {
             let has = ffi::lua_getmetatable(self.state, index as c_int) != 0;
             if has {
@@ -462,7 +467,7 @@ impl<'lua> Frame<'lua> {
         self.state
     }
 
-    /// An address that no script can make, as a key.
+    /// Pushes a light userdata for use as a key that no script can construct.
     pub(super) fn push_mark(&self, mark: *const c_void) -> Pushed {
         self.room()?;
         // SAFETY: there is room.

@@ -1,12 +1,12 @@
-//! Tables that scripts can read and not change, and the functions of Lua's own libraries that would
-//! not respect them or are not safe.
+//! Read-only tables, and guarded versions of the Lua functions that would bypass them or are
+//! unsafe.
 //!
-//! Such a table is an empty one whose metatable shows the contents and refuses changes. Functions
-//! that look past metatables are replaced by ones that look for that first. What is not handed such
-//! a table gets on to the original, in place.
+//! A read-only table is an empty proxy whose metatable exposes the contents and rejects writes.
+//! Functions that ignore metatables are replaced by guards that check for a proxy first. For any
+//! other argument, a guard calls the original function in the same frame.
 //!
-//! All functions here are called by the interpreter like its own: they have nothing to drop, so its
-//! errors may pass over them.
+//! The interpreter calls all functions here like its own C functions. They own nothing that needs
+//! dropping, so Lua errors may unwind through them.
 
 use std::os::raw::{c_int, c_void};
 use std::ptr;
@@ -19,7 +19,7 @@ use super::native::Raise;
 use super::numbers;
 use super::shared::Shared;
 
-/// Its address is the key under which a metatable has the contents.
+/// Its address is the key under which a proxy's metatable stores the contents.
 static CONTENTS: u8 = 0;
 const READONLY: &std::ffi::CStr = c"Attempt to modify a readonly table";
 /// More values than this never fit on the stack.
@@ -28,12 +28,12 @@ const VALUES_MAX: i64 = 8_000;
 /// not, in a loop that nothing can interrupt.
 const POSITION_MIN: c_int = -(1 << 16);
 
-/// What a function of Lua's own is replaced by.
+/// The kind of guard that replaces a standard Lua function.
 #[derive(Clone, Copy)]
 pub enum Guard {
-    /// It may change the table it gets first.
+    /// The function may modify the table in its first argument.
     Writes,
-    /// It looks into the table it gets first.
+    /// The function reads the table in its first argument.
     Reads,
     /// It makes a function that resumes a coroutine.
     Wraps,
@@ -70,10 +70,11 @@ impl Guard {
 }
 
 impl Frame<'_> {
-    /// Replaces the function on top, one of Lua's own, by one that takes care.
+    /// Replaces the standard Lua function at the top of the stack by its guard.
     ///
     /// # Panics
-    /// If it is none of Lua's own.
+    ///
+    /// If it is not a C function.
     pub fn guard(&mut self, guard: Guard) -> Pushed {
         let state = self.state();
         let top = self.top();
@@ -87,8 +88,8 @@ impl Frame<'_> {
         Ok(())
     }
 
-    /// Replaces `pairs` on top; below it is the `next` that takes care, and `next` below that. All
-    /// three go.
+    /// Replaces the top three values (the original `next`, the guarded `next` and `pairs`) by the
+    /// guarded `pairs`.
     pub fn guard_pairs(&mut self) {
         assert!(self.top() >= 3, "there are the functions to choose from");
         self.truncate(self.top() - 1);
@@ -96,8 +97,8 @@ impl Frame<'_> {
         unsafe { ffi::lua_pushcclosure(self.state(), Guard::Pairs.function(), 2) }
     }
 
-    /// Makes a read-only table of the one on top. What is below it, a table or nothing, is what
-    /// scripts see as its metatable, and goes.
+    /// Replaces the top table by a read-only proxy. Also pops the value below it, a table or nil,
+    /// which scripts see as the proxy's metatable.
     pub fn protect(&mut self) -> Pushed {
         let contents = self.top();
         assert!(contents >= 2, "there is what scripts see as metatable");
@@ -131,7 +132,7 @@ impl Frame<'_> {
         unsafe { ffi::lua_replace(self.state(), ffi::LUA_GLOBALSINDEX) }
     }
 
-    /// Has the read-only table of globals show what is in the table at `contents`.
+    /// Makes the read-only globals table expose the table at `contents`.
     pub fn show_globals(&mut self, contents: usize) -> Pushed {
         self.push_globals()?;
         self.room()?;
@@ -148,7 +149,7 @@ impl Frame<'_> {
         Ok(())
     }
 
-    /// Adds the table of globals.
+    /// Pushes the table of globals.
     pub fn push_globals(&self) -> Pushed {
         self.room()?;
         // SAFETY: there is room.
@@ -156,10 +157,11 @@ impl Frame<'_> {
         Ok(())
     }
 
-    /// Replaces a table and a key, the two on top, by what the table says is there.
+    /// Pops a table and a key, and pushes `table[key]`, respecting metamethods.
     ///
     /// # Errors
-    /// What its metatable's function raises.
+    ///
+    /// Any error that the `__index` metamethod raises.
     pub fn index(&mut self) -> Result<(), Raise> {
         let table = self.top() - 1;
         if !self.has_metatable(table)? {
@@ -175,7 +177,7 @@ impl Frame<'_> {
         self.call(2, 1, 0)
     }
 
-    /// Takes the table on top as the metatable of the value at `index`.
+    /// Pops the top table and sets it as the metatable of the value at `index`.
     pub fn set_metatable(&mut self, index: usize) {
         assert!(index < self.top(), "the metatable is above its value");
         assert_eq!(self.kind(index), Kind::Table, "values of other kinds would share it");
@@ -205,7 +207,7 @@ impl Frame<'_> {
         unsafe { ffi::lua_objlen(self.state(), index as c_int) }
     }
 
-    /// Adds the metatable of all strings.
+    /// Pushes the metatable of all strings.
     pub fn push_string_metatable(&mut self) -> Pushed {
         self.push_bytes(b"")?;
         let text = self.top();
@@ -218,7 +220,7 @@ impl Frame<'_> {
     }
 }
 
-/// Adds the contents of the value at `index`, if it is a read-only table.
+/// Pushes the contents of the value at `index`, if it is a read-only table.
 #[inline]
 unsafe fn push_contents(state: *mut lua_State, index: c_int) -> bool {
     // SAFETY: the caller is called by the interpreter, which leaves room for some values.
@@ -251,7 +253,7 @@ pub(super) unsafe fn original(state: *mut lua_State, upvalue: c_int) -> c_int {
     }
 }
 
-/// The end of a try to change a read-only table. Where that is an assignment, its place is said.
+/// Raises the error for a write to a read-only table. For an assignment it includes the location.
 unsafe extern "C-unwind" fn refuse(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it.
     unsafe { ffi::luaL_error(state, READONLY.as_ptr()) }
@@ -307,7 +309,7 @@ unsafe extern "C-unwind" fn get_metatable(state: *mut lua_State) -> c_int {
     }
 }
 
-/// The `next` that takes care costs a call more, so only read-only tables get it.
+/// The guarded `next` costs an extra call, so only read-only tables get it.
 unsafe extern "C-unwind" fn pairs(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it.
     unsafe {
@@ -343,8 +345,8 @@ unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Ends the script if calls are nested too deep for the thread's stack: coroutines that resume each
-/// other are not counted by the interpreter.
+/// Raises an error if calls are nested too deep for the thread's stack. Lua does not count
+/// coroutines that resume each other.
 unsafe fn check_depth(state: *mut lua_State) {
     // SAFETY: the interpreter calls the caller.
     unsafe {
@@ -384,7 +386,7 @@ unsafe extern "C-unwind" fn wraps(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Of an error that is a table, what it says is returned, if that is a string.
+/// `pcall`, which returns the message of an error table instead of the table, if that is a string.
 unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it. The place for the first result is below the function.
     unsafe {
@@ -424,7 +426,7 @@ unsafe extern "C-unwind" fn handles(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Lua's own adds its first result last, when the others may have used up the room on the stack.
+/// Replaces Lua's `xpcall`, which pushes its first result last, when the stack may already be full.
 unsafe extern "C-unwind" fn xpcall(state: *mut lua_State) -> c_int {
     // SAFETY: the interpreter calls it. The values are the first result, the handler and the
     // function. After an error there are three values again.

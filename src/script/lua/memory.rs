@@ -14,7 +14,8 @@ use super::shared::Shared;
 
 /// A buffer is charged this many bytes ahead, so that most writes need no check of the limit.
 const CHARGE_STEP: usize = 1024;
-/// A script collects garbage at the limit again only after it has allocated this part of the limit.
+/// After a collection at the limit, a script must allocate the limit divided by this number before
+/// it may trigger another.
 const COLLECTIONS_PER_LIMIT: usize = 16;
 
 impl<'lua> Frame<'lua> {
@@ -50,7 +51,7 @@ impl<'lua> Frame<'lua> {
         Buffer { bytes: Vec::new(), charged: 0, state: self.state, shared: self.shared }
     }
 
-    /// Adds the contents of a buffer as a string.
+    /// Pushes the contents of a buffer as a string.
     pub fn push_buffer(&self, mut buffer: Buffer<'_>) -> Pushed {
         buffer.release();
         self.push_bytes(&buffer)

@@ -1,17 +1,17 @@
-//! The interpreter of Lua 5.1, behind a safe interface.
+//! A safe interface to the Lua 5.1 interpreter.
 //!
 //! [`Lua`] owns an interpreter. Functions written in Rust see it as a [`Frame`]: a stack of values
-//! on which their arguments lie. All `unsafe` of scripts is in this folder.
+//! that starts with their arguments. All `unsafe` code for scripting is in this directory.
 //!
-//! **Errors** of the interpreter are long jumps, which must not pass over Rust that has something
-//! to drop. So no function of the interpreter that is called for a [`Frame`] can fail: tables are
-//! read and written without their metatables, and memory is refused only while the interpreter
-//! itself runs (see [`shared`]), whose own functions are made for it. A Rust function returns its
-//! error as a [`Raise`]; it is raised when everything of that function is gone (see [`native`]).
+//! **Errors** in Lua use `longjmp`, which must not skip Rust frames that own something to drop. So
+//! no Lua API call made for a [`Frame`] can fail: tables are accessed raw, and the allocator
+//! refuses memory only while Lua's own code runs (see [`shared`]), which is written to handle that.
+//! A Rust function returns its error as a [`Raise`], which is raised after the function has
+//! returned (see [`native`]).
 //!
-//! **Limits** hold by construction: every method that adds a value returns [`Pushed`], which is an
-//! error when the stack is full, the memory limit is reached (see [`memory`]) or the script is to
-//! end. Raising that error needs neither room on the stack nor memory within the limit.
+//! **Limits** hold by construction: every method that pushes a value returns [`Pushed`], which is
+//! an error when the stack is full, the memory limit is reached (see [`memory`]) or the script is
+//! killed. Raising that error needs neither stack space nor memory within the limit.
 #![expect(unsafe_code, reason = "the interpreter is a library in C")]
 
 mod builder;

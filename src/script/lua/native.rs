@@ -17,11 +17,11 @@ pub type Outcome = Result<usize, Raise>;
 /// An error that a function raises.
 #[derive(Debug)]
 pub enum Raise {
-    /// A text, behind the place in the script that called the function.
+    /// A message, prefixed with the location of the call in the script.
     Here(Cow<'static, str>),
-    /// A text as it is.
+    /// A message without a location.
     Plain(Cow<'static, str>),
-    /// The argument of that number is wrong.
+    /// An error about the argument with this number.
     Argument(usize, Cow<'static, str>),
     /// The value on top of the stack.
     Top,
@@ -42,7 +42,7 @@ impl Raise {
     }
 }
 
-/// What is left to do when nothing of the function in Rust remains.
+/// The action to take after the Rust function has returned and dropped its values.
 enum Left {
     Return(c_int),
     Here,
@@ -50,17 +50,18 @@ enum Left {
     Raise,
 }
 
-/// What the interpreter calls for the function `F`.
+/// The C entry point through which the interpreter calls the function `F`.
 ///
 /// # Safety
-/// The interpreter calls it, one made by [`super::Lua`]; there is a value of `F`, which is `Copy`
-/// and has no size.
+///
+/// The caller is an interpreter created by [`super::Lua`]. A value of `F` exists, and `F` is `Copy`
+/// and zero-sized.
 pub(super) unsafe extern "C-unwind" fn call<F>(state: *mut lua_State) -> c_int
 where
     F: Fn(&mut Frame<'_>) -> Outcome + Copy,
 {
     const { assert!(size_of::<F>() == 0, "a function that scripts call captures nothing") };
-    // SAFETY: a type without size is read from anywhere, and there is a value of it to copy.
+    // SAFETY: a zero-sized type can be read from any aligned address, and a value of it exists.
     let function = unsafe { NonNull::<F>::dangling().read() };
     // SAFETY: the interpreter lives while it calls.
     let shared = unsafe { Shared::of(state) };

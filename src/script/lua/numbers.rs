@@ -1,5 +1,5 @@
-//! `tonumber` and `tostring` of integers, which is what scripts mostly have. The C library takes as
-//! long for one as a command takes; it gets all the rest.
+//! Fast paths of `tonumber` and `tostring` for integers, the common case. The C library, which
+//! handles all other values, takes as long for one conversion as a whole command takes.
 
 use std::os::raw::c_int;
 
@@ -9,7 +9,7 @@ use mlua_sys::lua_State;
 use super::guard::original;
 use crate::base::number::parse_i64;
 
-/// Lua prints 14 digits; from here on with an exponent.
+/// Lua prints 14 significant digits, so it prints numbers from this one on with an exponent.
 const PLAIN_BELOW: f64 = 1e14;
 
 pub(super) unsafe extern "C-unwind" fn to_number(state: *mut lua_State) -> c_int {
@@ -32,7 +32,7 @@ pub(super) unsafe extern "C-unwind" fn to_string(state: *mut lua_State) -> c_int
     unsafe {
         if ffi::lua_type(state, 1) == ffi::LUA_TNUMBER {
             let number = ffi::lua_tonumber(state, 1);
-            // By their bits, since zero has a sign.
+            // Comparing the bits distinguishes -0 from 0.
             if number.abs() < PLAIN_BELOW && (number as i64 as f64).to_bits() == number.to_bits() {
                 let mut digits = itoa::Buffer::new();
                 let text = digits.format(number as i64);

@@ -1,5 +1,5 @@
-//! What an interpreter shares with the functions it calls: its account of memory, and the host of
-//! the script that runs.
+//! State shared between an interpreter and its Rust callbacks: memory accounting and the host of
+//! the running script.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::cell::Cell;
@@ -17,16 +17,16 @@ use crate::script::{Host, Random};
 const ALIGN: usize = 16;
 /// How much of the thread's stack nested calls may take.
 const STACK_BYTES_MAX: usize = 1280 * 1024;
-/// Functions in Rust ask whether the script goes on after this much work: about a millisecond.
+/// Rust functions check whether the script was killed after this many steps: about a millisecond.
 pub(super) const STEPS_PER_POLL: usize = 1 << 20;
 
-/// See the module's head.
+/// The allocator state and per-script context that an interpreter shares with Rust functions.
 pub(super) struct Shared {
-    /// Bytes that the interpreter has.
+    /// The bytes allocated by the interpreter.
     pub used: Cell<usize>,
-    /// How many it may have.
+    /// The memory limit in bytes.
     pub limit: Cell<usize>,
-    /// The interpreter itself runs, which can bear that there is no memory.
+    /// Lua's own code is running, which can handle a failed allocation.
     pub bounded: Cell<bool>,
     /// Memory was refused since the latest garbage collection between scripts.
     pub was_refused: Cell<bool>,
@@ -34,14 +34,14 @@ pub(super) struct Shared {
     pub collected_to: Cell<usize>,
     /// The size of the latest allocation.
     pub latest_bytes: Cell<usize>,
-    /// The work that is left until the host is asked whether the script goes on.
+    /// The steps left until the next check of whether the script was killed.
     pub steps_left: Cell<usize>,
-    /// Whose script runs.
+    /// The host of the running script.
     pub host: Cell<Option<NonNull<dyn Host>>>,
     /// The protocol whose replies the script wants.
     pub proto: Cell<Proto>,
     pub random: Arc<Random>,
-    /// Memory for the next call of a command.
+    /// Reusable buffers for the next command call.
     pub buffers: Cell<Option<Box<Buffers>>>,
     /// Where the thread's stack was when the script began.
     pub stack_base: Cell<usize>,
@@ -55,9 +55,10 @@ pub struct Buffers {
 }
 
 impl Shared {
-    /// That of a running function's interpreter.
+    /// The shared state of the interpreter that `state` belongs to.
     ///
     /// # Safety
+    ///
     /// `state` belongs to an interpreter made by [`super::Lua`], which lives for `'lua`.
     #[inline]
     pub(super) unsafe fn of<'lua>(state: *mut lua_State) -> &'lua Shared {
@@ -91,7 +92,7 @@ impl Shared {
         !(ends_resize && self.fits(0))
     }
 
-    /// Whether calls are nested as deep as the thread's stack bears.
+    /// Whether nested calls have used up their share of the thread's stack.
     #[inline]
     pub(super) fn is_deep(&self) -> bool {
         let here = 0_u8;
@@ -99,11 +100,12 @@ impl Shared {
     }
 }
 
-/// Gives, moves and takes back the interpreter's blocks.
+/// The interpreter's allocator (`lua_Alloc`): allocates, resizes and frees blocks.
 ///
 /// # Safety
-/// As the interpreter calls it: `shared` is what it was made with, and `block` null or a block of
-/// `old` bytes from here.
+///
+/// `shared` is the pointer that the interpreter was created with, and `block` is null or a block of
+/// `old` bytes from this function.
 pub(super) unsafe extern "C" fn allocate(
     shared: *mut c_void,
     block: *mut c_void,

@@ -1,4 +1,4 @@
-//! An interpreter, made and used from outside of scripts.
+//! The owned Lua state: creation, compilation and garbage collection.
 
 use std::cell::Cell;
 use std::os::raw::c_int;
@@ -13,14 +13,14 @@ use super::shared::{STEPS_PER_POLL, Shared, allocate};
 use crate::resp::Proto;
 use crate::script::{Host, KILLED, Random};
 
-/// After so many steps a script asks whether it may go on: about a millisecond.
+/// The number of Lua instructions between checks for a killed script: about a millisecond.
 const PACE: c_int = 100_000;
-/// An interpreter that has grown beyond this, and to twice of what it had when all garbage had been
-/// collected, has that done again after a script.
+/// A full collection runs after a script if the interpreter is larger than this, and twice as large
+/// as after the last full collection.
 const GARBAGE_MIN: usize = 1 << 20;
-/// To what percentage of what is in use an interpreter may grow before it collects garbage. A small
-/// one has mostly its libraries, which are not to be gone through after every few scripts; with
-/// much more garbage than that, its strings no longer fit the processor's caches.
+/// Lua's GC pause: the percentage of the live size to which the heap may grow before a collection.
+/// A small heap consists mostly of the libraries, which should not be traversed every few scripts.
+/// With a much longer pause, the strings no longer fit in the CPU caches.
 const GROWTH: c_int = 200;
 const GROWTH_IF_SMALL: c_int = 280;
 /// Errors that Lua makes outside of any protected call, where a refusal of memory would end the
@@ -31,7 +31,7 @@ const UNPROTECTED_ERRORS: [&str; 3] =
 /// Why adding a few values to the frame below all scripts cannot fail.
 pub const BOTTOM_HAS_ROOM: &str = "the bottom frame is nearly empty and has no memory limit";
 
-/// A value that an interpreter keeps: a compiled script.
+/// A reference to a value in the Lua registry, such as a compiled script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chunk(pub(super) c_int);
 
@@ -44,12 +44,12 @@ pub struct Lua {
     settled: usize,
 }
 
-// SAFETY: the interpreter and what it shares belong to each other alone, and use no thread's own
-// data; they are reached through `&mut Lua` only, but for numbers that cells hold.
+// SAFETY: `Lua` exclusively owns the interpreter and its shared state, and neither uses
+// thread-local data. Both are reached only through `&mut Lua`, except for counters in cells.
 unsafe impl Send for Lua {}
 
 impl Lua {
-    /// An interpreter whose scripts may have so many bytes.
+    /// An interpreter that is limited to `memory_max` bytes.
     #[must_use]
     pub fn new(memory_max: usize, random: Arc<Random>) -> Lua {
         let shared = Box::new(Shared {
@@ -86,7 +86,7 @@ impl Lua {
         lua
     }
 
-    /// Bytes that the interpreter has.
+    /// The bytes allocated by the interpreter.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.shared.used.get()
@@ -101,7 +101,7 @@ impl Lua {
         self.shared.limit.set(bytes);
     }
 
-    /// The values at the bottom, below all scripts.
+    /// The bottom frame, outside any script.
     pub fn frame(&mut self) -> Frame<'_> {
         // SAFETY: the interpreter is this one's, and borrowed for as long as the frame lives.
         unsafe { Frame::new(self.state, &self.shared) }
@@ -124,7 +124,7 @@ impl Lua {
         Err(text)
     }
 
-    /// Keeps the value on top of the stack.
+    /// Pops the top value and stores it in the Lua registry.
     pub fn keep(&mut self) -> Chunk {
         self.frame().keep()
     }
@@ -136,7 +136,7 @@ impl Lua {
         self.settled = 0;
     }
 
-    /// Has `work` done with a way to the server.
+    /// Runs `work` with `host` available to the functions that it calls.
     pub fn with_host<R>(
         &mut self,
         host: &mut dyn Host,
@@ -144,8 +144,8 @@ impl Lua {
     ) -> R {
         let here = 0_u8;
         self.shared.stack_base.set(&raw const here as usize);
-        // SAFETY: only the lifetime changes. The pointer is taken back below, before the borrow
-        // ends; if `work` panics, nobody uses the interpreter again.
+        // SAFETY: only the lifetime changes. The pointer is cleared below, before the borrow ends.
+        // If `work` panics, the interpreter is never used again.
         let lasting = unsafe {
             std::mem::transmute::<NonNull<dyn Host + '_>, NonNull<dyn Host + 'static>>(host.into())
         };
@@ -160,8 +160,8 @@ impl Lua {
         result
     }
 
-    /// Gives garbage back if there may be much, or if it may leave the next script too little
-    /// memory: Lua's own collector does not know the limit.
+    /// Collects garbage if there may be much of it, or if it could leave the next script too little
+    /// memory. Lua's own collector does not know the limit.
     pub fn tidy_up(&mut self) {
         let (used, settled) = (self.memory(), self.settled);
         let is_large = used > GARBAGE_MIN && used / 2 > settled;
@@ -171,7 +171,7 @@ impl Lua {
         }
     }
 
-    /// Gives all garbage back.
+    /// Runs a full garbage collection.
     #[cold]
     pub fn collect_garbage(&mut self) {
         // SAFETY: a collection calls nothing of ours.
@@ -183,7 +183,8 @@ impl Lua {
 
 impl Drop for Lua {
     fn drop(&mut self) {
-        // SAFETY: nobody else has it, and `shared`, which takes the blocks back, is dropped later.
+        // SAFETY: this is the only owner, and `shared`, which the allocator needs, is dropped
+        // later.
         unsafe { ffi::lua_close(self.state) }
     }
 }
@@ -199,9 +200,10 @@ unsafe fn open_library(state: *mut lua_State, open: ffi::lua_CFunction) {
     assert_eq!(status, ffi::LUA_OK, "the interpreter's libraries open");
 }
 
-/// Has garbage collected as it suits what the interpreter has.
+/// Sets the GC pause according to the interpreter's size.
 ///
 /// # Safety
+///
 /// `state` belongs to the interpreter of `shared`.
 unsafe fn set_growth(state: *mut lua_State, shared: &Shared) {
     let growth = if shared.used.get() < GARBAGE_MIN { GROWTH_IF_SMALL } else { GROWTH };
@@ -209,8 +211,8 @@ unsafe fn set_growth(state: *mut lua_State, shared: &Shared) {
     unsafe { ffi::lua_gc(state, ffi::LUA_GCSETPAUSE, growth) };
 }
 
-/// Called every [`PACE`] steps: ends the script if the host wants that. Then it is called at each
-/// step, so that no protected call catches it for long.
+/// The instruction hook, called every [`PACE`] instructions. If the host has killed the script, it
+/// raises an error, and from then on at every instruction, so that `pcall` cannot suppress it.
 unsafe extern "C-unwind" fn pace(state: *mut lua_State, _: *mut lua_Debug) {
     // SAFETY: the interpreter calls this; one made here. Nothing is to be dropped when the error
     // is raised.

@@ -1,5 +1,5 @@
-//! KEYS and ARGV. The next script gets the same table: to make it, and to collect it, takes longer
-//! than many a script.
+//! The KEYS and ARGV tables. They are reused between scripts, because creating and collecting a
+//! table takes longer than many scripts.
 
 use std::os::raw::c_int;
 
@@ -10,13 +10,13 @@ use super::native::Raise;
 use super::state::{BOTTOM_HAS_ROOM, Chunk};
 use crate::resp::RawRequest;
 
-/// A table that had more words is not kept.
+/// A table that held more arguments than this is not reused.
 const KEPT_MAX: usize = 16;
 
-/// A global that holds a script's words.
+/// A reusable global table of a script's keys or arguments.
 pub struct WordTable {
     name: &'static str,
-    /// The table behind the globals.
+    /// The contents of the read-only globals table.
     globals: Chunk,
     /// Always a table, and empty between scripts.
     table: Chunk,
@@ -38,20 +38,20 @@ impl WordTable {
         Ok(WordTable { name, globals, table })
     }
 
-    /// Puts words into the table, and adds it to the frame.
+    /// Fills the table with the arguments, and pushes it.
     #[inline]
     pub fn fill(&self, frame: &mut Frame<'_>, words: RawRequest<'_>) -> Pushed {
         frame.push_chunk(self.table)?;
         for (index, word) in (1..).zip(words.args()) {
             frame.push_bytes(word)?;
-            // SAFETY: the table is below the word, and its metatable is not asked.
+            // SAFETY: the table is just below the argument, and raw access calls no metamethod.
             unsafe { ffi::lua_rawseti_(frame.state, -2, index) };
         }
         Ok(())
     }
 
-    /// Takes so many words out again. If the script has left something of its own there, the next
-    /// one gets another table. Empties the frame.
+    /// Removes `count` arguments from the table, and empties the frame. If the script has added
+    /// entries of its own, the table is replaced.
     #[inline]
     pub fn clear(&mut self, frame: &mut Frame<'_>, count: usize) {
         frame.truncate(0);

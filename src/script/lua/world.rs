@@ -1,5 +1,5 @@
-//! What a function called by a script can reach besides its values: other functions, the server,
-//! and what it may still take of memory, stack and time.
+//! Runtime services for Rust functions: calling Lua functions, the host, and the limits on stack
+//! depth and time.
 
 use std::ffi::CStr;
 use std::os::raw::c_int;
@@ -16,12 +16,13 @@ use crate::script::{Host, KILLED, Random};
 const LOCATION_VALUES: usize = 8;
 
 impl Frame<'_> {
-    /// Calls a function that lies below its `arguments`; these are replaced by `results` values,
-    /// one at most. An error is left on top. `handler`, if not 0, is a function that is handed an
-    /// error where it happens.
+    /// Calls the function below the top `arguments` values, and replaces all of them by `results`
+    /// values (at most one). An error is left at the top. `handler`, if not 0, is the index of the
+    /// error handler, as for `lua_pcall`.
     ///
     /// # Errors
-    /// [`Raise::Top`], or that calls are nested too deep.
+    ///
+    /// [`Raise::Top`], or a stack overflow if calls are nested too deep.
     pub fn call(&mut self, arguments: usize, results: usize, handler: usize) -> Result<(), Raise> {
         assert!(arguments < self.top() && results <= 1, "the result takes the function's place");
         if self.shared.is_deep() {
@@ -35,7 +36,7 @@ impl Frame<'_> {
         if status == ffi::LUA_OK { Ok(()) } else { Err(Raise::Top) }
     }
 
-    /// Adds a text behind the place in the script that called the running function.
+    /// Pushes a text, prefixed with the location of the call in the script.
     pub fn push_located(&mut self, text: &[u8]) -> Pushed {
         self.make_room(LOCATION_VALUES, "location")?;
         self.room()?;
@@ -47,8 +48,8 @@ impl Frame<'_> {
         Ok(())
     }
 
-    /// File and line where the function `level` calls up is; `None` where there is none. The second
-    /// is -1 for a function that is not Lua's.
+    /// The source name and current line of the function at stack `level`, if there is one. The line
+    /// is -1 for a native function.
     #[must_use]
     pub fn place(&self, level: usize) -> Option<(Vec<u8>, i32)> {
         // SAFETY: the record is written before it is read; its text is one of C, which lives as
@@ -63,22 +64,24 @@ impl Frame<'_> {
         }
     }
 
-    /// The script's way to the server.
+    /// The host of the running script.
     ///
     /// # Panics
-    /// If no script runs.
+    ///
+    /// If no script is running.
     #[must_use]
     pub fn host(&mut self) -> &mut dyn Host {
-        // SAFETY: set while a script runs, by who has borrowed the host for so long. Frames use it
-        // one after another: an inner function is called through this one's `&mut self`.
+        // SAFETY: `with_host` sets the pointer, and borrows the host while the script runs. Frames
+        // never use it concurrently: an inner function is called through this frame's `&mut self`.
         unsafe { self.shared.host.get().expect("a script is running").as_mut() }
     }
 
-    /// Counts work that Lua's instruction hook does not see; a step takes about a nanosecond. After
-    /// [`STEPS_PER_POLL`] steps of all calls, the host is asked whether the script goes on.
+    /// Counts work that Lua's instruction hook does not see; a step takes about a nanosecond. Every
+    /// [`STEPS_PER_POLL`] steps, summed over all calls, it asks the host whether to continue.
     ///
     /// # Errors
-    /// If the script is to end.
+    ///
+    /// If the script is killed.
     #[inline]
     pub fn spend(&self, steps: usize) -> Result<(), Raise> {
         let Some(left) = self.shared.steps_left.get().checked_sub(steps) else {
@@ -119,7 +122,7 @@ impl Frame<'_> {
         self.shared.proto.set(proto);
     }
 
-    /// Memory for a command and its reply, to be given back.
+    /// Takes the reusable buffers for a command and its reply. The caller should put them back.
     #[must_use]
     pub fn take_buffers(&mut self) -> Box<Buffers> {
         self.shared.buffers.take().unwrap_or_default()

@@ -39,7 +39,7 @@ enum Token {
 /// A token and where it begins.
 type Placed = (usize, Token);
 
-/// A text that is being read. As one in C it ends at its first zero.
+/// The JSON parser. Like a C string, its input ends at the first NUL.
 struct Parser<'a> {
     text: &'a [u8],
     at: usize,
@@ -66,7 +66,7 @@ fn unexpected(expected: &str, (at, token): &Placed) -> Raise {
 }
 
 impl Parser<'_> {
-    /// The byte so many after the next one; zero behind the end.
+    /// The byte `ahead` positions after the next one, or zero past the end.
     fn peek(&self, ahead: usize) -> u8 {
         self.text.get(self.at + ahead).copied().unwrap_or(0)
     }
@@ -110,8 +110,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Whether a number begins as JSON's do not: with a plus, with needless zeros, in hexadecimal,
-    /// as an infinity or none at all.
+    /// Whether a number starts in a way that JSON forbids: with a plus sign, leading zeros, a
+    /// hexadecimal prefix, infinity or NaN.
     fn is_invalid_number(&self) -> bool {
         let rest = &self.text[self.at..];
         let rest = rest.strip_prefix(b"-").unwrap_or(rest);
@@ -168,8 +168,8 @@ impl Parser<'_> {
         (start, Token::String(text))
     }
 
-    /// The character of an escape `\uXXXX`, or of two that belong together, as UTF-8; how long that
-    /// is.
+    /// Appends the character of a `\uXXXX` escape or surrogate pair as UTF-8, and returns the
+    /// length of the escape.
     fn unicode(&self, text: &mut Vec<u8>) -> Option<usize> {
         let half = |at: usize| {
             let digits = self.text.get(self.at + at..self.at + at + 4)?;
@@ -190,7 +190,7 @@ impl Parser<'_> {
         Some(len)
     }
 
-    /// Adds the value that begins with a token.
+    /// Pushes the value that begins with a token.
     ///
     /// This function, `object` and `array` recurse. They leave all other work to functions that do
     /// not, so that 1,000 levels fit the thread's stack in unoptimized builds, too.
@@ -206,7 +206,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Adds the table for an object or array.
+    /// Pushes the table for an object or array.
     fn descend(&mut self, frame: &Frame<'_>) -> Pushed {
         self.depth += 1;
         let fits = self.depth <= self.settings[setting::DECODE_DEPTH];
@@ -229,7 +229,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Adds the next key of an object, and returns the first token of its value.
+    /// Pushes the next key of an object, and returns the first token of its value.
     fn next_field(&mut self, frame: &Frame<'_>, is_first: bool) -> Result<Option<Placed>, Raise> {
         let token = match self.next() {
             (_, Token::ObjectEnd) => return Ok(None),

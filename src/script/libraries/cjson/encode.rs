@@ -25,7 +25,7 @@ fn unfit(type_name: &str, reason: &str) -> Raise {
 }
 
 impl Writer<'_> {
-    /// Writes the value on top, which stays.
+    /// Writes the top value without popping it.
     fn value(&mut self, frame: &mut Frame<'_>, depth: i32) -> Result<(), Raise> {
         let value = frame.top();
         match frame.kind(value) {

@@ -1,4 +1,4 @@
-//! `cjson`: values as JSON and back.
+//! The `cjson` library: JSON encoding and decoding.
 
 mod decode;
 mod encode;
@@ -10,7 +10,7 @@ use super::change;
 use crate::script::arguments::excerpt;
 use crate::script::lua::{Frame, Kind, Outcome, Pushed, Raise, SETTINGS};
 
-/// Which number of the settings is what.
+/// Indexes into the settings array.
 mod setting {
     pub const SPARSE_CONVERT: usize = 0;
     pub const SPARSE_RATIO: usize = 1;
@@ -30,7 +30,7 @@ const ARRAY_MARK: &str = "__is_cjson_array";
 const DEFAULTS: [i32; SETTINGS] = [0, 2, 10, 1000, 1000, 14, 1, 0, 1, 0, 0, 0];
 const PRECISION_MAX: i32 = 14;
 
-/// Adds a table of the library with settings of its own.
+/// Pushes a new instance of the library, with its own settings.
 pub fn push(frame: &mut Frame<'_>) -> Pushed {
     frame.push_settings(DEFAULTS)?;
     let settings = frame.top();
@@ -65,7 +65,7 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
     Ok(())
 }
 
-/// Sets a function of the table on top, which has the settings below.
+/// Adds a function to the top table, bound to the settings just below that table.
 fn bind<F>(frame: &mut Frame<'_>, name: &str, function: F) -> Pushed
 where
     F: Fn(&mut Frame<'_>) -> Outcome + Copy,
@@ -75,7 +75,7 @@ where
     frame.set_field(table, name)
 }
 
-/// Refuses more arguments than these, and adds those that are missing.
+/// Rejects more than `most` arguments, and pads missing ones with nil.
 fn allow_arguments(frame: &mut Frame<'_>, most: usize) -> Result<(), Raise> {
     if frame.top() > most {
         return Err(Raise::argument(most + 1, "found too many arguments"));
@@ -98,7 +98,7 @@ fn choice(frame: &mut Frame<'_>, index: usize, words: &[&str]) -> Outcome {
     Ok(1)
 }
 
-/// Changes a setting to the number that is the argument, if there is one; adds what it is now.
+/// Changes a numeric setting if the argument is given, and pushes its current value.
 fn set_number(
     frame: &mut Frame<'_>,
     argument: usize,
@@ -118,8 +118,8 @@ fn set_number(
     Ok(())
 }
 
-/// Changes a setting to false, true or one of some words, which stand for 0, 1 and so on; adds what
-/// it is now.
+/// Changes a setting to false, true or one of several keywords, which stand for 0, 1 and so on.
+/// Pushes its current value.
 fn choose(
     frame: &mut Frame<'_>,
     argument: usize,

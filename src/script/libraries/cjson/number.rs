@@ -1,8 +1,8 @@
-//! Numbers as C reads them: JSON's, and more.
+//! Number parsing as in C's `strtod`, a superset of JSON's numbers.
 
 use crate::base::float::parse_double;
 
-/// The number that a text begins with, and how many bytes it takes; `None` if it begins with none.
+/// Parses the number at the start of a text. Returns it with its length in bytes.
 pub(super) fn read(text: &[u8]) -> Option<(f64, usize)> {
     let sign = usize::from(matches!(text.first(), Some(b'-' | b'+')));
     let body = &text[sign..];
@@ -25,7 +25,7 @@ pub(super) fn read(text: &[u8]) -> Option<(f64, usize)> {
     Some((if text.first() == Some(&b'-') { -value } else { value }, sign + len))
 }
 
-/// What may stand in parentheses behind a NaN.
+/// The length of the optional parenthesized payload after `nan`.
 fn remark(text: &[u8]) -> usize {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     match text.strip_prefix(b"(") {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_end_where_they_make_no_sense() {
+    fn parsing_stops_at_the_first_invalid_byte() {
         for (text, value, len) in [
             ("12,", 12.0, 2),
             ("-1.5e3]", -1500.0, 6),

@@ -1,5 +1,5 @@
-//! Functions of `string` that the interpreter's own cannot be trusted with: those that match
-//! patterns, and the one that repeats.
+//! Replacements for the `string` functions whose Lua versions can use unbounded time or memory:
+//! pattern matching and `rep`.
 
 mod pattern;
 
@@ -17,7 +17,7 @@ pub fn amend(frame: &mut Frame<'_>, table: usize) -> Pushed {
     frame.define(table, "rep", repeat)
 }
 
-/// Bytes that mean something in a pattern.
+/// The metacharacters of Lua patterns.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
 
 /// A pattern ends at its first zero.
@@ -89,7 +89,7 @@ fn position(frame: &Frame<'_>, text: &[u8], part: &[u8]) -> Result<Option<usize>
     Ok(None)
 }
 
-/// Adds what was captured, or the whole match if nothing was.
+/// Pushes the captures, or the whole match if the pattern has none.
 fn push_captures(
     frame: &Frame<'_>,
     text: &[u8],
@@ -126,7 +126,7 @@ fn each_match(frame: &mut Frame<'_>) -> Outcome {
     Ok(1)
 }
 
-/// How far the search has come is in the first two settings.
+/// The iterator of `gmatch`. Its search position is stored in the first two settings.
 fn next_match(frame: &mut Frame<'_>) -> Outcome {
     frame.truncate(0);
     frame.push_bound_value(2)?;
@@ -199,7 +199,7 @@ fn substitute(frame: &mut Frame<'_>) -> Outcome {
     Ok(2)
 }
 
-/// Writes what a match is replaced by.
+/// Writes the replacement for one match.
 fn replace(frame: &mut Frame<'_>, out: &mut Buffer<'_>, found: &Found) -> Result<(), Raise> {
     let base = frame.top();
     let whole = (found.start, found.end);
@@ -269,7 +269,7 @@ fn repeat(frame: &mut Frame<'_>) -> Outcome {
     let times = frame.integer_argument(2)? as i32;
     let text = frame.text(1);
     let times = if text.is_empty() { 0 } else { times.max(0) as usize };
-    // Once here and once in the interpreter.
+    // The result exists twice: in Rust and in the interpreter.
     frame.afford(text.len().saturating_mul(times).saturating_mul(2))?;
     frame.push_bytes(&text.repeat(times))?;
     Ok(1)

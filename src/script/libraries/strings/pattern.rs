@@ -1,16 +1,16 @@
-//! Lua's patterns.
+//! Lua pattern matching.
 //!
-//! A matcher of our own, since that of the interpreter can take forever and all of the thread's
-//! stack: this one asks now and then whether it may go on, and looks how deep it is.
+//! Lua's own matcher can run without bound and overflow the thread's stack. This one periodically
+//! checks whether the script was killed, and limits its recursion depth.
 
 use crate::script::lua::{Frame, Raise};
 
-/// Captures there may be.
+/// The most captures in a pattern.
 const CAPTURES_MAX: usize = 32;
 /// Bytes that a repetition scans before it counts its work.
 const SCANNED_AT_ONCE: usize = 256;
 
-/// What a part of a pattern in parentheses has matched.
+/// The text matched by a parenthesized part of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Capture {
     Open { start: usize },
@@ -18,7 +18,7 @@ pub enum Capture {
     Text { start: usize, end: usize },
 }
 
-/// A pattern on its way through a text. A pattern ends at its first zero.
+/// The state of matching one pattern against one text. The pattern ends at its first NUL.
 pub struct Matcher<'a> {
     frame: &'a Frame<'a>,
     text: &'a [u8],
@@ -36,16 +36,17 @@ impl<'a> Matcher<'a> {
         Matcher { frame, text, pattern, captures, level: 0 }
     }
 
-    /// The end of what the pattern matches at `at`.
+    /// Matches the pattern at offset `at`, and returns the end of the match.
     ///
     /// # Errors
-    /// If the pattern is malformed, or the script is to end.
+    ///
+    /// If the pattern is malformed, or the script is killed.
     pub fn match_at(&mut self, at: usize) -> Matched {
         self.level = 0;
         self.run(at, 0)
     }
 
-    /// What was captured by the latest match.
+    /// The captures of the latest match.
     #[must_use]
     pub fn captures(&self) -> &[Capture] {
         &self.captures[..self.level]
@@ -167,7 +168,7 @@ impl<'a> Matcher<'a> {
         Ok(is_here.then_some(next))
     }
 
-    /// `%1`: what was captured before, once more.
+    /// `%1`: a back-reference to an earlier capture.
     fn again(&self, s: usize, digit: u8) -> Matched {
         let index = usize::from(digit).wrapping_sub(usize::from(b'1'));
         match self.captures().get(index) {
@@ -181,7 +182,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// As many as there are, and fewer if the rest does not match otherwise.
+    /// Greedy repetition, which backtracks until the rest of the pattern matches.
     fn most(&mut self, s: usize, p: usize, next: usize) -> Matched {
         let rest = &self.text[s.min(self.text.len())..];
         let mut count = 0;
@@ -204,7 +205,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// As few as the rest lets.
+    /// Lazy repetition: as few bytes as let the rest of the pattern match.
     fn least(&mut self, mut s: usize, p: usize, next: usize) -> Matched {
         loop {
             if let Some(end) = self.run(s, next + 1)? {
@@ -282,7 +283,8 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// `%a` and its kin; a capital letter means all others. What is no letter means itself.
+/// Whether a byte is in a class such as `%a`. An upper-case letter negates the class, and any other
+/// byte matches itself.
 fn is_class(byte: u8, class: u8) -> bool {
     let is_member = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
