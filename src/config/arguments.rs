@@ -4,7 +4,7 @@ use super::Setting;
 use super::file::{Origin, Part};
 use crate::base::words;
 
-/// What the command line names.
+/// The parsed command line of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arguments {
     /// The configuration file.
@@ -15,17 +15,18 @@ pub struct Arguments {
     pub sentinel: bool,
     /// Directives that override the file's, one per line.
     overrides: Vec<u8>,
-    /// Where secrets stand: the number of the argument, and from which byte of it on.
+    /// The positions of secrets: the argument's index, and the offset in it where the secret
+    /// starts.
     pub secrets: Vec<(usize, usize)>,
 }
 
 impl Arguments {
-    /// Sorts the arguments after the program's name.
+    /// Parses the arguments after the program's name.
     ///
-    /// A first argument that does not begin with `-` is the file; `-` as the first or the last one
-    /// is the standard input. `--name` begins a directive and what follows are its words, up to the
-    /// next `--`. The argument right after `--name` always belongs to it, so that a password may
-    /// begin with dashes; `--save` and `--sentinel` are the exceptions, which may stand alone.
+    /// A first argument that does not begin with `-` is the configuration file; `-` as the first or
+    /// last argument is the standard input. `--name` begins a directive, whose values extend to the
+    /// next `--`. The argument right after `--name` is always a value, so that a password may begin
+    /// with dashes. The exceptions are `--save` and `--sentinel`, which need no value.
     #[must_use]
     pub fn sort<A: AsRef<[u8]>>(arguments: &[A]) -> Arguments {
         let mut rest: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();

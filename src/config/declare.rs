@@ -1,4 +1,4 @@
-//! The macros that turn the table's pages into one struct, its defaults and its list of settings.
+//! The macros that derive the `Settings` struct, its defaults and `TABLE` from the declarations.
 //!
 //! Each file in `table/` is a page: a macro that hands its entries to [`collect!`] together with
 //! those of the pages before it. The last page's call ends in [`declare!`], which sees every entry
@@ -15,7 +15,7 @@
 //! `as` is only needed when the directive is not the field with dashes. The kind says how the value
 //! is read, bounded and printed (`kind/`); the flags are those of `ConfigFlags`.
 
-/// Adds one page's entries to those of the pages before it and goes on to the next page.
+/// Appends one page's entries to those collected so far, and invokes the next page.
 macro_rules! collect {
     ({ $($done:tt)* } [] $section:literal $entries:tt) => {
         $crate::config::declare::declare! { $($done)* $section $entries }
@@ -32,7 +32,7 @@ macro_rules! declare {
         $field:ident $(as $name:literal)? $(also $alias:literal)* :
             $type:ty = $default:expr, $kind:expr, $when:ident $(+ $flag:ident)*;
     )* })*) => {
-        /// Every setting's value. A snapshot: a change makes a new one, nobody edits a shared one.
+        /// An immutable snapshot of all settings. A change creates a new snapshot.
         #[derive(Clone, PartialEq)]
         pub struct Settings {
             $($( $(#[doc = $doc])+ pub $field: $type, )*)*

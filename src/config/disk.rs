@@ -1,4 +1,4 @@
-//! Opening configuration files; nothing else here touches the disk.
+//! Reading of configuration files, the only disk access in this module.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -8,9 +8,10 @@ use std::{fs, io};
 use super::file::{Origin, Part};
 use crate::base::{glob, text};
 
-/// The file, as a part to read settings from.
+/// Reads a configuration file.
 ///
 /// # Errors
+///
 /// When it cannot be read.
 pub fn open(path: &Path) -> io::Result<Part> {
     let origin = Origin::File(path.display().to_string());
@@ -47,8 +48,8 @@ fn is_pattern(part: &[u8]) -> bool {
     part.iter().any(|byte| b"*?[".contains(byte))
 }
 
-/// What is in the directory under names that match, sorted. Names that begin with a dot need it
-/// spelled.
+/// The sorted entries of a directory that match a pattern. As in a shell, a leading dot must be
+/// matched explicitly.
 fn matching(directory: &Path, pattern: &[u8]) -> io::Result<Vec<PathBuf>> {
     let listed = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
     if !listed.is_dir() {

@@ -1,4 +1,4 @@
-//! The reference page and the commented configuration file, printed from the table.
+//! Generation of the reference page and the commented configuration file from the table.
 
 use super::{Setting, Settings, TABLE};
 use crate::spec::config::{ConfigFlags, When};
@@ -6,7 +6,7 @@ use crate::spec::config::{ConfigFlags, When};
 const REFERENCE_HEAD: &str = "\
 # Settings
 
-This page is printed from the declarations in `src/config/table/` (`scripts/regen`); do not edit it.
+This page is generated from `src/config/table/` (`scripts/regen`); do not edit it.
 
 A setting is given in a file (`name value`, one per line, `#` begins a comment line), on the
 command line (`--name value`) or, unless it says otherwise, with `CONFIG SET name value`. Names,
@@ -17,7 +17,7 @@ so on with `m`, `mb`, `g` and `gb`.
 ";
 
 const EXAMPLE_HEAD: &str = "\
-# redpoll.conf: every setting with its default. Printed from the declarations; take what you need.
+# redpoll.conf: every setting with its default. Generated; uncomment the lines that you need.
 #
 # Start with: redpoll server /path/to/redpoll.conf [--name value ...]
 #
@@ -93,7 +93,7 @@ fn facts(setting: &Setting, defaults: &Settings) -> String {
     let flagged = |flag: ConfigFlags| spec.flags.contains(flag);
     match spec.when {
         When::AtStart if flagged(ConfigFlags::FILE_ONLY) => facts.push("In files only.".to_owned()),
-        When::AtStart => facts.push("At the start only.".to_owned()),
+        When::AtStart => facts.push("At startup only.".to_owned()),
         When::AtRuntime if flagged(ConfigFlags::PROTECTED) => {
             facts.push("CONFIG SET needs `enable-protected-configs`.".to_owned());
         }
@@ -101,6 +101,9 @@ fn facts(setting: &Setting, defaults: &Settings) -> String {
     }
     if flagged(ConfigFlags::SENSITIVE) {
         facts.push("Never logged.".to_owned());
+    }
+    if flagged(ConfigFlags::NO_EFFECT) {
+        facts.push("**No effect in redpoll.**".to_owned());
     }
     if flagged(ConfigFlags::OURS) {
         facts.push("*redpoll only*.".to_owned());

@@ -1,10 +1,10 @@
-//! Reading settings: files in redis.conf syntax, what they include, and the command line.
+//! The parser for redis.conf syntax: files, their includes, and the command line.
 //!
-//! A line is a directive and its words (`base/words.rs`); `#` begins a comment line. People write
-//! comments behind values, too: where the line makes no sense with them, it is read without. Only
-//! secrets are not guessed at: a password may hold a `#`. Later lines win, except that the lines of
-//! some settings add up. Adding up starts over at the beginning and after the end of an included
-//! file, so that a file can override what it includes.
+//! A line is a directive and its arguments (`base/words.rs`); `#` begins a comment line. Trailing
+//! comments are tolerated: a line that is invalid with one is parsed again without it. Lines with
+//! secrets are exempt, because a password may contain `#`. Later lines override earlier ones,
+//! except that the lines of some settings accumulate. Accumulation restarts at the beginning and
+//! after the end of an included file, so that a file can override what it includes.
 
 use std::{fmt, io};
 
@@ -12,10 +12,10 @@ use super::kind::{Source, ValueError};
 use super::{Setting, Settings};
 use crate::base::words::{self, Unbalanced};
 
-/// How deep files may include files; a file that includes itself ends here.
+/// The limit on nested includes, which also stops a file that includes itself.
 pub const INCLUDE_DEPTH_MAX: usize = 16;
 
-/// Directives of old versions that mean nothing any more; Redis or Valkey skips them too.
+/// Obsolete directives, which are ignored, as in Redis or Valkey.
 const OBSOLETE: [&str; 4] = [
     "events-per-io-thread",
     "list-max-ziplist-entries",
@@ -23,7 +23,7 @@ const OBSOLETE: [&str; 4] = [
     "lua-replicate-commands",
 ];
 
-/// Where a text comes from, for errors.
+/// The origin of a configuration text, for error messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     File(String),
@@ -38,7 +38,7 @@ pub struct Part {
     pub text: Vec<u8>,
 }
 
-/// What the texts say.
+/// The result of parsing the configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Loaded {
     pub settings: Settings,
@@ -56,8 +56,7 @@ pub struct SentinelLine {
     pub text: Vec<u8>,
 }
 
-/// Why the settings could not be read. `Display` is the block that is shown before the process
-/// ends.
+/// A configuration error. `Display` gives the block that is printed before the process exits.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     #[error("{HEADER}\nReading the {place}\n>>> '{line}'\n{cause}")]
@@ -69,7 +68,7 @@ pub enum LoadError {
 const HEADER: &str =
     concat!("*** FATAL CONFIG FILE ERROR (redpoll ", env!("CARGO_PKG_VERSION"), ") ***");
 
-/// What is wrong with one line.
+/// The error in one line.
 #[derive(Debug, thiserror::Error)]
 pub enum LineError {
     #[error("Bad directive or wrong number of arguments")]
@@ -88,7 +87,7 @@ pub enum LineError {
     Include { path: String, cause: io::Error },
 }
 
-/// A line of a text.
+/// The location of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     pub origin: Origin,
@@ -109,10 +108,11 @@ impl fmt::Display for Place {
 /// Opens what an `include` names: every file that matches the pattern, in order.
 pub type Open<'a> = dyn FnMut(&[u8]) -> io::Result<Vec<Part>> + 'a;
 
-/// Reads the parts, one after the other, over the defaults.
+/// Applies the parts to the defaults, in order.
 ///
 /// # Errors
-/// [`LoadError`] for the first line that is wrong.
+///
+/// [`LoadError`] for the first invalid line.
 pub fn load(parts: &[Part], open: &mut Open<'_>) -> Result<Loaded, LoadError> {
     read(parts, open, false)
 }
@@ -141,7 +141,7 @@ fn read(parts: &[Part], open: &mut Open<'_>, is_sentinel: bool) -> Result<Loaded
 
 struct Reader<'a, 'b> {
     loaded: Loaded,
-    /// The settings named since adding up last started over.
+    /// The settings seen since accumulation last restarted.
     seen: Vec<&'static Setting>,
     open: &'a mut Open<'b>,
     is_sentinel: bool,
@@ -176,7 +176,7 @@ impl Reader<'_, '_> {
         Ok(())
     }
 
-    /// Applies one line; the answer is what it includes.
+    /// Applies one line. Returns the included files if it is an `include`.
     fn line(&mut self, line: &[u8], depth: usize) -> Result<Option<Vec<Part>>, LineError> {
         let Some((name, words)) = split_directive(line)? else { return Ok(None) };
         self.directive(&name, &words, depth).map_err(|cause| match words::find_comment(line) {
@@ -239,14 +239,14 @@ fn unknown(name: &[u8]) -> LineError {
     }
 }
 
-/// A directive and its words.
+/// A directive and its arguments.
 type Directive = (Vec<u8>, Vec<Vec<u8>>);
 
 fn is_secret(name: &[u8]) -> bool {
     Setting::find(name).is_some_and(Setting::is_secret)
 }
 
-/// The directive of a line and the words after it, unless the line is blank or a comment.
+/// Splits a line into its directive and arguments, unless it is blank or a comment.
 pub(super) fn split_directive(line: &[u8]) -> Result<Option<Directive>, Unbalanced> {
     if line.trim_ascii().starts_with(b"#") {
         return Ok(None);
@@ -265,7 +265,7 @@ pub(super) fn split_directive(line: &[u8]) -> Result<Option<Directive>, Unbalanc
     split(&line[..comment])
 }
 
-/// Whether a setting takes these words.
+/// Whether a setting accepts these arguments.
 fn makes_sense((name, words): &Directive) -> bool {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let mut settings = Settings::default();

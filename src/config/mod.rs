@@ -1,13 +1,13 @@
-//! L2: every setting, declared once in `table/`; everything else about them is derived here.
+//! L2: configuration. Each setting is declared once in `table/`; everything else is derived here.
 //!
-//! `Settings` is a plain struct of typed fields. [`Settings::get`] answers CONFIG GET,
-//! [`Settings::set`] performs CONFIG SET (several at once, all or nothing), `file` reads redis.conf
-//! files, `arguments` command lines, `rewrite` carries changed values back into a file's text, and
-//! `docs` prints the reference page and the commented configuration file. Names, limits and
-//! refusals are those of Redis 7.0.15.
+//! `Settings` is a plain struct of typed fields. [`Settings::get`] implements CONFIG GET, and
+//! [`Settings::set`] CONFIG SET (atomically, for several settings). `file` parses redis.conf files,
+//! `arguments` parses command lines, `rewrite` writes changed values back into a file's text, and
+//! `docs` generates the reference page and the commented configuration file. Names, limits and
+//! error texts are those of Redis 7.0.15.
 //!
-//! This module is pure but for `disk`, which opens files; it does not know what a setting does.
-//! Whoever applies a change is handed the new `Settings` and the list of what changed.
+//! Only `disk` does I/O. This module does not know what a setting does: the code that applies a
+//! change receives the new `Settings` and the list of changed settings.
 
 pub mod arguments;
 mod declare;
@@ -27,10 +27,10 @@ pub use table::{Settings, TABLE};
 use crate::spec::config::{ConfigFlags, ConfigSpec};
 use kind::{Source, ValueError};
 
-/// Gives a setting the value that words say.
+/// Parses arguments into one field of the settings.
 type Read = fn(&mut Settings, &[&[u8]], Source) -> Result<(), ValueError>;
 
-/// One row of the table: the declaration and how to reach the value.
+/// One row of the table: a setting's declaration and the accessors of its value.
 pub struct Setting {
     pub spec: ConfigSpec,
     show: fn(&Settings) -> Vec<u8>,
@@ -41,22 +41,23 @@ pub struct Setting {
 }
 
 impl Setting {
-    /// The setting that is called so, by its name or an alias, in any case.
+    /// Looks up a setting by name or alias, ignoring case.
     #[must_use]
     pub fn find(name: &[u8]) -> Option<&'static Setting> {
         TABLE.iter().find(|setting| setting.spec.is_called(name))
     }
 
-    /// Whether nobody may see its value in a log.
+    /// Whether the value must never be logged.
     #[must_use]
     pub fn is_secret(&self) -> bool {
         self.spec.flags.contains(ConfigFlags::SENSITIVE)
     }
 
-    /// Gives it the value that the words after its name say.
+    /// Sets the value from the arguments of the directive.
     ///
     /// # Errors
-    /// [`ValueError`]; `settings` is then as before.
+    ///
+    /// [`ValueError`]; `settings` is then unchanged.
     fn read(
         &self,
         settings: &mut Settings,
@@ -65,7 +66,7 @@ impl Setting {
     ) -> Result<(), ValueError> {
         let has_control = |word: &&[u8]| word.iter().any(u8::is_ascii_control);
         if !self.is_secret() && words.iter().any(has_control) {
-            // It would break lines of INFO, of logs and of other nodes' files.
+            // A control character would break lines of INFO, of logs and of other nodes' files.
             return Err(ValueError::Refused("control characters are not allowed"));
         }
         match words {
@@ -93,13 +94,13 @@ impl Setting {
         (self.lines)(settings).into_iter().map(with_name).collect()
     }
 
-    /// The values it takes, in words.
+    /// A description of the allowed values.
     #[must_use]
     pub fn describe(&self) -> String {
         (self.describe)()
     }
 
-    /// The value as CONFIG GET answers it.
+    /// The value as CONFIG GET returns it.
     #[must_use]
     pub fn show(&self, settings: &Settings) -> Vec<u8> {
         (self.show)(settings)

@@ -8,7 +8,7 @@ use super::{Setting, Settings, TABLE};
 use crate::base::glob;
 use crate::spec::config::{ConfigFlags, When};
 
-/// Who asks for a change; protected settings may be open to local connections only.
+/// The origin of a CONFIG SET. Protected settings may be restricted to local connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
     /// Over the loopback interface or the Unix socket.
@@ -16,7 +16,7 @@ pub enum Caller {
     Remote,
 }
 
-/// Why a CONFIG SET changed nothing. `Display` is the wire text.
+/// The error of CONFIG SET, after which nothing is changed. `Display` is the reply text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
     #[error("ERR Unknown option or number of arguments for CONFIG SET - '{0}'")]
@@ -32,15 +32,15 @@ pub enum SetError {
 }
 
 impl SetError {
-    /// The refusal of a change that was found impossible only when it was applied, such as an
-    /// address that cannot be bound.
+    /// The error for a change that failed only when it was applied, such as an address that cannot
+    /// be bound.
     #[must_use]
     pub fn not_applied(name: &str, cause: &'static str) -> SetError {
         SetError::Value { name: name.to_owned(), cause: ValueError::Refused(cause) }
     }
 }
 
-/// The words that begin most refusals.
+/// The prefix of most CONFIG SET errors.
 struct Failed<'a>(&'a str);
 
 impl fmt::Display for Failed<'_> {
@@ -52,8 +52,8 @@ impl fmt::Display for Failed<'_> {
 impl Settings {
     /// The settings whose name or alias matches one of the patterns, with their values.
     ///
-    /// A pattern matches in any case; a plain name is answered as it was spelled. Hidden settings
-    /// answer to their exact name only.
+    /// Patterns ignore case; a plain name is returned as the client spelled it. Hidden settings
+    /// match only their exact name.
     #[must_use]
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found = Vec::new();
@@ -70,13 +70,14 @@ impl Settings {
         found
     }
 
-    /// Changes several settings at once, or none of them.
+    /// Changes several settings atomically.
     ///
-    /// Returns what changed, in the order asked for; a setting that is given the value it has is
-    /// not among it. Whoever applies the change compares `self` with the settings before.
+    /// Returns the settings whose values changed, in request order. The code that applies the
+    /// change compares `self` with the previous settings.
     ///
     /// # Errors
-    /// The first pair that is refused; `self` is then as before.
+    ///
+    /// The error of the first rejected pair; `self` is then unchanged.
     pub fn set(
         &mut self,
         pairs: &[(&[u8], &[u8])],
@@ -103,7 +104,7 @@ impl Settings {
         Ok(changed)
     }
 
-    /// The setting that is called so, if this caller may change it now.
+    /// Looks up a setting, and checks that this caller may change it at runtime.
     fn may_set(&self, name: &[u8], caller: Caller) -> Result<&'static Setting, SetError> {
         let is_known = |setting: &&Setting| !setting.spec.flags.contains(ConfigFlags::FILE_ONLY);
         let setting = Setting::find(name).filter(is_known);
@@ -125,7 +126,7 @@ fn spelled(name: &[u8]) -> String {
 }
 
 impl EnableFor {
-    /// Whether a connection from there may.
+    /// Whether this caller is allowed.
     #[must_use]
     pub fn allows(self, caller: Caller) -> bool {
         match self {
@@ -147,7 +148,7 @@ fn answers_to(setting: &Setting, name: &str, pattern: &[u8]) -> bool {
     glob::matches(pattern, name.as_bytes(), true)
 }
 
-/// Lists every setting but the secrets, which no log may hold.
+/// Lists all settings except secrets, which must never be logged.
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut map = f.debug_map();

@@ -1,5 +1,5 @@
-//! What operators set, for the whole sentinel and for each group: declared once, for the
-//! configuration file, SENTINEL SET and SENTINEL CONFIG alike.
+//! Sentinel options, global and per group. Each is declared once for the configuration file,
+//! SENTINEL SET and SENTINEL CONFIG.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::config::table::LogLevel;
 /// Settings of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Options {
-    /// How long an instance may be silent before this sentinel holds it for down.
+    /// How long an instance may be unresponsive before this sentinel marks it SDOWN.
     pub down_after: Millis,
     pub failover_timeout: Millis,
     /// How many replicas change to a new primary at the same time.
@@ -19,9 +19,9 @@ pub(super) struct Options {
     pub client_reconfig_script: Vec<u8>,
     pub auth_pass: Vec<u8>,
     pub auth_user: Vec<u8>,
-    /// How long a primary may take to load its data after it came back; zero is for ever.
+    /// How long a restarted primary may take to load its data. Zero means no limit.
     pub reboot_down_after: Millis,
-    /// Commands, in upper case, that the instances know by other names.
+    /// The renamed commands of the instances, by their original names in upper case.
     pub renamed: BTreeMap<String, Vec<u8>>,
 }
 
@@ -42,19 +42,19 @@ impl Default for Options {
 }
 
 impl Options {
-    /// What the instances of the group call a command.
+    /// The name of a command on the group's instances.
     pub fn name_of(&self, command: &str) -> Vec<u8> {
         self.renamed.get(command).cloned().unwrap_or_else(|| command.as_bytes().to_vec())
     }
 }
 
-/// What else there is to know about an option.
+/// The special handling that an option needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sort {
     Plain,
-    /// No log and no event shows it, and connections to the servers are made anew with it.
+    /// Never shown in logs or events. A change reconnects to the servers.
     Credential,
-    /// The path of a program; the word that errors begin with.
+    /// The path of a script, with the prefix of its error messages.
     Script(&'static str),
 }
 
@@ -62,7 +62,7 @@ pub(super) enum Sort {
 pub(super) struct GroupOption {
     pub name: &'static str,
     pub sort: Sort,
-    /// What is wrong with a value, as the configuration file's errors say it.
+    /// The error text for an invalid value in the configuration file.
     pub wrong: &'static str,
     pub read: fn(&mut Options, &[u8]) -> Option<()>,
     pub show: fn(&Options) -> Vec<u8>,
@@ -75,7 +75,7 @@ fn number<N: std::str::FromStr + PartialOrd>(text: &[u8], least: N) -> Option<N>
     (number >= least).then_some(number)
 }
 
-/// Spans are added to each other, so no span is longer than some thousand years.
+/// Parses a duration. Durations are added up, so they are limited to some thousand years.
 fn span(text: &[u8], least: u64) -> Option<Millis> {
     const LONGEST: u64 = 1 << 50;
     number(text, least).filter(|span| *span <= LONGEST).map(Millis)
@@ -157,7 +157,7 @@ impl GroupOption {
     }
 }
 
-/// Notes that instances have another name for a command, or the same again.
+/// Records the instances' name for a command. The command's own name removes the entry.
 pub(super) fn rename(options: &mut Options, command: &[u8], name: &[u8]) {
     let command = String::from_utf8_lossy(command).to_ascii_uppercase();
     if command.as_bytes().eq_ignore_ascii_case(name) {
@@ -171,7 +171,7 @@ pub(super) fn rename(options: &mut Options, command: &[u8], name: &[u8]) {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Globals {
     pub resolve_hostnames: bool,
-    /// Clients, sentinels and replicas are told names, not addresses.
+    /// Announce host names instead of IP addresses to clients, sentinels and replicas.
     pub announce_hostnames: bool,
     /// Empty: the address that this sentinel connects from.
     pub announce_ip: Vec<u8>,
@@ -179,7 +179,7 @@ pub(super) struct Globals {
     pub announce_port: u16,
     pub sentinel_user: Vec<u8>,
     pub sentinel_pass: Vec<u8>,
-    /// SENTINEL SET changes no scripts.
+    /// SENTINEL SET may not change scripts.
     pub deny_scripts_reconfig: bool,
     /// The process setting `loglevel`, which the driver applies and saves.
     pub log_level: LogLevel,
@@ -227,7 +227,7 @@ fn shown_bool(value: bool) -> Vec<u8> {
     if value { b"yes".to_vec() } else { b"no".to_vec() }
 }
 
-/// Whether it can stand in a hello, whose fields are separated by commas, and in a line.
+/// Whether the text can be a field of a comma-separated hello and a token in a file.
 pub(super) fn is_plain(text: &[u8]) -> bool {
     text.is_ascii() && !text.iter().any(|byte| *byte <= b' ' || matches!(byte, b',' | 0x7f))
 }

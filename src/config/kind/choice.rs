@@ -1,22 +1,22 @@
-//! Settings with a fixed list of words, and the macro that declares such a list.
+//! Enumerated settings, and the macro that declares their keywords.
 
 use super::{Kind, Source, ValueError, single};
 
-/// An enum whose values are words of the configuration language.
+/// An enum whose values are keywords of the configuration language.
 pub trait Choices: Copy + PartialEq + 'static {
-    /// Every value with its word, in the order in which the error lists them. A word that other
-    /// servers have for a value may stand behind its own.
+    /// Every value with its keyword, in the order in which the error lists them. A value's own
+    /// keyword may be followed by an alias that other servers use.
     const WORDS: &'static [(&'static str, Self)];
 
-    /// The word for this value.
+    /// The keyword for this value.
     fn word(self) -> &'static str {
         let found = Self::WORDS.iter().find(|(_, value)| *value == self);
         found.expect("every value of a choice has a word").0
     }
 }
 
-/// Declares an enum of words: `choices! { /// doc  pub enum Name { Value = "word", … } }`, or
-/// `Value = "word" | "another"` where another word is understood, too.
+/// Declares an enum of keywords: `choices! { /// doc  pub enum Name { Value = "word", … } }`.
+/// `Value = "word" | "another"` adds an alias.
 macro_rules! choices {
     ($(
         $(#[doc = $doc:literal])+
@@ -39,7 +39,7 @@ macro_rules! choices {
 
 pub(crate) use choices;
 
-/// One word of the type's list, in any case.
+/// One keyword of the type's list, ignoring case.
 #[derive(Clone, Copy, Debug)]
 pub struct Choice;
 
@@ -64,7 +64,7 @@ impl<T: Choices> Kind<T> for Choice {
     }
 }
 
-/// One or more words of a list, in any case. The value is the words, separated by spaces.
+/// One or more keywords of a list, ignoring case. The value is the keywords, separated by spaces.
 #[derive(Clone, Copy, Debug)]
 pub struct AnyOf(pub &'static [&'static str]);
 
@@ -88,7 +88,7 @@ impl Kind<String> for AnyOf {
     }
 
     fn describe(&self) -> String {
-        format!("words of `{}`", self.0.join("`, `"))
+        format!("any of `{}`", self.0.join("`, `"))
     }
 
     fn takes_words(&self) -> bool {

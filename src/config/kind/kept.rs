@@ -1,4 +1,4 @@
-//! Lines of a file that are kept word for word for another module to read.
+//! Directives that are stored verbatim for another module to parse, such as `user`.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, RangeInclusive};
@@ -6,14 +6,14 @@ use std::ops::{Deref, RangeInclusive};
 use super::{Kind, Source, ValueError};
 use crate::base::words::quote_if_needed;
 
-/// The words of each line. The first of them is the name of what the line is about.
+/// The arguments of each line. The first argument names the line's subject.
 #[derive(Clone, Debug, Default)]
 pub struct Lines {
     lines: Vec<Vec<Vec<u8>>>,
-    /// Where the latest line about each name is.
+    /// The index of the latest line for each name.
     by_name: BTreeMap<Vec<u8>, usize>,
-    /// How many were there when adding up last started over: a file overrides those of the files
-    /// that it includes.
+    /// The number of lines when accumulation last restarted. A file overrides the lines of the
+    /// files that it includes.
     earlier: usize,
 }
 
@@ -40,7 +40,7 @@ impl FromIterator<Vec<Vec<u8>>> for Lines {
 /// One entry per line.
 #[derive(Clone, Debug)]
 pub struct KeptLines {
-    /// How many words a line has.
+    /// The allowed number of arguments per line.
     pub words: RangeInclusive<usize>,
     /// Whether names that differ in case are the same.
     pub any_case: bool,
@@ -53,7 +53,7 @@ impl Kind<Lines> for KeptLines {
         Ok(lines)
     }
 
-    /// Copies nothing of what is there: there may be thousands of lines.
+    /// Updates in place, without cloning: there may be thousands of lines.
     fn update(&self, words: &[&[u8]], value: &mut Lines, source: Source) -> Result<(), ValueError> {
         let [name, ..] = words else { return Err(ValueError::BadDirective) };
         if !self.words.contains(&words.len()) {

@@ -1,4 +1,4 @@
-//! Settings of several words, and settings that several lines of a file add up to.
+//! Settings with several arguments, and settings whose lines accumulate.
 
 use super::{Kind, Source, ValueError, parse_memory};
 use crate::base::number;
@@ -16,7 +16,7 @@ fn join<T: AsRef<[u8]>>(words: impl IntoIterator<Item = T>) -> Vec<u8> {
     out
 }
 
-/// A list of addresses, at most so many; the text is the refusal of more.
+/// A list of at most `max` addresses. `if_more` is the error text for a longer one.
 #[derive(Clone, Copy, Debug)]
 pub struct Words {
     pub max: usize,
@@ -51,7 +51,7 @@ impl Kind<Vec<Vec<u8>>> for Words {
     }
 
     fn describe(&self) -> String {
-        format!("up to {} words", self.max)
+        format!("up to {} addresses", self.max)
     }
 
     fn takes_words(&self) -> bool {
@@ -66,7 +66,7 @@ pub struct SavePoint {
     pub changes: u32,
 }
 
-/// Pairs of seconds and changes. The lines of a file add up, the first replacing the defaults.
+/// Pairs of seconds and changes. The lines of a file accumulate; the first replaces the defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct SavePoints;
 
@@ -113,7 +113,7 @@ impl Kind<Vec<SavePoint>> for SavePoints {
     }
 }
 
-/// When a client whose replies pile up is disconnected. Zero means no limit.
+/// The output buffer limit of one client class. Zero means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BufferLimit {
     /// Disconnected at once above this many bytes.
@@ -132,7 +132,8 @@ pub struct BufferLimits {
 }
 
 impl BufferLimits {
-    /// The lines' names for the classes. Redis still prints the old name of a replica.
+    /// The limits with their class names. The caller names the replica class, because Redis still
+    /// prints `slave`.
     fn named(&self, replica: &'static str) -> [(&'static str, BufferLimit); 3] {
         [("normal", self.normal), (replica, self.replica), ("pubsub", self.pubsub)]
     }
@@ -147,7 +148,8 @@ impl BufferLimits {
     }
 }
 
-/// Groups of class, hard limit, soft limit and seconds; classes that are not named keep theirs.
+/// Groups of class, hard limit, soft limit and seconds. Classes that are not named keep their
+/// limits.
 #[derive(Clone, Copy, Debug)]
 pub struct PerClass;
 
@@ -285,7 +287,7 @@ impl Kind<Vec<f64>> for Percentiles {
     }
 }
 
-/// Where the primary listens.
+/// The address of the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrimaryAddress {
     pub host: Vec<u8>,
@@ -337,7 +339,7 @@ impl Kind<Option<PrimaryAddress>> for Primary {
     }
 }
 
-/// A line that is always refused; the text says why.
+/// A directive that is always rejected, with the reason.
 #[derive(Clone, Copy, Debug)]
 pub struct RefusedLine(pub &'static str);
 

@@ -1,8 +1,8 @@
-//! The kinds of values: how each is read, bounded, printed and written back.
+//! Value kinds: how each type of setting is parsed, bounded, printed and written back.
 //!
-//! A kind is a small constant beside the setting (`Int(0..=65_535)`), not a wrapper around its
-//! value, so that `Settings` holds plain numbers and enums. Texts and limits are those of Redis
-//! 7.0.
+//! A kind is a small constant in the setting's declaration (`Int(0..=65_535)`), not a wrapper
+//! around its value, so that `Settings` holds plain numbers and enums. Texts and limits are those
+//! of Redis 7.0.
 
 mod choice;
 mod kept;
@@ -28,7 +28,7 @@ pub use text::{FileName, HostName, OptionalText, Text, TitleTemplate};
 
 use crate::base::words::quote_if_needed;
 
-/// Where a value comes from: some settings add up over the lines of a file.
+/// The source of a value. It matters for settings that accumulate over the lines of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// CONFIG SET: the value is replaced.
@@ -39,8 +39,7 @@ pub enum Source {
     LaterLine,
 }
 
-/// Why a value was refused. `Display` is Redis' text, which CONFIG SET and the file error both
-/// show.
+/// The error for an invalid value. `Display` is Redis' text, used by CONFIG SET and for files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
     #[error("wrong number of arguments")]
@@ -63,30 +62,32 @@ pub enum ValueError {
     NotOneOf(String),
     #[error("Bad directive or wrong number of arguments")]
     BadDirective,
-    /// A refusal particular to one setting.
+    /// An error specific to one setting.
     #[error("{0}")]
     Refused(&'static str),
 }
 
 /// A way to read and print values of type `T`.
 pub trait Kind<T> {
-    /// Reads the words after the directive. `current` is the value so far, for kinds that add to
-    /// it.
+    /// Parses the arguments of a directive. `current` is the value so far, for kinds that
+    /// accumulate.
     ///
     /// # Errors
+    ///
     /// [`ValueError`] with Redis' text.
     fn read(&self, words: &[&[u8]], current: &T, source: Source) -> Result<T, ValueError>;
 
-    /// Puts what it reads in the place of `value`, which stays as it is after an error.
+    /// Parses the arguments into `value`, which is unchanged after an error.
     ///
     /// # Errors
+    ///
     /// As [`Kind::read`].
     fn update(&self, words: &[&[u8]], value: &mut T, source: Source) -> Result<(), ValueError> {
         *value = self.read(words, value, source)?;
         Ok(())
     }
 
-    /// What CONFIG GET answers.
+    /// The value as CONFIG GET returns it.
     fn show(&self, value: &T) -> Vec<u8>;
 
     /// What follows the directive in a file, one item per line of the file.
@@ -94,17 +95,17 @@ pub trait Kind<T> {
         vec![quote_if_needed(&self.show(value))]
     }
 
-    /// The values it takes, for the reference page.
+    /// A description of the allowed values, for the reference page.
     fn describe(&self) -> String;
 
-    /// Whether it takes several words. A single word is then split at its spaces, as CONFIG SET
-    /// needs.
+    /// Whether the kind takes several arguments. If so, a single argument is split at spaces, as
+    /// CONFIG SET requires.
     fn takes_words(&self) -> bool {
         false
     }
 }
 
-/// The only word of a setting that takes one.
+/// The argument of a setting that takes exactly one.
 fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ValueError> {
     match words {
         [word] => Ok(word),

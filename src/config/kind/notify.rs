@@ -20,7 +20,7 @@ const CLASSES: [(u8, EventClass); 12] = [
     (b'n', EventClass::NEW),
 ];
 
-/// The channels, and the classes that are printed even beside `A`; printed last.
+/// The channel types, and the classes that are printed even with `A`. They are printed last.
 const OTHERS: [(u8, EventClass); 9] = [
     (b'o', EventClass::OVERWRITTEN),
     (b'c', EventClass::TYPE_CHANGED),
@@ -60,7 +60,7 @@ impl Kind<EventClass> for Notify {
         classes.ok_or(ValueError::Refused(refusal))
     }
 
-    /// As Redis prints it, which leaves `n` out beside `A`.
+    /// As Redis prints it, which omits `n` if `A` is set.
     fn show(&self, value: &EventClass) -> Vec<u8> {
         let mut text = if value.contains(all()) { vec![b'A'] } else { print(*value, &CLASSES) };
         text.extend(print(*value, &OTHERS));

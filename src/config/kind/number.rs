@@ -71,8 +71,7 @@ fn describe_range(low: i64, high: i64) -> String {
     }
 }
 
-/// An [`Int`] that is moved to the nearest value in `to` instead of being refused, as Redis does
-/// with `hz`.
+/// An [`Int`] that is clamped to `to` instead of being rejected, as Redis does with `hz`.
 #[derive(Clone, Debug)]
 pub struct Rounded {
     pub accepts: RangeInclusive<i64>,
@@ -103,9 +102,9 @@ impl<T: Whole> Kind<T> for Rounded {
 pub struct Memory(pub RangeInclusive<u64>);
 
 impl Memory {
-    /// Anything.
+    /// Any size.
     pub const ANY: Memory = Memory(0..=u64::MAX);
-    /// What Redis keeps in a signed number.
+    /// A size that Redis stores in a signed integer.
     pub const SIGNED: Memory = Memory(0..=i64::MAX as u64);
 }
 
@@ -192,7 +191,7 @@ impl<T: ByteCount> Kind<T> for Memory {
     }
 }
 
-/// A memory size that is raised to a least useful one instead of being refused.
+/// A memory size that is raised to a minimum instead of being rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct AtLeast {
     pub accepts: u64,
@@ -223,12 +222,12 @@ impl Kind<u64> for AtLeast {
 pub enum ClientsMemory {
     /// Zero means no limit.
     Bytes(u64),
-    /// Of `maxmemory`, 1 to 100.
+    /// A percentage of `maxmemory`, 1 to 100.
     Percent(u8),
 }
 
 impl ClientsMemory {
-    /// The limit in bytes, if there is one: a share of an unlimited `maxmemory` is none.
+    /// The limit in bytes, if any. A percentage of an unlimited `maxmemory` is no limit.
     #[must_use]
     pub fn limit(self, maxmemory: u64) -> Option<u64> {
         let bytes = match self {

@@ -1,4 +1,4 @@
-//! Text: bytes, not characters, as paths and passwords are.
+//! Text settings. They are byte strings, because paths and passwords need not be UTF-8.
 
 use super::{Kind, Source, ValueError, single};
 use crate::base::words::quote;
@@ -53,7 +53,7 @@ impl Kind<Option<Vec<u8>>> for OptionalText {
     }
 }
 
-/// The name of a file in `dir`: no path. The fields are the refusals.
+/// The name of a file in `dir`, without a path. The fields are the error texts.
 #[derive(Clone, Copy, Debug)]
 pub struct FileName {
     pub if_path: &'static str,

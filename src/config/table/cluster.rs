@@ -3,11 +3,11 @@
 use crate::config::kind::choices;
 
 choices! {
-    /// What clients are told to connect to.
+    /// The kind of endpoint that clients get in redirects and topology replies.
     pub enum PreferredEndpoint {
         Ip = "ip",
         Hostname = "hostname",
-        /// The address they asked.
+        /// No endpoint: clients reuse the address that they connected to.
         Unknown = "unknown-endpoint",
     }
 }
@@ -15,42 +15,41 @@ choices! {
 macro_rules! cluster {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Cluster" {
-            /// Be a node of a cluster.
+            /// Run as a cluster node.
             cluster_enabled: bool = false, YesNo, AtStart;
 
-            /// The file in which the node remembers the cluster. The node writes it, nobody edits
-            /// it.
+            /// The file in which the node saves the cluster state. Do not edit it.
             cluster_config_file: Vec<u8> = text("nodes.conf"), Text, AtStart;
 
-            /// Databases of a node in a cluster, which refuses to start with more than one. Tools
-            /// of Valkey 9 ask for it.
+            /// The number of databases in cluster mode. A node refuses to start with more than one.
+            /// The tools of Valkey 9 read this setting.
             cluster_databases: u32 = 1, Int(1..=INT_MAX), AtStart + NEWER;
 
             /// The port of the cluster bus; zero is the client port plus 10000.
             cluster_port: u16 = 0, Int(0..=65_535), AtStart;
 
-            /// How long a node may be silent before it is suspected to have failed.
+            /// How long a node may be unreachable before it is marked as possibly failing (PFAIL).
             ///
-            /// Unit: milliseconds. Lower fails over sooner, but a pause longer than this costs a
-            /// failover.
+            /// Unit: milliseconds. A lower value gives faster failover, but a pause longer than
+            /// this triggers one.
             cluster_node_timeout: Millis = Millis(15_000), Int(0..=i64::MAX), AtRuntime;
 
-            /// How out of date a replica's data may be for it to become primary.
+            /// How stale a replica's data may be for an automatic failover.
             ///
-            /// The longest time without a link to the primary is this many node timeouts, plus a
-            /// ping period. Zero is any age.
+            /// The link to the primary may have been down for this many node timeouts, plus one
+            /// ping period. Zero means no limit.
             cluster_replica_validity_factor also "cluster-slave-validity-factor": u32
                 = 10, Int(0..=INT_MAX), AtRuntime;
 
-            /// Never become primary by itself; a manual failover still works.
+            /// Disable automatic failover to this replica. A manual failover still works.
             cluster_replica_no_failover also "cluster-slave-no-failover": bool
                 = false, YesNo, AtRuntime;
 
-            /// How long a primary that comes back without any data, although it has replicas, waits
-            /// for one of them to take over before it serves an empty dataset, also to them.
+            /// How long a primary that restarts empty waits for one of its replicas to take over.
+            /// After that it serves the empty dataset, and its replicas sync from it.
             ///
-            /// Unit: milliseconds. -1 is as long as `cluster-node-timeout`, but at least five
-            /// seconds. Zero does not wait.
+            /// Unit: milliseconds. -1 means `cluster-node-timeout`, but at least five seconds. Zero
+            /// disables the wait.
             cluster_empty_primary_wait: i64 = -1, Int(-1..=i64::MAX), AtRuntime + OURS;
 
             /// How many replicas a primary keeps before one may move to a primary that has none.
@@ -59,39 +58,39 @@ macro_rules! cluster {
             /// Let replicas move to primaries that have none.
             cluster_allow_replica_migration: bool = true, YesNo, AtRuntime;
 
-            /// Serve nothing while a slot has no node that serves it.
+            /// Stop serving all keys while any slot has no working owner.
             cluster_require_full_coverage: bool = true, YesNo, AtRuntime;
 
-            /// Answer reads while the cluster is down.
+            /// Serve reads while the cluster is down.
             cluster_allow_reads_when_down: bool = false, YesNo, AtRuntime;
 
             /// Serve sharded channels while the cluster is down.
             cluster_allow_pubsubshard_when_down: bool = true, YesNo, AtRuntime;
 
-            /// How many bytes a second the copy of slots that go to another node as a whole may
-            /// take. Zero is no limit.
+            /// The rate limit for the snapshot of an atomic slot migration, in bytes per second.
+            /// Zero means no limit.
             cluster_migration_max_rate: u64 = 0, Memory::ANY, AtRuntime + OURS;
 
-            /// How much may wait to be sent to one other node before that link is dropped. Zero is
-            /// no limit.
+            /// The size of a cluster bus link's send buffer at which the link is dropped. Zero
+            /// means no limit.
             cluster_link_sendbuf_limit: u64 = 0, Memory::ANY, AtRuntime;
 
-            /// The address to tell others; empty is the one they see.
+            /// The IP address to announce. If empty, other nodes use the address that they see.
             cluster_announce_ip: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The client port to tell others; zero is `port`.
+            /// The client port to announce. Zero means `port`.
             cluster_announce_port: u16 = 0, Int(0..=65_535), AtRuntime;
 
-            /// The TLS port to tell others; zero is `tls-port`.
+            /// The TLS port to announce. Zero means `tls-port`.
             cluster_announce_tls_port: u16 = 0, Int(0..=65_535), AtRuntime;
 
-            /// The bus port to tell others; zero is the one this node listens on.
+            /// The cluster bus port to announce. Zero means the one this node listens on.
             cluster_announce_bus_port: u16 = 0, Int(0..=65_535), AtRuntime;
 
-            /// The host name to tell others; empty for none.
+            /// The host name to announce; empty for none.
             cluster_announce_hostname: Option<Vec<u8>> = None, HostName, AtRuntime;
 
-            /// What clients are told to connect to.
+            /// The kind of endpoint that clients get in redirects and topology replies.
             cluster_preferred_endpoint_type: PreferredEndpoint
                 = PreferredEndpoint::Ip, Choice, AtRuntime;
         } }

@@ -1,5 +1,5 @@
-//! What Redis has and redpoll has no use for: accepted, checked and shown, so that files and tools
-//! work.
+//! Redis settings that redpoll mostly ignores. They are accepted, validated and shown, so that
+//! existing files and tools work.
 
 use crate::config::kind::choices;
 
@@ -30,60 +30,60 @@ choices! {
 macro_rules! compat {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Without effect" {
-            /// Threads that read and write for the main thread. See `worker-threads`.
+            /// The number of Redis' I/O threads. See `worker-threads`.
             io_threads: u32 = 1, Int(1..=128), AtStart + NO_EFFECT;
 
-            /// Let these threads read as well.
+            /// Use Redis' I/O threads for reads as well.
             io_threads_do_reads: bool = false, YesNo, AtStart + NO_EFFECT;
 
             /// Adapt `hz` to the number of clients.
             dynamic_hz: bool = true, YesNo, AtRuntime + NO_EFFECT;
 
-            /// Rehash in the background. Tables here grow step by step in any case.
+            /// Rehash in the background. redpoll's tables always grow incrementally.
             activerehashing: bool = true, YesNo, AtRuntime + NO_EFFECT;
 
-            /// Move values to make their memory contiguous.
+            /// Enable active defragmentation.
             activedefrag: bool = false, YesNo, AtRuntime + NO_EFFECT;
 
-            /// The least processor time of it, in percent.
+            /// The minimum CPU share of defragmentation, in percent.
             active_defrag_cycle_min: u32 = 1, Int(1..=99), AtRuntime + NO_EFFECT;
 
-            /// The most processor time of it, in percent.
+            /// The maximum CPU share of defragmentation, in percent.
             active_defrag_cycle_max: u32 = 25, Int(1..=99), AtRuntime + NO_EFFECT;
 
-            /// The waste from which it starts, in bytes.
+            /// The fragmentation at which defragmentation starts, in bytes.
             active_defrag_ignore_bytes: u64
                 = 100 * MIB, Memory(1..=i64::MAX as u64), AtRuntime + NO_EFFECT;
 
-            /// The waste from which it starts, in percent.
+            /// The fragmentation at which defragmentation starts, in percent.
             active_defrag_threshold_lower: u32 = 10, Int(0..=1_000), AtRuntime + NO_EFFECT;
 
-            /// The waste from which it does the most, in percent.
+            /// The fragmentation at which defragmentation uses its maximum effort, in percent.
             active_defrag_threshold_upper: u32 = 100, Int(0..=1_000), AtRuntime + NO_EFFECT;
 
-            /// The most fields of a collection it moves at a time.
+            /// The most fields of a collection that defragmentation processes at a time.
             active_defrag_max_scan_fields: u64 = 1_000, Int(1..=i64::MAX), AtRuntime + NO_EFFECT;
 
             /// Switch off transparent huge pages, which hurt when a process forks. redpoll does not
             /// fork.
             disable_thp: bool = true, YesNo, AtStart + NO_EFFECT;
 
-            /// The processors of the main and input/output threads.
+            /// The CPU affinity of the main and I/O threads.
             server_cpulist as "server_cpulist": Option<Vec<u8>>
                 = None, OptionalText, AtStart + NO_EFFECT;
 
-            /// The processors of background threads.
+            /// The CPU affinity of background threads.
             bio_cpulist as "bio_cpulist": Option<Vec<u8>> = None, OptionalText, AtStart + NO_EFFECT;
 
-            /// The processors of the process that rewrites the append-only file.
+            /// The CPU affinity of the AOF rewrite process.
             aof_rewrite_cpulist as "aof_rewrite_cpulist": Option<Vec<u8>>
                 = None, OptionalText, AtStart + NO_EFFECT;
 
-            /// The processors of the process that saves a snapshot.
+            /// The CPU affinity of the background save process.
             bgsave_cpulist as "bgsave_cpulist": Option<Vec<u8>>
                 = None, OptionalText, AtStart + NO_EFFECT;
 
-            /// Tell the kernel's out-of-memory killer which process to prefer.
+            /// Adjust the process's score for the kernel's out-of-memory killer.
             oom_score_adj: OomScoreAdj = OomScoreAdj::No, Choice, AtRuntime + NO_EFFECT;
 
             /// The scores of a primary, a replica and a child process.
@@ -98,13 +98,13 @@ macro_rules! compat {
             /// The facility in syslog.
             syslog_facility: SyslogFacility = SyslogFacility::Local0, Choice, AtStart + NO_EFFECT;
 
-            /// Draw a logo at the start even if nobody sees it.
+            /// Print the logo at startup even if the output is not a terminal.
             always_show_logo: bool = false, YesNo, AtStart + NO_EFFECT;
 
             /// Show the server's address and mode in the process list.
             set_proc_title: bool = true, YesNo, AtStart + NO_EFFECT;
 
-            /// What the process list shows.
+            /// The template of the process title.
             proc_title_template: Vec<u8>
                 = text("{title} {listen-addr} {server-mode}"), TitleTemplate, AtRuntime + NO_EFFECT;
 
@@ -117,14 +117,14 @@ macro_rules! compat {
             /// Exit instead of aborting after a failed assertion.
             use_exit_on_panic: bool = false, YesNo, AtRuntime + NO_EFFECT + HIDDEN;
 
-            /// Checks at the start whose failure is ignored.
+            /// Startup checks whose failure is ignored.
             ignore_warnings: Vec<u8> = Vec::new(), Text, AtRuntime + NO_EFFECT;
 
             /// A mark on packets of listening sockets. It needs privileges that a cache should not
             /// have.
             socket_mark_id: u32 = 0, Int(0..=4_294_967_295), AtStart + NO_EFFECT;
 
-            /// Who may use MODULE. There are no modules.
+            /// The connections that may use MODULE. redpoll has no modules.
             enable_module_command: EnableFor = EnableFor::Nobody, Choice, AtStart + NO_EFFECT;
 
             /// Let scripts use functions of Lua that Redis removed.

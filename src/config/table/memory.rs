@@ -1,9 +1,9 @@
-//! How much memory may be used, what is evicted, and how expired and deleted values are freed.
+//! Memory settings: the limit, eviction, expiry and lazy freeing.
 
 use crate::config::kind::choices;
 
 choices! {
-    /// What is evicted when `maxmemory` is reached.
+    /// The eviction policy that applies when `maxmemory` is reached.
     pub enum MaxmemoryPolicy {
         VolatileLru = "volatile-lru",
         VolatileLfu = "volatile-lfu",
@@ -20,13 +20,13 @@ choices! {
 }
 
 impl MaxmemoryPolicy {
-    /// Whether entries count how often they are used instead of noting when.
+    /// Whether entries store an access counter (LFU) instead of an access time.
     #[must_use]
     pub const fn is_lfu(self) -> bool {
         matches!(self, MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu)
     }
 
-    /// Whether entries note when they were last modified: a read does not count as a use.
+    /// Whether entries store their last modification time, which reads do not update.
     #[must_use]
     pub const fn is_lrm(self) -> bool {
         matches!(self, MaxmemoryPolicy::VolatileLrm | MaxmemoryPolicy::AllkeysLrm)
@@ -50,26 +50,26 @@ macro_rules! memory {
 
             /// Which keys are evicted when `maxmemory` is reached.
             ///
-            /// `volatile-…` evicts keys that expire only, `allkeys-…` any key; `lru` the least
-            /// recently and `lfu` the least often used, `ttl` those that expire soonest. `s3fifo`
-            /// keeps what is used again soon after it came (S3-FIFO): scans do not push out what is
-            /// used. It takes about 30 bytes per key.
-            /// `lrm` evicts the least recently modified keys: reads do not count.
-            /// `noeviction` refuses writes.
+            /// `volatile-…` evicts only keys with an expiry, `allkeys-…` any key. `lru` evicts the
+            /// least recently used keys, `lfu` the least frequently used, and `ttl` those that
+            /// expire soonest. `s3fifo` (S3-FIFO) keeps keys that are used again soon after their
+            /// creation, so scans do not displace the working set; it costs about 30 bytes per key.
+            /// `lrm` evicts the least recently modified keys: reads do not count. `noeviction`
+            /// rejects writes.
             maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, Choice, AtRuntime;
 
-            /// How many keys are compared to find one to evict. More is closer to exact and costs
-            /// more time. Values above 64 act as 64.
+            /// How many keys are sampled to choose one for eviction. More samples are more accurate
+            /// and slower. Values above 64 act as 64.
             maxmemory_samples: u32 = 5, Int(1..=INT_MAX), AtRuntime;
 
-            /// How much of a request's time evicting may take: 0 the least, 100 until the limit is
-            /// met.
+            /// How much time eviction may add to a request: 0 is the least, and 100 evicts until
+            /// memory is below the limit.
             maxmemory_eviction_tenacity: u32 = 10, Int(0..=100), AtRuntime;
 
-            /// How much memory the Lua scripts of one worker may use; one that needs more ends with
-            /// an error.
+            /// How much memory the Lua scripts of one worker may use. A script that needs more
+            /// fails with an error.
             ///
-            /// It comes on top of `maxmemory`.
+            /// This memory is in addition to `maxmemory`.
             script_memory_max: u64 = 256 << 20, Memory(1 << 20..=i64::MAX as u64), AtRuntime + OURS;
 
             /// How fast the use counters of the `lfu` policies saturate: higher is slower.
@@ -79,8 +79,7 @@ macro_rules! memory {
             /// lowers it.
             lfu_decay_time: u32 = 1, Int(0..=INT_MAX), AtRuntime;
 
-            /// How much processor time the search for expired keys may take: 1 the least, 10 the
-            /// most.
+            /// How much CPU time active expiry may use, from 1 (least) to 10 (most).
             active_expire_effort: u32 = 1, Int(1..=10), AtRuntime;
 
             /// Free evicted values on another thread.
@@ -89,18 +88,21 @@ macro_rules! memory {
             /// Free expired values on another thread.
             lazyfree_lazy_expire: bool = false, YesNo, AtRuntime;
 
-            /// Free values that a command such as RENAME replaces on another thread.
+            /// In Redis: free values that a command such as RENAME replaces on another thread.
+            /// redpoll ignores this setting.
             lazyfree_lazy_server_del: bool = false, YesNo, AtRuntime;
 
-            /// DEL frees on another thread, as UNLINK does.
+            /// In Redis: make DEL free values on another thread, as UNLINK does. redpoll ignores
+            /// this setting.
             lazyfree_lazy_user_del: bool = false, YesNo, AtRuntime;
 
-            /// FLUSHALL and FLUSHDB free on another thread unless they are told SYNC.
+            /// In Redis: make FLUSHALL and FLUSHDB asynchronous by default. redpoll ignores this
+            /// setting.
             lazyfree_lazy_user_flush: bool = false, YesNo, AtRuntime;
 
-            /// Have the allocator give free memory back to the system on threads of its own, within
-            /// about ten seconds. Without them it does so in passing while clients are served, so
-            /// that an idle node keeps it until MEMORY PURGE.
+            /// Let background threads of the allocator return free memory to the system, within
+            /// about ten seconds. Without them it is returned only during allocations, so an idle
+            /// node keeps it until MEMORY PURGE.
             jemalloc_bg_thread: bool = true, YesNo, AtRuntime;
         } }
     };

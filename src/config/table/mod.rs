@@ -1,4 +1,4 @@
-//! The table of settings, one page per theme. `Settings` and `TABLE` are made of all pages here.
+//! The table of settings, with one page (file) per topic. `Settings` and `TABLE` are derived here.
 
 mod clients;
 mod cluster;
@@ -44,16 +44,16 @@ use crate::base::Millis;
 use crate::spec::config::{ConfigFlags, ConfigSpec, When};
 use crate::spec::event::EventClass;
 
-/// The ends of what Redis keeps in a C `int`.
+/// The bounds of settings that Redis stores in a C `int`.
 const INT_MAX: i64 = i32::MAX as i64;
 const INT_MIN: i64 = i32::MIN as i64;
 
-/// The default of a text.
+/// The default of a text setting.
 fn text(value: &str) -> Vec<u8> {
     value.as_bytes().to_vec()
 }
 
-/// The default of a list of words.
+/// The default of a list setting.
 fn words(values: &[&str]) -> Vec<Vec<u8>> {
     values.iter().map(|value| text(value)).collect()
 }

@@ -1,4 +1,4 @@
-//! Where the server listens and how it treats connections.
+//! Network settings: listening addresses and connections.
 
 macro_rules! network {
     ($done:tt $later:tt) => {
@@ -25,8 +25,7 @@ macro_rules! network {
             /// The path of a Unix socket to listen on; empty for none.
             unixsocket: Option<Vec<u8>> = None, OptionalText, AtStart;
 
-            /// The permissions of the Unix socket. Zero leaves what the process's umask makes of
-            /// it.
+            /// The permissions of the Unix socket. With zero, the process's umask decides.
             unixsocketperm: u32 = 0, Octal, AtStart;
 
             /// Refuse connections from other machines while the default user has no password.
@@ -34,14 +33,13 @@ macro_rules! network {
 
             /// Close a client's connection after it was idle for this long.
             ///
-            /// Unit: seconds. Zero never does. Replicas, subscribers and blocked clients are
-            /// exempt.
+            /// Unit: seconds. Zero disables the timeout. Replicas, subscribers and blocked clients
+            /// are exempt.
             timeout: u32 = 0, Int(0..=INT_MAX), AtRuntime;
 
-            /// How often the kernel probes an idle connection, so that one whose peer is gone is
-            /// noticed.
+            /// The TCP keepalive interval, which detects dead peers on idle connections.
             ///
-            /// Unit: seconds. Zero switches the probes off.
+            /// Unit: seconds. Zero disables keepalive.
             tcp_keepalive: u32 = 300, Int(0..=INT_MAX), AtRuntime;
 
             /// How many clients may be connected at the same time; more are refused with an error.

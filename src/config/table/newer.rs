@@ -1,5 +1,5 @@
-//! Settings of Redis 7.2 to 8 and of Valkey 8 and 9 that redpoll has no use for: accepted, checked
-//! and shown, so that their files work.
+//! Settings added in Redis 7.2 to 8 and Valkey 8 and 9. Most have no effect: they are accepted,
+//! validated and shown, so that those servers' files work.
 
 use crate::config::kind::choices;
 
@@ -53,27 +53,27 @@ macro_rules! newer {
             max_new_tls_connections_per_cycle: u32
                 = 1, Int(1..=1_000), AtRuntime + NO_EFFECT + NEWER;
 
-            /// Send full copies over a connection of their own: Valkey's way.
+            /// Valkey's dual-channel replication: send full syncs over a separate connection.
             dual_channel_replication_enabled: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
 
-            /// The same: Redis' way.
+            /// Redis' RDB channel: send full syncs over a separate connection.
             repl_rdb_channel: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
 
-            /// How much a replica keeps of the stream that comes beside such a copy.
+            /// How much of the replication stream a replica buffers during such a full sync.
             replica_full_sync_buffer_limit: u64 = 0, Memory::SIGNED, AtRuntime + NO_EFFECT + NEWER;
 
-            /// Compress the stream for replicas.
+            /// Compress the replication stream.
             repl_compression: u32 = 0, Int(0..=22), AtRuntime + NO_EFFECT + NEWER;
 
             /// Which statistics of each slot are kept. redpoll always keeps all of them.
             cluster_slot_stats_enabled: String = "no".to_owned(),
                 AnyOf(&["no", "yes", "cpu", "net", "mem"]), AtRuntime + NO_EFFECT + NEWER;
 
-            /// How many commands are looked at for whether a cluster would take them.
+            /// The percentage of commands that are checked for cluster compatibility.
             cluster_compatibility_sample_ratio: u32
                 = 0, Int(0..=100), AtRuntime + NO_EFFECT + NEWER;
 
-            /// A name for people that a cluster's nodes show in their logs.
+            /// A human-readable node name for logs.
             cluster_announce_human_nodename: Vec<u8>
                 = Vec::new(), Text, AtRuntime + NO_EFFECT + NEWER;
 
@@ -84,22 +84,21 @@ macro_rules! newer {
             cluster_manual_failover_timeout: u32
                 = 5_000, Int(1..=INT_MAX), AtRuntime + NO_EFFECT + NEWER;
 
-            /// How many migrations of slots are remembered.
+            /// How many finished slot migrations are remembered.
             cluster_slot_migration_log_max_len: u64
                 = 1_000, Int(0..=i64::MAX), AtRuntime + NEWER;
 
-            /// How much may be left to send when a slot is handed over.
+            /// The replication lag, in bytes, below which Redis hands over migrating slots.
             cluster_slot_migration_handoff_max_lag_bytes: u64
                 = MIB, Memory::SIGNED, AtRuntime + NO_EFFECT + NEWER;
 
-            /// How many milliseconds writes to slots may wait for them to change hands.
+            /// How long writes may be paused at the end of a slot migration, in milliseconds.
             cluster_slot_migration_write_pause_timeout: u64
                 = 10_000, Int(0..=i64::MAX), AtRuntime + NEWER;
 
-            /// How many bytes may be left to send when writes to slots are held that go to another
-            /// node.
+            /// How many bytes may be left to send when a slot migration pauses writes.
             ///
-            /// 0 is as few as can be waited for, -1 any number.
+            /// Values below 256 KiB act as 256 KiB. -1 means no limit.
             slot_migration_max_failover_repl_bytes: i64
                 = 0, Int(-1..=i64::MAX), AtRuntime + NEWER;
 
@@ -107,7 +106,7 @@ macro_rules! newer {
             commandlog_request_larger_than: i64
                 = 1_048_576, Int(-1..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
 
-            /// How many of these it remembers.
+            /// How many large requests COMMANDLOG keeps.
             commandlog_large_request_max_len: u64
                 = 128, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
 
@@ -115,63 +114,64 @@ macro_rules! newer {
             commandlog_reply_larger_than: i64
                 = 1_048_576, Int(-1..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
 
-            /// How many of these it remembers.
+            /// How many large replies COMMANDLOG keeps.
             commandlog_large_reply_max_len: u64
                 = 128, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
 
-            /// Call the server Redis where Valkey would say its own name.
+            /// Make Valkey identify itself as Redis.
             extended_redis_compatibility: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
 
             /// The group that the Unix socket belongs to: a name in `/etc/group`, or a number.
             unixsocketgroup: Vec<u8> = Vec::new(), Text, AtStart + NEWER;
 
-            /// Take no messages on the bus port that are not encrypted. redpoll refuses `yes`: it
-            /// has no TLS.
+            /// Reject unencrypted messages on the cluster bus. redpoll has no TLS, and rejects
+            /// `yes`.
             cluster_bus_port_protected_mode: bool = false, YesNo, AtRuntime + NEWER;
 
-            /// The IPv4 address that clients are told, if it is another than nodes use. redpoll
-            /// refuses it: see `cluster-announce-ip`.
+            /// A separate IPv4 address to announce to clients. redpoll rejects it: see
+            /// `cluster-announce-ip`.
             cluster_announce_client_ipv4: Vec<u8> = Vec::new(), Text, AtRuntime + NEWER;
 
-            /// The same for IPv6.
+            /// A separate IPv6 address to announce to clients. redpoll rejects it.
             cluster_announce_client_ipv6: Vec<u8> = Vec::new(), Text, AtRuntime + NEWER;
 
-            /// The port that clients are told. redpoll refuses it: see `cluster-announce-port`.
+            /// A separate port to announce to clients. redpoll rejects it: see
+            /// `cluster-announce-port`.
             cluster_announce_client_port: u16 = 0, Int(0..=65_535), AtRuntime + NEWER;
 
-            /// The same for TLS.
+            /// A separate TLS port to announce to clients. redpoll rejects it.
             cluster_announce_client_tls_port: u16 = 0, Int(0..=65_535), AtRuntime + NEWER;
 
             /// How times are written in the log. See `log-format`.
             log_timestamp_format: LogTimestamp
                 = LogTimestamp::Legacy, Choice, AtRuntime + NO_EFFECT + NEWER;
 
-            /// Load snapshots of versions that are not known.
+            /// Whether snapshots of unknown RDB versions are loaded.
             rdb_version_check: VersionCheck
                 = VersionCheck::Strict, Choice, AtRuntime + NO_EFFECT + NEWER;
 
             /// Neither expire nor evict while data is imported.
             import_mode: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
 
-            /// Where the server stands, for clients that prefer what is near.
+            /// The server's availability zone, for clients that prefer nearby nodes.
             availability_zone: Vec<u8> = Vec::new(), Text, AtRuntime + NO_EFFECT + NEWER;
 
             /// The seed of hash tables.
             hash_seed: Vec<u8> = Vec::new(), Text, AtStart + NO_EFFECT + NEWER;
 
-            /// How many keys are fetched ahead. See `worker-threads`.
+            /// How many keys are prefetched. See `worker-threads`.
             prefetch_batch_max_size: u32 = 16, Int(0..=128), AtRuntime + NO_EFFECT + NEWER;
 
-            /// The same in Redis 8.
+            /// How many commands Redis 8 parses ahead for prefetching.
             lookahead: u32 = 16, Int(1..=INT_MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
 
             /// How long the defragmentation may take at a time, in microseconds.
             active_defrag_cycle_us: u32 = 500, Int(0..=100_000), AtRuntime + NO_EFFECT + NEWER;
 
-            /// Use several ways through the network for clients (MPTCP).
+            /// Use Multipath TCP for clients.
             mptcp: bool = false, YesNo, AtStart + NO_EFFECT + NEWER;
 
-            /// Use them for the link to the primary.
+            /// Use Multipath TCP for the link to the primary.
             repl_mptcp: bool = false, YesNo, AtRuntime + NO_EFFECT + NEWER;
 
             /// The addresses to listen on with RDMA.
@@ -196,13 +196,14 @@ macro_rules! newer {
             valkey_bgsave_cpulist as "bgsave-cpulist": Option<Vec<u8>>
                 = None, OptionalText, AtStart + NO_EFFECT + NEWER;
 
-            /// The size of its receive buffer.
+            /// The size of the RDMA receive buffer.
             rdma_rx_size: u32 = 1_048_576, Int(65_536..=16_777_216), AtStart + NO_EFFECT + NEWER;
 
-            /// Its completion vector.
+            /// The RDMA completion vector.
             rdma_completion_vector: i32 = -1, Int(-1..=1_024), AtStart + NO_EFFECT + NEWER;
 
-            /// Which part of a client's certificate names the user it is.
+            /// The field of a client certificate that names the user. redpoll has no TLS, and
+            /// rejects any value but `off`.
             tls_auth_clients_user: CertificateUser
                 = CertificateUser::Off, Choice, AtRuntime + NO_EFFECT + NEWER;
 
@@ -213,8 +214,8 @@ macro_rules! newer {
             vset_force_single_threaded_execution: bool
                 = false, YesNo, AtRuntime + NO_EFFECT + NEWER + HIDDEN;
 
-            /// How many corrupt bytes Redis cuts off the end of an append-only file. redpoll does
-            /// not start with such a file: see `redpoll check-aof`.
+            /// How many corrupt bytes Redis may truncate from the end of an AOF. redpoll does not
+            /// start with such a file: see `redpoll check-aof`.
             aof_load_corrupt_tail_max_size: u64
                 = 0, Int(0..=i64::MAX), AtRuntime + NO_EFFECT + NEWER;
 
@@ -276,7 +277,7 @@ macro_rules! newer {
             min_string_size_avoid_copy_reply: u32
                 = 16_384, Int(0..=INT_MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
 
-            /// The same with I/O threads.
+            /// The size from which Valkey does not copy a string into a reply, with I/O threads.
             min_string_size_avoid_copy_reply_threaded: u32
                 = 65_536, Int(0..=INT_MAX), AtRuntime + NO_EFFECT + NEWER + HIDDEN;
         } }

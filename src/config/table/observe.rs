@@ -1,15 +1,15 @@
-//! What the server tells about itself, and what it tells about keys.
+//! Observability settings: the slow log, latency, keyspace notifications and script time limits.
 
 macro_rules! observe {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Observation" {
-            /// The shortest execution that SLOWLOG remembers.
+            /// The execution time from which SLOWLOG records a command.
             ///
-            /// Unit: microseconds. Zero remembers every command, -1 none.
+            /// Unit: microseconds. Zero records every command, -1 none.
             slowlog_log_slower_than also "commandlog-execution-slower-than": i64
                 = 10_000, Int(-1..=i64::MAX), AtRuntime;
 
-            /// How many executions SLOWLOG remembers.
+            /// How many entries SLOWLOG keeps.
             slowlog_max_len also "commandlog-slow-execution-max-len": u64
                 = 128, Int(0..=i64::MAX), AtRuntime;
 
@@ -19,9 +19,9 @@ macro_rules! observe {
             /// How many bytes of each argument SLOWLOG keeps.
             slowlog_entry_max_string_len: u64 = 128, Int(1..=i64::MAX), AtRuntime + NEWER;
 
-            /// The shortest event that LATENCY remembers.
+            /// The duration from which LATENCY records an event.
             ///
-            /// Unit: milliseconds. Zero remembers none.
+            /// Unit: milliseconds. Zero disables the latency monitor.
             latency_monitor_threshold: Millis = Millis(0), Int(0..=i64::MAX), AtRuntime;
 
             /// Measure how long each command takes, for INFO latencystats and LATENCY HISTOGRAM.
@@ -40,18 +40,18 @@ macro_rules! observe {
             /// The letters `a`, `o`, `c`, `S`, `T`, `I` and `V` of Redis 8 publish nothing.
             notify_keyspace_events: EventClass = EventClass::empty(), Notify, AtRuntime;
 
-            /// How long a script runs before others who need its keys are told BUSY instead of
-            /// waiting, and before SCRIPT KILL and FUNCTION KILL can end it.
+            /// How long a script may run before clients that need its keys get BUSY instead of
+            /// waiting, and before SCRIPT KILL and FUNCTION KILL can stop it.
             ///
-            /// Unit: milliseconds. With zero they wait for as long as it takes, and it cannot be
-            /// ended.
+            /// Unit: milliseconds. With zero, clients wait indefinitely and the script cannot be
+            /// killed.
             busy_reply_threshold also "lua-time-limit": Millis
                 = Millis(5_000), Int(0..=i64::MAX), AtRuntime;
 
-            /// How long a script may run that has written nothing. Then it ends with an error, as
-            /// if it had been killed.
+            /// How long a script that has not written may run. After that it fails with an error,
+            /// as if it had been killed.
             ///
-            /// Unit: milliseconds. Zero is no limit.
+            /// Unit: milliseconds. Zero means no limit.
             script_time_max: Millis = Millis::ZERO, Int(0..=i64::MAX), AtRuntime + OURS;
         } }
     };

@@ -1,4 +1,4 @@
-//! Snapshots and the append-only file.
+//! Persistence settings: snapshots (RDB) and the append-only file (AOF).
 
 use crate::config::kind::choices;
 
@@ -14,21 +14,23 @@ choices! {
 macro_rules! persistence {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Persistence" {
-            /// When to save a snapshot: after so many seconds if so many keys changed.
+            /// When to save a snapshot: after a number of seconds, if at least a number of keys
+            /// changed.
             ///
-            /// Several pairs, on one line or on several; `""` is none.
+            /// Several pairs may be given, on one line or on several. `""` disables automatic
+            /// snapshots.
             save: Vec<SavePoint> = vec![
                 SavePoint { seconds: 3_600, changes: 1 },
                 SavePoint { seconds: 300, changes: 100 },
                 SavePoint { seconds: 60, changes: 10_000 },
             ], SavePoints, AtRuntime;
 
-            /// The snapshot's file.
+            /// The name of the snapshot (RDB) file.
             dbfilename: Vec<u8> = text("dump.rdb"), FileName {
                 if_path: "dbfilename can't be a path, just a filename", if_empty: None,
             }, AtRuntime + PROTECTED;
 
-            /// Refuse writes after a snapshot could not be saved, so that somebody notices.
+            /// Reject writes after a failed background save, so that the failure is noticed.
             stop_writes_on_bgsave_error: bool = true, YesNo, AtRuntime;
 
             /// Compress strings in snapshots.
@@ -43,10 +45,10 @@ macro_rules! persistence {
             /// Sync a snapshot to the disk while it is written, not all of it at the end.
             rdb_save_incremental_fsync: bool = true, YesNo, AtRuntime;
 
-            /// Log every write to the append-only file.
+            /// Log every write to the append-only file (AOF).
             ///
-            /// A node that is started with it and has no such file yet loads its snapshot, with
-            /// which the file then begins.
+            /// A node that starts with this setting and has no AOF yet loads its snapshot, and
+            /// creates the AOF from that data.
             appendonly: bool = false, YesNo, AtRuntime;
 
             /// The base name of the append-only files.
@@ -61,43 +63,45 @@ macro_rules! persistence {
                 if_empty: Some("appenddirname can't be empty"),
             }, AtStart;
 
-            /// When the append-only file is synced to the disk.
+            /// When the AOF is synced to disk (fsync).
             ///
-            /// `always` before a write is acknowledged, `everysec` once a second, `no` when the
-            /// system likes.
+            /// `always` syncs before a write is acknowledged, `everysec` once per second, and `no`
+            /// leaves it to the operating system.
             appendfsync: Fsync = Fsync::EverySecond, Choice, AtRuntime;
 
-            /// With `appendfsync always`: for how many bytes space is written ahead in the
-            /// append-only file, so that a sync need not note its growth. Zero does without;
-            /// no space is made for writes that come to more than an eighth of it at once.
+            /// With `appendfsync always`: how many bytes are preallocated in the AOF, so that an
+            /// fsync need not update the file size. Zero disables preallocation. It is skipped for
+            /// writes larger than an eighth of this size.
             ///
-            /// Space is lines of `#`, which every server skips that knows annotations; what is not
-            /// used of it goes when the file is closed. Redis has no such setting.
+            /// Preallocated space consists of `#` lines, which any server that supports AOF
+            /// annotations skips. Unused space is removed when the file is closed. Redis has no
+            /// such setting.
             aof_space_ahead: u64 = MIB, Memory(0..=64 * MIB), AtRuntime + OURS;
 
             /// Do not sync the append-only file while a snapshot or a rewrite is being written.
             no_appendfsync_on_rewrite: bool = false, YesNo, AtRuntime;
 
-            /// Rewrite the append-only file when it grew by this many percent. Zero never does.
+            /// Rewrite the AOF when it has grown by this percentage. Zero disables automatic
+            /// rewrites.
             auto_aof_rewrite_percentage: u32 = 100, Int(0..=INT_MAX), AtRuntime;
 
             /// Do not rewrite an append-only file that is smaller than this.
             auto_aof_rewrite_min_size: u64 = 64 * MIB, Memory::SIGNED, AtRuntime;
 
-            /// Start with what can be read of an append-only file whose end is cut off.
+            /// Start even if the end of the AOF is truncated, with the data before that point.
             aof_load_truncated: bool = true, YesNo, AtRuntime;
 
             /// Rewrite the append-only file as a snapshot, which is smaller and loads faster.
             aof_use_rdb_preamble: bool = true, YesNo, AtRuntime;
 
-            /// Note the time in the append-only file, so that it can be cut at a point in time.
+            /// Write timestamps to the AOF, so that it can be truncated to a point in time.
             aof_timestamp_enabled: bool = false, YesNo, AtRuntime;
 
             /// Sync an append-only file to the disk while it is rewritten, not all of it at the
             /// end.
             aof_rewrite_incremental_fsync: bool = true, YesNo, AtRuntime;
 
-            /// Keep append-only files that a rewrite made superfluous.
+            /// Keep the AOF files that a rewrite has made obsolete.
             aof_disable_auto_gc: bool = false, YesNo, AtRuntime;
         } }
     };

@@ -14,7 +14,7 @@ choices! {
 
     /// How a log line is written.
     pub enum LogFormat {
-        /// For people.
+        /// Human-readable text.
         Text = "text" | "legacy",
         /// One JSON object per line.
         Json = "json",
@@ -22,7 +22,7 @@ choices! {
         Logfmt = "logfmt",
     }
 
-    /// Who started the process and wants to hear that it is ready.
+    /// The service manager to notify of readiness.
     pub enum Supervised {
         Upstart = "upstart",
         Systemd = "systemd",
@@ -40,14 +40,15 @@ macro_rules! process {
             /// How many databases SELECT chooses from. A cluster has only database 0.
             databases: u32 = 16, Int(1..=256), AtStart;
 
-            /// The working directory, in which all files without a path are.
+            /// The working directory, against which relative file names are resolved.
             dir: Vec<u8> = text("."), Text, AtRuntime + PROTECTED;
 
             /// Run in the background. This applies only if the program is started under a name of
             /// Redis or Valkey, such as `redis-server`, and no supervisor is waiting for it.
             daemonize: bool = false, YesNo, AtStart;
 
-            /// Whom to tell that the server is ready. `auto` looks at the environment.
+            /// The service manager to notify when the server is ready. `auto` detects it from the
+            /// environment.
             supervised: Supervised = Supervised::No, Choice, AtStart;
 
             /// A file to write the process id to; empty for none.
@@ -62,7 +63,7 @@ macro_rules! process {
             /// How log lines are written.
             log_format: LogFormat = LogFormat::Text, Choice, AtStart + OURS;
 
-            /// How often a second background work is looked for.
+            /// How many times per second periodic background tasks run.
             hz: u32 = 10, Rounded { accepts: 0..=INT_MAX, to: 1..=500 }, AtRuntime;
 
             /// How long a shutdown waits for replicas that are behind, in seconds. Zero does not
@@ -73,7 +74,7 @@ macro_rules! process {
             /// `force` even if saving failed; several may be given.
             shutdown_on_sigint: ShutdownOn = ShutdownOn::DEFAULT, ShutdownWords, AtRuntime;
 
-            /// What SIGTERM does, in the same words.
+            /// What SIGTERM does. The options are those of `shutdown-on-sigint`.
             shutdown_on_sigterm: ShutdownOn = ShutdownOn::DEFAULT, ShutdownWords, AtRuntime;
         } }
     };

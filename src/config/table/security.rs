@@ -1,4 +1,4 @@
-//! Who may connect and what may be done.
+//! Security settings: authentication, ACL and protected commands.
 
 use crate::config::kind::choices;
 
@@ -17,11 +17,11 @@ choices! {
         ResetChannels = "resetchannels",
     }
 
-    /// Whose serialised values are checked in depth before they are accepted.
+    /// The values of `sanitize-dump-payload`.
     pub enum SanitizeDump {
         No = "no",
         Yes = "yes",
-        /// Those of clients, but not those of snapshots and of the primary.
+        /// Payloads from clients, but not those from snapshots or the primary.
         Clients = "clients",
     }
 }
@@ -31,25 +31,27 @@ macro_rules! security {
         $crate::config::declare::collect! { $done $later "Security" {
             /// The default user's password; empty for none.
             ///
-            /// It counts unless a line of `aclfile`, or a `user` line, names the default user.
+            /// It is ignored if `aclfile` or a `user` line declares the default user.
             requirepass: Option<Vec<u8>> = None, OptionalText, AtRuntime + SENSITIVE;
 
-            /// The file that holds the users; empty when they stand in this file as `user` lines.
+            /// The ACL file. Leave it empty if the users are declared by `user` lines.
             aclfile: Vec<u8> = Vec::new(), Text, AtStart;
 
             /// Which channels a new user may use.
             acl_pubsub_default: PubsubDefault = PubsubDefault::ResetChannels, Choice, AtRuntime;
 
-            /// How many refusals ACL LOG remembers.
+            /// How many entries ACL LOG keeps.
             acllog_max_len: u64 = 128, Int(0..=i64::MAX), AtRuntime;
 
-            /// Who may use DEBUG.
+            /// The connections that may use DEBUG.
             enable_debug_command: EnableFor = EnableFor::Nobody, Choice, AtStart;
 
-            /// Who may change settings that decide which files are written, such as `dir`.
+            /// The connections that may change settings that decide which files are written, such
+            /// as `dir`.
             enable_protected_configs: EnableFor = EnableFor::Nobody, Choice, AtStart;
 
-            /// Whose serialised values are checked in depth before they are accepted.
+            /// In Redis: which serialized values are validated in depth. redpoll ignores this
+            /// setting and always validates them.
             sanitize_dump_payload: SanitizeDump = SanitizeDump::No, Choice, AtRuntime;
 
             /// A user: its name, then its rules. One line for each.

@@ -4,7 +4,7 @@ use std::{env, fs};
 use super::super::docs;
 use super::*;
 
-/// The files in the tree are what the table prints. `REDPOLL_REGEN=1` writes them.
+/// The checked-in files match what the table generates. `REDPOLL_REGEN=1` updates them.
 #[test]
 fn generated_files_are_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -21,7 +21,7 @@ fn generated_files_are_up_to_date() {
 }
 
 #[test]
-fn the_example_says_the_defaults() {
+fn example_file_shows_the_defaults() {
     let mut said = Vec::new();
     for line in docs::example().lines() {
         let line = line.trim_start_matches("# ");

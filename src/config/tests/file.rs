@@ -31,7 +31,7 @@ fn lines_are_directives_comments_or_blank() {
 }
 
 #[test]
-fn comments_behind_values_are_passed_over_where_they_are_sure_to_be_some() {
+fn unambiguous_trailing_comments_are_ignored() {
     check("maxmemory 1mb # it's small", "maxmemory", "maxmemory 1048576");
     check("save 900 1 #often", "save", "save 900 1");
     check("bind 127.0.0.1 # here", "bind", "bind 127.0.0.1");
@@ -57,7 +57,7 @@ fn a_file_overrides_users_and_names_of_the_files_that_it_includes() {
 }
 
 #[test]
-fn save_lines_add_up_and_start_over() {
+fn save_lines_accumulate_and_reset() {
     check("save 1 1\nsave 2 2 3 3", "save", "save 1 1 2 2 3 3");
     check("save \"900 1\"", "save", "save 900 1");
     check("save 1 1\nsave \"\"\nsave 3 3", "save", "save 3 3");
@@ -115,7 +115,7 @@ fn includes_are_read_in_place_and_end_at_a_depth() {
 }
 
 #[test]
-fn users_and_renamed_commands_are_kept_for_others() {
+fn user_and_rename_command_lines_are_stored_verbatim() {
     let file = "user bob on >p ~* +@all\nrename-command CONFIG \"\"\nuser al off";
     let settings = read(file).expect("valid").settings;
     assert_eq!(settings.user.len(), 2);
@@ -124,7 +124,7 @@ fn users_and_renamed_commands_are_kept_for_others() {
 }
 
 #[test]
-fn command_lines_are_sorted_as_redis_server_does() {
+fn command_lines_are_parsed_as_redis_server_does() {
     let check = |arguments: &[&str], expect: Result<&str, &str>| {
         let sorted = Arguments::sort(arguments);
         let file = sorted.file.iter().map(|_| part("hz 7\nsave 1 1"));

@@ -43,7 +43,7 @@ fn read(text: &str) -> Result<Loaded, LoadError> {
     })
 }
 
-/// Plausible values and rubbish, for random settings.
+/// Valid and invalid values, for random settings.
 const VALUES: [&str; 24] = [
     "yes",
     "no",
@@ -81,7 +81,7 @@ fn random_settings(rng: &mut Rng) -> Settings {
             0 => vec![value.as_bytes()],
             _ => value.split(' ').map(str::as_bytes).collect(),
         };
-        // Rubbish is refused, which leaves the settings as they were.
+        // An invalid value is rejected and leaves the settings unchanged.
         let _ = setting.read(&mut settings, &words, Source::FirstLine);
     }
     settings

@@ -50,7 +50,7 @@ fn refusals_are_those_of_redis() {
 }
 
 #[test]
-fn several_are_changed_all_or_none() {
+fn several_settings_change_atomically() {
     let mut settings = Settings::default();
     let before = settings.clone();
     let bad: [(&[u8], &[u8]); 2] = [(b"hz", b"20"), (b"timeout", b"x")];
@@ -70,7 +70,7 @@ fn an_alias_is_not_a_duplicate_of_its_name() {
 }
 
 #[test]
-fn protected_settings_open_to_whom_the_file_says() {
+fn protected_settings_follow_enable_protected_configs() {
     let may = |mode: &str, caller| {
         let loaded = read(&format!("enable-protected-configs {mode}")).expect("a valid file");
         let mut settings = loaded.settings;

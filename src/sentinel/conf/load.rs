@@ -41,11 +41,12 @@ impl Directive {
 }
 
 impl Machine {
-    /// The sentinel that the lines of a file describe. Without an id it gets one; its first step
-    /// saves that.
+    /// Builds a sentinel from its directives. If they have no ID, it generates one, which its first
+    /// step saves.
     ///
     /// # Errors
-    /// [`ConfError`] for the first line that is wrong.
+    ///
+    /// [`ConfError`] for the first invalid line.
     pub fn load(
         directives: &[Directive],
         environment: Environment,
@@ -248,7 +249,7 @@ fn raise(epoch: &mut Epoch, value: &[u8]) -> Result<(), Mistake> {
     Ok(())
 }
 
-/// A group under a name that is free. Hellos are separated by commas and events by blanks, so a
+/// Creates a group with an unused name. Hellos are separated by commas and events by spaces, so a
 /// name can contain neither.
 pub(in crate::sentinel) fn new_group(
     cx: &mut Context,

@@ -1,5 +1,5 @@
-//! The lines of a configuration file that begin with `sentinel`: what operators set, and what a
-//! sentinel has to remember. It writes them into the same file.
+//! The `sentinel` directives of a configuration file: the operator's options, and the state that a
+//! sentinel saves in the same file.
 
 mod id;
 mod load;
@@ -34,13 +34,13 @@ pub enum Source {
 /// One line, without the word `sentinel`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directive {
-    /// Its number in the file, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
     pub source: Source,
     pub words: Vec<Vec<u8>>,
 }
 
-/// What is wrong with a line.
+/// The error in one directive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mistake {
     #[error("Unrecognized sentinel configuration statement.")]
@@ -73,7 +73,7 @@ pub enum Mistake {
     Value(&'static str),
 }
 
-/// A mistake and the line that it is in.
+/// An invalid directive, with its line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{mistake}")]
 pub struct ConfError {
@@ -81,10 +81,11 @@ pub struct ConfError {
     pub mistake: Mistake,
 }
 
-/// The directives in a file's text.
+/// Parses the directives in a file's text.
 ///
 /// # Errors
-/// If the quotes of one are not balanced.
+///
+/// If a directive has unbalanced quotes.
 pub fn directives(text: &[u8]) -> Result<Vec<Directive>, ConfError> {
     let mut found = Vec::new();
     for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
@@ -100,8 +101,8 @@ pub fn directives(text: &[u8]) -> Result<Vec<Directive>, ConfError> {
     Ok(found)
 }
 
-/// The words of a line after `sentinel`; `None` if it is another line. A comment may follow, but
-/// for secrets, which may hold any character.
+/// The arguments of a line after `sentinel`; `None` for any other line. A trailing comment is
+/// allowed, except after secrets, which may contain any character.
 fn split(line: &[u8]) -> Option<Result<Vec<Vec<u8>>, Mistake>> {
     let mut bare = line.trim_ascii().split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     if !bare.next()?.eq_ignore_ascii_case(b"sentinel") {
@@ -138,7 +139,7 @@ impl Machine {
         self.cx.globals.log_level = level;
     }
 
-    /// Everything that the file has to say, as lines of it.
+    /// The sentinel's options and state, as lines of a configuration file.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let globals = &self.cx.globals;
@@ -157,7 +158,7 @@ impl Machine {
     }
 }
 
-/// Joins words into a line that reads as the same words.
+/// Joins arguments into a line, quoted so that it parses back to the same arguments.
 fn line(words: &[&[u8]]) -> String {
     let mut line = String::from("sentinel");
     for word in words {
@@ -168,7 +169,7 @@ fn line(words: &[&[u8]]) -> String {
 }
 
 impl Group {
-    /// What is to be known of the group after a restart.
+    /// Appends the lines that restore the group after a restart.
     fn lines(&self, cx: &Context, lines: &mut Vec<String>) {
         let name = &*name_bytes(&self.name);
         let primary = self.address();

@@ -1,17 +1,18 @@
-//! Carrying a sentinel's lines into the text of its file, whose other lines and comments stay.
+//! Rewriting of the `sentinel` lines in a configuration file. Other lines and comments are kept.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::super::options::{GlobalOption, Globals, GroupOption, Options};
 use super::{Directive, line, split};
 
-/// The line that those stand under for which there was no place.
+/// The line that precedes the appended lines.
 const MARKER: &str = "# Written by the sentinel";
 
 /// The arguments of a line after `sentinel`.
 type Words = Vec<Vec<u8>>;
 
-/// The text with `lines` in it, and no others of a sentinel, but for those that say a default.
+/// Returns the text with `lines` as its `sentinel` lines. Other `sentinel` lines are removed,
+/// unless they set a default value.
 ///
 /// `given` are the directives that the next start reads from other sources, such as included files.
 /// An option that they set is written only if its value has changed since, and then at the end of

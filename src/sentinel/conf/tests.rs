@@ -16,7 +16,7 @@ fn load(text: &str) -> Result<Machine, ConfError> {
 }
 
 #[test]
-fn what_is_written_is_read_back_whatever_the_order() {
+fn saved_lines_load_in_any_order() {
     let text = format!(
         "port 1\nsentinel known-replica m 10.0.0.2 6380 # the second\n\
          sentinel auth-pass m \"a # b\"\nsentinel config-epoch m 3\nsentinel leader-epoch m 4\n\
@@ -43,7 +43,7 @@ fn what_is_written_is_read_back_whatever_the_order() {
 }
 
 #[test]
-fn mistakes_are_named_as_a_redis_sentinel_names_them() {
+fn errors_match_redis_sentinel() {
     let monitor = "sentinel monitor m 127.0.0.1 6379 1\n";
     let cases = [
         ("sentinel foo m 1", "Unrecognized sentinel configuration statement."),
@@ -85,7 +85,7 @@ fn rewrite(text: &[u8], lines: &[String]) -> Vec<u8> {
 }
 
 #[test]
-fn a_file_keeps_its_comments_and_gets_what_is_new() {
+fn rewrite_keeps_comments_and_appends_new_lines() {
     let text = "# mine\nport 26379\nsentinel monitor m 10.0.0.1 6379 2 # the shop's\n\
                 sentinel parallel-syncs m 1\nsentinel known-replica m 10.0.0.2 6379\n\
                 sentinel down-after-milliseconds gone 5\n# end\n";
