@@ -1,4 +1,4 @@
-//! What changes the users, or needs the system: all of it is the control plane's to do.
+//! ACL subcommands that change users or need the operating system. The control plane runs them.
 
 use crate::acl::DEFAULT_USER;
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -6,7 +6,7 @@ use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::Request;
 use crate::state::control::{AclRequest, Secrets};
 
-/// What all of these are but GENPASS.
+/// The flags of these subcommands, except GENPASS.
 pub(super) const FLAGS: Flags =
     Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
@@ -123,7 +123,7 @@ pub const ACL_GENPASS: Command = Command::new(
     acl_genpass,
 );
 
-/// Bits of a password unless told otherwise, and at most.
+/// The default and the maximum number of bits of a password.
 const PASSWORD_BITS: i64 = 256;
 const PASSWORD_BITS_MAX: i64 = 4096;
 

@@ -1,4 +1,4 @@
-//! ACL DRYRUN: would it be allowed?
+//! ACL DRYRUN: checks a user's permissions for a command without running it.
 
 use super::change::FLAGS;
 use crate::acl::Denied;

@@ -1,10 +1,10 @@
-//! ACL LOG: what was refused lately.
+//! ACL LOG: recent denials.
 
 use super::change::FLAGS;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group};
 
-/// Entries shown unless told otherwise.
+/// The default number of entries shown.
 const SHOWN: usize = 10;
 
 pub const ACL_LOG: Command = Command::new(

@@ -1,4 +1,4 @@
-//! ACL: users and what they may do.
+//! The ACL commands: users and their permissions.
 
 mod change;
 mod dryrun;

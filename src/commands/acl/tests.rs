@@ -1,4 +1,4 @@
-//! Users in a server: what they are refused, and what is written down of it.
+//! Tests of ACL denials and the ACL log in a server.
 
 use crate::config::Settings;
 use crate::engine::testing::Local;
@@ -6,7 +6,7 @@ use crate::resp::Value;
 use crate::state::Request;
 use crate::state::control::AclRequest;
 
-/// A connection that is served by the control plane as far as users are concerned.
+/// A connection of a user with these rules.
 fn with_user(rules: &str) -> Local {
     let mut local = Local::default();
     set_user(&local, rules);
@@ -14,7 +14,7 @@ fn with_user(rules: &str) -> Local {
     local
 }
 
-/// Does what ACL SETUSER u has the control plane do.
+/// Applies rules to user `u`, as the control plane does for ACL SETUSER.
 fn set_user(local: &Local, rules: &str) {
     let settings = Settings::default();
     let new = local.server.acl.new_users(&settings);
@@ -96,7 +96,7 @@ fn a_transaction_is_checked_when_it_is_queued_and_when_it_runs() {
     assert_eq!(log, expected.map(|(object, count)| (object.to_owned(), "multi", count)));
 }
 
-/// Permission is asked for before anybody counts ids, or reads options.
+/// Permissions are checked before IDs are counted or options are parsed.
 #[test]
 fn streams_without_ids_need_permission() {
     let refused =
@@ -123,7 +123,7 @@ fn streams_without_ids_need_permission() {
 }
 
 #[test]
-fn whose_user_is_gone_is_disconnected() {
+fn client_of_a_deleted_user_is_disconnected() {
     let mut local = with_user("on nopass +@all");
     local.server.put_users(local.server.acl.users().without(&["u"]).0);
     set_user(&local, "on nopass +@all");
@@ -132,7 +132,7 @@ fn whose_user_is_gone_is_disconnected() {
 }
 
 #[test]
-fn whose_channel_is_lost_is_disconnected() {
+fn subscriber_that_loses_channel_access_is_disconnected() {
     let mut local = with_user("on nopass +@all &a &b");
     local.check("SUBSCRIBE a => [\"subscribe\" \"a\" :1]");
     set_user(&local, "resetchannels &a");
@@ -143,7 +143,7 @@ fn whose_channel_is_lost_is_disconnected() {
 }
 
 #[test]
-fn logins_are_refused_and_written_down() {
+fn failed_logins_are_logged() {
     let mut local = Local::default();
     set_user(&local, ">p");
     local.check(
@@ -168,7 +168,7 @@ fn logins_are_refused_and_written_down() {
 }
 
 #[test]
-fn changes_are_asked_of_the_control_plane_and_leave_no_secrets_in_a_log() {
+fn changes_go_to_the_control_plane_and_leave_no_secrets_in_a_log() {
     let mut local = Local::default();
     local.feed(b"ACL SETUSER u on >secret\r\n");
     let ask = local.asks.take().expect("a request");

@@ -1,4 +1,4 @@
-//! EVAL and its kin: running a script.
+//! EVAL, EVALSHA and their read-only variants.
 
 use std::sync::Arc;
 
@@ -102,9 +102,9 @@ pub const EVALSHA_RO: Command = Command::new(
 
 const UNKNOWN: CmdError = CmdError::text("NOSCRIPT No matching script. Please use EVAL.");
 const SHA_DIGITS: usize = 40;
-/// Above every digit's value.
+/// A marker for a character that is not a hexadecimal digit.
 const NO_DIGIT: u8 = 16;
-/// What each character is worth as a hexadecimal digit.
+/// The value of each character as a hexadecimal digit.
 const DIGITS: [u8; 256] = {
     let mut values = [NO_DIGIT; 256];
     let mut value = 0;
@@ -152,7 +152,7 @@ fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResul
     result
 }
 
-/// Whether a request by a script's digest takes no longer than an ordinary command.
+/// Whether the request names, by its SHA, a script that is as fast as an ordinary command.
 pub fn is_quick(server: &Server, request: RawRequest<'_>) -> bool {
     let sha = request.get(1).and_then(parse_sha);
     sha.is_some_and(|sha| server.scripts.is_quick(&sha))
@@ -176,7 +176,7 @@ fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResu
     result
 }
 
-/// Compiles a script that is new, and keeps it if that succeeds.
+/// Compiles a new script, and adds it to the script cache if that succeeds.
 pub(super) fn learn(
     cx: &Ctx<'_>,
     interpreter: &mut Interpreter,
@@ -190,7 +190,7 @@ pub(super) fn learn(
     Ok(cx.server.scripts.keep(script, is_loaded, cx.now))
 }
 
-/// Runs a script that is known.
+/// Runs a cached script.
 fn run_script(
     cx: &mut Ctx<'_>,
     args: &Args<'_>,

@@ -1,7 +1,8 @@
-//! The command flags that a script's own flags stand for.
+//! Command flags derived from a script's own flags.
 //!
-//! EVAL and FCALL may do anything, so their declarations say little. A script with a `#!lua` line
-//! and every function say whether they write. Pauses, redirects and refusals go by that.
+//! EVAL and FCALL may do anything, so their declared flags are of little use. A script with a
+//! shebang, and every function, declares whether it writes. Pauses, redirects and admission checks
+//! use that declaration.
 
 use super::eval::parse_sha;
 use crate::commands::Registered;
@@ -14,7 +15,7 @@ use crate::state::Server;
 /// is unknown or declares nothing leaves the command's flags as they are.
 pub fn of_request(server: &Server, command: &Registered, request: RawRequest<'_>) -> Flags {
     let script = request.get(1).filter(|_| command.flags.contains(Flags::NO_MANDATORY_KEYS));
-    // The declaration of the first argument says how it names the script.
+    // The first argument's declaration shows how it identifies the script.
     let declared = script.zip(command.spec.args.first()).and_then(|(script, arg)| match arg.name {
         "script" => header::read(script).ok().map(|(flags, _)| flags),
         "sha1" => server.scripts.flags(&parse_sha(script)?),

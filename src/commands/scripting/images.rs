@@ -1,12 +1,11 @@
-//! What keys were before a script changed them.
+//! The undo log of a script: its keys' values before it changed them.
 //!
-//! A script that works beside others has only the locks of the keys that it declares. When it wants
-//! others after it has written, it cannot wait for them: who has them may wait for its own. So what
-//! it has changed is put back, which nobody has seen, and it starts anew with the keyspace to
-//! itself.
+//! A script that runs concurrently with other clients holds only the locks of its declared keys. If
+//! it needs other keys after it has written, waiting for them could deadlock. So its writes, which
+//! no client has seen, are rolled back, and it is retried under the exclusive lock.
 //!
-//! What was changed and what puts it back both go to replicas and the append-only file, as one
-//! unit: so keys that were found expired on the way are removed there, too.
+//! The writes and their rollback are both propagated to replicas and the AOF, as one MULTI/EXEC
+//! block, so that keys which the script found expired are removed there too.
 
 use smallvec::SmallVec;
 
@@ -14,9 +13,10 @@ use crate::commands::{Ctx, Followers};
 use crate::keyspace::{Entry, Key};
 use crate::persist::rdb::{Object, dump};
 
-/// Elements of a collection that are copied; a script that changes a larger one starts anew before.
+/// The most elements of a collection that is copied. A script is retried before it changes a larger
+/// one.
 const ELEMENTS_MAX: usize = 256;
-/// Bytes likewise.
+/// The most bytes of a collection that is copied.
 const BYTES_MAX: usize = 16 * 1024;
 
 /// One key before its first change.
@@ -26,20 +26,21 @@ struct Image {
     entry: Option<Entry>,
 }
 
-/// Those of one script.
+/// The undo log of one script.
 #[derive(Default)]
 pub struct Images {
     taken: SmallVec<[Image; 1]>,
 }
 
 impl Images {
-    /// Keeps what a key is now, unless that was done; false if it is too large to copy.
+    /// Records a key's current value, unless it is already recorded. Returns false if the value is
+    /// too large to copy.
     #[must_use]
     pub fn take(&mut self, cx: &mut Ctx<'_>, db: u8, key: &Key<'_>) -> bool {
         if self.taken.iter().any(|image| image.db == db && *image.name == *key.bytes) {
             return true;
         }
-        // An expired one goes first, so that others are told.
+        // An expired key is deleted first, so that its expiry is propagated.
         let entry = match cx.db.exists(key).then(|| cx.db.peek(key)).flatten() {
             Some(entry) if entry.string().is_none() => {
                 if entry.elements() > ELEMENTS_MAX || entry.total_bytes() > BYTES_MAX {
@@ -54,7 +55,7 @@ impl Images {
         true
     }
 
-    /// Puts everything back.
+    /// Rolls back all recorded keys.
     pub fn restore(self, cx: &mut Ctx<'_>) {
         for Image { db, name, entry } in self.taken {
             let key = cx.db.key_in(db, &name);
@@ -69,7 +70,7 @@ impl Images {
     }
 }
 
-/// Has replicas and the append-only file put a key back.
+/// Propagates the rollback of one key to replicas and the AOF.
 fn journal(cx: &mut Ctx<'_>, db: u8, key: &Key<'_>, entry: Option<&Entry>) {
     let journal = &mut cx.effects.journal;
     let Some(entry) = entry else {

@@ -1,7 +1,7 @@
-//! Lua scripts and functions: EVAL, FCALL and their kin, SCRIPT and FUNCTION.
+//! Lua scripts and functions: EVAL, FCALL and their variants, SCRIPT and FUNCTION.
 //!
-//! A script runs under the locks of the keys that it declares. If it turns out to need others, what
-//! it has changed is taken back and it starts anew with the keyspace to itself: see [`images`].
+//! A script runs under the locks of its declared keys. If it accesses other keys, its writes are
+//! rolled back and it is retried under the exclusive lock: see [`images`].
 
 mod eval;
 mod fcall;

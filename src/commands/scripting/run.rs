@@ -1,5 +1,4 @@
-//! Running a script or a function for a client: what it may do, where its replies go, and what
-//! becomes of its errors.
+//! Execution of a script or function for a client: admission, replies and error handling.
 
 use super::flags::apply;
 use super::host::Run;
@@ -14,25 +13,25 @@ use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 use crate::state::scripts::Form;
 
-/// What is to run.
+/// A script or function to run.
 pub(super) struct Program<'p> {
     pub form: Form,
-    /// What it says of itself.
+    /// Its declared flags.
     pub flags: ScriptFlags,
     pub habits: &'p Habits,
-    /// The command that runs it lets it read only.
+    /// It is run by a read-only command, such as `EVAL_RO`.
     pub only_reads: bool,
 }
 
-/// What a program is called with.
+/// The keys and arguments of a script call.
 pub(super) struct Words<'a> {
     pub keys: RawRequest<'a>,
     pub args: RawRequest<'a>,
 }
 
 impl<'a> Words<'a> {
-    /// Reads the number of keys, the keys and the other arguments. `bad_number` is said of a number
-    /// that is none.
+    /// Reads the number of keys, the keys and the other arguments. `bad_number` is the error for a
+    /// key count that is not an integer.
     #[inline]
     pub(super) fn read(args: &mut Args<'a>, bad_number: CmdError) -> CmdResult<Words<'a>> {
         let keys = args.int().map_err(|_| bad_number)?;
@@ -46,7 +45,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// What a program that says what it does is asked for, as a command with these flags would be.
+/// Applies the admission checks that a command with the program's declared flags would get.
 fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<()> {
     if flags.contains(ScriptFlags::UNDECLARED) {
         // Such a script cannot have the flag `allow-stale`.
@@ -66,7 +65,7 @@ fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<
     Ok(())
 }
 
-/// What a program has to have before it begins, as far as that is known.
+/// The retry mode that the program's profile calls for before it starts, if any.
 fn preparation(cx: &Ctx<'_>, program: &Program<'_>) -> Option<Anew> {
     if cx.may_leave && program.habits.is_long() {
         return Some(Anew::Apart { work: program.form.into() });
@@ -74,12 +73,12 @@ fn preparation(cx: &Ctx<'_>, program: &Program<'_>) -> Option<Anew> {
     (!cx.db.is_whole() && program.habits.roams()).then_some(Anew::Alone)
 }
 
-/// Whom to tell of an error.
+/// A callback for errors in a reply.
 type OnError<'e> = &'e mut dyn FnMut(&[u8]);
 
-/// Has `work` run a program, unless something speaks against that or it is to have the keyspace to
-/// itself and does not. `work` gets the server, the client's replies, and whom to tell of errors in
-/// them that were not counted when they happened.
+/// Runs a program through `work`, unless a check rejects it or it must first be retried with the
+/// exclusive lock or offloaded. `work` gets the host, the client's reply buffer, and a callback for
+/// errors in the reply that the error statistics do not include yet.
 pub(super) fn run(
     cx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -88,7 +87,7 @@ pub(super) fn run(
     work: impl FnOnce(&mut dyn Host, &mut Encoder, OnError<'_>) -> Result<(), ScriptError>,
 ) -> CmdResult<Reply> {
     check_flags(cx, program.flags, program.only_reads)?;
-    // Where it would wait for everything nobody could tell its client that others are busy.
+    // While waiting for the exclusive lock, the client could not be sent a BUSY error.
     if program.habits.roams() && cx.is_kept_out(Claims::first) {
         return Ok(Reply::Written);
     }
@@ -108,7 +107,7 @@ pub(super) fn run(
         server.stats.count_error(&String::from_utf8_lossy(text));
         stats.errors.add(1);
     };
-    // The client's replies are out of the way of those that the script gets.
+    // Keep the client's replies separate from the replies to the script's commands.
     let mut out = std::mem::take(cx.out);
     let mark = out.mark();
     let (result, anew) = cx.enclose(Within::Script, |cx| {

@@ -1,4 +1,4 @@
-//! SCRIPT: what is known of scripts, and ending one that runs for too long.
+//! SCRIPT: the script cache, and killing a script that runs too long.
 
 use super::eval::{digest, learn, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
@@ -111,7 +111,7 @@ pub const SCRIPT_FLUSH: Command = Command::new(
     flush,
 );
 
-/// Either way others only wait until the scripts are out of reach.
+/// With both SYNC and ASYNC, other clients wait only until the scripts are removed from the cache.
 fn flush(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let is_known = match args.token() {
         None => true,
@@ -136,11 +136,11 @@ pub const SCRIPT_KILL: Command = Command::new(
     |cx, _| kill_form(cx, Form::Script),
 );
 
-/// What SCRIPT KILL and FUNCTION KILL do.
+/// The shared implementation of SCRIPT KILL and FUNCTION KILL.
 pub(super) fn kill_form(cx: &mut Ctx<'_>, form: Form) -> CmdResult<Reply> {
     let threshold = cx.settings.busy_reply_threshold;
     let outcome = cx.server.scripts.kill(cx.now, threshold, form);
-    // One that runs may become one that can be ended.
+    // A running script may yet become killable, so wait for it.
     if outcome == Err(Unkillable::NotBusy) && cx.is_kept_out(Claims::first) {
         return Ok(Reply::Written);
     }

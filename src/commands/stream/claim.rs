@@ -1,4 +1,4 @@
-//! XCLAIM and XAUTOCLAIM: taking over what others have not acknowledged.
+//! XCLAIM and XAUTOCLAIM: transferring pending entries to another consumer.
 
 use super::group::{self, CREATE_CONSUMER_EVENT};
 use super::ids;
@@ -15,11 +15,11 @@ use crate::types::stream::Delivery;
 use crate::types::{Stream, StreamId};
 
 const BAD_COUNT: CmdError = CmdError::text("ERR COUNT must be > 0");
-/// Entries that XAUTOCLAIM claims at most unless COUNT says otherwise, …
+/// The default COUNT of XAUTOCLAIM.
 const COUNT: usize = 100;
-/// … with room for so many ids in what memory can address.
+/// The largest COUNT: this many IDs still fit in the address space.
 const COUNT_MAX: i64 = i64::MAX / 16;
-/// XAUTOCLAIM looks at so many times more entries than it may claim.
+/// XAUTOCLAIM scans at most this many entries per unit of COUNT.
 const LOOKED_AT_PER_CLAIM: usize = 10;
 
 pub const XCLAIM: Command = Command::new(
@@ -54,7 +54,7 @@ pub const XCLAIM: Command = Command::new(
     xclaim,
 );
 
-/// How entries are claimed, and for whom.
+/// The options and the results of one claim command.
 struct Claim<'a> {
     group: &'a [u8],
     consumer: &'a [u8],
@@ -63,15 +63,15 @@ struct Claim<'a> {
     now: Millis,
     /// When the entry counts as delivered.
     delivered: Millis,
-    /// How often it counts as delivered; otherwise once more, unless only ids are asked for.
+    /// RETRYCOUNT: the new delivery count. By default the count is incremented, except with JUSTID.
     retries: Option<u64>,
-    /// Also what is pending for nobody.
+    /// FORCE: also claim entries that are not pending.
     force: bool,
     just_id: bool,
     last_id: Option<StreamId>,
-    /// Whether the consumer was made.
+    /// Whether the consumer was created.
     created: bool,
-    /// What was claimed, and what turned out to be gone.
+    /// The claimed entries. `gone` has those that were found deleted.
     claimed: Vec<(StreamId, Delivery)>,
     gone: Vec<StreamId>,
 }
@@ -122,7 +122,7 @@ impl<'a> Claim<'a> {
                 }
             }
         }
-        // A time before all time or in the future means now.
+        // A negative or future time means now.
         let delivered = delivered.and_then(|at| u64::try_from(at).ok()).map(Millis);
         self.delivered = delivered.filter(|&at| at <= self.now).unwrap_or(self.now);
         Ok(())
@@ -164,7 +164,8 @@ impl<'a> Claim<'a> {
         self.claimed.push((id, delivery));
     }
 
-    /// Reports what was done; `moved`: the group was set forward.
+    /// Reports and propagates the changes. `moved` is set if the group's last delivered ID
+    /// advanced.
     fn report(&self, cx: &mut Ctx<'_>, key: &Key<'_>, group: Position, moved: bool) {
         let reader = Reader { key: key.bytes, group: self.group, consumer: self.consumer };
         cx.propagate_nothing();
@@ -217,8 +218,8 @@ fn xclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let mut claim = Claim::new(name, consumer, min_idle, cx.now);
     claim.read_options(args)?;
-    let mut stream = cx.db.get_mut::<Stream>(&key)?.expect("it is there");
-    let last = stream.group(name).expect("it is there").last_delivered;
+    let mut stream = cx.db.get_mut::<Stream>(&key)?.expect("it was looked up");
+    let last = stream.group(name).expect("it was looked up").last_delivered;
     let further = claim.last_id.filter(|&id| id > last);
     if let Some(id) = further {
         stream.change_group(name, |group| group.last_delivered = id);
@@ -228,7 +229,7 @@ fn xclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         claim.take(&mut stream, id, cx.out);
     }
     cx.out.end_array(begun, claim.claimed.len());
-    let group = stream.group(name).map(position).expect("it is there");
+    let group = stream.group(name).map(position).expect("it was looked up");
     drop(stream);
     claim.report(cx, &key, group, further.is_some());
     Ok(Reply::Written)
@@ -292,7 +293,7 @@ fn xautoclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut claimed = Encoder::new(cx.out.proto());
     let mut looked_at = 0;
     let after = loop {
-        let group = stream.group(name).expect("it is there");
+        let group = stream.group(name).expect("it was looked up");
         let upcoming = next.and_then(|next| group.pending_in(next..=StreamId::MAX).next());
         let Some(id) = upcoming.map(|pending| pending.id) else { break StreamId::MIN };
         let enough = claim.claimed.len() + claim.gone.len() == count;
@@ -303,7 +304,7 @@ fn xautoclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         next = id.next();
         claim.take(&mut stream, id, &mut claimed);
     };
-    let group = stream.group(name).map(position).expect("it is there");
+    let group = stream.group(name).map(position).expect("it was looked up");
     drop(stream);
     write_id(cx.out, after);
     cx.out.array(claim.claimed.len());

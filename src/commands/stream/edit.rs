@@ -1,4 +1,4 @@
-//! Deleting entries, and setting what a stream remembers of its ids.
+//! XDEL and XSETID.
 
 use smallvec::SmallVec;
 

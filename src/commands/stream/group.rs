@@ -1,4 +1,4 @@
-//! XGROUP: making, changing and removing groups and their consumers.
+//! XGROUP: creating, changing and removing consumer groups and their consumers.
 
 use super::ids;
 use crate::base::Millis;
@@ -10,7 +10,7 @@ use crate::spec::{
 };
 use crate::types::{Stream, StreamId, stream};
 
-/// What a new consumer is called to those who listen, whatever made it.
+/// The keyspace event for a new consumer, whichever command created it.
 pub const CREATE_CONSUMER_EVENT: Event = Event::stream("xgroup-createconsumer");
 
 const NO_STREAM: CmdError = CmdError::text(
@@ -29,7 +29,7 @@ const ENTRIES_READ_ARG: Arg = Arg::int("entries_read").token("ENTRIESREAD").opti
 const CONSUMER_ARGS: &[Arg] =
     &[Arg::key("key"), Arg::string("groupname"), Arg::string("consumername")];
 
-/// The error for a group that is not there, or whose stream is not.
+/// The error for a missing group or stream.
 pub fn missing(key: &Key<'_>, group: &[u8], context: &str) -> CmdError {
     let text = b"NOGROUP No such key '";
     let or = b"' or consumer group '";
@@ -47,7 +47,8 @@ pub fn unknown_option(args: &Args<'_>, container: &str) -> CmdError {
     CmdError::unknown_form(container, args.request().arg(1))
 }
 
-/// Notes that a consumer asks its group for something, which is made if it is new; whether it is.
+/// Updates a consumer's seen time, and creates the consumer if it is new. Returns whether it was
+/// new.
 pub fn see(stream: &mut Stream, group: &[u8], consumer: &[u8], now: Millis) -> bool {
     let see = |group: &mut stream::Group| {
         let created = group.add_consumer(consumer, now);
@@ -71,7 +72,7 @@ pub const XGROUP: Command = Command::new(
     xgroup,
 );
 
-/// Reached without a subcommand only, which arity refuses.
+/// Reached only without a subcommand, which the arity check rejects.
 fn xgroup(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }

@@ -1,4 +1,4 @@
-//! Ids as commands take them, in every spelling that Redis lets pass.
+//! Parsing of stream IDs, in every form that Redis accepts.
 
 use crate::base::number::parse_i64;
 use crate::spec::{CmdError, CmdResult};
@@ -9,23 +9,23 @@ pub const INVALID_ID: CmdError =
 const INVALID_START: CmdError = CmdError::text("ERR invalid start ID for the interval");
 const INVALID_END: CmdError = CmdError::text("ERR invalid end ID for the interval");
 
-/// An id's text may have no more bytes.
+/// The longest text of an ID, in bytes.
 const TEXT_MAX: usize = 127;
 
 /// The id that XADD is to give an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
     Exactly(StreamId),
-    /// The next one with this time.
+    /// `ms-*`: the next sequence number of this millisecond.
     At(u64),
-    /// The next one with the present time.
+    /// `*`: the next ID at the current time.
     Next,
 }
 
 /// Reads `ms-seq`; `ms` alone means sequence number 0.
 ///
 /// # Errors
-/// If it is no id.
+/// If it is not an id.
 pub fn read(text: &[u8]) -> CmdResult<StreamId> {
     parse(text, 0).ok_or(INVALID_ID)
 }
@@ -33,7 +33,7 @@ pub fn read(text: &[u8]) -> CmdResult<StreamId> {
 /// The id that XADD's argument asks for.
 ///
 /// # Errors
-/// If it is no id.
+/// If it is not an id.
 #[inline]
 pub fn read_wanted(text: &[u8]) -> CmdResult<Wanted> {
     let text = checked(text).ok_or(INVALID_ID)?;
@@ -49,7 +49,7 @@ pub fn read_wanted(text: &[u8]) -> CmdResult<Wanted> {
 /// The first id of an interval: `-`, `+`, an id, or `(` and one that is not included.
 ///
 /// # Errors
-/// If it is no id, or there is none past the excluded one.
+/// If it is not an id, or there is none past the excluded one.
 pub fn read_start(text: &[u8]) -> CmdResult<StreamId> {
     match text {
         [b'(', id @ ..] => read(id)?.next().ok_or(INVALID_START),
@@ -57,10 +57,11 @@ pub fn read_start(text: &[u8]) -> CmdResult<StreamId> {
     }
 }
 
-/// The last id of an interval; without a sequence number all of its time are meant.
+/// The last ID of an interval. Without a sequence number, it includes the whole millisecond.
 ///
 /// # Errors
-/// If it is no id, or there is none before the excluded one.
+///
+/// If the text is not an ID, or no ID precedes the excluded one.
 pub fn read_end(text: &[u8]) -> CmdResult<StreamId> {
     match text {
         [b'(', id @ ..] => parse(id, u64::MAX).ok_or(INVALID_ID)?.previous().ok_or(INVALID_END),
@@ -85,7 +86,7 @@ fn read_bound(text: &[u8], missing: u64) -> CmdResult<StreamId> {
     }
 }
 
-/// The id, with a sequence number for a text that has none.
+/// Parses an ID. `missing` is the sequence number if the text has none.
 #[inline]
 fn parse(text: &[u8], missing: u64) -> Option<StreamId> {
     let text = checked(text)?;
@@ -104,8 +105,8 @@ fn checked(text: &[u8]) -> Option<&[u8]> {
     Some(text.split(|&byte| byte == 0).next().unwrap_or_default())
 }
 
-/// Half an id. Plain numbers are read strictly; what is none is read again as C's `strtoull` does,
-/// which skips blanks and takes a sign.
+/// Parses one half of an ID. A plain number is parsed strictly; anything else as by C's `strtoull`,
+/// which skips whitespace and accepts a sign.
 #[inline]
 fn half(text: &[u8]) -> Option<u64> {
     match parse_i64(text) {

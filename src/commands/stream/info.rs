@@ -1,4 +1,4 @@
-//! XINFO: what there is to know of a stream, its groups and their consumers.
+//! XINFO: information about a stream, its groups and their consumers.
 
 use super::group::{unknown, unknown_option};
 use super::reply::{write_entries, write_entry, write_id};
@@ -11,7 +11,7 @@ use crate::spec::{
 use crate::types::stream::{self, Consumer, Idempotency, IdmpLimits};
 use crate::types::{Collection, Stream, StreamId};
 
-/// Entries of each list in FULL unless COUNT says otherwise.
+/// The default COUNT of XINFO STREAM FULL, which applies to each list.
 const FULL_COUNT: usize = 10;
 
 pub const XINFO: Command = Command::new(
@@ -28,7 +28,7 @@ pub const XINFO: Command = Command::new(
     xinfo,
 );
 
-/// Reached without a subcommand only, which arity refuses.
+/// Reached only without a subcommand, which the arity check rejects.
 fn xinfo(_: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Err(args.wrong_arity())
 }
@@ -89,7 +89,8 @@ fn xinfo_stream(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Begins a reply of `more` pairs after those that every description of a stream begins with.
+/// Begins a map with the fields common to all forms of XINFO STREAM, to which the caller adds
+/// `more`.
 fn begin(stream: &Stream, more: usize, defaults: IdmpLimits, now: Millis, out: &mut Encoder) {
     let ids = stream.ids();
     let nodes = stream.nodes().len() as i64;

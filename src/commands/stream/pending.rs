@@ -1,4 +1,4 @@
-//! XACK and XPENDING: what a group has been given and has not acknowledged.
+//! XACK and XPENDING: the pending entries list (PEL) of a consumer group.
 
 use super::edit::read_ids;
 use super::{group, ids};
@@ -38,10 +38,10 @@ fn xack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Int(0));
     }
     let ids = read_ids(args)?;
-    let mut stream = cx.db.get_mut::<Stream>(&key)?.expect("it is there");
+    let mut stream = cx.db.get_mut::<Stream>(&key)?.expect("it was looked up");
     let acknowledge =
         |group: &mut stream::Group| ids.into_iter().filter(|&id| group.acknowledge(id)).count();
-    let acknowledged = stream.change_group(name, acknowledge).expect("it is there");
+    let acknowledged = stream.change_group(name, acknowledge).expect("it was looked up");
     drop(stream);
     if acknowledged > 0 {
         cx.noted_by(&key, None, acknowledged);
@@ -86,7 +86,7 @@ pub const XPENDING: Command = Command::new(
     xpending,
 );
 
-/// Which pending entries are asked for.
+/// The filter of the extended form of XPENDING.
 struct Filter<'a> {
     start: StreamId,
     end: StreamId,
@@ -97,7 +97,7 @@ struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// Reads all that follows the group; nothing at all asks for a summary.
+    /// Reads the arguments after the group. `None` if there are none, which requests the summary.
     fn read(args: &mut Args<'a>) -> CmdResult<Option<Filter<'a>>> {
         match args.left() {
             0 => return Ok(None),

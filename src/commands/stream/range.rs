@@ -1,4 +1,4 @@
-//! Looking at entries by their ids.
+//! XLEN, XRANGE and XREVRANGE.
 
 use super::ids;
 use super::reply::write_entries;

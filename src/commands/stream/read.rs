@@ -51,22 +51,23 @@ pub const STREAMS_ARG: Arg =
     Arg::block("streams", &[Arg::key("key").multiple(), Arg::string("id").multiple()])
         .token("STREAMS");
 
-/// A request for entries, its ids not yet read.
+/// A parsed XREAD or XREADGROUP request. Its IDs are still unparsed.
 pub struct Reading<'a> {
-    /// Whose group, and who.
+    /// The group and the consumer.
     pub reader: Option<(&'a [u8], &'a [u8])>,
     pub no_ack: bool,
     /// CLAIM: also take pending entries that have been idle for so many milliseconds.
     pub min_idle: Option<u64>,
     pub count: usize,
-    /// BLOCK: until when to wait, `None` for ever.
+    /// BLOCK: the deadline, or `None` to wait forever.
     pub wait: Option<Option<Millis>>,
     pub streams: SmallVec<[(Key<'a>, &'a [u8]); 4]>,
 }
 
 impl<'a> Reading<'a> {
     /// # Errors
-    /// If an option makes no sense, or a stream has no id.
+    ///
+    /// If an option is invalid, or a stream has no ID.
     pub fn read(args: &mut Args<'a>, now: Millis, by_group: bool) -> CmdResult<Reading<'a>> {
         let (mut count, mut wait, mut reader, mut no_ack) = (usize::MAX, None, None, false);
         let mut min_idle = None;
@@ -114,7 +115,7 @@ impl<'a> Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Waits for new entries if BLOCK says so.
+    /// Blocks the client until new entries arrive, if the request has BLOCK.
     pub fn wait(
         &self,
         cx: &mut Ctx<'_>,
@@ -138,18 +139,19 @@ impl Reading<'_> {
     }
 }
 
-/// When to give up waiting; `None`: never.
+/// Reads the BLOCK timeout as a deadline; `None` means no timeout.
 fn read_timeout(args: &mut Args<'_>, now: Millis) -> CmdResult<Option<Millis>> {
     let millis = args.int().map_err(|_| NO_TIMEOUT)?;
     let millis = u64::try_from(millis).map_err(|_| NEGATIVE_TIMEOUT)?;
     Ok((millis > 0).then(|| Millis(now.0.saturating_add(millis))))
 }
 
-/// Finds the keys as the options are read: a group, say, may be called STREAMS. What makes no sense
-/// has none.
+/// Finds the keys by parsing the options, because a group, for example, may be named STREAMS. An
+/// invalid request has no keys.
 ///
 /// # Errors
-/// If a stream has no id: that is said before anybody asks where the streams are.
+///
+/// If a stream has no ID. This error takes precedence over cluster redirects.
 pub fn find_keys(request: RawRequest<'_>, found: &mut keys::Found) -> CmdResult<()> {
     let mut at = 1;
     while let Some(word) = request.get(at) {
@@ -218,7 +220,7 @@ fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         if cx.skips(key) {
             continue;
         }
-        // Counted a second time, as Redis counts.
+        // This lookup is counted in the statistics a second time, as in Redis.
         let Some(stream) = cx.db.get::<Stream>(key)? else { continue };
         let news = has_news(stream, position, cx.woken_by.is_some());
         let Some(start) = position.next().filter(|_| news) else { continue };
@@ -234,13 +236,13 @@ fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Where to read from so that the last entry comes, or the next one if there is none.
+/// The ID after which a read returns the last entry, or the next entry if the stream is empty.
 fn before_last(stream: &Stream) -> StreamId {
     stream.last().and_then(|entry| entry.id.previous()).unwrap_or(stream.ids().last)
 }
 
-/// The request with ids in place of what stood for them; `+` is the last entry of a stream whenever
-/// it is read.
+/// The request with its special IDs replaced by actual ones. `+` stays, because it means the last
+/// entry at the time of each read.
 fn resolve(request: RawRequest<'_>, positions: &[StreamId]) -> OwnedRequest {
     let others = request.len() - positions.len();
     let mut resolved = OwnedRequest::from_args(request.args().take(others));
@@ -253,8 +255,8 @@ fn resolve(request: RawRequest<'_>, positions: &[StreamId]) -> OwnedRequest {
     resolved
 }
 
-/// Whether a stream has entries after `position`. One who has waited is told of entries that were
-/// added even if they are gone again.
+/// Whether a stream has entries after `position`. For a client that was blocked, entries count even
+/// if they have been deleted since.
 pub fn has_news(stream: &Stream, position: StreamId, has_waited: bool) -> bool {
     match has_waited {
         true => stream.ids().last > position,

@@ -49,12 +49,12 @@ const POSTPONEMENT: u64 = 100;
 /// more often than this.
 const RESCAN_INTERVAL_MIN: u64 = 1000;
 
-/// What to give the consumer of one stream.
+/// The entries to deliver from one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum From {
-    /// `>`: what the group has not had yet.
+    /// `>`: entries not yet delivered to the group.
     New,
-    /// What is pending for the consumer, after this id.
+    /// The consumer's pending entries after this ID.
     History(StreamId),
 }
 
@@ -193,7 +193,7 @@ fn serve(
 ) -> CmdResult<()> {
     let (name, consumer) = reading.reader.expect("reading by group names one");
     let now = cx.now;
-    let mut stream = cx.db.get_mut::<Stream>(key)?.expect("it was there a moment ago");
+    let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
     let created = group::see(&mut stream, name, consumer, now);
     let (mut given, logged) = (Vec::new(), cx.followers.contains(Followers::LOGGED));
     let mut again = idle;
@@ -260,8 +260,8 @@ fn claim(
     }
 }
 
-/// Delivers once more what is pending for a consumer, and gives what that makes of it. Of an entry
-/// that is gone only the id is left.
+/// Delivers a consumer's pending entries again, and returns their updated deliveries. A deleted
+/// entry is written as its ID only.
 fn repeat(
     stream: &mut Stream,
     (name, consumer): (&[u8], &[u8]),

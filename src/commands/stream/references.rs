@@ -1,7 +1,6 @@
-//! KEEPREF, DELREF and ACKED: what becomes of what groups know of entries that are deleted.
+//! KEEPREF, DELREF and ACKED: the treatment of consumer groups' references to deleted entries.
 //!
-//! Replicas and the append-only file get what came of it in commands that every version has: XDEL
-//! and XACK.
+//! The result is propagated as XDEL and XACK, which every version supports.
 
 use std::collections::BTreeMap;
 
@@ -18,20 +17,20 @@ pub const REFERENCES_ARG: Arg = Arg::one_of(
 .since("8.2.0")
 .optional();
 
-/// What is to become of entries that groups have been given, or have yet to be.
+/// The policy for deleting entries that consumer groups have pending or have not yet read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum References {
-    /// They go, and stay pending.
+    /// KEEPREF: the entries are deleted, and stay pending.
     #[default]
     Keep,
-    /// They go, and are pending no more.
+    /// DELREF: the entries are deleted, and removed from the pending entries lists.
     Drop,
-    /// They stay until all groups have acknowledged them.
+    /// ACKED: the entries stay until all groups have acknowledged them.
     Acked,
 }
 
 impl References {
-    /// The option's meaning; the word is in upper case.
+    /// Parses an upper-case option.
     pub fn named(word: &[u8]) -> Option<References> {
         match word {
             b"KEEPREF" => Some(References::Keep),
@@ -42,22 +41,22 @@ impl References {
     }
 }
 
-/// What has gone by its id.
+/// The individual deletions and acknowledgements that a command must propagate.
 #[derive(Default)]
 pub struct Losses {
-    /// Entries of the stream.
+    /// The deleted entries.
     pub deleted: Vec<StreamId>,
-    /// What is pending no more, by group.
+    /// The entries removed from each group's pending entries list.
     forgotten: BTreeMap<Box<[u8]>, Vec<StreamId>>,
 }
 
 impl Losses {
-    /// Has no group wait for the entry any more.
+    /// Removes an entry from the pending entries lists of all groups.
     pub fn forget(&mut self, stream: &mut Stream, id: StreamId) {
         stream.forget(id, |group| self.acknowledged(group, id));
     }
 
-    /// Notes that an entry is pending no more.
+    /// Records that an entry is no longer pending in a group.
     pub fn acknowledged(&mut self, group: &[u8], id: StreamId) {
         match self.forgotten.get_mut(group) {
             Some(ids) => ids.push(id),
@@ -70,7 +69,7 @@ impl Losses {
         self.forgotten.values().map(Vec::len).sum()
     }
 
-    /// Call it after what else the command propagates.
+    /// Propagates the changes. Call it after the command's other propagation.
     pub fn propagate(&self, cx: &mut Ctx<'_>, key: &Key<'_>) {
         if !is_logged(cx) {
             return;

@@ -1,4 +1,4 @@
-//! How entries and ids are written.
+//! Encoding of stream entries and IDs in replies.
 
 use crate::commands::bulk_value;
 use crate::resp::{Encoder, Mark, Proto};
@@ -10,7 +10,7 @@ pub fn write_id(out: &mut Encoder, id: StreamId) {
     out.bulk(&id.text());
 }
 
-/// An id and a list of fields and values in turn.
+/// Writes an entry: its ID, and a flat list of fields and values.
 pub fn write_entry(out: &mut Encoder, entry: &Entry<'_>) {
     out.array(2);
     write_id_and_fields(out, entry);
@@ -35,7 +35,7 @@ fn write_id_and_fields(out: &mut Encoder, entry: &Entry<'_>) {
     }
 }
 
-/// As many entries as there are, in a list.
+/// Writes the entries as an array.
 pub fn write_entries<'a>(out: &mut Encoder, entries: impl Iterator<Item = Entry<'a>>) {
     let begun = out.begin_deferred();
     let mut count = 0;
@@ -46,7 +46,7 @@ pub fn write_entries<'a>(out: &mut Encoder, entries: impl Iterator<Item = Entry<
     out.end_array(begun, count);
 }
 
-/// The reply of XREAD: streams by name, a map only where the protocol has one.
+/// The reply of XREAD: entries by stream name, as a map in RESP3 and an array in RESP2.
 pub struct ByStream {
     begun: Mark,
     pub count: usize,

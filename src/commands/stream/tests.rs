@@ -1,11 +1,10 @@
-//! The stream commands in-process, where redis-server 7.0 has something to say that one would not
-//! guess. The expected replies are its own.
+//! In-process tests of the stream commands' edge cases. The expected replies are from Redis 7.0.
 
 use crate::base::Millis;
 use crate::engine::testing::Local;
 
 #[test]
-fn an_added_entry_is_past_all_others() {
+fn new_ids_must_exceed_all_others() {
     Local::default().check(
         "
         XADD x abc f v => -ERR Invalid stream ID specified as stream command argument
@@ -223,7 +222,7 @@ fn groups_are_made_and_removed() {
 }
 
 #[test]
-fn what_is_pending_can_be_taken_over() {
+fn pending_entries_can_be_claimed() {
     Local::default().check(
         "
         XADD x 1-0 a 1 => \"1-0\"

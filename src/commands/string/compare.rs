@@ -1,4 +1,5 @@
-//! Strings that are changed or deleted only if they are what one believes them to be.
+//! Compare-and-set conditions on strings (IFEQ, IFNE, IFDEQ, IFDNE), and the commands for digests
+//! and conditional deletion.
 
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::{Key, StrRef};
@@ -10,17 +11,17 @@ const BAD_CONDITION: CmdError =
     CmdError::text("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ or IFDNE");
 const NO_STRING: CmdError = CmdError::text("ERR A key with a condition must hold a string");
 
-/// What a string is expected to be, or not to be.
+/// A condition on the value of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected<'a> {
     text: &'a [u8],
-    /// Whether the text is the string's digest, not itself.
+    /// Whether `text` is a digest instead of a value.
     is_digest: bool,
     pub equal: bool,
 }
 
 impl<'a> Expected<'a> {
-    /// Reads what follows `word` if that is such a condition; the word is in upper case.
+    /// Reads the condition's value if the upper-case `word` names a condition.
     pub fn take(word: &[u8], args: &mut Args<'a>) -> CmdResult<Option<Expected<'a>>> {
         let (is_digest, equal) = match word {
             b"IFEQ" => (false, true),
@@ -32,7 +33,7 @@ impl<'a> Expected<'a> {
         Ok(Some(Expected { text: args.bytes()?, is_digest, equal }))
     }
 
-    /// Whether a string that is there is as expected.
+    /// Whether an existing string meets the condition.
     pub fn meets(self, value: StrRef<'_>) -> bool {
         let mut digits = itoa::Buffer::new();
         let value = value.text(&mut digits);

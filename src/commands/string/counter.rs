@@ -1,4 +1,4 @@
-//! Strings as numbers.
+//! Counters: INCR, DECR and their variants.
 
 use crate::base::LongDouble;
 use crate::commands::{Args, Command, Ctx, Reply};
@@ -131,7 +131,7 @@ fn incrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-/// Adds to a counter, which starts at 0 and keeps its lifetime.
+/// Adds to a counter. A missing key counts as 0, and an existing key keeps its expiry.
 #[inline]
 fn add(cx: &mut Ctx<'_>, key: &Key<'_>, by: i64) -> CmdResult<Reply> {
     let mut sum = by;

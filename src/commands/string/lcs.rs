@@ -1,4 +1,4 @@
-//! LCS: the longest common subsequence of two values, its length, or where it is in each.
+//! LCS: the longest common subsequence of two strings, its length, or its positions in them.
 
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ pub const LCS: Command = Command::new(
 );
 
 fn lcs(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    // Both are looked up, whatever the first is.
+    // Both keys are looked up, even if the first has the wrong type.
     let (a, b) = (value_of(cx, &args.key()?), value_of(cx, &args.key()?));
     let (a, b) = (a?, b?);
     let options = Options::read(args)?;
@@ -88,9 +88,10 @@ fn value_of(cx: &mut Ctx<'_>, key: &Key<'_>) -> CmdResult<Bytes> {
     Ok(value.map_or_else(Bytes::new, |value| value.to_bytes()))
 }
 
-/// Refuses what a table of 32-bit lengths would be too large for.
+/// Rejects inputs for which Redis' table of 32-bit lengths would exceed the limit.
 ///
-/// Ours is much smaller, but the limit is part of the command, and it bounds the time as well.
+/// redpoll's table is much smaller, but the limit is part of the command, and it also bounds the
+/// time.
 fn check_cost(a: usize, b: usize, limit: u64) -> CmdResult<()> {
     let max = u32::MAX as usize - 1;
     if a >= max || b >= max {
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_is_on_a_table_of_words() {
+    fn limit_applies_to_a_table_of_32_bit_lengths() {
         let mib = 1 << 20;
         for (a, b, expected) in [
             (511, 511, Ok(())),

@@ -144,8 +144,8 @@ fn msetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Flag(true))
 }
 
-/// Reads on what the command depends (whether all of the keys have to exist, or none of them may),
-/// and until when they live.
+/// Reads the condition (`true` for XX: all keys must exist; `false` for NX: none may) and the
+/// expiry.
 fn read_options(args: &mut Args<'_>, cx: &Ctx<'_>) -> CmdResult<(Option<bool>, Lifetime)> {
     let (mut all_exist, mut option) = (None, ExpiryOption::default());
     while let Some(token) = args.token() {
@@ -169,7 +169,7 @@ fn read_options(args: &mut Args<'_>, cx: &Ctx<'_>) -> CmdResult<(Option<bool>, L
     Ok((all_exist, lifetime))
 }
 
-/// Replicas and the append-only file get what every version knows.
+/// Stores all pairs, and propagates them in commands that every version supports.
 fn store_all(
     cx: &mut Ctx<'_>,
     (mut pairs, count): (Args<'_>, usize),

@@ -1,4 +1,4 @@
-//! Strings: bytes, counters and their lifetimes.
+//! String commands: values, counters and their expiry.
 
 mod compare;
 mod counter;
@@ -67,7 +67,7 @@ pub fn write_or_null(out: &mut Encoder, value: Option<StrRef<'_>>) {
     }
 }
 
-/// An argument as a value to store: a big one keeps the block it was received in.
+/// An argument as a value to store. A large one reuses the buffer that it was received in.
 #[inline]
 fn new_value<'a>((bytes, block): (&'a [u8], Option<&'a Arc<Vec<u8>>>)) -> NewStr<'a> {
     match block {

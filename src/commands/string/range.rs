@@ -1,4 +1,4 @@
-//! Ranges with ends that may count from the back: of bytes, or of bits.
+//! Byte and bit ranges whose negative indexes count from the end.
 
 use std::ops::Range;
 
@@ -9,8 +9,8 @@ pub fn resolve(start: i64, end: i64, len: usize) -> Option<Range<usize>> {
     if runs_backwards(start, end) { None } else { clamp(start, end, len) }
 }
 
-/// Whether two ends that both count from the end are the wrong way round. Behind the beginning of
-/// the value they would otherwise both be taken for its first unit.
+/// Whether two negative indexes are in reverse order. If both lie before the start of the value,
+/// clamping would otherwise turn them into its first unit.
 #[must_use]
 pub fn runs_backwards(start: i64, end: i64) -> bool {
     start < 0 && end < 0 && start > end

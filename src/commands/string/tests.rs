@@ -1,11 +1,10 @@
-//! The string commands in-process, where redis-server 7.0 has something to say that one would not
-//! guess. The expected replies are its own.
+//! In-process tests of the string commands' edge cases. The expected replies are from Redis 7.0.
 
 use crate::config::Settings;
 use crate::engine::testing::Local;
 
 #[test]
-fn set_refuses_rivals_but_not_repetition() {
+fn set_rejects_conflicting_options_but_not_repeated_ones() {
     Local::default().check(
         "
         SET k v NX XX => -ERR syntax error
@@ -27,7 +26,7 @@ fn set_refuses_rivals_but_not_repetition() {
 }
 
 #[test]
-fn set_depends_on_what_is_there() {
+fn set_conditions_check_the_existing_key() {
     Local::default().check(
         "
         SET k v XX => nil
@@ -187,7 +186,7 @@ fn lcs_lists_its_matches_from_the_end() {
 }
 
 #[test]
-fn what_is_compared_decides() {
+fn comparison_decides_whether_a_string_changes() {
     Local::default().check(
         "
         SET k w IFEQ v => nil
@@ -213,7 +212,7 @@ fn what_is_compared_decides() {
 }
 
 #[test]
-fn what_was_compared_is_not_compared_again() {
+fn conditions_are_not_propagated() {
     let lines = Local::logged(
         "
         SET s v

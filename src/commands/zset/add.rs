@@ -79,7 +79,7 @@ fn zadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Int(if options.count_changes { changed as i64 } else { added }))
 }
 
-/// How many members an addition has added, and how many it has added or changed.
+/// The number of members added, and the number added or changed.
 pub struct Changes {
     pub added: i64,
     pub changed: usize,
@@ -117,16 +117,16 @@ pub fn add<'m>(
     Ok(Changes { added, changed })
 }
 
-/// When a member's score is set.
+/// The conditions under which a member's score is set.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Condition {
-    /// NX: only if it is no member yet.
+    /// NX: only add new members.
     pub absent: bool,
-    /// XX: only if it is one.
+    /// XX: only update existing members.
     pub present: bool,
-    /// GT: a member's only to a greater one.
+    /// GT: update an existing member only to a greater score.
     pub greater: bool,
-    /// LT: a member's only to a lesser one.
+    /// LT: update an existing member only to a lower score.
     pub less: bool,
 }
 
@@ -140,7 +140,7 @@ impl Condition {
     }
 }
 
-/// What precedes the scores and members.
+/// The options that precede the scores and members.
 struct Options {
     condition: Condition,
     count_changes: bool,
@@ -186,7 +186,7 @@ fn score(args: &mut Args<'_>) -> CmdResult<f64> {
     parse_double(args.bytes()?).ok_or(CmdError::NotFloat)
 }
 
-/// The sorted set to add to; a new one unless only members may be changed.
+/// The sorted set to add to. A missing one is created, except with XX.
 #[inline]
 fn open<'c>(
     cx: &'c mut Ctx<'_>,
@@ -219,14 +219,15 @@ pub const ZINCRBY: Command = Command::new(
 
 fn zincrby(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    // An increment that reads as an option of ZADD is one, and leaves too little.
+    // As in Redis, an increment that is spelled like a ZADD option is parsed as one, which leaves
+    // too few arguments.
     let Options { condition, .. } = Options::read(args)?;
     let (increment, member) = (score(args)?, args.bytes()?);
     add_to(cx, &key, member, increment, condition)
 }
 
-/// Adds to a member's score, that of a new one being 0; replies the sum, or nil if the condition
-/// does not allow it.
+/// Increments a member's score, starting from 0 for a new member. Replies with the sum, or with nil
+/// if the condition is not met.
 fn add_to(
     cx: &mut Ctx<'_>,
     key: &Key<'_>,

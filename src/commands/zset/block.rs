@@ -1,4 +1,4 @@
-//! Taking members out as soon as there are any.
+//! Blocking pops: BZPOPMIN, BZPOPMAX and BZMPOP.
 
 use smallvec::SmallVec;
 
@@ -111,7 +111,7 @@ pub const BZMPOP: Command = Command::new(
 );
 
 fn bzmpop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    // The timeout stands first and is judged last.
+    // The timeout is the first argument, but is validated last.
     let mut timeout = *args;
     args.bytes()?;
     let (mut keyed, many) = read_many(args)?;

@@ -1,4 +1,4 @@
-//! Ends of ranges, as clients write them.
+//! Parsing of range bounds: by score, lexicographic and by rank.
 
 use std::ops::{Bound, Range};
 

@@ -1,4 +1,4 @@
-//! Unions, intersections and differences that are replied.
+//! ZUNION, ZINTER, ZDIFF and ZINTERCARD.
 
 use smallvec::SmallVec;
 
@@ -33,7 +33,7 @@ pub const AGGREGATE: Arg = Arg::one_of(
 .optional();
 const WITH_SCORES: Arg = Arg::word("withscores", "WITHSCORES").optional();
 
-/// Which of the three.
+/// A set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Union,
@@ -41,7 +41,7 @@ pub enum Operation {
     Difference,
 }
 
-/// A request to combine: what to, and how.
+/// A parsed set operation with its inputs and options.
 pub struct Combination<'a> {
     operation: Operation,
     keys: Keys<'a>,
@@ -51,11 +51,11 @@ pub struct Combination<'a> {
 }
 
 impl<'a> Combination<'a> {
-    /// Reads the keys, of which there are `count`, and the options; scores cannot be asked for
-    /// where the result is stored.
+    /// Reads `count` keys and the options. WITHSCORES is not allowed if the result is stored.
     ///
     /// # Errors
-    /// If a key holds neither a set nor a sorted set, or an option makes no sense.
+    ///
+    /// If a key holds neither a set nor a sorted set, or an option is invalid.
     pub fn read(
         cx: &mut Ctx<'_>,
         args: &mut Args<'a>,

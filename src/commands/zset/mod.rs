@@ -1,4 +1,4 @@
-//! Sorted sets: members in order of their scores under one key.
+//! Sorted set commands.
 
 pub mod add;
 mod block;
@@ -58,7 +58,7 @@ pub const COMMANDS: &[&Command] = &[
     &store::ZUNIONSTORE,
 ];
 
-/// One key that is read, and what is in it with it.
+/// The key specification of a command that reads one key and returns its contents.
 const READ: &[KeySpec] = &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))];
 
 /// Begins a list of `count` members. With their scores it is flat in RESP2 and of pairs in RESP3.

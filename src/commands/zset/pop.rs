@@ -1,4 +1,4 @@
-//! Taking the first or last members out.
+//! ZPOPMIN, ZPOPMAX and ZMPOP.
 
 use super::remove::settle;
 use crate::base::number::parse_i64;
@@ -15,7 +15,7 @@ pub const POPPED_FROM: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(Key
 const NO_KEYS: CmdError = CmdError::text("ERR numkeys should be greater than 0");
 const NO_COUNT: CmdError = CmdError::text("ERR count should be greater than 0");
 
-/// Which end members are taken from.
+/// The end from which members are popped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Min,
@@ -88,7 +88,7 @@ fn pop(cx: &mut Ctx<'_>, args: &mut Args<'_>, side: Side) -> CmdResult<Reply> {
         1 => Some(positive(args.bytes()?).ok_or(CmdError::NotPositive)?),
         _ => return Err(CmdError::Syntax),
     };
-    // Without a count the one member is not a list of one, in RESP3 either.
+    // Without a count, the single member is not nested in an array, even in RESP3.
     let pairs = count.is_some() && cx.out.proto() == Proto::Resp3;
     let begin = |out: &mut Encoder, count| out.array(if pairs { count } else { count * 2 });
     let found = take(cx, &key, side, count.unwrap_or(1), pairs, begin)?;
@@ -99,8 +99,8 @@ fn positive(text: &[u8]) -> Option<usize> {
     usize::try_from(parse_i64(text)?).ok()
 }
 
-/// Takes up to `count` members out and writes them, after what `begin` writes; how many. None if
-/// there is no such key.
+/// Pops up to `count` members and writes them after the header that `begin` writes. Returns their
+/// number, or `None` if the key does not exist.
 pub fn take(
     cx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -177,7 +177,7 @@ fn zmpop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::NilArray)
 }
 
-/// What ZMPOP takes from the first key that has anything.
+/// The parsed arguments of ZMPOP.
 #[derive(Clone, Copy)]
 pub struct Many {
     pub keys: usize,
@@ -185,7 +185,7 @@ pub struct Many {
     count: usize,
 }
 
-/// Reads the arguments from the number of keys on; the first of those still stand at the keys.
+/// Reads the arguments from `numkeys` on. The returned `Args` is positioned at the keys.
 pub fn read_many<'a>(args: &mut Args<'a>) -> CmdResult<(Args<'a>, Many)> {
     let keys = positive(args.bytes()?).filter(|&keys| keys > 0).ok_or(NO_KEYS)?;
     let first = *args;
@@ -213,7 +213,8 @@ pub fn read_many<'a>(args: &mut Args<'a>) -> CmdResult<(Args<'a>, Many)> {
     Ok((first, Many { keys, side, count: count.unwrap_or(1) }))
 }
 
-/// Takes members from the first key that has any, and replies the key and them; whether one has.
+/// Pops from the first non-empty key, and replies with the key and the members. Returns whether
+/// there was such a key.
 pub fn take_many(cx: &mut Ctx<'_>, keys: &[Key<'_>], many: Many) -> CmdResult<bool> {
     for key in keys {
         let begin = |out: &mut Encoder, count| {

@@ -1,4 +1,4 @@
-//! What ZRANGE and its kin ask for, and the ranks that answer it.
+//! Range queries of ZRANGE and related commands, and their resolution to ranks.
 
 use std::ops::{Bound, Range};
 
@@ -16,7 +16,7 @@ const LIMIT_BY_RANK: CmdError = CmdError::text(
 const SCORES_BY_LEX: CmdError =
     CmdError::text("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
 
-/// What the ends of a range are.
+/// The kind of a range's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum By {
     Rank,
@@ -24,12 +24,12 @@ pub enum By {
     Lex,
 }
 
-/// What a command's name says already; the rest are options.
+/// The options that a command's name implies. The others may be given as arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Form {
     pub by: Option<By>,
     pub reverse: Option<bool>,
-    /// Whether scores can be asked for: not where the result is stored.
+    /// Whether WITHSCORES is allowed. It is not if the result is stored.
     pub scores: bool,
 }
 
@@ -42,7 +42,7 @@ impl Form {
     }
 }
 
-/// Which members are wanted, in which order.
+/// A parsed range query.
 pub struct Query<'a> {
     wanted: Wanted<'a>,
     reverse: bool,
@@ -145,8 +145,8 @@ impl<'a> Query<'a> {
         let mut copy = Zset::default();
         if let Some(zset) = cx.db.get::<Zset>(key)? {
             let ranks = self.ranks(zset);
-            // Where the scores of -0 that a listpack has no room for are lost is as in Redis, which
-            // knows in advance only of ranks how many they are.
+            // A listpack stores a score of -0 as 0. As in Redis, the result skips the listpack
+            // encoding only for a range by rank, whose size is known in advance.
             if matches!(self.wanted, Wanted::Ranks(..)) && ranks.len() > limits.zset.entries {
                 copy.begin_big(ranks.len(), &limits);
             }

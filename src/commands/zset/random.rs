@@ -1,4 +1,4 @@
-//! Members by chance.
+//! ZRANDMEMBER.
 
 use super::{READ, begin, put};
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};

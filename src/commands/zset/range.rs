@@ -1,4 +1,4 @@
-//! Members between two ranks, scores or members, from either end.
+//! ZRANGE and related commands: ranges by rank, score or member, in either direction.
 
 use super::query::{By, Form, Query};
 use super::{READ, store};
@@ -14,7 +14,7 @@ const LIMITED: &str = "O(log(N)+M) with N being the number of elements in the so
     the number of elements being returned. If M is constant (e.g. always asking for the first 10 \
     elements with LIMIT), you can consider it O(log(N)).";
 
-/// What the declarations of all that only read share.
+/// The shared declaration of the read-only range commands.
 const READS: CommandSpec = CommandSpec {
     group: Group::SortedSet,
     arity: Arity::AtLeast(4),

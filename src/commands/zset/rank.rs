@@ -1,4 +1,4 @@
-//! Where members stand, and how many stand between two bounds.
+//! ZRANK, ZREVRANK, ZCOUNT and ZLEXCOUNT.
 
 use super::{READ, bounds};
 use crate::commands::{Args, Command, Ctx, Reply};

@@ -46,7 +46,7 @@ fn zrem(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Int(removed as i64))
 }
 
-/// Reports that so many members were removed, and deletes the key if those were all.
+/// Reports the removal of members, and deletes the key if the sorted set is now empty.
 pub fn settle(cx: &mut Ctx<'_>, key: &Key<'_>, removed: usize, emptied: bool, event: Event) {
     if removed > 0 {
         cx.changed_by(key, event, removed);
@@ -57,7 +57,7 @@ pub fn settle(cx: &mut Ctx<'_>, key: &Key<'_>, removed: usize, emptied: bool, ev
     }
 }
 
-/// What the declarations of the following share.
+/// The shared declaration of the ZREMRANGE commands.
 const REMOVES_RANGE: CommandSpec = CommandSpec {
     complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the \
         number of elements removed by the operation.",

@@ -1,4 +1,4 @@
-//! Walking a sorted set in steps.
+//! ZSCAN.
 
 use super::READ;
 use crate::commands::scan::{self, Extra};

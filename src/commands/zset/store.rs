@@ -20,8 +20,8 @@ const STORE: &[KeySpec] = &[
     },
 ];
 
-/// Stores a sorted set in place of what was there, or deletes that if it is empty; replies how
-/// many members it has. One change, unless `each` member counts.
+/// Stores a sorted set at `target`, or deletes that key if the set is empty, and replies with the
+/// member count. It counts as one change, or as one per member if `each` is set.
 pub fn put(cx: &mut Ctx<'_>, target: &Key<'_>, zset: Zset, event: Event, each: bool) -> Reply {
     let len = zset.len();
     if len > 0 {
@@ -57,7 +57,7 @@ fn store(
     Ok(put(cx, &target, zset, event, false))
 }
 
-/// What the declarations of the following share.
+/// The shared declaration of the following commands.
 const STORES: CommandSpec = CommandSpec {
     group: Group::SortedSet,
     arity: Arity::AtLeast(4),

@@ -3,7 +3,7 @@
 use crate::engine::testing::Local;
 
 #[test]
-fn options_of_zadd_are_judged_before_scores() {
+fn options_of_zadd_are_validated_before_scores() {
     let mut local = Local::default();
     local.check(
         "
@@ -188,7 +188,7 @@ fn zrange_has_every_form() {
 }
 
 #[test]
-fn what_a_name_says_is_no_option() {
+fn options_implied_by_the_command_name_are_rejected() {
     let mut local = Local::default();
     local.check(
         r#"
@@ -412,7 +412,7 @@ fn infinities_that_cancel_out_are_zero() {
 }
 
 #[test]
-fn random_members_and_steps() {
+fn zrandmember_and_zscan() {
     let mut local = Local::default();
     local.check(
         r#"
@@ -521,7 +521,7 @@ fn sets_and_sorted_sets_are_combined() {
     );
 }
 #[test]
-fn blocking_commands_judge_their_arguments() {
+fn blocking_commands_validate_their_arguments() {
     let mut local = Local::default();
     local.check(
         r#"
@@ -562,7 +562,7 @@ fn an_increment_that_reads_as_an_option_is_one() {
     );
 }
 
-/// What Redis answers to a range by member though scores differ, where it does not hang on chance.
+/// Redis' deterministic replies to a lexicographic range over members with different scores.
 #[test]
 fn a_bound_that_all_members_keep_or_none_counts_in_a_big_set_too() {
     let mut local = Local::default();

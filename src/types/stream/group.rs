@@ -8,9 +8,9 @@ use super::{Ids, StreamId};
 use crate::base::Millis;
 use crate::types::sorted::SortedMap;
 
-/// What a pending entry takes in the two maps that have it, about.
+/// The approximate size of a pending entry in the two maps that index it.
 const PENDING_BYTES: usize = 80;
-/// What a consumer takes besides its name, about.
+/// The approximate size of a consumer, without its name.
 const CONSUMER_BYTES: usize = 160;
 /// [`Slot::consumer`] of an entry that XNACK has released.
 pub(super) const RELEASED: u32 = u32::MAX;
@@ -28,9 +28,9 @@ pub struct Group {
     pub entries_read: Option<u64>,
     pending: SortedMap<StreamId, Slot>,
     consumers: Vec<Option<Consumer>>,
-    /// Places in `consumers` without one.
+    /// The unused indexes of `consumers`.
     free: Vec<usize>,
-    /// Names to places in `consumers`, in the order that replies list them.
+    /// The indexes in `consumers` by name, in the order that replies list them.
     names: BTreeMap<Box<[u8]>, usize>,
     claim_order: Option<Box<ClaimOrder>>,
 }
@@ -39,7 +39,7 @@ pub struct Group {
 #[derive(Clone, Debug)]
 pub struct Consumer {
     name: Box<[u8]>,
-    /// When it last asked for something.
+    /// The time of the consumer's last attempted read or claim.
     pub seen: Millis,
     /// When entries last became pending for it; None if never.
     pub active: Option<Millis>,
@@ -122,7 +122,7 @@ impl Group {
         Group { last_delivered, entries_read, ..Group::default() }
     }
 
-    /// Notes that the group was given the entry `id` of a stream, if that is news to it.
+    /// Advances the group's position to the delivered entry `id`, unless it is already past it.
     pub(super) fn note_read(&mut self, id: StreamId, ids: Ids, len: usize) {
         if id <= self.last_delivered {
             return;
@@ -174,7 +174,7 @@ impl Group {
         true
     }
 
-    /// Removes a consumer and what is pending for it; returns how many entries that were.
+    /// Removes a consumer and its pending entries. Returns the number of those entries.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let place = self.names.remove(name)?;
         let consumer = self.consumers[place].take()?;
@@ -189,9 +189,10 @@ impl Group {
         Some(consumer.pending.len())
     }
 
-    /// Makes an entry pending for a consumer, whoever had it before.
+    /// Makes an entry pending for a consumer, replacing any previous owner.
     ///
     /// # Panics
+    ///
     /// If there is no such consumer.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivery: Delivery) {
         let place = *self.names.get(consumer).expect("an entry is given to a known consumer");
@@ -298,7 +299,7 @@ impl Group {
         self.pending.get(&id).map(|slot| self.describe(id, slot))
     }
 
-    /// Pending entries with ids in a range, ascending, whoever has them.
+    /// The pending entries of all consumers with IDs in a range, ascending.
     pub fn pending_in(
         &self,
         ids: RangeInclusive<StreamId>,

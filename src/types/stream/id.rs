@@ -1,4 +1,4 @@
-//! Entry ids: a time in milliseconds and a number within it.
+//! Stream entry IDs: a time in milliseconds and a sequence number.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -40,7 +40,7 @@ impl StreamId {
         }
     }
 
-    /// As dumps have it: both halves big-endian, so that bytes sort as ids do.
+    /// The RDB encoding: both halves big-endian, so that the bytes sort like the IDs.
     #[must_use]
     pub fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
@@ -52,7 +52,7 @@ impl StreamId {
         StreamId { ms: (both >> 64) as u64, seq: both as u64 }
     }
 
-    /// As it is written.
+    /// The ID as text.
     #[inline]
     #[must_use]
     pub fn text(self) -> IdText {
@@ -64,7 +64,7 @@ impl StreamId {
     }
 }
 
-/// A written id, on the stack.
+/// An ID as text, stored on the stack.
 #[derive(Clone, Copy)]
 pub struct IdText {
     bytes: [u8; IdText::LEN_MAX],
@@ -97,7 +97,7 @@ impl fmt::Display for StreamId {
     }
 }
 
-/// What a stream remembers of the ids that it has had.
+/// A stream's ID metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ids {
     /// The greatest id ever; new ones are greater.
@@ -132,8 +132,8 @@ impl Ids {
         }
     }
 
-    /// Whether an entry from `start` on was deleted on its own, and not trimmed since, so that
-    /// counting ids is no use.
+    /// Whether an entry at or after `start` was deleted individually and not trimmed since. If so,
+    /// entry counts cannot be derived from the counters.
     pub(super) fn has_gap_from(&self, start: StreamId, len: usize) -> bool {
         let max_deleted = self.max_deleted;
         let matters = max_deleted != StreamId::MIN && max_deleted >= self.first;

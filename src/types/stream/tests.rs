@@ -72,7 +72,7 @@ fn the_highest_deleted_id_never_falls() {
 }
 
 #[test]
-fn ids_step_over_their_halves() {
+fn next_and_previous_id_carry_between_halves() {
     assert_eq!(id(1, u64::MAX).next(), Some(id(2, 0)));
     assert_eq!(id(2, 0).previous(), Some(id(1, u64::MAX)));
     assert_eq!((StreamId::MAX.next(), StreamId::MIN.previous()), (None, None));
@@ -107,7 +107,7 @@ fn a_dump_with_wrong_counts_is_refused() {
     assert!(Stream::default().push_node(id(1, 1), b"").is_err());
 }
 
-/// What XINFO and XREADGROUP tell of groups in Redis 7.0.15 with the same commands.
+/// The expected values are those of XINFO and XREADGROUP in Redis 7.0.15 after the same commands.
 #[test]
 fn lags_are_known_until_deletions_hide_them() {
     let limits = limits(100, 4096);

@@ -1,42 +1,43 @@
-//! Trimming: the oldest entries go, with or without regard to what groups still need.
+//! Stream trimming: removal of the oldest entries, optionally sparing those that groups still need.
 
 use super::node::Node;
 use super::{Inner, Stream, StreamId};
 use crate::types::Collection;
 
-/// What a trim leaves.
+/// The entries that a trim keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
-    /// So many of the newest.
+    /// MAXLEN: this many of the newest entries.
     Newest(usize),
-    /// All from this id on.
+    /// MINID: all entries from this ID on.
     From(StreamId),
 }
 
-/// How a trim goes about it.
+/// The parameters of a trim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
     pub keep: Keep,
-    /// Only nodes that can go as a whole are removed: the fast way, which may leave more.
+    /// Remove only whole nodes (`~`), which is fast but may keep more entries.
     pub whole_nodes: bool,
-    /// With whole nodes, at most so many entries; 0: no limit.
+    /// With whole nodes, the most entries to remove; 0 means no limit.
     pub limit: usize,
 }
 
 impl Stream {
-    /// Removes the oldest entries until what is to be kept is left; returns how many.
+    /// Removes the oldest entries down to the threshold, and returns their number.
     pub fn trim(&mut self, trim: Trim) -> usize {
         self.0.trim(trim, None, None)
     }
 
-    /// As [`Stream::trim`], and calls `gone` for every entry that goes.
+    /// As [`Stream::trim`], and calls `gone` for every removed entry.
     pub fn trim_telling(&mut self, trim: Trim, gone: &mut dyn FnMut(StreamId)) -> usize {
         self.0.trim(trim, None, Some(gone))
     }
 
-    /// As [`Stream::trim`], but leaves what some group has not read or not acknowledged yet.
-    /// Returns how many of the oldest have gone; entries behind the first that stays are deleted as
-    /// by [`Stream::remove`], and returned. O(entries up to the last that all groups have read).
+    /// As [`Stream::trim`], but keeps entries that some group has not yet read or acknowledged.
+    /// Returns the number of oldest entries removed, and the IDs of those after the first kept
+    /// entry, which are deleted as by [`Stream::remove`]. O(entries up to the last that all groups
+    /// have read).
     pub fn trim_acknowledged(&mut self, trim: Trim) -> (usize, Vec<StreamId>) {
         let Some(read) = self.0.groups.values().map(|group| group.last_delivered).min() else {
             return (self.trim(trim), Vec::new());
@@ -71,8 +72,8 @@ impl Stream {
         self.0.groups.values().any(|group| group.last_delivered < id) || self.is_pending(id)
     }
 
-    /// The entry is pending for no group any more, be it there or not; `each` gets the names of
-    /// those for which it was. O(groups).
+    /// Removes an entry, whether or not it still exists, from all pending entries lists. Calls
+    /// `each` with the name of every group that had it. O(groups).
     pub fn forget(&mut self, id: StreamId, mut each: impl FnMut(&[u8])) {
         let inner = &mut *self.0;
         for (name, group) in &mut inner.groups {

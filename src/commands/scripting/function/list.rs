@@ -1,4 +1,4 @@
-//! What FUNCTION tells: the libraries, and the function that runs.
+//! FUNCTION LIST and FUNCTION STATS.
 
 use super::BASE;
 use crate::base::glob;

@@ -24,7 +24,8 @@ pub(super) const BASE: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-/// What changes libraries does so while nothing else runs: snapshots have those of one moment.
+/// Commands that change libraries run under the exclusive lock, so that a snapshot sees them at a
+/// single point in time.
 pub(super) const CHANGE: CommandSpec = CommandSpec {
     flags: Flags::WRITE.union(Flags::NO_SCRIPT),
     tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -48,21 +49,22 @@ pub const FUNCTION: Command = Command::new(
 /// A library that takes longer to load is refused.
 const LOAD_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// What a library sees of the server while it is loaded.
+/// The host of a library while it is loaded.
 pub struct Loader {
-    /// When it has to have ended, and how to tell the time.
+    /// The deadline, and the clock to check it against.
     until: Option<(Instant, fn() -> Instant)>,
     is_late: bool,
 }
 
 impl Loader {
-    /// For what is known to load: neither its time nor `script-memory-max` refuses it.
+    /// A loader for libraries that were accepted before. It has no time limit, and ignores
+    /// `script-memory-max`.
     #[must_use]
     pub fn patient() -> Loader {
         Loader { until: None, is_late: false }
     }
 
-    /// For what a client sends.
+    /// A loader for libraries that a client sends.
     pub(super) fn of(cx: &Ctx<'_>) -> Loader {
         let until = (cx.read_clock)() + LOAD_TIME_MAX;
         Loader {
@@ -113,8 +115,8 @@ impl Host for Loader {
     }
 }
 
-/// Puts libraries in the place of all that there are, or adds them if `merges`. Those that do not
-/// load are left out, with a line in the log.
+/// Replaces all libraries, or adds to them if `merges`. A library that fails to load is logged and
+/// skipped.
 pub fn install(server: &Server, sources: &Sources, merges: bool) {
     let mut libraries = server.functions.lock(server.settings.load().script_memory_max);
     if !merges {
@@ -122,7 +124,7 @@ pub fn install(server: &Server, sources: &Sources, merges: bool) {
     }
     for source in sources {
         if let Err(error) = Loader::patient().load(&mut libraries, source, merges) {
-            tracing::error!(%error, "a library of functions does not load");
+            tracing::error!(%error, "failed to load a function library");
         }
     }
     server.functions.publish(&libraries);

@@ -77,7 +77,7 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// RESTORE names a library that is there without quotes.
+/// In the errors of FUNCTION RESTORE, the name of an existing library has no quotes.
 fn restored(error: &CmdError) -> CmdError {
     let text = error.to_string();
     match text.strip_prefix("ERR Library '").and_then(|rest| rest.strip_suffix("' already exists"))

@@ -1,19 +1,19 @@
-//! What replicas and the append-only file get instead of the commands as they were sent: chosen
-//! ids, exact trims, and every delivery as a claim.
+//! Deterministic propagation of stream commands. Replicas and the AOF get explicit IDs, exact
+//! trims, and an XCLAIM for every delivery.
 
 use crate::commands::{Ctx, Followers};
 use crate::keyspace::Key;
 use crate::types::stream::{Delivery, Group, Keep};
 use crate::types::{Collection, Stream, StreamId};
 
-/// An exact trim that removes the oldest entries that another one has.
+/// An exact trim that removes the same oldest entries as the requested trim did.
 pub struct ExactTrim {
     strategy: &'static [u8],
     threshold: Vec<u8>,
 }
 
 impl ExactTrim {
-    /// One that is exact already.
+    /// The form of a trim that is already exact.
     pub fn of(keep: Keep) -> ExactTrim {
         match keep {
             Keep::Newest(count) => ExactTrim::new(b"MAXLEN", count.to_string()),
@@ -21,13 +21,13 @@ impl ExactTrim {
         }
     }
 
-    /// What the oldest entries went by, once the stream is trimmed; `others`: how many went besides
-    /// them.
+    /// The exact trim that reproduces a completed one. `others` is the number of entries that it
+    /// deleted in addition to the oldest.
     pub fn done(keep: Keep, stream: &Stream, others: usize) -> ExactTrim {
         match keep {
             Keep::From(_) if stream.is_empty() => ExactTrim::of(Keep::From(StreamId::MAX)),
             Keep::From(_) if others == 0 => ExactTrim::of(Keep::From(stream.ids().first)),
-            // What is the first now may not have been when only the oldest had gone.
+            // The current first entry may not be the first after removing only the oldest entries.
             Keep::From(_) | Keep::Newest(_) => ExactTrim::of(Keep::Newest(stream.len() + others)),
         }
     }
@@ -66,12 +66,12 @@ pub fn trim(cx: &mut Ctx<'_>, key: &Key<'_>, exact: &ExactTrim) {
     cx.propagate(&words);
 }
 
-/// Whether anybody gets anything: what follows is built only then.
+/// Whether commands are propagated at all. Otherwise the caller need not build them.
 pub fn is_logged(cx: &Ctx<'_>) -> bool {
     cx.followers.contains(Followers::LOGGED)
 }
 
-/// A consumer and where it belongs.
+/// A consumer, with its stream and group.
 #[derive(Clone, Copy)]
 pub struct Reader<'a> {
     pub key: &'a [u8],
@@ -84,7 +84,8 @@ impl Reader<'_> {
         cx.propagate(&[b"XGROUP", b"CREATECONSUMER", self.key, self.group, self.consumer]);
     }
 
-    /// The consumer was given an entry; `last` is the last that its group was given.
+    /// Propagates the delivery of an entry to the consumer. `last` is the group's last delivered
+    /// ID.
     pub fn was_given(self, cx: &mut Ctx<'_>, id: StreamId, delivery: Delivery, last: StreamId) {
         let (id, last) = (id.text(), last.text());
         let mut digits = (itoa::Buffer::new(), itoa::Buffer::new());
@@ -108,12 +109,12 @@ impl Reader<'_> {
         ]);
     }
 
-    /// An entry is pending no more, since it is gone.
+    /// Propagates the removal of a deleted entry from the pending entries list.
     pub fn lost(self, cx: &mut Ctx<'_>, id: StreamId) {
         cx.propagate(&[b"XACK", self.key, self.group, &id.text()]);
     }
 
-    /// The group has come so far.
+    /// Propagates the group's position.
     pub fn moved(self, cx: &mut Ctx<'_>, last: StreamId, entries_read: Option<u64>) {
         let read = entries_read.map_or("-1".to_owned(), |read| read.to_string());
         let words: [&[u8]; 7] = [
@@ -129,7 +130,7 @@ impl Reader<'_> {
     }
 }
 
-/// Where a group stands: the last entry it was given, and how many those were.
+/// A group's position: its last delivered ID, and the number of entries that it has read.
 pub type Position = (StreamId, Option<u64>);
 
 pub fn position(group: &Group) -> Position {

@@ -1,4 +1,4 @@
-//! What the replication log gets of commands that leave something to chance or to the clock.
+//! Tests of the propagated form of nondeterministic stream commands.
 
 use crate::engine::testing::Local;
 
