@@ -8,8 +8,8 @@ use crc_fast::CrcAlgorithm;
 
 use super::object::ValueType;
 use super::{
-    Dialect, Loaded, Object, RdbError, Reader, VERSION_MAX, VERSION_VALKEY, Writer, read_object,
-    write_object,
+    Dialect, Fault, Loaded, Object, RdbError, Reader, VERSION_MAX, VERSION_VALKEY, Writer,
+    read_object, write_object,
 };
 use crate::types::Limits;
 
@@ -78,7 +78,13 @@ pub fn read_unchecked(payload: &[u8], limits: &Limits) -> Result<Loaded, DumpErr
     let mut reader = Reader::new(value);
     reader.dialect = dialect;
     let loaded = reader.byte().and_then(|kind| read_object(&mut reader, kind, limits));
-    loaded.map_err(DumpError::Value)
+    loaded.map_err(|error| match error.fault {
+        // Damaged bytes can look like the start of such a value.
+        Fault::UnsupportedType(_) if error.at < value.len() as u64 => {
+            DumpError::Value(reader.error(Fault::Malformed("value")))
+        }
+        _ => DumpError::Value(error),
+    })
 }
 
 /// The value's bytes and who wrote them, if we know the version.
