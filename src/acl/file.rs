@@ -30,7 +30,6 @@ impl Users {
     /// `password`, if given. All other users get new IDs, even if their names existed before.
     ///
     /// # Errors
-    ///
     /// All errors in the text, on one line.
     pub fn from_text(
         &self,
@@ -81,7 +80,6 @@ impl Users {
     /// Returns the table with the users of redis.conf added. Each line is a name and its rules.
     ///
     /// # Errors
-    ///
     /// The error of the first invalid line.
     pub fn with_lines(
         &self,

@@ -54,7 +54,6 @@ impl Users {
     /// Returns the table with rules applied to a user, which is created if it does not exist.
     ///
     /// # Errors
-    ///
     /// [`SetUserError`] if the name or a rule is invalid.
     pub fn with_rules<R: AsRef<[u8]>>(
         &self,

@@ -11,7 +11,6 @@ use crate::base::{glob, text};
 /// Reads a configuration file.
 ///
 /// # Errors
-///
 /// When it cannot be read.
 pub fn open(path: &Path) -> io::Result<Part> {
     let origin = Origin::File(path.display().to_string());

@@ -111,7 +111,6 @@ pub type Open<'a> = dyn FnMut(&[u8]) -> io::Result<Vec<Part>> + 'a;
 /// Applies the parts to the defaults, in order.
 ///
 /// # Errors
-///
 /// [`LoadError`] for the first invalid line.
 pub fn load(parts: &[Part], open: &mut Open<'_>) -> Result<Loaded, LoadError> {
     read(parts, open, false)

@@ -56,7 +56,6 @@ impl Setting {
     /// Sets the value from the arguments of the directive.
     ///
     /// # Errors
-    ///
     /// [`ValueError`]; `settings` is then unchanged.
     fn read(
         &self,

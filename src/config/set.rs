@@ -76,7 +76,6 @@ impl Settings {
     /// change compares `self` with the previous settings.
     ///
     /// # Errors
-    ///
     /// The error of the first rejected pair; `self` is then unchanged.
     pub fn set(
         &mut self,

@@ -18,11 +18,10 @@ pub struct Replay {
     session: Session,
 }
 
-/// Why a file cannot be read on.
+/// The reason why the replay cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum Stuck {
-    /// A command asked for what no file can give it: an answer of the control plane, a key to wait
-    /// for.
+    /// A command would have to wait, for the control plane or for a key, which a replay cannot do.
     #[error("a command that waits")]
     Waits,
     #[error("{0} does not take such arguments here: a newer server or other settings wrote it")]
@@ -30,19 +29,19 @@ pub enum Stuck {
 }
 
 impl Replay {
-    /// For the thread that has this lane of the gate.
+    /// A replay for the thread that uses shard `lane` of the keyspace lock.
     #[must_use]
     pub fn new(lane: usize, server: Arc<Server>) -> Replay {
         let session = session(&server);
         Replay { worker: Worker::new(lane, server, Rng::from_entropy()), session }
     }
 
-    /// Begins another file: its commands begin in database 0 and outside any transaction.
+    /// Starts the next file, in database 0 and outside any transaction.
     pub fn restart(&mut self) {
         self.session = session(&self.worker.server);
     }
 
-    /// The lane of the gate.
+    /// The replay's shard of the keyspace lock.
     #[must_use]
     pub fn lane(&self) -> usize {
         self.worker.index
@@ -71,7 +70,7 @@ impl Replay {
     /// Runs complete commands.
     ///
     /// # Errors
-    /// If one cannot be run to its end.
+    /// If a command cannot be completed.
     pub fn run(&mut self, commands: &[u8]) -> Result<(), Stuck> {
         self.session.parser().feed(commands);
         loop {
@@ -105,7 +104,7 @@ mod tests {
     use crate::state::conditions::Condition;
 
     #[test]
-    fn nothing_refuses_what_is_replayed() {
+    fn replay_skips_admission_checks() {
         let mut local = Local::default();
         local.server.conditions.set(Condition::LOADING, true);
         local.server.conditions.set(Condition::PAUSE_ALL, true);
@@ -132,9 +131,10 @@ mod tests {
         local.check("EXISTS gone => :0\nDBSIZE => :1\nEXISTS half => :0");
     }
 
-    /// They were set when it had been written, or for others than the one who wrote it.
+    /// The limits may have been lowered after the AOF was written, or not have applied to its
+    /// writer.
     #[test]
-    fn limits_of_clients_are_not_for_the_dataset() {
+    fn replay_ignores_client_request_limits() {
         let settings = Settings {
             proto_max_bulk_len: 1 << 20,
             proto_max_multibulk_len: 1024,

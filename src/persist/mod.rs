@@ -1,4 +1,5 @@
-//! L4: the dataset as bytes. Knows formats and values; no files, no sockets, no clocks.
+//! L4: the persistence formats, RDB and AOF. The code here opens no file or socket and reads no
+//! clock.
 
 pub mod aof;
 pub mod rdb;

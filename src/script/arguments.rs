@@ -28,7 +28,6 @@ impl Frame<'_> {
     }
 
     /// # Errors
-    ///
     /// If the argument is neither a number nor a numeric string.
     #[inline]
     pub fn number_argument(&self, index: usize) -> Result<f64, Raise> {
@@ -45,7 +44,6 @@ impl Frame<'_> {
     /// The integer argument, or `default` if it is missing.
     ///
     /// # Errors
-    ///
     /// As [`Frame::number_argument`].
     pub fn integer_or(&self, index: usize, default: i64) -> Result<i64, Raise> {
         match self.kind(index) {
@@ -57,7 +55,6 @@ impl Frame<'_> {
     /// Checks that the argument is a string. A number is converted in place.
     ///
     /// # Errors
-    ///
     /// If it has another type.
     #[inline]
     pub fn check_string(&self, index: usize) -> Result<(), Raise> {
@@ -74,7 +71,6 @@ impl Frame<'_> {
     /// Ensures that `values` more values fit on the stack.
     ///
     /// # Errors
-    ///
     /// A stack overflow error that names `what`.
     pub fn make_room(&self, values: usize, what: &str) -> Result<(), Raise> {
         match self.reserve(values) && !self.is_deep() {

@@ -90,7 +90,6 @@ impl Interpreter {
     /// Compiles a script, unless it is cached.
     ///
     /// # Errors
-    ///
     /// The compiler's error.
     pub fn compile(&mut self, sha: Sha, body: &[u8]) -> CmdResult<()> {
         self.chunk(sha, body).map(drop)
@@ -123,7 +122,6 @@ impl Interpreter {
     /// error statistics do not include yet.
     ///
     /// # Errors
-    ///
     /// If the script does not compile, or raises an error.
     pub fn run(
         &mut self,

@@ -1,5 +1,5 @@
-//! `redpoll check-rdb FILE`: reads a snapshot as a node would and says what is in it, in the words
-//! of redis-check-rdb.
+//! `redpoll check-rdb FILE`: reads a snapshot as a node would, and reports its contents in the
+//! format of `redis-check-rdb`.
 
 use std::fs::File;
 use std::path::Path;
@@ -11,10 +11,10 @@ use crate::persist::rdb::file::{Loading, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::types::Limits;
 
-/// As many as any node may have.
+/// The largest allowed value of `databases`.
 const DATABASES_MAX: usize = 256;
 
-/// What was seen so far.
+/// A sink that counts and prints the file's contents.
 struct Tally {
     now: Millis,
     offset: u64,

@@ -6,7 +6,6 @@
 //! the target. After any earlier failure, the target drops them and the source keeps serving.
 //!
 //! # Slot ownership
-//!
 //! - The source transfers the slots with one message, the grant. It then serves no command for them
 //!   until it knows the outcome: [`grant`] has the rules.
 //! - The target claims the slots only if the grant arrives soon after its request, and if it

@@ -10,7 +10,6 @@ impl Machine {
     /// Runs a migration subcommand.
     ///
     /// # Errors
-    ///
     /// If the request is invalid in the node's current state.
     pub(in crate::cluster) fn run_migration(
         &mut self,

@@ -60,7 +60,6 @@ pub fn read_start(text: &[u8]) -> CmdResult<StreamId> {
 /// The last ID of an interval. Without a sequence number, it includes the whole millisecond.
 ///
 /// # Errors
-///
 /// If the text is not an ID, or no ID precedes the excluded one.
 pub fn read_end(text: &[u8]) -> CmdResult<StreamId> {
     match text {

@@ -66,7 +66,6 @@ pub struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     /// # Errors
-    ///
     /// If an option is invalid, or a stream has no ID.
     pub fn read(args: &mut Args<'a>, now: Millis, by_group: bool) -> CmdResult<Reading<'a>> {
         let (mut count, mut wait, mut reader, mut no_ack) = (usize::MAX, None, None, false);
@@ -150,7 +149,6 @@ fn read_timeout(args: &mut Args<'_>, now: Millis) -> CmdResult<Option<Millis>> {
 /// invalid request has no keys.
 ///
 /// # Errors
-///
 /// If a stream has no ID. This error takes precedence over cluster redirects.
 pub fn find_keys(request: RawRequest<'_>, found: &mut keys::Found) -> CmdResult<()> {
     let mut at = 1;

@@ -54,7 +54,6 @@ impl<'a> Combination<'a> {
     /// Reads `count` keys and the options. WITHSCORES is not allowed if the result is stored.
     ///
     /// # Errors
-    ///
     /// If a key holds neither a set nor a sorted set, or an option is invalid.
     pub fn read(
         cx: &mut Ctx<'_>,

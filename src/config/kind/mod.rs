@@ -73,14 +73,12 @@ pub trait Kind<T> {
     /// accumulate.
     ///
     /// # Errors
-    ///
     /// [`ValueError`] with Redis' text.
     fn read(&self, words: &[&[u8]], current: &T, source: Source) -> Result<T, ValueError>;
 
     /// Parses the arguments into `value`, which is unchanged after an error.
     ///
     /// # Errors
-    ///
     /// As [`Kind::read`].
     fn update(&self, words: &[&[u8]], value: &mut T, source: Source) -> Result<(), ValueError> {
         *value = self.read(words, value, source)?;

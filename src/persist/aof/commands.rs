@@ -14,16 +14,16 @@ use crate::persist::rdb::{Object, dump};
 use crate::types::stream::{Delivery, Group, Idempotency, StreamId};
 use crate::types::{Collection, Hash, Stream, ValueRef};
 
-/// Elements of one command.
+/// The most elements in one command.
 const ITEMS_MAX: usize = 64;
-/// Output of this length may be taken away before a key is complete.
+/// Output of this length may be flushed before a key is complete.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// Makes commands of entries.
+/// An encoder that turns entries into the commands that recreate them.
 #[derive(Debug, Default)]
 pub struct CommandEncoder {
     out: Vec<u8>,
-    /// The command that is being collected, without its head.
+    /// The encoded arguments of the current command, without its array header.
     words: Vec<u8>,
     count: usize,
 }
@@ -125,7 +125,7 @@ impl CommandEncoder {
         }
         placeholders.for_each(|id| self.placeholder(key, id, pause));
         if stream.is_empty() && deleted.is_empty() {
-            // A stream comes to be by an entry only.
+            // An empty stream is created by adding an entry and trimming it.
             let words: [&[u8]; 7] = [b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"];
             self.words(&words).end(pause);
         }

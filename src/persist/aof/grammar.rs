@@ -1,17 +1,17 @@
-//! One command or annotation at the start of some bytes.
+//! The AOF grammar: parsing of one command or annotation.
 
 use std::ops::Range;
 
 use smallvec::SmallVec;
 
-/// Arguments up to which nothing is allocated.
+/// The number of arguments that need no heap allocation.
 const ARGS_INLINE: usize = 8;
 /// An annotation is not longer than this, its line end included.
 const ANNOTATION_MAX: usize = 1024;
 /// Digits of a count or length, its sign included.
 const DIGITS_MAX: usize = 20;
 
-/// What stands at the start.
+/// A parsed command or annotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     Command(Command),
@@ -19,7 +19,7 @@ pub enum Piece {
     Annotation(usize),
 }
 
-/// A command: where its arguments are.
+/// A parsed command: the positions of its arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
     /// Bytes it takes.
@@ -29,7 +29,7 @@ pub struct Command {
     pub args: SmallVec<[Range<usize>; ARGS_INLINE]>,
 }
 
-/// What is wrong.
+/// The kind of a syntax error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("the end of the file")]
@@ -54,7 +54,7 @@ pub enum Fault {
     Unwritten,
 }
 
-/// What is wrong, and where.
+/// A syntax error with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{fault}")]
 pub struct Flaw {
@@ -63,16 +63,16 @@ pub struct Flaw {
     /// Lines before it.
     pub lines: u64,
     pub fault: Fault,
-    /// All is well as far as the bytes go: there are too few of them.
+    /// The input is valid so far, but incomplete.
     pub is_end: bool,
-    /// Bytes that are missing at least.
+    /// A lower bound on the missing bytes.
     pub missing: u64,
 }
 
-/// Reads what stands at the start of `bytes`, which are not empty.
+/// Parses the command or annotation at the start of `bytes`, which must not be empty.
 ///
 /// # Errors
-/// If there is something else, or not all of it.
+/// If it is invalid or incomplete.
 pub fn piece(bytes: &[u8]) -> Result<Piece, Flaw> {
     match bytes.first() {
         Some(b'*') => command(bytes).map(Piece::Command),
@@ -98,7 +98,7 @@ fn command(bytes: &[u8]) -> Result<Command, Flaw> {
     let mut command = Command { len: 0, lines: 1, args: SmallVec::new() };
     for _ in 0..count {
         let (len, start) = number(bytes, at, b'$', command.lines)?;
-        // Beyond that no length can be added to an offset.
+        // A larger length could overflow when it is added to an offset.
         let Some(len) = usize::try_from(len).ok().filter(|&len| len < usize::MAX / 4) else {
             return Err(bad(at, command.lines + 1, Fault::Length(len)));
         };

@@ -1,24 +1,23 @@
-//! The manifest: which files make up the dataset, in what order they are read, and which are no
-//! longer needed.
+//! The AOF manifest: the files that make up the dataset, their order, and the obsolete files.
 
 use crate::base::words;
 
 /// A longer line is refused, its line end included.
 const LINE_MAX: usize = 1024;
-/// A line has at least these words: `file NAME seq NUMBER type LETTER`.
+/// The fewest tokens in a line: `file NAME seq NUMBER type LETTER`.
 const WORDS_MIN: usize = 6;
 
-/// A line of ours; to others it is a comment.
+/// A marker line of redpoll, which other servers read as a comment.
 const OUTDATED: &[u8] = b"#OUTDATED: a snapshot was saved after these files were last written\n";
 
-/// What a file is for.
+/// The role of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The dataset at some moment.
+    /// The dataset at one point in time.
     Base,
-    /// What changed since.
+    /// The writes since the base.
     Incremental,
-    /// No longer needed; it may be gone.
+    /// An obsolete file, which may already be deleted.
     History,
 }
 
@@ -35,13 +34,13 @@ impl Kind {
 /// One file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Its name inside the folder.
+    /// Its name in the AOF directory.
     pub name: Vec<u8>,
     pub seq: u64,
     pub kind: Kind,
 }
 
-/// Which rule a manifest breaks; the texts are Redis'.
+/// The rule that an invalid manifest violates, with Redis' error text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rule {
     #[error("Found an empty AOF manifest")]
@@ -60,27 +59,27 @@ pub enum Rule {
     Order,
 }
 
-/// Which rule a manifest breaks, and where.
+/// An error in a manifest, with its line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{rule} (line {line})")]
 pub struct ManifestError {
-    /// The first is 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The line as it stands there.
+    /// The text of the line.
     pub text: Vec<u8>,
     pub rule: Rule,
 }
 
-/// See the module's head.
+/// The manifest of a multi-part AOF: its base, incremental and history files.
 ///
 /// # Invariants
-/// Numbers of incremental files ascend; there is at most one base.
+/// The sequence numbers of incremental files ascend. There is at most one base.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     pub base: Option<Part>,
     pub history: Vec<Part>,
     pub increments: Vec<Part>,
-    /// A snapshot is newer: it was saved when nothing was written to these files any more.
+    /// A newer snapshot exists: it was saved after the last write to these files.
     pub is_outdated: bool,
     /// The numbers of the latest base and incremental file.
     base_seq: u64,
@@ -181,7 +180,7 @@ impl Manifest {
         self.base.iter().chain(&self.increments)
     }
 
-    /// The single file of older versions, as the base it becomes.
+    /// A manifest whose base is the single AOF of Redis before 7.0.
     #[must_use]
     pub fn of_old_file(name: &[u8]) -> Manifest {
         let base = Part { name: name.to_vec(), seq: 1, kind: Kind::Base };
@@ -205,7 +204,7 @@ impl Manifest {
         Part { name, seq, kind: Kind::Incremental }
     }
 
-    /// Whether a file may be called so by [`Manifest::next_base`] or [`Manifest::next_increment`].
+    /// Whether [`Manifest::next_base`] or [`Manifest::next_increment`] could generate this name.
     #[must_use]
     pub fn may_name(prefix: &[u8], name: &[u8]) -> bool {
         let rest = name.strip_prefix(prefix).and_then(|rest| rest.strip_prefix(b"."));
@@ -215,15 +214,15 @@ impl Manifest {
         digits > 0 && kinds.contains(&&rest[digits..])
     }
 
-    /// Adds what [`Manifest::next_increment`] named.
+    /// Adds the file that [`Manifest::next_increment`] returned.
     pub fn push_increment(&mut self, part: Part) {
         assert!(part.seq > self.increment_seq, "numbers ascend");
         self.increment_seq = part.seq;
         self.increments.push(part);
     }
 
-    /// Takes a new base in which everything but what the incremental files from number `first` on
-    /// hold has been absorbed: all older files become history.
+    /// Installs a new base that contains everything before incremental file number `first`. All
+    /// older files become history files.
     pub fn rebase(&mut self, base: Part, first: u64) {
         assert!(base.seq > self.base_seq, "numbers ascend");
         (self.base_seq, self.is_outdated) = (base.seq, false);
@@ -233,8 +232,8 @@ impl Manifest {
     }
 }
 
-/// The number that a word begins with, as C's atoll reads it; 0 if there is none, or none could
-/// follow it.
+/// The number at the start of a token, parsed as by C's `atoll`. 0 if there is none, or if it is
+/// too large to be incremented.
 fn leading_number(word: &[u8]) -> u64 {
     let digits = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let number = std::str::from_utf8(&word[..digits]).ok().and_then(|text| text.parse().ok());

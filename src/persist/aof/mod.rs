@@ -1,6 +1,6 @@
-//! The append-only file: which files it consists of, and what stands in them.
+//! The append-only file: its manifest and the format of its files.
 //!
-//! A folder holds a base (the dataset at some moment), the commands that changed it since in one or
+//! A directory holds a base (the dataset at one point in time), the writes since then in one or
 //! several incremental files, and a [`Manifest`] that says which they are and in what order. A file
 //! may begin with an RDB; the rest is commands as replicas get them, and annotations:
 //!
@@ -9,11 +9,10 @@
 //! *3 CRLF $3 CRLF SET CRLF $1 CRLF a CRLF $1 CRLF 1 CRLF
 //! ```
 //!
-//! [`grammar`] reads one of these from bytes, [`Scanner`] all of a file and says where a cut-off
-//! or spoilt end begins, [`seal`] what of the space at
-//! its end was used; [`Stream`] is what of the replication log goes into a file. All bytes read
-//! are foreign: whatever they claim, reading them neither panics nor takes more memory than they
-//! have.
+//! [`grammar`] parses one command or annotation. [`Scanner`] reads a whole file and finds where a
+//! truncated or corrupt end begins. [`seal`] determines how much preallocated space was used.
+//! [`Stream`] filters the replication log for the AOF. Input is untrusted: reading never panics,
+//! and never allocates on the basis of a claimed length.
 
 mod commands;
 pub mod grammar;

@@ -1,4 +1,4 @@
-//! Reading a file of commands from beginning to end.
+//! Sequential reading of the commands in an AOF.
 
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
@@ -9,10 +9,10 @@ use super::seal::{Checker, Seal};
 /// Bytes read at once.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// What a file holds.
+/// A command or annotation from a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item<'a> {
-    /// A command as it stands in the file, and where its arguments are.
+    /// A command's raw bytes, and the positions of its arguments.
     Command(&'a [u8], &'a [Range<usize>]),
     /// An annotation without its line end.
     Annotation(&'a [u8]),
@@ -25,7 +25,7 @@ impl<'a> Item<'a> {
         let Item::Annotation(text) = self else { return None };
         let digits = text.strip_prefix(b"#TS:")?;
         let count = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        // As C's atol reads it: what is no number is 0.
+        // As with C's `atol`, a non-numeric text is 0.
         Some(std::str::from_utf8(&digits[..count]).ok()?.parse().unwrap_or(0))
     }
 
@@ -39,7 +39,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Why a file cannot be read on.
+/// The reason why reading cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
     #[error("could not read at byte {offset}")]
@@ -50,35 +50,35 @@ pub enum ScanError {
     },
     #[error("at byte {offset}: {fault}")]
     Content {
-        /// Bytes of the file before what is wrong.
+        /// The offset of the error in the file.
         offset: u64,
         /// Lines before it.
         lines: u64,
         fault: Fault,
-        /// The file is cut off rather than spoilt.
+        /// The file is truncated rather than corrupt.
         is_end: bool,
     },
 }
 
-/// Reads a file's commands. After an error it goes no further.
+/// A reader of a file's commands. It stops at the first error.
 pub struct Scanner<R> {
     source: R,
     buffer: Vec<u8>,
-    /// The first byte of the buffer that was not read over.
+    /// The index of the first unconsumed byte in the buffer.
     at: usize,
-    /// Where in the file that is.
+    /// The file offset of that byte.
     offset: u64,
     /// Bytes of the file.
     size: u64,
     lines: u64,
-    /// Where a MULTI begins whose EXEC has not come.
+    /// The offset of a MULTI whose EXEC has not been read.
     open: Option<u64>,
     ranges: Vec<Range<usize>>,
     seals: Checker,
 }
 
 impl<R: Read> Scanner<R> {
-    /// Reads `source`, of which the first byte is number `offset` of a file of `size` bytes.
+    /// Reads `source`, which starts at `offset` in a file of `size` bytes.
     pub fn new(source: R, offset: u64, size: u64) -> Scanner<R> {
         Scanner {
             source,
@@ -93,41 +93,41 @@ impl<R: Read> Scanner<R> {
         }
     }
 
-    /// Bytes of the file that were read over.
+    /// The file offset up to which input is consumed.
     #[must_use]
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Lines of commands that were read over.
+    /// The number of lines consumed.
     #[must_use]
     pub fn lines(&self) -> u64 {
         self.lines
     }
 
-    /// Where the file can be cut off so that nothing half remains: before a transaction that is
-    /// not complete, or where reading stands.
+    /// The offset at which the file can be truncated without leaving anything incomplete: the start
+    /// of an open transaction, or else the current position.
     #[must_use]
     pub fn safe_end(&self) -> u64 {
         self.open.unwrap_or(self.offset)
     }
 
-    /// Bytes of the file up to the latest seal that holds; 0 if there is none.
+    /// The offset after the latest valid checksum record; 0 if there is none.
     #[must_use]
     pub fn sealed(&self) -> u64 {
         self.seals.sealed()
     }
 
-    /// Whether reading stands inside a transaction.
+    /// Whether the current position is inside a transaction.
     #[must_use]
     pub fn is_in_transaction(&self) -> bool {
         self.open.is_some()
     }
 
-    /// What comes next; `None` at the end.
+    /// The next item; `None` at the end.
     ///
     /// # Errors
-    /// If it cannot be read or is no command.
+    /// If it cannot be read or is not a valid command.
     pub fn next_item(&mut self) -> Result<Option<Item<'_>>, ScanError> {
         let piece = loop {
             let rest = &self.buffer[self.at..];
@@ -142,7 +142,8 @@ impl<R: Read> Scanner<R> {
                 Err(flaw) => {
                     let held = self.offset + rest.len() as u64;
                     let may_come = self.size.max(held) - held >= flaw.missing;
-                    // Twice as much each time, so that a long command is not parsed over and over.
+                    // Double the amount each time, so that a long command is not parsed over and
+                    // over.
                     let wanted = flaw.missing.max(rest.len() as u64);
                     if flaw.is_end && may_come && self.fill(wanted)? > 0 {
                         continue;
@@ -165,9 +166,9 @@ impl<R: Read> Scanner<R> {
         Ok(Some(self.take(piece)))
     }
 
-    /// What is wrong if the file ends with zero bytes, without which it would just be cut off: so
-    /// it is left where the machine stopped after a file system had noted the new length, and
-    /// before it had written what belongs there.
+    /// The truncation error for a file that would be merely truncated without its trailing zeros. A
+    /// crash leaves such a file if the file system has recorded the new length but not yet written
+    /// the data.
     fn unwritten_end(&mut self) -> Result<Option<ScanError>, ScanError> {
         let rest = &self.buffer[self.at..];
         let written = rest.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
@@ -191,7 +192,7 @@ impl<R: Read> Scanner<R> {
         Ok(Some(ScanError::Content { offset, lines, fault, is_end: true }))
     }
 
-    /// Has seals checked.
+    /// Passes a piece to the verification of checksum records.
     fn check(&mut self, piece: &Piece) -> Result<(), ScanError> {
         let len = match piece {
             Piece::Annotation(len) => *len,
@@ -215,7 +216,7 @@ impl<R: Read> Scanner<R> {
         Ok(())
     }
 
-    /// A fault as it looks when all of the file is there.
+    /// The fault as it would be reported with the whole file in the buffer.
     fn completed(&self, fault: Fault, at: usize) -> Fault {
         match fault {
             Fault::Short { wanted, got } => {
@@ -226,7 +227,7 @@ impl<R: Read> Scanner<R> {
         }
     }
 
-    /// Steps over what was found.
+    /// Consumes a parsed piece.
     fn take(&mut self, piece: Piece) -> Item<'_> {
         let start = self.at;
         match piece {
@@ -256,7 +257,7 @@ impl<R: Read> Scanner<R> {
         self.offset += len as u64;
     }
 
-    /// Reads more, about `wanted` bytes; how many, 0 at the end.
+    /// Reads about `wanted` more bytes. Returns the number read, which is 0 at the end.
     fn fill(&mut self, wanted: u64) -> Result<usize, ScanError> {
         self.buffer.drain(..self.at);
         self.at = 0;
@@ -265,7 +266,7 @@ impl<R: Read> Scanner<R> {
         let mut limited = self.source.by_ref().take(wanted as u64);
         match limited.read_to_end(&mut self.buffer) {
             Ok(read) => Ok(read),
-            // What came before it counts; the error comes again.
+            // Return the bytes read before the error, which the next read will report again.
             Err(_) if self.buffer.len() > held => Ok(self.buffer.len() - held),
             Err(cause) if cause.kind() == ErrorKind::UnexpectedEof => Ok(0),
             Err(cause) => Err(ScanError::Read { offset: self.offset + held as u64, cause }),

@@ -1,25 +1,25 @@
-//! What of the replication log goes into the file.
+//! The filter from the replication log to the AOF.
 //!
-//! Replicas are also told to acknowledge, that the link is alive, what was published and which
-//! slots are moved: none of that changes data, so none of it is written.
+//! The log also carries acknowledgement requests, pings, published messages and slot migration
+//! events for replicas. They change no data, so they are not written to the AOF.
 
 use super::grammar::{self, Piece};
 
 /// Commands that only replicas are sent.
 const NOT_DATA: [&[u8]; 5] = [b"REPLCONF", b"PING", b"PUBLISH", b"SPUBLISH", b"CLUSTER"];
 
-/// Follows the log; commands may arrive in any number of pieces.
+/// The filter's state. A command may arrive in any number of pieces.
 #[derive(Debug, Default)]
 pub struct Stream {
-    /// The beginning of a command whose end has not come.
+    /// The start of an incomplete command.
     partial: Vec<u8>,
-    /// Of the latest annotation.
+    /// The time in the latest timestamp annotation.
     second: u64,
 }
 
 impl Stream {
-    /// Appends to `out` what the file gets of the log's next bytes. With `second`, the Unix time
-    /// in seconds, commands are preceded by an annotation whenever it has changed.
+    /// Filters the log's next bytes into `out`. If `second`, the Unix time, is given and has
+    /// changed, a timestamp annotation precedes the commands.
     pub fn take(&mut self, bytes: &[u8], second: Option<u64>, out: &mut Vec<u8>) {
         if self.partial.is_empty() {
             let taken = self.copy(bytes, second, out);
@@ -33,13 +33,13 @@ impl Stream {
         }
     }
 
-    /// Bytes of the log that are held back: the beginning of a command.
+    /// The number of buffered bytes of an incomplete command.
     #[must_use]
     pub fn held(&self) -> usize {
         self.partial.len()
     }
 
-    /// Copies all complete commands; the bytes they took.
+    /// Copies all complete commands, and returns the number of bytes consumed.
     fn copy(&mut self, bytes: &[u8], second: Option<u64>, out: &mut Vec<u8>) -> usize {
         let (mut at, mut copied) = (0, 0);
         if let Some(second) = second.filter(|&second| second != self.second) {
@@ -58,7 +58,7 @@ impl Stream {
                 }
                 Ok(Piece::Annotation(len)) => at += len,
                 Err(flaw) if flaw.is_end => break,
-                // Not ours to judge: whoever wrote it knows what it is.
+                // Unparsable bytes are copied unchanged: this filter does not validate the log.
                 Err(_) => at = bytes.len(),
             }
         }

@@ -16,7 +16,7 @@ fn scanner(bytes: &[u8]) -> Scanner<&[u8]> {
     Scanner::new(bytes, 0, bytes.len() as u64)
 }
 
-/// Reads to the end; how many commands, where it is safe to cut, and what is wrong.
+/// Reads to the end. Returns the number of commands, the truncation point and the error.
 fn scan(bytes: &[u8]) -> (usize, u64, Option<ScanError>) {
     let (mut scanner, mut commands) = (scanner(bytes), 0);
     loop {
@@ -39,7 +39,7 @@ fn fault(bytes: &[u8]) -> (u64, String, bool) {
 }
 
 #[test]
-fn faults_are_told_as_redis_check_aof_tells_them() {
+fn errors_match_redis_check_aof() {
     let told = |bytes: &[u8]| {
         let (offset, text, is_end) = fault(bytes);
         format!("{offset:x} {text}{}", if is_end { " (end)" } else { "" })
@@ -62,9 +62,9 @@ fn faults_are_told_as_redis_check_aof_tells_them() {
     assert!(!fault(&[b"*".as_slice(), &[b'1'; 40]].concat()).2, "no number is that long");
 }
 
-/// As a power cut leaves a file whose length was noted, but not all that belongs there written.
+/// A power failure can leave a file with its new length, but without the data.
 #[test]
-fn zeros_at_the_end_are_a_cut_off_end() {
+fn trailing_zeros_count_as_truncation() {
     let whole = bytes_of(&[vec![b"SET".to_vec(), b"key".to_vec(), b"val\0ue\0\0".to_vec()]]);
     for written in 0..=whole.len() {
         for zeros in [1, 2, 9, 4096, 600_000] {
@@ -74,7 +74,7 @@ fn zeros_at_the_end_are_a_cut_off_end() {
             assert_eq!(commands, 1 + whole_too, "{written} bytes and {zeros} zeros");
             assert_eq!(safe as usize, whole.len() * (1 + whole_too));
             assert!(matches!(error, Some(ScanError::Content { is_end: true, .. })), "{error:?}");
-            // Nothing is cut off that something follows.
+            // Zeros that are followed by data are not a truncated end.
             let (_, _, error) = scan(&[&bytes, whole.as_slice()].concat());
             assert!(error.is_some_and(|error| !error.to_string().contains("zero bytes")));
         }
@@ -95,7 +95,7 @@ fn a_file_is_cut_before_a_transaction_that_is_not_complete() {
 }
 
 #[test]
-fn annotations_tell_the_time() {
+fn timestamp_annotations_are_parsed() {
     let mut scanner = scanner(b"#TS:1795275691\r\n#hello\n#TS:foo\r\n");
     let mut times = Vec::new();
     while let Some(item) = scanner.next_item().expect("well-formed") {
@@ -155,7 +155,7 @@ fn manifests_keep_to_the_rules_of_redis() {
 }
 
 #[test]
-fn a_rewrite_makes_history_of_what_it_absorbed() {
+fn rewrite_turns_replaced_files_into_history() {
     let mut manifest = Manifest::of_old_file(b"old.aof");
     for _ in 0..3 {
         let next = manifest.next_increment(b"p");
@@ -202,7 +202,7 @@ proptest! {
     }
 
     #[test]
-    fn spoilt_bytes_are_refused_or_read_and_nothing_worse(
+    fn corrupt_bytes_never_panic(
         commands in commands(),
         spots in vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
     ) {
@@ -213,7 +213,7 @@ proptest! {
         }
         let (_, safe, _) = scan(&bytes);
         prop_assert!(safe as usize <= bytes.len());
-        // What is left after the cut is sound.
+        // The file is valid after truncation.
         let (_, again, error) = scan(&bytes[..safe as usize]);
         prop_assert!(error.is_none());
         prop_assert_eq!(again, safe);

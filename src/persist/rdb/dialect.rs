@@ -1,19 +1,19 @@
-//! Where the formats of Redis and Valkey have parted: hashes with expiring fields.
+//! RDB dialects: Redis and Valkey encode hashes with expiring fields differently.
 
 use super::{VERSION, VERSION_VALKEY};
 
-/// Whose later formats are meant.
+/// The server family whose newer RDB encodings are used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// What Redis 7.4 and later read; without expiring fields, every Redis since 7.0 and Valkey.
+    /// Readable by Redis 7.4 and later. Without expiring fields, also by Redis 7.0 and by Valkey.
     #[default]
     Redis,
-    /// What Valkey 9 and later read.
+    /// Readable by Valkey 9 and later.
     Valkey,
 }
 
 impl Dialect {
-    /// What a file begins with, up to its version.
+    /// The magic string before the version number.
     pub(super) fn magic(self) -> &'static str {
         match self {
             Dialect::Redis => "REDIS",
@@ -21,7 +21,7 @@ impl Dialect {
         }
     }
 
-    /// The nine bytes that a file which is written begins with.
+    /// The nine-byte header of the files that redpoll writes.
     pub(super) fn head(self) -> String {
         match self {
             Dialect::Redis => format!("{}{VERSION:04}", self.magic()),
@@ -30,7 +30,7 @@ impl Dialect {
     }
 }
 
-/// Whether a file that begins so is an RDB, or begins with one.
+/// Whether a file that starts with these bytes is an RDB file or has an RDB preamble.
 #[must_use]
 pub fn is_rdb(head: &[u8]) -> bool {
     let magics = [Dialect::Redis, Dialect::Valkey].map(Dialect::magic);

@@ -1,8 +1,8 @@
-//! Why bytes are not an RDB value, and where that showed.
+//! RDB decoding errors.
 
 use std::io;
 
-/// What is wrong, and how many bytes had been read when it showed.
+/// A decoding error, with the offset at which it was detected.
 #[derive(Debug, thiserror::Error)]
 #[error("at byte {at}: {fault}")]
 pub struct RdbError {
@@ -26,7 +26,7 @@ pub enum Fault {
     Malformed(&'static str),
     #[error("an element occurs twice")]
     Duplicate,
-    /// Harmless in a file: the key is left out and what follows can be read.
+    /// An empty collection. In a file, the key is skipped and reading continues.
     #[error("a collection without elements")]
     Empty,
     #[error("not an RDB file")]
@@ -47,7 +47,7 @@ pub enum Fault {
     OldFunction,
     #[error("the checksum is {computed:016x}, but {stored:016x} is noted")]
     Checksum { stored: u64, computed: u64 },
-    /// What a sink refuses, in its own words.
+    /// An error from a sink, with its own message.
     #[error("{0}")]
     Refused(String),
     #[error("cannot read: {0}")]

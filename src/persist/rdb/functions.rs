@@ -11,7 +11,7 @@ use super::dump::checksum;
 use super::{RdbError, Reader, Writer};
 
 const LIBRARY: u8 = 0xf5;
-/// Since when there are functions.
+/// The first RDB version with functions.
 const VERSION: u16 = 10;
 
 /// Why a payload is refused.

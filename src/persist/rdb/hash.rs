@@ -107,10 +107,10 @@ pub(super) fn read_timed_valkey<R: Read>(
         let (field, value) = (reader.string()?, reader.string()?);
         let at = match i64::from_le_bytes(reader.array()?) {
             NEVER => 0,
-            // Zero means none here, and is as past as the millisecond after it.
+            // Zero means no expiry here, so use 1, which is equally in the past.
             at => u64::try_from(at).map_err(|_| reader.error(Fault::Malformed("time")))?.max(1),
         };
-        // Valkey knows no latest time.
+        // Valkey has no upper limit on the expiry time.
         let at = at.min(ELEMENT_EXPIRY_MAX.0);
         let added = add_timed(&mut hash, (&field, &value), at, limits);
         added.map_err(|fault| reader.error(fault))?;
@@ -202,7 +202,7 @@ pub(super) fn read_zipmap<R: Read>(
     collect(&entries, limits).ok_or_else(|| reader.error(Fault::Duplicate))
 }
 
-/// A hash of fields and values in turn; None if a field occurs twice.
+/// Builds a hash from alternating fields and values; `None` if a field occurs twice.
 fn collect(entries: &[ValueRef<'_>], limits: &Limits) -> Option<Hash> {
     let mut hash = Hash::default();
     let mut digits = (itoa::Buffer::new(), itoa::Buffer::new());

@@ -7,7 +7,7 @@ use super::{Fault, RdbError, Reader, Writer, ziplist};
 use crate::types::list::End;
 use crate::types::{Limits, List};
 
-/// What a node of a list is.
+/// The container type of a list node.
 mod container {
     /// One element, too large for a listpack.
     pub const PLAIN: u64 = 1;

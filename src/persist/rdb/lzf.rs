@@ -22,7 +22,7 @@ const RATIO_MAX: u64 = (MATCH_MAX / 3) as u64;
 const TABLE_BITS_MIN: u32 = 8;
 const TABLE_BITS_MAX: u32 = 15;
 
-/// What `packed` stands for, if that is exactly `length` bytes and nothing is wrong with it.
+/// Decompresses `packed`; `None` unless it is valid and yields exactly `length` bytes.
 #[must_use]
 pub fn decompress(packed: &[u8], length: u64) -> Option<Vec<u8>> {
     if length > (packed.len() as u64).saturating_mul(RATIO_MAX) {
@@ -55,7 +55,8 @@ pub fn decompress(packed: &[u8], length: u64) -> Option<Vec<u8>> {
         if count > length - out.len() {
             return None;
         }
-        // What is copied may reach into itself: then it is a period, and twice of it is one, too.
+        // The source may overlap the output. It is then periodic, so each copy can double in
+        // length.
         let end = out.len() + count;
         while out.len() < end {
             let step = (end - out.len()).min(out.len() - from);
@@ -107,7 +108,8 @@ impl Compressor {
         (out.len() <= bytes_max).then_some(out)
     }
 
-    /// Notes that the triple at `at` was seen there; where it was seen before, if near enough.
+    /// Records the three bytes at `at` in the table. Returns their previous position, if it is near
+    /// enough.
     fn see(&mut self, text: &[u8], at: usize, bits: u32) -> Option<usize> {
         let triple = u32::from_be_bytes([0, text[at], text[at + 1], text[at + 2]]);
         let slot = triple.wrapping_mul(0x9E37_79B1) >> (32 - bits);
@@ -163,14 +165,14 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_shrink_is_left_alone() {
+    fn incompressible_input_is_not_compressed() {
         let text: Vec<u8> = (0..=255).collect();
         assert_eq!(Compressor::default().compress(&text, text.len() - 4), None);
     }
 
     proptest! {
         #[test]
-        fn what_is_compressed_comes_back(
+        fn compression_round_trips(
             texts in vec(vec(prop_oneof![Just(b'a'), Just(b'b'), any::<u8>()], 0..3000), 1..4),
             repeat in 1..400_usize,
         ) {
@@ -188,7 +190,7 @@ mod tests {
         }
 
         #[test]
-        fn foreign_bytes_do_no_harm(packed in vec(any::<u8>(), 0..200), length in 0..30_000_u64) {
+        fn arbitrary_bytes_never_panic(packed in vec(any::<u8>(), 0..200), length in 0..30_000_u64) {
             if let Some(text) = decompress(&packed, length) {
                 prop_assert_eq!(text.len() as u64, length);
             }

@@ -1,14 +1,14 @@
-//! Redis' RDB format: how values are written into snapshots, full syncs and DUMP payloads.
+//! Redis' RDB format: the encoding of values in snapshots, full syncs and DUMP payloads.
 //!
-//! [`object`] names the value types and hands each to its own file (`string`, `hash`, …), which
-//! both writes and reads it; [`write`] and [`read`] hold the primitives they share; [`dump`] is the
-//! frame of a single value, [`file`] that of a whole dataset. What is written is version 10, which
-//! Redis 7.0 and everything later reads, unless it is a hash with expiring fields: these Redis and
-//! Valkey write each in a [`Dialect`] of its own. Both are read. A stream with idempotency state or
-//! released entries needs version 14.
+//! [`object`] defines the value types and dispatches each to its own file (`string`, `hash`, …),
+//! which both writes and reads it. [`write`] and [`read`] have the shared primitives. [`dump`]
+//! frames a single value, and [`file`] a whole dataset. redpoll writes version 10, which Redis 7.0
+//! and all later servers read, with two exceptions. A hash with expiring fields is written in the
+//! [`Dialect`] of Redis or of Valkey; both are read. A stream with idempotency state or released
+//! entries needs version 14.
 //!
-//! Bytes read are foreign: whatever they claim, reading them neither panics nor allocates more than
-//! a bounded multiple of their own length.
+//! Input is untrusted: reading never panics, and never allocates more than a bounded multiple of
+//! the input's length.
 
 mod dialect;
 pub mod dump;
@@ -35,7 +35,7 @@ pub use object::{Loaded, Object, read_object, write_object};
 pub use read::Reader;
 pub use write::Writer;
 
-/// The version of what is written.
+/// The RDB version that is written by default.
 pub const VERSION: u16 = 10;
 
 /// The version of a hash with expiring fields, which Redis 7.4 and later read.
@@ -50,7 +50,7 @@ pub const VERSION_MAX: u16 = 14;
 /// The version of Valkey's own dialect, which Valkey 9 writes.
 pub const VERSION_VALKEY: u16 = 80;
 
-/// What stands in a string's first byte, below its two high bits, when it is no plain length.
+/// The special string encodings, stored in the low six bits of the first byte.
 mod special {
     pub const INT8: u8 = 0;
     pub const INT16: u8 = 1;

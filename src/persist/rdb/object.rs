@@ -13,7 +13,7 @@ use crate::base::Millis;
 use crate::keyspace::{Entry, EntryRef, NewStr, StrRef};
 use crate::types::{Collection, Hash, Kind, Limits, List, Set, Stream, ValueRef, Zset};
 
-/// The byte that says how a value is laid out.
+/// The RDB type byte, which identifies a value's encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum ValueType {
@@ -80,7 +80,7 @@ impl ValueType {
         }
     }
 
-    /// Whose it is, if only one of them has it.
+    /// The dialect that has this type, if only one does.
     fn dialect(self) -> Option<Dialect> {
         match self {
             ValueType::HashTimedValkey => Some(Dialect::Valkey),
@@ -154,7 +154,7 @@ impl Loaded {
         }
     }
 
-    /// The entry that holds it under `key`; `lru` is its access history.
+    /// Converts the value to an entry for `key`, with the LRU/LFU metadata `lru`.
     #[must_use]
     pub fn into_entry(self, key: &[u8], expiry: Option<Millis>, lru: u32) -> Entry {
         match self {
@@ -167,7 +167,7 @@ impl Loaded {
         }
     }
 
-    /// A stream may be empty and stay.
+    /// An empty stream is valid, so it does not count.
     fn is_empty_collection(&self) -> bool {
         match self {
             Loaded::String(_) | Loaded::Stream(_) => false,
@@ -179,7 +179,7 @@ impl Loaded {
     }
 }
 
-/// What is given the output of a value whenever it has grown long, to send some of it away.
+/// A callback that may flush the output whenever it has grown long.
 pub(super) type Pause<'a> = dyn FnMut(&mut Vec<u8>) + 'a;
 
 /// Writes the value's type byte, in files the key, and the value. The output is given to `pause`

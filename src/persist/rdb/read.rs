@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read};
 
 use super::{Dialect, Fault, RdbError, lzf, special};
 
-/// Memory is set aside in steps of this many bytes at most before the bytes are there to fill it.
+/// The most bytes allocated at a time ahead of the data that fills them.
 const STEP_BYTES: u64 = 64 * 1024;
 
 /// Reads primitives and counts bytes.
@@ -13,7 +13,7 @@ const STEP_BYTES: u64 = 64 * 1024;
 pub struct Reader<R> {
     input: R,
     at: u64,
-    /// Who wrote what is read.
+    /// The dialect of the input.
     pub dialect: Dialect,
 }
 
@@ -29,7 +29,7 @@ impl<R: Read> Reader<R> {
         Reader::placed(input, 0, Dialect::Redis)
     }
 
-    /// A reader of what stands `at` bytes from the beginning of something larger.
+    /// A reader whose input starts at offset `at` of a larger file.
     #[must_use]
     pub fn placed(input: R, at: u64, dialect: Dialect) -> Reader<R> {
         Reader { input, at, dialect }
@@ -41,23 +41,23 @@ impl<R: Read> Reader<R> {
         self.at
     }
 
-    /// What is read from.
+    /// The underlying reader.
     pub fn input(&mut self) -> &mut R {
         &mut self.input
     }
 
-    /// Counts bytes that were taken from the input itself.
+    /// Counts bytes that the caller consumed directly from the underlying reader.
     pub(super) fn count(&mut self, bytes: usize) {
         self.at += bytes as u64;
     }
 
-    /// What was read from.
+    /// Returns the underlying reader.
     #[must_use]
     pub fn into_input(self) -> R {
         self.input
     }
 
-    /// `fault`, placed where reading stopped.
+    /// An error with `fault` at the current position.
     #[must_use]
     pub fn error(&self, fault: Fault) -> RdbError {
         RdbError { at: self.at, fault }
@@ -86,7 +86,7 @@ impl<R: Read> Reader<R> {
         Ok(bytes)
     }
 
-    /// Reads over the next `count` bytes.
+    /// Skips the next `count` bytes.
     pub fn skip(&mut self, mut count: u64) -> Result<(), RdbError> {
         let mut passed = [0; 4096];
         while count > 0 {
@@ -153,7 +153,7 @@ impl<R: Read> Reader<R> {
 }
 
 impl<'a> Reader<&'a [u8]> {
-    /// As [`Reader::string`], without a copy of what stands there as it is.
+    /// As [`Reader::string`], but borrows a string that is stored verbatim.
     #[inline]
     pub fn text(&mut self) -> Result<Cow<'a, [u8]>, RdbError> {
         let first = self.input.first().copied().unwrap_or(u8::MAX);

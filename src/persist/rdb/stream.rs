@@ -25,7 +25,7 @@ use crate::types::stream::{
 };
 use crate::types::{Collection, Limits, Stream};
 
-/// How a number is written that is not known.
+/// The encoding of an unknown number.
 const UNKNOWN: u64 = u64::MAX;
 const NEVER: i64 = -1;
 

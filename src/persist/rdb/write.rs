@@ -8,7 +8,7 @@ use crate::types::ValueRef;
 /// Shorter strings are never compressed.
 const COMPRESS_ABOVE_BYTES: usize = 20;
 
-/// Output of this length may be sent away before a value is complete.
+/// Output of this length may be flushed before a value is complete.
 pub const PIECE_BYTES: usize = 64 * 1024;
 
 /// Appends primitives to a buffer that its owner empties as often as it likes.
@@ -17,7 +17,7 @@ pub struct Writer {
     pub out: Vec<u8>,
     /// None: strings are written as they are.
     compressor: Option<Compressor>,
-    /// For whom it is.
+    /// The dialect to write.
     pub dialect: Dialect,
 }
 

@@ -12,7 +12,7 @@ const HEADER: usize = 10;
 const END: u8 = 0xff;
 const UNCOUNTED: usize = 0xffff;
 
-/// The entries of `blob`; None if anything about it is not as its writer would have left it.
+/// The entries of `blob`; `None` if it is malformed in any way.
 pub fn entries(blob: &[u8]) -> Option<Vec<ValueRef<'_>>> {
     let total = u32::from_le_bytes(*blob.first_chunk()?) as usize;
     let tail = u32::from_le_bytes(*blob.get(4..)?.first_chunk()?) as usize;
@@ -85,7 +85,7 @@ mod tests {
         let expected: [&[u8]; 5] = [b"a", b"5", b"bc", b"1000", b"-70000"];
         assert_eq!(texts(SAMPLE), Some(expected.map(<[u8]>::to_vec).to_vec()));
         for at in 0..SAMPLE.len() {
-            // Whatever byte is bent, nothing panics; the frame's own bytes are all checked.
+            // No corrupted byte causes a panic, and every framing byte is validated.
             let mut bent = SAMPLE.to_vec();
             bent[at] ^= 0x81;
             assert!(at >= HEADER || entries(&bent).is_none(), "byte {at}");

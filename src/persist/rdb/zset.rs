@@ -8,7 +8,7 @@ use super::{Fault, RdbError, Reader, Writer, ziplist};
 use crate::base::float::parse_double;
 use crate::types::{Collection, Limits, ValueRef, Zset};
 
-/// First bytes of a score in text that are no length.
+/// The length bytes that stand for special values in a text-encoded score.
 mod special {
     pub const NAN: u8 = 253;
     pub const INFINITE: u8 = 254;
@@ -28,10 +28,10 @@ pub(super) fn write(writer: &mut Writer, zset: &Zset, pause: &mut Pause<'_>) {
     }
 }
 
-/// Members that room is made for on the word of a length alone.
+/// The most members preallocated on the basis of an untrusted length.
 const ROOM_MAX: usize = 1024;
 
-/// How scores stand beside the members.
+/// The encoding of the scores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scores {
     Binary,

@@ -7,7 +7,6 @@ use crate::script::lua::{Frame, Pushed, Raise};
 /// Pushes the Lua value of a reply that this server has encoded.
 ///
 /// # Errors
-///
 /// If it is nested too deep or too large for the interpreter, or the command gave no reply that a
 /// script can use.
 #[inline]

@@ -14,7 +14,6 @@ const STEPS_PER_VALUE: usize = 16;
 /// do not include yet. Writing stops when `out` exceeds its limit, which closes the client.
 ///
 /// # Errors
-///
 /// If the reply exceeds the script memory limit, or the script is killed. Part of the reply may
 /// have been written.
 #[inline]

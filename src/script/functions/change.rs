@@ -52,7 +52,6 @@ impl Change<'_> {
     /// Loads one more library, and returns its name.
     ///
     /// # Errors
-    ///
     /// If the code is not a valid library, or its name is taken.
     pub fn add(&mut self, code: &[u8], origin: Origin, host: &mut dyn Host) -> CmdResult<Vec<u8>> {
         let (name, start) = read_name(code)?;

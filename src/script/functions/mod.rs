@@ -55,7 +55,6 @@ fn is_name(name: &[u8]) -> bool {
 /// Parses a library's shebang line. Returns the library name and the offset of the line's end.
 ///
 /// # Errors
-///
 /// If the line is missing or invalid.
 pub fn read_name(code: &[u8]) -> CmdResult<(Vec<u8>, usize)> {
     if !code.starts_with(b"#!") {
@@ -192,7 +191,6 @@ impl Libraries {
     /// must exist.
     ///
     /// # Errors
-    ///
     /// If the function raises an error.
     pub fn call(
         &mut self,

@@ -64,7 +64,6 @@ impl<'lua> Frame<'lua> {
     /// The bottom frame, outside any script.
     ///
     /// # Safety
-    ///
     /// `state` belongs to the interpreter of `shared`, and no other code uses it while the frame
     /// lives.
     pub(super) unsafe fn new(state: *mut lua_State, shared: &'lua Shared) -> Frame<'lua> {
@@ -413,7 +412,6 @@ impl<'lua> Frame<'lua> {
     /// Pops a key and a value, and stores them in a table.
     ///
     /// # Errors
-    ///
     /// If the key is nil or NaN, or the table outgrows the memory limit.
     pub fn set(&mut self, table: usize) -> Pushed {
         self.assert_table(table);

@@ -73,7 +73,6 @@ impl Frame<'_> {
     /// Replaces the standard Lua function at the top of the stack by its guard.
     ///
     /// # Panics
-    ///
     /// If it is not a C function.
     pub fn guard(&mut self, guard: Guard) -> Pushed {
         let state = self.state();
@@ -160,7 +159,6 @@ impl Frame<'_> {
     /// Pops a table and a key, and pushes `table[key]`, respecting metamethods.
     ///
     /// # Errors
-    ///
     /// Any error that the `__index` metamethod raises.
     pub fn index(&mut self) -> Result<(), Raise> {
         let table = self.top() - 1;

@@ -53,7 +53,6 @@ enum Left {
 /// The C entry point through which the interpreter calls the function `F`.
 ///
 /// # Safety
-///
 /// The caller is an interpreter created by [`super::Lua`]. A value of `F` exists, and `F` is `Copy`
 /// and zero-sized.
 pub(super) unsafe extern "C-unwind" fn call<F>(state: *mut lua_State) -> c_int

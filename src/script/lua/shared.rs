@@ -58,7 +58,6 @@ impl Shared {
     /// The shared state of the interpreter that `state` belongs to.
     ///
     /// # Safety
-    ///
     /// `state` belongs to an interpreter made by [`super::Lua`], which lives for `'lua`.
     #[inline]
     pub(super) unsafe fn of<'lua>(state: *mut lua_State) -> &'lua Shared {
@@ -103,7 +102,6 @@ impl Shared {
 /// The interpreter's allocator (`lua_Alloc`): allocates, resizes and frees blocks.
 ///
 /// # Safety
-///
 /// `shared` is the pointer that the interpreter was created with, and `block` is null or a block of
 /// `old` bytes from this function.
 pub(super) unsafe extern "C" fn allocate(

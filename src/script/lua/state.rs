@@ -203,7 +203,6 @@ unsafe fn open_library(state: *mut lua_State, open: ffi::lua_CFunction) {
 /// Sets the GC pause according to the interpreter's size.
 ///
 /// # Safety
-///
 /// `state` belongs to the interpreter of `shared`.
 unsafe fn set_growth(state: *mut lua_State, shared: &Shared) {
     let growth = if shared.used.get() < GARBAGE_MIN { GROWTH_IF_SMALL } else { GROWTH };

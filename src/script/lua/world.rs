@@ -21,7 +21,6 @@ impl Frame<'_> {
     /// error handler, as for `lua_pcall`.
     ///
     /// # Errors
-    ///
     /// [`Raise::Top`], or a stack overflow if calls are nested too deep.
     pub fn call(&mut self, arguments: usize, results: usize, handler: usize) -> Result<(), Raise> {
         assert!(arguments < self.top() && results <= 1, "the result takes the function's place");
@@ -67,7 +66,6 @@ impl Frame<'_> {
     /// The host of the running script.
     ///
     /// # Panics
-    ///
     /// If no script is running.
     #[must_use]
     pub fn host(&mut self) -> &mut dyn Host {
@@ -80,7 +78,6 @@ impl Frame<'_> {
     /// [`STEPS_PER_POLL`] steps, summed over all calls, it asks the host whether to continue.
     ///
     /// # Errors
-    ///
     /// If the script is killed.
     #[inline]
     pub fn spend(&self, steps: usize) -> Result<(), Raise> {

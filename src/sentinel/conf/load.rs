@@ -45,7 +45,6 @@ impl Machine {
     /// step saves.
     ///
     /// # Errors
-    ///
     /// [`ConfError`] for the first invalid line.
     pub fn load(
         directives: &[Directive],

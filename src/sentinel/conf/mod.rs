@@ -84,7 +84,6 @@ pub struct ConfError {
 /// Parses the directives in a file's text.
 ///
 /// # Errors
-///
 /// If a directive has unbalanced quotes.
 pub fn directives(text: &[u8]) -> Result<Vec<Directive>, ConfError> {
     let mut found = Vec::new();

@@ -33,7 +33,6 @@ impl Tail {
     /// EXEC are left out, because the target hides the keys until the migration is complete.
     ///
     /// # Errors
-    ///
     /// If a change cannot be expressed by commands for these slots alone.
     pub(super) fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Unfit> {
         self.parser.feed(bytes);

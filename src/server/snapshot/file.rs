@@ -1,5 +1,5 @@
-//! Saving the dataset to a file: a temporary one that takes the old one's place when it is complete
-//! and on the disk. Whatever happens before leaves the old file as it was.
+//! Saving the dataset to an RDB file. A temporary file replaces the old one once it is complete and
+//! synced, so any earlier failure leaves the old file intact.
 
 use std::fs::File;
 use std::io::{self, BufWriter};
@@ -20,10 +20,10 @@ use crate::state::replication::HistoryPoint;
 use crate::state::{Lane, Server};
 
 const BUFFER_BYTES: usize = 256 * 1024;
-/// Chunks that the file may be behind the walk: a megabyte, unless strings are larger than a chunk.
+/// The chunks queued for the writer thread: a megabyte, unless strings are larger than a chunk.
 const QUEUE: usize = 16;
 
-/// Why a dataset was not saved.
+/// The error of a save.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::server) enum SaveError {
     #[error("another snapshot is being made")]
@@ -48,9 +48,9 @@ pub(in crate::server) enum SaveError {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::server) struct Saved {
     pub bytes: u64,
-    /// Changes since the start that it has.
+    /// The server's change counter at the time of the snapshot.
     pub changes: u64,
-    /// What writers captured meanwhile.
+    /// The bytes that writers copied (copy-on-write) during the save.
     pub captured_bytes: u64,
 }
 
@@ -66,16 +66,16 @@ pub(in crate::server) fn save(
     save_with(server, stop, Turn::Takes(urgency))
 }
 
-/// As [`save`] by a thread that holds the exclusive gate.
+/// As [`save`], for a thread that holds the exclusive keyspace lock.
 pub(super) fn save_alone(server: &Arc<Server>, pass: &Pass<'_>) -> Result<Saved, SaveError> {
     save_with(server, &AtomicBool::new(false), Turn::Has(pass))
 }
 
-/// How a save comes by its walk.
+/// How a save gets the keyspace lock to start its snapshot.
 enum Turn<'a> {
-    /// It takes the gate for a moment, when it is its turn.
+    /// It takes the lock briefly, once the snapshot can start.
     Takes(Urgency),
-    /// The caller holds the exclusive gate.
+    /// The caller holds the exclusive lock.
     Has(&'a Pass<'a>),
 }
 
@@ -107,7 +107,7 @@ fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: Turn<'_>) -> Result<
     Ok(Saved { bytes, changes, captured_bytes: dataset.captured_bytes() })
 }
 
-/// Writes a dataset on a thread beside the one that goes over it; the bytes of the file.
+/// Iterates over a snapshot while another thread writes the file. Returns the file's size.
 fn write(
     server: &Server,
     successor: &Successor,
@@ -130,7 +130,7 @@ fn write(
     let (sender, chunks) = sync_channel::<Chunk>(QUEUE);
     let write = move || -> io::Result<RdbFile> {
         for chunk in chunks {
-            // Said before a database's first key.
+            // A database's key counts precede its first key.
             if let Some(at) = counts.iter().position(|count| count.db == chunk.db) {
                 let Count { db, keys, expires } = counts.swap_remove(at);
                 file.counts(db, keys, expires)?;
@@ -146,15 +146,15 @@ fn write(
             sender.send(chunk).map_err(|_| io::Error::other("the file cannot be written"))
         });
         drop(sender);
-        (handed_over, writer.join().expect("the writer returns what went wrong"))
+        (handed_over, writer.join().expect("the writer thread does not panic"))
     });
-    // What went wrong with the file comes first: the other error may be only that.
+    // Report the file error first, because the other error may only be its consequence.
     let file = written?;
     handed_over?;
     Ok(finish(file, dataset.needs())?.metadata()?.len())
 }
 
-/// What an RDB made here says of itself, unless there is more to say.
+/// The default header of this server's RDB files.
 pub(in crate::server) fn header(server: &Server) -> Header {
     Header {
         redis_version: REDIS_VERSION,
@@ -167,13 +167,13 @@ pub(in crate::server) fn header(server: &Server) -> Header {
     }
 }
 
-/// An RDB on its way to the disk.
+/// An RDB file that is being written.
 pub(in crate::server) type RdbFile = FileWriter<BufWriter<Paced>>;
 
-/// Begins an RDB.
+/// Starts an RDB file.
 ///
 /// # Errors
-/// What the system reports.
+/// Any I/O error.
 pub(in crate::server) fn start(
     file: Paced,
     checksum: bool,
@@ -182,10 +182,10 @@ pub(in crate::server) fn start(
     FileWriter::start(BufWriter::with_capacity(BUFFER_BYTES, file), checksum, header)
 }
 
-/// Ends an RDB whose records have these needs, and has it on the disk.
+/// Finishes an RDB file with the version that its records require, and syncs it.
 ///
 /// # Errors
-/// What the system reports.
+/// Any I/O error.
 pub(in crate::server) fn finish(file: RdbFile, needs: &Needs) -> io::Result<File> {
     let out = file.finish_for(needs)?;
     let file = out.into_inner().map_err(io::IntoInnerError::into_error)?.into_file();
@@ -194,7 +194,7 @@ pub(in crate::server) fn finish(file: RdbFile, needs: &Needs) -> io::Result<File
     Ok(file)
 }
 
-/// Where the dataset is saved, in the working directory.
+/// The path of the snapshot file, relative to the working directory.
 pub(in crate::server) fn path(server: &Server) -> PathBuf {
     use std::os::unix::ffi::OsStrExt;
     std::ffi::OsStr::from_bytes(&server.settings.load().dbfilename).into()

@@ -20,7 +20,7 @@ use crate::state::conditions::Condition;
 use crate::state::control::Reload;
 use crate::state::replication::HistoryPoint;
 
-/// How often it is looked whether a walk over the dataset has ended.
+/// The polling interval while waiting for a running snapshot to end.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// Why a dataset could not be loaded.
@@ -45,17 +45,17 @@ pub(in crate::server) enum LoadError {
 /// # Errors
 /// See [`LoadError`]; part of the keys may be there then.
 pub(in crate::server) fn load_at_start(server: &Server) -> Result<(), LoadError> {
-    // Its primary says when a replica's keys are gone; replicas of a primary that goes on have to
-    // be told, which whoever removes them later does.
+    // On a replica, the primary decides when keys expire. A primary that resumes its replication
+    // stream must propagate a deletion for each key that it skips.
     let keeps_expired = server.replication.is_replica();
     load(server, Manner { resumes: true, keeps_expired, ..Manner::default() })?;
     server.log_if_wanted();
     Ok(())
 }
 
-/// As [`load_at_start`], for a node whose append-only file is to begin with the same dataset: the
-/// file that was loaded, if there is one. What has expired stays, since the log will say when it
-/// goes. Ends when `quit` is set.
+/// As [`load_at_start`], for a node whose AOF will start from the same dataset. Returns the loaded
+/// file, if there is one. Expired keys are kept, because the AOF will record their deletion. Stops
+/// when `quit` is set.
 ///
 /// # Errors
 /// As for [`load_at_start`].
@@ -67,19 +67,19 @@ pub(in crate::server) fn load_for_log(
     load(server, Manner { resumes, keeps_expired, quit: Some(quit), ..Manner::default() })
 }
 
-/// How a file is loaded.
+/// The options for loading a snapshot.
 #[derive(Clone, Copy, Default)]
 struct Manner<'a> {
-    /// Goes on with the history that the file is a point of.
+    /// Restore the replication ID and offset from the file.
     resumes: bool,
-    /// Replaces keys that are there; otherwise a key that is there makes the file unfit.
+    /// Replace existing keys. Otherwise a duplicate key is an error.
     merges: bool,
     keeps_expired: bool,
-    /// Set when the process is to end.
+    /// Set when the process is shutting down.
     quit: Option<&'a AtomicBool>,
 }
 
-/// Loads the snapshot; its file, if there is one.
+/// Loads the snapshot, and returns its file if there is one.
 fn load(server: &Server, manner: Manner<'_>) -> Result<Option<File>, LoadError> {
     let path = path(server);
     match File::open(&path) {
@@ -89,11 +89,11 @@ fn load(server: &Server, manner: Manner<'_>) -> Result<Option<File>, LoadError> 
     }
 }
 
-/// DEBUG RELOAD: saves, empties all databases and loads, while nobody else touches a key, and after
-/// any other snapshot that is being made. Blocks.
+/// DEBUG RELOAD: saves, empties all databases and loads, under the exclusive lock and after any
+/// running snapshot has ended. Blocks.
 ///
 /// # Errors
-/// In words for the client.
+/// If saving or loading fails.
 pub(in crate::server) fn reload(
     server: &Arc<Server>,
     how: Reload,
@@ -101,7 +101,7 @@ pub(in crate::server) fn reload(
     let (_replacing, pass) = loop {
         let replacing = server.replacing.lock();
         let pass = server.keyspace.gate().exclusive();
-        // Keys are put in place behind the back of any walk.
+        // Loading bypasses copy-on-write, so no snapshot may be running.
         if !server.keyspace.is_walked() {
             break (replacing, pass);
         }
@@ -141,10 +141,10 @@ fn load_file(
     server.loading.end();
     let outcome = filled.map_err(|cause| LoadError::Content { path: name(), cause })?;
     if !outcome.is_checked {
-        tracing::info!("no checksum was compared");
+        tracing::info!("RDB checksum was not verified");
     }
     if outcome.empty > 0 {
-        tracing::warn!(keys = outcome.empty, "collections without elements were left out");
+        tracing::warn!(keys = outcome.empty, "skipped empty keys in the RDB file");
     }
     tracing::info!(
         keys = loaded.keys_loaded.load(Ordering::Relaxed),
@@ -168,7 +168,7 @@ fn fill_from(
         quit: manner.quit,
         history: History::default(),
     };
-    // DEBUG RELOAD, which does not resume, holds the exclusive gate.
+    // DEBUG RELOAD, which does not resume, holds the exclusive lock.
     let target = if manner.resumes { Target::Shared } else { Target::Exclusive };
     let source = Source { input: file, size, target, merges: manner.merges };
     let filled = fill(server, &server.keyspace, source, &mut host)?;
@@ -179,16 +179,16 @@ fn fill_from(
     Ok(filled.outcome)
 }
 
-/// What a file says of the history it is a point of.
+/// The replication ID, offset and selected database stored in a file.
 #[derive(Clone, Copy, Debug, Default)]
 struct History {
     id: Option<ReplId>,
     offset: Option<u64>,
-    /// 0 if the file says one that there is not.
+    /// 0 if the file names a database that does not exist.
     db: Option<u8>,
 }
 
-/// What is made of a file besides its keys.
+/// The load hooks that handle a snapshot's metadata and progress.
 struct FileHost<'a> {
     server: &'a Server,
     keeps_expired: bool,
@@ -197,8 +197,8 @@ struct FileHost<'a> {
 }
 
 impl FileHost<'_> {
-    /// Goes on with the history that the file is a point of, if it is one. Of the keys that have
-    /// `lapsed`, replicas that go on have to be told.
+    /// Restores the replication ID and offset, if the file has them. Replicas that do a partial
+    /// resync must receive deletions for the expired keys in `lapsed`.
     fn resume(&self, lapsed: Vec<(u8, Vec<u8>)>) {
         let History { id: Some(id), offset: Some(offset), db: Some(db) } = self.history else {
             return;
@@ -215,7 +215,7 @@ impl FileHost<'_> {
         tracing::info!(offset, as_replica, "restored the replication ID and offset");
     }
 
-    /// Shows how many keys there are so far.
+    /// Publishes the number of keys loaded so far.
     fn note(&self, done: Done) {
         let loaded = &self.server.persistence.loaded;
         loaded.keys_loaded.store(done.loaded, Ordering::Relaxed);
@@ -248,7 +248,7 @@ impl Host for FileHost<'_> {
         self.server.loading.reach(bytes);
         self.note(done);
         match self.quit.is_some_and(|quit| quit.load(Ordering::Acquire)) {
-            true => Err(Fault::Refused("the process ends".to_owned())),
+            true => Err(Fault::Refused("the server is shutting down".to_owned())),
             false => Ok(()),
         }
     }

@@ -1,5 +1,5 @@
-//! Snapshots on the disk: when they are saved, saving and loading them. What is loaded for other
-//! reasons comes the same way: see [`fill`].
+//! RDB snapshots on disk: scheduling, saving and loading. AOF bases and full syncs use the same
+//! loader: see [`fill`].
 
 mod file;
 mod fill;
@@ -18,7 +18,7 @@ pub(super) use saver::{Saver, Then, follow};
 
 use crate::state::Server;
 
-/// Whether there is a file to be loaded.
+/// Whether the snapshot file exists.
 pub(super) fn is_there(server: &Server) -> bool {
     file::path(server).exists()
 }

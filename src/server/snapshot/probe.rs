@@ -1,4 +1,4 @@
-//! Whether an RDB holds anything, without loading it.
+//! A check for keys in an RDB file, without loading it.
 
 use std::fs::File;
 use std::io::Seek;
@@ -8,7 +8,7 @@ use crate::persist::rdb::file::{Loading, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::state::Server;
 
-/// A sink that only wants to know whether there is anything.
+/// A sink that stops at the first key.
 struct Probe {
     holds_keys: bool,
 }

@@ -1,4 +1,4 @@
-//! The control loop's part in snapshots: one is loaded at the start; commands want others.
+//! Snapshots in the control loop: the load at startup, and requests from commands.
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use crate::spec::CmdError;
 use crate::state::conditions::Condition;
 use crate::state::control::{Reload, SnapshotRequest, Waiting};
 
-/// How loading ends.
+/// The channel that delivers the result of loading.
 type Loading = oneshot::Receiver<Result<(), LoadError>>;
 
 impl ControlLoop {
-    /// Loads the snapshot on a thread of its own; commands that need it are refused meanwhile. With
-    /// an append-only file that is what is loaded. A file that was not there when it was decided
-    /// whether commands are refused has come since, perhaps by a save: it is none to begin with.
+    /// Loads the snapshot, or the AOF if it is enabled, on another thread. Commands that need the
+    /// dataset are rejected meanwhile. A file that appeared after the LOADING state was decided,
+    /// perhaps from a save, is not loaded.
     pub(in crate::server) fn start_loading(&self) -> Result<Option<Loading>, ControlError> {
         let is_loading = self.server.conditions.load().contains(Condition::LOADING);
         if self.server.settings.load().appendonly || !is_loading {
@@ -31,7 +31,7 @@ impl ControlLoop {
         thread.map(|_| Some(receiver)).map_err(ControlError::Thread)
     }
 
-    /// The dataset is there, or cannot be had: then the process ends.
+    /// Handles the end of loading. After a failure the process exits.
     pub(in crate::server) fn loaded(
         &mut self,
         loaded: Result<(), LoadError>,
@@ -44,7 +44,7 @@ impl ControlLoop {
         Ok(true)
     }
 
-    /// Serves what is wanted of snapshots.
+    /// Serves a snapshot request.
     ///
     /// # Errors
     /// If a thread cannot be created.

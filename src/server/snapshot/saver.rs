@@ -1,5 +1,5 @@
-//! When to save: on demand, at save points, before the end. Part of the control loop; the work is
-//! done by a thread that reports back.
+//! Scheduling of snapshots: on request, at save points and at shutdown. It runs in the control
+//! loop; a separate thread saves and reports the result.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,26 +30,26 @@ const REWRITING: CmdError = CmdError::text(
      order to schedule a BGSAVE whenever possible.",
 );
 
-/// Why a save was begun.
+/// The reason for a save.
 #[derive(Debug)]
 pub(in crate::server) enum Purpose {
     /// BGSAVE or a save point.
     Background,
     /// SAVE: a client waits.
     Client(Option<Waiting>),
-    /// FLUSHALL with save points: the file is to be empty, too. A client may wait.
+    /// FLUSHALL with save points: the file must be emptied too. A client may be waiting.
     Flush(Option<Waiting>),
-    /// The process ends with it, if `force` even if it fails.
+    /// The final save of a shutdown. With `force`, the process exits even if the save fails.
     Shutdown { force: bool },
 }
 
-/// What a save that has ended means for the process.
+/// The effect of a finished save on the process.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::server) enum Then {
     GoOn,
-    /// It was the last thing to do.
+    /// The shutdown can complete.
     End,
-    /// The process was to end, and does not.
+    /// The shutdown is cancelled.
     StayUp,
 }
 
@@ -59,12 +59,12 @@ struct Running {
     stop: Arc<AtomicBool>,
 }
 
-/// See the module's head.
+/// The save scheduler: the running save, the next one, and the clients that wait for them.
 pub(in crate::server) struct Saver {
     running: Option<Running>,
-    /// To be begun when what runs has ended.
+    /// The save to start when the running one has ended.
     next: Option<Purpose>,
-    /// Clients whose FLUSHALL is answered when the running save has ended.
+    /// The clients whose FLUSHALL gets its reply when the running save has ended.
     flushers: Vec<Waiting>,
     ended: UnboundedSender<Result<Saved, SaveError>>,
     endings: UnboundedReceiver<Result<Saved, SaveError>>,
@@ -76,7 +76,7 @@ impl Saver {
         Saver { running: None, next: None, flushers: Vec::new(), ended, endings }
     }
 
-    /// The end of the save under way, if there is one; cancel-safe.
+    /// Waits for the result of the running save. Cancel-safe.
     pub(in crate::server) async fn ending(&mut self) -> Result<Saved, SaveError> {
         match self.endings.recv().await {
             Some(ending) => ending,
@@ -91,7 +91,7 @@ impl Saver {
     /// BGSAVE.
     ///
     /// # Errors
-    /// If a snapshot is being made, or the append-only file rewritten and it is not to be later.
+    /// If a save is running, or if an AOF rewrite is running and SCHEDULE was not given.
     pub(in crate::server) fn background(
         &mut self,
         server: &Arc<Server>,
@@ -115,7 +115,7 @@ impl Saver {
         Ok(Value::Simple("Background saving started".into()))
     }
 
-    /// SAVE; `from` is answered when it is done.
+    /// SAVE. `from` gets its reply when the save is done.
     pub(in crate::server) fn foreground(&mut self, server: &Arc<Server>, from: Option<Waiting>) {
         if self.is_busy(server) {
             answer(from, Err(BUSY));
@@ -124,7 +124,7 @@ impl Saver {
         }
     }
 
-    /// Saves for the last time; what runs is given up, other snapshots, too.
+    /// Starts the final save of a shutdown, and cancels the running save and other snapshots.
     pub(in crate::server) fn shut_down(&mut self, server: &Arc<Server>, force: bool) {
         self.supersede(server, Purpose::Shutdown { force });
     }
@@ -136,10 +136,10 @@ impl Saver {
         }
     }
 
-    /// Saves what FLUSHALL has left, since what is on the disk is gone here; what runs is given up.
-    /// `from` is answered when it is done, or at once where other snapshots have to end before.
-    /// Without save points nothing is saved, and `from` is answered when the running save has
-    /// ended, so that no file with the old keys appears after the reply.
+    /// Saves the dataset after FLUSHALL, so that the flushed keys leave the disk too, and cancels a
+    /// running save. `from` gets its reply when that is done, or at once if other snapshots must
+    /// end first. Without save points nothing is saved, and `from` gets its reply when the running
+    /// save has ended, so that no file with the old keys appears after the reply.
     pub(in crate::server) fn flushed(&mut self, server: &Arc<Server>, from: Option<Waiting>) {
         let is_last = |purpose: &Purpose| matches!(purpose, Purpose::Shutdown { .. });
         let is_ending = self.next.as_ref().is_some_and(is_last)
@@ -170,7 +170,8 @@ impl Saver {
         running.into_iter().chain(&self.next).any(|purpose| matches!(purpose, Purpose::Flush(_)))
     }
 
-    /// Gives up what runs and begins with this. A client's SAVE only goes for the last one.
+    /// Cancels the running save and starts this one. A client's SAVE is cancelled only for a
+    /// shutdown.
     fn supersede(&mut self, server: &Arc<Server>, purpose: Purpose) {
         let is_last = matches!(purpose, Purpose::Shutdown { .. });
         if let Some(Purpose::Flush(from)) = self.next.replace(purpose) {
@@ -183,7 +184,7 @@ impl Saver {
         }
     }
 
-    /// Looks whether a save point was reached.
+    /// Starts a save if a save point is reached.
     pub(in crate::server) fn tick(&mut self, server: &Arc<Server>, now: Millis) {
         let postpones = Condition::LOADING.union(Condition::SHUTTING_DOWN);
         if self.is_busy(server) || server.conditions.load().intersects(postpones) {
@@ -233,7 +234,7 @@ impl Saver {
         }
     }
 
-    /// Settles a save that has ended.
+    /// Handles the result of a save.
     pub(in crate::server) fn settle(
         &mut self,
         server: &Arc<Server>,
@@ -245,7 +246,7 @@ impl Saver {
         let then = match purpose {
             Purpose::Background => Then::GoOn,
             Purpose::Client(from) => {
-                // Redis says no more than this; the log does.
+                // As in Redis, the reply has no details. The server log has them.
                 let result = ending.map(|_| Value::ok()).map_err(|_| CmdError::text("ERR"));
                 answer(from, result);
                 Then::GoOn
@@ -257,7 +258,7 @@ impl Saver {
             Purpose::Shutdown { force } if ending.is_ok() || force => Then::End,
             Purpose::Shutdown { .. } => Then::StayUp,
         };
-        // A scheduled BGSAVE begins with a tick.
+        // A scheduled BGSAVE is started by the next tick.
         let is_next = !matches!(self.next, None | Some(Purpose::Background));
         if is_next && then == Then::GoOn {
             self.begin_next(server);
@@ -266,8 +267,8 @@ impl Saver {
     }
 }
 
-/// The save point that is reached with so many changes since the last save, if one is and a save
-/// may be tried.
+/// The save point that `changes` changes since the last save have reached, unless the retry delay
+/// after a failure is still running.
 fn reached(points: &[SavePoint], saves: &Saves, changes: u64, now: Millis) -> Option<SavePoint> {
     if saves.last_failed && now.since(saves.last_try) <= RETRY_AFTER {
         return None;
@@ -279,7 +280,7 @@ fn reached(points: &[SavePoint], saves: &Saves, changes: u64, now: Millis) -> Op
     points.iter().copied().find(is_reached)
 }
 
-/// Notes for INFO and admission how a save ended.
+/// Records the result of a save for INFO and the admission checks.
 fn note(server: &Server, purpose: &Purpose, ending: &Result<Saved, SaveError>) {
     let mut saves = server.persistence.saves.lock();
     let began = saves.began.take();
@@ -314,7 +315,7 @@ fn note(server: &Server, purpose: &Purpose, ending: &Result<Saved, SaveError>) {
     follow(server, &server.settings.load());
 }
 
-/// Refuses writes, or no longer, as the last save and `stop-writes-on-bgsave-error` say.
+/// Blocks or unblocks writes according to the last save and `stop-writes-on-bgsave-error`.
 pub(in crate::server) fn follow(server: &Server, settings: &Settings) {
     let failed = server.persistence.saves.lock().last_failed;
     let refuse = failed && settings.stop_writes_on_bgsave_error && !settings.save.is_empty();
@@ -334,7 +335,7 @@ mod tests {
     const LAST: Millis = Millis(1_000_000);
 
     #[test]
-    fn a_save_point_is_reached_by_as_many_changes_as_it_says() {
+    fn save_point_is_reached_at_its_change_count() {
         let points =
             [SavePoint { seconds: 60, changes: 100 }, SavePoint { seconds: 10, changes: 0 }];
         let saves = Saves { last_saved: LAST, ..Saves::default() };
@@ -347,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failure_there_is_a_pause() {
+    fn failed_save_delays_the_next_attempt() {
         let points = [SavePoint { seconds: 1, changes: 1 }];
         let failed =
             Saves { last_saved: LAST, last_try: LAST, last_failed: true, ..Saves::default() };

@@ -1,4 +1,4 @@
-//! One file.
+//! The check of a single AOF file.
 
 use std::fs::File;
 use std::io::{Cursor, Read, Seek, Write};
@@ -11,31 +11,31 @@ use crate::persist::rdb::file::{Loading, Outcome, Record, Sink, load};
 use crate::persist::rdb::{Fault as RdbFault, is_rdb};
 use crate::types::Limits;
 
-/// A file and what it is called.
+/// A file's path and display name.
 pub(super) struct Name<'a> {
     pub path: &'a Path,
     pub shown: &'a str,
-    /// Nothing follows it: its end may be cut off.
+    /// This is the last file, so it may be truncated.
     pub is_last: bool,
 }
 
-/// What has been found, or done.
+/// The result of checking a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Sound,
     Empty,
     Unsound,
-    /// Its end has been cut off.
+    /// The file was truncated.
     Cut,
-    /// It has been cut off at a point in time.
+    /// The file was truncated to a timestamp.
     CutTo(u64),
 }
 
-/// Where a file is to be cut off, and why.
+/// The offset at which to truncate a file, and the reason.
 struct End {
-    /// Bytes that are sound.
+    /// The length of the valid prefix.
     good: u64,
-    /// What came after the wanted time is cut off.
+    /// The truncation is to a timestamp.
     is_time: bool,
 }
 
@@ -90,7 +90,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Looks for where the file ceases to be sound.
+    /// Finds the end of the file's valid prefix.
     fn scan<R: Read>(&mut self, name: &Name<'_>, mut scanner: Scanner<R>) -> Result<End, Stop> {
         let path = name.path.display();
         let (mut last_read, mut first_line) = (0, self.lines);
@@ -137,7 +137,7 @@ impl Checker<'_> {
         Ok(End { good: scanner.safe_end(), is_time: false })
     }
 
-    /// Says what is wrong, unless the file just ends between two lines.
+    /// Prints the error, unless the file merely ends between two lines.
     fn tell(&mut self, name: &Name<'_>, error: &ScanError, first_line: u64) -> Result<(), Stop> {
         let path = name.path.display();
         match error {
@@ -217,7 +217,7 @@ impl Checker<'_> {
     }
 }
 
-/// Counts what an RDB holds.
+/// A sink that counts the contents of an RDB.
 #[derive(Default)]
 struct Tally {
     expires: u64,

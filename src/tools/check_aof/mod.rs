@@ -1,8 +1,8 @@
-//! `redpoll check-aof`: looks through append-only files and cuts off what is spoilt, as
-//! `redis-check-aof` does and in its words.
+//! `redpoll check-aof`: validates append-only files and truncates a corrupt end, with the behaviour
+//! and output of `redis-check-aof`.
 //!
-//! Given a manifest it looks through all files that it names; given anything else, at that one
-//! file. Only the end of the last file can be cut off: what follows belongs to what came before.
+//! Given a manifest, it checks all files that the manifest names; otherwise it checks the one file.
+//! Only the last file can be truncated, because later files depend on all earlier writes.
 
 mod file;
 
@@ -20,20 +20,20 @@ use crate::persist::rdb::is_rdb;
 const USAGE: &str = "Usage: redpoll check-aof [--fix|--truncate-to-timestamp $timestamp] \
                      <file.manifest|file.aof>";
 
-/// What is to be done with what is wrong.
+/// The repair options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Mode {
     fix: bool,
-    /// Cut off what was written after this Unix time in seconds.
+    /// Truncate the writes after this Unix time in seconds.
     until: Option<u64>,
 }
 
-/// Why nothing more is done; what there is to say has been said.
+/// The reason why the check stops early. Findings have already been printed.
 #[derive(Debug)]
 enum Stop {
-    /// Something is wrong with the files.
+    /// The files are invalid.
     Unsound,
-    /// A file cannot be read to its end, or the terminal is gone.
+    /// An I/O error on a file or on the terminal.
     Output(io::Error),
 }
 
@@ -43,7 +43,7 @@ impl From<io::Error> for Stop {
     }
 }
 
-/// Checks, and says what it finds on the standard output.
+/// Runs the check, and prints its findings to the standard output.
 #[must_use]
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let (mut input, mut out) = (io::stdin().lock(), io::stdout().lock());
@@ -111,21 +111,21 @@ fn is_manifest(head: &[u8]) -> bool {
     lines.find(|line| !line.is_empty()).is_some_and(|line| line.starts_with(b"file"))
 }
 
-/// What the system says of an error, as C's strerror does.
+/// The text of an I/O error, as C's `strerror` gives it.
 fn system_text(error: &io::Error) -> String {
     error.to_string().split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 struct Checker<'a> {
     mode: Mode,
-    /// The line that comes next, over all files.
+    /// The number of the next line, counted over all files.
     lines: u64,
     input: &'a mut dyn BufRead,
     out: &'a mut dyn Write,
 }
 
 impl Checker<'_> {
-    /// One file by itself.
+    /// Checks a single file.
     fn old_style(&mut self, path: &Path) -> Result<(), Stop> {
         writeln!(self.out, "Start checking Old-Style AOF")?;
         let shown = path.display().to_string();
@@ -134,7 +134,7 @@ impl Checker<'_> {
         self.conclude("", &shown, verdict)
     }
 
-    /// All files of a manifest.
+    /// Checks all files of a manifest.
     fn parts(&mut self, path: &Path) -> Result<(), Stop> {
         writeln!(self.out, "Start checking Multi Part AOF")?;
         let text = fs::read(path)?;

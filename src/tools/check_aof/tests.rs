@@ -6,7 +6,8 @@ const SOUND: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:100\r\n*1\r\n$5\r\nM
                        *2\r\n$4\r\nINCR\r\n$1\r\na\r\n*1\r\n$4\r\nEXEC\r\n\
                        #TS:101\r\n*2\r\n$4\r\nINCR\r\n$1\r\nb\r\n";
 
-/// Runs it on `files` in a folder of their own; what it says, whether it succeeds, and the files.
+/// Runs the tool on `files` in a temporary directory. Returns its output, whether it succeeded, and
+/// the files' contents afterwards.
 fn told(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bool, Vec<Vec<u8>>) {
     let folder = tempfile::tempdir().expect("a folder");
     for (name, bytes) in files {
@@ -23,12 +24,12 @@ fn told(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bool, 
     (said, succeeds, left.collect())
 }
 
-fn spoilt(tail: &[u8]) -> Vec<u8> {
+fn corrupted(tail: &[u8]) -> Vec<u8> {
     [SOUND, tail].concat()
 }
 
 #[test]
-fn a_sound_file_is_called_valid() {
+fn valid_file_is_reported_valid() {
     let (said, succeeds, _) = told(&[], "", &[("x.aof", SOUND)]);
     let size = SOUND.len();
     assert!(succeeds);
@@ -44,7 +45,7 @@ fn a_sound_file_is_called_valid() {
 
 /// The texts are those of redis-check-aof 7.0.15 for the same bytes.
 #[test]
-fn what_is_wrong_is_told_as_redis_does() {
+fn errors_match_redis_check_aof() {
     let size = SOUND.len();
     for (tail, expected) in [
         (&b"garbage\r\n"[..], "AOF x.aof format error".to_owned()),
@@ -60,7 +61,7 @@ fn what_is_wrong_is_told_as_redis_does() {
         ),
         (b"*2\r\n$3\r\nfoo\r\n", String::new()),
     ] {
-        let bytes = spoilt(tail);
+        let bytes = corrupted(tail);
         let (said, succeeds, left) = told(&[], "", &[("x.aof", &bytes)]);
         assert!(!succeeds);
         let lines: Vec<&str> = said.lines().filter(|line| !line.starts_with("Start")).collect();
@@ -80,7 +81,7 @@ fn what_is_wrong_is_told_as_redis_does() {
 }
 
 #[test]
-fn a_file_is_cut_off_at_a_point_in_time() {
+fn file_is_truncated_to_a_timestamp() {
     let at = |time: &str| told(&["--truncate-to-timestamp", time], "", &[("x.aof", SOUND)]);
     let (said, succeeds, left) = at("100");
     assert!(succeeds);
@@ -97,7 +98,7 @@ fn a_file_is_cut_off_at_a_point_in_time() {
 }
 
 #[test]
-fn all_files_of_a_manifest_are_looked_at_and_only_the_last_is_cut_off() {
+fn all_files_of_a_manifest_are_checked_and_only_the_last_is_truncated() {
     let manifest: &[u8] = b"file a seq 1 type b\nfile b seq 1 type i\nfile c seq 2 type i\n";
     let base: &[u8] = b"REDIS0010\xff\0\0\0\0\0\0\0\0";
     let files = |b, c| [("m", manifest), ("a", base), ("b", b), ("c", c)];

@@ -192,7 +192,6 @@ impl Group {
     /// Makes an entry pending for a consumer, replacing any previous owner.
     ///
     /// # Panics
-    ///
     /// If there is no such consumer.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivery: Delivery) {
         let place = *self.names.get(consumer).expect("an entry is given to a known consumer");

@@ -1,12 +1,12 @@
-//! Space that is written ahead, and seals that tell what of it was used.
+//! AOF preallocation, and checksum records (seals) that mark how much of it is used.
 //!
-//! A file that grows has its length in the file system's journal, which every sync waits for. With
-//! space behind its end, written before, a sync is of the commands alone. The space consists of
-//! lines of `#`, which Redis skips as it skips any annotation.
+//! Appending changes a file's length, so every fsync also waits for the file system's journal. With
+//! preallocated space, an fsync writes only the commands. The space is padding: lines of `#`, which
+//! Redis skips like any annotation.
 //!
-//! Blocks that a crash of the machine leaves unwritten are such space, too, even in the midst of a
-//! command. So each write into it ends with a seal, an annotation that says how many bytes there
-//! are since the last one and what their CRC-64 is. Seals of no bytes begin and end that:
+//! After a machine crash, unwritten blocks still contain padding, even in the middle of a command.
+//! So each write into the space ends with a seal: an annotation with the length and CRC-64 of the
+//! bytes since the previous seal. Seals of length zero begin and end the checksummed region:
 //!
 //! ```text
 //! #SEAL:0:0000000000000000 CRLF
@@ -16,9 +16,9 @@
 //! #SEAL:0:ffffffffffffffff CRLF, where the space was given back
 //! ```
 //!
-//! Each of these is on the disk before anything follows it. So a file that ends with space has
-//! nothing behind its latest seal but what was being written, unless that seal is an end.
-//! [`ending`] finds what is whole of such a file.
+//! Each seal is synced before anything is written after it. So in a file that ends with padding,
+//! only an interrupted write can follow the latest seal, unless that seal ends the region.
+//! [`ending`] finds the valid part of such a file.
 
 use std::io::{self, Read, Seek, SeekFrom};
 
@@ -26,15 +26,15 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 use super::scan::{Item, ScanError, Scanner};
 
-/// Bytes of a line of space. Lines end where the file's offset is a multiple of it.
+/// The length of a padding line. Lines end at file offsets that are multiples of it.
 pub const LINE_BYTES: u64 = 64;
-/// A seal has no more bytes than this.
+/// The maximum length of a seal.
 pub const SEAL_MAX: u64 = 64;
 const MARK: &[u8] = b"#SEAL:";
-/// Behind the latest seal there is not more than twice the most space that may be wanted.
+/// How far back to search for the latest seal: just over twice the largest preallocation.
 const LOOK_BYTES: u64 = 129 * 1024 * 1024;
 
-/// What a seal says of the bytes before it.
+/// A checksum record: the length and CRC-64 of the bytes since the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal {
     pub len: u64,
@@ -42,20 +42,20 @@ pub struct Seal {
 }
 
 impl Seal {
-    /// From here on all is sealed.
+    /// Marks the start of checksummed writes.
     pub const BEGIN: Seal = Seal { len: 0, crc: 0 };
-    /// What follows is not sealed.
+    /// Marks the end of checksummed writes.
     pub const END: Seal = Seal { len: 0, crc: u64::MAX };
 
-    /// Of these bytes, of which there are some.
+    /// The seal of these bytes, which must not be empty.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Seal {
         let crc = crc_fast::checksum(CrcAlgorithm::Crc64Redis, bytes);
         Seal { len: bytes.len() as u64, crc }
     }
 
-    /// Appends it to `out`, of which the first byte has the offset `start` in the file. It ends so
-    /// that what is left of a line of space behind it is an annotation, too.
+    /// Appends the seal to `out`, which starts at file offset `start`. The seal ends at a position
+    /// where the rest of the padding line is still a valid annotation.
     pub fn write(self, start: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(MARK);
         out.extend_from_slice(self.text().as_bytes());
@@ -69,8 +69,8 @@ impl Seal {
         format!("{}:{:016x}", self.len, self.crc)
     }
 
-    /// The seal that an annotation is, with or without its line end. Nothing else is one that
-    /// differs in a single bit.
+    /// Parses an annotation, with or without its line end, as a seal. Flipping a single bit never
+    /// gives another spelling of the same seal.
     #[must_use]
     pub fn parse(line: &[u8]) -> Option<Seal> {
         let text = line.strip_prefix(MARK)?;
@@ -82,7 +82,7 @@ impl Seal {
     }
 }
 
-/// Space from one offset of the file to another.
+/// The padding between two file offsets.
 #[must_use]
 pub fn space(from: u64, to: u64) -> Vec<u8> {
     let mut bytes = vec![b'#'; (to - from) as usize];
@@ -96,7 +96,7 @@ pub fn space(from: u64, to: u64) -> Vec<u8> {
     bytes
 }
 
-/// Whether an annotation is space.
+/// Whether an annotation is padding.
 fn is_space(line: &[u8]) -> bool {
     line.iter().all(|&byte| byte == b'#')
 }
@@ -104,14 +104,14 @@ fn is_space(line: &[u8]) -> bool {
 /// Checks seals while a file is read.
 #[derive(Default)]
 pub(super) struct Checker {
-    /// What came since the latest seal.
+    /// The checksum and length of the bytes since the latest seal.
     since: Option<(Digest, u64)>,
-    /// Where that begins.
+    /// The offset where those bytes begin.
     start: u64,
 }
 
 impl Checker {
-    /// The file goes on with these bytes, which are no seal.
+    /// Adds bytes that are not a seal.
     pub(super) fn pass(&mut self, bytes: &[u8]) {
         if let Some((digest, len)) = &mut self.since {
             digest.update(bytes);
@@ -119,8 +119,8 @@ impl Checker {
         }
     }
 
-    /// There is a seal, up to the offset `end`; whether it is of what came before it. If nobody
-    /// knows where that begins, it is believed.
+    /// Verifies a seal that ends at offset `end` against the bytes before it. If the start of those
+    /// bytes is unknown, the seal is accepted.
     pub(super) fn meet(&mut self, seal: Seal, end: u64) -> bool {
         if seal == Seal::END {
             *self = Checker::default();
@@ -135,25 +135,26 @@ impl Checker {
         holds
     }
 
-    /// The end of the latest seal that holds; 0 if there is none, or it is an end.
+    /// The end of the latest valid seal; 0 if there is none, or if it is [`Seal::END`].
     pub(super) fn sealed(&self) -> u64 {
         self.start
     }
 }
 
-/// How a file ends that has space at its end.
+/// The state of a file that ends with preallocated space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ending {
     /// Bytes up to the latest seal.
     pub sealed: u64,
-    /// Something was being written behind it.
+    /// An incomplete (torn) write follows the seal.
     pub is_torn: bool,
 }
 
-/// How a file of commands ends; `None` if without space, or what is before it is not sealed.
+/// Finds the end of the valid data in a preallocated file. `None` if the file has no padding at its
+/// end, or the data before it is not sealed.
 ///
 /// # Errors
-/// If it cannot be read, or is spoilt before its latest seal.
+/// If the file cannot be read, or is corrupt before its latest seal.
 pub fn ending<F: Read + Seek>(file: &mut F, size: u64) -> Result<Option<Ending>, ScanError> {
     let failed = |offset: u64| move |cause: io::Error| ScanError::Read { offset, cause };
     let last = read_from(file, size.saturating_sub(LINE_BYTES)).map_err(failed(size))?;
@@ -181,22 +182,22 @@ pub fn ending<F: Read + Seek>(file: &mut F, size: u64) -> Result<Option<Ending>,
     }
     let Some(error) = error else { return Ok(Some(Ending { sealed, is_torn })) };
     if size.saturating_sub(sealed) > LOOK_BYTES {
-        // Zeros without an end are no space of ours.
+        // Trailing zeros without a padding line are not redpoll's preallocation.
         return if ends_with_space { Err(error) } else { Ok(None) };
     }
     let tail = read_from(file, sealed).map_err(failed(sealed))?;
-    // Space of which not all got through, because the machine stopped before it was of use.
+    // Padding may be partly unwritten if the machine crashed before it was used.
     let is_blank = tail.iter().all(|byte| b"#\n\0".contains(byte));
     match (is_blank, ends_with_space) {
         (true, _) => Ok(Some(Ending { sealed, is_torn: false })),
         (false, false) => Ok(None),
-        // A write that was torn is the last one.
+        // Only the last write can be torn.
         (false, true) if has_seal(&tail) => Err(error),
         (false, true) => Ok(Some(Ending { sealed, is_torn: true })),
     }
 }
 
-/// What a file has from `start` on.
+/// Reads a file from `start` to its end.
 fn read_from<F: Read + Seek>(file: &mut F, start: u64) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(start))?;
     let mut bytes = Vec::new();
@@ -204,8 +205,8 @@ fn read_from<F: Read + Seek>(file: &mut F, start: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Whether somewhere in these bytes there is a seal of other bytes of them. Where that would take
-/// too long to find out, it is taken for granted.
+/// Whether these bytes contain a seal that matches the bytes before it. Returns true if the search
+/// would take too long.
 fn has_seal(bytes: &[u8]) -> bool {
     let mut left = 4 * bytes.len() as u64;
     let mut from = 0;

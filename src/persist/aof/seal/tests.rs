@@ -7,7 +7,7 @@ use super::*;
 use crate::persist::aof::Item;
 use crate::replication::journal::encode;
 
-/// Bytes that are on a disk together or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
 /// A file into which writes were made, one synced after the other.
@@ -18,7 +18,7 @@ struct Written {
 }
 
 impl Written {
-    /// What `before` has, and `room` bytes of space.
+    /// A file with the contents `before` and `room` bytes of padding.
     fn after(before: &[u8], room: usize) -> Written {
         let mut bytes = before.to_vec();
         Seal::BEGIN.write(0, &mut bytes);
@@ -42,7 +42,7 @@ impl Written {
     }
 }
 
-/// Values that may look like space, seals and commands.
+/// Values that may look like padding, seals and commands.
 fn values() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let odd = prop_oneof![
         Just(b"#".repeat(700)),
@@ -54,8 +54,8 @@ fn values() -> impl Strategy<Value = Vec<Vec<u8>>> {
 }
 
 proptest! {
-    /// Whatever of the last write reached the disk: all before it is there, and nothing of it
-    /// unless all of it is.
+    /// Whichever sectors of the last write reached the disk, all earlier writes are recovered, and
+    /// the last one either completely or not at all.
     #[test]
     fn a_torn_write_is_found(
         batches in vec(values(), 1..5),
@@ -87,7 +87,7 @@ proptest! {
             }
             lost
         };
-        let found = written.ending().expect("a torn end is no spoilt file").expect("a seal");
+        let found = written.ending().expect("a torn end is no corrupt file").expect("a seal");
         if is_torn {
             prop_assert_eq!(found.sealed, sealed);
         } else {
@@ -95,9 +95,9 @@ proptest! {
         }
     }
 
-    /// A file that is spoilt before its last write is not taken for a torn one.
+    /// Corruption before the last write is not mistaken for a torn write.
     #[test]
-    fn what_was_synced_is_not_cut_off(
+    fn synced_data_is_not_truncated(
         batches in vec(values(), 2..5),
         at in any::<prop::sample::Index>(),
     ) {
@@ -124,13 +124,13 @@ fn other_files_have_no_such_ending() {
 }
 
 #[test]
-fn what_follows_an_end_is_not_cut_off() {
+fn data_after_an_end_seal_is_not_truncated() {
     let mut written = Written::after(b"", 640);
     written.write(&[b"value".to_vec()]);
     written.bytes.truncate(written.end);
     Seal::END.write(written.end as u64, &mut written.bytes);
     encode(&mut written.bytes, [b"SET".as_slice(), b"key", b"acknowledged"].into_iter());
-    // A value that was cut off, of which a part looks like space.
+    // A truncated value, part of which looks like padding.
     written.bytes.extend(b"*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$5000\r\n");
     let len = written.bytes.len() as u64;
     written.bytes.extend(space(len, len.next_multiple_of(LINE_BYTES) + 640));
@@ -138,7 +138,7 @@ fn what_follows_an_end_is_not_cut_off() {
 }
 
 #[test]
-fn space_that_was_not_written_is_space() {
+fn unwritten_padding_counts_as_padding() {
     for unwritten in [1024..1536, 1536..2048, 1024..2048] {
         let mut written = Written::after(b"", 640);
         written.write(&[b"value".to_vec()]);
@@ -147,7 +147,7 @@ fn space_that_was_not_written_is_space() {
         let sealed = written.end as u64;
         let found = written.ending().expect("it is sound");
         assert_eq!(found, Some(Ending { sealed, is_torn: false }), "{unwritten:?}");
-        // Commands of somebody else are not cut off for zeros at the end.
+        // Trailing zeros do not cause another server's commands to be truncated.
         let other = b"*1\r\n$4\r\nPING\r\n";
         written.bytes[written.end..written.end + other.len()].copy_from_slice(other);
         let found = written.ending().expect("it is sound");
@@ -157,7 +157,7 @@ fn space_that_was_not_written_is_space() {
 }
 
 #[test]
-fn a_file_whose_beginning_was_cut_off_is_sound() {
+fn file_without_its_beginning_is_valid() {
     let mut written = Written::after(b"", 6400);
     let begin = written.end;
     for value in ["first", "second", "third"] {
@@ -172,7 +172,7 @@ fn a_file_whose_beginning_was_cut_off_is_sound() {
 }
 
 #[test]
-fn space_behind_a_seal_is_annotations_wherever_it_begins() {
+fn padding_after_a_seal_is_valid_at_any_offset() {
     for start in 2..130 {
         let mut bytes = [b"#".repeat(start - 1), b"\n".to_vec()].concat();
         Seal { len: 7, crc: 1 }.write(0, &mut bytes);

@@ -30,7 +30,7 @@ fn sealed_as(version: u16, body: &[u8]) -> Vec<u8> {
     payload
 }
 
-/// Reads a payload, and sees that whatever can be read is also measured as long as it is.
+/// Reads a payload, and checks that skimming a valid one finds the same length.
 fn read(payload: &[u8], limits: &Limits) -> Result<Loaded, DumpError> {
     let outcome = super::read(payload, limits);
     if let (Some(([kind, value @ ..], dialect)), Ok(_)) = (open(payload), &outcome) {
@@ -67,7 +67,7 @@ fn read_hash(payload: &[u8], limits: &Limits) -> Result<Pairs, DumpError> {
     }
 }
 
-/// What is wrong with the value of a payload whose footer is good.
+/// The fault in the value of a payload with a valid footer.
 fn fault(body: &[u8]) -> Fault {
     match read(&sealed(body), &limits(512)) {
         Err(DumpError::Value(error)) => error.fault,
@@ -243,7 +243,7 @@ fn streams_are_read_and_written_as_redis_does() {
 }
 
 #[test]
-fn what_is_pending_belongs_to_one_consumer() {
+fn pending_entry_belongs_to_one_consumer() {
     // No nodes, no entries, last id 5-0, first 0-0, deleted 0-0, none added; one group, at 0-0.
     let start = b"\x13\0\0\x05\0\0\0\0\0\0\x01\x01g\0\0\0";
     let id = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -305,7 +305,7 @@ fn collections_of_other_versions_are_read() {
 }
 
 #[test]
-fn a_wrong_footer_is_told_from_a_bad_value() {
+fn bad_footer_and_bad_value_give_different_errors() {
     let good = hex(STRINGS[0].1);
     for at in 0..good.len() {
         let mut bent = good.clone();
@@ -426,7 +426,7 @@ proptest! {
     }
 
     #[test]
-    fn foreign_bytes_do_no_harm(
+    fn arbitrary_bytes_never_panic(
         kind in prop_oneof![0..26_u8, any::<u8>()],
         version in prop_oneof![Just(VERSION), Just(VERSION_VALKEY)],
         mut body in vec(prop_oneof![Just(0), Just(0xff), 0..12_u8, any::<u8>()], 0..80),
@@ -440,7 +440,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_of_a_damaged_payload_can_be_dumped_and_read_again(
+    fn accepted_damaged_payloads_round_trip(
         which in any::<prop::sample::Index>(),
         damages in vec((any::<prop::sample::Index>(), any::<bool>(), damage()), 1..5),
         entries in prop_oneof![Just(0), Just(512)],

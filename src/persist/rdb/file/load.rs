@@ -1,4 +1,4 @@
-//! Reading a file.
+//! The streaming RDB file reader.
 
 use std::io::{ErrorKind, Read};
 
@@ -12,8 +12,8 @@ use crate::persist::rdb::{
 };
 use crate::types::Limits;
 
-/// Between two calls of [`Sink::progress`]: what Redis' `loading-process-events-interval-bytes`
-/// is by default, in keys of usual sizes.
+/// Keys between two calls of [`Sink::progress`]. With typical keys, this approximates Redis'
+/// default `loading-process-events-interval-bytes`.
 const KEYS_PER_PROGRESS: u64 = 1024;
 
 /// The magic of a dialect and a version.
@@ -28,22 +28,22 @@ pub struct Record {
     pub usage: Option<Usage>,
 }
 
-/// Who gets what a file holds.
+/// The receiver of a file's contents.
 pub trait Sink {
-    /// A key. Duplicates are the sink's to find.
+    /// Receives a key. The sink must detect duplicates.
     ///
     /// # Errors
-    /// Whatever makes the file unfit: reading ends with it.
+    /// Any error ends the load.
     fn key(&mut self, record: Record) -> Result<(), Fault>;
 
-    /// Whether keys are to be handed over as they stand in the file wherever that is possible:
-    /// where they are of usual size.
+    /// Whether the sink wants keys undecoded where that is possible, which is for keys of ordinary
+    /// size.
     fn takes_raw(&self) -> bool {
         false
     }
 
-    /// A key that was not decoded; only if [`Sink::takes_raw`]. What is wrong with it, or whether
-    /// it is empty, is the sink's to find.
+    /// Receives an undecoded key, only if [`Sink::takes_raw`]. The sink must detect malformed and
+    /// empty values.
     ///
     /// # Errors
     /// As for [`Sink::key`].
@@ -51,7 +51,8 @@ pub trait Sink {
         Ok(())
     }
 
-    /// Whether keys are only looked over: neither decoded nor handed over, unless as they stand.
+    /// Whether keys are skipped without decoding. Undecoded keys are still passed on if the sink
+    /// takes them.
     fn looks_over(&self) -> bool {
         false
     }
@@ -76,13 +77,13 @@ pub trait Sink {
     /// As for [`Sink::key`].
     fn function(&mut self, source: Vec<u8>) -> Result<(), Fault>;
 
-    /// Something the file says of itself: `repl-id`, `repl-offset`, `aof-base`, `used-mem`, ...
+    /// Receives an AUX field: `repl-id`, `repl-offset`, `aof-base`, `used-mem`, ...
     fn aux(&mut self, _name: &[u8], _value: &[u8]) {}
 
-    /// How many keys of a database are to come: a hint from a stranger.
+    /// Receives the key counts of a database. They are an untrusted hint.
     fn counts(&mut self, _db: u8, _keys: u64, _expires: u64) {}
 
-    /// How many bytes were read when what is told next was complete: a field or a database.
+    /// Receives the file offset after the AUX field or database selector that is reported next.
     fn offset(&mut self, _bytes: u64) {}
 
     /// The keys that follow belong to this database.
@@ -91,45 +92,45 @@ pub trait Sink {
     /// The key that is read next, and the byte of its value's type.
     fn reading(&mut self, _key: &[u8], _value_type: u8) {}
 
-    /// Now and then: how many bytes have been read.
+    /// Called periodically with the number of bytes read.
     ///
     /// # Errors
-    /// To end reading.
+    /// Any error ends the load.
     fn progress(&mut self, _bytes: u64) -> Result<(), Fault> {
         Ok(())
     }
 }
 
-/// How a file is to be read.
+/// The options for reading a file.
 #[derive(Clone, Copy, Debug)]
 pub struct Loading<'a> {
     pub limits: &'a Limits,
-    /// Databases there are: a file that selects another is refused.
+    /// The number of databases. A file that selects a higher one is rejected.
     pub databases: usize,
     /// The setting `rdbchecksum`.
     pub checksum: bool,
 }
 
-/// What was read.
+/// The summary of a loaded file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
     pub version: u16,
     /// Bytes of the file.
     pub bytes: u64,
     pub keys: u64,
-    /// Collections without elements, which were left out; those excepted that were not decoded.
+    /// The number of empty collections that were skipped, not counting undecoded keys.
     pub empty: u64,
     /// Whether the file has a checksum, and it was compared.
     pub is_checked: bool,
-    /// What was read from the source beyond the file's end.
+    /// The bytes read from the source past the end of the RDB.
     pub rest: Vec<u8>,
 }
 
-/// Reads one file from `source` and hands what it holds to `sink`.
+/// Reads one file from `source` and passes its contents to `sink`.
 ///
 /// # Errors
-/// If it is no such file, is cut off, or holds something that cannot be kept. What was handed over
-/// by then is the sink's to throw away.
+/// If it is not an RDB file, is truncated, or has a value that cannot be stored. The sink must then
+/// discard what it has received.
 pub fn load<R: Read>(
     source: R,
     loading: Loading<'_>,
@@ -175,7 +176,7 @@ fn read_version<R: Read>(reader: &mut Reader<R>) -> Result<u16, RdbError> {
     Ok(version)
 }
 
-/// Where reading stands.
+/// The state of reading one file.
 struct Walk<'a, R> {
     reader: Reader<Summed<R>>,
     loading: Loading<'a>,
@@ -229,7 +230,7 @@ impl<R: Read> Walk<'_, R> {
         Ok(())
     }
 
-    /// Reads what is neither a key nor belongs to one.
+    /// Reads a record that is not part of a key.
     fn remark(&mut self, kind: u8) -> Result<(), RdbError> {
         let reader = &mut self.reader;
         match kind {
@@ -258,7 +259,7 @@ impl<R: Read> Walk<'_, R> {
             }
             opcode::MODULE_AUX => {
                 let module = modules::skip_aux(reader)?;
-                tracing::warn!(module, "data of a module that is not here was skipped");
+                tracing::warn!(module, "skipped the auxiliary data of a module");
             }
             opcode::SLOT_INFO => {
                 for _ in 0..3 {
@@ -305,7 +306,7 @@ impl<R: Read> Walk<'_, R> {
         self.sink.progress(reader.position()).map_err(|fault| reader.error(fault))
     }
 
-    /// Hands the next key over as it stands; whether that was possible.
+    /// Passes the next key to the sink undecoded. Returns whether that was possible.
     #[inline]
     fn hand_over(
         &mut self,
@@ -370,13 +371,13 @@ impl<R: Read> Walk<'_, R> {
     }
 }
 
-/// Times before 1970 are as good as 1970: over.
+/// A time before 1970 becomes 1970: both are in the past.
 fn millis(at: i64) -> Millis {
     Millis(u64::try_from(at).unwrap_or(0))
 }
 
 impl RdbError {
-    /// Whether the source failed, rather than what it holds.
+    /// Whether this is an I/O error, rather than an error in the data.
     #[must_use]
     pub fn is_io(&self) -> bool {
         matches!(&self.fault, Fault::Io(error) if error.kind() != ErrorKind::UnexpectedEof)

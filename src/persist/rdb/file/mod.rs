@@ -1,4 +1,4 @@
-//! A whole RDB file, written and read as a stream.
+//! Streaming writer and reader of RDB files.
 //!
 //! ```text
 //! "REDIS" version (4 digits) | AUX... | FUNCTION2... | SELECTDB, RESIZEDB, keys... | EOF | CRC-64
@@ -7,20 +7,19 @@
 //! ```
 //!
 //! # Writing
-//! [`FileWriter::start`] writes what comes before the keys, [`FileWriter::records`] takes key
-//! records that [`write_record`] made (the chunks of a [`crate::keyspace::Walk`] with
-//! [`RecordEncoder`]s are such) and switches databases as
-//! needed, [`FileWriter::finish`] writes end and checksum. Nothing is buffered: give it a
-//! `BufWriter` if chunks are small. Which version of the format the records need is known when all
-//! are written: a file gets it then ([`put_version`]), for a stream it is to be found out before.
+//! [`FileWriter::start`] writes the header. [`FileWriter::records`] appends key records from
+//! [`write_record`], such as the chunks of a [`crate::keyspace::Walk`] with [`RecordEncoder`]s, and
+//! switches databases as needed. [`FileWriter::finish`] writes the end marker and checksum. The
+//! writer does not buffer: use a `BufWriter` if chunks are small. The RDB version that the records
+//! require is known only after all are written. A file is then patched ([`put_version`]); for a
+//! stream the caller must determine the version in advance.
 //!
 //! # Reading
-//! [`load`] reads every version up to [`super::VERSION_MAX`], and Valkey's own, from any source and
-//! hands functions,
-//! keys and hints to a [`Sink`] one by one; it returns what it saw and the bytes it had read beyond
-//! the end, for streams that go on (an append-only file with an RDB in front). What is foreign and
-//! harmless is skipped, what cannot be kept is an error: nothing is dropped silently. A sink that
-//! wants to is given keys as they stand in the file ([`RawRecord`]), to be decoded elsewhere.
+//! [`load`] reads every version up to [`super::VERSION_MAX`], and Valkey's own, from any source,
+//! and passes functions, keys and hints to a [`Sink`] one by one. It returns a summary and the
+//! bytes that it has read past the end, for input that continues (an AOF with an RDB preamble). It
+//! skips harmless metadata of other servers; data that cannot be stored is an error, never dropped
+//! silently. A sink can request undecoded keys ([`RawRecord`]) to decode them on other threads.
 
 mod load;
 pub(super) mod modules;
@@ -38,9 +37,9 @@ pub use save::{
 /// The first file version that ends with a checksum.
 const CHECKSUM_SINCE: u16 = 5;
 
-/// Bytes that stand where a value type could, and what follows them.
+/// The opcodes, which can appear in place of a value type. Each comment describes the operand.
 mod opcode {
-    /// In files of Redis, what modules note of the next key.
+    /// In Redis' files: module metadata of the next key.
     pub const KEY_META: u8 = 243;
     /// In files of Valkey, a slot import in progress: its name and its slot ranges.
     pub const SLOT_IMPORT: u8 = 243;
@@ -65,7 +64,7 @@ mod opcode {
     pub const END: u8 = 255;
 }
 
-/// How a key was used, as far as the file says.
+/// A key's LRU or LFU metadata in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
     IdleSecs(u64),

@@ -1,10 +1,10 @@
-//! What modules put into a file besides keys: skipped, as it can be without knowing the module.
+//! Skipping of module data in RDB files, which needs no knowledge of the module.
 
 use std::io::Read;
 
 use crate::persist::rdb::{Fault, RdbError, Reader};
 
-/// What a module's item is.
+/// The type tags of module items.
 mod item {
     pub const END: u64 = 0;
     pub const SIGNED: u64 = 1;
@@ -14,7 +14,7 @@ mod item {
     pub const STRING: u64 = 5;
 }
 
-/// Reads what follows the opcode; the module's name.
+/// Skips a module's auxiliary data after the opcode, and returns the module's name.
 pub(super) fn skip_aux<R: Read>(reader: &mut Reader<R>) -> Result<String, RdbError> {
     let id = reader.length()?;
     if reader.length()? != item::UNSIGNED {
@@ -25,8 +25,7 @@ pub(super) fn skip_aux<R: Read>(reader: &mut Reader<R>) -> Result<String, RdbErr
     Ok(name(id))
 }
 
-/// Reads what follows the opcode: what some modules note of a key, each after four bytes that say
-/// whose it is.
+/// Skips a key's module metadata after the opcode. Each part starts with a four-byte class ID.
 pub(super) fn skip_of_key<R: Read>(reader: &mut Reader<R>) -> Result<(), RdbError> {
     for _ in 0..reader.length()? {
         reader.array::<4>()?;

@@ -1,4 +1,4 @@
-//! Keys as they stand in a file, to be decoded later and elsewhere.
+//! Undecoded key records, which another thread can decode later.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use crate::persist::rdb::object::ValueType;
 use crate::persist::rdb::{Dialect, RdbError, Reader, read_object};
 use crate::types::Limits;
 
-/// What a file says of a key in front of it.
+/// The metadata that precedes a key in the file.
 #[derive(Clone, Copy, Debug)]
 pub struct Note {
     pub db: u8,
@@ -21,7 +21,7 @@ pub struct Note {
     pub at: u64,
 }
 
-/// A key with its value as they stand in the file: complete, and unchecked.
+/// The raw bytes of a key and its value: complete, but not validated.
 #[derive(Clone, Copy, Debug)]
 pub struct RawRecord<'a> {
     pub note: Note,
@@ -53,10 +53,10 @@ pub struct Undecoded<'a> {
 }
 
 impl Undecoded<'_> {
-    /// Decodes the value; `lru` is its access history.
+    /// Decodes the value into an entry with the LRU/LFU metadata `lru`.
     ///
     /// # Errors
-    /// If it is malformed; [`super::super::Fault::Empty`] if there is nothing in it.
+    /// If it is malformed; [`super::super::Fault::Empty`] for an empty collection.
     #[inline]
     pub fn entry(&self, limits: &Limits, lru: u32) -> Result<Entry, RdbError> {
         let Note { value_type, expiry, .. } = self.note;
@@ -75,16 +75,16 @@ impl Undecoded<'_> {
     }
 }
 
-/// Some keys, kept together to be sent elsewhere.
+/// A batch of raw records to send to another thread.
 #[derive(Debug, Default)]
 pub struct RawBatch {
     bytes: Vec<u8>,
-    /// With the end of each in the bytes.
+    /// Each record's metadata and its end in `bytes`.
     notes: Vec<(Note, usize)>,
 }
 
 impl RawBatch {
-    /// One that takes so many bytes without growing.
+    /// An empty batch with capacity for `bytes` bytes.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> RawBatch {
         RawBatch { bytes: Vec::with_capacity(bytes), notes: Vec::new() }

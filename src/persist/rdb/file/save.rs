@@ -1,4 +1,4 @@
-//! Writing a file.
+//! The streaming RDB file writer.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -16,21 +16,21 @@ use crate::persist::rdb::{
 };
 use crate::types::Stream;
 
-/// What a file says of itself before the first key.
+/// The metadata written before the first key.
 #[derive(Clone, Debug)]
 pub struct Header {
     /// Written as `redis-ver`.
     pub redis_version: &'static str,
     pub created: Millis,
-    /// Bytes in use, for INFO of whoever loads the file.
+    /// The memory in use, which the loading server shows in INFO.
     pub used_memory: u64,
-    /// Where in the replication stream the dataset stands; `None` if there is no stream.
+    /// The dataset's position in the replication stream; `None` if there is no stream.
     pub replication: Option<ReplicationPoint>,
     /// The file is the base of an append-only file: expired keys are kept when it is loaded.
     pub is_aof_base: bool,
     /// The RDB version that the records need, as far as that is known before they are written.
     pub version: u16,
-    /// In which the records are.
+    /// The dialect of the records.
     pub dialect: Dialect,
 }
 
@@ -43,7 +43,7 @@ pub struct ReplicationPoint {
     pub offset: i64,
 }
 
-/// What records need whoever reads them to know; shared by all encoders of a walk.
+/// The RDB version that the records require, shared by all encoders of a snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Needs {
     /// The newest version that a record has needed; 0 if all fit [`VERSION`].
@@ -59,13 +59,13 @@ impl Needs {
         }
     }
 
-    /// The version that is needed, unless it is that of all files.
+    /// The required version, if it is above the default [`VERSION`].
     fn version(&self) -> Option<u16> {
         Some(self.version.load(Ordering::Relaxed)).filter(|&version| version > VERSION)
     }
 }
 
-/// What a file begins with if it is of a version that only some values need.
+/// The file header for an RDB version.
 fn head(version: u16) -> String {
     format!("{}{version:04}", Dialect::Redis.magic())
 }
@@ -73,20 +73,20 @@ fn head(version: u16) -> String {
 /// Writes a file to `out`, which is not flushed.
 pub struct FileWriter<W> {
     out: W,
-    /// What it begins with.
+    /// The file header that was written.
     head: String,
-    /// Of all that follows the version. None: the checksum is written as zero, which nobody
-    /// checks.
+    /// The checksum of everything after the header. With `None` it is written as zero, which
+    /// readers do not verify.
     digest: Option<Digest>,
     db: Option<u8>,
     bytes: u64,
 }
 
 impl<W: Write> FileWriter<W> {
-    /// Writes what comes first. `checksum` is the setting `rdbchecksum`.
+    /// Writes the header and metadata. `checksum` is the setting `rdbchecksum`.
     ///
     /// # Errors
-    /// Those of `out`, here and in every other method. The file is spoilt then.
+    /// Those of `out`, here and in every other method. The file is then unusable.
     pub fn start(out: W, checksum: bool, header: &Header) -> io::Result<FileWriter<W>> {
         let digest = checksum.then(|| Digest::new(CrcAlgorithm::Crc64Redis));
         // Valkey's dialect has expiring fields but no extended streams. With Redis' version in the
@@ -124,7 +124,8 @@ impl<W: Write> FileWriter<W> {
         self.put(&text.out)
     }
 
-    /// Says how many keys a database has, and how many of them expire; before its first key.
+    /// Writes a database's counts of keys and of keys with an expiry. Call it before the database's
+    /// first key.
     pub fn counts(&mut self, db: u8, keys: u64, expires: u64) -> io::Result<()> {
         self.select(db)?;
         let mut text = Writer::new(false);
@@ -134,8 +135,7 @@ impl<W: Write> FileWriter<W> {
         self.put(&text.out)
     }
 
-    /// Appends key records of one database: whole ones, or a piece of one of which the rest follows
-    /// before anything else.
+    /// Appends key records of one database. The last may be partial, if its rest is written next.
     pub fn records(&mut self, db: u8, records: &[u8]) -> io::Result<()> {
         self.select(db)?;
         self.put(records)
@@ -160,13 +160,13 @@ impl<W: Write> FileWriter<W> {
         self.out.write_all(bytes)
     }
 
-    /// Bytes written so far, not counting what the file begins with.
+    /// The bytes written so far, without the file header.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Where it is written to.
+    /// The underlying writer.
     pub fn out(&mut self) -> &mut W {
         &mut self.out
     }
@@ -191,10 +191,10 @@ impl<W: Write> FileWriter<W> {
     }
 }
 
-/// Puts the version that is needed into a file that is complete; see [`FileWriter::finish_for`].
+/// Patches the required version into a complete file; see [`FileWriter::finish_for`].
 ///
 /// # Errors
-/// What the system reports.
+/// Any I/O error.
 pub fn put_version(file: &File, needs: &Needs) -> io::Result<()> {
     match needs.version() {
         None => Ok(()),
@@ -202,7 +202,7 @@ pub fn put_version(file: &File, needs: &Needs) -> io::Result<()> {
     }
 }
 
-/// What a file notes of each key's use: what the eviction policy goes by.
+/// The access metadata (LRU or LFU) written for each key, according to the eviction policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Hints {
     #[default]
@@ -211,8 +211,8 @@ pub enum Hints {
     Frequency,
 }
 
-/// Appends the record of a key to `writer`, which is given to `pause` whenever it has grown long,
-/// so that the record of a large value may leave in pieces.
+/// Appends the record of a key to `writer`. Calls `pause` whenever the output has grown long, so
+/// that a large value can be flushed in pieces.
 pub fn write_record(
     writer: &mut Writer,
     entry: EntryRef<'_>,
@@ -238,7 +238,7 @@ pub fn write_record(
     write_object(writer, Some(entry.key()), Object::of(entry), pause);
 }
 
-/// Makes the records of a snapshot walk.
+/// The encoder of a snapshot's key records.
 pub struct RecordEncoder {
     writer: Writer,
     hints: Hints,
@@ -254,14 +254,14 @@ impl RecordEncoder {
         RecordEncoder { writer: Writer::new(compress), hints, clock, needs }
     }
 
-    /// Has it noted what the records need.
+    /// Makes the encoder record the required RDB version in `needs`.
     #[must_use]
     pub fn noting(mut self, needs: &Needs) -> RecordEncoder {
         self.needs = needs.clone();
         self
     }
 
-    /// Writes for others than Redis.
+    /// Sets the dialect, which is Redis' by default.
     #[must_use]
     pub fn speaking(mut self, dialect: Dialect) -> RecordEncoder {
         self.writer.dialect = dialect;

@@ -1,8 +1,8 @@
-//! Where a key with its value ends, found out without decoding it.
+//! Skimming: finding the end of a key and its value without decoding them.
 //!
-//! [`length`] measures what lies in a buffer as a whole: what takes the time when a file is loaded
-//! can then be done elsewhere. [`pass`] reads over any. Nothing is checked: it means that
-//! [`crate::persist::rdb::read_object`] takes so many bytes or finds fault.
+//! [`length`] measures a record that is completely in a buffer, so that another thread can do the
+//! expensive decoding. [`pass`] skips any record. Neither validates: the only guarantee is that
+//! [`crate::persist::rdb::read_object`] consumes the same number of bytes or fails.
 
 use std::io::Read;
 
@@ -28,10 +28,10 @@ pub(in crate::persist::rdb) fn length(
     Some(bytes.len() - skim.source.len())
 }
 
-/// Reads over a key and its value of this type, which is a known one.
+/// Skips a key and its value, which must be of a known type.
 ///
 /// # Errors
-/// If it cannot be read, or has no end.
+/// If it cannot be read, or is truncated.
 pub(super) fn pass<R: Read>(value_type: u8, reader: &mut Reader<R>) -> Result<(), RdbError> {
     let value_type = ValueType::from_byte(value_type, reader.dialect);
     let value_type = value_type.ok_or_else(|| reader.error(Fault::Malformed("value")))?;
@@ -43,7 +43,7 @@ pub(super) fn pass<R: Read>(value_type: u8, reader: &mut Reader<R>) -> Result<()
     Err(error.unwrap_or_else(|| reader.error(Fault::Malformed("value"))))
 }
 
-/// What is read over; `None` is the end of it.
+/// The input to skim. `None` means that it has ended.
 trait Source {
     fn skip(&mut self, count: u64) -> Option<()>;
     fn array<const N: usize>(&mut self) -> Option<[u8; N]>;
@@ -109,7 +109,7 @@ impl<S: Source> Skim<S> {
             ValueType::ZsetText => self.each(|skim| {
                 skim.string()?;
                 let digits = skim.byte()?;
-                // From 253 on it is the number itself.
+                // From 253 on, the byte itself is the score: NaN or an infinity.
                 skim.skip(if digits < 253 { u64::from(digits) } else { 0 })
             }),
             ValueType::Hash => self.each(|skim| {
@@ -182,7 +182,7 @@ impl<S: Source> Skim<S> {
         self.lengths(2)
     }
 
-    /// As many of something as the next length says.
+    /// Reads a count, and calls `one` that many times.
     #[inline]
     fn each(&mut self, mut one: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
         for _ in 0..self.length()? {

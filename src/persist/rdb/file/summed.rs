@@ -7,7 +7,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 /// Read from the source at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// See the module's head.
+/// A buffered reader that computes the CRC-64 of the bytes consumed from it.
 pub(super) struct Summed<R> {
     source: R,
     buffer: Box<[u8]>,
@@ -15,7 +15,7 @@ pub(super) struct Summed<R> {
     filled: usize,
     /// Up to where the buffer is in the digest.
     summed: usize,
-    /// None: nobody wants to know.
+    /// `None` if the checksum is not verified.
     digest: Option<Digest>,
 }
 
@@ -39,7 +39,7 @@ impl<R: Read> Summed<R> {
         self.summed = self.at;
     }
 
-    /// What was read from the source and not taken.
+    /// The bytes read ahead but not consumed.
     pub(super) fn into_rest(self) -> Vec<u8> {
         self.buffer[self.at..self.filled].to_vec()
     }
@@ -50,7 +50,7 @@ impl<R: Read> Summed<R> {
         &self.buffer[self.at..self.filled]
     }
 
-    /// Takes so many of the bytes that have been read ahead.
+    /// Consumes `count` of the bytes that have been read ahead.
     #[inline]
     pub(super) fn take(&mut self, count: usize) {
         assert!(count <= self.filled - self.at, "no more can be taken than is there");

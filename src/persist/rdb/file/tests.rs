@@ -70,7 +70,7 @@ fn read(bytes: &[u8]) -> Result<(Seen, Outcome), RdbError> {
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
     let loading = Loading { limits: &limits, databases: 16, checksum: true };
     let outcome = load(bytes, loading, &mut seen)?;
-    // Whoever only looks it over finds as much.
+    // A sink that skips the keys gets the same totals.
     let looked = load(bytes, loading, &mut LookedOver).expect("all of it is known");
     let keys = outcome.keys + outcome.empty;
     assert_eq!((looked.bytes, looked.keys), (outcome.bytes, keys));
@@ -93,7 +93,7 @@ impl Sink for LookedOver {
     }
 }
 
-/// Keys that were handed over as they stood in the file, decoded later.
+/// A sink that receives keys undecoded and decodes them later.
 struct Later {
     seen: Seen,
     batch: RawBatch,
@@ -170,14 +170,14 @@ fn a_file_of_redis_is_read() {
 }
 
 #[test]
-fn what_follows_a_file_is_handed_back() {
+fn bytes_after_the_file_are_returned() {
     let mut bytes = hex(FROM_REDIS);
     bytes.extend(b"*1\r\n$4\r\nPING\r\n");
     assert_eq!(read(&bytes).unwrap().1.rest, b"*1\r\n$4\r\nPING\r\n");
 }
 
 #[test]
-fn damage_is_told_by_its_kind() {
+fn errors_name_the_kind_of_corruption() {
     let good = hex(FROM_REDIS);
     for end in 0..good.len() {
         assert_eq!(fault(&good[..end]), "the data ends too early", "{end}");
@@ -211,7 +211,7 @@ fn damage_is_told_by_its_kind() {
 }
 
 #[test]
-fn what_is_not_for_us_is_skipped() {
+fn irrelevant_records_are_skipped() {
     let module =
         [0xf7, 1, 2, 1, 1, 5, 2, 9, 3, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 5, 1, b'x', 0];
     let rest = [&module[..], b"\xf4\x01\x02\x00\xf5\x05#!lua\xf8\x09\x00\x01k\x01v"].concat();
@@ -228,7 +228,7 @@ fn what_is_not_for_us_is_skipped() {
 
 /// Redis 8.6 notes of streams which numbered messages they have got, and modules note of keys.
 #[test]
-fn what_is_new_in_version_13_is_read_as_far_as_it_is_known() {
+fn known_additions_of_version_13_are_read() {
     let stream = b"\x1a\x01s\x00\x00\x05\x00\x00\x00\x00\x00\x02\x00";
     let producers = b"\x40\x64\x02\x01\x01p\x02\x01a\x05\x01\x01b\x05\x02\x07\x03";
     let noted = b"\xf3\x01abcd\x02\x05\x05\x01x\x00\x00\x01k\x01v";
@@ -279,7 +279,7 @@ fn a_file_for_valkey_has_its_head_and_its_hashes() {
 }
 
 #[test]
-fn a_written_file_says_what_its_header_said() {
+fn header_fields_round_trip() {
     let mut file = FileWriter::start(Vec::new(), true, &header()).unwrap();
     file.function(b"#!lua name=x\n").unwrap();
     let bytes = file.finish().unwrap();
@@ -362,7 +362,7 @@ proptest! {
     }
 
     #[test]
-    fn foreign_bytes_do_no_harm(
+    fn arbitrary_bytes_never_panic(
         flips in vec((any::<prop::sample::Index>(), any::<u8>()), 0..8),
         noise in vec(any::<u8>(), 0..300),
         at in any::<prop::sample::Index>(),
@@ -388,7 +388,7 @@ proptest! {
             let sum = checksum(&bytes[..end]);
             bytes[end..].copy_from_slice(&sum.to_le_bytes());
         }
-        // Whatever comes of it: neither a panic nor memory that was only promised.
+        // Any result is acceptable, except a panic or an allocation based on a claimed length.
         let told = |error: RdbError| (error.at, error.fault.to_string());
         let at_once = read(&bytes).map(|(seen, _)| seen.keys).map_err(told);
         prop_assert_eq!(read_later(&bytes).map(|seen| seen.keys).map_err(told), at_once);

@@ -39,7 +39,6 @@ impl<'a> Matcher<'a> {
     /// Matches the pattern at offset `at`, and returns the end of the match.
     ///
     /// # Errors
-    ///
     /// If the pattern is malformed, or the script is killed.
     pub fn match_at(&mut self, at: usize) -> Matched {
         self.level = 0;

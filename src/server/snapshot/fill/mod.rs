@@ -1,13 +1,12 @@
-//! Putting what an RDB holds into the keyspace, whatever it is loaded for: a snapshot, the base of
-//! the append-only file, a full copy.
+//! Parallel loading of an RDB into the keyspace, for a snapshot, an AOF base or a full sync.
 //!
-//! The calling thread reads: it finds out where keys begin and end, sums the file up and deals
-//! keys out in batches as they stand in the file. Other threads, as many as there are cores,
-//! decode them and put them in place, some keys under one set of locks, as a client's batch is.
-//! With a single core the calling thread does that, too. A value that is too large to be dealt out
-//! is decoded where it is read, piece by piece, so that memory holds no second copy of it.
+//! The calling thread reads the file: it finds the record boundaries, computes the checksum and
+//! distributes undecoded records in batches. One thread per core decodes them and inserts them,
+//! several keys per set of locks, as for a client's batch. With a single core the calling thread
+//! does that too. A value that is too large for a batch is decoded incrementally by the reading
+//! thread, so that memory holds no second copy of it.
 //!
-//! Batches that wait are bounded. The first fault in the order of the file is the one that is told.
+//! The queue of batches is bounded. Of several errors, the first in file order is reported.
 
 mod placing;
 
@@ -29,74 +28,76 @@ use crate::state::Server;
 use crate::state::functions::Sources;
 use crate::state::lanes::{LOADERS_MAX, Lane};
 
-/// A batch is dealt out when it has so many bytes or keys.
+/// A batch is sent when it has this many bytes or keys.
 const BATCH_BYTES: usize = 64 * 1024;
 const BATCH_KEYS: usize = 512;
 /// Batches that may wait for each thread.
 const BATCHES_WAITING: usize = 4;
-/// Every key takes at least so many bytes of the file: bounds what is believed of hints.
+/// The fewest bytes of a key in the file, which bounds the untrusted key counts.
 const KEY_BYTES_MIN: u64 = 4;
 
-/// For whom an RDB is loaded.
+/// The caller's hooks during a load.
 pub(in crate::server) trait Host {
-    /// What the file says of itself.
+    /// Receives an AUX field.
     fn aux(&mut self, _name: &[u8], _value: &[u8]) {}
 
     /// See [`Sink::slot_import`].
     fn slot_import(&mut self, _job: &[u8], _slots: SlotSet) {}
 
-    /// Whether keys whose time is over are put in place all the same. Asked at the beginning, and
-    /// again when the file has said something of itself.
+    /// Whether expired keys are loaded too. Called at the start, and again after each AUX field.
     fn keeps_expired(&self) -> bool {
         true
     }
 
-    /// Now and then: how much was read, and how many keys were put in place or left out.
+    /// Called periodically with the bytes read and the keys loaded or skipped.
     ///
     /// # Errors
-    /// To give up.
+    /// Any error aborts the load.
     fn progress(&mut self, bytes: u64, done: Done) -> Result<(), Fault>;
 }
 
-/// How far loading is.
+/// The progress of a load.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::server) struct Done {
     pub loaded: u64,
-    /// Left out because their time was over.
+    /// The keys skipped because they had expired.
     pub expired: u64,
 }
 
-/// What is to be loaded, and how.
+/// The input and options of a load.
 pub(in crate::server) struct Source<R> {
     pub input: R,
-    /// Bytes of it, at most; 0 if that is not known.
+    /// An upper bound on the input's size; 0 if it is unknown.
     pub size: u64,
     pub target: Target,
-    /// Replaces keys that are there; otherwise a key that is there makes the file unfit.
+    /// Replace existing keys. Otherwise a duplicate key is an error.
     pub merges: bool,
 }
 
-/// Who else may touch the keyspace that is filled.
+/// The locking mode of a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::server) enum Target {
-    /// Everybody: keys are put in place by lanes of the gate, of which the caller holds none.
+    /// Other threads may use the keyspace. Keys are inserted under shards of the keyspace lock, of
+    /// which the caller must hold none.
     Shared,
-    /// Nobody: the caller holds the exclusive gate, or it is a keyspace that nobody knows.
+    /// No other thread uses the keyspace: the caller holds the exclusive lock, or the keyspace is
+    /// private.
     Exclusive,
 }
 
-/// What was loaded.
+/// The result of a load.
 pub(in crate::server) struct Filled {
     pub outcome: Outcome,
     pub done: Done,
-    /// The keys that were left out because their time was over.
+    /// The keys that were skipped because they had expired.
     pub lapsed: Vec<(u8, Vec<u8>)>,
 }
 
-/// Loads everything. Blocks.
+/// Loads the whole input. Blocks.
 ///
 /// # Errors
-/// If it is no RDB, or one that cannot be kept. Part of it is there then.
+/// If it is not a valid RDB, or has a value that cannot be stored. The keyspace is then partly
+/// loaded.
 pub(in crate::server) fn fill<R: Read>(
     server: &Server,
     keyspace: &Keyspace,
@@ -134,7 +135,8 @@ pub(in crate::server) fn fill<R: Read>(
             functions: Sources::new(),
         };
         let outcome = load(source.input, loading, &mut deal);
-        // What came before a fault is looked at, too: it may have an earlier one.
+        // The records before an error are decoded too, because one of them may have an earlier
+        // error.
         deal.hand_out();
         (outcome, deal.functions)
     });
@@ -149,27 +151,27 @@ pub(in crate::server) fn fill<R: Read>(
     Ok(Filled { outcome, done: placing.done(), lapsed: placing.lapsed.into_inner() })
 }
 
-/// How many threads put keys in place besides the one that reads.
+/// The number of inserting threads, in addition to the reading thread.
 fn threads() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     if cores == 1 { 0 } else { cores.min(LOADERS_MAX - 1) }
 }
 
-/// Deals out what is read.
+/// The sink that distributes records to the inserting threads.
 struct Deal<'a> {
     placing: &'a Placing<'a>,
     host: &'a mut dyn Host,
     size: u64,
     /// None: there are no other threads.
     batches: Option<SyncSender<RawBatch>>,
-    /// The keys to be dealt out next, of one database.
+    /// The next batch, with keys of one database.
     batch: RawBatch,
-    /// The texts of the libraries of functions.
+    /// The source code of the function libraries.
     functions: Sources,
 }
 
 impl Deal<'_> {
-    /// Has the keys that were collected put in place.
+    /// Submits the current batch for insertion.
     fn hand_out(&mut self) {
         if self.batch.is_empty() {
             return;
@@ -178,7 +180,7 @@ impl Deal<'_> {
             Some(batches) => {
                 let fresh = RawBatch::with_capacity(BATCH_BYTES + BATCH_BYTES / 4);
                 let batch = std::mem::replace(&mut self.batch, fresh);
-                batches.send(batch).expect("they end when we do");
+                batches.send(batch).expect("the inserting threads outlive the sender");
             }
             None => {
                 self.placing.batch(0, &self.batch);
@@ -231,7 +233,7 @@ impl Sink for Deal<'_> {
 
     fn progress(&mut self, bytes: u64) -> Result<(), Fault> {
         if self.placing.failed.load(Ordering::Relaxed) {
-            return Err(Fault::Refused("a key that was read before cannot be kept".to_owned()));
+            return Err(Fault::Refused("an earlier key failed to load".to_owned()));
         }
         self.host.progress(bytes, self.placing.done())
     }

@@ -1,4 +1,4 @@
-//! Putting keys in place, by as many threads as like to.
+//! Concurrent insertion of loaded keys into the keyspace.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
@@ -15,14 +15,14 @@ use crate::persist::rdb::{Fault, RdbError};
 use crate::server::walk::give_way;
 use crate::types::Limits;
 
-/// Keys put in place under one set of locks.
+/// The keys inserted under one set of locks.
 const CHUNK_KEYS: usize = 16;
 
-/// Puts keys in place.
+/// The state that the inserting threads share.
 pub(super) struct Placing<'a> {
     keyspace: &'a Keyspace,
     limits: &'a Limits,
-    /// The reading thread's lane of the gate, behind which the others have theirs.
+    /// The reading thread's shard of the keyspace lock. The other threads use the following shards.
     pub first_lane: Option<usize>,
     pub merges: bool,
     began: Millis,
@@ -33,7 +33,7 @@ pub(super) struct Placing<'a> {
     expired: AtomicU64,
     pub empty: AtomicU64,
     pub lapsed: Mutex<Vec<(u8, Vec<u8>)>>,
-    /// The first one in the order of the file.
+    /// The first error in file order.
     pub fault: Mutex<Option<RdbError>>,
     pub failed: AtomicBool,
 }
@@ -62,10 +62,10 @@ impl<'a> Placing<'a> {
         Done { loaded: count(&self.loaded), expired: count(&self.expired) }
     }
 
-    /// Puts batches in place until there are no more.
+    /// Inserts batches until the channel is closed.
     pub(super) fn work(&self, number: usize, waiting: &Mutex<Receiver<RawBatch>>) {
         loop {
-            // One waits for the next batch, the others for that one.
+            // One thread waits for the next batch, and the others wait for the mutex.
             let next = waiting.lock().recv();
             let Ok(batch) = next else { return };
             self.batch(number, &batch);
@@ -92,7 +92,7 @@ impl<'a> Placing<'a> {
         self.failed.store(true, Ordering::Relaxed);
     }
 
-    /// Decodes some keys of one database and puts them in place.
+    /// Decodes and inserts some keys of one database.
     fn chunk<'r>(
         &self,
         number: usize,
@@ -133,7 +133,7 @@ impl<'a> Placing<'a> {
         found.map_err(error)
     }
 
-    /// Puts entries in place, as far as there are any; the index of one whose key is there already.
+    /// Inserts the entries that are present. Returns the index of a duplicate key, if any.
     fn put(
         &self,
         (number, now, db): (usize, Millis, u8),
@@ -144,7 +144,7 @@ impl<'a> Placing<'a> {
         let expected = self.expected[usize::from(db)].load(Ordering::Relaxed) as usize;
         let _pass = self.first_lane.map(|lane| keyspace.gate().enter(lane + number, false));
         let mut held = Held::lock(keyspace, db, keys, now);
-        // Keys of a replica or of a log may be over and stay.
+        // Expired keys must stay visible when loading for a replica or an AOF.
         held.expiry = Expiry::Show;
         for (index, (key, entry)) in keys.iter().zip(entries).enumerate() {
             let Some(entry) = entry else { continue };
@@ -159,7 +159,7 @@ impl<'a> Placing<'a> {
         Ok(())
     }
 
-    /// Puts a key in place that was decoded while it was read.
+    /// Inserts a key that the reading thread has decoded.
     pub(super) fn record(&self, number: usize, record: Record) -> Result<(), Fault> {
         let Record { db, key, value, expiry, usage } = record;
         if self.is_over(expiry) {
@@ -186,7 +186,7 @@ impl<'a> Placing<'a> {
     }
 }
 
-/// A key's access history, as far as what the file says of it is recorded here.
+/// A key's LRU/LFU metadata, from the file if it has the kind that the eviction policy uses.
 fn history(clock: &Clock, usage: Option<Usage>) -> u32 {
     match (usage, clock.recording()) {
         (Some(Usage::IdleSecs(seconds)), Recording::LastUse) => clock.from_idle(seconds),
