@@ -63,7 +63,7 @@ pub const XADD: Command = Command::new(
     xadd,
 );
 
-/// What stands before an entry's fields.
+/// The options that precede an entry's fields.
 struct Options<'a> {
     message: Option<Message<'a>>,
     may_create: bool,
@@ -184,7 +184,7 @@ fn answer_duplicate(
     Ok(true)
 }
 
-/// The entry's id. Whether it is past all others is left to the stream.
+/// Chooses the entry's ID. The stream checks that it is greater than all others.
 #[inline]
 fn choose_id(stream: &Stream, wanted: Wanted, now: u64) -> CmdResult<StreamId> {
     let last = stream.ids().last;
@@ -194,7 +194,7 @@ fn choose_id(stream: &Stream, wanted: Wanted, now: u64) -> CmdResult<StreamId> {
     match wanted {
         Wanted::Exactly(id) => Ok(id),
         Wanted::Next => stream.next_id(now).ok_or(EXHAUSTED),
-        // Redis' own words for a millisecond without further numbers.
+        // Redis returns this error when a millisecond's sequence numbers are exhausted.
         Wanted::At(ms) if ms == last.ms => {
             Ok(StreamId::new(ms, last.seq.checked_add(1).ok_or(TOO_LARGE)?))
         }

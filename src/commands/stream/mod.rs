@@ -1,4 +1,4 @@
-//! Streams: entries under ids, and groups that read them.
+//! Stream commands: entries and consumer groups.
 
 mod add;
 mod claim;

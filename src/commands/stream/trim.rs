@@ -1,4 +1,4 @@
-//! Trimming: what XADD and XTRIM may be told about it, and XTRIM.
+//! XTRIM, and the trimming options that it shares with XADD.
 
 use super::propagate::ExactTrim;
 use super::references::{Losses, REFERENCES_ARG, References};
@@ -10,7 +10,7 @@ use crate::spec::{
 use crate::types::Stream;
 use crate::types::stream::{self, Keep};
 
-/// What every trim is called to those who listen.
+/// The keyspace event of every trim.
 pub const XTRIM_EVENT: Event = Event::stream("xtrim");
 
 const TWO_STRATEGIES: CmdError = CmdError::text(
@@ -43,23 +43,23 @@ pub const TRIM_ARGS: &[Arg] = &[
 /// A trim that was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
-    /// How; only what can go cheaply, if it is approximate.
+    /// The threshold. An approximate trim removes only whole nodes.
     pub how: stream::Trim,
-    /// None: nothing was said, which older versions understand.
+    /// `None` if no such option was given, so that older versions can parse the command.
     references: Option<References>,
     /// Whether another node has already run the command.
     is_replayed: bool,
 }
 
-/// What a trim has done.
+/// The result of a trim.
 pub struct Trimmed {
-    /// How many entries went.
+    /// The number of entries removed.
     pub count: usize,
-    /// What replicas and the append-only file are told of it.
+    /// The form to propagate to replicas and the AOF.
     pub exact: ExactTrim,
-    /// Whether that is what was asked for.
+    /// Whether `exact` is the requested trim.
     pub as_asked: bool,
-    /// What went besides the oldest.
+    /// The removals in addition to the oldest entries.
     pub losses: Losses,
 }
 
@@ -94,7 +94,7 @@ impl Trim {
     }
 }
 
-/// Trimming options as they are read, one after the other.
+/// Trimming options while they are parsed.
 #[derive(Default)]
 pub struct TrimOptions {
     keep: Option<Keep>,
@@ -104,17 +104,17 @@ pub struct TrimOptions {
 }
 
 impl TrimOptions {
-    /// Whether something was said that older versions do not understand.
+    /// Whether an option was given that older versions do not support.
     #[inline]
     pub fn are_newer(&self) -> bool {
         self.references.is_some()
     }
 
-    /// Reads the next argument and what belongs to it if it is one of these options; whether it
+    /// Reads the next argument, with its values, if it is a trimming option. Returns whether it
     /// was.
     ///
     /// # Errors
-    /// If the option's value makes no sense, or a second threshold is given.
+    /// If the option's value is invalid, or a second threshold is given.
     #[inline]
     pub fn take(&mut self, args: &mut Args<'_>) -> CmdResult<bool> {
         let Some(token) = args.peek() else { return Ok(false) };
@@ -152,7 +152,7 @@ impl TrimOptions {
         Ok(true)
     }
 
-    /// What they amount to.
+    /// The trim that the options request, if any.
     ///
     /// # Errors
     /// If they contradict each other.

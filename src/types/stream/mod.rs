@@ -27,9 +27,9 @@ pub use node::{Added, Fields, is_deleted_node};
 use node::{Node, Place, Summary};
 pub use trim::{Keep, Trim};
 
-/// What a node takes besides its listpack, about.
+/// The approximate size of a node, without its listpack.
 const NODE_BYTES: usize = 64;
-/// What a group takes in the tree that has it, about.
+/// The approximate size of a group in the map of groups.
 const GROUP_BYTES: usize = 200;
 
 /// A stream, one word wide.
@@ -70,7 +70,7 @@ impl Collection for Stream {
         self.0.len
     }
 
-    /// What trees take is estimated.
+    /// The size of the tree nodes is estimated.
     fn heap_bytes(&self) -> usize {
         allocated(size_of::<Inner>())
             + self.0.bytes
@@ -179,15 +179,15 @@ impl Stream {
         self.range_back(StreamId::MIN, StreamId::MAX).next()
     }
 
-    /// How many entries precede or are `id`, counted from the stream's first ever; None if
-    /// deletions hide it.
+    /// The number of entries ever added up to and including `id`; `None` if deletions make it
+    /// unknown.
     #[must_use]
     pub fn entries_up_to(&self, id: StreamId) -> Option<u64> {
         self.0.ids.entries_up_to(id, self.0.len)
     }
 
-    /// How many entries a group has yet to be given; None if deletions hide it. Less than none, if
-    /// it was said to have read more than there were.
+    /// The number of entries not yet delivered to a group; `None` if deletions make it unknown.
+    /// Negative if ENTRIESREAD was set above the number of entries added.
     #[must_use]
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let (ids, len) = (self.0.ids, self.0.len);
@@ -364,7 +364,7 @@ impl Stream {
 }
 
 impl Inner {
-    /// Appends an entry to the last node. False if there is no room in it: then it is done with.
+    /// Appends an entry to the last node. Returns false if the node is full, and shrinks it to fit.
     #[inline]
     fn append_to_last(&mut self, id: StreamId, fields: Added<'_>, limits: &Limits) -> bool {
         let Some(mut last) = self.nodes.last_entry() else { return false };
@@ -376,7 +376,7 @@ impl Inner {
                 node::append(pack, node, id, fields);
                 pack.heap_bytes()
             }
-            // Who shares the node may go on sharing it; a little space is lost.
+            // A shared node is not copied just to shrink it, which wastes a little space.
             None => Arc::get_mut(last.get_mut()).map_or(before, |pack| {
                 pack.seal();
                 pack.heap_bytes()
@@ -386,7 +386,7 @@ impl Inner {
         room.is_some()
     }
 
-    /// Marks entries of one node as deleted, or drops the node if none is left.
+    /// Marks entries of one node as deleted, or drops the node if no live entry is left.
     fn delete(&mut self, node_id: StreamId, places: &[usize]) {
         let pack = self.nodes.get_mut(&node_id).expect("entries are deleted from a node");
         self.len -= places.len();
@@ -399,7 +399,7 @@ impl Inner {
         }
     }
 
-    /// Notes which entry is the first now.
+    /// Updates the ID of the first entry.
     fn find_first(&mut self) {
         let node = self.nodes.first_key_value();
         let first = node.and_then(|(&id, pack)| {

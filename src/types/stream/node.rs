@@ -1,4 +1,4 @@
-//! A node of a stream: a run of entries in one listpack, their ids and fields told by difference.
+//! A node of a stream: a run of entries in one listpack, with delta-encoded ids and fields.
 //!
 //! ```text
 //! master entry  live, deleted, number of fields, field …, 0
@@ -35,16 +35,16 @@ pub(super) struct Node<'a> {
     entries_at: usize,
 }
 
-/// What of a node concerns an entry that is appended.
+/// The facts about a node that appending an entry needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Summary {
     pub id: StreamId,
     pub live: usize,
-    /// Whether the entry may be told by its values alone.
+    /// Whether the entry has the master entry's fields, so that only its values are stored.
     pub same: bool,
 }
 
-/// An entry where it stands.
+/// An entry with its position in the node.
 #[derive(Clone, Debug)]
 pub(super) struct Place<'a> {
     /// Where its flags are.
@@ -159,7 +159,7 @@ impl<'a> Node<'a> {
         Some(Place { at, id, deleted: flags & DELETED != 0, fields, next: to })
     }
 
-    /// What has to be known to append an entry with these fields; None if the node has no room.
+    /// The summary for appending an entry with these fields; `None` if the node is full.
     #[inline]
     pub fn room(&self, fields: Added<'_>, limits: &Limits) -> Option<Summary> {
         let bytes: usize = fields.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -254,7 +254,7 @@ pub(super) fn append(pack: &mut Pack, node: Summary, id: StreamId, fields: Added
 pub(super) fn delete(pack: &mut Pack, node_id: StreamId, places: &[usize]) {
     let node = Node::of(node_id, pack);
     let (live, deleted) = (node.live - places.len(), node.deleted + places.len());
-    // From the back: what stands before keeps its place, whatever the sizes.
+    // Back to front, so that earlier offsets stay valid if an element changes its size.
     for &at in places.iter().rev() {
         let (flags, _) = Listpack::of(pack).entry(at).expect("an entry begins here");
         let flags = flags.as_i64().expect("an entry begins with its flags");

@@ -18,7 +18,7 @@ const TOO_FEW: CmdError =
 const IDS_ARG: Arg =
     Arg::block("ids", &[Arg::int("numids"), Arg::string("id").multiple()]).token("IDS");
 
-/// What became of an entry, as replies say it.
+/// The result for one entry, with its code in the reply.
 #[derive(Clone, Copy)]
 enum Fate {
     Missing = -1,
@@ -87,7 +87,7 @@ fn xackdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut fates = SmallVec::new();
     if let Some(mut stream) = cx.db.get_mut::<Stream>(&key)? {
         for &id in &ids {
-            // What is pending may have been deleted long ago: then it is done with now.
+            // A pending entry may already be deleted. It is acknowledged all the same.
             if stream.change_group(name, |group| group.acknowledge(id)) != Some(true) {
                 fates.push(Fate::Missing);
                 continue;
@@ -104,7 +104,7 @@ fn xackdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(answer(cx, &key, (ids.len(), &fates), &losses))
 }
 
-/// Reads which entries are meant, and how: in any order.
+/// Reads the IDS block and the reference policy, in either order.
 fn read_wanted(args: &mut Args<'_>) -> CmdResult<(References, SmallVec<[StreamId; 8]>)> {
     let (mut references, mut ids) = (None, SmallVec::new());
     while let Some(token) = args.token() {
@@ -140,7 +140,7 @@ fn delete(stream: &mut Stream, id: StreamId, references: References, losses: &mu
     }
 }
 
-/// Reports what was done. Without a stream there are no fates, and all are missing.
+/// Replies and reports the changes. Without a stream, `fates` is empty and all entries are missing.
 fn answer(
     cx: &mut Ctx<'_>,
     key: &Key<'_>,

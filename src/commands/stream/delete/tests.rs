@@ -21,7 +21,7 @@ fn check(script: &str) {
 }
 
 #[test]
-fn what_is_asked_for_is_read_in_any_order() {
+fn options_are_parsed_in_any_order() {
     Local::default().check(
         "
         XDELEX s DELREF => -ERR wrong number of arguments for 'xdelex' command
@@ -76,7 +76,7 @@ fn entries_may_stay_pending_or_not() {
 }
 
 #[test]
-fn what_a_group_needs_stays() {
+fn acked_keeps_entries_that_a_group_needs() {
     check(
         "
         XGROUP CREATE s three 0 => +OK
@@ -125,7 +125,7 @@ fn trims_may_spare_what_groups_need() {
 }
 
 #[test]
-fn replicas_get_what_came_of_it_in_words_that_every_version_knows() {
+fn deletions_are_propagated_as_xdel_and_xack() {
     let read = "
         XADD s 1 f v
         XADD s 2 f v
