@@ -190,7 +190,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(packed in vec(any::<u8>(), 0..200), length in 0..30_000_u64) {
+        fn any_bytes_are_safe(packed in vec(any::<u8>(), 0..200), length in 0..30_000_u64) {
             if let Some(text) = decompress(&packed, length) {
                 prop_assert_eq!(text.len() as u64, length);
             }
