@@ -27,6 +27,11 @@ impl Machine {
             let node = self.table.get_mut(sender).expect("looked up above");
             node.flags -= NodeFlags::PRIMARY | NodeFlags::MIGRATE_TO;
             node.flags |= NodeFlags::REPLICA;
+            // A primary that announced its own failure has now been replaced. If the flag stayed
+            // until its next PONG and it were promoted before that, its slots would count as lost.
+            if node.own_fail_at.take().is_some() {
+                node.flags -= NodeFlags::FAIL;
+            }
             self.save();
             self.pending.state = true;
         }

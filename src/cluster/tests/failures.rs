@@ -167,3 +167,17 @@ fn a_voter_that_granted_a_primary_a_lease_denies_its_replica_a_vote() {
         |entry: &GossipEntry| entry.node == id('b') && entry.flags.contains(NodeFlags::FAIL);
     assert!(gossip.iter().any(denies_lease), "the PONG must deny the lease");
 }
+
+#[test]
+fn a_failure_that_a_primary_announced_itself_ends_when_it_becomes_a_replica() {
+    for (announcer, stays_failed) in [('b', false), ('c', true)] {
+        let mut fixture = Fixture::new();
+        fixture.receive(fixture.header_of(announcer), Body::Fail(id('b')));
+        assert!(fixture.has('b', NodeFlags::FAIL));
+        let flags = NodeFlags::REPLICA | NodeFlags::MYSELF;
+        let demoted = Header { primary: Some(id('e')), flags, ..fixture.header_of('b') };
+        fixture.receive(demoted, heartbeat(HeartbeatKind::Ping, Vec::new()));
+        assert!(fixture.has('b', NodeFlags::REPLICA));
+        assert_eq!(fixture.has('b', NodeFlags::FAIL), stays_failed, "announced by {announcer}");
+    }
+}
