@@ -305,7 +305,13 @@ impl Replacement<'_> {
         }
         picture = newcomer.join(operation, &picture)?;
         newcomer::wait_until_up(operation, new, self.model)?;
-        if self.plan == Plan::Failover {
+        let is_promoted =
+            |picture: &Picture| picture.node(new.id).is_some_and(|node| !node.me.slots.is_empty());
+        if self.plan == Plan::Failover && new.is_replica {
+            // The failover of an interrupted run may still complete.
+            picture = survey::settled(&new.address, &operation.session.login, is_promoted)?;
+        }
+        if self.plan == Plan::Failover && !is_promoted(&picture) {
             picture = sync::attach(operation, &picture, new, old)?;
             membership::wait_for_member(operation, old, new)?;
             picture = failover::promote(operation, &picture, new, old, Mode::Coordinated)?;
