@@ -1,4 +1,4 @@
-//! The link to this node's primary: opened, greeted, fed from, and opened again.
+//! The replica's link to its primary: connection, handshake, sync, streaming and reconnection.
 
 mod copy;
 mod shard;
@@ -23,21 +23,21 @@ use crate::server::net::{Dialer, Source};
 use crate::state::conditions::Condition;
 use crate::state::{Lane, Server};
 
-/// Between two attempts, and while the primary is to hand over its role.
+/// The delay between connection attempts. The shorter one applies during a failover.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_FAILOVER: Duration = Duration::from_millis(100);
-/// Attempts that fail alike do not fill the log.
+/// The minimum interval between log lines about identical failures.
 const TELL_AGAIN: Millis = Millis(10_000);
-/// How often this node tells how far it is.
+/// How often the replica sends REPLCONF ACK.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 
-/// What a handshake has led to.
+/// The outcome of a handshake: a partial resync or a full sync.
 enum Agreed {
     Resume(Option<ReplId>),
     Receive { id: Option<ReplId>, offset: u64, is_legacy: bool },
 }
 
-/// See the head of this file.
+/// The replica's link to its primary, and the worker that applies the replication stream.
 pub(super) struct PrimaryLink {
     server: Arc<Server>,
     worker: Worker,
@@ -58,7 +58,7 @@ impl PrimaryLink {
         &mut self.rng
     }
 
-    /// Keeps the link open for as long as this node is a replica; ends when it is none.
+    /// Keeps reconnecting to the primary. Returns once this node is no longer a replica.
     pub(super) async fn keep(&mut self) {
         let mut told = (String::new(), Millis::ZERO);
         loop {
@@ -78,7 +78,13 @@ impl PrimaryLink {
                 }
             });
             if was_up || reason != told.0 || now.since(told.1) >= TELL_AGAIN {
-                tracing::warn!(host, port, reason = %reason, "link to the primary is down");
+                // A failover closes the link and briefly has no leader, so neither is a warning.
+                let is_closed = was_up && matches!(cut, Cut::Closed);
+                if is_closed || (cut.is_about_leading() && reason != told.0) {
+                    tracing::info!(host, port, reason = %reason, "link to the primary is down");
+                } else {
+                    tracing::warn!(host, port, reason = %reason, "link to the primary is down");
+                }
                 told = (reason, now);
             }
             self.set_link(LinkStatus::Connect);
@@ -87,14 +93,15 @@ impl PrimaryLink {
                 let seconds = pause.as_secs();
                 tracing::error!(
                     seconds,
-                    "this node cannot follow: it tries a new copy after a pause"
+                    "replication cannot continue: retrying a full sync after a pause"
                 );
                 sleep(pause).await;
                 continue;
             }
             let hands_over = self.with_role(|role| role.failover != Failover::None);
             if hands_over && matches!(cut, Cut::Handshake(Failure::Refused(_))) {
-                // The replica will not take over: this node is what it was, and writes go on.
+                // The target has refused to take over, so this node stays primary and resumes
+                // writes.
                 change(&self.server, |_| role::Input::KeepRole);
                 return;
             }
@@ -119,7 +126,7 @@ impl PrimaryLink {
     }
 
     async fn attempt(&mut self, host: &str, port: u16) -> Result<Infallible, Cut> {
-        // What is loaded at the start may be what the primary can go on from.
+        // Wait for the startup load, whose position may allow a partial resync.
         while self.server.conditions.load().contains(Condition::LOADING) {
             sleep(RETRY_FAILOVER).await;
         }
@@ -158,6 +165,8 @@ impl PrimaryLink {
                     }
                     Action::Receive { id, offset, is_legacy } => {
                         self.end_failover();
+                        let replid = id.map(tracing::field::display);
+                        tracing::info!(replid, offset, "Full resync from primary");
                         return Ok(Agreed::Receive { id, offset, is_legacy });
                     }
                 }
@@ -181,7 +190,8 @@ impl PrimaryLink {
         let announced = settings.replica_announce_port;
         let member = self.member(settings.min_replicas_to_ack > 0);
         self.with_role(|role| Greeting {
-            // A primary that hands over asks for no leader: it is about to make one.
+            // A primary in a manual failover does not identify as a member: its target is not the
+            // leader yet.
             member: member.filter(|_| role.failover != Failover::InProgress),
             auth: password.map(|password| (user, password)),
             port: if announced == 0 { settings.port } else { announced },
@@ -192,18 +202,20 @@ impl PrimaryLink {
         })
     }
 
-    /// The primary serves this node: if that was to hand its role over, it has done so.
+    /// Completes a manual failover, if one is in progress: the target has accepted this node's
+    /// PSYNC.
     fn end_failover(&self) {
         if self.with_role(|role| role.failover != Failover::None) {
             change(&self.server, |_| role::Input::HandedOver);
-            tracing::warn!("role handed over");
+            tracing::info!("FAILOVER succeeded: this node is now a replica");
         }
     }
 
-    /// The stream goes on where it stopped.
+    /// Continues the replication stream after a successful partial resync.
     fn resume(&self, id: Option<ReplId>) {
         change(&self.server, |end| role::Input::Resumed { id, end });
         self.server.with_member(|member, _| member.resumed());
-        tracing::info!(offset = self.server.log.end(), name = ?id, "stream goes on");
+        let (replid, offset) = (id.map(tracing::field::display), self.server.log.end());
+        tracing::info!(replid, offset, "Successful partial resynchronization with primary");
     }
 }
