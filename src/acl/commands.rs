@@ -1,5 +1,5 @@
-//! Which commands a selector allows: a bit for each, and first arguments of some that are not
-//! allowed as a whole.
+//! The command permissions of a selector: a bit per command, and the allowed first arguments of
+//! commands that are otherwise denied.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,16 @@ use super::selector::has_blanks;
 use super::{Catalog, RuleError, absent};
 use crate::spec::Categories;
 
-/// Which commands are allowed.
+/// The commands that a selector allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Commands {
     allowed: Marks,
-    /// Whether the latest rule about all commands allowed them: what is described begins with that.
+    /// Whether the latest `+@all` or `-@all` rule was `+@all`. The description starts with that
+    /// rule.
     begins_with_all: bool,
-    /// First arguments with which a command may be run that may not be run with others.
+    /// The first arguments with which an otherwise denied command is allowed.
     first_args: BTreeMap<usize, Vec<Box<[u8]>>>,
-    /// The rules since the latest one about all commands, each name with its latest rule only.
+    /// The rules since the latest `+@all` or `-@all`, with only the latest rule for each name.
     rules: Vec<Rule>,
 }
 
@@ -43,7 +44,7 @@ impl Commands {
         Commands { allowed, begins_with_all: all, first_args: BTreeMap::new(), rules: Vec::new() }
     }
 
-    /// Whether nothing is forbidden that there is.
+    /// Whether every command is allowed.
     pub(super) fn are_all(&self, catalog: &Catalog) -> bool {
         self.begins_with_all && (0..catalog.len()).all(|index| self.allowed.get(index))
     }
@@ -73,7 +74,7 @@ impl Commands {
         self.first_args.retain(|index, _| !category.members.get(*index));
     }
 
-    /// Follows a rule that begins with `+` or `-`; `rule` is what comes after.
+    /// Applies a rule that begins with `+` or `-`. `rule` is the text after the sign.
     pub(super) fn apply(
         &mut self,
         catalog: &Catalog,
@@ -103,7 +104,7 @@ impl Commands {
         Ok(())
     }
 
-    /// `command|first argument`, which is no subcommand.
+    /// Allows `command|argument`, where the argument is not a subcommand.
     fn allow_first_arg(&mut self, catalog: &Catalog, rule: &[u8]) -> Result<(), RuleError> {
         let bar = rule.iter().rposition(|&byte| byte == b'|').ok_or(RuleError::UnknownCommand)?;
         let (command, arg) = (&rule[..bar], &rule[bar + 1..]);
@@ -145,10 +146,11 @@ impl Commands {
         if self.begins_with_all { b"+@all".to_vec() } else { b"-@all".to_vec() }
     }
 
-    /// As few rules as categories make possible; `None` if one of them names a newer command.
+    /// The shortest list of rules that categories allow; `None` if a rule would name a newer
+    /// command.
     ///
-    /// As Redis: the category with the fewest exceptions comes first, until none is worth it; a
-    /// command that one category covers counts as an exception to the next.
+    /// As in Redis, the category with the fewest exceptions is chosen first, until no category
+    /// shortens the list. A command covered by one category counts as an exception to the next.
     fn summarize(&self, catalog: &Catalog) -> Option<Vec<u8>> {
         let base = self.begins_with_all;
         let mut text = self.base_rule();

@@ -1,6 +1,6 @@
 //! Errors of ACL rules. Each `Display` is a part of an error reply.
 
-/// What is wrong with one rule.
+/// The error for one invalid rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
     #[error("Syntax error")]
@@ -32,7 +32,7 @@ pub enum RuleError {
     DatabaseRange,
 }
 
-/// Why ACL SETUSER changed nothing.
+/// The error of ACL SETUSER, after which the user is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetUserError {
     #[error("Usernames can't contain spaces or null characters")]
@@ -43,7 +43,7 @@ pub enum SetUserError {
     Rule { rule: String, cause: RuleError },
 }
 
-/// A rule as an error shows it: on one line.
+/// A rule formatted for an error message, on one line.
 pub(super) fn shown(rule: &[u8]) -> String {
     String::from_utf8_lossy(rule).replace(|c: char| c.is_control() && c != '\t', " ")
 }

@@ -1,4 +1,4 @@
-//! One set of permissions: commands, with the databases, keys and channels they may be run on.
+//! ACL selectors: allowed commands, with the databases, keys and channels that they may access.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::{Catalog, RuleError};
 use crate::base::glob;
 
 bitflags! {
-    /// What is done to a key.
+    /// The kind of access to a key.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Access: u8 {
         const READ = 1 << 0;
@@ -26,7 +26,7 @@ pub struct Asked<'a> {
     pub first_arg: Option<&'a [u8]>,
     pub keys: &'a [(&'a [u8], Access)],
     pub channels: &'a [&'a [u8]],
-    /// The channels are patterns, which only a rule for the very same pattern allows.
+    /// The channels are patterns, which are allowed only by a rule for the identical pattern.
     pub are_patterns: bool,
     pub databases: DatabaseAccess<'a>,
 }
@@ -35,14 +35,14 @@ pub struct Asked<'a> {
 /// several selectors deny it, the greatest reason is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// With its number, if an argument names it.
+    /// A database, with its number if an argument names it.
     Database(Option<u32>),
     Command,
     Key(usize),
     Channel(usize),
 }
 
-/// Keys, and what may be done to them.
+/// A key pattern and the access that it allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeyPattern {
     pattern: Box<[u8]>,
@@ -61,7 +61,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// Nothing is allowed, except all channels if these are free by default.
+    /// A selector that allows nothing, except all channels if `all_channels` is set.
     #[must_use]
     pub fn nothing(catalog: &Catalog, all_channels: bool) -> Selector {
         Selector {
@@ -74,14 +74,14 @@ impl Selector {
         }
     }
 
-    /// Nothing is forbidden.
+    /// A selector that allows everything.
     #[must_use]
     pub fn everything(catalog: &Catalog) -> Selector {
         let commands = Commands::new(catalog, true);
         Selector { commands, all_keys: true, ..Selector::nothing(catalog, true) }
     }
 
-    /// Whether nothing is forbidden.
+    /// Whether the selector allows everything.
     #[must_use]
     pub fn is_everything(&self, catalog: &Catalog) -> bool {
         self.allows_all_keys(Access::all())
@@ -90,10 +90,10 @@ impl Selector {
             && self.databases == Databases::All
     }
 
-    /// Follows one rule.
+    /// Applies one rule.
     ///
     /// # Errors
-    /// [`RuleError`]; nothing is changed then.
+    /// [`RuleError`] if the rule is invalid. The selector is then unchanged.
     pub fn apply(&mut self, catalog: &Catalog, rule: &[u8]) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_slice() {
             b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Vec::new()),
@@ -190,20 +190,20 @@ impl Selector {
         self.all_channels || self.channels.iter().any(|known| allows(known))
     }
 
-    /// Whether all of this may be done to every key there is.
+    /// Whether `access` is allowed on all keys.
     fn allows_all_keys(&self, access: Access) -> bool {
         let all = |known: &KeyPattern| *known.pattern == *b"*" && known.access.contains(access);
         self.all_keys || self.keys.iter().any(all)
     }
 
-    /// Whether every key there is may be read.
+    /// Whether all keys may be read.
     #[must_use]
     pub fn may_read_all_keys(&self) -> bool {
         self.allows_all_keys(Access::READ)
     }
 
-    /// The rules about keys. Other patterns beside one for all keys are redundant, and could not be
-    /// read back.
+    /// The rules about keys. If one pattern allows all keys, the others are left out: they are
+    /// redundant, and would be rejected on loading.
     #[must_use]
     pub fn describe_keys(&self) -> Vec<u8> {
         if self.allows_all_keys(Access::all()) {
@@ -220,7 +220,7 @@ impl Selector {
         rules.collect::<Vec<_>>().join(&b' ')
     }
 
-    /// The rules about channels that allow some.
+    /// The rules that allow channels.
     #[must_use]
     pub fn describe_channels(&self) -> Vec<u8> {
         if self.all_channels {
@@ -242,7 +242,7 @@ impl Selector {
         self.commands.describe(catalog)
     }
 
-    /// Rules that make this selector out of one that allows nothing.
+    /// The rules that build this selector from one that allows nothing.
     #[must_use]
     pub fn describe(&self, catalog: &Catalog) -> Vec<u8> {
         let mut rules = vec![self.describe_keys()];
@@ -257,7 +257,7 @@ impl Selector {
     }
 }
 
-/// `RW~pattern`: what may be done to which keys. Without a `~` the pattern is empty.
+/// Splits `RW~pattern` into access and pattern. Without a `~` the pattern is empty.
 fn split_access(rule: &[u8]) -> Result<(Access, &[u8]), RuleError> {
     let end = rule.iter().position(|&byte| byte == b'~').unwrap_or(rule.len());
     let mut access = Access::empty();
@@ -276,7 +276,7 @@ fn split_access(rule: &[u8]) -> Result<(Access, &[u8]), RuleError> {
     if access.is_empty() { Err(RuleError::Syntax) } else { Ok((access, pattern)) }
 }
 
-/// Whether a file of rules could not hold it.
+/// Whether the text contains whitespace or NUL, which an ACL file cannot store in a token.
 pub(super) fn has_blanks(text: &[u8]) -> bool {
     text.iter().any(|byte| matches!(byte, 0 | b' ' | b'\t'..=b'\r'))
 }

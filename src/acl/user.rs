@@ -39,7 +39,7 @@ impl Digest {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Compares without telling by its duration where two digests first differ.
+    /// Compares two digests in constant time.
     fn is_same(self, other: Digest) -> bool {
         self.0.iter().zip(other.0).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
     }
@@ -54,12 +54,12 @@ impl std::fmt::Debug for Digest {
 /// One user. It is immutable once shared: a change makes a new value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// Tells a user from another one that had the same name before.
+    /// Distinguishes this user from an earlier one of the same name.
     pub id: u64,
     pub name: Box<[u8]>,
-    /// May log in.
+    /// The user may authenticate (`on`).
     pub enabled: bool,
-    /// Every password is right.
+    /// Any password is accepted (`nopass`).
     pub no_password: bool,
     /// Whether payloads of RESTORE are checked in depth, if a rule sets it.
     sanitize: Option<bool>,
@@ -70,7 +70,7 @@ pub struct User {
 }
 
 impl User {
-    /// A user who may do nothing, except use all channels if these are free by default.
+    /// A user without permissions, except for all channels if `all_channels` is set.
     #[must_use]
     pub fn new(catalog: &Catalog, id: u64, name: &[u8], all_channels: bool) -> User {
         User {
@@ -86,7 +86,7 @@ impl User {
         }
     }
 
-    /// A user who may do everything and needs no password.
+    /// A user with all permissions and no password.
     #[must_use]
     pub fn unrestricted(catalog: &Catalog, id: u64, name: &[u8]) -> User {
         User {
@@ -98,7 +98,7 @@ impl User {
         }
     }
 
-    /// Whether nothing is forbidden, so that nothing need be asked.
+    /// Whether the user has all permissions, so that checks can be skipped.
     #[must_use]
     pub fn is_unrestricted(&self) -> bool {
         self.is_unrestricted
@@ -110,7 +110,7 @@ impl User {
         self.enabled && self.no_password
     }
 
-    /// Whether one may log in as this user with this password.
+    /// Whether AUTH as this user succeeds with this password.
     #[must_use]
     pub fn accepts(&self, password: &[u8]) -> bool {
         let digest = Digest::of(password);
@@ -151,20 +151,20 @@ impl User {
         Err(denied)
     }
 
-    /// Whether a selector that allows this lets every key be read besides.
+    /// Whether one selector both allows the request and allows reading all keys.
     #[must_use]
     pub fn allows_reading_all(&self, asked: &Asked<'_>) -> bool {
         let mut selectors = self.all_selectors();
         selectors.any(|selector| selector.may_read_all_keys() && selector.check(asked).is_ok())
     }
 
-    /// Whether a channel, or a pattern of channels, may be listened to.
+    /// Whether the user may subscribe to a channel or channel pattern.
     #[must_use]
     pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.all_selectors().any(|selector| selector.allows_channel(channel, is_pattern))
     }
 
-    /// Follows several rules, of which those in parentheses may be cut in pieces.
+    /// Applies several rules. A selector in parentheses may span several of them.
     ///
     /// # Errors
     /// [`SetUserError`] for the first invalid rule; those before it have been applied.
@@ -181,7 +181,7 @@ impl User {
         Ok(())
     }
 
-    /// Follows one rule.
+    /// Applies one rule.
     ///
     /// # Errors
     /// [`RuleError`] if it is invalid.
@@ -254,7 +254,7 @@ impl User {
         Ok(())
     }
 
-    /// The words about the user as a whole.
+    /// The user's flags, such as `on` and `nopass`.
     pub fn flags(&self) -> impl Iterator<Item = &'static str> {
         let sanitize = self.sanitize.map(|sanitize| match sanitize {
             true => "sanitize-payload",
@@ -264,7 +264,7 @@ impl User {
         [Some(enabled), self.no_password.then_some("nopass"), sanitize].into_iter().flatten()
     }
 
-    /// Rules that make this user out of a new one.
+    /// The rules that build this user from a new one.
     #[must_use]
     pub fn describe(&self, catalog: &Catalog) -> Vec<Vec<u8>> {
         let mut rules: Vec<Vec<u8>> = self.flags().map(|flag| flag.as_bytes().to_vec()).collect();
@@ -284,17 +284,17 @@ impl User {
     }
 }
 
-/// Whether a selector's rules can be told from what comes behind them in a file: only the last word
-/// may end with a parenthesis.
+/// Whether the end of a selector is unambiguous in a file: only its last token may end with a
+/// parenthesis.
 fn is_readable(rules: &[u8]) -> bool {
     let mut words = rules.rsplit(|&byte| byte == b' ').skip(1);
     !words.any(|word| word.ends_with(b")"))
 }
 
-/// Joins rules in parentheses that were cut at blanks.
+/// Joins the selectors in parentheses that were split at spaces.
 ///
 /// # Errors
-/// The piece that opens a parenthesis which none closes.
+/// The token with an unmatched opening parenthesis.
 pub(super) fn merge<R: AsRef<[u8]>>(rules: &[R]) -> Result<Vec<Vec<u8>>, Vec<u8>> {
     let mut merged: Vec<Vec<u8>> = Vec::new();
     let mut open: Option<(Vec<u8>, Vec<u8>)> = None;

@@ -32,7 +32,7 @@ impl ScriptFlags {
         found.map(|(_, flag)| *flag)
     }
 
-    /// The names of those that are set.
+    /// The names of the flags that are set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         ScriptFlags::NAMES
             .iter()
@@ -41,11 +41,11 @@ impl ScriptFlags {
     }
 }
 
-/// A script's flags, and the offset where it begins: at the end of the first line, so that lines
-/// are counted as they were written.
+/// Parses a script's shebang. Returns its flags and the offset of the body, which starts at the end
+/// of the first line so that line numbers stay correct.
 ///
 /// # Errors
-/// If its first line is none that is known.
+/// If the shebang is invalid.
 pub fn read(body: &[u8]) -> CmdResult<(ScriptFlags, usize)> {
     if !body.starts_with(b"#!") {
         return Ok((ScriptFlags::UNDECLARED, 0));

@@ -1,9 +1,9 @@
-//! L3: Lua scripts. [`Interpreter`] compiles and runs them, [`Host`] is what they see of the
+//! L3: Lua scripting. [`Interpreter`] compiles and runs scripts; [`Host`] is their interface to the
 //! server.
 //!
-//! Scripts get the libraries that Redis' have (`cjson`, `cmsgpack`, `struct`, `bit`, `os.clock`,
-//! the table `redis`, which Valkey calls `server`), in a sandbox (`sandbox`) that they cannot
-//! change or leave.
+//! Scripts get the same libraries as in Redis (`cjson`, `cmsgpack`, `struct`, `bit`, `os.clock`,
+//! and the table `redis`, which Valkey calls `server`), in a sandbox (`sandbox`) that they cannot
+//! modify or escape.
 
 mod arguments;
 mod convert;
@@ -26,7 +26,7 @@ use std::time::Duration;
 use crate::resp::{Encoder, OwnedRequest};
 use crate::spec::CmdError;
 
-/// What a script that was killed ends with.
+/// The error of a killed script.
 pub const KILLED: &str = "Script killed by user with SCRIPT KILL...";
 
 /// The destinations to which a script's writes are propagated.
@@ -36,7 +36,7 @@ pub struct Audience {
     pub replicas: bool,
 }
 
-/// How important a script finds what it logs.
+/// The level of a `redis.log` message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Importance {
     Debug,
@@ -45,26 +45,26 @@ pub enum Importance {
     Warning,
 }
 
-/// What a running script sees of the server.
+/// The server's interface to a running script.
 pub trait Host {
-    /// Runs a command, and writes its reply in the version that `reply` has.
+    /// Runs a command, and writes its reply in the protocol version of `reply`.
     ///
     /// # Errors
-    /// The command's, or why it may not run.
+    /// The command's error, or the reason why the script may not run it.
     fn call(&mut self, request: &OwnedRequest, reply: &mut Encoder) -> Result<(), CmdError>;
 
-    /// Whether the script's user may run a command; `None` if there is none.
+    /// Whether the script's user may run a command; `None` for an unknown command.
     fn may_run(&mut self, request: &OwnedRequest) -> Option<bool>;
 
     fn log(&mut self, importance: Importance, text: &[u8]);
 
-    /// From now on writes go to these.
+    /// Sets the destinations of the script's following writes.
     fn set_audience(&mut self, audience: Audience);
 
     /// The time on a monotonic clock, for `os.clock`. Unlike TIME, it advances during a script.
     fn clock(&mut self) -> Duration;
 
-    /// Asked about every millisecond; false ends the script.
+    /// Called about once per millisecond. Returning false kills the script.
     fn goes_on(&mut self) -> bool;
 }
 

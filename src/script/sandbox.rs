@@ -4,10 +4,10 @@ use super::arguments::excerpt;
 use super::libraries::{bits, cjson, cmsgpack, load, math, os, redis, strings, structs};
 use super::lua::{Frame, Guard, Kind, Outcome, Pushed, Raise};
 
-/// Adds a library's table.
+/// Pushes a library's table.
 type Push = fn(&mut Frame<'_>) -> Pushed;
 
-/// Lua's own functions that scripts get, and what takes care of them.
+/// The standard Lua functions that scripts get, each with its guard.
 const BASE: &[(&str, Option<Guard>)] = &[
     ("assert", None),
     ("collectgarbage", None),
@@ -30,7 +30,7 @@ const BASE: &[(&str, Option<Guard>)] = &[
     ("_VERSION", None),
 ];
 
-/// Functions of `table` that would look past what is read-only.
+/// The functions of `table` that would bypass read-only proxies.
 const TABLE: &[(&str, Guard)] = &[
     ("foreach", Guard::Reads),
     ("insert", Guard::Insert),
@@ -41,9 +41,9 @@ const TABLE: &[(&str, Guard)] = &[
 
 const COROUTINE: &[(&str, Guard)] = &[("resume", Guard::Resumes), ("wrap", Guard::Wraps)];
 
-/// Replaces the globals of a new interpreter by those of scripts, or of functions if they are not
-/// `for_scripts`. The table behind them, to which KEYS and ARGV are added, stays on top, above the
-/// function that handles errors.
+/// Replaces the globals of a new interpreter by the sandbox for EVAL scripts, or for functions if
+/// `for_scripts` is false. Leaves the error handler on the stack, and above it the contents of the
+/// globals, to which KEYS and ARGV are added.
 pub fn set_up(frame: &mut Frame<'_>, for_scripts: bool) -> Pushed {
     frame.truncate(0);
     frame.push_globals()?;
@@ -108,7 +108,7 @@ pub fn add_server_alias(frame: &mut Frame<'_>, globals: usize) -> Pushed {
     frame.set_field(globals, "server")
 }
 
-/// Makes the table at `new` what scripts see.
+/// Installs the table at `new` as the read-only globals.
 fn close(frame: &mut Frame<'_>, new: usize) -> Pushed {
     refuse_others(frame, new)?;
     frame.push_table(0, 1)?;
@@ -134,7 +134,7 @@ fn close(frame: &mut Frame<'_>, new: usize) -> Pushed {
     Ok(())
 }
 
-/// Makes it an error to ask a table for what it does not have.
+/// Makes reading a missing key of the table an error.
 pub fn refuse_others(frame: &mut Frame<'_>, table: usize) -> Pushed {
     frame.push_table(0, 1)?;
     frame.push_function(refuse_unknown)?;
@@ -185,7 +185,7 @@ fn refuse_unknown(frame: &mut Frame<'_>) -> Outcome {
     Err(Raise::here(format!("Script attempted to access nonexistent global variable '{name}'")))
 }
 
-/// Makes a table of an error, and notes where it happened.
+/// The error handler: converts an error to a table, and records its location.
 fn handle_error(frame: &mut Frame<'_>) -> Outcome {
     let is_plain_table = frame.kind(1) == Kind::Table && !frame.has_metatable(1)?;
     if !is_plain_table {

@@ -23,26 +23,26 @@ pub struct Run<'r, 'a> {
     running: &'r Running,
     flags: ScriptFlags,
     images: Images,
-    /// The script is to run again: whatever it does is in vain.
+    /// Set once the script must be retried. The rest of this run is discarded.
     anew: Option<Anew>,
-    /// It may go to a thread for long scripts, as long as it can be taken back.
+    /// The script may be offloaded to the long-script thread, as long as it can be rolled back.
     may_leave: bool,
     habits: &'r Habits,
-    /// It has called a command that writes, and cannot be refused any more.
+    /// The script has called a write command, so admission checks may no longer reject it.
     wrote: bool,
-    /// Where its keys have to be, in a cluster.
+    /// In a cluster, the slot that all its keys must hash to.
     slot: Option<Slot>,
     audience: Audience,
-    /// A quick script is mostly timed from its first command on, or not at all.
+    /// When timing started. A quick script is mostly timed from its first command, or not at all.
     began: Option<Instant>,
     is_timed: bool,
-    /// When the latest command ended, or the script was last asked whether it goes on.
+    /// When the latest command ended, or the host was last polled.
     lap: Instant,
-    /// The log has a line about how long it takes.
+    /// The slow script has been logged.
     is_reported: bool,
 }
 
-/// Refusals in the words that scripts hear.
+/// The error texts for commands that a script may not run.
 mod refusal {
     use crate::spec::CmdError;
 
@@ -76,14 +76,14 @@ mod refusal {
 }
 
 /// The error for the commands of a script that will be retried. No client sees it.
-const IN_VAIN: CmdError = CmdError::text("ERR The script starts anew");
+const IN_VAIN: CmdError = CmdError::text("ERR The script will be retried");
 
-/// Others do not wait for a script that takes longer.
+/// The longest time that other clients wait for a script before it is offloaded.
 pub(super) const SHORT: Duration = Duration::from_millis(10);
 /// One of so many runs of a quick script is timed.
 const TIMED_ONE_IN: u64 = 32;
 
-/// Whether what a command does can be taken back: it changes only the keys that it names.
+/// Whether a command can be rolled back: it changes only the keys that it names.
 fn is_revocable(command: &Registered) -> bool {
     !command.flags.contains(Flags::WRITE) || !command.takes_all()
 }
@@ -121,8 +121,8 @@ impl<'r, 'a> Run<'r, 'a> {
         }
     }
 
-    /// The script has ended: puts back what it has changed if it is to run again, which is
-    /// returned.
+    /// Ends the run. If the script must be retried, rolls back its writes and returns the retry
+    /// mode.
     pub fn finish(&mut self) -> Option<Anew> {
         if self.anew.is_some() {
             self.cx.forget_kept_back();
@@ -131,8 +131,8 @@ impl<'r, 'a> Run<'r, 'a> {
             return self.anew;
         }
         self.cx.tell_kept_back();
-        // What it has computed since is less than [`Host::goes_on`] is asked about, and of a quick
-        // one it is enough to look now and then.
+        // The time since the last reading is less than one poll interval, and a quick script needs
+        // to be timed only occasionally.
         if self.is_timed {
             self.read_clock();
             self.habits.note_time(self.took());
@@ -150,12 +150,12 @@ impl<'r, 'a> Run<'r, 'a> {
         self.began.get_or_insert(self.lap);
     }
 
-    /// How long it had run at the latest reading.
+    /// The script's run time at the latest clock reading.
     fn took(&self) -> Duration {
         self.began.map_or(Duration::ZERO, |began| self.lap.saturating_duration_since(began))
     }
 
-    /// Ends the script, to have it run again.
+    /// Aborts the script so that it is retried.
     fn start_anew(&mut self, anew: Anew) -> CmdError {
         self.anew = Some(anew);
         IN_VAIN
@@ -236,7 +236,7 @@ impl<'r, 'a> Run<'r, 'a> {
         }
     }
 
-    /// Whether the node is in a state to run it, and serves its keys.
+    /// Checks that the node's state allows the command, and that the node serves its keys.
     fn admit(&mut self, inner: &Inner<'_>) -> CmdResult<()> {
         if !self.wrote {
             let mut flags = inner.command.flags | Flags::STALE | Flags::LOADING;
@@ -259,7 +259,7 @@ impl<'r, 'a> Run<'r, 'a> {
         })
     }
 
-    /// Keeps what a command will change, as long as the script may have to run again.
+    /// Adds the keys that a command will change to the undo log, while a retry is still possible.
     fn take_images(&mut self, inner: &Inner<'_>) -> CmdResult<()> {
         let is_whole = self.cx.db.is_whole();
         if is_whole && !self.may_leave {
@@ -281,7 +281,7 @@ impl<'r, 'a> Run<'r, 'a> {
         Ok(())
     }
 
-    /// Whether there is an image of every key that a command will change.
+    /// Whether the undo log has every key that a command will change.
     fn are_kept(&mut self, inner: &Inner<'_>) -> bool {
         let db = self.cx.client.db;
         !inner.command.flags.contains(Flags::WRITE)
@@ -310,7 +310,7 @@ impl<'r, 'a> Run<'r, 'a> {
             self.running.note_write();
         }
         let is_logged = self.cx.followers.contains(Followers::LOGGED);
-        // A node that is being given slots knows what is written to them from the log.
+        // A slot export reads the writes to its slots from the replication log.
         if self.audience == NOBODY && self.cx.server.exports.load(Ordering::Acquire) == 0 {
             self.cx.followers.remove(Followers::LOGGED);
         }

@@ -1,4 +1,4 @@
-//! Commands that store, replace and take whole strings, and set their lifetimes.
+//! SET and the other commands that store, replace or remove a whole string.
 
 use super::compare::Expected;
 use super::{new_value, write_or_null, write_value};
@@ -98,12 +98,12 @@ fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Ok)
 }
 
-/// On what SET depends.
+/// The condition of a SET.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition<'a> {
     Absent,
     Present,
-    /// `IFEQ`, as in Valkey 8.1, and its kin, as in Redis 8.4
+    /// `IFEQ`, as in Valkey 8.1, and the related conditions of Redis 8.4.
     Value(Expected<'a>),
 }
 
@@ -161,7 +161,7 @@ fn set_with_options(
     })
 }
 
-/// What replicas get of a SET that was done: the point in time it set, and none of the conditions.
+/// Propagates a successful SET with an absolute expiry time and without its conditions.
 pub(super) fn propagate_set(cx: &mut Ctx<'_>, key: &Key<'_>, value: &[u8], lifetime: Lifetime) {
     match lifetime {
         Lifetime::Forever => cx.propagate(&[b"SET", key.bytes, value]),
@@ -174,7 +174,7 @@ pub(super) fn propagate_set(cx: &mut Ctx<'_>, key: &Key<'_>, value: &[u8], lifet
     }
 }
 
-/// Takes a condition; the same one may come twice.
+/// Sets the condition. Repeating the same one is allowed.
 fn require<'a>(condition: &mut Option<Condition<'a>>, wanted: Condition<'a>) -> CmdResult<()> {
     if condition.is_some_and(|other| other != wanted) {
         return Err(CmdError::Syntax);

@@ -12,7 +12,7 @@ use crate::types::{Collection, Kind, Limits, Set, ValueRef, Zset};
 
 const WEIGHT_NOT_FLOAT: CmdError = CmdError::text("ERR weight value is not a float");
 
-/// How the scores that a member has in several inputs become one.
+/// AGGREGATE: how a member's scores in several inputs are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregate {
     Sum,
@@ -47,10 +47,10 @@ fn number(score: f64) -> f64 {
 /// The keys of a request, in its order.
 pub type Keys<'a> = SmallVec<[Key<'a>; 8]>;
 
-/// Reads the number of keys, which `ahead` stands at, and checks that so many follow.
+/// Reads the number of keys at `ahead`, and checks that this many arguments follow.
 ///
 /// # Errors
-/// If it is none, or they do not.
+/// If the number is invalid, or too few arguments follow.
 pub fn count_keys(mut ahead: Args<'_>) -> CmdResult<usize> {
     let keys = ahead.int()?;
     if keys < 1 {
@@ -136,8 +136,8 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The inputs with their weights, in the order in which their scores are joined: from the smallest
-/// on, since sums depend on it.
+/// The inputs with their weights. Scores are aggregated from the smallest input on, because
+/// floating-point sums depend on the order.
 pub struct Inputs<'a> {
     sources: SmallVec<[(Source<'a>, f64); 8]>,
 }

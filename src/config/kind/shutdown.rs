@@ -73,7 +73,7 @@ impl Kind<ShutdownOn> for ShutdownWords {
     }
 
     fn describe(&self) -> String {
-        "words of `default`, `save`, `nosave`, `now`, `force`, `safe`, `failover`".to_owned()
+        "any of `default`, `save`, `nosave`, `now`, `force`, `safe`, `failover`".to_owned()
     }
 
     fn takes_words(&self) -> bool {

@@ -1,34 +1,35 @@
-//! Up to which size a collection is kept packed, which is smaller but slower to search.
+//! Encoding thresholds: the sizes up to which collections use a compact encoding, such as a
+//! listpack, which is smaller but slower to search.
 
 macro_rules! types {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Data types" {
-            /// The most fields of a packed hash.
+            /// The most fields of a listpack-encoded hash.
             hash_max_listpack_entries also "hash-max-ziplist-entries": usize
                 = 512, Int(0..=i64::MAX), AtRuntime;
 
-            /// The longest field or value of a packed hash, in bytes.
+            /// The longest field or value of a listpack-encoded hash, in bytes.
             hash_max_listpack_value also "hash-max-ziplist-value": usize
                 = 64, Memory::SIGNED, AtRuntime;
 
-            /// The size of a list's packs: the most elements, or when negative the most bytes.
+            /// The size of a list's listpack nodes: the most elements or, if negative, the most
+            /// bytes.
             ///
             /// -1 is 4 KiB, -2 is 8 KiB, -3 is 16 KiB, -4 is 32 KiB, -5 is 64 KiB.
             list_max_listpack_size also "list-max-ziplist-size": i32
                 = -2, Int(INT_MIN..=INT_MAX), AtRuntime;
 
-            /// How many packs at either end of a list are never compressed. Zero compresses none at
-            /// all.
+            /// How many nodes at each end of a list stay uncompressed. Zero disables compression.
             list_compress_depth: u32 = 0, Int(0..=INT_MAX), AtRuntime;
 
             /// The most members of a set that is stored as sorted integers.
             set_max_intset_entries: usize = 512, Int(0..=i64::MAX), AtRuntime;
 
-            /// The most members of a packed sorted set.
+            /// The most members of a listpack-encoded sorted set.
             zset_max_listpack_entries also "zset-max-ziplist-entries": usize
                 = 128, Int(0..=i64::MAX), AtRuntime;
 
-            /// The longest member of a packed sorted set, in bytes.
+            /// The longest member of a listpack-encoded sorted set, in bytes.
             zset_max_listpack_value also "zset-max-ziplist-value": usize
                 = 64, Memory::SIGNED, AtRuntime;
 

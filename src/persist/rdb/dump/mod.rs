@@ -32,7 +32,7 @@ pub enum DumpError {
     Value(#[source] RdbError),
 }
 
-/// Most payloads fit, and need not grow byte by byte.
+/// The initial capacity of a payload, enough for most values.
 const USUAL_BYTES: usize = 128;
 
 /// The payload of a value.
@@ -87,7 +87,7 @@ pub fn read_unchecked(payload: &[u8], limits: &Limits) -> Result<Loaded, DumpErr
     })
 }
 
-/// The value's bytes and who wrote them, if we know the version.
+/// The value's bytes and dialect, if the payload's version is supported.
 fn open(payload: &[u8]) -> Option<(&[u8], Dialect)> {
     let (signed, _) = payload.split_last_chunk::<CHECKSUM_BYTES>()?;
     let (value, version) = signed.split_last_chunk::<VERSION_BYTES>()?;
