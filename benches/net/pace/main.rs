@@ -13,7 +13,7 @@ use mio::{Events, Interest, Poll, Token};
 
 const KEYS: u64 = 1_000_000;
 /// How long to wait for outstanding replies at the end.
-const PATIENCE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Connection {
     stream: TcpStream,
@@ -34,8 +34,8 @@ fn main() -> io::Result<()> {
     let mut poll = Poll::new()?;
     let mut connections = connect(&poll, port as u16, count as usize)?;
     // Not timed: the server has yet to accept them.
-    ask(&mut poll, &mut connections, rate, 2 * count)?;
-    let mut times = ask(&mut poll, &mut connections, rate, rate * seconds)?;
+    send_requests(&mut poll, &mut connections, rate, 2 * count)?;
+    let mut times = send_requests(&mut poll, &mut connections, rate, rate * seconds)?;
     times.sort_unstable();
     let at = |share: f64| times[((times.len() - 1) as f64 * share) as usize].as_secs_f64() * 1e6;
     println!("{:.1} {:.1} {:.1} {:.1} {}", at(0.5), at(0.99), at(0.999), at(1.0), times.len());
@@ -55,7 +55,7 @@ fn connect(poll: &Poll, port: u16, count: usize) -> io::Result<Vec<Connection>> 
 }
 
 /// Sends `total` requests on schedule, and returns the latencies of those that got a reply.
-fn ask(
+fn send_requests(
     poll: &mut Poll,
     connections: &mut [Connection],
     rate: u64,
@@ -65,7 +65,7 @@ fn ask(
     let mut times = Vec::with_capacity(total as usize);
     let (begin, mut sent, mut key) = (Instant::now(), 0, 1u64);
     let due = |number: u64| begin + Duration::from_nanos(number * 1_000_000_000 / rate);
-    while times.len() < total as usize && Instant::now() < due(total) + PATIENCE {
+    while times.len() < total as usize && Instant::now() < due(total) + DRAIN_TIMEOUT {
         while sent < total && due(sent) <= Instant::now() {
             key = key.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let connection = &mut connections[sent as usize % connections.len()];
