@@ -31,8 +31,8 @@ pub struct Catalog {
 pub(super) struct Category {
     pub category: Categories,
     pub name: &'static str,
-    pub members: Marks,
-    pub reach: Marks,
+    pub members: CommandSet,
+    pub reach: CommandSet,
 }
 
 impl Catalog {
@@ -92,13 +92,13 @@ impl Catalog {
 
 impl Category {
     fn new(entries: &[Entry], (category, name): (Categories, &'static str)) -> Category {
-        let mut members = Marks::new(entries.len(), false);
+        let mut members = CommandSet::new(entries.len(), false);
         let mut reach = members.clone();
         for (index, entry) in entries.iter().enumerate() {
             if entry.categories.contains(category) {
-                members.put(index, true);
+                members.set(index, true);
                 let with_subcommands = entry.subcommands.iter().chain([&index]);
-                with_subcommands.for_each(|&index| reach.put(index, true));
+                with_subcommands.for_each(|&index| reach.set(index, true));
             }
         }
         Category { category, name, members, reach }
@@ -107,11 +107,11 @@ impl Category {
 
 /// A bit set with one bit per catalog entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Marks(Box<[u64]>);
+pub(super) struct CommandSet(Box<[u64]>);
 
-impl Marks {
-    pub fn new(len: usize, on: bool) -> Marks {
-        Marks(vec![if on { u64::MAX } else { 0 }; len.div_ceil(64)].into_boxed_slice())
+impl CommandSet {
+    pub fn new(len: usize, on: bool) -> CommandSet {
+        CommandSet(vec![if on { u64::MAX } else { 0 }; len.div_ceil(64)].into_boxed_slice())
     }
 
     #[inline]
@@ -119,12 +119,12 @@ impl Marks {
         self.0[index / 64] >> (index % 64) & 1 != 0
     }
 
-    pub fn put(&mut self, index: usize, on: bool) {
+    pub fn set(&mut self, index: usize, on: bool) {
         self.put_in(index / 64, 1 << (index % 64), on);
     }
 
     /// Sets to `on` every bit that is set in `there`.
-    pub fn put_all(&mut self, there: &Marks, on: bool) {
+    pub fn set_all(&mut self, there: &CommandSet, on: bool) {
         for (word, &bits) in there.0.iter().enumerate() {
             self.put_in(word, bits, on);
         }
@@ -136,7 +136,7 @@ impl Marks {
     }
 
     /// The number of bits that are set in both sets.
-    pub fn common(&self, other: &Marks) -> usize {
+    pub fn common(&self, other: &CommandSet) -> usize {
         self.0.iter().zip(&other.0).map(|(one, other)| (one & other).count_ones() as usize).sum()
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::catalog::{Category, Marks};
+use super::catalog::{Category, CommandSet};
 use super::selector::has_blanks;
 use super::{Catalog, RuleError, absent};
 use crate::spec::Categories;
@@ -40,7 +40,7 @@ struct Fit<'a> {
 impl Commands {
     /// All commands, or none.
     pub(super) fn new(catalog: &Catalog, all: bool) -> Commands {
-        let allowed = Marks::new(catalog.len(), all);
+        let allowed = CommandSet::new(catalog.len(), all);
         Commands { allowed, begins_with_all: all, first_args: BTreeMap::new(), rules: Vec::new() }
     }
 
@@ -62,15 +62,15 @@ impl Commands {
 
     /// Allows or forbids a command with all its subcommands.
     fn change(&mut self, catalog: &Catalog, index: usize, on: bool) {
-        self.allowed.put(index, on);
+        self.allowed.set(index, on);
         self.first_args.remove(&index);
         for &sub in &catalog.entry(index).subcommands {
-            self.allowed.put(sub, on);
+            self.allowed.set(sub, on);
         }
     }
 
     fn change_category(&mut self, category: &Category, on: bool) {
-        self.allowed.put_all(&category.reach, on);
+        self.allowed.set_all(&category.reach, on);
         self.first_args.retain(|index, _| !category.members.get(*index));
     }
 

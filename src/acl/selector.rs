@@ -20,7 +20,7 @@ bitflags! {
 
 /// The permissions that a request needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct RequiredPermissions<'a> {
     /// The command's number; `None` for one that needs no permission.
     pub command: Option<usize>,
     pub first_arg: Option<&'a [u8]>,
@@ -153,7 +153,7 @@ impl Selector {
 
     /// # Errors
     /// The reason why this selector denies the request.
-    pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
+    pub fn check(&self, asked: &RequiredPermissions<'_>) -> Result<(), Denied> {
         self.databases.check(&asked.databases)?;
         if !self.allows_command(asked) {
             return Err(Denied::Command);
@@ -169,7 +169,7 @@ impl Selector {
         }
     }
 
-    fn allows_command(&self, asked: &Asked<'_>) -> bool {
+    fn allows_command(&self, asked: &RequiredPermissions<'_>) -> bool {
         asked.command.is_none_or(|index| self.commands.allow(index, asked.first_arg))
     }
 

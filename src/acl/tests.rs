@@ -117,9 +117,9 @@ fn invalid_rules_are_named_in_the_error() {
     assert!(listed("#ABC").contains("exactly 64 characters"));
 }
 
-fn asked<'a>(command: usize, keys: &'a [(&'a [u8], Access)]) -> Asked<'a> {
+fn required<'a>(command: usize, keys: &'a [(&'a [u8], Access)]) -> RequiredPermissions<'a> {
     let command = Some(command);
-    Asked {
+    RequiredPermissions {
         command,
         first_arg: None,
         keys,
@@ -133,13 +133,13 @@ fn asked<'a>(command: usize, keys: &'a [(&'a [u8], Access)]) -> Asked<'a> {
 fn one_selector_has_to_allow_all_of_a_request() {
     let user = user("+set %W~w* (+get ~a) (+get %R~b &c)").expect("rules");
     let (read, write) = (Access::READ, Access::WRITE);
-    assert_eq!(user.check(&asked(1, &[(b"w1", write)])), Ok(()));
-    assert_eq!(user.check(&asked(1, &[(b"w1", read)])), Err(Denied::Key(0)));
-    assert_eq!(user.check(&asked(0, &[(b"a", read)])), Ok(()));
-    assert_eq!(user.check(&asked(0, &[(b"b", read)])), Ok(()));
+    assert_eq!(user.check(&required(1, &[(b"w1", write)])), Ok(()));
+    assert_eq!(user.check(&required(1, &[(b"w1", read)])), Err(Denied::Key(0)));
+    assert_eq!(user.check(&required(0, &[(b"a", read)])), Ok(()));
+    assert_eq!(user.check(&required(0, &[(b"b", read)])), Ok(()));
     let both: [(&[u8], Access); 2] = [(b"a", read), (b"b", read)];
-    assert_eq!(user.check(&asked(0, &both)), Err(Denied::Key(1)), "the greatest refusal is told");
-    assert_eq!(user.check(&asked(2, &[])), Err(Denied::Command));
+    assert_eq!(user.check(&required(0, &both)), Err(Denied::Key(1)), "the greatest refusal is told");
+    assert_eq!(user.check(&required(2, &[])), Err(Denied::Command));
     assert!(user.allows_channel(b"c", false) && !user.allows_channel(b"d", false));
     assert!(!user.allows_channel(b"*", true));
     assert!(!user.is_unrestricted());
@@ -290,7 +290,7 @@ proptest! {
         prop_assert_eq!(again.describe(&catalog), listed);
         for command in 0..catalog.len() {
             let keys: [(&[u8], Access); 1] = [(b"abc", Access::READ)];
-            let one = Asked { first_arg: Some(b"1"), ..asked(command, &keys) };
+            let one = RequiredPermissions { first_arg: Some(b"1"), ..required(command, &keys) };
             prop_assert_eq!(made.check(&one), again.check(&one));
         }
         prop_assert_eq!(made.is_unrestricted(), again.is_unrestricted());

@@ -3,7 +3,7 @@
 use sha2::{Digest as _, Sha256};
 
 use super::error::shown;
-use super::{Asked, Catalog, Denied, RuleError, Selector, SetUserError};
+use super::{RequiredPermissions, Catalog, Denied, RuleError, Selector, SetUserError};
 
 /// The SHA-256 of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -140,7 +140,7 @@ impl User {
 
     /// # Errors
     /// The greatest reason for a denial, if no selector allows the request.
-    pub fn check(&self, asked: &Asked<'_>) -> Result<(), Denied> {
+    pub fn check(&self, asked: &RequiredPermissions<'_>) -> Result<(), Denied> {
         let mut denied = Denied::Database(None);
         for selector in self.all_selectors() {
             match selector.check(asked) {
@@ -153,7 +153,7 @@ impl User {
 
     /// Whether one selector both allows the request and allows reading all keys.
     #[must_use]
-    pub fn allows_reading_all(&self, asked: &Asked<'_>) -> bool {
+    pub fn allows_reading_all(&self, asked: &RequiredPermissions<'_>) -> bool {
         let mut selectors = self.all_selectors();
         selectors.any(|selector| selector.may_read_all_keys() && selector.check(asked).is_ok())
     }

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::connection::describe;
 use super::{Args, Ctx, Inner, Registered, Table, Within, keys};
-use crate::acl::{Access, Asked, DatabaseAccess, Denied, User};
+use crate::acl::{Access, RequiredPermissions, DatabaseAccess, Denied, User};
 use crate::base::number::parse_i64;
 use crate::resp::RawRequest;
 use crate::spec::{Categories, Channels, CmdError, CmdResult, DatabaseUse, Flags, KeyFlags};
@@ -50,9 +50,9 @@ impl<'a> Demand<'a> {
         }
     }
 
-    fn asked(&self) -> Asked<'_> {
+    fn asked(&self) -> RequiredPermissions<'_> {
         let is_free = self.command.flags.contains(Flags::NO_AUTH);
-        Asked {
+        RequiredPermissions {
             command: (!is_free).then_some(self.command.index),
             first_arg: self.request.get(1),
             keys: &self.keys,
@@ -161,7 +161,7 @@ fn allows_one_of(names: &[&str], user: &User) -> bool {
     let mut named = Table::get().all().iter().filter(|it| names.contains(&it.spec.name));
     named.any(|it| {
         let command = Some(it.index);
-        let asked = Asked {
+        let asked = RequiredPermissions {
             command,
             first_arg: None,
             keys: &[],
