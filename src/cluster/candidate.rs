@@ -133,7 +133,7 @@ impl Machine {
         let me = self.table.me();
         let primary = self.table.get(me.primary?)?;
         let forbidden = self.settings.replica_no_failover && !is_manual(self);
-        let wanted = self.is_gone(primary) || is_manual(self);
+        let wanted = self.needs_failover(primary) || is_manual(self);
         // A primary without slots may still hold keys of a slot that it is importing.
         let is_granted = self.table.arriving.values().any(|arrival| arrival.granted.is_some());
         let has_data = primary.slot_count > 0 || is_granted || !self.table.importing.is_empty();
@@ -311,7 +311,7 @@ impl Machine {
             return;
         };
         if let Some(voter) = self.table.get_mut(voter) {
-            voter.vouched_at = voter.vouched_at.max(attempt.asked);
+            voter.lease_granted_at = voter.lease_granted_at.max(attempt.asked);
         }
         attempt.voters.insert(voter);
         let votes = attempt.voters.len();

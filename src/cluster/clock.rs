@@ -27,7 +27,7 @@ impl Machine {
                 &mut node.created,
                 &mut node.pong_received,
                 &mut node.data_received,
-                &mut node.vouched_at,
+                &mut node.lease_granted_at,
                 &mut node.failed_at,
             ];
             let optional = [
@@ -50,7 +50,7 @@ impl Machine {
         self.candidacy.rewind(now);
         self.manual.rewind(now + self.settings.manual_failover_timeout);
         self.takeover_wait.rewind(now);
-        self.ledger.rewind(now);
+        self.persisted.rewind(now);
         self.jobs.rewind(now);
         self.lease.rewind(now, self.settings.node_timeout);
         self.probes.values_mut().for_each(|probe| probe.rewind(now));

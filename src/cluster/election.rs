@@ -88,7 +88,7 @@ impl Machine {
         let primary = primary.ok_or(Refusal::NotAReplica)?;
         let forced = header.message_flags.contains(MessageFlags::FORCE_ACK);
         let steps_down = primary.is_me() && self.awaits_successor();
-        if !self.is_gone(primary) && !forced && !steps_down {
+        if !self.needs_failover(primary) && !forced && !steps_down {
             return Err(Refusal::PrimaryIsFine);
         }
         // A primary that has announced its own FAIL does not rely on a lease.
@@ -96,7 +96,7 @@ impl Machine {
             if self.is_leased_to_other(primary, candidate) {
                 return Err(Refusal::LeaseHeld);
             }
-            if self.is_in_doubt() || self.is_unconfirmed() {
+            if self.is_lease_expired() || self.is_unconfirmed() {
                 return Err(Refusal::LeaseExpired);
             }
         }

@@ -68,7 +68,7 @@ impl Machine {
     pub(super) fn manual_failover_requested(&mut self, sender: NodeId, link: LinkId) {
         let me = self.my_id();
         let is_my_replica = self.table.get(sender).is_some_and(|node| node.primary == Some(me));
-        if !self.table.me().is_primary() || !is_my_replica || !self.gives_way_to_failover() {
+        if !self.table.me().is_primary() || !is_my_replica || !self.yield_to_manual_failover() {
             return;
         }
         let timeout = self.settings.manual_failover_timeout;

@@ -119,7 +119,7 @@ impl Machine {
 
     /// Whether a primary should be replaced. A primary that resumes after a pause stays marked FAIL
     /// for a while, but a majority may already have granted it a new lease.
-    pub(super) fn is_gone(&self, primary: &Node) -> bool {
+    pub(super) fn needs_failover(&self, primary: &Node) -> bool {
         primary.has(NodeFlags::FAIL) && !self.is_healthy(primary)
     }
 

@@ -80,7 +80,7 @@ pub enum Input {
     /// An event from the connection of an atomic slot migration.
     Migration {
         job: JobId,
-        told: migration::Told,
+        told: migration::ExportEvent,
     },
 }
 

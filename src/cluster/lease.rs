@@ -92,7 +92,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn is_in_doubt(&self) -> bool {
+    pub(super) fn is_lease_expired(&self) -> bool {
         self.lease.expired.is_some()
     }
 
@@ -120,7 +120,7 @@ impl Machine {
         }
         self.renew_lease();
         self.detect_lease_expiry(self.now);
-        if self.is_in_doubt() {
+        if self.is_lease_expired() {
             self.renew_lease();
         }
     }
@@ -130,7 +130,7 @@ impl Machine {
     pub(super) fn end_lease(&mut self) {
         self.lease = Lease::endless();
         for node in self.table.iter_mut() {
-            node.vouched_at = Millis::ZERO;
+            node.lease_granted_at = Millis::ZERO;
             node.unanswered.fill(Millis::ZERO);
         }
     }
@@ -150,14 +150,14 @@ impl Machine {
         };
         let wanted = self.grants_needed().min(GRANTS_NEEDED_MAX);
         let has_yielded = self.table.get(over).is_none_or(Node::is_replica);
-        if has_yielded || wanted == 0 || self.vouched_at(wanted) >= since {
+        if has_yielded || wanted == 0 || self.lease_granted_at(wanted) >= since {
             self.lease.unconfirmed = None;
         }
     }
 
     /// Renews the lease from the grants received, and pings for more grants before it expires.
     pub(super) fn renew_lease(&mut self) {
-        if self.ledger.is_taking_over() {
+        if self.persisted.is_taking_over() {
             return; // this node does not serve yet, and the voters have not seen its claim
         }
         self.check_confirmation();
@@ -176,7 +176,7 @@ impl Machine {
             self.lease.expired = None;
         }
         let wanted = others.min(GRANTS_NEEDED_MAX);
-        let granted_at = self.vouched_at(wanted);
+        let granted_at = self.lease_granted_at(wanted);
         self.lease.until = granted_at + self.lease_duration();
         if self.is_unconfirmed() || self.now.since(granted_at) > self.settings.half_timeout() {
             self.ping_for_grants(wanted);
@@ -196,8 +196,8 @@ impl Machine {
 
     /// The latest time such that `wanted` other voters granted a lease for a request sent at or
     /// after it.
-    fn vouched_at(&self, wanted: usize) -> Millis {
-        let mut times: Vec<Millis> = self.other_voters().map(|node| node.vouched_at).collect();
+    fn lease_granted_at(&self, wanted: usize) -> Millis {
+        let mut times: Vec<Millis> = self.other_voters().map(|node| node.lease_granted_at).collect();
         if times.len() < wanted {
             return Millis::ZERO;
         }
@@ -205,10 +205,10 @@ impl Machine {
     }
 
     fn may_renew_expired(&self, expired: LeaseExpired, others: usize) -> bool {
-        if self.vouched_at(others) < expired.since {
+        if self.lease_granted_at(others) < expired.since {
             return false;
         }
-        let has_answered = |node: &Node| node.vouched_at >= expired.since;
+        let has_answered = |node: &Node| node.lease_granted_at >= expired.since;
         self.current_epoch == expired.epoch
             || self.table.replicas_of(self.my_id()).all(has_answered)
             || self.now.since(expired.since) >= self.rejoin_delay()
@@ -230,7 +230,7 @@ impl Machine {
         let knows = |node: &&Node| (node.is_voter() && !node.is_me()) || node.primary == Some(me);
         let is_asked = |node: &Node| {
             let is_enough = node.unanswered.len() == UNANSWERED_MAX;
-            is_enough || node.vouched_at >= since || node.unanswered.iter().any(|at| *at >= since)
+            is_enough || node.lease_granted_at >= since || node.unanswered.iter().any(|at| *at >= since)
         };
         let nodes = self.table.iter().filter(knows).filter(|node| !is_asked(node));
         for id in nodes.map(|node| node.id).collect::<Vec<NodeId>>() {

@@ -106,8 +106,8 @@ pub struct Machine {
     pub(super) has_loaded: bool,
     pub(super) stats: Stats,
     pub(super) probes: AddressProbes,
-    pub(super) ledger: PersistedState,
-    pub(super) data: ShardBridge,
+    pub(super) persisted: PersistedState,
+    pub(super) bridge: ShardBridge,
     pub(super) lease: Lease,
     pub(super) jobs: Jobs,
     pub(super) pending: Pending,
@@ -153,8 +153,8 @@ impl Machine {
             has_loaded: false,
             stats: Stats::default(),
             probes: AddressProbes::new(),
-            ledger,
-            data: ShardBridge::open(&saved.notes),
+            persisted: ledger,
+            bridge: ShardBridge::open(&saved.notes),
             lease: Lease::endless(),
             jobs: Jobs::default(),
             pending: Pending {
@@ -174,7 +174,7 @@ impl Machine {
             let shard = ReplId::random(&mut machine.rng);
             machine.table.me_mut().shard = Some(shard);
         }
-        machine.recall_grants(saved.grants);
+        machine.restore_grants(saved.grants);
         machine.announce();
         machine.resume_replication();
         machine
@@ -204,7 +204,7 @@ impl Machine {
                     self.run_candidate();
                 }
                 self.check_confirmation();
-                if self.is_in_doubt() {
+                if self.is_lease_expired() {
                     self.renew_lease();
                 }
             }
@@ -221,7 +221,7 @@ impl Machine {
             }
             Input::Publish { message, shard } => self.publish(message, shard),
             Input::Loaded { slots } => {
-                self.data.is_loaded = true;
+                self.bridge.is_loaded = true;
                 self.pending.view = true;
                 self.loaded(&slots);
             }
@@ -231,7 +231,7 @@ impl Machine {
             Input::WritesPaused { offset } => self.writes_paused(offset),
             Input::Saved { number, is_done } => self.saved(number, is_done),
             Input::Promoted => self.on_promoted(),
-            Input::Migration { job, told } => self.told_of_job(job, told),
+            Input::Migration { job, told } => self.on_export_event(job, told),
         }
         self.finish(out);
     }
@@ -248,7 +248,7 @@ impl Machine {
             self.next_cron = self.now + CRON_PERIOD;
             self.cron();
             self.maintain_probes();
-            self.tend_jobs();
+            self.tick_jobs();
         }
     }
 
@@ -262,16 +262,16 @@ impl Machine {
             self.update_state();
         }
         self.save_what_changed(out);
-        self.settle_holds(out);
-        if self.pending.view && !self.ledger.is_taking_over() {
+        self.update_paused_slots(out);
+        if self.pending.view && !self.persisted.is_taking_over() {
             self.pending.view = false;
             self.view_version += 1;
             out.push(Action::ViewChanged(Arc::new(self.view())));
         }
         if !self.pending.lost.is_empty() {
             let lost = std::mem::take(&mut self.pending.lost);
-            if !self.data.is_loaded {
-                lost.iter().for_each(|slot| self.data.lost_before.insert(slot));
+            if !self.bridge.is_loaded {
+                lost.iter().for_each(|slot| self.bridge.lost_before.insert(slot));
             }
             out.push(Action::DropSlotKeys(lost));
         }
@@ -284,7 +284,7 @@ impl Machine {
         let tls = self.settings.tls_bus;
         let (current, last_vote) = (self.current_epoch, self.last_vote_epoch);
         let mut text = nodes_conf::render(&self.table, current, last_vote, tls);
-        nodes_conf::add_hard_state(&mut text, &self.data.output.notes);
+        nodes_conf::add_hard_state(&mut text, &self.bridge.output.notes);
         nodes_conf::add_moves(&mut text, &self.table.arriving, &self.grants());
         text
     }

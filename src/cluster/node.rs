@@ -66,7 +66,7 @@ pub struct Node {
     /// link; until then the peer may not have added this node to its table.
     pub met_at: Option<Millis>,
     /// When this node sent the latest ping or vote request for which the peer granted a lease.
-    pub vouched_at: Millis,
+    pub lease_granted_at: Millis,
     /// The primaries that report it as PFAIL or FAIL, and the time of each one's latest report.
     pub failure_reports: BTreeMap<NodeId, Millis>,
     pub address: Address,
@@ -127,7 +127,7 @@ impl Node {
             ping_sent: None,
             pong_received: Millis::ZERO,
             unanswered: Vec::new(),
-            vouched_at: Millis::ZERO,
+            lease_granted_at: Millis::ZERO,
             data_received: Millis::ZERO,
             lease_grant: None,
             claims_slots: false,

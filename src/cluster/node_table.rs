@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::flags::NodeFlags;
-use super::migration::arrival::Arrivals;
+use super::migration::arrival::ImportStates;
 use super::node::Node;
 use super::sorted_nodes::SortedNodes;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Rng, Slot, SlotSet};
@@ -34,7 +34,7 @@ pub struct NodeTable {
     /// not yet announced its claim.
     pub granted: SlotSet,
     /// The import state of atomic slot migrations to this node or its primary.
-    pub arriving: Arrivals,
+    pub arriving: ImportStates,
 }
 
 impl NodeTable {
@@ -52,7 +52,7 @@ impl NodeTable {
             migrating: BTreeMap::new(),
             importing: BTreeMap::new(),
             granted: SlotSet::empty(),
-            arriving: Arrivals::new(),
+            arriving: ImportStates::new(),
         }
     }
 

@@ -133,12 +133,12 @@ impl PersistedState {
 impl Machine {
     /// The current epoch as this node may announce it: at most the persisted one.
     pub(super) fn announced_epoch(&self) -> Epoch {
-        self.current_epoch.min(self.ledger.durable)
+        self.current_epoch.min(self.persisted.durable)
     }
 
     /// The claim that this node currently announces.
     pub(super) fn claim(&self) -> Claim {
-        match &self.ledger.pending_claim {
+        match &self.persisted.pending_claim {
             Some(pending_claim) => pending_claim.previous.clone(),
             None => self.own_claim(),
         }
@@ -157,16 +157,16 @@ impl Machine {
 
     /// Defers the announcement of a new claim until it is on disk. Call this before this node gains
     /// slots or changes its config epoch. With `should_broadcast`, the claim is then broadcast.
-    pub(super) fn withhold_claims(&mut self, should_broadcast: bool) {
+    pub(super) fn defer_claims(&mut self, should_broadcast: bool) {
         let previous = self.claim();
-        let pending_claim = self.ledger.pending_claim.get_or_insert(PendingClaim {
+        let pending_claim = self.persisted.pending_claim.get_or_insert(PendingClaim {
             previous,
             save: None,
             is_takeover: false,
             is_replica: false,
             should_broadcast,
         });
-        pending_claim.save = Some(self.ledger.latest + 1);
+        pending_claim.save = Some(self.persisted.latest + 1);
         pending_claim.should_broadcast |= should_broadcast;
         self.save_durably();
     }
@@ -174,21 +174,21 @@ impl Machine {
     /// Defers the claim of a replica that takes over until it is on disk and replication has
     /// switched to the primary role. Otherwise redirected clients would get READONLY errors.
     pub(super) fn defer_takeover(&mut self) {
-        self.withhold_claims(true);
-        if let Some(pending_claim) = &mut self.ledger.pending_claim {
+        self.defer_claims(true);
+        if let Some(pending_claim) = &mut self.persisted.pending_claim {
             (pending_claim.is_takeover, pending_claim.is_replica) = (true, true);
         }
     }
 
     /// Defers an action until the next save with fsync has succeeded.
-    pub(super) fn hold(&mut self, frame: Action) {
-        self.ledger.deferred.push(frame);
+    pub(super) fn defer_until_saved(&mut self, frame: Action) {
+        self.persisted.deferred.push(frame);
         self.pending.sync = true;
     }
 
     /// Records that replication has switched to the primary role.
     pub(super) fn on_promoted(&mut self) {
-        if let Some(pending_claim) = &mut self.ledger.pending_claim {
+        if let Some(pending_claim) = &mut self.persisted.pending_claim {
             pending_claim.is_replica = false;
         }
         self.announce_claims();
@@ -200,7 +200,7 @@ impl Machine {
         let is_due = |pending_claim: &mut PendingClaim| {
             pending_claim.save.is_none() && !pending_claim.is_replica
         };
-        let Some(pending_claim) = self.ledger.pending_claim.take_if(is_due) else { return };
+        let Some(pending_claim) = self.persisted.pending_claim.take_if(is_due) else { return };
         if pending_claim.is_takeover {
             self.pending.view = true;
             self.inherit_losses();
@@ -217,7 +217,7 @@ impl Machine {
 
     /// Starts a save if one is needed and none is in progress.
     pub(super) fn save_what_changed(&mut self, out: &mut Vec<Action>) {
-        let ledger = &mut self.ledger;
+        let ledger = &mut self.persisted;
         ledger.needs_sync |= self.current_epoch > ledger.durable;
         if ledger.in_progress.is_some() {
             return;
@@ -241,7 +241,7 @@ impl Machine {
 
     /// Handles the end of a save. If it failed, the actions that depend on it are dropped.
     pub(super) fn saved(&mut self, number: u64, is_done: bool) {
-        let Some(save) = self.ledger.in_progress.take_if(|_| self.ledger.latest == number) else {
+        let Some(save) = self.persisted.in_progress.take_if(|_| self.persisted.latest == number) else {
             return;
         };
         if !is_done {
@@ -249,14 +249,14 @@ impl Machine {
                 deferred = save.deferred.len(),
                 "nodes.conf save failed: dropping deferred messages"
             );
-            (self.ledger.needs_sync, self.ledger.tried_at) = (true, self.now);
-            self.data.noted = None;
+            (self.persisted.needs_sync, self.persisted.tried_at) = (true, self.now);
+            self.bridge.noted = None;
             self.withdraw_grants(&save.deferred);
             return;
         }
         if save.sync {
-            self.ledger.durable = save.epoch;
-            let pending_claim = self.ledger.pending_claim.as_mut();
+            self.persisted.durable = save.epoch;
+            let pending_claim = self.persisted.pending_claim.as_mut();
             if let Some(pending_claim) =
                 pending_claim.filter(|it| it.save.is_some_and(|it| it <= number))
             {
@@ -270,19 +270,19 @@ impl Machine {
     /// Schedules a save for a change that should survive a power failure, but that no message
     /// depends on yet. The fsync may be delayed by [`SYNC_PAUSE`].
     pub(super) fn save_soon(&mut self) {
-        self.ledger.needs_sync = true;
+        self.persisted.needs_sync = true;
         self.save();
     }
 
     /// Records the save, if any, that the reply to the admin command just run must wait for.
     pub(super) fn record_awaited_save(&mut self) {
-        self.ledger.awaited = self.pending.sync.then_some(self.ledger.latest + 1);
+        self.persisted.awaited = self.pending.sync.then_some(self.persisted.latest + 1);
     }
 
     /// The save, if any, that the reply to the latest admin command must wait for. If that save
     /// fails, the driver replies with an error instead.
     #[must_use]
     pub fn awaited_save(&self) -> Option<u64> {
-        self.ledger.awaited
+        self.persisted.awaited
     }
 }

@@ -28,7 +28,7 @@ impl Machine {
             }
         };
         let epoch = frame.highest_epoch();
-        if !self.is_within_reach(epoch) {
+        if !self.is_plausible_epoch(epoch) {
             warn!(node = %frame.header.sender, epoch, "ignoring message with implausible epoch");
             return;
         }
@@ -182,7 +182,7 @@ impl Machine {
         if !node.unanswered.is_empty() {
             let asked = node.unanswered.remove(0);
             if grants_lease {
-                node.vouched_at = node.vouched_at.max(asked);
+                node.lease_granted_at = node.lease_granted_at.max(asked);
             }
         }
         if node.has(NodeFlags::PFAIL) {
@@ -238,7 +238,7 @@ impl Machine {
     }
 
     /// Whether this node accepts an epoch from a peer.
-    pub(super) fn is_within_reach(&self, epoch: u64) -> bool {
+    pub(super) fn is_plausible_epoch(&self, epoch: u64) -> bool {
         epoch <= self.current_epoch.0.max(ceiling(self.epoch_at_start.0, self.now))
     }
 

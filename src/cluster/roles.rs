@@ -129,7 +129,7 @@ impl Machine {
         self.end_manual_failover();
         self.manual = ManualFailover::default();
         self.end_takeover_wait();
-        self.ledger.discard_pending_claim();
+        self.persisted.discard_pending_claim();
         self.end_lease();
         self.save_soon();
         self.pending.state = true;
@@ -169,7 +169,7 @@ impl Machine {
         self.defer_takeover();
         let slots = self.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();
         let mut granted = std::mem::take(&mut self.table.granted);
-        self.granted_arrivals().into_iter().for_each(|slot| granted.insert(slot));
+        self.take_granted_imports().into_iter().for_each(|slot| granted.insert(slot));
         let migrating = self.table.migrating.clone();
         self.stop_replicating();
         slots.iter().chain(granted.iter()).for_each(|slot| self.table.assign(slot, me));

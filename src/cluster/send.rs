@@ -66,7 +66,7 @@ impl Machine {
         self.stats.sent[wire_type] += 1;
         let send = Action::Send { link, frame: frame.encode() };
         if is_about_votes(&frame.body) {
-            self.hold(send);
+            self.defer_until_saved(send);
         } else {
             self.outbox.push(send);
         }
@@ -111,7 +111,7 @@ impl Machine {
         self.stats.sent[usize::from(frame.body.wire_type())] += links.len() as u64;
         let sends = links.into_iter().map(|link| Action::Send { link, frame: bytes.clone() });
         match is_about_votes(&frame.body) {
-            true => sends.for_each(|send| self.hold(send)),
+            true => sends.for_each(|send| self.defer_until_saved(send)),
             false => self.outbox.extend(sends),
         }
     }

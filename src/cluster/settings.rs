@@ -57,7 +57,7 @@ pub struct Settings {
     pub replicas_to_ack: u32,
 
     /// How long the peer of an atomic slot migration may be silent.
-    pub job_patience: Millis,
+    pub job_timeout: Millis,
     /// How long writes may stay paused for the ownership transfer of migrated slots.
     pub job_pause_max: Millis,
     /// How many finished migration jobs are kept.
@@ -100,7 +100,7 @@ impl Default for Settings {
             repl_ping_replica_period: Millis::from_secs(10),
             empty_primary_wait: None,
             replicas_to_ack: 0,
-            job_patience: Millis::from_secs(60),
+            job_timeout: Millis::from_secs(60),
             job_pause_max: Millis::from_secs(10),
             jobs_remembered: 1000,
             blacklist_ttl: Millis::from_secs(60),

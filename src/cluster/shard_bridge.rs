@@ -82,7 +82,7 @@ impl Machine {
             owns: me.is_voter(),
             is_replica: me.is_replica(),
             has_primary: me.primary.is_some() && !primary.has(NodeFlags::FAIL),
-            is_ready: self.data.is_loaded,
+            is_ready: self.bridge.is_loaded,
             wanted: 0,
             peers: peers
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })
@@ -96,16 +96,16 @@ impl Machine {
     /// The member's latest hard state. At startup, this is the one loaded from `nodes.conf`.
     #[must_use]
     pub fn shard_hard_state(&self) -> &Notes {
-        &self.data.output.notes
+        &self.bridge.output.notes
     }
 
     /// Handles the member's output. Its messages are sent only after its hard state is on disk.
     pub(super) fn on_member_output(&mut self, mut output: MemberOutput) {
-        self.pending.state |= self.data.output.consent != output.consent;
-        if self.data.output.is_called && !output.is_called && self.table.me().is_replica() {
+        self.pending.state |= self.bridge.output.consent != output.consent;
+        if self.bridge.output.is_called && !output.is_called && self.table.me().is_replica() {
             self.end_manual_failover(); // the leadership transfer is over
         }
-        if output.lacks != self.data.output.lacks {
+        if output.lacks != self.bridge.output.lacks {
             match &output.lacks {
                 Some(lacks) if super::failover::is_paused(self) => {
                     info!(lacks, "manual failover: waiting for shard votes");
@@ -115,12 +115,12 @@ impl Machine {
             }
         }
         let messages = std::mem::take(&mut output.messages);
-        self.data.output = output;
-        let notes = &self.data.output.notes;
-        if self.data.noted.as_ref() != Some(notes) {
+        self.bridge.output = output;
+        let notes = &self.bridge.output.notes;
+        if self.bridge.noted.as_ref() != Some(notes) {
             let notes = notes.clone();
-            self.data.noted = Some(notes.clone());
-            self.hold(Action::HardStateSaved(notes));
+            self.bridge.noted = Some(notes.clone());
+            self.defer_until_saved(Action::HardStateSaved(notes));
         }
         for (to, letter) in messages {
             self.send_shard_message(to, letter);
@@ -146,31 +146,31 @@ impl Machine {
         };
         let Some(link) = node.outbound.filter(|_| !self.is_silent()) else { return };
         let mut frame = Frame { header: self.header(), body: Body::ShardMessage(letter) };
-        if self.data.output.is_noted {
+        if self.bridge.output.is_noted {
             self.outbox.push(Action::Send { link, frame: frame.encode() });
         } else {
             // The frame is sent after the save that persists this epoch, and may follow a frame
             // that already carries it.
             frame.header.current_epoch = self.current_epoch;
-            self.hold(Action::Send { link, frame: frame.encode() });
+            self.defer_until_saved(Action::Send { link, frame: frame.encode() });
         }
     }
 
     /// The header flag that advertises support for shard messages. It is set if the durability
     /// guarantee is configured or active.
     pub(super) fn shard_message_flag(&self) -> MessageFlags {
-        let reads = self.settings.replicas_to_ack > 0 || self.data.output.notes.is_bound;
+        let reads = self.settings.replicas_to_ack > 0 || self.bridge.output.notes.is_bound;
         if reads { MessageFlags::SHARD_MESSAGES } else { MessageFlags::empty() }
     }
 
     /// Whether this node owns slots but may not serve them, because it lacks shard votes.
     pub(super) fn lacks_shard_votes(&self) -> bool {
-        self.table.me().is_voter() && self.data.output.consent == Consent::Missing
+        self.table.me().is_voter() && self.bridge.output.consent == Consent::Missing
     }
 
     /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.
     pub(super) fn ensure_shard_votes(&mut self, is_called: bool) -> bool {
-        let has = self.data.output.consent != Consent::Missing;
+        let has = self.bridge.output.consent != Consent::Missing;
         if !has {
             self.outbox.push(Action::RequestShardVotes { is_called });
         }
@@ -179,7 +179,7 @@ impl Machine {
 
     /// Whether failover votes alone choose this shard's primary, because the guarantee is off.
     pub(super) fn is_guarantee_off(&self) -> bool {
-        self.data.output.consent == Consent::Free
+        self.bridge.output.consent == Consent::Free
     }
 
     /// Handles a leadership transfer from a less up-to-date member by starting a forced failover.

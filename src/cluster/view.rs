@@ -70,7 +70,7 @@ pub struct ClusterView {
     pub nodes: Vec<ViewNode>,
     /// The number of this node's replicas that can receive CLUSTER SETSLOT in the replication
     /// stream.
-    pub listeners: usize,
+    pub setslot_replicas: usize,
     owners: Box<[NodeIndex]>,
     migrating: BTreeMap<Slot, NodeIndex>,
     importing: BTreeMap<Slot, NodeIndex>,
@@ -112,7 +112,7 @@ impl ClusterView {
 
     /// Whether this node must not serve its dataset, because another node may be more up to date.
     #[must_use]
-    pub fn awaits_successor(&self) -> bool {
+    pub fn must_not_serve_data(&self) -> bool {
         matches!(self.state, State::Down(Why::TakeoverWait | Why::ShardVotes))
     }
 
@@ -193,7 +193,7 @@ impl Machine {
             me: index_of(me.id).expect("this node is in the list"),
             my_primary: me.primary.and_then(index_of),
             owners: owners.into_boxed_slice(),
-            listeners: nodes.iter().filter(|node| is_listener(node, me.id)).count(),
+            setslot_replicas: nodes.iter().filter(|node| is_listener(node, me.id)).count(),
             migrating: open(&self.table.migrating),
             importing: open(&self.table.importing),
             arriving: self.hidden_slots(),

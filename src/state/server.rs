@@ -18,7 +18,7 @@ use super::{
 use crate::acl::{Catalog, Users};
 use crate::base::{Millis, ReplId};
 use crate::cluster::ClusterView;
-use crate::cluster::migration::Held;
+use crate::cluster::migration::PausedSlots;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::keyspace::{Keyspace, Recording};
@@ -86,7 +86,7 @@ pub struct Server {
     pub cluster: Option<Arc<ArcSwap<ClusterView>>>,
     /// The slots paused for an ownership transfer, while
     /// [`Condition::SLOTS_HELD`](super::conditions::Condition) is set.
-    pub held: ArcSwap<Held>,
+    pub held: ArcSwap<PausedSlots>,
     /// The number of outgoing slot migrations that read the replication log.
     pub exports: AtomicUsize,
     /// The settings in force; only the control plane replaces them.

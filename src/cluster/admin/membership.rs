@@ -145,7 +145,7 @@ impl Machine {
             self.last_vote_epoch = Epoch(0);
             self.table.me_mut().config_epoch = ConfigEpoch(0);
             self.table.rename_me(&mut self.rng);
-            self.ledger.reset();
+            self.persisted.reset();
             info!(node = %self.my_id(), "hard reset: this node has a new ID");
         }
         self.outbox.push(Action::LeftShard { me: self.my_id() });
@@ -161,7 +161,7 @@ impl Machine {
         if self.table.me().config_epoch != ConfigEpoch(0) {
             return Err(AdminError::EpochIsSet);
         }
-        self.withhold_claims(false);
+        self.defer_claims(false);
         self.table.me_mut().config_epoch = ConfigEpoch(epoch);
         let current = self.current_epoch.max(Epoch(epoch));
         self.raise_epoch(current);

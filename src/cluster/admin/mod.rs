@@ -13,7 +13,7 @@ mod tests;
 use super::io::Action;
 use super::machine::Machine;
 use super::migration::{self, JobError};
-pub use super::slots::moves::{Notice, judge, notice};
+pub use super::slots::moves::{SetSlotPropagation, validate_set_slot, propagation};
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Value;
 
@@ -25,7 +25,7 @@ pub enum Admin {
     FlushSlots,
     SetSlot(Slot, SetSlot),
     /// A SETSLOT that this replica received in its primary's replication stream.
-    HearSetSlot(Slot, SetSlot),
+    ReplicatedSetSlot(Slot, SetSlot),
     BumpEpoch,
     SetConfigEpoch(u64),
     Meet {
@@ -191,7 +191,7 @@ impl Machine {
             Admin::DelSlots(slots) => self.del_slots(slots),
             Admin::FlushSlots => self.flush_slots(cx),
             Admin::SetSlot(slot, action) => self.set_slot(*slot, action, cx),
-            Admin::HearSetSlot(slot, action) => {
+            Admin::ReplicatedSetSlot(slot, action) => {
                 self.apply_replicated_set_slot(*slot, action);
                 Ok(Value::ok())
             }

@@ -60,7 +60,7 @@ impl Machine {
             self.current_epoch,
             self.table.primary_of(self.table.me()).config_epoch,
         );
-        if let Some(lacks) = &self.data.output.lacks {
+        if let Some(lacks) = &self.bridge.output.lacks {
             let _ = write!(text, "cluster_shard_lacks:{lacks}\r\n");
         }
         push_counters(&mut text, &self.stats.sent, "sent");

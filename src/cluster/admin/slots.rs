@@ -5,7 +5,7 @@ use tracing::{debug, info};
 use super::{AdminContext, AdminError, SetSlot};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::cluster::machine::Machine;
-use crate::cluster::slots::moves::{Change, judge};
+use crate::cluster::slots::moves::{Change, validate_set_slot};
 use crate::resp::Value;
 
 impl Machine {
@@ -75,13 +75,13 @@ impl Machine {
         cx: AdminContext<'_>,
     ) -> Result<Value, AdminError> {
         self.no_job_runs()?;
-        match judge(&self.table, slot, action, || cx.keys.count_in_slot(slot))? {
+        match validate_set_slot(&self.table, slot, action, || cx.keys.count_in_slot(slot))? {
             Change::Migrate(target) => drop(self.table.migrating.insert(slot, target)),
             Change::Import(source) => drop(self.table.importing.insert(slot, source)),
             Change::Close => self.close_slot(slot),
             Change::Give(to) => self.give_slot(slot, to, cx),
         }
-        debug!(command = action.words(slot).join(" "), "slot migration state changed");
+        debug!(command = action.to_args(slot).join(" "), "slot migration state changed");
         Ok(self.save_slots())
     }
 
@@ -93,7 +93,7 @@ impl Machine {
         if takes {
             // Persist the claim even if the epoch needs no bump: the source is about to drop its
             // own claim permanently.
-            self.withhold_claims(true);
+            self.defer_claims(true);
         }
         let was_mine = self.table.owner_id(slot) == Some(me);
         let is_empty = cx.keys.count_in_slot(slot) == 0;

@@ -19,7 +19,7 @@ pub struct Block {
 
 /// A control message from the source of a migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum SourceMessage {
     Ack,
     SnapshotEof,
     /// The source has sent its last change, and all changes are durable here.
@@ -34,7 +34,7 @@ pub enum Heard {
 
 /// An import event that a target propagates to its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum ImportEvent {
     Establish { job: JobId, source: NodeId, slots: SlotSet },
     Granted { job: JobId },
     Finish { job: JobId, stage: Stage },
@@ -54,7 +54,7 @@ pub enum Command {
     /// Reports the state of one import of that form, or of all.
     ReportImports(Option<String>),
     /// Pauses or resumes the named exports, or all.
-    Halt {
+    Pause {
         jobs: Vec<String>,
         on: bool,
     },
@@ -66,34 +66,34 @@ pub enum Command {
         slots: SlotSet,
         ranges: Vec<(Slot, Slot)>,
     },
-    Heard {
+    FromSource {
         client: u64,
-        word: Heard,
+        message: SourceMessage,
     },
     /// This node's primary has propagated an import event.
-    Follow(Record),
+    Replicated(ImportEvent),
     /// The dataset was flushed.
     Flushed,
 }
 
-impl Record {
+impl ImportEvent {
     /// The command that propagates the event.
     #[must_use]
-    pub fn words(&self, message: &str) -> Vec<String> {
+    pub fn to_args(&self, message: &str) -> Vec<String> {
         let mut words = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned()];
         let mut add = |more: &[&str]| words.extend(more.iter().map(|word| (*word).to_owned()));
         match self {
-            Record::Establish { job, source, slots } => {
+            ImportEvent::Establish { job, source, slots } => {
                 add(&["ESTABLISH", "SOURCE", &source.to_string(), "NAME", &job.to_string()]);
                 add(&["SLOTSRANGE"]);
                 for (first, last) in ranges(slots) {
                     add(&[&first.to_string(), &last.to_string()]);
                 }
             }
-            Record::Granted { job } => {
+            ImportEvent::Granted { job } => {
                 add(&["FINISH", "STATE", "GRANTED", "NAME", &job.to_string(), "MESSAGE", message]);
             }
-            Record::Finish { job, stage } => {
+            ImportEvent::Finish { job, stage } => {
                 let state = if *stage == Stage::Success { "SUCCESS" } else { "FAILED" };
                 add(&["FINISH", "STATE", state, "NAME", &job.to_string(), "MESSAGE", message]);
             }
@@ -191,7 +191,7 @@ impl Command {
     ///
     /// # Errors
     /// If the arguments have another form.
-    pub fn pull(words: &[&[u8]]) -> Result<Command, AdminError> {
+    pub fn parse_migration(words: &[&[u8]]) -> Result<Command, AdminError> {
         let [verb, rest @ ..] = words else { return Err(AdminError::Syntax) };
         if verb.eq_ignore_ascii_case(b"import") {
             let (ranges, used) = read_ranges(rest)?;

@@ -10,7 +10,7 @@ use crate::cluster::nodes_conf::ranges;
 
 /// Slots whose keys this node has imported, fully or partly, but which another node still owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Arrival {
+pub struct ImportState {
     /// The source node. A source records its grants in the same form, with the target in this
     /// field.
     pub peer: NodeId,
@@ -21,22 +21,22 @@ pub struct Arrival {
 }
 
 /// Import states by job name.
-pub type Arrivals = BTreeMap<JobId, Arrival>;
+pub type ImportStates = BTreeMap<JobId, ImportState>;
 
 /// All slots that are being imported.
 #[must_use]
-pub fn slots_of(arrivals: &Arrivals) -> SlotSet {
+pub fn slots_of(arrivals: &ImportStates) -> SlotSet {
     arrivals.values().flat_map(|arrival| arrival.slots.iter()).collect()
 }
 
 /// Import states in the form stored in `nodes.conf`: a single token without spaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Text(pub Arrivals);
+pub struct Text(pub ImportStates);
 
 /// The error for a text that is not a valid list of import states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a list of arriving slots")]
-pub struct NoArrivals;
+pub struct InvalidImportState;
 
 impl fmt::Display for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -56,14 +56,14 @@ impl fmt::Display for Text {
 }
 
 impl FromStr for Text {
-    type Err = NoArrivals;
+    type Err = InvalidImportState;
 
-    fn from_str(text: &str) -> Result<Text, NoArrivals> {
-        text.split(';').map(|one| parse(one).ok_or(NoArrivals)).collect::<Result<_, _>>().map(Text)
+    fn from_str(text: &str) -> Result<Text, InvalidImportState> {
+        text.split(';').map(|one| parse(one).ok_or(InvalidImportState)).collect::<Result<_, _>>().map(Text)
     }
 }
 
-fn parse(text: &str) -> Option<(JobId, Arrival)> {
+fn parse(text: &str) -> Option<(JobId, ImportState)> {
     let mut parts = text.split(':');
     let (job, peer) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
     let granted = match parts.next()? {
@@ -77,5 +77,5 @@ fn parse(text: &str) -> Option<(JobId, Arrival)> {
         let numbers = slot(first)?.number()..=slot(last)?.number();
         numbers.filter_map(Slot::new).for_each(|slot| slots.insert(slot));
     }
-    Some((job, Arrival { peer, slots, granted }))
+    Some((job, ImportState { peer, slots, granted }))
 }

@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use super::{Block, Errand, Job, JobError, Order, Route, Side, Stage, Told};
+use super::{Block, ExportCommand, Job, JobError, Order, Route, Side, Stage, ExportEvent};
 use crate::base::{JobId, NodeId, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;
@@ -78,56 +78,56 @@ impl Machine {
             host: address.ip,
         };
         self.add_job(Job::new(id, Side::Export, (source, target), block.ranges.clone(), now));
-        self.order(Order::Export(id, Errand::Begin(Box::new(route))));
+        self.order(Order::Export(id, ExportCommand::Begin(Box::new(route))));
     }
 
     /// Handles an event from the connection of an export.
-    pub(in crate::cluster) fn told_of_job(&mut self, id: JobId, told: Told) {
+    pub(in crate::cluster) fn on_export_event(&mut self, id: JobId, told: ExportEvent) {
         let now = self.now;
-        if self.told_of_task(id, &told) {
+        if self.on_task_event(id, &told) {
             return;
         }
         let Some(job) = self.jobs.get_mut(id) else { return };
         let stage = job.stage;
-        let is_sign_of_life = !matches!(told, Told::Progress(_) | Told::Lost(_));
+        let is_sign_of_life = !matches!(told, ExportEvent::Progress(_) | ExportEvent::Lost(_));
         if is_sign_of_life && !stage.is_granted() {
-            job.heard = now;
+            job.last_received = now;
         }
         match told {
-            Told::Alive => {}
-            Told::Progress(progress) => job.progress = progress,
-            Told::Reached(reached) => self.enter_stage(id, reached),
-            Told::WantsPause if stage == Stage::Replicating => {
+            ExportEvent::Alive => {}
+            ExportEvent::Progress(progress) => job.progress = progress,
+            ExportEvent::Reached(reached) => self.enter_stage(id, reached),
+            ExportEvent::WantsPause if stage == Stage::Replicating => {
                 self.enter_stage(id, Stage::WaitingToPause);
             }
-            Told::IsNear if stage == Stage::WaitingToPause => self.hold_slots(id),
-            Told::WantsSlots if stage == Stage::Paused => self.grant_slots(id),
-            Told::IsNear => {} // the job has left that stage
-            Told::WantsPause | Told::WantsSlots => {
+            ExportEvent::NearlyCaughtUp if stage == Stage::WaitingToPause => self.pause_slots(id),
+            ExportEvent::WantsSlots if stage == Stage::Paused => self.grant_slots(id),
+            ExportEvent::NearlyCaughtUp => {} // the job has left that stage
+            ExportEvent::WantsPause | ExportEvent::WantsSlots => {
                 self.end_job(id, Stage::Failed, "Unexpected state machine transition");
             }
-            Told::Refused(_) if stage == Stage::TakingBack => {}
-            Told::Refused(reason) => self.end_job(id, Stage::Failed, &reason),
-            Told::Lost(_) if stage.is_granted() => {
+            ExportEvent::Refused(_) if stage == Stage::TakingBack => {}
+            ExportEvent::Refused(reason) => self.end_job(id, Stage::Failed, &reason),
+            ExportEvent::Lost(_) if stage.is_granted() => {
                 warn!(job = %id, "connection to migration target lost after the grant");
             }
-            Told::Lost(reason) => self.end_job(id, Stage::Failed, &reason),
+            ExportEvent::Lost(reason) => self.end_job(id, Stage::Failed, &reason),
         }
     }
 
     /// Pauses writes to the slots, unless the export is paused or a manual failover is in progress.
     /// The promoted replica would otherwise claim slots that have just been granted to the target.
-    fn hold_slots(&mut self, id: JobId) {
-        if self.manual.replica.is_some() || self.jobs.get_mut(id).is_some_and(|job| job.is_halted) {
+    fn pause_slots(&mut self, id: JobId) {
+        if self.manual.replica.is_some() || self.jobs.get_mut(id).is_some_and(|job| job.is_paused) {
             return;
         }
         self.enter_stage(id, Stage::Paused);
-        self.order(Order::Export(id, Errand::Drain));
+        self.order(Order::Export(id, ExportCommand::Drain));
     }
 
     /// Whether a manual failover to one of this node's replicas may start: not while a grant is
     /// unresolved. If it may, exports that have paused writes fail.
-    pub(in crate::cluster) fn gives_way_to_failover(&mut self) -> bool {
+    pub(in crate::cluster) fn yield_to_manual_failover(&mut self) -> bool {
         if self.given().next().is_some() {
             return false;
         }
@@ -142,7 +142,7 @@ impl Machine {
     pub(super) fn review_export(&mut self, id: JobId) {
         let me = self.my_id();
         let Some(job) = self.jobs.get_mut(id) else { return };
-        let (slots, target, is_given) = (job.slots.clone(), job.target, job.is_given());
+        let (slots, target, is_given) = (job.slots.clone(), job.target, job.is_granted());
         let owned_by =
             |owner: NodeId| slots.iter().all(|slot| self.table.owner_id(slot) == Some(owner));
         if owned_by(me) && self.table.me().is_primary() {
@@ -159,13 +159,13 @@ impl Machine {
         }
     }
 
-    pub(super) fn tend_export(&mut self, id: JobId) {
+    pub(super) fn tick_export(&mut self, id: JobId) {
         let (now, settings) = (self.now, &self.settings);
-        let (patience, pause_max) = (settings.job_patience, settings.job_pause_max);
+        let (patience, pause_max) = (settings.job_timeout, settings.job_pause_max);
         let Some(job) = self.jobs.get_mut(id) else { return };
-        let (waited, silent) = (now.since(job.since), now.since(job.heard));
+        let (waited, silent) = (now.since(job.since), now.since(job.last_received));
         match job.stage {
-            Stage::Granted | Stage::Unsettled => self.tend_grant(id),
+            Stage::Granted | Stage::Unsettled => self.tick_grant(id),
             Stage::TakingBack => {}
             Stage::Paused if waited > pause_max => {
                 self.end_job(id, Stage::Failed, "Unpaused before failover completed");
@@ -193,12 +193,12 @@ impl Machine {
     }
 
     /// Pauses or resumes exports.
-    pub(super) fn halt_jobs(&mut self, names: &[String], on: bool) -> Result<Value, AdminError> {
+    pub(super) fn pause_jobs(&mut self, names: &[String], on: bool) -> Result<Value, AdminError> {
         for id in self.exports_named(names)? {
             if let Some(job) = self.jobs.get_mut(id) {
-                job.is_halted = on;
+                job.is_paused = on;
             }
-            self.order(Order::Export(id, Errand::Halt(on)));
+            self.order(Order::Export(id, ExportCommand::Pause(on)));
         }
         Ok(Value::ok())
     }

@@ -9,8 +9,8 @@
 
 use tracing::warn;
 
-use super::arrival::Arrivals;
-use super::{Arrival, Errand, Job, Order, Side, Stage};
+use super::arrival::ImportStates;
+use super::{ImportState, ExportCommand, Job, Order, Side, Stage};
 use crate::base::{ConfigEpoch, Epoch, JobId, NodeId, Slot, SlotSet};
 use crate::cluster::Action;
 use crate::cluster::flags::NodeFlags;
@@ -30,17 +30,17 @@ impl Machine {
         }
         let (epoch, now) = (self.table.me().config_epoch, self.now);
         if let Some(job) = self.jobs.get_mut(id) {
-            (job.given_in, job.heard) = (epoch, now);
+            (job.granted_in, job.last_received) = (epoch, now);
         }
         self.enter_stage(id, Stage::Granted);
-        self.hold(Action::Migration(Order::Export(id, Errand::Grant(epoch))));
+        self.defer_until_saved(Action::Migration(Order::Export(id, ExportCommand::Grant(epoch))));
     }
 
     /// Fails the exports whose grants are among these actions, which are dropped because
     /// `nodes.conf` could not be saved. The slots stay with this node.
     pub(in crate::cluster) fn withdraw_grants(&mut self, unsaid: &[Action]) {
         for action in unsaid {
-            if let Action::Migration(Order::Export(id, Errand::Grant(_))) = action {
+            if let Action::Migration(Order::Export(id, ExportCommand::Grant(_))) = action {
                 self.end_job(*id, Stage::Failed, "Error saving the cluster node config");
             }
         }
@@ -48,14 +48,14 @@ impl Machine {
 
     /// The exports whose slots are granted but not yet claimed by any node.
     pub(super) fn given(&self) -> impl Iterator<Item = &Job> {
-        self.jobs.running().filter(|job| job.is_given())
+        self.jobs.running().filter(|job| job.is_granted())
     }
 
     /// Removes from this node's claim the slots that it granted in an earlier config epoch. A claim
     /// in the current epoch would override the target's, and lose the writes served there.
     pub(in crate::cluster) fn without_given(&self, mut slots: SlotSet) -> SlotSet {
         let epoch = self.table.me().config_epoch;
-        for job in self.given().filter(|job| job.given_in < epoch) {
+        for job in self.given().filter(|job| job.granted_in < epoch) {
             job.slots.iter().for_each(|slot| slots.remove(slot));
         }
         slots
@@ -65,26 +65,26 @@ impl Machine {
     /// `epoch`. That claim wins, whatever this node's own config epoch is by now.
     pub(in crate::cluster) fn given_to(&self, subject: NodeId, epoch: ConfigEpoch) -> SlotSet {
         let is_taker = |target| subject == target || self.shares_shard(subject, target);
-        let given = self.given().filter(|job| job.given_in <= epoch && is_taker(job.target));
+        let given = self.given().filter(|job| job.granted_in <= epoch && is_taker(job.target));
         given.flat_map(|job| job.slots.iter()).collect()
     }
 
     /// The unresolved grants, in the form that is persisted.
-    pub(in crate::cluster) fn grants(&self) -> Arrivals {
-        let grant = |job: &Job| Arrival {
+    pub(in crate::cluster) fn grants(&self) -> ImportStates {
+        let grant = |job: &Job| ImportState {
             peer: job.target,
             slots: job.slots.clone(),
-            granted: Some(job.given_in),
+            granted: Some(job.granted_in),
         };
         self.given().map(|job| (job.id, grant(job))).collect()
     }
 
     /// Restores the unresolved grants after a restart: another node may own these slots.
-    pub(in crate::cluster) fn recall_grants(&mut self, grants: Arrivals) {
-        for (id, Arrival { peer, slots, granted }) in grants {
+    pub(in crate::cluster) fn restore_grants(&mut self, grants: ImportStates) {
+        for (id, ImportState { peer, slots, granted }) in grants {
             let job = Job::new(id, Side::Export, (self.my_id(), peer), ranges(&slots), self.now);
-            let given_in = granted.unwrap_or(job.given_in);
-            self.add_job(Job { stage: Stage::Granted, given_in, ..job });
+            let given_in = granted.unwrap_or(job.granted_in);
+            self.add_job(Job { stage: Stage::Granted, granted_in: given_in, ..job });
         }
     }
 
@@ -103,23 +103,23 @@ impl Machine {
     }
 
     /// Periodic check of an export whose granted slots no node has claimed yet.
-    pub(super) fn tend_grant(&mut self, id: JobId) {
+    pub(super) fn tick_grant(&mut self, id: JobId) {
         let now = self.now;
-        let is_in_touch = !self.is_in_doubt() && now < self.lease();
+        let is_in_touch = !self.is_lease_expired() && now < self.lease();
         let patience = self.settings.job_pause_max.max(self.settings.twice_timeout());
         let Some(job) = self.jobs.get_mut(id) else { return };
         // While this node was paused or partitioned it may have missed the claim, so the wait
         // restarts.
         if !is_in_touch {
-            job.heard = now;
+            job.last_received = now;
         }
-        let (target, stage, claimed_by) = (job.target, job.stage, job.heard + patience);
+        let (target, stage, claimed_by) = (job.target, job.stage, job.last_received + patience);
         if now <= claimed_by {
             return;
         }
         match self.claimant(target) {
             None => self.take_back(id),
-            Some(node) if node.is_me() || node.vouched_at > claimed_by => self.take_back(id),
+            Some(node) if node.is_me() || node.lease_granted_at > claimed_by => self.take_back(id),
             Some(node) if node.ping_sent.is_none() => self.ping(node.id),
             Some(node) if node.has(NodeFlags::FAILING) && stage == Stage::Granted => {
                 warn!(job = %id, node = %target, "migration target unreachable after the grant: \
@@ -135,7 +135,7 @@ impl Machine {
     pub(super) fn take_back(&mut self, id: JobId) {
         warn!(job = %id, "migration target did not claim the slots in time: taking them back");
         let highest = self.table.max_epoch(self.current_epoch);
-        self.withhold_claims(true);
+        self.defer_claims(true);
         self.take_epoch(Epoch(highest.saturating_add(EPOCHS_BEYOND)));
         self.enter_stage(id, Stage::TakingBack);
     }

@@ -2,7 +2,7 @@
 
 use tracing::{info, warn};
 
-use super::{Arrival, Heard, Job, JobError, Order, Record, Side, Stage, Word};
+use super::{ImportState, SourceMessage, Job, JobError, Order, ImportEvent, Side, Stage, TargetMessage};
 use crate::base::{ConfigEpoch, Epoch, JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;
@@ -10,7 +10,7 @@ use crate::resp::Value;
 
 /// The interval at which the target sends ACK to sources and repeats its imports to replicas, which
 /// may have connected since.
-const LIFE_EVERY: Millis = Millis(1000);
+const KEEPALIVE_INTERVAL: Millis = Millis(1000);
 const FAILED_OVER: &str = "A failover occurred during slot import";
 
 impl Machine {
@@ -40,47 +40,47 @@ impl Machine {
             return Err(JobError::AlreadyImporting.into());
         }
         self.add_job(Job::new(id, Side::Import { client }, (source, me), ranges, self.now));
-        let record = Record::Establish { job: id, source, slots: slots.clone() };
-        self.tell_replicas(&record, "");
-        self.table.arriving.insert(id, Arrival { peer: source, slots, granted: None });
+        let record = ImportEvent::Establish { job: id, source, slots: slots.clone() };
+        self.propagate_import_event(&record, "");
+        self.table.arriving.insert(id, ImportState { peer: source, slots, granted: None });
         self.save_durably();
         Ok(Value::ok())
     }
 
     /// Handles a control message from the source, or the loss of its connection.
-    pub(super) fn heard_source(&mut self, client: u64, word: Heard) {
+    pub(super) fn on_source_message(&mut self, client: u64, word: SourceMessage) {
         let now = self.now;
         let Some(job) = self.jobs.by_client(client) else { return };
         let (id, stage) = (job.id, job.stage);
         if let Some(job) = self.jobs.get_mut(id) {
-            job.heard = now;
+            job.last_received = now;
         }
         match (word, stage) {
-            (Heard::Ack, Stage::WaitingForAck) => self.enter_stage(id, Stage::ReceivingSnapshot),
+            (SourceMessage::Ack, Stage::WaitingForAck) => self.enter_stage(id, Stage::ReceivingSnapshot),
             _ if stage.is_granted() => {} // the outcome no longer depends on the source
-            (Heard::Epoch(epoch), _) => self.heard_epoch(id, epoch),
-            (Heard::Ack, _) => {}
-            (Heard::SnapshotEof, Stage::WaitingForAck | Stage::ReceivingSnapshot) => {
+            (SourceMessage::Epoch(epoch), _) => self.on_source_epoch(id, epoch),
+            (SourceMessage::Ack, _) => {}
+            (SourceMessage::SnapshotEof, Stage::WaitingForAck | Stage::ReceivingSnapshot) => {
                 self.enter_stage(id, Stage::WaitingForPaused);
                 if self.jobs.is_task(id) {
-                    self.order(Order::Say { client, word: Word::RequestFunctions });
+                    self.order(Order::SendToSource { client, message: TargetMessage::RequestFunctions });
                 }
-                self.order(Order::Say { client, word: Word::RequestPause });
+                self.order(Order::SendToSource { client, message: TargetMessage::RequestPause });
             }
-            (Heard::Paused, Stage::WaitingForPaused) => {
+            (SourceMessage::Paused, Stage::WaitingForPaused) => {
                 self.enter_stage(id, Stage::Requested);
-                self.order(Order::Say { client, word: Word::RequestFailover });
+                self.order(Order::SendToSource { client, message: TargetMessage::RequestFailover });
             }
-            (Heard::Granted, Stage::Requested) => self.take_granted(id),
-            (Heard::Broken(reason), _) => self.end_job(id, Stage::Failed, &reason),
+            (SourceMessage::Granted, Stage::Requested) => self.take_granted(id),
+            (SourceMessage::Broken(reason), _) => self.end_job(id, Stage::Failed, &reason),
             _ => self.end_job(id, Stage::Failed, "Unexpected state machine transition"),
         }
     }
 
-    fn heard_epoch(&mut self, id: JobId, epoch: ConfigEpoch) {
-        let is_believed = self.is_within_reach(epoch.0);
+    fn on_source_epoch(&mut self, id: JobId, epoch: ConfigEpoch) {
+        let is_believed = self.is_plausible_epoch(epoch.0);
         if let Some(job) = self.jobs.get_mut(id).filter(|_| is_believed) {
-            job.given_in = epoch;
+            job.granted_in = epoch;
         }
     }
 
@@ -88,7 +88,7 @@ impl Machine {
     /// then take them back before the claim has reached all nodes.
     fn take_granted(&mut self, id: JobId) {
         let Some(job) = self.jobs.get_mut(id) else { return };
-        let (slots, asked, given_in) = (job.slots.clone(), job.since, job.given_in);
+        let (slots, asked, given_in) = (job.slots.clone(), job.since, job.granted_in);
         let is_late = self.now.since(asked) > self.settings.half_timeout();
         if is_late || self.manual.replica.is_some() || !self.is_ok() {
             warn!(job = %id, is_late, "slot migration: granted slots were not taken");
@@ -96,7 +96,7 @@ impl Machine {
             return;
         }
         // The claim is announced to all nodes only after it is persisted.
-        self.withhold_claims(true);
+        self.defer_claims(true);
         let me = self.my_id();
         slots.iter().for_each(|slot| self.table.assign(slot, me));
         // The source may have just raised its epoch, without announcing it to any other node.
@@ -119,7 +119,7 @@ impl Machine {
         for job in self.jobs.running().filter(is_late).cloned().collect::<Vec<Job>>() {
             if self.table.get(job.source).is_some() {
                 warn!(job = %job.id, "nodes.conf save too slow: granted slots are not claimed");
-                self.withhold_claims(true);
+                self.defer_claims(true);
                 job.slots.iter().for_each(|slot| self.table.assign(slot, job.source));
                 self.enter_stage(job.id, Stage::TakingBack);
             }
@@ -149,19 +149,19 @@ impl Machine {
         }
     }
 
-    pub(super) fn tend_import(&mut self, id: JobId) {
-        let (now, patience) = (self.now, self.settings.job_patience);
+    pub(super) fn tick_import(&mut self, id: JobId) {
+        let (now, patience) = (self.now, self.settings.job_timeout);
         let Some(job) = self.jobs.get_mut(id) else { return };
-        if !job.stage.is_granted() && now.since(job.heard) > patience {
+        if !job.stage.is_granted() && now.since(job.last_received) > patience {
             self.end_job(id, Stage::Failed, "Timed out after too long with no interaction");
         }
     }
 
     /// Records that data has arrived on an import connection, which shows that its source is alive.
-    pub fn heard_data(&mut self, client: u64, at: Millis) {
+    pub fn on_import_data(&mut self, client: u64, at: Millis) {
         let Some(id) = self.jobs.by_client(client).map(|job| job.id) else { return };
         if let Some(job) = self.jobs.get_mut(id) {
-            job.heard = job.heard.max(at);
+            job.last_received = job.last_received.max(at);
         }
     }
 
@@ -182,36 +182,36 @@ impl Machine {
     }
 
     /// Sends a keepalive to each source, and repeats the running imports to the replicas.
-    pub(super) fn show_life(&mut self) {
-        if self.now.since(self.jobs.showed_life) < LIFE_EVERY {
+    pub(super) fn send_import_keepalives(&mut self) {
+        if self.now.since(self.jobs.keepalive_sent) < KEEPALIVE_INTERVAL {
             return;
         }
-        self.jobs.showed_life = self.now;
+        self.jobs.keepalive_sent = self.now;
         let is_begun = |job: &&Job| job.is_import() && job.stage != Stage::WaitingForAck;
         let imports: Vec<Job> = self.jobs.running().filter(is_begun).cloned().collect();
         for job in imports {
             if let Side::Import { client } = job.side {
-                self.order(Order::Say { client, word: Word::Ack });
+                self.order(Order::SendToSource { client, message: TargetMessage::Ack });
             }
-            let record = Record::Establish { job: job.id, source: job.source, slots: job.slots };
-            self.tell_replicas(&record, "");
+            let record = ImportEvent::Establish { job: job.id, source: job.source, slots: job.slots };
+            self.propagate_import_event(&record, "");
         }
     }
 
     /// On a replica: applies an import event from its primary.
-    pub(super) fn follow_record(&mut self, record: Record) {
+    pub(super) fn apply_import_event(&mut self, record: ImportEvent) {
         let Some(primary) = self.table.me().primary else { return };
         match record {
-            Record::Establish { job, source, slots } => {
+            ImportEvent::Establish { job, source, slots } => {
                 let is_news = !self.table.arriving.contains_key(&job);
                 // Imports do not overlap, so there cannot be more of them than slots.
                 let is_possible = !slots.is_empty() && self.table.arriving.len() < Slot::COUNT;
                 if is_news && is_possible && source != primary {
-                    self.table.arriving.insert(job, Arrival { peer: source, slots, granted: None });
+                    self.table.arriving.insert(job, ImportState { peer: source, slots, granted: None });
                     self.save();
                 }
             }
-            Record::Granted { job } => {
+            ImportEvent::Granted { job } => {
                 let Some(arrival) = self.table.arriving.get_mut(&job) else { return };
                 let source = arrival.peer;
                 let epoch = self.table.get(source).map(|node| node.config_epoch);
@@ -220,7 +220,7 @@ impl Machine {
                 }
                 self.save();
             }
-            Record::Finish { job, stage } => {
+            ImportEvent::Finish { job, stage } => {
                 // After a successful import, the primary's slot claim updates this replica.
                 if stage != Stage::Success && self.table.arriving.remove(&job).is_some() {
                     self.save();
@@ -231,8 +231,8 @@ impl Machine {
 
     /// Removes and returns the imported slots that this replica claims on promotion, in addition to
     /// its primary's: those that the source has granted and not taken back.
-    pub(in crate::cluster) fn granted_arrivals(&mut self) -> Vec<Slot> {
-        let is_granted = |arrival: &Arrival| {
+    pub(in crate::cluster) fn take_granted_imports(&mut self) -> Vec<Slot> {
+        let is_granted = |arrival: &ImportState| {
             let source = self.table.get(arrival.peer);
             arrival.granted.is_some() && source.map(|node| node.config_epoch) <= arrival.granted
         };
@@ -251,8 +251,8 @@ impl Machine {
     /// only from its former primary or from before a restart.
     pub(super) fn drop_orphans(&mut self) {
         let may_drop = self.table.me().is_primary()
-            && self.data.is_loaded
-            && !self.ledger.is_taking_over()
+            && self.bridge.is_loaded
+            && !self.persisted.is_taking_over()
             && !self.table.arriving.is_empty();
         if !may_drop {
             return;

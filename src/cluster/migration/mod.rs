@@ -29,10 +29,10 @@ mod tests;
 
 use std::collections::VecDeque;
 
-pub use admin::{Block, Command, Fields, Heard, Record, all_of};
-pub use arrival::Arrival;
+pub use admin::{Block, Command, Fields, SourceMessage, ImportEvent, all_of};
+pub use arrival::ImportState;
 pub use error::JobError;
-pub use order::{Errand, Held, Order, Route, Told, Word};
+pub use order::{ExportCommand, PausedSlots, Order, Route, ExportEvent, TargetMessage};
 
 use super::Action;
 use super::machine::Machine;
@@ -140,15 +140,15 @@ pub struct Job {
     pub created: Millis,
     /// When the last message from the other node arrived. On a source after the grant: since when
     /// this node has been able to receive the target's claim.
-    pub heard: Millis,
+    pub last_received: Millis,
     pub message: String,
     /// An operator has paused the export.
-    pub is_halted: bool,
+    pub is_paused: bool,
     pub progress: Progress,
     /// How long writes were paused.
     pub write_pause: Millis,
     /// The source's config epoch when it granted the slots.
-    pub given_in: ConfigEpoch,
+    pub granted_in: ConfigEpoch,
 }
 
 impl Job {
@@ -170,12 +170,12 @@ impl Job {
             stage: if side == Side::Export { Stage::Connecting } else { Stage::WaitingForAck },
             since: now,
             created: now,
-            heard: now,
+            last_received: now,
             message: String::new(),
-            is_halted: false,
+            is_paused: false,
             progress: Progress::default(),
             write_pause: Millis::ZERO,
-            given_in: ConfigEpoch(0),
+            granted_in: ConfigEpoch(0),
         }
     }
 
@@ -184,7 +184,7 @@ impl Job {
     }
 
     /// Whether this is an export whose slots the target may have taken.
-    fn is_given(&self) -> bool {
+    fn is_granted(&self) -> bool {
         !self.is_import() && self.stage.is_granted()
     }
 }
@@ -197,9 +197,9 @@ pub struct Jobs {
     /// The imports requested with Redis' `CLUSTER MIGRATION IMPORT`.
     tasks: VecDeque<task::Task>,
     /// The paused slots last sent to the data plane.
-    held: Held,
+    paused: PausedSlots,
     /// When keepalives were last sent to the sources.
-    showed_life: Millis,
+    keepalive_sent: Millis,
 }
 
 impl Jobs {
@@ -225,18 +225,18 @@ impl Jobs {
     }
 
     pub(super) fn rewind(&mut self, now: Millis) {
-        self.showed_life = self.showed_life.min(now);
+        self.keepalive_sent = self.keepalive_sent.min(now);
         self.tasks.iter_mut().for_each(|task| task.rewind(now));
         for job in &mut self.list {
-            for time in [&mut job.since, &mut job.heard, &mut job.created] {
+            for time in [&mut job.since, &mut job.last_received, &mut job.created] {
                 *time = (*time).min(now);
             }
         }
     }
 
     /// The slots that must be paused in the jobs' current stages.
-    fn wants_held(&self) -> Held {
-        let mut held = Held::default();
+    fn slots_to_pause(&self) -> PausedSlots {
+        let mut held = PausedSlots::default();
         for job in self.running() {
             match job.stage {
                 Stage::Paused => job.slots.iter().for_each(|slot| held.writes.insert(slot)),
@@ -261,8 +261,8 @@ impl Machine {
         self.outbox.push(Action::Migration(order));
     }
 
-    fn tell_replicas(&mut self, record: &Record, message: &str) {
-        self.order(Order::Tell(record.words(message)));
+    fn propagate_import_event(&mut self, record: &ImportEvent, message: &str) {
+        self.order(Order::Propagate(record.to_args(message)));
     }
 
     fn add_job(&mut self, job: Job) {
@@ -288,14 +288,14 @@ impl Machine {
         let Some(job) = self.jobs.get_mut(id) else { return };
         message.clone_into(&mut job.message);
         let side = job.side;
-        if job.is_given() {
+        if job.is_granted() {
             self.save_soon();
         }
         tracing::info!(job = %id, state = stage.name(), reason = message, "slot migration ended");
         self.enter_stage(id, stage);
         self.pending.view = true;
         match side {
-            Side::Export => self.order(Order::Export(id, Errand::Stop)),
+            Side::Export => self.order(Order::Export(id, ExportCommand::Stop)),
             Side::Import { client } => {
                 if stage != Stage::Success {
                     // The source must learn that it keeps the slots, even if it is about to grant
@@ -303,7 +303,7 @@ impl Machine {
                     self.order(Order::Refuse { client, reason: message.to_owned() });
                 }
                 self.order(Order::Close { client });
-                self.tell_replicas(&Record::Finish { job: id, stage }, message);
+                self.propagate_import_event(&ImportEvent::Finish { job: id, stage }, message);
             }
         }
         self.forget_old_jobs();
@@ -332,32 +332,32 @@ impl Machine {
     /// Updates the paused slots in the data plane. New pauses go to `out`, ahead of the new view,
     /// so that taken slots are paused before they appear as local. Pauses are lifted after it, so
     /// that granted slots stay paused until they appear as another node's.
-    pub(super) fn settle_holds(&mut self, out: &mut Vec<Action>) {
-        if self.jobs.running().next().is_none() && self.jobs.held.is_empty() {
+    pub(super) fn update_paused_slots(&mut self, out: &mut Vec<Action>) {
+        if self.jobs.running().next().is_none() && self.jobs.paused.is_empty() {
             return;
         }
-        let held = self.jobs.wants_held();
-        if held == self.jobs.held {
+        let held = self.jobs.slots_to_pause();
+        if held == self.jobs.paused {
             return;
         }
-        let both = held.and(&self.jobs.held);
-        if both != self.jobs.held {
-            out.push(Action::Migration(Order::Hold(both.clone())));
+        let both = held.union(&self.jobs.paused);
+        if both != self.jobs.paused {
+            out.push(Action::Migration(Order::PauseSlots(both.clone())));
         }
         if both != held {
-            self.order(Order::Hold(held.clone()));
+            self.order(Order::PauseSlots(held.clone()));
         }
-        self.jobs.held = held;
+        self.jobs.paused = held;
     }
 
     /// Periodic work: timeouts, retries and keepalives.
-    pub(super) fn tend_jobs(&mut self) {
+    pub(super) fn tick_jobs(&mut self) {
         let running: Vec<(JobId, bool)> =
             self.jobs.running().map(|job| (job.id, job.is_import())).collect();
         for (id, is_import) in running {
-            if is_import { self.tend_import(id) } else { self.tend_export(id) }
+            if is_import { self.tick_import(id) } else { self.tick_export(id) }
         }
-        self.tend_tasks();
-        self.show_life();
+        self.tick_tasks();
+        self.send_import_keepalives();
     }
 }

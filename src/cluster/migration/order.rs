@@ -7,46 +7,46 @@ use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
 #[derive(Clone, Debug)]
 pub enum Order {
     /// A command for the connection of an export from this node.
-    Export(JobId, Errand),
+    Export(JobId, ExportCommand),
     /// Ask the owner of the slots to migrate them to this node, under this job name.
-    Ask(JobId, Box<Route>),
+    RequestExport(JobId, Box<Route>),
     /// Replace the data plane's set of paused slots.
-    Hold(Held),
+    PauseSlots(PausedSlots),
     /// Send a control message to the source on this connection.
-    Say { client: u64, word: Word },
+    SendToSource { client: u64, message: TargetMessage },
     /// Notify the source that this node has not taken the slots and will not take them.
     Refuse { client: u64, reason: String },
     /// Close an import connection soon.
     Close { client: u64 },
     /// Propagate a command to this node's replicas.
-    Tell(Vec<String>),
+    Propagate(Vec<String>),
 }
 
 /// Slots for which commands wait until their owner is settled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct PausedSlots {
     /// Slots for which commands that may write are paused.
     pub writes: SlotSet,
     /// Slots for which all commands are paused.
     pub all: SlotSet,
 }
 
-impl Held {
+impl PausedSlots {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty() && self.all.is_empty()
     }
 
     /// The union of two sets of paused slots.
-    pub(super) fn and(&self, other: &Held) -> Held {
+    pub(super) fn union(&self, other: &PausedSlots) -> PausedSlots {
         let both = |one: &SlotSet, other: &SlotSet| one.iter().chain(other.iter()).collect();
-        Held { writes: both(&self.writes, &other.writes), all: both(&self.all, &other.all) }
+        PausedSlots { writes: both(&self.writes, &other.writes), all: both(&self.all, &other.all) }
     }
 }
 
 /// A command for the connection of an export.
 #[derive(Clone, Debug)]
-pub enum Errand {
+pub enum ExportCommand {
     Begin(Box<Route>),
     /// Writes to the slots are paused: wait for running commands, send the remaining changes, then
     /// send `PAUSED`.
@@ -54,7 +54,7 @@ pub enum Errand {
     /// Grant the slots. The target must claim them with a higher epoch than this one, the source's.
     Grant(ConfigEpoch),
     /// Pause (`true`) or resume the export.
-    Halt(bool),
+    Pause(bool),
     Stop,
 }
 
@@ -72,7 +72,7 @@ pub struct Route {
 
 /// An event from the connection of an export.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Told {
+pub enum ExportEvent {
     /// The export has advanced to this stage on its own.
     Reached(Stage),
     /// The target has sent a keepalive.
@@ -81,7 +81,7 @@ pub enum Told {
     /// The target has the snapshot and requests the write pause.
     WantsPause,
     /// Few enough changes are unsent that writes may be paused.
-    IsNear,
+    NearlyCaughtUp,
     /// The target has all data and requests the slots.
     WantsSlots,
     /// The target has refused: it has not taken the slots, and will not.
@@ -92,7 +92,7 @@ pub enum Told {
 
 /// A control message (`CLUSTER SYNCSLOTS` subcommand) from the target to the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Word {
+pub enum TargetMessage {
     Ack,
     /// The source is to send its function libraries. Sources that do not know this message skip it.
     RequestFunctions,
@@ -100,14 +100,14 @@ pub enum Word {
     RequestFailover,
 }
 
-impl Word {
+impl TargetMessage {
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
-            Word::Ack => "ACK",
-            Word::RequestFunctions => "REQUEST-FUNCTIONS",
-            Word::RequestPause => "REQUEST-PAUSE",
-            Word::RequestFailover => "REQUEST-FAILOVER",
+            TargetMessage::Ack => "ACK",
+            TargetMessage::RequestFunctions => "REQUEST-FUNCTIONS",
+            TargetMessage::RequestPause => "REQUEST-PAUSE",
+            TargetMessage::RequestFailover => "REQUEST-FAILOVER",
         }
     }
 }

@@ -24,16 +24,16 @@ impl Machine {
             Command::CancelImports(name) => Ok(self.cancel_tasks(name.as_deref())),
             Command::ReportImports(name) => Ok(self.report_tasks(name.as_deref())),
             Command::Cancel(names) => self.cancel_jobs(names),
-            Command::Halt { jobs, on } => self.halt_jobs(jobs, *on),
+            Command::Pause { jobs, on } => self.pause_jobs(jobs, *on),
             Command::Establish { client, job, source, slots, ranges } => {
                 self.establish(*client, (*job, *source), slots.clone(), ranges.clone())
             }
-            Command::Heard { client, word } => {
-                self.heard_source(*client, word.clone());
+            Command::FromSource { client, message: word } => {
+                self.on_source_message(*client, word.clone());
                 Ok(Value::ok())
             }
-            Command::Follow(record) => {
-                self.follow_record(record.clone());
+            Command::Replicated(record) => {
+                self.apply_import_event(record.clone());
                 Ok(Value::ok())
             }
             Command::Flushed => {
@@ -83,12 +83,12 @@ fn describe(job: &Job, now: Millis) -> Value {
         ("source_node", text(&job.source.to_string())),
         ("create_time", seconds(job.created)),
         ("last_update_time", seconds(job.since)),
-        ("last_ack_time", seconds(job.heard)),
+        ("last_ack_time", seconds(job.last_received)),
         ("state", text(job.stage.name())),
         ("message", text(&job.message)),
         ("cow_size", Value::Int(0)),
         ("remaining_repl_size", number(progress.bytes_behind)),
-        ("halted", Value::Int(i64::from(job.is_halted))),
+        ("halted", Value::Int(i64::from(job.is_paused))),
         ("keys_done", number(progress.keys_done)),
         ("keys_total", number(progress.keys_total)),
         ("bytes_done", number(progress.bytes_done)),

@@ -4,7 +4,7 @@
 //! The target asks the slots' owner to export them, with the task's ID as the job name. It retries
 //! a failed attempt, with the new owner if the slots have moved since.
 
-use super::{Job, JobError, Jobs, Order, Route, Side, Stage, Told};
+use super::{Job, JobError, Jobs, Order, Route, Side, Stage, ExportEvent};
 use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;
@@ -13,7 +13,7 @@ use crate::resp::Value;
 
 const RETRY: Millis = Millis(1000);
 /// How long the owner may take to start the export.
-const PATIENCE: Millis = Millis(10_000);
+const START_TIMEOUT: Millis = Millis(10_000);
 /// How many finished tasks are remembered.
 const TASKS_MAX: usize = 32;
 
@@ -67,7 +67,7 @@ impl Machine {
             retries: 0,
             last_error: String::new(),
         });
-        self.tend_tasks();
+        self.tick_tasks();
         Ok(Value::bulk(&id.to_text()))
     }
 
@@ -83,7 +83,7 @@ impl Machine {
     }
 
     /// Updates the tasks from their jobs' outcomes, and starts the attempts that are due.
-    pub(super) fn tend_tasks(&mut self) {
+    pub(super) fn tick_tasks(&mut self) {
         let (now, me) = (self.now, self.my_id());
         for at in 0..self.jobs.tasks.len() {
             let task = &self.jobs.tasks[at];
@@ -94,7 +94,7 @@ impl Machine {
             }
             let failure = job.filter(|job| job.since >= task.asks_at && task.is_asked);
             let failure = failure.map(|job| job.message.clone());
-            let is_late = task.is_asked && now.since(task.asks_at) > PATIENCE;
+            let is_late = task.is_asked && now.since(task.asks_at) > START_TIMEOUT;
             let owner = self.one_owner(&task.slots);
             let task = &mut self.jobs.tasks[at];
             if owner == Ok(me) {
@@ -130,15 +130,15 @@ impl Machine {
             host: node.address.ip.clone(),
             port: node.address.client_port(self.settings.tls_bus),
         };
-        self.order(Order::Ask(id, Box::new(route)));
+        self.order(Order::RequestExport(id, Box::new(route)));
     }
 
     /// Handles the outcome of a request to the owner. Returns whether such a task is running.
-    pub(super) fn told_of_task(&mut self, id: JobId, told: &Told) -> bool {
+    pub(super) fn on_task_event(&mut self, id: JobId, told: &ExportEvent) -> bool {
         let now = self.now;
         let is_it = |task: &&mut Task| task.id == id && task.ended.is_none();
         let Some(task) = self.jobs.tasks.iter_mut().find(is_it) else { return false };
-        if let Told::Refused(reason) | Told::Lost(reason) = told {
+        if let ExportEvent::Refused(reason) | ExportEvent::Lost(reason) = told {
             task.fail(now, reason.clone());
         }
         true
@@ -204,7 +204,7 @@ impl Task {
         };
         let created = Some(self.created);
         let times = [created, self.is_asked.then_some(self.asks_at).or(created), self.ended];
-        let facts = Facts {
+        let facts = TaskStatus {
             id: self.id,
             slots: &self.slots,
             nodes: [self.source, me],
@@ -232,7 +232,7 @@ fn describe_export(job: &Job) -> Value {
         _ => "wait-rdbchannel",
     };
     let ended = job.stage.is_over().then_some(job.since);
-    let facts = Facts {
+    let facts = TaskStatus {
         id: job.id,
         slots: &job.slots,
         nodes: [job.source, job.target],
@@ -247,7 +247,7 @@ fn describe_export(job: &Job) -> Value {
 }
 
 /// The fields that STATUS reports for a task.
-struct Facts<'a> {
+struct TaskStatus<'a> {
     id: JobId,
     slots: &'a SlotSet,
     nodes: [NodeId; 2],
@@ -260,7 +260,7 @@ struct Facts<'a> {
     write_pause: Millis,
 }
 
-impl Facts<'_> {
+impl TaskStatus<'_> {
     fn value(&self) -> Value {
         let text = |text: &str| Value::bulk(text.as_bytes());
         let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));

@@ -1,4 +1,4 @@
-use super::arrival::{Arrival, Arrivals, Text};
+use super::arrival::{ImportState, ImportStates, Text};
 use super::*;
 use crate::base::{ConfigEpoch, Rng};
 use crate::cluster::admin::{AdminContext, AdminError};
@@ -112,15 +112,15 @@ fn target_takes_granted_slots_and_drops_keys_of_failed_imports() {
     assert!(run(&mut target, establish(A, (0, 9))).0.is_ok());
     assert!(target.awaited_save().is_some(), "a restart must know whose keys these are");
     assert!(target.saved_text().contains(&format!("redpoll-arriving {JOB}:{A}:-:0-9")));
-    let heard = |word| Command::Heard { client: 7, word };
-    for word in [Heard::Ack, Heard::SnapshotEof, Heard::Paused] {
+    let heard = |word| Command::FromSource { client: 7, message: word };
+    for word in [SourceMessage::Ack, SourceMessage::SnapshotEof, SourceMessage::Paused] {
         run(&mut target, heard(word)).0.expect("in order");
     }
     let slot = Slot::new(3).expect("a slot");
     assert_ne!(target.table().owner_id(slot), Some(target.my_id()));
     let mut other = target.clone();
-    run(&mut target, heard(Heard::Epoch(ConfigEpoch(8)))).0.expect("in order");
-    run(&mut target, heard(Heard::Granted)).0.expect("in order");
+    run(&mut target, heard(SourceMessage::Epoch(ConfigEpoch(8)))).0.expect("in order");
+    run(&mut target, heard(SourceMessage::Granted)).0.expect("in order");
     assert!(target.table().me().config_epoch > ConfigEpoch(8), "its claim beats the source's");
     assert_eq!(target.table().owner_id(slot), Some(target.my_id()));
     let mut slow = target.clone();
@@ -131,7 +131,7 @@ fn target_takes_granted_slots_and_drops_keys_of_failed_imports() {
     assert_eq!(stage(&slow), Some(Stage::Failed), "its source may have given up waiting");
     assert_ne!(slow.table().owner_id(slot), Some(slow.my_id()));
 
-    let (_, actions) = run(&mut other, heard(Heard::Broken("gone".to_owned())));
+    let (_, actions) = run(&mut other, heard(SourceMessage::Broken("gone".to_owned())));
     let is_drop =
         |action: &Action| matches!(action, Action::DropSlotKeys(slots) if slots.len() == 10);
     assert!(actions.iter().any(is_drop), "{actions:?}");
@@ -146,20 +146,20 @@ fn source_pauses_grants_and_takes_back_slots() {
     let mut source = machine_with_peers(A, "", ["", ""]);
     migrate(&mut source, &format!("SLOTSRANGE 0 9 NODE {B}")).expect("allowed");
     let job = source.jobs().iter().next().expect("one job").id;
-    let mut tell = |now: u64, told: Told| {
+    let mut tell = |now: u64, told: ExportEvent| {
         let mut actions = Vec::new();
         source.step(Millis(NOW.0 + now), Input::Migration { job, told }, &mut actions);
         let held = actions.into_iter().rev().find_map(|action| match action {
-            Action::Migration(Order::Hold(held)) => Some((held.writes.len(), held.all.len())),
+            Action::Migration(Order::PauseSlots(held)) => Some((held.writes.len(), held.all.len())),
             _ => None,
         });
         (held, source.jobs().iter().next().expect("it is remembered").stage)
     };
-    tell(1, Told::Reached(Stage::Replicating));
-    assert_eq!(tell(2, Told::WantsPause), (None, Stage::WaitingToPause));
-    assert_eq!(tell(3, Told::IsNear), (Some((10, 0)), Stage::Paused));
-    assert_eq!(tell(4, Told::WantsSlots), (Some((0, 10)), Stage::Granted));
-    assert_eq!(tell(5, Told::Lost(String::new())), (None, Stage::Granted), "they may be taken");
+    tell(1, ExportEvent::Reached(Stage::Replicating));
+    assert_eq!(tell(2, ExportEvent::WantsPause), (None, Stage::WaitingToPause));
+    assert_eq!(tell(3, ExportEvent::NearlyCaughtUp), (Some((10, 0)), Stage::Paused));
+    assert_eq!(tell(4, ExportEvent::WantsSlots), (Some((0, 10)), Stage::Granted));
+    assert_eq!(tell(5, ExportEvent::Lost(String::new())), (None, Stage::Granted), "they may be taken");
     let epoch = source.table().me().config_epoch;
     let mut actions = Vec::new();
     let saved = nodes_conf::parse(&source.saved_text(), NOW, false).expect("its own file");
@@ -169,7 +169,7 @@ fn source_pauses_grants_and_takes_back_slots() {
     assert_eq!(stage(&source), Some(Stage::Granted), "others may have heard the target's claim");
     failed_target_is_given_up_by_an_operator_alone(source.clone());
     let target = source.table.get_mut(B.parse().expect("an id")).expect("known");
-    target.vouched_at = Millis(NOW.0 + 59_000);
+    target.lease_granted_at = Millis(NOW.0 + 59_000);
     source.step(Millis(NOW.0 + 60_000), Input::Tick, &mut actions);
     assert_eq!(stage(&source), Some(Stage::TakingBack), "it has spoken, and not claimed them");
     save(&mut source, NOW + Millis(60_001));
@@ -182,7 +182,7 @@ fn failed_target_is_given_up_by_an_operator_alone(mut source: Machine) {
     source.table.get_mut(B.parse().expect("an id")).expect("known").flags |= NodeFlags::FAIL;
     source.step(NOW + Millis(600_000), Input::Tick, &mut Vec::new());
     assert_eq!((stage(&source), is_served(&source)), (Some(Stage::Unsettled), false));
-    assert!(source.jobs.held.is_empty(), "clients get an error, and do not wait");
+    assert!(source.jobs.paused.is_empty(), "clients get an error, and do not wait");
     source.cancel_jobs(&[]).expect("there is one");
     save(&mut source, NOW + Millis(600_001));
     assert_eq!((stage(&source), is_served(&source)), (Some(Stage::Failed), true));
@@ -202,11 +202,11 @@ fn save(machine: &mut Machine, now: Millis) {
 #[test]
 fn import_state_round_trips_through_text() {
     let slots = [0, 1, 2, 700, 16383].into_iter().filter_map(Slot::new).collect();
-    let arrival = |granted| Arrival { peer: A.parse().expect("an id"), slots, granted };
+    let arrival = |granted| ImportState { peer: A.parse().expect("an id"), slots, granted };
     let one = arrival(Some(ConfigEpoch(12)));
-    let other = Arrival { granted: None, ..one.clone() };
+    let other = ImportState { granted: None, ..one.clone() };
     let id = |digit: &str| digit.repeat(40).parse().expect("an id");
-    let arrivals = Arrivals::from([(id("1"), one), (id("2"), other)]);
+    let arrivals = ImportStates::from([(id("1"), one), (id("2"), other)]);
     assert_eq!(Text(arrivals.clone()).to_string().parse(), Ok(Text(arrivals)));
     for bad in ["", "x", &format!("{JOB}:{A}:-:5"), &format!("{JOB}:{A}:-:99999-99999")] {
         assert!(bad.parse::<Text>().is_err(), "{bad}");

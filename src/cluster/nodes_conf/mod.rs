@@ -22,7 +22,7 @@ mod tests;
 
 use std::fmt::Write as _;
 
-use super::migration::arrival::{self, Arrivals};
+use super::migration::arrival::{self, ImportStates};
 use super::node::Node;
 use super::node_table::NodeTable;
 use crate::base::{Epoch, NodeId, Slot, SlotSet};
@@ -40,7 +40,7 @@ pub struct Saved {
     /// The hard state of this node's shard member.
     pub notes: Notes,
     /// Slots that this node granted to a migration's target, which has not claimed them yet.
-    pub grants: Arrivals,
+    pub grants: ImportStates,
 }
 
 /// Renders the file. With `tls_bus` the bus runs over TLS, and each node's TLS port comes first.
@@ -67,7 +67,7 @@ pub fn add_hard_state(text: &mut String, notes: &Notes) {
 const HARD_STATE: &str = "redpoll-shard";
 
 /// Appends the state of atomic slot migrations: one variable for imports and one for grants.
-pub fn add_moves(text: &mut String, arrivals: &Arrivals, grants: &Arrivals) {
+pub fn add_moves(text: &mut String, arrivals: &ImportStates, grants: &ImportStates) {
     for (name, moves) in [(ARRIVALS, arrivals), (GRANTS, grants)] {
         if !moves.is_empty() {
             text.truncate(text.trim_end().len());

@@ -5,7 +5,7 @@ use super::{ARRIVALS, GRANTS, HARD_STATE, Saved};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::frame::is_ip_text;
-use crate::cluster::migration::arrival::{self, Arrivals};
+use crate::cluster::migration::arrival::{self, ImportStates};
 use crate::cluster::node::{Address, Node};
 use crate::cluster::node_table::NodeTable;
 use crate::shard::Notes;
@@ -155,8 +155,8 @@ struct Vars {
     current_epoch: Epoch,
     last_vote_epoch: Epoch,
     notes: Notes,
-    arriving: Arrivals,
-    grants: Arrivals,
+    arriving: ImportStates,
+    grants: ImportStates,
 }
 
 impl Vars {
@@ -181,7 +181,7 @@ impl Vars {
     }
 }
 
-fn moves(text: &str) -> Result<Arrivals, ConfProblem> {
+fn moves(text: &str) -> Result<ImportStates, ConfProblem> {
     text.parse().map(|arrival::Text(moves)| moves).map_err(|_| ConfProblem::Vars)
 }
 

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::base::{ConfigEpoch, JobId, Millis, ReplId, Rng};
 use crate::cluster::flags::NodeFlags;
-use crate::cluster::migration::Arrival;
+use crate::cluster::migration::ImportState;
 use crate::shard::{List, Lists, Record, Sealed, Term};
 
 const NOW: Millis = Millis(5000);
@@ -33,10 +33,10 @@ fn scattered(rng: &mut Rng) -> SlotSet {
     Slot::all().skip(rng.index(2 * step)).step_by(step).collect()
 }
 
-fn moves(rng: &mut Rng, peer: NodeId) -> Arrivals {
+fn moves(rng: &mut Rng, peer: NodeId) -> ImportStates {
     let one = |_| {
         let granted = rng.chance(0.5).then(|| ConfigEpoch(counter(rng)));
-        (JobId::random(rng), Arrival { peer, slots: scattered(rng), granted })
+        (JobId::random(rng), ImportState { peer, slots: scattered(rng), granted })
     };
     (0..2).map(one).collect()
 }

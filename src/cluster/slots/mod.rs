@@ -58,7 +58,7 @@ impl Machine {
         let Some(winner) = winners.min_by_key(|owner| Some(owner.id) == header.primary) else {
             return;
         };
-        if winner.is_me() && self.ledger.has_pending_claim() {
+        if winner.is_me() && self.persisted.has_pending_claim() {
             return;
         }
         let mut slots = winner.slots.without(&self.table.not_claimed);
@@ -166,7 +166,7 @@ impl Machine {
             lost.iter().for_each(|slot| self.pending.lost.insert(slot));
         } else if !lost.is_empty() {
             self.forget_old_losses();
-            self.data.lost_lately.push((self.now, lost.clone()));
+            self.bridge.lost_lately.push((self.now, lost.clone()));
         }
     }
 
@@ -174,14 +174,14 @@ impl Machine {
     /// after a loss, this replica has received the deletion of the keys.
     fn forget_old_losses(&mut self) {
         let (now, age_max) = (self.now, REMOVAL_MAX + self.data_age);
-        self.data.lost_lately.retain(|(at, _)| now.since(*at) <= age_max);
+        self.bridge.lost_lately.retain(|(at, _)| now.since(*at) <= age_max);
     }
 
     /// After a failover, deletes the keys of lost slots that the old primary may not have deleted
     /// yet.
     pub(super) fn inherit_losses(&mut self) {
         self.forget_old_losses();
-        for (_, lost) in std::mem::take(&mut self.data.lost_lately) {
+        for (_, lost) in std::mem::take(&mut self.bridge.lost_lately) {
             lost.iter().for_each(|slot| self.pending.lost.insert(slot));
         }
     }
@@ -201,7 +201,7 @@ impl Machine {
 
     /// Sets both the current epoch and this node's config epoch to `epoch`.
     pub(super) fn take_epoch(&mut self, epoch: Epoch) {
-        self.withhold_claims(false);
+        self.defer_claims(false);
         self.raise_epoch(epoch);
         let me = self.table.me_mut();
         assert!(ConfigEpoch::from(epoch) >= me.config_epoch, "the config epoch never decreases");
@@ -233,7 +233,7 @@ impl Machine {
             return;
         }
         let arriving = slots_of(&self.table.arriving);
-        let lost = std::mem::take(&mut self.data.lost_before);
+        let lost = std::mem::take(&mut self.bridge.lost_before);
         for slot in slots.iter().filter(|slot| !arriving.contains(*slot)) {
             match self.table.owner_id(slot) {
                 _ if self.table.importing.contains_key(&slot) => continue,

@@ -16,11 +16,11 @@ use crate::cluster::view::ClusterView;
 
 /// When a primary must replicate a SETSLOT to its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum SetSlotPropagation {
     /// Never: the replicas do not need it, or learn of it through gossip.
     None,
     /// In stream order, which puts it before any key that is moved as a result.
-    Sometime,
+    InOrder,
     /// Before it takes effect, because the source is about to give up the slot permanently.
     First,
 }
@@ -48,7 +48,7 @@ pub enum Change {
 ///
 /// # Errors
 /// If the action is not allowed in the current state.
-pub fn judge(
+pub fn validate_set_slot(
     known: &impl Known,
     slot: Slot,
     action: &SetSlot,
@@ -120,20 +120,20 @@ impl Known for ClusterView {
 
 /// Decides when a primary must replicate this change to its replicas.
 #[must_use]
-pub fn notice(view: &ClusterView, slot: Slot, change: Change) -> Notice {
+pub fn propagation(view: &ClusterView, slot: Slot, change: Change) -> SetSlotPropagation {
     match change {
-        Change::Give(to) if to == view.my_id() => Notice::First,
+        Change::Give(to) if to == view.my_id() => SetSlotPropagation::First,
         Change::Give(_) if !view.is_mine(slot) && view.importing_from(slot).is_none() => {
-            Notice::None
+            SetSlotPropagation::None
         }
-        _ => Notice::Sometime,
+        _ => SetSlotPropagation::InOrder,
     }
 }
 
 impl SetSlot {
     /// The arguments of the CLUSTER SETSLOT command that a primary sends to its replicas.
     #[must_use]
-    pub fn words(&self, slot: Slot) -> Vec<String> {
+    pub fn to_args(&self, slot: Slot) -> Vec<String> {
         let (action, node) = match self {
             SetSlot::Migrating(node) => ("MIGRATING", Some(node)),
             SetSlot::Importing(node) => ("IMPORTING", Some(node)),
@@ -175,7 +175,7 @@ impl Machine {
                 table.importing.remove(&slot);
                 table.granted.remove(slot);
             }
-            _ => debug!(command = action.words(slot).join(" "), "ignoring replicated SETSLOT"),
+            _ => debug!(command = action.to_args(slot).join(" "), "ignoring replicated SETSLOT"),
         }
         self.save();
     }

@@ -37,9 +37,9 @@ fn an_empty_primary_announces_its_failure_until_the_wait_ends() {
     fixture.actions.clear();
     fixture.pass(Millis(4900), "bc");
     assert!((4..=5).contains(&own_fails_sent(&mut fixture, 'b')));
-    assert!(fixture.machine.view().awaits_successor());
+    assert!(fixture.machine.view().must_not_serve_data());
     fixture.pass(Millis(200), "bc");
-    assert!(!fixture.machine.view().awaits_successor());
+    assert!(!fixture.machine.view().must_not_serve_data());
     assert_eq!(read(&fixture), Ok(()));
     fixture.actions.clear();
     fixture.pass(Millis(3000), "bc");
@@ -60,7 +60,7 @@ fn a_primary_waits_only_if_it_is_empty_and_has_an_eligible_replica() {
     let waits = |text: &str, settings: Settings, keys: std::ops::Range<u16>| {
         let mut fixture = Fixture::with(text, settings);
         fixture.step(Input::Loaded { slots: slots(keys) });
-        fixture.machine.view().awaits_successor()
+        fixture.machine.view().must_not_serve_data()
     };
     let off = Settings { empty_primary_wait: Some(Millis::ZERO), ..Settings::default() };
     assert!(waits(MINE, Settings::default(), 0..0));
@@ -79,11 +79,11 @@ fn a_primary_waits_only_if_it_is_empty_and_has_an_eligible_replica() {
 #[test]
 fn a_loading_primary_refuses_keys_but_announces_no_failure() {
     let mut fixture = Fixture::with(MINE, Settings::default());
-    assert!(fixture.machine.view().awaits_successor());
+    assert!(fixture.machine.view().must_not_serve_data());
     fixture.pass(Millis(10_000), "bc");
     assert_eq!(own_fails_sent(&mut fixture, 'b'), 0, "it is still loading");
     fixture.step(Input::Loaded { slots: slots(0..1) });
-    assert!(!fixture.machine.view().awaits_successor());
+    assert!(!fixture.machine.view().must_not_serve_data());
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn an_empty_primary_votes_for_its_replica_and_becomes_its_replica() {
     let header = Header { config_epoch, flags, primary: None, ..header };
     fixture.receive(header, heartbeat(HeartbeatKind::Pong, vec![]));
     assert_eq!(fixture.machine.table().me().primary, Some(id('b')));
-    assert!(!fixture.machine.view().awaits_successor());
+    assert!(!fixture.machine.view().must_not_serve_data());
 
     let mut fixture = Fixture::with(MINE, Settings::default());
     fixture.step(Input::Loaded { slots: slots(0..1) });

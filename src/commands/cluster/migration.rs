@@ -12,7 +12,7 @@ use crate::base::number::parse_i64;
 use crate::base::{ConfigEpoch, JobId, Slot};
 use crate::cluster::Admin;
 use crate::cluster::admin::AdminError;
-use crate::cluster::migration::{Command as Wanted, Fields, Heard, Record, Stage, all_of};
+use crate::cluster::migration::{Command as Wanted, Fields, SourceMessage, ImportEvent, Stage, all_of};
 use crate::commands::{Args, Command, Ctx, Followers, Reply, Report, follow};
 use crate::config::table::Fsync;
 use crate::replication::Reach;
@@ -115,7 +115,7 @@ pub const CLUSTER_PAUSESLOTMIGRATIONS: Command = Command::new(
 );
 
 fn cluster_pauseslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |words| Ok(Admin::Migration(Wanted::Halt { jobs: names(words), on: true })))
+    forward(cx, args, |words| Ok(Admin::Migration(Wanted::Pause { jobs: names(words), on: true })))
 }
 
 pub const CLUSTER_RESUMESLOTMIGRATIONS: Command = Command::new(
@@ -134,7 +134,7 @@ pub const CLUSTER_RESUMESLOTMIGRATIONS: Command = Command::new(
 );
 
 fn cluster_resumeslotmigrations(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |words| Ok(Admin::Migration(Wanted::Halt { jobs: names(words), on: false })))
+    forward(cx, args, |words| Ok(Admin::Migration(Wanted::Pause { jobs: names(words), on: false })))
 }
 
 pub const CLUSTER_MIGRATION: Command = Command::new(
@@ -167,7 +167,7 @@ const WHICH: &[Arg] =
     &[Arg::one_of("which", &[Arg::string("task-id").token("ID"), Arg::word("all", "ALL")])];
 
 fn cluster_migration(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    forward(cx, args, |words| Wanted::pull(words).map(Admin::Migration))
+    forward(cx, args, |words| Wanted::parse_migration(words).map(Admin::Migration))
 }
 
 fn names(words: &[&[u8]]) -> Vec<String> {
@@ -200,13 +200,13 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     let heard = match word.to_ascii_lowercase().as_slice() {
         b"establish" => return establish(cx, args.plan(), more),
         b"capa" => match epoch_in(more) {
-            Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => Heard::Epoch(epoch),
+            Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => SourceMessage::Epoch(epoch),
             _ => return Ok(Reply::Written), // No capability affects the import.
         },
-        b"ack" => Heard::Ack,
-        b"snapshot-eof" => Heard::SnapshotEof,
-        b"paused" => Heard::Paused,
-        b"failover-granted" => Heard::Granted,
+        b"ack" => SourceMessage::Ack,
+        b"snapshot-eof" => SourceMessage::SnapshotEof,
+        b"paused" => SourceMessage::Paused,
+        b"failover-granted" => SourceMessage::Granted,
         _ => return Err(CmdError::Syntax),
     };
     if !cx.client.flags.contains(ClientFlags::IMPORTS) {
@@ -263,16 +263,16 @@ fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>
 }
 
 /// Forwards a control message to the cluster machine once the writes before it are durable enough.
-fn forward_control_message(cx: &mut Ctx<'_>, word: Heard) -> CmdResult<Reply> {
+fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<Reply> {
     let client = cx.client.shared.id;
     let mut need = Need { reach: cx.client.logged_to, ..Need::default() };
     match word {
-        Heard::SnapshotEof | Heard::Paused => {
+        SourceMessage::SnapshotEof | SourceMessage::Paused => {
             need.reach = cx.server.log.reach();
             // Clients are paused for the last step, so it needs no more durability than a normal
             // write.
             let fsync = cx.settings.appendfsync;
-            let is_last = word == Heard::Paused;
+            let is_last = word == SourceMessage::Paused;
             let is_synced = if is_last { fsync == Fsync::Always } else { fsync != Fsync::No };
             need.on_disk = is_synced && cx.server.aof.phase() == Phase::On;
             need.replicas = cx.settings.min_replicas_to_ack as usize;
@@ -282,7 +282,7 @@ fn forward_control_message(cx: &mut Ctx<'_>, word: Heard) -> CmdResult<Reply> {
                 need.replicas = need.replicas.max(cx.server.count_kin());
             }
         }
-        Heard::Granted => {
+        SourceMessage::Granted => {
             let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
             let job = view.importers.iter().find(|(id, _)| *id == client).map(|(_, job)| *job);
             let kin = cx.server.count_kin();
@@ -291,20 +291,20 @@ fn forward_control_message(cx: &mut Ctx<'_>, word: Heard) -> CmdResult<Reply> {
                 need.replicas = kin;
             }
         }
-        Heard::Ack | Heard::Epoch(_) | Heard::Broken(_) => {
-            let request = request(Wanted::Heard { client, word });
+        SourceMessage::Ack | SourceMessage::Epoch(_) | SourceMessage::Broken(_) => {
+            let request = request(Wanted::FromSource { client, message: word });
             cx.server.control.post(Ask { request, from: None });
             return Ok(Reply::Written);
         }
     }
-    let report = Report::Ask(Box::new(request(Wanted::Heard { client, word })));
+    let report = Report::Ask(Box::new(request(Wanted::FromSource { client, message: word })));
     cx.wait_durable(need, None, report)
 }
 
 /// Propagates the grant to the replicas before the new slot claim is announced, so that a promoted
 /// replica knows that it owns these slots.
 fn propagate_grant(cx: &Ctx<'_>, job: JobId) -> Reach {
-    let (words, mut command) = (Record::Granted { job }.words(""), Vec::new());
+    let (words, mut command) = (ImportEvent::Granted { job }.to_args(""), Vec::new());
     encode(&mut command, words.iter().map(String::as_bytes));
     Reach::in_log(cx.server.log.append_if_active(&command))
 }
@@ -324,13 +324,13 @@ fn on_primary_notice(cx: &mut Ctx<'_>, word: &[u8], more: &[&[u8]]) -> CmdResult
     let Fields { job, source, ranges, state } = fields;
     let record = match (source, state.as_deref()) {
         (Some(source), _) if is_establish => {
-            Record::Establish { job, source, slots: all_of(&ranges) }
+            ImportEvent::Establish { job, source, slots: all_of(&ranges) }
         }
-        (_, Some(b"granted")) => Record::Granted { job },
-        (_, Some(b"success")) => Record::Finish { job, stage: Stage::Success },
-        _ => Record::Finish { job, stage: Stage::Failed },
+        (_, Some(b"granted")) => ImportEvent::Granted { job },
+        (_, Some(b"success")) => ImportEvent::Finish { job, stage: Stage::Success },
+        _ => ImportEvent::Finish { job, stage: Stage::Failed },
     };
-    cx.ask(request(Wanted::Follow(record)))
+    cx.ask(request(Wanted::Replicated(record)))
 }
 
 fn request(wanted: Wanted) -> Request {
@@ -377,7 +377,7 @@ impl Ctx<'_> {
 impl crate::state::Server {
     /// Reports that an import's source connection has closed.
     pub fn source_is_gone(&self, client: u64, reason: &str) {
-        let word = Heard::Broken(reason.to_owned());
-        self.control.post(Ask { request: request(Wanted::Heard { client, word }), from: None });
+        let word = SourceMessage::Broken(reason.to_owned());
+        self.control.post(Ask { request: request(Wanted::FromSource { client, message: word }), from: None });
     }
 }

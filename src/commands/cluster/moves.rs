@@ -4,7 +4,7 @@ use super::{local_facts, refused};
 use crate::base::number::parse_i64;
 use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::SetSlot;
-use crate::cluster::migration::{Command as Migration, Record};
+use crate::cluster::migration::{Command as Migration, ImportEvent};
 use crate::cluster::{Admin, ClusterView};
 use crate::commands::{Ctx, Reply};
 use crate::replication::journal::encode;
@@ -45,7 +45,7 @@ pub(super) fn hear(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> 
     let Admin::SetSlot(slot, action) = Admin::set_slot(&words).map_err(refused)? else {
         return Err(CmdError::Syntax);
     };
-    let command = Admin::HearSetSlot(slot, action);
+    let command = Admin::ReplicatedSetSlot(slot, action);
     let facts = local_facts(cx, 0);
     cx.ask(Request::Cluster { command, facts })
 }
@@ -55,7 +55,7 @@ pub(super) fn hear(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> 
 pub(super) fn listeners(server: &Server, view: &ClusterView) -> usize {
     let role = server.replication.lock();
     let online = role.replicas.values().filter(|replica| replica.phase == Phase::Online).count();
-    online.min(view.listeners)
+    online.min(view.setslot_replicas)
 }
 
 /// Propagates a SETSLOT to the replicas before it is applied. Returns its position in the
@@ -68,7 +68,7 @@ pub(super) fn tell(cx: &Ctx<'_>, slot: Slot, action: &SetSlot) -> CmdResult<Reac
 }
 
 fn append(server: &Server, slot: Slot, action: &SetSlot) -> Reach {
-    let (words, mut command) = (action.words(slot), Vec::new());
+    let (words, mut command) = (action.to_args(slot), Vec::new());
     encode(&mut command, words.iter().map(String::as_bytes));
     Reach::in_log(server.log.append_if_active(&command))
 }
@@ -92,7 +92,7 @@ pub fn hear_of_moves(server: &Server, states: &[u8]) {
     let known = server.cluster.is_some();
     for (slot, action) in read_states(states).filter(|_| known) {
         let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
-        let request = Request::Cluster { command: Admin::HearSetSlot(slot, action), facts };
+        let request = Request::Cluster { command: Admin::ReplicatedSetSlot(slot, action), facts };
         server.control.post(Ask { request, from: None });
     }
 }
@@ -105,7 +105,7 @@ pub fn track_slot_import(server: &Server, job: JobId, slots: SlotSet) {
     // stands in for it: it is the ID of no node.
     let owner = slots.iter().find_map(|slot| view.owner(slot)).map(|owner| view.node(owner).id);
     let Some(source) = owner.or_else(|| NodeId::from_text(&job.to_text()).ok()) else { return };
-    let command = Admin::Migration(Migration::Follow(Record::Establish { job, source, slots }));
+    let command = Admin::Migration(Migration::Replicated(ImportEvent::Establish { job, source, slots }));
     let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
     server.control.post(Ask { request: Request::Cluster { command, facts }, from: None });
 }

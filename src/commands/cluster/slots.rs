@@ -7,7 +7,7 @@ use super::moves::{hear, listeners, take_timeout, tell};
 use super::{enabled, forward, local_facts, refused, rest};
 use crate::base::Millis;
 use crate::cluster::Admin;
-use crate::cluster::admin::{Notice, judge, notice};
+use crate::cluster::admin::{SetSlotPropagation, validate_set_slot, propagation};
 use crate::commands::{Args, Command, Ctx, Reply, Report};
 use crate::replication::Reach;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
@@ -164,9 +164,9 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let view = Arc::clone(cx.view.ok_or(CmdError::ClusterDisabled)?);
     // A migrating slot accepts no new keys, so this count cannot grow.
     let keys = cx.db.all_slots(args.plan())?.slot_len(slot) as u64;
-    let change = judge(&*view, slot, &action, || keys).map_err(refused)?;
-    let notice = notice(&view, slot, change);
-    let listeners = if notice == Notice::None { 0 } else { listeners(cx.server, &view) };
+    let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
+    let notice = propagation(&view, slot, change);
+    let listeners = if notice == SetSlotPropagation::None { 0 } else { listeners(cx.server, &view) };
     let told = if listeners > 0 { Some(tell(cx, slot, &action)?) } else { None };
     let command = Admin::SetSlot(slot, action);
     let facts = local_facts(cx, keys);
@@ -174,7 +174,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     // A promoted replica must have the keys and must know that it owns the slot.
     let promised = cx.settings.min_replicas_to_ack as usize;
     let replicas = listeners.max(promised);
-    if notice != Notice::First || replicas == 0 {
+    if notice != SetSlotPropagation::First || replicas == 0 {
         return cx.ask(request);
     }
     let reach = told.unwrap_or_else(|| Reach::in_log(cx.server.log.end()));

@@ -82,7 +82,7 @@ fn may_sync(cx: &Ctx<'_>) -> CmdResult<()> {
         return Err(CmdError::text("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
     drop(role);
-    if cx.server.cluster.as_ref().is_some_and(|view| view.load().awaits_successor()) {
+    if cx.server.cluster.as_ref().is_some_and(|view| view.load().must_not_serve_data()) {
         return Err(CmdError::text(
             "LOADING Waiting for a replica to take over: this node has no data",
         ));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Bus;
 use super::perform::wake_all;
 use crate::base::{Millis, SlotSet};
-use crate::cluster::migration::{Held, Order, Word};
+use crate::cluster::migration::{PausedSlots, Order, TargetMessage};
 use crate::replication::journal::encode;
 use crate::resp::Value;
 use crate::server::migration::{Ways, ask};
@@ -25,11 +25,11 @@ impl Bus {
                 let ways = self.ways(server);
                 self.exports.order(job, errand, ways);
             }
-            Order::Ask(job, route) => {
+            Order::RequestExport(job, route) => {
                 tokio::task::spawn_local(ask(self.ways(server), job, *route));
             }
-            Order::Hold(held) => hold(&server, held),
-            Order::Say { client, word } => say(&server, client, &words(word)),
+            Order::PauseSlots(held) => hold(&server, held),
+            Order::SendToSource { client, message: word } => say(&server, client, &words(word)),
             Order::Refuse { client, reason } => {
                 let text = format!("ERR {reason}").into_bytes();
                 say(&server, client, &Value::Error(text.into()));
@@ -37,7 +37,7 @@ impl Bus {
             Order::Close { client } => {
                 tokio::task::spawn_local(close_soon(server, client));
             }
-            Order::Tell(words) => tell(&server, &words),
+            Order::Propagate(words) => tell(&server, &words),
         }
     }
 
@@ -51,13 +51,13 @@ impl Bus {
         for (client, _) in &self.view.importers {
             if let Some(client) = server.clients.get(*client) {
                 let at = Millis(client.last_active.load(Ordering::Relaxed));
-                self.machine.heard_data(client.id, at);
+                self.machine.on_import_data(client.id, at);
             }
         }
     }
 }
 
-fn words(word: Word) -> Value {
+fn words(word: TargetMessage) -> Value {
     let words = ["CLUSTER", "SYNCSLOTS", word.text()];
     Value::Array(words.into_iter().map(|word| Value::bulk(word.as_bytes())).collect())
 }
@@ -77,7 +77,7 @@ async fn close_soon(server: Arc<Server>, client: u64) {
 
 /// Publishes the paused slots, which workers observe from their next batch on. If any slot was
 /// unpaused, waiting clients retry: their slot is now served again or redirected.
-fn hold(server: &Server, held: Held) {
+fn hold(server: &Server, held: PausedSlots) {
     let is_any = !held.is_empty();
     let before = server.held.swap(Arc::new(held));
     server.conditions.set(Condition::SLOTS_HELD, is_any);

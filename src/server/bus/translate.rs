@@ -67,7 +67,7 @@ pub(super) fn settings(settings: &Settings, bus_port: u16) -> cluster::Settings 
         repl_ping_replica_period: Millis::from_secs(u64::from(settings.repl_ping_replica_period)),
         empty_primary_wait: u64::try_from(settings.cluster_empty_primary_wait).ok().map(Millis),
         replicas_to_ack: settings.min_replicas_to_ack,
-        job_patience: Millis::from_secs(u64::from(settings.repl_timeout)),
+        job_timeout: Millis::from_secs(u64::from(settings.repl_timeout)),
         job_pause_max: Millis(settings.cluster_slot_migration_write_pause_timeout),
         jobs_remembered: usize::try_from(settings.cluster_slot_migration_log_max_len)
             .unwrap_or(usize::MAX),

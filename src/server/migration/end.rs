@@ -3,7 +3,7 @@
 use std::io;
 
 use super::tail::Unfit;
-use crate::cluster::migration::Told;
+use crate::cluster::migration::ExportEvent;
 
 /// The reason why an export connection ends.
 #[derive(Debug, thiserror::Error)]
@@ -34,11 +34,11 @@ pub(super) enum End {
 
 impl End {
     /// The event to report to the state machine, if any.
-    pub(super) fn told(self) -> Option<Told> {
+    pub(super) fn told(self) -> Option<ExportEvent> {
         match self {
             End::Stopped => None,
-            End::Refused(_) => Some(Told::Refused(self.to_string())),
-            end => Some(Told::Lost(end.to_string())),
+            End::Refused(_) => Some(ExportEvent::Refused(self.to_string())),
+            end => Some(ExportEvent::Lost(end.to_string())),
         }
     }
 }

@@ -25,7 +25,7 @@ use super::portion::{Piece, divide, walk};
 use super::tail::Tail;
 use super::words::{Reader, Writer, say, say_granted, word};
 use crate::base::{ConfigEpoch, JobId};
-use crate::cluster::migration::{Errand, Progress, Route, Stage, Told};
+use crate::cluster::migration::{ExportCommand, Progress, Route, Stage, ExportEvent};
 use crate::replication::LogReader;
 use crate::server::bus::Event;
 use crate::server::walk::give_way;
@@ -82,7 +82,7 @@ impl Link {
     }
 
     /// Runs the export to its end. Called on a dedicated thread.
-    pub(super) fn run(self, mut errands: UnboundedReceiver<Errand>) {
+    pub(super) fn run(self, mut errands: UnboundedReceiver<ExportCommand>) {
         let runtime = match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => return tracing::error!(%error, "slot export could not start"),
@@ -102,13 +102,13 @@ impl Link {
         });
     }
 
-    async fn tell(&self, told: Told) {
+    async fn tell(&self, told: ExportEvent) {
         // The receiver is gone only if the process is exiting.
         drop(self.ways.events.send(Event::Migration { job: self.job, told }).await);
     }
 
     pub(super) async fn reach(&self, stage: Stage) {
-        self.tell(Told::Reached(stage)).await;
+        self.tell(ExportEvent::Reached(stage)).await;
     }
 
     /// Registers or unregisters this export as a user of the replication log, which records writes
@@ -127,14 +127,14 @@ impl Link {
         drop(tokio::task::spawn_blocking(change).await);
     }
 
-    async fn obey(&self, errands: &mut UnboundedReceiver<Errand>) -> End {
+    async fn obey(&self, errands: &mut UnboundedReceiver<ExportCommand>) -> End {
         loop {
             match errands.recv().await {
-                Some(Errand::Halt(on)) => self.is_halted.set(on),
-                Some(Errand::Drain) => self.drains.set(true),
-                Some(Errand::Grant(epoch)) => self.given_in.set(Some(epoch)),
-                Some(Errand::Begin(_)) => {}
-                Some(Errand::Stop) | None => return End::Stopped,
+                Some(ExportCommand::Pause(on)) => self.is_halted.set(on),
+                Some(ExportCommand::Drain) => self.drains.set(true),
+                Some(ExportCommand::Grant(epoch)) => self.given_in.set(Some(epoch)),
+                Some(ExportCommand::Begin(_)) => {}
+                Some(ExportCommand::Stop) | None => return End::Stopped,
             }
             self.news.notify_one();
         }
@@ -170,14 +170,14 @@ impl Link {
                 Err(end) => return end,
             };
             match word.to_ascii_uppercase().as_str() {
-                "ACK" => self.tell(Told::Alive).await,
+                "ACK" => self.tell(ExportEvent::Alive).await,
                 "REQUEST-FUNCTIONS" => self.functions.request(),
                 "REQUEST-PAUSE" => {
-                    self.tell(Told::WantsPause).await;
+                    self.tell(ExportEvent::WantsPause).await;
                     self.is_awaited.set(true);
                     self.news.notify_one();
                 }
-                "REQUEST-FAILOVER" => self.tell(Told::WantsSlots).await,
+                "REQUEST-FAILOVER" => self.tell(ExportEvent::WantsSlots).await,
                 _ => {} // a capability, or a message of a later version
             }
         }
@@ -307,7 +307,7 @@ impl Link {
             let is_due = offered.is_none_or(|at: Instant| at.elapsed() >= TICK);
             if self.is_awaited.get() && is_due && behind <= self.near() {
                 offered = Some(Instant::now());
-                self.tell(Told::IsNear).await;
+                self.tell(ExportEvent::NearlyCaughtUp).await;
             }
             if behind == 0 {
                 self.wait_a_little(write).await?;
@@ -386,6 +386,6 @@ impl Link {
         }
         self.reported.set(Some((now, progress.bytes_done)));
         self.progress.set(progress);
-        self.tell(Told::Progress(progress)).await;
+        self.tell(ExportEvent::Progress(progress)).await;
     }
 }

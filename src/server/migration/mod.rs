@@ -24,7 +24,7 @@ pub(super) use self::words::ask;
 use super::bus::Event;
 use super::net::Source;
 use crate::base::JobId;
-use crate::cluster::migration::{Errand, Told};
+use crate::cluster::migration::{ExportCommand, ExportEvent};
 use crate::state::Server;
 
 /// The parts of the server that an export connection uses.
@@ -37,21 +37,21 @@ pub(super) struct Ways {
 
 /// The command channels of the running exports.
 #[derive(Default)]
-pub(super) struct Exports(BTreeMap<JobId, UnboundedSender<Errand>>);
+pub(super) struct Exports(BTreeMap<JobId, UnboundedSender<ExportCommand>>);
 
 impl Exports {
     /// Sends a command to an export's connection. The first command starts its thread.
-    pub(super) fn order(&mut self, job: JobId, errand: Errand, ways: Ways) {
+    pub(super) fn order(&mut self, job: JobId, errand: ExportCommand, ways: Ways) {
         self.0.retain(|_, errands| !errands.is_closed());
         match errand {
-            Errand::Begin(route) => {
+            ExportCommand::Begin(route) => {
                 let (errands, received) = unbounded_channel();
                 let link = link::Link::new(job, *route, ways.clone());
                 let thread = std::thread::Builder::new().name("slot-export".to_owned());
                 match thread.spawn(move || link.run(received)) {
                     Ok(_) => drop(self.0.insert(job, errands)),
                     Err(error) => {
-                        let told = Told::Lost(format!("Failed to start snapshot: {error}"));
+                        let told = ExportEvent::Lost(format!("Failed to start snapshot: {error}"));
                         let events = ways.events;
                         tokio::task::spawn_local(async move {
                             drop(events.send(Event::Migration { job, told }).await);

@@ -12,7 +12,7 @@ use super::Ways;
 use super::end::End;
 use super::link::Link;
 use crate::base::{ConfigEpoch, JobId, Slot};
-use crate::cluster::migration::{Route, Stage, Told};
+use crate::cluster::migration::{Route, Stage, ExportEvent};
 use crate::resp::client::encode_command;
 use crate::server::bus::Event;
 use crate::server::net::{Dialer, Stream};
@@ -64,8 +64,8 @@ pub(in crate::server) async fn ask(ways: Ways, job: JobId, route: Route) {
         if answer.starts_with('-') { Err(End::Refused(answer)) } else { Ok(()) }
     };
     let told = match asked.await {
-        Ok(()) => Told::Alive,
-        Err(end) => Told::Lost(end.to_string()),
+        Ok(()) => ExportEvent::Alive,
+        Err(end) => ExportEvent::Lost(end.to_string()),
     };
     // The receiver is gone only if the process is exiting.
     drop(ways.events.send(Event::Migration { job, told }).await);

@@ -29,7 +29,7 @@ fn owner(world: &World, node: usize) -> Option<NodeId> {
 }
 
 fn is_waiting(world: &World, node: usize) -> bool {
-    world.nodes[node].view.as_ref().expect("published").awaits_successor()
+    world.nodes[node].view.as_ref().expect("published").must_not_serve_data()
 }
 
 #[test]

@@ -78,7 +78,7 @@ impl World {
         let serves = |other: usize| {
             let view = self.nodes[other].view.as_ref();
             let is_awake = self.pause_left(other) == Millis::ZERO;
-            is_awake && view.is_some_and(|view| !view.awaits_successor())
+            is_awake && view.is_some_and(|view| !view.must_not_serve_data())
         };
         let reached = self.nodes[node].following.and_then(|primary| {
             self.running().into_iter().find(|other| {

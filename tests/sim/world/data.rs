@@ -299,7 +299,7 @@ impl World {
         let primary = self.running().into_iter().find(|other| self.id(*other) == wanted)?;
         let passes = self.network.can_pass(node, primary) && self.network.can_pass(primary, node);
         let there = &self.nodes[primary];
-        let hides = there.view.as_ref().is_none_or(|view| view.awaits_successor());
+        let hides = there.view.as_ref().is_none_or(|view| view.must_not_serve_data());
         let serves = there.data.as_ref().is_some_and(|data| data.is_primary) && !hides;
         if !passes || !serves || there.paused_until >= self.now {
             return None;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use redpoll::base::{JobId, NodeId};
-use redpoll::cluster::migration::Told;
+use redpoll::cluster::migration::ExportEvent;
 use redpoll::shard::Term;
 
 use super::saving::Save;
@@ -57,7 +57,7 @@ pub(super) enum Event {
         node: usize,
         incarnation: u64,
         job: JobId,
-        told: Told,
+        told: ExportEvent,
     },
     Write,
     HealPartition,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use redpoll::base::{JobId, Millis, Slot, SlotSet};
-use redpoll::cluster::migration::{Block, Command, Errand, Heard, Order, Route, Stage, Told, Word};
+use redpoll::cluster::migration::{Block, Command, ExportCommand, SourceMessage, Order, Route, Stage, ExportEvent, TargetMessage};
 use redpoll::cluster::{Admin, Input};
 
 use super::{Event, World};
@@ -20,8 +20,8 @@ pub enum Packet {
     Establish(Box<Route>),
     /// The snapshot of the slots. The simulator copies the keys when it is delivered.
     Copy,
-    ToTarget(Heard),
-    ToSource(Told),
+    ToTarget(SourceMessage),
+    ToSource(ExportEvent),
     /// The remaining writes, followed by the notice that the source has paused.
     Rest,
 }
@@ -113,36 +113,36 @@ impl World {
     /// Performs a node's migration action.
     pub(super) fn perform_migration(&mut self, node: usize, order: Order) {
         match order {
-            Order::Export(job, Errand::Begin(route)) => self.open_transfer(node, job, *route),
+            Order::Export(job, ExportCommand::Begin(route)) => self.open_transfer(node, job, *route),
             Order::Export(job, errand) => {
                 let found = self.migrations.links.iter().find(|(_, link)| link.job == job);
                 let Some(client) = found.map(|(client, _)| *client) else { return };
                 match errand {
-                    Errand::Drain => self.carry(client, Packet::Rest),
-                    Errand::Grant(epoch) => {
-                        self.carry(client, Packet::ToTarget(Heard::Epoch(epoch)));
-                        self.carry(client, Packet::ToTarget(Heard::Granted));
+                    ExportCommand::Drain => self.carry(client, Packet::Rest),
+                    ExportCommand::Grant(epoch) => {
+                        self.carry(client, Packet::ToTarget(SourceMessage::Epoch(epoch)));
+                        self.carry(client, Packet::ToTarget(SourceMessage::Granted));
                     }
-                    Errand::Stop => self.end_transfer(client),
-                    Errand::Begin(_) | Errand::Halt(_) => {}
+                    ExportCommand::Stop => self.end_transfer(client),
+                    ExportCommand::Begin(_) | ExportCommand::Pause(_) => {}
                 }
             }
-            Order::Hold(held) => self.nodes[node].held = held,
-            Order::Say { client, word } => {
+            Order::PauseSlots(held) => self.nodes[node].held = held,
+            Order::SendToSource { client, message: word } => {
                 let told = match word {
-                    Word::Ack | Word::RequestFunctions => Told::Alive,
-                    Word::RequestPause => Told::WantsPause,
-                    Word::RequestFailover => Told::WantsSlots,
+                    TargetMessage::Ack | TargetMessage::RequestFunctions => ExportEvent::Alive,
+                    TargetMessage::RequestPause => ExportEvent::WantsPause,
+                    TargetMessage::RequestFailover => ExportEvent::WantsSlots,
                 };
                 self.carry(client, Packet::ToSource(told));
             }
             Order::Refuse { client, reason } => {
-                self.carry(client, Packet::ToSource(Told::Refused(reason)));
+                self.carry(client, Packet::ToSource(ExportEvent::Refused(reason)));
             }
             Order::Close { client } => {
-                self.carry(client, Packet::ToSource(Told::Lost("closed".to_owned())));
+                self.carry(client, Packet::ToSource(ExportEvent::Lost("closed".to_owned())));
             }
-            Order::Tell(_) | Order::Ask(..) => {} // there are no replicas here
+            Order::Propagate(_) | Order::RequestExport(..) => {} // there are no replicas here
         }
     }
 
@@ -157,7 +157,7 @@ impl World {
     fn open_transfer(&mut self, node: usize, job: JobId, route: Route) {
         let there = self.running().into_iter().find(|other| self.nodes[*other].ip == route.host);
         let Some(target) = there else {
-            let told = Told::Lost("connection refused".to_owned());
+            let told = ExportEvent::Lost("connection refused".to_owned());
             let incarnation = self.nodes[node].incarnation;
             return self.schedule(Millis(1), Event::Told { node, incarnation, job, told });
         };
@@ -205,19 +205,19 @@ impl World {
             Packet::Establish(route) => self.establish(client, job, source, target, *route),
             Packet::Copy => {
                 self.copy_keys(client);
-                self.hear(target, client, Heard::SnapshotEof);
+                self.hear(target, client, SourceMessage::SnapshotEof);
             }
             Packet::Rest => {
                 self.copy_keys(client);
-                self.hear(target, client, Heard::Paused);
+                self.hear(target, client, SourceMessage::Paused);
             }
             Packet::ToTarget(word) => self.hear(target, client, word),
             Packet::ToSource(told) => {
-                let is_over = matches!(told, Told::Lost(_) | Told::Refused(_));
-                let wants_pause = told == Told::WantsPause;
+                let is_over = matches!(told, ExportEvent::Lost(_) | ExportEvent::Refused(_));
+                let wants_pause = told == ExportEvent::WantsPause;
                 self.step(source, Input::Migration { job, told });
                 if wants_pause {
-                    self.step(source, Input::Migration { job, told: Told::IsNear });
+                    self.step(source, Input::Migration { job, told: ExportEvent::NearlyCaughtUp });
                 }
                 if is_over {
                     self.migrations.links.remove(&client);
@@ -232,20 +232,20 @@ impl World {
         let establish = Command::Establish { client, job, source: id, slots, ranges };
         let answer = self.admin(target, &Admin::Migration(establish));
         match answer {
-            Err(error) => self.carry(client, Packet::ToSource(Told::Refused(error.to_string()))),
+            Err(error) => self.carry(client, Packet::ToSource(ExportEvent::Refused(error.to_string()))),
             Ok(_) => {
-                self.carry(client, Packet::ToTarget(Heard::Ack));
+                self.carry(client, Packet::ToTarget(SourceMessage::Ack));
                 self.step(
                     source,
-                    Input::Migration { job, told: Told::Reached(Stage::Replicating) },
+                    Input::Migration { job, told: ExportEvent::Reached(Stage::Replicating) },
                 );
                 self.carry(client, Packet::Copy);
             }
         }
     }
 
-    fn hear(&mut self, target: usize, client: u64, word: Heard) {
-        let heard = Admin::Migration(Command::Heard { client, word });
+    fn hear(&mut self, target: usize, client: u64, word: SourceMessage) {
+        let heard = Admin::Migration(Command::FromSource { client, message: word });
         if self.admin(target, &heard).is_err() {
             self.note("a target could not apply a migration message".to_owned());
         }
@@ -271,16 +271,16 @@ impl World {
         let ((source, incarnation), job) = (link.source, link.job);
         self.schedule(
             Millis(1),
-            Event::Told { node: source, incarnation, job, told: Told::Lost(gone()) },
+            Event::Told { node: source, incarnation, job, told: ExportEvent::Lost(gone()) },
         );
         let (target, incarnation) = link.target;
         if self.nodes[target].incarnation == incarnation && self.nodes[target].machine.is_some() {
-            self.hear(target, client, Heard::Broken(gone()));
+            self.hear(target, client, SourceMessage::Broken(gone()));
         }
     }
 
     /// Delivers a link's local event, unless its node has restarted since.
-    pub(super) fn told(&mut self, node: usize, incarnation: u64, job: JobId, told: Told) {
+    pub(super) fn told(&mut self, node: usize, incarnation: u64, job: JobId, told: ExportEvent) {
         if self.nodes[node].incarnation == incarnation {
             self.step(node, Input::Migration { job, told });
         }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use redpoll::base::{Millis, NodeId, Rng, Slot, SlotSet};
-use redpoll::cluster::migration::Held;
+use redpoll::cluster::migration::PausedSlots;
 use redpoll::cluster::nodes_conf;
 use redpoll::cluster::{ClusterView, Input, Machine, Settings};
 
@@ -73,7 +73,7 @@ pub struct SimNode {
     pub data: Option<Data>,
     /// Its keys by slot, written by clients or imported. Used only with atomic slot migrations.
     pub keys: BTreeMap<Slot, BTreeSet<u64>>,
-    pub held: Held,
+    pub held: PausedSlots,
 }
 
 /// Counts of the events in a run. Tests check them, because a run without faults proves nothing.
@@ -165,7 +165,7 @@ impl World {
             bus_port: 16379,
             replicas_to_ack: self.keeps_data as u32,
             allow_replica_migration: self.keeps_data == 0,
-            job_patience: Millis(5000),
+            job_timeout: Millis(5000),
             job_pause_max: Millis(2000),
             ..Settings::default()
         };
@@ -190,7 +190,7 @@ impl World {
             primary_seen: START,
             data: None,
             keys: BTreeMap::new(),
-            held: Held::default(),
+            held: PausedSlots::default(),
         });
         self.start(index);
         index
@@ -386,7 +386,7 @@ impl World {
         sim.incarnation += 1;
         sim.machine = Some(machine);
         sim.following = None;
-        sim.held = Held::default();
+        sim.held = PausedSlots::default();
         sim.saved = 0;
         sim.paused_until = Millis::ZERO;
         self.reopen_data(node);

@@ -82,7 +82,7 @@ impl World {
         let replicas: Vec<usize> = self.running();
         for replica in replicas {
             if self.nodes[replica].following == primary {
-                let heard = Admin::HearSetSlot(slot, action.clone());
+                let heard = Admin::ReplicatedSetSlot(slot, action.clone());
                 self.admin(replica, &heard).expect("a replicated SETSLOT never fails");
             }
         }

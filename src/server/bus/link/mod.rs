@@ -14,7 +14,7 @@ use self::queue::SendQueue;
 use crate::base::{JobId, NodeId};
 use crate::cluster::frame::frame_len;
 use crate::cluster::link::LinkId;
-use crate::cluster::migration::Told;
+use crate::cluster::migration::ExportEvent;
 use crate::server::net::{Address, Listener, Stream};
 
 /// The initial size of the read buffer, which grows for longer frames.
@@ -56,7 +56,7 @@ pub(in crate::server) enum Event {
     /// An event from the connection of an atomic slot migration.
     Migration {
         job: JobId,
-        told: Told,
+        told: ExportEvent,
     },
     /// A save of `nodes.conf` has ended. `failure` is the reason if it failed.
     Saved {
