@@ -11,7 +11,7 @@ use crate::state::slowlog::trim_args;
 use crate::state::{ClientShared, Histogram, Server, SlowEntry, WorkerStats};
 
 /// Records the statistics of the commands that one client runs.
-pub struct Account<'a> {
+pub struct CommandRecorder<'a> {
     pub server: &'a Server,
     pub settings: &'a Settings,
     pub stats: &'a WorkerStats,
@@ -23,8 +23,8 @@ pub struct Account<'a> {
 impl Ctx<'_> {
     /// The statistics recorder for the current client.
     #[must_use]
-    pub fn account(&self) -> Account<'_> {
-        Account {
+    pub fn recorder(&self) -> CommandRecorder<'_> {
+        CommandRecorder {
             server: self.server,
             settings: self.settings,
             stats: self.stats,
@@ -34,7 +34,7 @@ impl Ctx<'_> {
     }
 }
 
-impl Account<'_> {
+impl CommandRecorder<'_> {
     /// Records one command that was timed individually.
     pub fn command(&self, command: &Registered, request: RawRequest<'_>, took: Duration) {
         let nanos = took.as_nanos() as u64;
@@ -43,7 +43,7 @@ impl Account<'_> {
             self.log_slow(command, request, nanos);
         }
         if self.is_spike(nanos) {
-            self.note_spike(command.flags.contains(Flags::FAST), nanos);
+            self.record_spike(command.flags.contains(Flags::FAST), nanos);
         }
     }
 
@@ -75,7 +75,7 @@ impl Account<'_> {
     }
 
     #[cold]
-    pub fn note_spike(&self, fast: bool, nanos: u64) {
+    pub fn record_spike(&self, fast: bool, nanos: u64) {
         let event = if fast { "fast-command" } else { "command" };
         self.server.latency.record(event, self.now.as_secs(), nanos / 1_000_000);
     }

@@ -26,7 +26,7 @@ pub struct Blocking<'a> {
     /// When the wait times out; `None` means never.
     pub deadline: Option<Millis>,
     /// The reply on timeout. It is sent at once where blocking is not allowed.
-    pub otherwise: Reply,
+    pub timeout_reply: Reply,
     /// The request to run on wake-up instead of the original one, if the original's meaning depends
     /// on when it was received (`$`).
     pub request: Option<OwnedRequest>,
@@ -52,7 +52,7 @@ impl<'a> Blocking<'a> {
             kind,
             keys,
             deadline,
-            otherwise,
+            timeout_reply: otherwise,
             request: None,
             group: None,
             if_gone: None,
@@ -63,11 +63,11 @@ impl<'a> Blocking<'a> {
 
 /// The owned form of a [`Blocking`], which the handler passes to the engine.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct BlockRequest {
     pub kind: Kind,
     pub names: Vec<Name>,
     pub deadline: Option<Millis>,
-    pub otherwise: Reply,
+    pub timeout_reply: Reply,
     pub request: Option<OwnedRequest>,
     pub group: Option<Box<[u8]>>,
     pub if_gone: Option<CmdError>,
@@ -77,12 +77,12 @@ pub struct Wanted {
 /// Ready keys that have blocked clients, without duplicates, in the order in which they became
 /// ready.
 #[derive(Debug, Default)]
-pub struct Ready {
+pub struct ReadyKeys {
     queue: VecDeque<Name>,
     queued: BTreeSet<Name>,
 }
 
-impl Ready {
+impl ReadyKeys {
     #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -106,7 +106,7 @@ impl Ready {
         Some(name)
     }
 
-    pub fn extend(&mut self, others: Ready) {
+    pub fn extend(&mut self, others: ReadyKeys) {
         others.queue.into_iter().for_each(|name| self.add(name));
     }
 }
@@ -115,16 +115,16 @@ impl Ctx<'_> {
     /// Blocks the client. Where blocking is not allowed, returns the timeout reply at once.
     pub fn block(&mut self, what: Blocking<'_>) -> CmdResult<Reply> {
         if !self.may_block {
-            return Ok(what.otherwise);
+            return Ok(what.timeout_reply);
         }
         let mut seen = BTreeSet::new();
         let new = what.keys.iter().filter(|key| seen.insert(key.bytes));
         let names = new.map(|key| self.name_of(key)).collect();
-        let Blocking { kind, deadline, otherwise, request, group, if_gone, retry_at, .. } = what;
+        let Blocking { kind, deadline, timeout_reply: otherwise, request, group, if_gone, retry_at, .. } = what;
         let group = group.map(Box::from);
-        self.effects.wanted =
-            Some(Wanted { kind, names, deadline, otherwise, request, group, if_gone, retry_at });
-        Ok(Reply::Later)
+        self.effects.block_request =
+            Some(BlockRequest { kind, names, deadline, timeout_reply: otherwise, request, group, if_gone, retry_at });
+        Ok(Reply::Deferred)
     }
 
     /// Whether a woken command must ignore this key because another key woke it.

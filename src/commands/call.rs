@@ -55,9 +55,9 @@ impl Ctx<'_> {
         let mut args = Args::new(request, keys, command);
         let result = (command.run)(self, &mut args);
         if !self.db.incidents.is_empty() {
-            self.settle_incidents();
+            self.report_side_effects();
         }
-        if self.followers.contains(Followers::LOGGED) {
+        if self.observers.contains(Followers::LOGGED) {
             let changed = self.effects.changes != before;
             self.journalize(request, changed);
         }
@@ -76,7 +76,7 @@ impl Ctx<'_> {
 
     /// Reports an executed command to client-side caching and to MONITOR.
     #[inline]
-    pub fn called(
+    pub fn after_call(
         &mut self,
         command: &'static Registered,
         request: RawRequest<'_>,
@@ -88,7 +88,7 @@ impl Ctx<'_> {
 
     /// Adds the commands to propagate for `request` to the journal's current block.
     fn journalize(&mut self, request: RawRequest<'_>, changed: bool) {
-        let instead = self.effects.instead.take();
+        let instead = self.effects.rewritten.take();
         let forced = std::mem::take(&mut self.effects.forced);
         let db = self.client.db;
         match instead {
@@ -106,7 +106,7 @@ impl Ctx<'_> {
     /// those before it.
     #[inline]
     pub fn end_unit(&mut self) {
-        if self.followers.contains(Followers::LOGGED) {
+        if self.observers.contains(Followers::LOGGED) {
             self.effects.journal.end_unit();
         }
     }
@@ -131,10 +131,10 @@ impl Ctx<'_> {
 
 /// The context in which a command runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Within {
+pub enum CallContext {
     /// Top level: the client sent the command directly.
     #[default]
-    Nothing,
+    TopLevel,
     Transaction,
     /// A script, which cannot wait for a deferred reply.
     Script,
@@ -143,7 +143,7 @@ pub enum Within {
 impl Ctx<'_> {
     /// Runs `work`, in which a handler runs nested commands. They cannot block, and their changes
     /// are propagated instead of the handler's request.
-    pub fn enclose<R>(&mut self, within: Within, work: impl FnOnce(&mut Self) -> R) -> R {
+    pub fn run_nested<R>(&mut self, within: CallContext, work: impl FnOnce(&mut Self) -> R) -> R {
         let may_block = std::mem::replace(&mut self.may_block, false);
         let outer = std::mem::replace(&mut self.within, within);
         let result = work(self);
@@ -153,7 +153,7 @@ impl Ctx<'_> {
     }
 
     /// Runs `work` with a separate encoder for `proto`, and returns the captured replies.
-    pub fn write_apart<R>(
+    pub fn capture_replies<R>(
         &mut self,
         proto: Proto,
         work: impl FnOnce(&mut Self) -> R,
@@ -171,7 +171,7 @@ impl Registered {
     /// lock itself, changes the database, or accesses keys that it does not name, as scans and
     /// scripts do. Such a command could lock any slot while other slots are held.
     #[must_use]
-    pub fn takes_all(&self) -> bool {
+    pub fn needs_exclusive_lock(&self) -> bool {
         self.spec.plan.visits_all_slots()
             || self.flags.contains(Flags::SELECTS)
             || self.spec.group == Group::Scripting
@@ -192,7 +192,7 @@ bitflags! {
 }
 
 /// A nested command, with its keys bound to the locks that the outer command holds.
-pub struct Inner<'a> {
+pub struct NestedCommand<'a> {
     pub command: &'static Registered,
     pub request: RawRequest<'a>,
     db: u8,
@@ -200,7 +200,7 @@ pub struct Inner<'a> {
     pub keys: SmallVec<[Key<'a>; 2]>,
 }
 
-impl<'a> Inner<'a> {
+impl<'a> NestedCommand<'a> {
     /// Finds the request's keys in database `db`. Returns `None` if the request needs locks that
     /// are not held. Invalid key arguments are left for the handler to reject.
     #[inline]
@@ -209,17 +209,17 @@ impl<'a> Inner<'a> {
         db: u8,
         command: &'static Registered,
         request: RawRequest<'a>,
-    ) -> Option<Inner<'a>> {
-        if command.takes_all() && !cx.db.is_whole() {
+    ) -> Option<NestedCommand<'a>> {
+        if command.needs_exclusive_lock() && !cx.db.is_whole() {
             return None;
         }
         let mut keys = SmallVec::new();
         let add = |index| cx.db.key_if_locked(db, request.arg(index)).map(|key| keys.push(key));
-        match keys::in_a_row(command, request) {
+        match keys::evenly_spaced(command, request) {
             Some(mut indexes) => indexes.try_for_each(add)?,
             None => keys::in_order(command, request).try_for_each(add)?,
         }
-        Some(Inner { command, request, db, keys })
+        Some(NestedCommand { command, request, db, keys })
     }
 
     /// Runs the admission checks that `gates` selects.
@@ -232,7 +232,7 @@ impl<'a> Inner<'a> {
         }
         let flags = self.command.flags;
         if gates.contains(Gates::STATE) {
-            gates::check_inside(cx, flags)?;
+            gates::check_nested(cx, flags)?;
         }
         if gates.contains(Gates::SLOTS) {
             routing::check(cx, flags, &self.keys)?;
@@ -249,7 +249,7 @@ impl<'a> Inner<'a> {
         let result = self.run(cx, lap);
         cx.effects.calls += 1;
         cx.stats.by_command[self.command.index].calls.add(1);
-        cx.called(self.command, self.request, &self.keys);
+        cx.after_call(self.command, self.request, &self.keys);
         result
     }
 
@@ -269,17 +269,17 @@ impl<'a> Inner<'a> {
             cx.db.select(self.db);
         }
         crate::state::running::record_nested(self.command.index);
-        cx.make_way(self.command.flags);
+        cx.expire_on_local_write(self.command.flags);
         let garbage = cx.db.garbage.len();
         let result = cx.call(self.command, self.request, &self.keys);
         // In a transaction, UNLINK and other fast commands must not wait for a large collection.
-        if cx.within == Within::Script || !self.command.flags.contains(Flags::FAST) {
+        if cx.within == CallContext::Script || !self.command.flags.contains(Flags::FAST) {
             cx.db.limit_garbage(garbage);
         }
-        if cx.effects.wanted.is_none() {
+        if cx.effects.block_request.is_none() {
             let ended = (cx.read_clock)();
             let took = ended.saturating_duration_since(std::mem::replace(lap, ended));
-            cx.account().command(self.command, self.request, took);
+            cx.recorder().command(self.command, self.request, took);
         }
         result
     }

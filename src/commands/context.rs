@@ -19,9 +19,9 @@ use crate::state::waiters::Served;
 use crate::state::watches::Name;
 use crate::state::{Ask, Client, Lane, Request, Server, WorkerStats};
 
-use super::blocking::{Ready, Wanted};
+use super::blocking::{ReadyKeys, BlockRequest};
 use super::follow::Followers;
-use super::{KeptBack, Table, WantedDurable, Within};
+use super::{DeferredMessages, Table, DurabilityRequest, CallContext};
 
 /// A handler's reply. Small replies are values; large ones are streamed into [`Ctx::out`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum Reply {
     /// The handler wrote its reply into [`Ctx::out`].
     Written,
     /// The reply is deferred, and the connection waits for it (see [`Ctx::ask`]).
-    Later,
+    Deferred,
 }
 
 impl Reply {
@@ -52,7 +52,7 @@ impl Reply {
             Reply::NilArray => out.null_array(),
             Reply::EmptyArray => out.array(0),
             Reply::Simple(text) => out.simple(text),
-            Reply::Written | Reply::Later => {}
+            Reply::Written | Reply::Deferred => {}
         }
     }
 }
@@ -65,15 +65,15 @@ pub struct Effects {
     /// The ticket of the deferred reply that the connection waits for; see [`Ctx::ask`].
     pub awaiting: Option<u64>,
     /// The deferred replies that a transaction waits for.
-    pub gaps: Vec<Gap>,
+    pub deferred_positions: Vec<DeferredPosition>,
     /// The last command's reply was suppressed, so its deferred reply is suppressed too.
     pub muted: bool,
     /// The connection must block on keys; see [`Ctx::block`].
-    pub wanted: Option<Wanted>,
+    pub block_request: Option<BlockRequest>,
     /// The connection must wait until its writes are durable; see [`Ctx::wait_durable`].
-    pub wanted_durable: Option<WantedDurable>,
+    pub durability_request: Option<DurabilityRequest>,
     /// Changed keys that have blocked clients, in the order of the changes.
-    pub ready: Ready,
+    pub ready: ReadyKeys,
     /// The blocked clients that were served, with their replies.
     pub served: Vec<Served>,
     /// The commands that the batch propagates to replicas and the AOF.
@@ -84,38 +84,38 @@ pub struct Effects {
     pub forced: bool,
     /// The commands to propagate instead of the running command. `None` propagates the command as
     /// it was sent.
-    pub instead: Option<Vec<OwnedRequest>>,
+    pub rewritten: Option<Vec<OwnedRequest>>,
     /// The ACL users as they will be once the transaction's pending changes are applied.
     pub users: Option<Arc<Users>>,
     /// Changed keys to report to clients that track prefixes (`BCAST` mode).
     pub broadcast: Vec<Changed>,
     /// Messages deferred until the running script ends. With `None`, they are sent at once.
-    pub kept_back: Option<KeptBack>,
+    pub deferred_messages: Option<DeferredMessages>,
     /// Push messages to send to this client after the running command's reply.
     pub pushes: Vec<Arc<Value>>,
     /// The command had no effect and must be retried.
-    pub anew: Option<Anew>,
+    pub retry: Option<Retry>,
     /// The reply is an ASK redirect for keys that were migrated. Their deletion must be durable
     /// before it is sent, or a promoted replica could still serve them.
-    pub sends_after_keys: bool,
+    pub redirected: bool,
     /// The number of commands run for the connection, including those inside a transaction.
     pub calls: u64,
 }
 
 /// The condition under which a command is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Anew {
+pub enum Retry {
     /// Retry with the exclusive lock, because the command needs locks that are not held.
-    Alone,
+    Exclusive,
     /// Retry on a long-script thread.
-    Apart { work: Work },
+    Offload { work: Work },
     /// Retry when this slot reservation has ended.
     After(Claim),
 }
 
 /// A placeholder for a deferred reply inside a reply that has already been written.
 #[derive(Clone, Copy, Debug)]
-pub struct Gap {
+pub struct DeferredPosition {
     pub ticket: u64,
     /// The position in the output at which the reply is inserted.
     pub place: Mark,
@@ -150,15 +150,15 @@ pub struct Ctx<'a> {
     /// Owned by the caller that took the locks, which acts on them after the batch.
     pub effects: &'a mut Effects,
     /// The kinds of observers to notify of changes. Read under the locks, so that none is missed.
-    pub followers: Followers,
+    pub observers: Followers,
     /// The transaction that EXEC runs.
     pub execution: Option<&'a Execution>,
     /// Whether commands may block the connection. False for nested commands.
     pub may_block: bool,
     /// Whether the command may be offloaded to a long-script thread.
-    pub may_leave: bool,
+    pub may_offload: bool,
     /// Whether the running command is at top level, in a transaction or in a script.
-    pub within: Within,
+    pub within: CallContext,
     /// The ready key for which a blocked command is being run again.
     pub woken_by: Option<Name>,
     /// The ticket counter. Tickets distinguish the deferred reply that a connection waits for from
@@ -169,7 +169,7 @@ pub struct Ctx<'a> {
 impl Ctx<'_> {
     /// Whether the command must wait for a slot reservation that covers data other than its keys.
     /// `find` looks for that reservation. Call this before the command has any effect.
-    pub fn is_kept_out(&mut self, find: impl FnOnce(&Claims) -> Option<Claim>) -> bool {
+    pub fn waits_for_reservation(&mut self, find: impl FnOnce(&Claims) -> Option<Claim>) -> bool {
         // The other threads block on the slot locks instead.
         let looks = self.lane < Lane::looking(self.server.identity.worker_threads);
         let claims = self.server.keyspace.gate().claims();
@@ -177,8 +177,8 @@ impl Ctx<'_> {
         if !looks || !claims.are_there() || self.db.is_whole() {
             return false;
         }
-        self.effects.anew = find(claims).map(Anew::After);
-        self.effects.anew.is_some()
+        self.effects.retry = find(claims).map(Retry::After);
+        self.effects.retry.is_some()
     }
 
     /// The maximum length of a string that a command may create. Commands from the primary or the
@@ -196,10 +196,10 @@ impl Ctx<'_> {
     ///
     /// # Errors
     /// In a script, which cannot wait for a deferred reply.
-    pub fn ask(&mut self, request: Request) -> Result<Reply, CmdError> {
+    pub fn post_control_request(&mut self, request: Request) -> Result<Reply, CmdError> {
         match (&request, self.within) {
-            (_, Within::Script) => return Err(CmdError::NotFromScript),
-            (Request::Acl(change), Within::Transaction) => self.foresee(change),
+            (_, CallContext::Script) => return Err(CmdError::NotFromScript),
+            (Request::Acl(change), CallContext::Transaction) => self.apply_pending_acl_change(change),
             _ => {}
         }
         *self.tickets += 1;
@@ -207,6 +207,6 @@ impl Ctx<'_> {
         self.effects.awaiting = Some(ticket);
         let from = Waiting { client: Arc::clone(&self.client.shared), ticket };
         self.server.control.post(Ask { request, from: Some(from) });
-        Ok(Reply::Later)
+        Ok(Reply::Deferred)
     }
 }

@@ -10,7 +10,7 @@ use crate::state::conditions::Condition;
 use crate::state::durability::{Durability, Need};
 
 /// WAITAOF's error if `numlocal` is set and the AOF is disabled.
-pub const NO_FILE: CmdError =
+pub const AOF_DISABLED: CmdError =
     CmdError::text("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
 
 /// The action to take when a durability wait ends.
@@ -22,7 +22,7 @@ pub enum Report {
     /// disks.
     Disks,
     /// Post this request to the control plane, now that the replicas have been informed.
-    Ask(Box<Request>),
+    ControlRequest(Box<Request>),
 }
 
 impl Report {
@@ -30,7 +30,7 @@ impl Report {
     pub fn write(self, out: &mut Encoder, gate: &Durability, reach: Reach) {
         let (applied, on_disk) = gate.replicas_at(reach.offset);
         match self {
-            Report::Ask(_) => out.error(CmdError::FewReplicas.wire()),
+            Report::ControlRequest(_) => out.error(CmdError::FewReplicas.wire()),
             Report::Replicas => out.int(applied as i64),
             Report::Disks => {
                 out.array(2);
@@ -43,7 +43,7 @@ impl Report {
 
 /// A durability wait that a handler passes to the engine.
 #[derive(Debug)]
-pub struct WantedDurable {
+pub struct DurabilityRequest {
     pub need: Need,
     pub deadline: Option<Millis>,
     pub report: Report,
@@ -63,8 +63,8 @@ impl Ctx<'_> {
     ) -> CmdResult<Reply> {
         let gate = &self.server.durability;
         if !self.may_block || gate.is_met(&need) {
-            if let Report::Ask(request) = report {
-                return self.ask(*request);
+            if let Report::ControlRequest(request) = report {
+                return self.post_control_request(*request);
             }
             report.write(self.out, gate, need.reach);
             return Ok(Reply::Written);
@@ -75,7 +75,7 @@ impl Ctx<'_> {
         if need.replicas + need.replica_disks > 0 && !is_still {
             self.server.log.append_if_active(GETACK);
         }
-        self.effects.wanted_durable = Some(WantedDurable { need, deadline, report });
-        Ok(Reply::Later)
+        self.effects.durability_request = Some(DurabilityRequest { need, deadline, report });
+        Ok(Reply::Deferred)
     }
 }

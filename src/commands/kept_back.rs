@@ -32,12 +32,12 @@ enum Message {
 
 /// The pub/sub messages, keyspace events and MONITOR lines that a running script has deferred.
 #[derive(Default)]
-pub struct KeptBack {
+pub struct DeferredMessages {
     messages: Vec<Message>,
     bytes: usize,
 }
 
-impl KeptBack {
+impl DeferredMessages {
     /// Whether a limit has been reached.
     #[must_use]
     pub fn is_full(&self) -> bool {
@@ -54,7 +54,7 @@ impl Ctx<'_> {
     /// Publishes a keyspace event, or defers it while a script runs.
     #[cold]
     pub(super) fn notify(&mut self, name: Name, event: Event) {
-        match &mut self.effects.kept_back {
+        match &mut self.effects.deferred_messages {
             Some(kept) => {
                 let bytes = name.key.len();
                 kept.keep(Message::Event(name, event), bytes);
@@ -66,7 +66,7 @@ impl Ctx<'_> {
     /// Sends a line to MONITOR clients, or defers it while a script runs.
     #[cold]
     pub(super) fn show_line(&mut self, line: Vec<u8>) {
-        match &mut self.effects.kept_back {
+        match &mut self.effects.deferred_messages {
             Some(kept) => {
                 let bytes = line.len();
                 kept.keep(Message::Line(line), bytes);
@@ -77,13 +77,13 @@ impl Ctx<'_> {
 
     /// Defers a published message. Returns false if the caller must deliver it now. `request` is
     /// the command to propagate to replicas.
-    pub(super) fn keep_back(
+    pub(super) fn defer_publish(
         &mut self,
         (channel, message): (&Bytes, &Bytes),
         shard: bool,
         request: Option<RawRequest<'_>>,
     ) -> bool {
-        let Some(kept) = &mut self.effects.kept_back else { return false };
+        let Some(kept) = &mut self.effects.deferred_messages else { return false };
         let (channel, message) = (channel.clone(), message.clone());
         let bytes = channel.len() + message.len();
         let request = request.map(OwnedRequest::from);
@@ -93,9 +93,9 @@ impl Ctx<'_> {
 
     /// Discards the deferred messages because the script restarts. Expiry events are still
     /// published, since the rollback does not undo expirations.
-    pub fn forget_kept_back(&mut self) {
-        self.settle_incidents();
-        let kept = self.effects.kept_back.take().unwrap_or_default();
+    pub fn discard_deferred(&mut self) {
+        self.report_side_effects();
+        let kept = self.effects.deferred_messages.take().unwrap_or_default();
         for message in kept.messages {
             if let Message::Event(name, event @ (Event::EXPIRED | Event::HASH_EXPIRED)) = message {
                 notify(self.server, self.settings, &name, event);
@@ -104,8 +104,8 @@ impl Ctx<'_> {
     }
 
     /// Sends all deferred messages and stops deferring.
-    pub fn tell_kept_back(&mut self) {
-        let kept = self.effects.kept_back.take().unwrap_or_default();
+    pub fn send_deferred(&mut self) {
+        let kept = self.effects.deferred_messages.take().unwrap_or_default();
         for message in kept.messages {
             match message {
                 Message::Event(name, event) => notify(self.server, self.settings, &name, event),

@@ -80,7 +80,7 @@ pub fn in_order(
 /// A fast path for [`in_order`] when the keys are evenly spaced, as they are for nearly all
 /// commands. The request's arity must already be valid.
 #[inline(always)]
-pub fn in_a_row(
+pub fn evenly_spaced(
     command: &Registered,
     request: RawRequest<'_>,
 ) -> Option<impl Iterator<Item = usize> + use<>> {

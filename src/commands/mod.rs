@@ -46,14 +46,14 @@ mod tracking;
 pub mod transactions;
 pub mod zset;
 
-pub use account::Account;
+pub use account::CommandRecorder;
 pub use args::{Args, Once, Token};
-pub use blocking::{Blocking, Ready, Wanted};
-pub use call::{Gates, Inner, Within};
-pub use context::{Anew, Ctx, Effects, Gap, Reply};
-pub use durable::{GETACK, NO_FILE, Report, WantedDurable};
+pub use blocking::{Blocking, ReadyKeys, BlockRequest};
+pub use call::{Gates, NestedCommand, CallContext};
+pub use context::{Retry, Ctx, Effects, DeferredPosition, Reply};
+pub use durable::{GETACK, AOF_DISABLED, Report, DurabilityRequest};
 pub use follow::Followers;
-pub use kept_back::KeptBack;
+pub use kept_back::DeferredMessages;
 pub use limits::limits_of;
 pub use table::{FAMILIES, Family, Registered, Table};
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use smallvec::SmallVec;
 
 use super::connection::describe;
-use super::{Args, Ctx, Inner, Registered, Table, Within, keys};
+use super::{Args, Ctx, NestedCommand, Registered, Table, CallContext, keys};
 use crate::acl::{Access, RequiredPermissions, DatabaseAccess, Denied, User};
 use crate::base::number::parse_i64;
 use crate::resp::RawRequest;
@@ -15,7 +15,7 @@ use crate::state::acl::{AclEntry, Reason};
 use crate::state::{Client, ClientFlags};
 
 /// The command, keys and channels for which a request needs permission.
-pub struct Demand<'a> {
+pub struct AccessRequest<'a> {
     command: &'static Registered,
     request: RawRequest<'a>,
     keys: SmallVec<[(&'a [u8], Access); 8]>,
@@ -25,14 +25,14 @@ pub struct Demand<'a> {
     databases: SmallVec<[u32; 2]>,
 }
 
-impl<'a> Demand<'a> {
+impl<'a> AccessRequest<'a> {
     /// The demand of a request that `client` sends next.
     #[must_use]
     pub fn of(
         command: &'static Registered,
         request: RawRequest<'a>,
         client: &Client,
-    ) -> Demand<'a> {
+    ) -> AccessRequest<'a> {
         let found = if command.has_keys { find_keys(command, request) } else { keys::Found::new() };
         let keys = found.iter().map(|&(index, flags)| (request.arg(index as usize), access(flags)));
         let channels = match command.spec.channels {
@@ -40,7 +40,7 @@ impl<'a> Demand<'a> {
             Channels::First => 1,
             Channels::All | Channels::Patterns => usize::MAX,
         };
-        Demand {
+        AccessRequest {
             command,
             request,
             keys: keys.collect(),
@@ -144,7 +144,7 @@ pub fn check(
 ) -> CmdResult<()> {
     match &client.user {
         Some(user) if client.flags.contains(ClientFlags::LIMITED) => {
-            Demand::of(command, request, client)
+            AccessRequest::of(command, request, client)
                 .check(user)
                 .map_err(|denied| refusal(command, denied))
         }
@@ -189,7 +189,7 @@ impl Ctx<'_> {
     pub fn may_read_all(&self, args: &Args<'_>) -> bool {
         match &self.client.user {
             Some(user) if self.client.flags.contains(ClientFlags::LIMITED) => {
-                let demand = Demand::of(args.command(), args.request(), self.client);
+                let demand = AccessRequest::of(args.command(), args.request(), self.client);
                 user.allows_reading_all(&demand.asked())
             }
             _ => true,
@@ -199,9 +199,9 @@ impl Ctx<'_> {
     /// Records the denial of a request that was allowed when it was queued, and returns the error
     /// that EXEC reports for it.
     #[cold]
-    pub(super) fn denied_by_now(
+    pub(super) fn denied_at_exec(
         &self,
-        inner: &Inner<'_>,
+        inner: &NestedCommand<'_>,
         denied: &CmdError,
         exec: &'static Registered,
     ) -> CmdError {
@@ -213,7 +213,7 @@ impl Ctx<'_> {
             CmdError::NoPermDatabase => "no permission to access the database",
             _ => "no permission to execute the command or subcommand",
         };
-        self.note_denial(inner.command, inner.request, exec);
+        self.log_denial(inner.command, inner.request, exec);
         CmdError::owned(format!(
             "NOPERM ACLs rules changed between the moment the transaction was accumulated and the \
              EXEC call. This command is no longer allowed for the following reason: {reason}"
@@ -223,13 +223,13 @@ impl Ctx<'_> {
     /// Records in the ACL log that the connection's user was denied a request. `by` is the
     /// top-level command that the client sent.
     #[cold]
-    pub fn note_denial(
+    pub fn log_denial(
         &self,
         command: &'static Registered,
         request: RawRequest<'_>,
         by: &'static Registered,
     ) {
-        let demand = Demand::of(command, request, self.client);
+        let demand = AccessRequest::of(command, request, self.client);
         let Some(user) = &self.client.user else { return };
         let Err(denied) = demand.check(user) else { return };
         let reason = match denied {
@@ -244,7 +244,7 @@ impl Ctx<'_> {
 
     /// Records a failed authentication in the ACL log. `command` is the command that attempted it.
     #[cold]
-    pub fn note_failed_login(&self, command: &'static Registered, user: &[u8]) {
+    pub fn log_failed_auth(&self, command: &'static Registered, user: &[u8]) {
         self.client.shared.last_command.store(command.index as u32, Ordering::Relaxed);
         self.note(Reason::Auth, command.spec.name.to_uppercase().as_bytes(), user);
     }
@@ -261,10 +261,10 @@ impl Ctx<'_> {
         counter.fetch_add(1, Ordering::Relaxed);
         let is_queueing = self.client.flags.contains(ClientFlags::MULTI);
         let context = match self.within {
-            Within::Script => "lua",
-            Within::Transaction => "multi",
-            Within::Nothing if is_queueing || self.execution.is_some() => "multi",
-            Within::Nothing => "toplevel",
+            CallContext::Script => "lua",
+            CallContext::Transaction => "multi",
+            CallContext::TopLevel if is_queueing || self.execution.is_some() => "multi",
+            CallContext::TopLevel => "toplevel",
         };
         let entry = AclEntry {
             count: 1,

@@ -73,7 +73,7 @@ impl Ctx<'_> {
 
     /// Tells all tracking clients to flush their caches.
     pub fn invalidate_all(&mut self) {
-        if !self.followers.contains(Followers::TRACKED) {
+        if !self.observers.contains(Followers::TRACKED) {
             return;
         }
         self.server.tracking.clear();
@@ -86,7 +86,7 @@ impl Ctx<'_> {
     }
 
     /// As [`Ctx::invalidate_all`], but does nothing if no client can have a cached key.
-    pub fn invalidate_what_was_read(&mut self) {
+    pub fn invalidate_all_if_tracked(&mut self) {
         if self.server.tracking.totals() != (0, 0, 0) {
             self.invalidate_all();
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::plan::Step;
 use super::requests::Requests;
 use super::worker::Worker;
-use crate::commands::{Account, Registered};
+use crate::commands::{CommandRecorder, Registered};
 use crate::keyspace::Key;
 use crate::resp::OwnedRequest;
 use crate::spec::Flags;
@@ -59,7 +59,7 @@ fn of_transaction(execution: &Execution) -> Traffic {
 /// Records per-slot execution time and traffic. Does nothing outside cluster mode.
 #[inline]
 pub(super) fn write_down_slots(
-    account: &Account<'_>,
+    account: &CommandRecorder<'_>,
     steps: &[Step<'_>],
     keys: &[Key<'_>],
     elapsed: Duration,
@@ -83,7 +83,7 @@ pub(super) fn write_down_slots(
 /// Records the calls of a batch and their duration. The duration of a command whose reply is
 /// deferred is recorded later, when it is known.
 pub(super) fn write_down(
-    account: &Account<'_>,
+    account: &CommandRecorder<'_>,
     steps: &[Step<'_>],
     elapsed: Duration,
     is_answered: bool,
@@ -115,6 +115,6 @@ pub(super) fn write_down(
     if is_answered && account.is_spike(nanos) {
         let fast = steps.iter().filter_map(|step| step.command);
         let fast = fast.map(|command| command.flags).all(|flags| flags.contains(Flags::FAST));
-        account.note_spike(fast, nanos);
+        account.record_spike(fast, nanos);
     }
 }

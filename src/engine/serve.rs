@@ -14,7 +14,7 @@ use super::stage::{self, Caller, Locks};
 use super::worker::Worker;
 use crate::base::Slot;
 use crate::commands::admission::routing;
-use crate::commands::{Ctx, Effects, Inner, Ready, keys, reply_limit};
+use crate::commands::{Ctx, Effects, NestedCommand, ReadyKeys, keys, reply_limit};
 use crate::keyspace::{Claim, Key};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
@@ -66,7 +66,7 @@ pub(super) fn under_locks(cx: &mut Ctx<'_>, clock: &Clock) -> bool {
 
 /// Serves the clients blocked on the `ready` keys, each under separate locks.
 #[cold]
-pub(super) fn apart(worker: &mut Worker, mut ready: Ready) {
+pub(super) fn apart(worker: &mut Worker, mut ready: ReadyKeys) {
     while let Some(name) = ready.take_first() {
         let mut last = None;
         while let Some(waiter) = worker.server.waiters.next(&name, last.as_ref()) {
@@ -75,7 +75,7 @@ pub(super) fn apart(worker: &mut Worker, mut ready: Ready) {
                 debug_assert_ne!(attempt, Attempt::NeedsLocks, "all its slots are locked");
                 (attempt, std::mem::take(&mut cx.effects.ready))
             });
-            let (attempt, found) = found.unwrap_or((Attempt::Over, Ready::default()));
+            let (attempt, found) = found.unwrap_or((Attempt::Over, ReadyKeys::default()));
             last = Some(attempt.leaves_off_at(&worker.server, &name, &waiter.place));
             ready.extend(found);
         }
@@ -179,7 +179,7 @@ fn attempt(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, name: &Name) -> Attempt {
         return Attempt::Nothing;
     }
     let command = cx.table.by_index(call.command).expect("it was entered by its number");
-    let attempt = match Inner::bind(cx, call.db, command, call.request.as_raw()) {
+    let attempt = match NestedCommand::bind(cx, call.db, command, call.request.as_raw()) {
         Some(inner) => run_again(cx, waiter, &call, name, &inner),
         None => Attempt::NeedsLocks,
     };
@@ -195,14 +195,14 @@ fn run_again(
     waiter: &Arc<Waiter>,
     call: &Call,
     name: &Name,
-    inner: &Inner<'_>,
+    inner: &NestedCommand<'_>,
 ) -> Attempt {
     // The handler must see the blocked client, so swap it in for the duration of the call.
     let mut guest = Client::guest(Arc::clone(&waiter.client), call.db, call.proto);
     std::mem::swap(cx.client, &mut guest);
     let before = cx.woken_by.replace(name.clone());
     let outer_pushes = std::mem::take(&mut cx.effects.pushes);
-    let (is_ok, out) = cx.write_apart(call.proto, |cx| {
+    let (is_ok, out) = cx.capture_replies(call.proto, |cx| {
         cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, waiter.client.flags()));
         let result = inner.call_again(cx);
         if let Err(error) = &result {
@@ -214,7 +214,7 @@ fn run_again(
     cx.woken_by = before;
     std::mem::swap(cx.client, &mut guest);
     let pushes = std::mem::replace(&mut cx.effects.pushes, outer_pushes);
-    if let Some(wanted) = cx.effects.wanted.take() {
+    if let Some(wanted) = cx.effects.block_request.take() {
         if waiter.retry.as_ref().zip(wanted.retry_at).is_some_and(|(retry, at)| retry.advance(at)) {
             // The waiter's own thread sets its timer.
             waiter.client.post(Mail::Recheck);

@@ -8,7 +8,7 @@ use arc_swap::{ArcSwap, Cache};
 use super::clock::{self, Clock};
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
-use crate::commands::{Ctx, Effects, Followers, Table, Within};
+use crate::commands::{Ctx, Effects, Followers, Table, CallContext};
 use crate::config::Settings;
 use crate::keyspace::{Claim, Counters, Expiry, Extent, Held, Key, Pass, Place, Wish, Work};
 use crate::resp::Encoder;
@@ -146,11 +146,11 @@ pub(super) fn enter<'a, 'b, R>(
         stats: server.stats.worker(lane),
         rng,
         effects,
-        followers: Followers::empty(),
+        observers: Followers::empty(),
         execution,
         may_block: !is_trusted,
-        may_leave: !is_trusted && stay == Stay::Short && server.long_scripts.are_served(),
-        within: Within::Nothing,
+        may_offload: !is_trusted && stay == Stay::Short && server.long_scripts.are_served(),
+        within: CallContext::TopLevel,
         woken_by: None,
         tickets,
     };
@@ -158,8 +158,8 @@ pub(super) fn enter<'a, 'b, R>(
     take(&mut cx.db, keys);
     let shows_all = is_trusted || cx.client.flags.contains(ClientFlags::IMPORTS);
     cx.db.expiry = expiry(cx.db.expiry, shows_all, conditions);
-    cx.followers = followers(server, settings, is_trusted, conditions);
-    cx.followers.instruct(&mut cx.db, settings);
+    cx.observers = followers(server, settings, is_trusted, conditions);
+    cx.observers.enable_side_effects(&mut cx.db, settings);
     let result = work(&mut cx, keys);
     close(&mut cx);
     Ok(result)
@@ -200,7 +200,7 @@ fn expiry(usual: Expiry, shows_all: bool, conditions: Condition) -> Expiry {
 fn close(cx: &mut Ctx<'_>) {
     // Serving blocked clients can expire keys, and no later command would report that.
     if !cx.db.incidents.is_empty() {
-        cx.settle_incidents();
+        cx.report_side_effects();
         cx.end_unit();
     }
     let Ctx { db, effects, server, stats, client, .. } = cx;

@@ -8,7 +8,7 @@ use super::stage::{Lent, Stay, View};
 use super::{Bailiff, Clock, evict_clients};
 use crate::base::Rng;
 use crate::cluster::ClusterView;
-use crate::commands::{Account, Table};
+use crate::commands::{CommandRecorder, Table};
 use crate::config::Settings;
 use crate::state::conditions::Condition;
 use crate::state::{ClientShared, Server};
@@ -75,10 +75,10 @@ impl Worker {
     }
 
     /// The statistics recorder for a connection's commands, at the current time.
-    pub(super) fn account<'a>(&'a mut self, client: &'a ClientShared) -> Account<'a> {
+    pub(super) fn account<'a>(&'a mut self, client: &'a ClientShared) -> CommandRecorder<'a> {
         let now = self.clock.time().0;
         let (_, Lent { lane, server, settings, .. }) = self.lend();
-        Account { server, settings, stats: server.stats.worker(lane), now, client }
+        CommandRecorder { server, settings, stats: server.stats.worker(lane), now, client }
     }
 
     /// Updates a connection's memory usage, and evicts clients if `maxmemory-clients` is exceeded.

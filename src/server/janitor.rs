@@ -105,7 +105,7 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
         for &slot in lost.by_ref() {
             if is_lost(&view, slot) {
                 Held::in_background(&server.keyspace, 0, |all| {
-                    told += KEYS_PER_SLOT + follow::give_up_slot(server, followers, all, slot);
+                    told += KEYS_PER_SLOT + follow::report_slot_deleted(server, followers, all, slot);
                     tables.push(all.flush_slot(slot));
                 });
                 server.stats.reset_slot(slot);

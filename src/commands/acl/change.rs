@@ -32,7 +32,7 @@ pub const ACL_SETUSER: Command = Command::new(
 fn acl_setuser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let name = args.bytes()?.to_vec();
     let rules = Secrets(args.request().args().skip(3).map(<[u8]>::to_vec).collect());
-    cx.ask(Request::Acl(AclRequest::SetUser { name, rules }))
+    cx.post_control_request(Request::Acl(AclRequest::SetUser { name, rules }))
 }
 
 pub const ACL_DELUSER: Command = Command::new(
@@ -55,7 +55,7 @@ fn acl_deluser(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if names.iter().any(|name| name == DEFAULT_USER) {
         return Err(CmdError::text("ERR The 'default' user cannot be removed"));
     }
-    cx.ask(Request::Acl(AclRequest::DelUser(names)))
+    cx.post_control_request(Request::Acl(AclRequest::DelUser(names)))
 }
 
 pub const ACL_LOAD: Command = Command::new(
@@ -74,7 +74,7 @@ pub const ACL_LOAD: Command = Command::new(
 
 fn acl_load(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     need_file(cx)?;
-    cx.ask(Request::Acl(AclRequest::Load))
+    cx.post_control_request(Request::Acl(AclRequest::Load))
 }
 
 pub const ACL_SAVE: Command = Command::new(
@@ -93,7 +93,7 @@ pub const ACL_SAVE: Command = Command::new(
 
 fn acl_save(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     need_file(cx)?;
-    cx.ask(Request::Acl(AclRequest::Save))
+    cx.post_control_request(Request::Acl(AclRequest::Save))
 }
 
 fn need_file(cx: &Ctx<'_>) -> CmdResult<()> {
@@ -139,5 +139,5 @@ fn acl_genpass(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         ));
     }
     let digits = (bits as usize).div_ceil(4);
-    cx.ask(Request::Acl(AclRequest::GenPass { digits }))
+    cx.post_control_request(Request::Acl(AclRequest::GenPass { digits }))
 }

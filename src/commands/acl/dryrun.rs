@@ -2,7 +2,7 @@
 
 use super::change::FLAGS;
 use crate::acl::Denied;
-use crate::commands::permission::Demand;
+use crate::commands::permission::AccessRequest;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::OwnedRequest;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Group};
@@ -40,7 +40,7 @@ fn acl_dryrun(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if !command.spec.arity.accepts(raw.len()) {
         return Err(CmdError::WrongArity { command: command.spec.name });
     }
-    let demand = Demand::of(command, raw, cx.client);
+    let demand = AccessRequest::of(command, raw, cx.client);
     let Err(denied) = demand.check(user) else { return Ok(Reply::Ok) };
     let object = text(&demand.object(denied));
     let what = match denied {

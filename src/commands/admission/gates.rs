@@ -6,23 +6,23 @@ use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 
 /// An admission check, with the node conditions that activate it.
-struct Gate {
+struct Check {
     /// The check is skipped unless one of these conditions is set.
     on: Condition,
     pass: fn(&Ctx<'_>, Flags) -> CmdResult<()>,
 }
 
 /// The checks, in order of precedence of their errors.
-const GATES: &[Gate] = &[
-    Gate { on: Condition::OUT_OF_MEMORY, pass: check_memory },
-    Gate { on: Condition::SAVE_FAILED, pass: check_last_save },
-    Gate { on: Condition::AOF_FAILS.union(Condition::AOF_BEHIND), pass: check_aof },
-    Gate { on: Condition::FEW_REPLICAS, pass: check_min_replicas },
-    Gate { on: Condition::READ_ONLY, pass: check_read_only },
-    Gate { on: Condition::STALE, pass: check_stale },
-    Gate { on: Condition::LEADERLESS, pass: check_shard_quorum },
-    Gate { on: Condition::LOADING, pass: check_loading },
-    Gate { on: Condition::ASYNC_LOADING, pass: check_async_loading },
+const CHECKS: &[Check] = &[
+    Check { on: Condition::OUT_OF_MEMORY, pass: check_memory },
+    Check { on: Condition::SAVE_FAILED, pass: check_last_save },
+    Check { on: Condition::AOF_FAILS.union(Condition::AOF_BEHIND), pass: check_aof },
+    Check { on: Condition::FEW_REPLICAS, pass: check_min_replicas },
+    Check { on: Condition::READ_ONLY, pass: check_read_only },
+    Check { on: Condition::STALE, pass: check_stale },
+    Check { on: Condition::LEADERLESS, pass: check_shard_quorum },
+    Check { on: Condition::LOADING, pass: check_loading },
+    Check { on: Condition::ASYNC_LOADING, pass: check_async_loading },
 ];
 
 /// Conditions under which some commands wait.
@@ -32,8 +32,8 @@ const PAUSES: Condition =
 /// All conditions that activate a check or a pause.
 const CHECKED_CONDITIONS: Condition = {
     let (mut any, mut at) = (PAUSES, 0);
-    while at < GATES.len() {
-        any = any.union(GATES[at].on);
+    while at < CHECKS.len() {
+        any = any.union(CHECKS[at].on);
         at += 1;
     }
     any
@@ -41,7 +41,7 @@ const CHECKED_CONDITIONS: Condition = {
 
 /// Whether a command with these flags can skip all checks and pauses.
 #[inline]
-pub(super) fn are_open(cx: &Ctx<'_>, flags: Flags) -> bool {
+pub(super) fn can_skip_checks(cx: &Ctx<'_>, flags: Flags) -> bool {
     !cx.conditions.intersects(CHECKED_CONDITIONS) && !flags.contains(Flags::PROTECTED)
 }
 
@@ -54,7 +54,7 @@ pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<
         return Ok(());
     }
     debug_is_enabled(cx, command).map_err(Refusal::Condition)?;
-    for gate in GATES.iter().filter(|gate| cx.conditions.intersects(gate.on)) {
+    for gate in CHECKS.iter().filter(|gate| cx.conditions.intersects(gate.on)) {
         (gate.pass)(cx, flags).map_err(Refusal::Condition)?;
     }
     if is_paused(flags, cx.conditions) { Err(Refusal::Paused) } else { Ok(()) }
@@ -66,18 +66,18 @@ pub(in crate::commands) fn check_declared(cx: &Ctx<'_>, flags: Flags) -> CmdResu
     if cx.client.is_trusted() {
         return Ok(());
     }
-    let mut concerned = GATES.iter().filter(|gate| cx.conditions.intersects(gate.on));
+    let mut concerned = CHECKS.iter().filter(|gate| cx.conditions.intersects(gate.on));
     concerned.try_for_each(|gate| (gate.pass)(cx, flags))
 }
 
 /// Runs the checks for a nested command. The outer command has already waited for any pause. The
 /// checks run in reverse order, so that conditions that affect all commands take precedence over
 /// those that depend on a command's flags.
-pub(in crate::commands) fn check_inside(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
+pub(in crate::commands) fn check_nested(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     if cx.client.is_trusted() {
         return Ok(());
     }
-    let mut concerned = GATES.iter().rev().filter(|gate| cx.conditions.intersects(gate.on));
+    let mut concerned = CHECKS.iter().rev().filter(|gate| cx.conditions.intersects(gate.on));
     concerned.try_for_each(|gate| (gate.pass)(cx, flags))
 }
 

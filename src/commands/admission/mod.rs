@@ -137,7 +137,7 @@ fn is_allowed(
 /// The reason why a request does not run.
 pub enum Refusal {
     /// Another node serves its keys.
-    Elsewhere(CmdError),
+    Redirect(CmdError),
     /// The request is invalid, or the node's state does not allow it.
     Condition(CmdError),
     /// The request must wait, because all commands or all writes are paused.
@@ -146,7 +146,7 @@ pub enum Refusal {
 
 /// A request that awaits admission.
 #[derive(Clone, Copy)]
-pub struct Asked<'a> {
+pub struct AdmissionRequest<'a> {
     pub command: &'static Registered,
     pub request: &'a RawRequest<'a>,
     /// The flags of the command and of all commands that it will run.
@@ -156,18 +156,18 @@ pub struct Asked<'a> {
 /// Checks whether a command may run on this node now. `keys` determine its routing. Call this while
 /// holding their locks.
 #[inline]
-pub fn under_locks(cx: &mut Ctx<'_>, asked: Asked<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
-    if gates::are_open(cx, asked.flags) && routing::is_simply_served(cx, keys) {
+pub fn under_locks(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
+    if gates::can_skip_checks(cx, asked.flags) && routing::is_simply_served(cx, keys) {
         return Ok(());
     }
     examine(cx, asked, keys)
 }
 
 #[cold]
-fn examine(cx: &mut Ctx<'_>, asked: Asked<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
+fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
     let runs_scripts = asked.flags.contains(Flags::NO_MANDATORY_KEYS);
     let flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
-    routing::check(cx, flags, keys).map_err(Refusal::Elsewhere)?;
+    routing::check(cx, flags, keys).map_err(Refusal::Redirect)?;
     gates::check(cx, asked.command, flags)?;
     if cx.conditions.contains(Condition::SLOTS_HELD) && is_paused(cx, flags, keys) {
         return Err(Refusal::Paused);
@@ -177,7 +177,7 @@ fn examine(cx: &mut Ctx<'_>, asked: Asked<'_>, keys: &[Key<'_>]) -> Result<(), R
 
 /// A request's flags, including the flags that its scripts declare. For EXEC they are read now,
 /// since a function may have been replaced after it was queued.
-fn flags_with_scripts(cx: &Ctx<'_>, asked: Asked<'_>) -> Flags {
+fn flags_with_scripts(cx: &Ctx<'_>, asked: AdmissionRequest<'_>) -> Flags {
     let of = |command, request| scripting::flags::of_request(cx.server, command, request);
     let own = of(asked.command, *asked.request);
     let execution = cx.execution.filter(|_| asked.command.spec.plan == Plan::Transaction);
@@ -215,7 +215,7 @@ pub fn add_keys<'a, A>(
     if !command.has_keys {
         return;
     }
-    if let Some(indexes) = keys::in_a_row(command, request) {
+    if let Some(indexes) = keys::evenly_spaced(command, request) {
         for index in indexes {
             add_key(request.arg(index), keyspace, keys);
         }

@@ -47,7 +47,7 @@ fn decide_slowly(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<
     let slots = keys.iter().map(|key| key.slot);
     let db = &mut cx.db;
     decide(view, slots, facts(flags), client, || key_facts(db, keys)).map_err(|refusal| {
-        cx.effects.sends_after_keys = matches!(refusal, Refusal::Ask { .. });
+        cx.effects.redirected = matches!(refusal, Refusal::Ask { .. });
         CmdError::owned(refusal.to_string())
     })
 }

@@ -30,7 +30,7 @@ pub const CLUSTER_COUNTKEYSINSLOT: Command = Command::new(
 fn cluster_countkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     enabled(cx)?;
     let slot = slot(args.int()?).ok_or(CmdError::text("ERR Invalid slot"))?;
-    if is_kept_out(cx, slot) {
+    if waits_for_reservation(cx, slot) {
         return Ok(Reply::Written);
     }
     Ok(Reply::Int(cx.db.all_slots(args.plan())?.slot_len(slot) as i64))
@@ -59,7 +59,7 @@ fn cluster_getkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
     let (Some(slot), Ok(count)) = (slot(number), usize::try_from(count)) else {
         return Err(CmdError::text("ERR Invalid slot or number of keys"));
     };
-    if is_kept_out(cx, slot) {
+    if waits_for_reservation(cx, slot) {
         return Ok(Reply::Written);
     }
     let begun = cx.out.begin_deferred();
@@ -145,8 +145,8 @@ fn cluster_keyslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 /// Whether a long script has reserved the slot. If so, the command is retried when the script ends.
-pub(super) fn is_kept_out(cx: &mut Ctx<'_>, slot: Slot) -> bool {
-    cx.is_kept_out(|claims| claims.on(std::iter::once(Place { db: 0, slot })))
+pub(super) fn waits_for_reservation(cx: &mut Ctx<'_>, slot: Slot) -> bool {
+    cx.waits_for_reservation(|claims| claims.on(std::iter::once(Place { db: 0, slot })))
 }
 
 fn slot(number: i64) -> Option<Slot> {

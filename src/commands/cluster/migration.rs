@@ -238,7 +238,7 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, words: &[&[u8]]) -> CmdResult<Reply> 
     // A source's buffers hold whole values: they do not count for `maxmemory-clients`.
     cx.server.clients.disown(&cx.client.shared);
     let client = cx.client.shared.id;
-    cx.ask(request(Wanted::Establish { client, job, source, slots, ranges }))
+    cx.post_control_request(request(Wanted::Establish { client, job, source, slots, ranges }))
 }
 
 /// Empties the slots that another node owns and that this node is not importing, so that stale keys
@@ -255,7 +255,7 @@ fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>
     let mut all = cx.db.all_slots(plan)?;
     for slot in slots.filter(is_foreign) {
         if all.slot_len(slot) > 0 {
-            follow::give_up_slot(cx.server, followers, &all, slot);
+            follow::report_slot_deleted(cx.server, followers, &all, slot);
             drop(all.flush_slot(slot));
         }
     }
@@ -297,7 +297,7 @@ fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<R
             return Ok(Reply::Written);
         }
     }
-    let report = Report::Ask(Box::new(request(Wanted::FromSource { client, message: word })));
+    let report = Report::ControlRequest(Box::new(request(Wanted::FromSource { client, message: word })));
     cx.wait_durable(need, None, report)
 }
 
@@ -330,7 +330,7 @@ fn on_primary_notice(cx: &mut Ctx<'_>, word: &[u8], more: &[&[u8]]) -> CmdResult
         (_, Some(b"success")) => ImportEvent::Finish { job, stage: Stage::Success },
         _ => ImportEvent::Finish { job, stage: Stage::Failed },
     };
-    cx.ask(request(Wanted::Replicated(record)))
+    cx.post_control_request(request(Wanted::Replicated(record)))
 }
 
 fn request(wanted: Wanted) -> Request {

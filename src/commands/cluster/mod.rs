@@ -17,7 +17,7 @@ use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::Request;
 use crate::state::control::LocalFacts;
 
-pub use moves::{hear_of_moves, tell_of_moves, track_slot_import};
+pub use moves::{apply_slot_states, propagate_open_slots, track_slot_import};
 
 pub const COMMANDS: &[&Command] = &[
     &session::ASKING,
@@ -195,7 +195,7 @@ fn forward(
     enabled(cx)?;
     let command = read(&rest(args)?).map_err(refused)?;
     let facts = local_facts(cx, 0);
-    cx.ask(Request::Cluster { command, facts })
+    cx.post_control_request(Request::Cluster { command, facts })
 }
 
 /// The arguments that are left.

@@ -36,7 +36,7 @@ pub(super) fn take_timeout(words: &mut Vec<&[u8]>) -> CmdResult<Option<Millis>> 
 }
 
 /// Handles a SETSLOT from the primary, which waits until this replica has recorded it.
-pub(super) fn hear(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> {
+pub(super) fn on_replicated_set_slot(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> {
     let is_file = cx.server.conditions.load().contains(Condition::LOADING);
     if is_file || cx.server.cluster.is_none() {
         return Ok(Reply::Ok); // A SETSLOT in the AOF is obsolete.
@@ -47,12 +47,12 @@ pub(super) fn hear(cx: &mut Ctx<'_>, mut words: Vec<&[u8]>) -> CmdResult<Reply> 
     };
     let command = Admin::ReplicatedSetSlot(slot, action);
     let facts = local_facts(cx, 0);
-    cx.ask(Request::Cluster { command, facts })
+    cx.post_control_request(Request::Cluster { command, facts })
 }
 
 /// The number of online replicas that support a replicated SETSLOT. Redis before 7.2 would report
 /// an error in the replication stream.
-pub(super) fn listeners(server: &Server, view: &ClusterView) -> usize {
+pub(super) fn setslot_replicas(server: &Server, view: &ClusterView) -> usize {
     let role = server.replication.lock();
     let online = role.replicas.values().filter(|replica| replica.phase == Phase::Online).count();
     online.min(view.setslot_replicas)
@@ -60,7 +60,7 @@ pub(super) fn listeners(server: &Server, view: &ClusterView) -> usize {
 
 /// Propagates a SETSLOT to the replicas before it is applied. Returns its position in the
 /// replication log.
-pub(super) fn tell(cx: &Ctx<'_>, slot: Slot, action: &SetSlot) -> CmdResult<Reach> {
+pub(super) fn propagate_set_slot(cx: &Ctx<'_>, slot: Slot, action: &SetSlot) -> CmdResult<Reach> {
     if cx.server.conditions.load().contains(Condition::HANDOVER) {
         return Err(CmdError::text("TRYAGAIN A manual failover to a replica is in progress"));
     }
@@ -75,7 +75,7 @@ fn append(server: &Server, slot: Slot, action: &SetSlot) -> Reach {
 
 /// Propagates the state of all migrating and importing slots, which a new replica does not know
 /// yet.
-pub fn tell_of_moves(server: &Server) {
+pub fn propagate_open_slots(server: &Server) {
     let Some(view) = server.cluster.as_ref().map(|view| view.load_full()) else { return };
     let is_replica = view.my_primary.is_some() || server.replication.lock().upstream.is_some();
     if is_replica || server.conditions.load().contains(Condition::HANDOVER) {
@@ -88,7 +88,7 @@ pub fn tell_of_moves(server: &Server) {
 
 /// Applies the slot states in a full sync from Valkey: `<slot>><node>,` for each migrating slot and
 /// `<slot><<node>,` for each importing one.
-pub fn hear_of_moves(server: &Server, states: &[u8]) {
+pub fn apply_slot_states(server: &Server, states: &[u8]) {
     let known = server.cluster.is_some();
     for (slot, action) in read_states(states).filter(|_| known) {
         let facts = LocalFacts { keys_in_slot: 0, is_empty: false };

@@ -65,7 +65,7 @@ fn clusterscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(MISMATCH);
     }
     routing::check_slot(cx, Flags::READONLY, slot)?;
-    if cx.is_kept_out(Claims::first) {
+    if cx.waits_for_reservation(Claims::first) {
         return Ok(Reply::Written);
     }
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;

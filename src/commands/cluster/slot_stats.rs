@@ -56,7 +56,7 @@ type SlotMetrics = (Slot, [u64; METRICS.len()]);
 
 fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     enabled(cx)?;
-    if cx.is_kept_out(Claims::first) {
+    if cx.waits_for_reservation(Claims::first) {
         return Ok(Reply::Written);
     }
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::keys::is_kept_out;
-use super::moves::{hear, listeners, take_timeout, tell};
+use super::keys::waits_for_reservation;
+use super::moves::{on_replicated_set_slot, setslot_replicas, take_timeout, propagate_set_slot};
 use super::{enabled, forward, local_facts, refused, rest};
 use crate::base::Millis;
 use crate::cluster::Admin;
@@ -150,7 +150,7 @@ pub const CLUSTER_SETSLOT: Command = Command::new(
 
 fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if cx.client.flags.contains(ClientFlags::PRIMARY) {
-        return hear(cx, rest(args)?);
+        return on_replicated_set_slot(cx, rest(args)?);
     }
     enabled(cx)?;
     let mut words = rest(args)?;
@@ -158,7 +158,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let Admin::SetSlot(slot, action) = Admin::set_slot(&words).map_err(refused)? else {
         return Err(CmdError::Syntax);
     };
-    if is_kept_out(cx, slot) {
+    if waits_for_reservation(cx, slot) {
         return Ok(Reply::Written);
     }
     let view = Arc::clone(cx.view.ok_or(CmdError::ClusterDisabled)?);
@@ -166,8 +166,8 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let keys = cx.db.all_slots(args.plan())?.slot_len(slot) as u64;
     let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
     let notice = propagation(&view, slot, change);
-    let listeners = if notice == SetSlotPropagation::None { 0 } else { listeners(cx.server, &view) };
-    let told = if listeners > 0 { Some(tell(cx, slot, &action)?) } else { None };
+    let listeners = if notice == SetSlotPropagation::None { 0 } else { setslot_replicas(cx.server, &view) };
+    let told = if listeners > 0 { Some(propagate_set_slot(cx, slot, &action)?) } else { None };
     let command = Admin::SetSlot(slot, action);
     let facts = local_facts(cx, keys);
     let request = Request::Cluster { command, facts };
@@ -175,10 +175,10 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let promised = cx.settings.min_replicas_to_ack as usize;
     let replicas = listeners.max(promised);
     if notice != SetSlotPropagation::First || replicas == 0 {
-        return cx.ask(request);
+        return cx.post_control_request(request);
     }
     let reach = told.unwrap_or_else(|| Reach::in_log(cx.server.log.end()));
     let need = Need { reach, replicas, is_kept: promised > 0, ..Need::default() };
     let deadline = patience.map(|patience| Millis(cx.now.0.saturating_add(patience.0)));
-    cx.wait_durable(need, deadline, Report::Ask(Box::new(request)))
+    cx.wait_durable(need, deadline, Report::ControlRequest(Box::new(request)))
 }

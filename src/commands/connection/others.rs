@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::describe::describe;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
-use crate::commands::{Args, Command, Ctx, Reply, Within};
+use crate::commands::{Args, Command, Ctx, Reply, CallContext};
 use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::control::{Pause, Waiting};
@@ -289,10 +289,10 @@ fn kill(cx: &mut Ctx<'_>, mut victims: Vec<Arc<ClientShared>>, reply: Value) -> 
     cx.server.kill(&victims, Some(waiting), reply);
     // The rest of a transaction runs before the victims are closed.
     let subscribes = |victim: &Arc<ClientShared>| victim.flags().contains(ClientFlags::SUBSCRIBED);
-    if cx.within == Within::Transaction && victims.iter().any(subscribes) {
+    if cx.within == CallContext::Transaction && victims.iter().any(subscribes) {
         cx.server.pubsub.drop_killed();
     }
-    Reply::Later
+    Reply::Deferred
 }
 
 pub const CLIENT_PAUSE: Command = Command::new(
@@ -332,7 +332,7 @@ fn client_pause(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         .ok_or(CmdError::text("ERR timeout is not an integer or out of range"))?;
     let millis = u64::try_from(millis).map_err(|_| CmdError::text("ERR timeout is negative"))?;
     let until = Millis(cx.now.0.saturating_add(millis));
-    cx.ask(Request::Pause(Some(Pause { until, writes_only })))
+    cx.post_control_request(Request::Pause(Some(Pause { until, writes_only })))
 }
 
 pub const CLIENT_UNPAUSE: Command = Command::new(
@@ -350,7 +350,7 @@ pub const CLIENT_UNPAUSE: Command = Command::new(
 );
 
 fn client_unpause(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    cx.ask(Request::Pause(None))
+    cx.post_control_request(Request::Pause(None))
 }
 
 pub const CLIENT_UNBLOCK: Command = Command::new(

@@ -41,7 +41,7 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let message = args.bytes()?;
     if cx.client.flags.contains(ClientFlags::PRIMARY) && Record::is_one(message) {
-        take_record(cx, message);
+        apply_membership_entry(cx, message);
     }
     cx.out.bulk(message);
     Ok(Reply::Written)
@@ -50,7 +50,7 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// Applies a membership entry from the replication stream, which names the shard's leader and
 /// members.
 #[cold]
-fn take_record(cx: &Ctx<'_>, message: &[u8]) {
+fn apply_membership_entry(cx: &Ctx<'_>, message: &[u8]) {
     match std::str::from_utf8(message).ok().and_then(|text| text.parse().ok()) {
         Some(record) => drop(cx.server.with_member(|member, _| member.take(record))),
         None => tracing::warn!("cannot parse a shard membership entry: written by a later version"),
@@ -119,7 +119,7 @@ fn auth(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn authenticate(cx: &mut Ctx<'_>, args: &Args<'_>, name: &[u8], password: &[u8]) -> CmdResult<()> {
     let users = cx.users();
     let Some(user) = users.get(name).filter(|user| user.accepts(password)) else {
-        cx.note_failed_login(args.command(), name);
+        cx.log_failed_auth(args.command(), name);
         return Err(CmdError::WrongPass);
     };
     cx.client.authenticated = true;

@@ -62,7 +62,7 @@ impl Followers {
 
     /// Makes the keyspace report key creations and misses if those events are enabled.
     #[inline]
-    pub fn instruct(self, db: &mut Held<'_>, settings: &Settings) {
+    pub fn enable_side_effects(self, db: &mut Held<'_>, settings: &Settings) {
         if self.contains(Followers::NOTIFIED) {
             db.tell_created = settings.notify_keyspace_events.contains(EventClass::NEW);
             db.tell_missed = settings.notify_keyspace_events.contains(EventClass::KEY_MISS);
@@ -72,7 +72,7 @@ impl Followers {
     /// Notifies WATCH and keyspace event subscribers of one change. Returns whether a client is
     /// blocked on the key.
     #[must_use]
-    pub fn tell(self, server: &Server, settings: &Settings, name: &Name, event: Event) -> bool {
+    pub fn notify(self, server: &Server, settings: &Settings, name: &Name, event: Event) -> bool {
         if self.contains(Followers::WATCHED) {
             server.watches.touch(name.db, &name.key);
         }
@@ -96,26 +96,26 @@ impl Ctx<'_> {
     #[inline]
     pub fn changed_by(&mut self, key: &Key<'_>, event: Event, count: usize) {
         self.effects.changes += count as u64;
-        if self.followers.intersects(Followers::BY_KEY) {
-            self.follow(key, event);
+        if self.observers.intersects(Followers::BY_KEY) {
+            self.report_change(key, event);
         }
     }
 
     /// Reports a change to a key's metadata, such as a stream's consumer groups. The command is
     /// propagated, and `event` is published. WATCH and blocked clients are not notified.
     #[inline]
-    pub fn noted(&mut self, key: &Key<'_>, event: Option<Event>) {
-        self.noted_by(key, event, 1);
+    pub fn metadata_changed(&mut self, key: &Key<'_>, event: Option<Event>) {
+        self.metadata_changed_by(key, event, 1);
     }
 
     /// As [`Ctx::noted`], with a `count` as in [`Ctx::changed_by`].
     #[inline]
-    pub fn noted_by(&mut self, key: &Key<'_>, event: Option<Event>, count: usize) {
+    pub fn metadata_changed_by(&mut self, key: &Key<'_>, event: Option<Event>, count: usize) {
         self.effects.changes += count as u64;
-        if self.followers.contains(Followers::NOTIFIED)
+        if self.observers.contains(Followers::NOTIFIED)
             && let Some(event) = event
         {
-            self.settle_incidents();
+            self.report_side_effects();
             let name = self.name_of(key);
             self.notify(name, event);
         }
@@ -124,7 +124,7 @@ impl Ctx<'_> {
     /// Marks a key as ready, so that the clients blocked on it check it again.
     pub fn wake(&mut self, key: &Key<'_>) {
         let name = self.name_of(key);
-        if self.followers.contains(Followers::AWAITED) && self.server.waiters.awaits(&name) {
+        if self.observers.contains(Followers::AWAITED) && self.server.waiters.awaits(&name) {
             self.effects.ready.add(name);
         }
     }
@@ -133,8 +133,8 @@ impl Ctx<'_> {
     /// adds one command.
     #[inline]
     pub fn propagate(&mut self, args: &[&[u8]]) {
-        if self.followers.contains(Followers::LOGGED) {
-            self.effects.instead.get_or_insert_default().push(OwnedRequest::from_args(args));
+        if self.observers.contains(Followers::LOGGED) {
+            self.effects.rewritten.get_or_insert_default().push(OwnedRequest::from_args(args));
         }
     }
 
@@ -158,8 +158,8 @@ impl Ctx<'_> {
     /// Otherwise the write would have a different effect when the AOF is loaded. Reads leave the
     /// deletion to the primary.
     #[inline]
-    pub fn make_way(&mut self, flags: Flags) {
-        if self.followers.contains(Followers::OWN_EXPIRY) {
+    pub fn expire_on_local_write(&mut self, flags: Flags) {
+        if self.observers.contains(Followers::OWN_EXPIRY) {
             self.db.removes_expired = flags.contains(Flags::WRITE);
         }
     }
@@ -167,8 +167,8 @@ impl Ctx<'_> {
     /// Suppresses the propagation of the command.
     #[inline]
     pub fn propagate_nothing(&mut self) {
-        if self.followers.contains(Followers::LOGGED) {
-            self.effects.instead.get_or_insert_default();
+        if self.observers.contains(Followers::LOGGED) {
+            self.effects.rewritten.get_or_insert_default();
         }
     }
 
@@ -178,30 +178,30 @@ impl Ctx<'_> {
     }
 
     #[cold]
-    fn follow(&mut self, key: &Key<'_>, event: Event) {
-        self.settle_incidents();
+    fn report_change(&mut self, key: &Key<'_>, event: Event) {
+        self.report_side_effects();
         let name = self.name_of(key);
-        if self.followers.contains(Followers::OWN_EXPIRY) {
+        if self.observers.contains(Followers::OWN_EXPIRY) {
             let own = &self.server.own_expiries;
             match self.db.expiry_of(key) {
                 Some(at) => own.note(name.clone(), at),
                 None => own.forget(&name),
             }
         }
-        self.tell(name, event, self.client.shared.id);
+        self.notify_observers(name, event, self.client.shared.id);
     }
 
     /// Notifies all observers of one change. `by` is the ID of the client that caused it.
-    fn tell(&mut self, name: Name, event: Event, by: u64) {
-        if self.followers.contains(Followers::TRACKED) {
+    fn notify_observers(&mut self, name: Name, event: Event, by: u64) {
+        if self.observers.contains(Followers::TRACKED) {
             self.invalidate(&name.key, by);
         }
-        let mut others = self.followers;
-        if others.contains(Followers::NOTIFIED) && self.effects.kept_back.is_some() {
+        let mut others = self.observers;
+        if others.contains(Followers::NOTIFIED) && self.effects.deferred_messages.is_some() {
             others.remove(Followers::NOTIFIED);
             self.notify(name.clone(), event);
         }
-        if others.tell(self.server, self.settings, &name, event) {
+        if others.notify(self.server, self.settings, &name, event) {
             self.effects.ready.add(name);
         }
     }
@@ -209,27 +209,27 @@ impl Ctx<'_> {
     /// Reports the side effects of lookups and insertions since the last call: expirations, key
     /// creations and misses.
     #[cold]
-    pub fn settle_incidents(&mut self) {
+    pub fn report_side_effects(&mut self) {
         for incident in std::mem::take(&mut self.db.incidents) {
             let name = Name { db: incident.place.db, key: incident.key };
             match incident.kind {
                 IncidentKind::Expired => {
-                    if self.followers.contains(Followers::LOGGED) {
+                    if self.observers.contains(Followers::LOGGED) {
                         let verb = removal_verb(self.settings, Event::EXPIRED);
                         self.effects.journal.add(name.db, [verb, &*name.key].into_iter());
                     }
-                    self.tell(name, Event::EXPIRED, NOBODY);
+                    self.notify_observers(name, Event::EXPIRED, NOBODY);
                 }
                 IncidentKind::ElementsExpired(fields) => {
-                    if self.followers.contains(Followers::LOGGED) {
+                    if self.observers.contains(Followers::LOGGED) {
                         let head: [&[u8]; 2] = [b"HDEL", &name.key];
                         let args: Vec<&[u8]> =
                             head.into_iter().chain(fields.iter().map(|field| &**field)).collect();
                         self.effects.journal.add(name.db, args.into_iter());
                     }
-                    self.tell(name, Event::HASH_EXPIRED, NOBODY);
+                    self.notify_observers(name, Event::HASH_EXPIRED, NOBODY);
                 }
-                IncidentKind::Emptied => self.tell(name, Event::DEL, NOBODY),
+                IncidentKind::Emptied => self.notify_observers(name, Event::DEL, NOBODY),
                 IncidentKind::Created => self.notify(name, Event::NEW),
                 IncidentKind::Missed => self.notify(name, Event::MISSED),
             }
@@ -238,7 +238,7 @@ impl Ctx<'_> {
 
     /// Reports that a whole database is about to be flushed or swapped.
     pub fn changing_all(&mut self, db: u8) {
-        if self.followers.contains(Followers::WATCHED) {
+        if self.observers.contains(Followers::WATCHED) {
             for name in self.server.watches.names(db) {
                 let key = self.db.key_in(db, &name);
                 if self.db.peek(&key).is_some() {
@@ -246,7 +246,7 @@ impl Ctx<'_> {
                 }
             }
         }
-        if self.followers.contains(Followers::AWAITED) {
+        if self.observers.contains(Followers::AWAITED) {
             self.server.waiters.names(db).into_iter().for_each(|name| self.effects.ready.add(name));
         }
     }
@@ -285,7 +285,7 @@ fn report_slot_key_deleted(server: &Server, followers: Followers, place: Place, 
 
 /// Reports the deletion of all keys in a slot. Returns their number, or 0 if no observer needed
 /// them. Call this with the exclusive lock.
-pub fn give_up_slot(
+pub fn report_slot_deleted(
     server: &Server,
     followers: Followers,
     all: &AllSlots<'_, '_>,
@@ -340,7 +340,7 @@ fn report_background_change(
     if followers.contains(Followers::TRACKED) {
         tracking::invalidate(server, key);
     }
-    if followers.tell(server, settings, &name, event) {
+    if followers.notify(server, settings, &name, event) {
         // A deleted key has no data to serve, but clients blocked on a consumer group get an error.
         server.waiters.groups(&name).iter().for_each(|waiter| waiter.client.post(Mail::Recheck));
     }

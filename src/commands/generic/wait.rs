@@ -2,7 +2,7 @@
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
-use crate::commands::{Args, Command, Ctx, NO_FILE, Reply, Report};
+use crate::commands::{Args, Command, Ctx, AOF_DISABLED, Reply, Report};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Group};
 use crate::state::durability::Need;
 
@@ -72,7 +72,7 @@ fn waitaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let replica_disks = replica_disks.ok_or(CmdError::NotPositive)?;
     let deadline = deadline(cx, args)?;
     if on_disk && !cx.settings.appendonly {
-        return Err(NO_FILE);
+        return Err(AOF_DISABLED);
     }
     let need = Need { reach: cx.client.logged_to, on_disk, replica_disks, ..Need::default() };
     cx.wait_durable(need, deadline, Report::Disks)

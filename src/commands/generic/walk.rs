@@ -30,7 +30,7 @@ pub const KEYS: Command = Command::new(
 );
 
 fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.is_kept_out(Claims::first) {
+    if cx.waits_for_reservation(Claims::first) {
         return Ok(Reply::Written);
     }
     let pattern = args.bytes()?;
@@ -73,7 +73,7 @@ pub const SCAN: Command = Command::new(
 );
 
 fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.is_kept_out(Claims::first) {
+    if cx.waits_for_reservation(Claims::first) {
         return Ok(Reply::Written);
     }
     let cursor = read_cursor(args.bytes()?)?;
@@ -108,7 +108,7 @@ pub const RANDOMKEY: Command = Command::new(
 );
 
 fn randomkey(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.is_kept_out(Claims::first) {
+    if cx.waits_for_reservation(Claims::first) {
         return Ok(Reply::Written);
     }
     let server = cx.server;

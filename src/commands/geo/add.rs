@@ -72,7 +72,7 @@ fn geoadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let all = elements.iter().copied().map(Ok);
     let Changes { added, changed } = add(cx, &key, condition, all)?;
-    if changed > 0 && cx.followers.contains(Followers::LOGGED) {
+    if changed > 0 && cx.observers.contains(Followers::LOGGED) {
         propagate(cx, args, options, &elements)?;
     }
     Ok(Reply::Int(if count_changes { changed as i64 } else { added }))

@@ -60,9 +60,9 @@ fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Repl
     // Replica-local writes only go to the AOF, which does not need messages. In a cluster, the bus
     // delivers messages instead of replication.
     let is_propagated = cx.view.is_none() && !cx.server.log.is_aside();
-    let is_logged = is_propagated && cx.followers.contains(Followers::LOGGED);
+    let is_logged = is_propagated && cx.observers.contains(Followers::LOGGED);
     let request = is_logged.then(|| args.request());
-    if cx.keep_back((&channel, &message), shard, request) {
+    if cx.defer_publish((&channel, &message), shard, request) {
         return Ok(Reply::Int(count(cx, &channel, &message, shard) as i64));
     }
     if is_propagated {

@@ -57,7 +57,7 @@ fn failover(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         ));
     }
     if args.take_word("GIVE-UP-DATA") {
-        return cx.ask(Request::GiveUpData);
+        return cx.post_control_request(Request::GiveUpData);
     }
     let options = options(args)?;
     let role = cx.server.replication.lock();
@@ -66,14 +66,14 @@ fn failover(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::text("ERR No failover in progress."));
         }
         drop(role);
-        return cx.ask(Request::Replication(ReplicationRequest::HandOver(HandOver::Abort)));
+        return cx.post_control_request(Request::Replication(ReplicationRequest::HandOver(HandOver::Abort)));
     }
     check(&role, &options)?;
     drop(role);
     let timeout = options.timeout.map(|millis| Millis(millis as u64));
     let (target, force) = (options.target, options.force);
     let start = HandOver::Start { target, timeout, force };
-    cx.ask(Request::Replication(ReplicationRequest::HandOver(start)))
+    cx.post_control_request(Request::Replication(ReplicationRequest::HandOver(start)))
 }
 
 fn options(args: &mut Args<'_>) -> CmdResult<Options> {

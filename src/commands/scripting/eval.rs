@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sha1::{Digest, Sha1};
 
-use super::run::{Program, Words, run};
+use super::run::{Program, ScriptArgs, run};
 use crate::base::same_bytes;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::RawRequest;
@@ -138,13 +138,13 @@ pub(super) fn parse_sha(text: &[u8]) -> Option<Sha> {
 
 fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let text = args.bytes()?;
-    let words = Words::read(args, CmdError::NotInteger)?;
+    let words = ScriptArgs::read(args, CmdError::NotInteger)?;
     let sha = digest(text);
     let (server, lane) = (cx.server, cx.lane);
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
     let known = match server.scripts.find(&sha, cx.now) {
         Some(known) => Ok(known),
-        None => learn(cx, &mut lease.interpreter, sha, text, false),
+        None => compile_and_cache(cx, &mut lease.interpreter, sha, text, false),
     };
     let result = known
         .and_then(|known| run_script(cx, args, &mut lease.interpreter, &known, &words, only_reads));
@@ -160,7 +160,7 @@ pub fn is_quick(server: &Server, request: RawRequest<'_>) -> bool {
 
 fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let Ok(text) = <&[u8; SHA_DIGITS]>::try_from(args.bytes()?) else { return Err(UNKNOWN) };
-    let words = Words::read(args, CmdError::NotInteger)?;
+    let words = ScriptArgs::read(args, CmdError::NotInteger)?;
     let (server, lane) = (cx.server, cx.lane);
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
     let latest = lease.latest.as_ref();
@@ -177,7 +177,7 @@ fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResu
 }
 
 /// Compiles a new script, and adds it to the script cache if that succeeds.
-pub(super) fn learn(
+pub(super) fn compile_and_cache(
     cx: &Ctx<'_>,
     interpreter: &mut Interpreter,
     sha: Sha,
@@ -196,11 +196,11 @@ fn run_script(
     args: &Args<'_>,
     interpreter: &mut Interpreter,
     known: &KnownScript,
-    words: &Words<'_>,
+    words: &ScriptArgs<'_>,
     only_reads: bool,
 ) -> CmdResult<Reply> {
     let program =
-        Program { form: Form::Script, flags: known.flags, habits: &known.habits, only_reads };
+        Program { form: Form::Script, flags: known.flags, profile: &known.habits, only_reads };
     let script = Script { sha: known.sha, body: known.body(), keys: words.keys, args: words.args };
     run(cx, args, &program, words, |host, out, on_error| {
         interpreter.run(&script, host, out, on_error)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::eval::{FLAGS, READ, WRITTEN};
-use super::run::{Program, Words, run};
+use super::run::{Program, ScriptArgs, run};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Claims;
 use crate::script::Arguments;
@@ -48,16 +48,16 @@ pub const FCALL_RO: Command = Command::new(
 
 fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let name = args.bytes()?;
-    if cx.is_kept_out(Claims::on_functions) {
+    if cx.waits_for_reservation(Claims::on_functions) {
         return Ok(Reply::Written);
     }
     let functions = &cx.server.functions;
     let mut libraries = functions.lock(cx.settings.script_memory_max);
     let function = libraries.find(name).ok_or(CmdError::text("ERR Function not found"))?;
     let (flags, habits) = (function.flags, Arc::clone(&function.habits));
-    let words = Words::read(args, CmdError::text("ERR Bad number of keys provided"))?;
+    let words = ScriptArgs::read(args, CmdError::text("ERR Bad number of keys provided"))?;
     let arguments = Arguments { keys: words.keys, args: words.args };
-    let program = Program { form: Form::Function, flags, habits: &habits, only_reads };
+    let program = Program { form: Form::Function, flags, profile: &habits, only_reads };
     let result = run(cx, args, &program, &words, |host, out, on_error| {
         libraries.call(name, &arguments, host, out, on_error)
     });

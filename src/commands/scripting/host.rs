@@ -4,9 +4,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::images::Images;
+use super::images::UndoLog;
 use crate::base::{Millis, Slot};
-use crate::commands::{Anew, Args, Ctx, Followers, Gates, Inner, Registered, keys, permission};
+use crate::commands::{Retry, Args, Ctx, Followers, Gates, NestedCommand, Registered, keys, permission};
 use crate::resp::{Encoder, OwnedRequest, RawRequest};
 use crate::script::header::ScriptFlags;
 use crate::script::{Audience, Habits, Host, Importance};
@@ -85,7 +85,7 @@ const TIMED_ONE_IN: u64 = 32;
 
 /// Whether a command can be rolled back: it changes only the keys that it names.
 fn is_revocable(command: &Registered) -> bool {
-    !command.flags.contains(Flags::WRITE) || !command.takes_all()
+    !command.flags.contains(Flags::WRITE) || !command.needs_exclusive_lock()
 }
 
 impl<'r, 'a> Run<'r, 'a> {
@@ -102,18 +102,18 @@ impl<'r, 'a> Run<'r, 'a> {
         let began = is_timed.then(cx.read_clock);
         let lap = began.unwrap_or(cx.began);
         Run {
-            may_leave: cx.may_leave,
+            may_offload: cx.may_offload,
             cx,
             command: args.command(),
             request: args.request(),
             running,
             flags,
-            images: Images::default(),
-            anew: None,
-            habits,
+            images: UndoLog::default(),
+            retry: None,
+            profile: habits,
             wrote: false,
             slot,
-            audience: Audience { file: true, replicas: true },
+            propagation: Audience { file: true, replicas: true },
             began,
             is_timed,
             lap,
@@ -128,21 +128,21 @@ impl<'r, 'a> Run<'r, 'a> {
             self.cx.forget_kept_back();
             std::mem::take(&mut self.images).restore(self.cx);
             self.cx.db.incidents.clear(); // nothing came to be
-            return self.anew;
+            return self.retry;
         }
         self.cx.tell_kept_back();
         // The time since the last reading is less than one poll interval, and a quick script needs
         // to be timed only occasionally.
         if self.is_timed {
             self.read_clock();
-            self.habits.note_time(self.took());
+            self.profile.note_time(self.took());
         }
         if self.took() >= SHORT {
-            self.habits.note_long();
-        } else if !self.habits.is_short() {
-            self.habits.note_short();
+            self.profile.note_long();
+        } else if !self.profile.is_short() {
+            self.profile.note_short();
         }
-        self.anew
+        self.retry
     }
 
     fn read_clock(&mut self) {
@@ -162,10 +162,10 @@ impl<'r, 'a> Run<'r, 'a> {
     }
 
     /// Moves a slow script to a thread for long scripts, if it can still be rolled back.
-    fn make_off(&mut self, took: Duration) -> bool {
-        let leaves = self.may_leave && took >= SHORT && self.anew.is_none();
+    fn offload_if_slow(&mut self, took: Duration) -> bool {
+        let leaves = self.may_offload && took >= SHORT && self.retry.is_none();
         if leaves {
-            self.anew = Some(Anew::Apart { work: self.running.form().into() });
+            self.retry = Some(Retry::Offload { work: self.running.form().into() });
         }
         leaves
     }
@@ -204,7 +204,7 @@ impl<'r, 'a> Run<'r, 'a> {
         request: RawRequest<'_>,
     ) -> CmdResult<()> {
         permission::check(command, request, self.cx.client).map_err(|denied| {
-            self.cx.note_denial(command, request, self.command);
+            self.cx.log_denial(command, request, self.command);
             match denied {
                 CmdError::NoPermKey => refusal::NO_KEY,
                 CmdError::NoPermChannel => refusal::NO_CHANNEL,
@@ -245,7 +245,7 @@ impl<'r, 'a> Run<'r, 'a> {
                 flags.contains(Flags::DENY_OOM)
                     && !self.flags.intersects(ScriptFlags::ALLOW_OOM | ScriptFlags::NO_WRITES),
             );
-            crate::commands::admission::gates::check_inside(self.cx, flags)?;
+            crate::commands::admission::gates::check_nested(self.cx, flags)?;
         }
         inner.admit(self.cx, Gates::SLOTS).map_err(|refused| {
             let is_down = refused.to_string().starts_with("CLUSTERDOWN The cluster is down");
@@ -262,22 +262,22 @@ impl<'r, 'a> Run<'r, 'a> {
     /// Adds the keys that a command will change to the undo log, while a retry is still possible.
     fn take_images(&mut self, inner: &Inner<'_>) -> CmdResult<()> {
         let is_whole = self.cx.db.is_whole();
-        if is_whole && !self.may_leave {
+        if is_whole && !self.may_offload {
             return Ok(());
         }
-        let has_room = self.cx.effects.kept_back.as_ref().is_none_or(|kept| !kept.is_full());
-        if has_room && is_revocable(inner.command) && self.are_kept(inner) {
+        let has_room = self.cx.effects.deferred_messages.as_ref().is_none_or(|kept| !kept.is_full());
+        if has_room && is_revocable(inner.command) && self.is_in_undo_log(inner) {
             return Ok(());
         }
         if !is_whole {
-            return Err(self.start_anew(Anew::Alone));
+            return Err(self.abort_for_retry(Retry::Exclusive));
         }
-        if !self.habits.is_short() {
+        if !self.profile.is_short() {
             let work = self.running.form().into();
-            return Err(self.start_anew(Anew::Apart { work }));
+            return Err(self.abort_for_retry(Retry::Offload { work }));
         }
-        self.may_leave = false;
-        self.cx.tell_kept_back();
+        self.may_offload = false;
+        self.cx.send_deferred();
         Ok(())
     }
 
@@ -292,19 +292,19 @@ impl<'r, 'a> Run<'r, 'a> {
         &mut self,
         command: &'static Registered,
         request: RawRequest<'q>,
-    ) -> CmdResult<Inner<'q>> {
+    ) -> CmdResult<NestedCommand<'q>> {
         self.check(command)?;
         self.check_permission(command, request)?;
         self.check_writing(command)?;
         self.check_slots(command, request)?;
-        let inner = Inner::bind(self.cx, self.cx.client.db, command, request);
-        let inner = inner.ok_or_else(|| self.start_anew(Anew::Alone))?;
+        let inner = NestedCommand::bind(self.cx, self.cx.client.db, command, request);
+        let inner = inner.ok_or_else(|| self.abort_for_retry(Retry::Exclusive))?;
         self.admit(&inner)?;
-        self.take_images(&inner)?;
+        self.save_undo(&inner)?;
         Ok(inner)
     }
 
-    fn run(&mut self, inner: &Inner<'_>) -> CmdResult<()> {
+    fn run(&mut self, inner: &NestedCommand<'_>) -> CmdResult<()> {
         if inner.command.flags.contains(Flags::WRITE) && !self.wrote {
             self.wrote = true;
             self.running.note_write();
@@ -318,12 +318,12 @@ impl<'r, 'a> Run<'r, 'a> {
             self.read_clock();
         }
         let result = inner.call(self.cx, &mut self.lap);
-        self.cx.followers.set(Followers::LOGGED, is_logged);
+        self.cx.observers.set(Followers::LOGGED, is_logged);
         result.map(drop)
     }
 }
 
-const NOBODY: Audience = Audience { file: false, replicas: false };
+const NO_PROPAGATION: Audience = Audience { file: false, replicas: false };
 
 /// Writes a script's message into the server's log.
 pub(super) fn log(importance: Importance, text: &[u8]) {
@@ -337,13 +337,13 @@ pub(super) fn log(importance: Importance, text: &[u8]) {
 
 impl Host for Run<'_, '_> {
     fn call(&mut self, request: &OwnedRequest, reply: &mut Encoder) -> CmdResult<()> {
-        if self.anew.is_some() {
-            return Err(IN_VAIN);
+        if self.retry.is_some() {
+            return Err(WILL_RETRY);
         }
         let request = request.as_raw();
         let command = self.find(request).inspect_err(|error| self.cx.count_error(error))?;
         let inner = self.bind(command, request).inspect_err(|error| {
-            if self.anew.is_none() {
+            if self.retry.is_none() {
                 self.cx.stats.by_command[command.index].rejected.add(1);
                 self.cx.count_error(error);
             }
@@ -351,8 +351,8 @@ impl Host for Run<'_, '_> {
         std::mem::swap(self.cx.out, reply);
         let result = self.run(&inner);
         std::mem::swap(self.cx.out, reply);
-        if self.make_off(self.took()) {
-            return Err(IN_VAIN);
+        if self.offload_if_slow(self.took()) {
+            return Err(WILL_RETRY);
         }
         result.inspect_err(|error| self.cx.count_error(error))
     }
@@ -364,13 +364,13 @@ impl Host for Run<'_, '_> {
     }
 
     fn log(&mut self, importance: Importance, text: &[u8]) {
-        if self.anew.is_none() {
+        if self.retry.is_none() {
             log(importance, text);
         }
     }
 
     fn set_audience(&mut self, audience: Audience) {
-        self.audience = audience;
+        self.propagation = audience;
     }
 
     fn clock(&mut self) -> Duration {
@@ -395,8 +395,8 @@ impl Host for Run<'_, '_> {
         let limit = self.cx.settings.script_time_max;
         let is_late = limit > Millis::ZERO && took.as_millis() >= u128::from(limit.0);
         let is_free = !self.wrote && !self.cx.client.is_trusted();
-        !(self.make_off(took)
-            || self.anew.is_some()
+        !(self.offload_if_slow(took)
+            || self.retry.is_some()
             || self.running.is_killed()
             || (is_late && is_free))
     }

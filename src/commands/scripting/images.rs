@@ -20,7 +20,7 @@ const ELEMENTS_MAX: usize = 256;
 const BYTES_MAX: usize = 16 * 1024;
 
 /// One key before its first change.
-struct Image {
+struct UndoEntry {
     db: u8,
     name: SmallVec<[u8; 40]>,
     entry: Option<Entry>,
@@ -28,11 +28,11 @@ struct Image {
 
 /// The undo log of one script.
 #[derive(Default)]
-pub struct Images {
-    taken: SmallVec<[Image; 1]>,
+pub struct UndoLog {
+    taken: SmallVec<[UndoEntry; 1]>,
 }
 
-impl Images {
+impl UndoLog {
     /// Records a key's current value, unless it is already recorded. Returns false if the value is
     /// too large to copy.
     #[must_use]
@@ -51,15 +51,15 @@ impl Images {
             Some(_) => cx.db.copy_entry(key, key),
             None => None,
         };
-        self.taken.push(Image { db, name: SmallVec::from_slice(key.bytes), entry });
+        self.taken.push(UndoEntry { db, name: SmallVec::from_slice(key.bytes), entry });
         true
     }
 
     /// Rolls back all recorded keys.
     pub fn restore(self, cx: &mut Ctx<'_>) {
-        for Image { db, name, entry } in self.taken {
+        for UndoEntry { db, name, entry } in self.taken {
             let key = cx.db.key_in(db, &name);
-            if cx.followers.contains(Followers::LOGGED) {
+            if cx.observers.contains(Followers::LOGGED) {
                 journal(cx, db, &key, entry.as_ref());
             }
             match entry {

@@ -3,7 +3,7 @@
 use super::flags::apply;
 use super::host::Run;
 use crate::commands::admission::gates;
-use crate::commands::{Anew, Args, Ctx, KeptBack, Reply, Within};
+use crate::commands::{Retry, Args, Ctx, DeferredMessages, Reply, CallContext};
 use crate::keyspace::Claims;
 use crate::replication::Journal;
 use crate::resp::{Encoder, RawRequest};
@@ -18,22 +18,22 @@ pub(super) struct Program<'p> {
     pub form: Form,
     /// Its declared flags.
     pub flags: ScriptFlags,
-    pub habits: &'p Habits,
+    pub profile: &'p Habits,
     /// It is run by a read-only command, such as `EVAL_RO`.
     pub only_reads: bool,
 }
 
 /// The keys and arguments of a script call.
-pub(super) struct Words<'a> {
+pub(super) struct ScriptArgs<'a> {
     pub keys: RawRequest<'a>,
     pub args: RawRequest<'a>,
 }
 
-impl<'a> Words<'a> {
+impl<'a> ScriptArgs<'a> {
     /// Reads the number of keys, the keys and the other arguments. `bad_number` is the error for a
     /// key count that is not an integer.
     #[inline]
-    pub(super) fn read(args: &mut Args<'a>, bad_number: CmdError) -> CmdResult<Words<'a>> {
+    pub(super) fn read(args: &mut Args<'a>, bad_number: CmdError) -> CmdResult<ScriptArgs<'a>> {
         let keys = args.int().map_err(|_| bad_number)?;
         if keys > args.left() as i64 {
             return Err(CmdError::text("ERR Number of keys can't be greater than number of args"));
@@ -41,7 +41,7 @@ impl<'a> Words<'a> {
         let keys = usize::try_from(keys)
             .map_err(|_| CmdError::text("ERR Number of keys can't be negative"))?;
         let request = args.request();
-        Ok(Words { keys: request.part(3..3 + keys), args: request.part(3 + keys..request.len()) })
+        Ok(ScriptArgs { keys: request.part(3..3 + keys), args: request.part(3 + keys..request.len()) })
     }
 }
 
@@ -66,11 +66,11 @@ fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<
 }
 
 /// The retry mode that the program's profile calls for before it starts, if any.
-fn preparation(cx: &Ctx<'_>, program: &Program<'_>) -> Option<Anew> {
-    if cx.may_leave && program.habits.is_long() {
-        return Some(Anew::Apart { work: program.form.into() });
+fn preparation(cx: &Ctx<'_>, program: &Program<'_>) -> Option<Retry> {
+    if cx.may_offload && program.profile.is_long() {
+        return Some(Retry::Offload { work: program.form.into() });
     }
-    (!cx.db.is_whole() && program.habits.roams()).then_some(Anew::Alone)
+    (!cx.db.is_whole() && program.profile.roams()).then_some(Retry::Exclusive)
 }
 
 /// A callback for errors in a reply.
@@ -83,20 +83,20 @@ pub(super) fn run(
     cx: &mut Ctx<'_>,
     args: &Args<'_>,
     program: &Program<'_>,
-    words: &Words<'_>,
+    words: &ScriptArgs<'_>,
     work: impl FnOnce(&mut dyn Host, &mut Encoder, OnError<'_>) -> Result<(), ScriptError>,
 ) -> CmdResult<Reply> {
     check_flags(cx, program.flags, program.only_reads)?;
     // While waiting for the exclusive lock, the client could not be sent a BUSY error.
-    if program.habits.roams() && cx.is_kept_out(Claims::first) {
+    if program.profile.roams() && cx.waits_for_reservation(Claims::first) {
         return Ok(Reply::Written);
     }
     if let Some(anew) = preparation(cx, program) {
-        cx.effects.anew = Some(anew);
+        cx.effects.retry = Some(anew);
         return Ok(Reply::Written);
     }
-    let may_start_anew = cx.may_leave || !cx.db.is_whole();
-    cx.effects.kept_back = may_start_anew.then(KeptBack::default);
+    let may_start_anew = cx.may_offload || !cx.db.is_whole();
+    cx.effects.deferred_messages = may_start_anew.then(DeferredMessages::default);
     cx.show_first(args.command(), args.request());
     let (server, stats, lane) = (cx.server, cx.stats, cx.lane);
     let running = server.scripts.begin(lane, cx.now, program.form, cx.client.is_trusted());
@@ -110,8 +110,8 @@ pub(super) fn run(
     // Keep the client's replies separate from the replies to the script's commands.
     let mut out = std::mem::take(cx.out);
     let mark = out.mark();
-    let (result, anew) = cx.enclose(Within::Script, |cx| {
-        let mut host = Run::new(cx, args, running, (flags, program.habits), words.keys);
+    let (result, anew) = cx.run_nested(CallContext::Script, |cx| {
+        let mut host = Run::new(cx, args, running, (flags, program.profile), words.keys);
         let result = work(&mut host, &mut out, on_error);
         (result, host.finish())
     });
@@ -126,12 +126,12 @@ pub(super) fn run(
     }
     if let Some(anew) = anew {
         match anew {
-            Anew::Alone => program.habits.note_roaming(),
-            Anew::Apart { .. } => program.habits.note_long(),
-            Anew::After(_) => {}
+            Retry::Exclusive => program.profile.note_roaming(),
+            Retry::Offload { .. } => program.profile.note_long(),
+            Retry::After(_) => {}
         }
         cx.out.rewind(mark);
-        cx.effects.anew = Some(anew);
+        cx.effects.retry = Some(anew);
         return Ok(Reply::Written);
     }
     match result {

@@ -1,6 +1,6 @@
 //! SCRIPT: the script cache, and killing a script that runs too long.
 
-use super::eval::{digest, learn, parse_sha};
+use super::eval::{digest, compile_and_cache, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Claims;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
@@ -45,7 +45,7 @@ fn load(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let text = args.bytes()?;
     let sha = digest(text);
     let mut lease = cx.server.scripts.lend(cx.lane, cx.settings.script_memory_max);
-    let known = learn(cx, &mut lease.interpreter, sha, text, true);
+    let known = compile_and_cache(cx, &mut lease.interpreter, sha, text, true);
     cx.server.scripts.take_back(cx.lane, lease);
     known?;
     let digits: String = sha.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -141,7 +141,7 @@ pub(super) fn kill_form(cx: &mut Ctx<'_>, form: Form) -> CmdResult<Reply> {
     let threshold = cx.settings.busy_reply_threshold;
     let outcome = cx.server.scripts.kill(cx.now, threshold, form);
     // A running script may yet become killable, so wait for it.
-    if outcome == Err(Unkillable::NotBusy) && cx.is_kept_out(Claims::first) {
+    if outcome == Err(Unkillable::NotBusy) && cx.waits_for_reservation(Claims::first) {
         return Ok(Reply::Written);
     }
     match outcome {

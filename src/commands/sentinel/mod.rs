@@ -152,7 +152,7 @@ fn forward(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     while args.left() > 0 {
         words.push(args.bytes()?.to_vec());
     }
-    cx.ask(Request::Sentinel(Asked::Sentinel(words)))
+    cx.post_control_request(Request::Sentinel(Asked::Sentinel(words)))
 }
 
 pub const PUBLISH: Command = Command::new(
@@ -171,7 +171,7 @@ fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(CmdError::text(text));
     }
     let hello = args.bytes()?.to_vec().into();
-    cx.ask(Request::Sentinel(Asked::Hello(hello)))
+    cx.post_control_request(Request::Sentinel(Asked::Hello(hello)))
 }
 
 pub const INFO: Command = Command::new(server::info::INFO.spec, info);
@@ -185,11 +185,11 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let is_named = |word: &&[u8]| all.iter().any(|name| word.eq_ignore_ascii_case(name));
     let before = server::info::sections(cx, &words, &["Server", "Clients", "Stats", "CPU"]);
     if words.is_empty() || words.iter().any(is_named) {
-        return cx.ask(Request::Sentinel(Asked::Info { before: before.into() }));
+        return cx.post_control_request(Request::Sentinel(Asked::Info { before: before.into() }));
     }
     cx.out.verbatim(*b"txt", &before);
     Ok(Reply::Written)
 }
 
 pub const ROLE: Command =
-    Command::new(replication::role::ROLE.spec, |cx, _| cx.ask(Request::Sentinel(Asked::Role)));
+    Command::new(replication::role::ROLE.spec, |cx, _| cx.post_control_request(Request::Sentinel(Asked::Role)));

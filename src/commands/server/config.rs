@@ -79,7 +79,7 @@ fn config_set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         pairs.push((name.to_vec(), value.to_vec()));
     }
     let caller = cx.client.caller();
-    cx.ask(Request::Config(ConfigRequest::Set { pairs, caller }))
+    cx.post_control_request(Request::Config(ConfigRequest::Set { pairs, caller }))
 }
 
 pub const CONFIG_RESETSTAT: Command = Command::new(
@@ -116,7 +116,7 @@ pub const CONFIG_REWRITE: Command = Command::new(
 );
 
 fn config_rewrite(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    cx.ask(Request::Config(ConfigRequest::Rewrite))
+    cx.post_control_request(Request::Config(ConfigRequest::Rewrite))
 }
 
 pub const CONFIG_HELP: Command = Command::new(

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::commands::generic::database;
-use crate::commands::{Args, Command, Ctx, Reply, Within};
+use crate::commands::{Args, Command, Ctx, Reply, CallContext};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan,
 };
@@ -108,12 +108,12 @@ fn save_emptiness(cx: &mut Ctx<'_>) -> CmdResult<Reply> {
     if (cx.settings.save.is_empty() && !is_saving) || is_loading {
         return Ok(Reply::Ok);
     }
-    if cx.client.flags.contains(ClientFlags::PRIMARY) || cx.within == Within::Script {
+    if cx.client.flags.contains(ClientFlags::PRIMARY) || cx.within == CallContext::Script {
         let request = Request::Snapshot(SnapshotRequest::SaveFlushed);
         cx.server.control.post(Ask { request, from: None });
         return Ok(Reply::Ok);
     }
-    cx.ask(Request::Snapshot(SnapshotRequest::SaveFlushed))
+    cx.post_control_request(Request::Snapshot(SnapshotRequest::SaveFlushed))
 }
 
 /// Accepts ASYNC and SYNC, which behave alike: memory is always freed in the background.
@@ -165,7 +165,7 @@ fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     // Watched keys and keys with blocked clients may exist in either database, before or after the
     // swap.
     [one, other].into_iter().for_each(|db| cx.changing_all(db));
-    cx.invalidate_what_was_read();
+    cx.invalidate_all_if_tracked();
     cx.db.swap(one, other);
     [one, other].into_iter().for_each(|db| cx.changing_all(db));
     cx.effects.changes += 1;

@@ -79,7 +79,7 @@ pub const MEMORY_STATS: Command = Command::new(
 );
 
 fn memory_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.is_kept_out(Claims::first) {
+    if cx.waits_for_reservation(Claims::first) {
         return Ok(Reply::Written);
     }
     let memory = cx.server.read_memory(cx.now);
@@ -186,7 +186,7 @@ pub const MEMORY_MALLOC_STATS: Command = Command::new(
 );
 
 fn memory_malloc_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    cx.ask(Request::Memory(MemoryRequest::Report))
+    cx.post_control_request(Request::Memory(MemoryRequest::Report))
 }
 
 pub const MEMORY_PURGE: Command = Command::new(
@@ -204,7 +204,7 @@ pub const MEMORY_PURGE: Command = Command::new(
 );
 
 fn memory_purge(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    cx.ask(Request::Memory(MemoryRequest::Purge))
+    cx.post_control_request(Request::Memory(MemoryRequest::Purge))
 }
 
 pub const MEMORY_HELP: Command = Command::new(

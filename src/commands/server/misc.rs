@@ -124,5 +124,5 @@ fn shutdown(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if options.abort && others {
         return Err(CmdError::Syntax);
     }
-    cx.ask(Request::Shutdown(options))
+    cx.post_control_request(Request::Shutdown(options))
 }

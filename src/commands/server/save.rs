@@ -24,7 +24,7 @@ pub const SAVE: Command = Command::new(
 );
 
 fn save(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    cx.ask(Request::Snapshot(SnapshotRequest::Save))
+    cx.post_control_request(Request::Snapshot(SnapshotRequest::Save))
 }
 
 pub const BGSAVE: Command = Command::new(
@@ -54,7 +54,7 @@ fn bgsave(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         None if schedule => Start::WhenPossible,
         None => Start::Now,
     };
-    cx.ask(Request::Snapshot(SnapshotRequest::SaveInBackground(start)))
+    cx.post_control_request(Request::Snapshot(SnapshotRequest::SaveInBackground(start)))
 }
 
 pub const LASTSAVE: Command = Command::new(

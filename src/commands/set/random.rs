@@ -71,7 +71,7 @@ fn pop_several(cx: &mut Ctx<'_>, key: &Key<'_>, args: &mut Args<'_>) -> CmdResul
         return Ok(Reply::Written);
     }
     cx.out.set(count);
-    let logged = cx.followers.contains(Followers::LOGGED);
+    let logged = cx.observers.contains(Followers::LOGGED);
     let mut gone = Vec::new();
     for _ in 0..count {
         let member = set.pop(cx.rng).expect("more members than are wanted");

@@ -175,7 +175,7 @@ fn answer_duplicate(
     // After XSETID has lowered the last ID, a replica would take the original's ID for a new one.
     let is_past = id <= stream.ids().last && id != StreamId::MIN;
     drop(stream);
-    cx.noted(key, None);
+    cx.metadata_changed(key, None);
     cx.propagate_nothing();
     if is_past {
         message.propagate_duplicate(cx, key, id);

@@ -170,12 +170,12 @@ impl<'a> Claim<'a> {
         let reader = Reader { key: key.bytes, group: self.group, consumer: self.consumer };
         cx.propagate_nothing();
         if self.created {
-            cx.noted(key, Some(CREATE_CONSUMER_EVENT));
+            cx.metadata_changed(key, Some(CREATE_CONSUMER_EVENT));
             reader.created(cx);
         }
         if moved || !self.claimed.is_empty() || !self.gone.is_empty() {
             let touched = self.claimed.len() + self.gone.len();
-            cx.noted_by(key, None, touched.max(1));
+            cx.metadata_changed_by(key, None, touched.max(1));
         }
         if !self.claimed.is_empty() && (self.force || self.delivered < self.now) {
             // A blocked XREADGROUP CLAIM may get these entries earlier than it has planned.

@@ -111,6 +111,6 @@ fn xsetid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     stream.set_ids(last, added, max_deleted.filter(|&id| id != StreamId::MIN));
     drop(stream);
-    cx.noted(&key, Some(Event::stream("xsetid")));
+    cx.metadata_changed(&key, Some(Event::stream("xsetid")));
     Ok(Reply::Ok)
 }

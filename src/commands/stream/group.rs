@@ -151,7 +151,7 @@ fn xgroup_create(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if is_new {
         cx.changed(&key, event);
     } else {
-        cx.noted(&key, Some(event));
+        cx.metadata_changed(&key, Some(event));
     }
     Ok(Reply::Ok)
 }
@@ -192,7 +192,7 @@ fn xgroup_setid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         (group.last_delivered, group.entries_read) = (position, options.entries_read);
     });
     drop(stream);
-    cx.noted(&key, Some(Event::stream("xgroup-setid")));
+    cx.metadata_changed(&key, Some(Event::stream("xgroup-setid")));
     Ok(Reply::Ok)
 }
 
@@ -219,7 +219,7 @@ fn xgroup_destroy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let removed = stream.remove_group(name);
     drop(stream);
     if removed {
-        cx.noted(&key, Some(Event::stream("xgroup-destroy")));
+        cx.metadata_changed(&key, Some(Event::stream("xgroup-destroy")));
         cx.wake(&key);
     }
     Ok(Reply::Flag(removed))
@@ -250,7 +250,7 @@ fn xgroup_createconsumer(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
     let created = created.ok_or_else(|| unknown(&key, name))?;
     drop(stream);
     if created {
-        cx.noted(&key, Some(CREATE_CONSUMER_EVENT));
+        cx.metadata_changed(&key, Some(CREATE_CONSUMER_EVENT));
     }
     Ok(Reply::Flag(created))
 }
@@ -278,7 +278,7 @@ fn xgroup_delconsumer(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
     let removed = removed.ok_or_else(|| unknown(&key, name))?;
     drop(stream);
     if removed.is_some() {
-        cx.noted(&key, Some(Event::stream("xgroup-delconsumer")));
+        cx.metadata_changed(&key, Some(Event::stream("xgroup-delconsumer")));
     }
     Ok(Reply::Int(removed.unwrap_or(0) as i64))
 }

@@ -172,7 +172,7 @@ fn xcfgset(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if own != Some(limits) {
         stream.change_idempotency(limits, |state| state.set_limits(limits));
         drop(stream);
-        cx.noted(&key, None);
+        cx.metadata_changed(&key, None);
         propagate_limits(cx, &key, limits);
     }
     Ok(Reply::Ok)
@@ -239,7 +239,7 @@ fn xidmprecord(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let message = Message { producer, iid: Cow::Borrowed(iid) };
     message.record(&mut stream, id, limits);
     drop(stream);
-    cx.noted(&key, None);
+    cx.metadata_changed(&key, None);
     if is_first_use {
         propagate_limits(cx, &key, limits);
         message.propagate_record(cx, &key, id);

@@ -125,7 +125,7 @@ fn xnack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         stream.change_idempotency(limits, |_| {});
     }
     drop(stream);
-    cx.noted_by(&key, None, released);
+    cx.metadata_changed_by(&key, None, released);
     if adopts_limits {
         idempotency::propagate_limits(cx, &key, limits);
         cx.propagate(&args.request().args().collect::<Vec<_>>());

@@ -44,7 +44,7 @@ fn xack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let acknowledged = stream.change_group(name, acknowledge).expect("it was looked up");
     drop(stream);
     if acknowledged > 0 {
-        cx.noted_by(&key, None, acknowledged);
+        cx.metadata_changed_by(&key, None, acknowledged);
     }
     Ok(Reply::Int(acknowledged as i64))
 }

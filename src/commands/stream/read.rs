@@ -129,7 +129,7 @@ impl Reading<'_> {
             kind: Kind::Stream,
             keys: &keys,
             deadline,
-            otherwise,
+            timeout_reply: otherwise,
             request,
             group: self.reader.map(|(group, _)| group),
             if_gone,
@@ -220,7 +220,7 @@ fn xread(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
         // This lookup is counted in the statistics a second time, as in Redis.
         let Some(stream) = cx.db.get::<Stream>(key)? else { continue };
-        let news = has_news(stream, position, cx.woken_by.is_some());
+        let news = has_new_entries(stream, position, cx.woken_by.is_some());
         let Some(start) = position.next().filter(|_| news) else { continue };
         reply.push(cx.out, key.bytes);
         write_entries(cx.out, stream.range(start, StreamId::MAX).take(reading.count));
@@ -255,7 +255,7 @@ fn resolve(request: RawRequest<'_>, positions: &[StreamId]) -> OwnedRequest {
 
 /// Whether a stream has entries after `position`. For a client that was blocked, entries count even
 /// if they have been deleted since.
-pub fn has_news(stream: &Stream, position: StreamId, has_waited: bool) -> bool {
+pub fn has_new_entries(stream: &Stream, position: StreamId, has_waited: bool) -> bool {
     match has_waited {
         true => stream.ids().last > position,
         false => stream.last().is_some_and(|entry| entry.id > position),

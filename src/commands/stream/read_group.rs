@@ -4,7 +4,7 @@
 use super::group::{self, CREATE_CONSUMER_EVENT};
 use super::ids;
 use super::propagate::{Reader, position};
-use super::read::{Reading, STREAMS_ARG, find_keys, has_news, read_keys};
+use super::read::{Reading, STREAMS_ARG, find_keys, has_new_entries, read_keys};
 use super::reply::{ByStream, write_claimed, write_entry, write_id};
 use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Followers, Reply};
@@ -130,7 +130,7 @@ fn xreadgroup(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         let stream = cx.db.get::<Stream>(key)?;
         let position = stream.and_then(|stream| stream.group(name));
         let position = position.map_or(StreamId::MAX, |group| group.last_delivered);
-        let has_news = |stream| has_news(stream, position, has_waited);
+        let has_news = |stream| has_new_entries(stream, position, has_waited);
         let news = from != From::New || !idle.is_empty() || stream.is_some_and(has_news);
         if news {
             reply.push(cx.out, key.bytes);
@@ -177,7 +177,7 @@ fn find_idle(
     }
     drop(stream);
     if created {
-        cx.noted(key, Some(CREATE_CONSUMER_EVENT));
+        cx.metadata_changed(key, Some(CREATE_CONSUMER_EVENT));
         Reader { key: key.bytes, group: name, consumer }.created(cx);
     }
     Ok(next)
@@ -195,7 +195,7 @@ fn serve(
     let now = cx.now;
     let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
     let created = group::see(&mut stream, name, consumer, now);
-    let (mut given, logged) = (Vec::new(), cx.followers.contains(Followers::LOGGED));
+    let (mut given, logged) = (Vec::new(), cx.observers.contains(Followers::LOGGED));
     let mut again = idle;
     match from {
         From::New => {
@@ -224,10 +224,10 @@ fn serve(
     drop(stream);
     let reader = Reader { key: key.bytes, group: name, consumer };
     if created {
-        cx.noted(key, Some(CREATE_CONSUMER_EVENT));
+        cx.metadata_changed(key, Some(CREATE_CONSUMER_EVENT));
         reader.created(cx);
     }
-    cx.noted(key, None);
+    cx.metadata_changed(key, None);
     if logged {
         again.iter().for_each(|&(id, delivery)| reader.was_given(cx, id, delivery, last));
     }

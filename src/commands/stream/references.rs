@@ -43,14 +43,14 @@ impl References {
 
 /// The individual deletions and acknowledgements that a command must propagate.
 #[derive(Default)]
-pub struct Losses {
+pub struct Removals {
     /// The deleted entries.
     pub deleted: Vec<StreamId>,
     /// The entries removed from each group's pending entries list.
     forgotten: BTreeMap<Box<[u8]>, Vec<StreamId>>,
 }
 
-impl Losses {
+impl Removals {
     /// Removes an entry from the pending entries lists of all groups.
     pub fn forget(&mut self, stream: &mut Stream, id: StreamId) {
         stream.forget(id, |group| self.acknowledged(group, id));

@@ -1,7 +1,7 @@
 //! XTRIM, and the trimming options that it shares with XADD.
 
 use super::propagate::ExactTrim;
-use super::references::{Losses, REFERENCES_ARG, References};
+use super::references::{Removals, REFERENCES_ARG, References};
 use super::{ids, propagate};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
@@ -60,12 +60,12 @@ pub struct Trimmed {
     /// Whether `exact` is the requested trim.
     pub as_asked: bool,
     /// The removals in addition to the oldest entries.
-    pub losses: Losses,
+    pub losses: Removals,
 }
 
 impl Trim {
     pub fn apply(self, stream: &mut Stream) -> Trimmed {
-        let mut losses = Losses::default();
+        let mut losses = Removals::default();
         let oldest = match self.references.unwrap_or_default() {
             References::Keep => stream.trim(self.how),
             References::Drop => {

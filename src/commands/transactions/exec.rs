@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::commands::{Anew, Args, Command, Ctx, Gap, Gates, Inner, Registered, Reply, Within};
+use crate::commands::{Retry, Args, Command, Ctx, DeferredPosition, Gates, NestedCommand, Registered, Reply, CallContext};
 use crate::keyspace::Work;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::transaction::{Execution, Queued};
@@ -36,22 +36,22 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if is_outdated(cx, execution) {
         return Ok(Reply::NilArray);
     }
-    if cx.may_leave && takes_long(cx, execution) {
+    if cx.may_offload && takes_long(cx, execution) {
         // The transaction will hold the exclusive lock, and therefore the functions' interpreter
         // too.
-        cx.effects.anew = Some(Anew::Apart { work: Work::Scripts });
+        cx.effects.retry = Some(Retry::Offload { work: Work::Scripts });
         return Ok(Reply::Written);
     }
-    cx.may_leave = false;
+    cx.may_offload = false;
     cx.out.array(execution.transaction.queued.len());
-    cx.enclose(Within::Transaction, |cx| {
+    cx.run_nested(CallContext::Transaction, |cx| {
         let mut lap = (cx.read_clock)();
         for queued in &execution.transaction.queued {
             let (mark, was_over_limit) = (cx.out.mark(), cx.out.is_over_limit());
             match run(cx, queued, args.command(), &mut lap) {
-                Ok(Reply::Later) => {
+                Ok(Reply::Deferred) => {
                     if let Some(ticket) = cx.effects.awaiting.take() {
-                        cx.effects.gaps.push(Gap { ticket, place: mark });
+                        cx.effects.deferred_positions.push(DeferredPosition { ticket, place: mark });
                     }
                 }
                 Ok(_) => {}
@@ -96,11 +96,11 @@ fn run(
 ) -> CmdResult<Reply> {
     let command = cx.table.by_index(queued.command).expect("a queued command has a valid index");
     // An earlier SELECT in the transaction may have changed the database.
-    let inner = Inner::bind(cx, cx.client.db, command, queued.request.as_raw());
+    let inner = NestedCommand::bind(cx, cx.client.db, command, queued.request.as_raw());
     let inner = inner.expect("EXEC has the locks of all its keys");
-    cx.renew_rights();
+    cx.refresh_permissions();
     match inner.admit(cx, Gates::PERMISSION) {
         Ok(()) => inner.call(cx, lap),
-        Err(denied) => Err(cx.denied_by_now(&inner, &denied, exec)),
+        Err(denied) => Err(cx.denied_at_exec(&inner, &denied, exec)),
     }
 }

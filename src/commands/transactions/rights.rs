@@ -16,7 +16,7 @@ impl Ctx<'_> {
     }
 
     /// Applies a pending ACL change to the copy of the users that the rest of the transaction sees.
-    pub(in crate::commands) fn foresee(&mut self, change: &AclRequest) {
+    pub(in crate::commands) fn apply_pending_acl_change(&mut self, change: &AclRequest) {
         let (users, acl) = (self.users(), &self.server.acl);
         let changed = match change {
             AclRequest::SetUser { name, rules } => {
@@ -31,7 +31,7 @@ impl Ctx<'_> {
 
     /// Refreshes the connection's permissions, which another client or an earlier command of this
     /// transaction may have changed. If its user was deleted, the connection has no permissions.
-    pub(super) fn renew_rights(&mut self) {
+    pub(super) fn refresh_permissions(&mut self) {
         let acl = &self.server.acl;
         if self.effects.users.is_none() && acl.version() == self.client.user_version {
             return;

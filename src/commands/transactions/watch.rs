@@ -37,7 +37,7 @@ fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         let existed = cx.db.exists(&key);
         if !cx.db.incidents.is_empty() {
             // Report a lazy expiry now, so that it does not count as a change to the watched key.
-            cx.settle_incidents();
+            cx.report_side_effects();
         }
         let name = cx.name_of(&key);
         cx.server.watches.add(&mut cx.client.watching, name, existed);

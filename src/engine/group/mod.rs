@@ -23,7 +23,7 @@ use super::session::Session;
 use super::stage::{self, Caller, Locks};
 use super::wait::{Outcome, Owed, Wait};
 use super::worker::Worker;
-use crate::commands::{Account, Anew, Effects, Ready, Registered, reply_limit};
+use crate::commands::{CommandRecorder, Retry, Effects, ReadyKeys, Registered, reply_limit};
 use crate::spec::CmdError;
 use crate::state::transaction::Execution;
 use crate::state::{Client, ClientFlags, Server};
@@ -37,14 +37,14 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
     loop {
         match run_once(session, worker, &terms) {
             Ok(taken) => return taken,
-            Err(Anew::Alone) => terms.alone = true,
-            Err(Anew::Apart { work }) => {
+            Err(Retry::Exclusive) => terms.alone = true,
+            Err(Retry::Offload { work }) => {
                 detours::leave(session, &worker.server, work);
                 return 1;
             }
             // Retry with the first request only: perhaps only a later one needs the reserved slots.
-            Err(Anew::After(_)) if !terms.one_by_one => terms.one_by_one = true,
-            Err(Anew::After(claim)) => {
+            Err(Retry::After(_)) if !terms.one_by_one => terms.one_by_one = true,
+            Err(Retry::After(claim)) => {
                 let refusal = detours::wait(session, worker, &claim);
                 if refusal.is_none() {
                     return 0;
@@ -85,7 +85,7 @@ impl Terms {
 /// # Errors
 /// Returns how to retry if the first request cannot run with these options. The attempt has then
 /// had no effect.
-fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result<usize, Anew> {
+fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result<usize, Retry> {
     let Session { client, requests, out, tickets, feed, question, .. } = session;
     let execution = take_execution(client, requests, worker.table);
     let (bailiff, mut lent) = worker.lend();
@@ -114,22 +114,22 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
             }
             let ran = steps::run(cx, steps, keys, clock);
             if let Some(feed) = feed
-                && cx.effects.anew.is_none()
+                && cx.effects.retry.is_none()
             {
                 feed.advance(requests.wire_len(ran.taken), server, cx.client);
             }
             ran
         });
 
-        let outcome = entered.map_err(Anew::After);
-        let outcome = outcome.and_then(|ran| effects.anew.map_or(Ok(ran), Err));
+        let outcome = entered.map_err(Retry::After);
+        let outcome = outcome.and_then(|ran| effects.retry.map_or(Ok(ran), Err));
         if let Ok(ran) = &outcome
             && ran.taken > 0
         {
             let elapsed = clock.read().saturating_duration_since(ran.began);
             *question = effects.awaiting.and_then(|_| Question::of(&steps[0], ran.began));
             let (stats, client) = (server.stats.worker(lane), &*client.shared);
-            let account = Account { server, settings, stats, now: ran.now, client };
+            let account = CommandRecorder { server, settings, stats, now: ran.now, client };
             let is_answered = ran.blocked.is_none() && question.is_none();
             account::write_down(&account, &steps[..ran.taken], elapsed, is_answered);
             account::write_down_slots(&account, steps, keys, elapsed, (requests, &execution));
@@ -182,7 +182,7 @@ fn settle(
     execution: Option<Execution>,
     ran: Ran,
     effects: &mut Effects,
-) -> Ready {
+) -> ReadyKeys {
     if ran.taken == 0 {
         hold_back(session, execution, ran.paused);
         return std::mem::take(&mut effects.ready);
@@ -192,7 +192,7 @@ fn settle(
         server.watches.remove(&execution.watching);
     }
     session.client.logged_to = session.client.logged_to.and(effects.logged_to);
-    session.gaps.open(&effects.gaps, &mut session.out);
+    session.gaps.open(&effects.deferred_positions, &mut session.out);
     session.muted = effects.muted;
     let replies = ran.replies;
     session.owed = ran.need.and(effects.logged_to).map(|reach| Owed { reach, replies });
@@ -200,7 +200,7 @@ fn settle(
         session.wait_for(Wait::Keys(wait));
     } else if let Some(ticket) = effects.awaiting.or(session.gaps.first()) {
         session.wait_for(Wait::Answer(ticket));
-    } else if let Some(wanted) = effects.wanted_durable.take() {
+    } else if let Some(wanted) = effects.durability_request.take() {
         let outcome = Outcome::Report(wanted.report);
         session.wait_for_safety(server, wanted.need, wanted.deadline, outcome);
     }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::cluster::ClusterView;
-use crate::commands::admission::{self, Asked, Refusal};
+use crate::commands::admission::{self, AdmissionRequest, Refusal};
 use crate::commands::{Ctx, Followers, Registered, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::plan::Step;
@@ -47,7 +47,7 @@ impl Ran {
             paused: None,
             blocked: None,
             // Data imported by a slot migration is made durable once, at the end of the import.
-            need: need_of_writes(cx.followers.contains(Followers::LOGGED), cx.server, cx.settings)
+            need: need_of_writes(cx.observers.contains(Followers::LOGGED), cx.server, cx.settings)
                 .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS)),
             replies: Replies::default(),
             now: cx.now,
@@ -79,12 +79,12 @@ pub(super) fn run(
             ran.paused = step.command;
             break;
         }
-        if cx.effects.anew.is_some() {
+        if cx.effects.retry.is_some() {
             cx.end_unit();
             cx.effects.calls -= 1;
             // Unless this is the first request, just end the batch. The request then starts the
             // next batch, where it may restart.
-            cx.effects.anew.take_if(|_| ran.taken > 0);
+            cx.effects.retry.take_if(|_| ran.taken > 0);
             break;
         }
         ran.taken += 1;
@@ -93,12 +93,12 @@ pub(super) fn run(
         if ran.need.is_some() && cx.effects.changes != changes {
             ran.replies.wrote();
         }
-        if std::mem::take(&mut cx.effects.sends_after_keys) && ran.need.is_some() {
+        if std::mem::take(&mut cx.effects.redirected) && ran.need.is_some() {
             ran.replies.sends_after_keys();
             cx.effects.logged_to = Some(Reach::in_log(cx.server.log.end()));
         }
         write_pushes(cx, &mut ran);
-        if let Some(wanted) = cx.effects.wanted.take() {
+        if let Some(wanted) = cx.effects.block_request.take() {
             let command = step.command.expect("only a command can ask to wait");
             cx.client.set(ClientFlags::TIMED, wanted.deadline.is_some());
             ran.blocked = Some(KeyWait::begin(cx, wanted, command, step.request));
@@ -124,16 +124,16 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
             crate::state::running::record(command.index, cx.client.shared.id);
             step.called = true;
             cx.effects.calls += 1;
-            cx.make_way(step.flags);
+            cx.expire_on_local_write(step.flags);
             let own = &keys[step.first_key..step.end_key];
             if let Err(error) = cx.call(command, step.request, own) {
                 cx.write_error(&error);
             }
-            if cx.effects.anew.is_some() {
+            if cx.effects.retry.is_some() {
                 return true; // as if it had not run: flags for one command are still there
             }
             // Report the call only now, so that EXEC appears after the commands that it ran.
-            cx.called(command, step.request, own);
+            cx.after_call(command, step.request, own);
         }
         Err(Refusal::Paused) => return false,
         Err(refusal) => reject(cx, step, &refusal),
@@ -175,7 +175,7 @@ fn admit(
             return Err(Refusal::Condition(error.clone()));
         }
     };
-    admission::under_locks(cx, Asked { command, request: &step.request, flags: step.flags }, keys)?;
+    admission::under_locks(cx, AdmissionRequest { command, request: &step.request, flags: step.flags }, keys)?;
     Ok(command)
 }
 
@@ -190,7 +190,7 @@ fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>
     }
     // If a watched key has changed, EXEC will run nothing.
     if !cx.client.watching.watcher.is_touched() {
-        transaction.queue(request.into(), command.index, command.flags, command.takes_all());
+        transaction.queue(request.into(), command.index, command.flags, command.needs_exclusive_lock());
     }
     let bytes = transaction.heap_bytes() as u64;
     cx.client.publish_queue();
@@ -213,10 +213,10 @@ fn reject(cx: &mut Ctx<'_>, step: &Step<'_>, refusal: &Refusal) {
     if let (Refusal::Condition(error), Some(command)) = (refusal, step.command)
         && error.is_noperm()
     {
-        cx.note_denial(command, step.request, command);
+        cx.log_denial(command, step.request, command);
     }
     let executes = step.command.is_some_and(|command| command.spec.plan == Plan::Transaction);
-    let (Refusal::Condition(error) | Refusal::Elsewhere(error)) = refusal else { return };
+    let (Refusal::Condition(error) | Refusal::Redirect(error)) = refusal else { return };
     if cx.client.is_trusted() {
         let name = step.command.map_or("an unknown command", |command| command.spec.name);
         cx.propagation_failed(name, error);
@@ -251,7 +251,7 @@ fn mute(cx: &mut Ctx<'_>, mark: Mark) {
     cx.effects.muted = true;
     cx.out.rewind(mark);
     // Deferred replies move to the mark, and are dropped when they arrive.
-    for gap in &mut cx.effects.gaps {
+    for gap in &mut cx.effects.deferred_positions {
         gap.place = mark;
     }
 }

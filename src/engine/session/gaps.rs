@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::commands::Gap;
+use crate::commands::DeferredPosition;
 use crate::resp::{Encoder, Value};
 use crate::spec::CmdResult;
 
@@ -22,7 +22,7 @@ struct Missing {
 
 impl Gaps {
     /// Splits the output at the positions of the deferred replies.
-    pub(in crate::engine) fn open(&mut self, missing: &[Gap], out: &mut Encoder) {
+    pub(in crate::engine) fn open(&mut self, missing: &[DeferredPosition], out: &mut Encoder) {
         for gap in missing.iter().rev() {
             let rest = out.split_off(gap.place);
             self.0.push_front(Missing { ticket: gap.ticket, early: None, rest });

@@ -1,7 +1,7 @@
 //! Tests of nested commands: admission, replies and propagation.
 
 use crate::commands::{
-    Args, Command, Ctx, Family, Gates, Inner, Reply, Table, Within, acl, connection, generic, hash,
+    Args, Command, Ctx, Family, Gates, NestedCommand, Reply, Table, CallContext, acl, connection, generic, hash,
     server, string, transactions,
 };
 use crate::config::Settings;
@@ -32,7 +32,7 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let words: Vec<&[u8]> = args.request().args().skip(2).collect();
     let calls: Vec<_> = words.split(|word| *word == b";").collect();
     cx.out.array(calls.len());
-    cx.enclose(Within::Script, |cx| {
+    cx.run_nested(CallContext::Script, |cx| {
         let mut gates = Gates::all();
         for call in calls {
             if let Err(error) = run_one(cx, call, &mut gates) {
@@ -47,14 +47,14 @@ fn run(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn run_one(cx: &mut Ctx<'_>, call: &[&[u8]], gates: &mut Gates) -> CmdResult<()> {
     let request = OwnedRequest::from_args(call);
     let command = cx.table.find_named_in(request.as_raw()).expect("a command");
-    let inner = Inner::bind(cx, cx.client.db, command, request.as_raw());
+    let inner = NestedCommand::bind(cx, cx.client.db, command, request.as_raw());
     let inner = inner.ok_or(CmdError::text("LOCKS are missing"))?;
     inner.admit(cx, *gates)?;
     if command.flags.contains(Flags::WRITE) {
         gates.remove(Gates::STATE);
     }
     let mut lap = (cx.read_clock)();
-    let (result, reply) = cx.write_apart(Proto::Resp3, |cx| inner.call(cx, &mut lap));
+    let (result, reply) = cx.capture_replies(Proto::Resp3, |cx| inner.call(cx, &mut lap));
     result?;
     cx.out.bulk(&reply.into_bytes());
     Ok(())

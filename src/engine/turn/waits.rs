@@ -134,7 +134,7 @@ impl Session {
         }
         self.stop_waiting();
         let wait = match (wait, &end) {
-            (SafetyWait { outcome: Outcome::Report(Report::Ask(request)), .. }, End::Met) => {
+            (SafetyWait { outcome: Outcome::Report(Report::ControlRequest(request)), .. }, End::Met) => {
                 return self.ask_control(server, *request);
             }
             (wait, _) => wait,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::base::Millis;
-use crate::commands::{Ctx, Registered, Reply, Wanted};
+use crate::commands::{Ctx, Registered, Reply, BlockRequest};
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::state::Server;
 use crate::state::waiters::{Call, Line, Retry, Waiter};
@@ -24,7 +24,7 @@ impl KeyWait {
     /// Registers a connection whose command found nothing. Call it while the keys are locked.
     pub fn begin(
         cx: &mut Ctx<'_>,
-        wanted: Wanted,
+        wanted: BlockRequest,
         command: &'static Registered,
         request: RawRequest<'_>,
     ) -> KeyWait {
@@ -51,7 +51,7 @@ impl KeyWait {
             retry: wanted.retry_at.map(Retry::at),
         });
         cx.server.waiters.enter(&waiter);
-        KeyWait { waiter, deadline: wanted.deadline, otherwise: wanted.otherwise }
+        KeyWait { waiter, deadline: wanted.deadline, otherwise: wanted.timeout_reply }
     }
 
     /// The earlier of the deadline and the next retry.

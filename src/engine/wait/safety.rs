@@ -9,7 +9,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{DEMOTED, Nudge, UNBLOCKED};
 use crate::base::Millis;
-use crate::commands::{NO_FILE, Report};
+use crate::commands::{AOF_DISABLED, Report};
 use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::replication::Reach;
@@ -104,7 +104,7 @@ impl SafetyWait {
         let mut need = self.need;
         match self.outcome {
             Outcome::Report(_) if need.on_disk && !settings.appendonly => {
-                return Next::Ends(End::Failed(NO_FILE));
+                return Next::Ends(End::Failed(AOF_DISABLED));
             }
             Outcome::Report(_) => {}
             Outcome::Release(_) => {

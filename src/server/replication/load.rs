@@ -5,7 +5,7 @@ use std::io::{Read, Seek};
 use std::sync::atomic::Ordering;
 
 use crate::base::{JobId, Millis, Slot, SlotSet};
-use crate::commands::cluster::{hear_of_moves, track_slot_import};
+use crate::commands::cluster::{apply_slot_states, track_slot_import};
 use crate::commands::limits_of;
 use crate::keyspace::{Held, Keyspace, Pass};
 use crate::persist::rdb::file::{Loading, Record, Sink, load};
@@ -35,7 +35,7 @@ impl Host for CopyHost<'_> {
     fn aux(&mut self, name: &[u8], value: &[u8]) {
         match name {
             b"repl-stream-db" => self.db = self.server.stream_db(value),
-            b"cluster-slot-states" => hear_of_moves(self.server, value),
+            b"cluster-slot-states" => apply_slot_states(self.server, value),
             _ => {}
         }
     }

@@ -7,7 +7,7 @@
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::keys::Found;
-use crate::commands::{Anew, Args, Command, Ctx, Reply, Within};
+use crate::commands::{Retry, Args, Command, Ctx, Reply, CallContext};
 use crate::keyspace::{Key, Work};
 use crate::persist::rdb::Object;
 use crate::persist::rdb::dump;
@@ -163,8 +163,8 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     } else {
         keys.push(only.key()?);
     }
-    if cx.may_leave && cx.within == Within::Nothing {
-        cx.effects.anew = Some(Anew::Apart { work: Work::Transfer });
+    if cx.may_offload && cx.within == CallContext::TopLevel {
+        cx.effects.retry = Some(Retry::Offload { work: Work::Transfer });
         return Ok(Reply::Written);
     }
     let (keys, requests) = pack(cx, keys, options.replace);

@@ -39,7 +39,7 @@ fn list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::echoing(&[b"ERR Unknown argument ", option]));
         }
     }
-    if cx.is_kept_out(Claims::on_functions) {
+    if cx.waits_for_reservation(Claims::on_functions) {
         return Ok(Reply::Written);
     }
     let libraries = cx.server.functions.lock(cx.settings.script_memory_max);

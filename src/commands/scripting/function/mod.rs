@@ -60,7 +60,7 @@ impl Loader {
     /// A loader for libraries that were accepted before. It has no time limit, and ignores
     /// `script-memory-max`.
     #[must_use]
-    pub fn patient() -> Loader {
+    pub fn trusted() -> Loader {
         Loader { until: None, is_late: false }
     }
 
@@ -123,7 +123,7 @@ pub fn install(server: &Server, sources: &Sources, merges: bool) {
         libraries.flush();
     }
     for source in sources {
-        if let Err(error) = Loader::patient().load(&mut libraries, source, merges) {
+        if let Err(error) = Loader::trusted().load(&mut libraries, source, merges) {
             tracing::error!(%error, "failed to load a function library");
         }
     }

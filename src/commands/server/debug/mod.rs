@@ -31,7 +31,7 @@ const ACTIONS: &[(&str, std::ops::RangeInclusive<usize>, Action)] = &[
     ("POPULATE", 1..=3, populate),
     ("PROTOCOL", 1..=1, protocol::protocol),
     ("RELOAD", 0..=3, reload),
-    ("LOADAOF", 0..=0, |cx, _| cx.ask(Request::LoadAof)),
+    ("LOADAOF", 0..=0, |cx, _| cx.post_control_request(Request::LoadAof)),
     ("SET-ACTIVE-EXPIRE", 1..=1, set_active_expire),
     ("ERROR", 1..=1, error),
     ("HTSTATS", 1..=1, inside::table_of_database),
@@ -40,7 +40,7 @@ const ACTIONS: &[(&str, std::ops::RangeInclusive<usize>, Action)] = &[
     ("LISTPACK", 1..=1, inside::listpack),
     ("LOG", 1..=1, log),
     ("CHANGE-REPL-ID", 0..=0, |cx, _| {
-        cx.ask(Request::Replication(ReplicationRequest::RenameHistory))
+        cx.post_control_request(Request::Replication(ReplicationRequest::RenameHistory))
     }),
     ("PAUSE-CRON", 1..=1, pause_cron),
     ("QUICKLIST", 1..=2, inside::quicklist),
@@ -115,7 +115,7 @@ fn reload(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             }
         }
     }
-    cx.ask(Request::Snapshot(SnapshotRequest::Reload(how)))
+    cx.post_control_request(Request::Snapshot(SnapshotRequest::Reload(how)))
 }
 
 fn set_active_expire(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use super::figure::{Figure, gauge};
+use super::figure::{Field, gauge};
 use super::reading::Reading;
 use crate::state::ClientFlags;
 
-pub(super) const FIGURES: &[Figure] = &[
+pub(super) const FIGURES: &[Field] = &[
     gauge(
         "connected_clients",
         "Client connections, including the primary's but not those of replicas.",

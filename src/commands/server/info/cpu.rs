@@ -1,8 +1,8 @@
 //! INFO's CPU section.
 
-use super::figure::{Figure, Value, always, gauge};
+use super::figure::{Field, Value, always, gauge};
 
-pub(super) const FIGURES: &[Figure] = &[
+pub(super) const FIGURES: &[Field] = &[
     gauge("used_cpu_sys", "System CPU seconds of the process.", |it| {
         Value::Seconds(it.server.memory.load().cpu_system_seconds)
     }),

@@ -9,7 +9,7 @@ use crate::state::stats::Counter;
 use crate::state::{Server, WorkerStats};
 
 /// One INFO field, or a family of similar fields.
-pub(super) struct Figure {
+pub(super) struct Field {
     pub name: &'static str,
     /// The description for `docs/info.md`.
     pub help: &'static str,
@@ -42,55 +42,55 @@ pub(super) const fn counter(
     name: &'static str,
     help: &'static str,
     place: fn(&Server) -> &AtomicU64,
-) -> Figure {
-    Figure { name, help, source: Source::Counter(place) }
+) -> Field {
+    Field { name, help, source: Source::Counter(place) }
 }
 
 pub(super) const fn by_workers(
     name: &'static str,
     help: &'static str,
     place: fn(&WorkerStats) -> &Counter,
-) -> Figure {
-    Figure { name, help, source: Source::Workers(place) }
+) -> Field {
+    Field { name, help, source: Source::Workers(place) }
 }
 
 pub(super) const fn gauge(
     name: &'static str,
     help: &'static str,
     read: fn(&Reading<'_>) -> Value,
-) -> Figure {
-    Figure { name, help, source: Source::Gauge(read) }
+) -> Field {
+    Field { name, help, source: Source::Gauge(read) }
 }
 
 pub(super) const fn bytes(
     name: &'static str,
     help: &'static str,
     read: fn(&Reading<'_>) -> u64,
-) -> Figure {
-    Figure { name, help, source: Source::Bytes(read) }
+) -> Field {
+    Field { name, help, source: Source::Bytes(read) }
 }
 
 pub(super) const fn text(
     name: &'static str,
     help: &'static str,
     read: fn(&Reading<'_>) -> Value,
-) -> Figure {
-    Figure { name, help, source: Source::Text(read) }
+) -> Field {
+    Field { name, help, source: Source::Text(read) }
 }
 
-pub(super) const fn always(name: &'static str, value: &'static str) -> Figure {
-    Figure { name, help: "", source: Source::Always(value) }
+pub(super) const fn always(name: &'static str, value: &'static str) -> Field {
+    Field { name, help: "", source: Source::Always(value) }
 }
 
 pub(super) const fn each(
     name: &'static str,
     help: &'static str,
     write: fn(&mut Lines, &Reading<'_>),
-) -> Figure {
-    Figure { name, help, source: Source::Each(write) }
+) -> Field {
+    Field { name, help, source: Source::Each(write) }
 }
 
-impl Figure {
+impl Field {
     /// Writes the field's lines, if it currently has a value.
     pub(super) fn write(&self, lines: &mut Lines, reading: &Reading<'_>) {
         match self.source {

@@ -1,28 +1,28 @@
 //! INFO's Commandstats, Errorstats, Latencystats, Cluster and Keyspace sections.
 
 use super::super::latency::counts_of;
-use super::figure::{Figure, Lines, each, gauge};
+use super::figure::{Field, Lines, each, gauge};
 use super::reading::Reading;
 use crate::state::CommandStats;
 use crate::state::histogram::percentile;
 use crate::state::stats::Counter;
 
-pub(super) const COMMANDS: &[Figure] =
+pub(super) const COMMANDS: &[Field] =
     &[each("cmdstat_<command>", "A command's calls, time, rejections and failures.", commands)];
 
-pub(super) const ERRORS: &[Figure] =
+pub(super) const ERRORS: &[Field] =
     &[each("errorstat_<code>", "The number of error replies with this code.", errors)];
 
-pub(super) const LATENCIES: &[Figure] = &[each(
+pub(super) const LATENCIES: &[Field] = &[each(
     "latency_percentiles_usec_<command>",
     "A command's latency in microseconds, at `latency-tracking-info-percentiles`.",
     latencies,
 )];
 
-pub(super) const CLUSTER: &[Figure] =
+pub(super) const CLUSTER: &[Field] =
     &[gauge("cluster_enabled", "The setting `cluster-enabled`.", |it| it.view.is_some().into())];
 
-pub(super) const KEYSPACE: &[Figure] =
+pub(super) const KEYSPACE: &[Field] =
     &[each("db<n>", "The number of keys in a database, and of those with a TTL.", keyspace)];
 
 fn commands(lines: &mut Lines, reading: &Reading<'_>) {

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use super::figure::{Figure, Value, always, bytes, counter, gauge, human, text};
+use super::figure::{Field, Value, always, bytes, counter, gauge, human, text};
 use super::reading::Reading;
 use crate::config::kind::Choices;
 use crate::state::memory::Resources;
 
-pub(super) const FIGURES: &[Figure] = &[
+pub(super) const FIGURES: &[Field] = &[
     bytes("used_memory", "Bytes allocated and in use.", |it| it.resources().allocated),
     bytes("used_memory_rss", "Resident set size of the process.", |it| it.resources().rss),
     bytes("used_memory_peak", "The peak of `used_memory`.", |it| it.memory().peak),

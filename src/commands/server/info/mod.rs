@@ -18,7 +18,7 @@ mod stats;
 mod tests;
 mod threads;
 
-use self::figure::{Figure, Lines, Source};
+use self::figure::{Field, Lines, Source};
 use self::reading::Reading;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, Categories, CmdResult, CommandSpec, Flags, Group};
@@ -28,14 +28,14 @@ use crate::state::{Server, WorkerStats};
 struct Section {
     title: &'static str,
     by_default: bool,
-    figures: &'static [Figure],
+    figures: &'static [Field],
 }
 
-const fn section(title: &'static str, figures: &'static [Figure]) -> Section {
+const fn section(title: &'static str, figures: &'static [Field]) -> Section {
     Section { title, by_default: true, figures }
 }
 
-const fn on_request(title: &'static str, figures: &'static [Figure]) -> Section {
+const fn on_request(title: &'static str, figures: &'static [Field]) -> Section {
     Section { title, by_default: false, figures }
 }
 

@@ -1,7 +1,7 @@
 //! The generator of `docs/info.md`, the INFO reference.
 
 use super::SECTIONS;
-use super::figure::{Figure, Source};
+use super::figure::{Field, Source};
 
 const HEAD: &str = "\
 # INFO
@@ -39,7 +39,7 @@ pub fn page() -> String {
     page
 }
 
-fn kind(figure: &Figure) -> &'static str {
+fn kind(figure: &Field) -> &'static str {
     match figure.source {
         Source::Counter(_) | Source::Workers(_) | Source::Counted { .. } => "counter",
         Source::Gauge(_) => "gauge",
@@ -49,7 +49,7 @@ fn kind(figure: &Figure) -> &'static str {
     }
 }
 
-fn shown(figure: &Figure) -> String {
+fn shown(figure: &Field) -> String {
     match figure.source {
         Source::Always(value) => format!("`{}:{value}`", figure.name),
         _ => panic!("{} has no description", figure.name),

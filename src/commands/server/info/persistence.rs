@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::figure::{Figure, Source, Value, always, counter, gauge, text};
+use super::figure::{Field, Source, Value, always, counter, gauge, text};
 use super::reading::Reading;
 use crate::base::Millis;
 use crate::state::Aof;
@@ -11,7 +11,7 @@ use crate::state::conditions::Condition;
 use crate::state::loading::Progress;
 use crate::state::persistence::Saves;
 
-pub(super) const FIGURES: &[Figure] = &[
+pub(super) const FIGURES: &[Field] = &[
     gauge("loading", "1 while the dataset is loading and is not served.", |it| {
         (it.saving().loading.is_some() && !it.saving().is_async_load).into()
     }),
@@ -53,7 +53,7 @@ pub(super) const FIGURES: &[Figure] = &[
     gauge("rdb_current_bgsave_time_sec", "Duration of the current save so far, or -1.", |it| {
         or_minus_one(it.saving().in_background().map(|began| it.now.since(began).as_secs()))
     }),
-    Figure {
+    Field {
         name: "rdb_saves",
         help: "Saves started.",
         source: Source::Counted {
@@ -113,7 +113,7 @@ pub(super) const FIGURES: &[Figure] = &[
     gauge("aof_pending_bio_fsync", "1 while an fsync of the AOF is running.", |it| {
         written(it).map(|aof| aof.is_syncing.load(Ordering::Relaxed)).into()
     }),
-    Figure {
+    Field {
         name: "aof_delayed_fsync",
         help: "AOF writes that had to wait for an fsync.",
         source: Source::Counted {

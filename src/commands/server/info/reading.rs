@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use super::clients::Clients;
 use super::memory::Memory;
 use super::persistence::{Rewriting, Saving};
-use super::replication::Standing;
+use super::replication::ReplicationStatus;
 use super::threads;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
@@ -28,7 +28,7 @@ pub(super) struct Reading<'a> {
     memory: OnceCell<Memory>,
     saving: OnceCell<Saving>,
     rewriting: OnceCell<Rewriting>,
-    standing: OnceCell<Standing>,
+    replication: OnceCell<ReplicationStatus>,
     busiest_worker: OnceCell<(f64, f64)>,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Reading<'a> {
             memory: OnceCell::new(),
             saving: OnceCell::new(),
             rewriting: OnceCell::new(),
-            standing: OnceCell::new(),
+            replication: OnceCell::new(),
             busiest_worker: OnceCell::new(),
         }
     }
@@ -71,8 +71,8 @@ impl<'a> Reading<'a> {
         self.rewriting.get_or_init(|| Rewriting::read(self))
     }
 
-    pub(super) fn standing(&self) -> &Standing {
-        self.standing.get_or_init(|| Standing::read(self))
+    pub(super) fn replication(&self) -> &ReplicationStatus {
+        self.replication.get_or_init(|| ReplicationStatus::read(self))
     }
 
     /// System and user CPU seconds; see [`threads::busiest_worker`].

@@ -1,6 +1,6 @@
 //! INFO's Replication section. Sentinels parse it, so its names and order are those of Redis.
 
-use super::figure::{Figure, Lines, each, gauge, text};
+use super::figure::{Field, Lines, each, gauge, text};
 use super::reading::Reading;
 use crate::base::{Millis, NodeId};
 use crate::replication::role::{Failover, LinkStatus, Transfer, Upstream};
@@ -8,34 +8,34 @@ use crate::replication::sync::Replica;
 use crate::replication::{Identity, Phase};
 use crate::shard::Report;
 
-pub(super) const FIGURES: &[Figure] = &[
+pub(super) const FIGURES: &[Field] = &[
     text("role", "`master` or `slave`.", |it| {
-        if it.standing().upstream.is_none() { "master" } else { "slave" }.into()
+        if it.replication().upstream.is_none() { "master" } else { "slave" }.into()
     }),
     text("master_host", "The primary's host.", |it| {
-        it.standing().upstream.as_ref().map(|primary| primary.host.as_str()).into()
+        it.replication().upstream.as_ref().map(|primary| primary.host.as_str()).into()
     }),
     gauge("master_port", "The primary's port.", |it| {
-        it.standing().upstream.as_ref().map(|primary| primary.port).into()
+        it.replication().upstream.as_ref().map(|primary| primary.port).into()
     }),
     text("master_link_status", "Whether the link to the primary is `up` or `down`.", |it| {
         let word = |is_up| if is_up { "up" } else { "down" };
-        it.standing().is_linked().map(word).into()
+        it.replication().is_linked().map(word).into()
     }),
     gauge(
         "master_last_io_seconds_ago",
         "Seconds since the primary sent data; -1 if the link is down.",
         |it| {
-            let is_up = it.standing().is_linked();
-            is_up.map(|is_up| if is_up { it.standing().heard_secs } else { -1 }).into()
+            let is_up = it.replication().is_linked();
+            is_up.map(|is_up| if is_up { it.replication().heard_secs } else { -1 }).into()
         },
     ),
     gauge("master_sync_in_progress", "1 during a full sync from the primary.", |it| {
-        let primary = it.standing().upstream.as_ref();
+        let primary = it.replication().upstream.as_ref();
         primary.map(|primary| primary.link == LinkStatus::Sync).into()
     }),
     gauge("slave_read_repl_offset", "Replication offset received from the primary.", |it| {
-        let standing = it.standing();
+        let standing = it.replication();
         let received = |primary: &Upstream| match primary.link {
             LinkStatus::Connected => primary.received,
             _ => standing.applied,
@@ -43,28 +43,28 @@ pub(super) const FIGURES: &[Figure] = &[
         standing.upstream.as_ref().map(received).into()
     }),
     gauge("slave_repl_offset", "Replication offset applied to the dataset.", |it| {
-        it.standing().upstream.as_ref().map(|_| it.standing().applied).into()
+        it.replication().upstream.as_ref().map(|_| it.replication().applied).into()
     }),
     gauge("master_sync_total_bytes", "Size of the full sync; 0 or -1 if unknown.", |it| {
-        it.standing().copy.as_ref().map(|copy| copy.total).into()
+        it.replication().copy.as_ref().map(|copy| copy.total).into()
     }),
     gauge("master_sync_read_bytes", "Bytes of the full sync received.", |it| {
-        it.standing().copy.as_ref().map(|copy| copy.received).into()
+        it.replication().copy.as_ref().map(|copy| copy.received).into()
     }),
     gauge("master_sync_left_bytes", "Bytes of the full sync not yet received.", |it| {
-        it.standing().copy.as_ref().map(|copy| copy.left).into()
+        it.replication().copy.as_ref().map(|copy| copy.left).into()
     }),
     gauge("master_sync_perc", "Progress of the full sync, in percent.", |it| {
-        it.standing().copy.as_ref().map(|copy| copy.percent).into()
+        it.replication().copy.as_ref().map(|copy| copy.percent).into()
     }),
     gauge("master_sync_last_io_seconds_ago", "Seconds since full sync data last arrived.", |it| {
-        it.standing().copy.as_ref().map(|copy| copy.idle_secs).into()
+        it.replication().copy.as_ref().map(|copy| copy.idle_secs).into()
     }),
     gauge(
         "master_link_down_since_seconds",
         "Seconds since the link went down; -1 if it was never up.",
         |it| {
-            let standing = it.standing();
+            let standing = it.replication();
             let down =
                 standing.upstream.as_ref().filter(|primary| primary.link != LinkStatus::Connected);
             let since = |primary: &Upstream| {
@@ -74,22 +74,22 @@ pub(super) const FIGURES: &[Figure] = &[
         },
     ),
     text("master_link_down_reason", "Why the link is down, once an attempt has failed.", |it| {
-        it.standing().upstream.as_ref().and_then(|primary| primary.last_error.clone()).into()
+        it.replication().upstream.as_ref().and_then(|primary| primary.last_error.clone()).into()
     }),
     gauge("slave_priority", "The setting `replica-priority`.", |it| {
-        it.standing().upstream.as_ref().map(|_| it.settings.replica_priority).into()
+        it.replication().upstream.as_ref().map(|_| it.settings.replica_priority).into()
     }),
     gauge("slave_read_only", "The setting `replica-read-only`.", |it| {
-        it.standing().upstream.as_ref().map(|_| it.settings.replica_read_only).into()
+        it.replication().upstream.as_ref().map(|_| it.settings.replica_read_only).into()
     }),
     gauge("replica_announced", "The setting `replica-announced`.", |it| {
-        it.standing().upstream.as_ref().map(|_| it.settings.replica_announced).into()
+        it.replication().upstream.as_ref().map(|_| it.settings.replica_announced).into()
     }),
-    gauge("connected_slaves", "Replicas of this node.", |it| it.standing().replicas.len().into()),
+    gauge("connected_slaves", "Replicas of this node.", |it| it.replication().replicas.len().into()),
     gauge("min_slaves_good_slaves", "Replicas that count for `min-replicas-to-write`.", |it| {
         let is_asked =
             it.settings.min_replicas_to_write > 0 && it.settings.min_replicas_max_lag > 0;
-        is_asked.then_some(it.standing().good_replicas).into()
+        is_asked.then_some(it.replication().good_replicas).into()
     }),
     each(
         "slave<n>",
@@ -97,30 +97,30 @@ pub(super) const FIGURES: &[Figure] = &[
         replicas,
     ),
     text("master_failover_state", "The state of a coordinated FAILOVER.", |it| {
-        it.standing().failover.name().into()
+        it.replication().failover.name().into()
     }),
     text("master_replid", "This node's replication ID.", |it| {
-        it.standing().identity.id.to_string().into()
+        it.replication().identity.id.to_string().into()
     }),
     text("master_replid2", "The previous replication ID, or zeros.", |it| {
-        let second = it.standing().identity.second;
+        let second = it.replication().identity.second;
         second.map_or("0".repeat(40), |second| second.id.to_string()).into()
     }),
-    gauge("master_repl_offset", "This node's replication offset.", |it| it.standing().end.into()),
+    gauge("master_repl_offset", "This node's replication offset.", |it| it.replication().end.into()),
     gauge("second_repl_offset", "The offset up to which `master_replid2` is valid, or -1.", |it| {
-        it.standing().identity.second.map_or(-1, |second| second.until as i64).into()
+        it.replication().identity.second.map_or(-1, |second| second.until as i64).into()
     }),
     gauge("repl_backlog_active", "1 if there is a replication backlog.", |it| {
-        it.standing().kept_after.is_some().into()
+        it.replication().kept_after.is_some().into()
     }),
     gauge("repl_backlog_size", "The setting `repl-backlog-size`.", |it| {
         it.settings.repl_backlog_size.into()
     }),
     gauge("repl_backlog_first_byte_offset", "The offset of the backlog's first byte.", |it| {
-        it.standing().kept_after.map_or(0, |after| after + 1).into()
+        it.replication().kept_after.map_or(0, |after| after + 1).into()
     }),
     gauge("repl_backlog_histlen", "Bytes in the backlog.", |it| {
-        it.standing().kept_after.map_or(0, |after| it.standing().end.saturating_sub(after)).into()
+        it.replication().kept_after.map_or(0, |after| it.replication().end.saturating_sub(after)).into()
     }),
     text(
         "shard_promise",
@@ -128,17 +128,17 @@ pub(super) const FIGURES: &[Figure] = &[
          loses an acknowledged write. `starting`: not active yet. `acknowledged`: writes wait \
          for replicas, but a node that cannot be a member could be promoted. `waiting`: this \
          node has not won its shard's election.",
-        |it| it.standing().shard.as_ref().map(|shard| shard.promise).into(),
+        |it| it.replication().shard.as_ref().map(|shard| shard.promise).into(),
     ),
     text("shard_lacks", "What this node is waiting for before it can lead its shard.", |it| {
-        it.standing().shard.as_ref().and_then(|shard| shard.lacks.clone()).into()
+        it.replication().shard.as_ref().and_then(|shard| shard.lacks.clone()).into()
     }),
     text("shard_awaits", "Replicas that must catch up before the guarantee starts.", |it| {
-        let awaited = it.standing().shard.as_ref().map(|shard| &shard.awaited);
+        let awaited = it.replication().shard.as_ref().map(|shard| &shard.awaited);
         awaited.filter(|awaited| !awaited.is_empty()).map(|awaited| names(awaited)).into()
     }),
     text("shard_term", "The term that this node leads, replicates or has voted in.", |it| {
-        it.standing()
+        it.replication()
             .shard
             .as_ref()
             .and_then(|shard| shard.term)
@@ -148,15 +148,15 @@ pub(super) const FIGURES: &[Figure] = &[
     gauge(
         "shard_whole",
         "1 if this node is intact: it has every write that it acknowledged.",
-        |it| it.standing().shard.as_ref().map(|shard| shard.is_whole).into(),
+        |it| it.replication().shard.as_ref().map(|shard| shard.is_whole).into(),
     ),
     text("shard_members", "The node IDs on the shard's member list.", |it| {
-        it.standing().shard.as_ref().map(|shard| names(&shard.members)).into()
+        it.replication().shard.as_ref().map(|shard| names(&shard.members)).into()
     }),
     gauge(
         "shard_acks_needed",
         "Members besides the primary that must acknowledge a write.",
-        |it| it.standing().shard.as_ref().map(|shard| shard.needed).into(),
+        |it| it.replication().shard.as_ref().map(|shard| shard.needed).into(),
     ),
 ];
 
@@ -165,7 +165,7 @@ fn names(nodes: &[NodeId]) -> String {
 }
 
 fn replicas(lines: &mut Lines, reading: &Reading<'_>) {
-    let listed = reading.standing().replicas.iter().filter(|replica| !replica.rdb_only);
+    let listed = reading.replication().replicas.iter().filter(|replica| !replica.rdb_only);
     for (index, replica) in listed.enumerate() {
         let offset = if replica.phase == Phase::WaitStart { 0 } else { replica.acknowledged };
         lines.put(
@@ -182,7 +182,7 @@ fn replicas(lines: &mut Lines, reading: &Reading<'_>) {
 }
 
 /// A snapshot of this node's replication state: its primary, its replicas and its offsets.
-pub(super) struct Standing {
+pub(super) struct ReplicationStatus {
     identity: Identity,
     end: u64,
     /// The offset after which the backlog starts.
@@ -193,7 +193,7 @@ pub(super) struct Standing {
     heard_secs: i64,
     /// The offset up to which the primary's stream has been applied.
     applied: u64,
-    copy: Option<Copying>,
+    copy: Option<SyncProgress>,
     replicas: Vec<Replica>,
     good_replicas: usize,
     failover: Failover,
@@ -202,7 +202,7 @@ pub(super) struct Standing {
 }
 
 /// The progress of a full sync from the primary.
-struct Copying {
+struct SyncProgress {
     total: i64,
     received: u64,
     left: i64,
@@ -210,8 +210,8 @@ struct Copying {
     idle_secs: i64,
 }
 
-impl Standing {
-    pub(super) fn read(reading: &Reading<'_>) -> Standing {
+impl ReplicationStatus {
+    pub(super) fn read(reading: &Reading<'_>) -> ReplicationStatus {
         let (server, now) = (reading.server, reading.now);
         let shard = server.with_member(|member, _| member.report()).flatten();
         let role = server.replication.lock();
@@ -220,13 +220,13 @@ impl Standing {
         let heard = upstream.as_ref().map_or(Millis::ZERO, |primary| now.since(primary.heard));
         let max_lag = u64::from(reading.settings.min_replicas_max_lag);
         let is_current = role.is_linked() || role.has_history;
-        Standing {
+        ReplicationStatus {
             identity: role.identity,
             end,
             kept_after: role.backlog_after.map(|after| after.max(server.log.first())),
             heard_secs: heard.as_secs() as i64,
             applied: if is_current { end } else { 1 },
-            copy: upstream.as_ref().and_then(|primary| Copying::of(primary, now)),
+            copy: upstream.as_ref().and_then(|primary| SyncProgress::of(primary, now)),
             upstream,
             replicas: role.replicas.values().cloned().collect(),
             good_replicas: role.good_replicas(now, max_lag),
@@ -241,13 +241,13 @@ impl Standing {
     }
 }
 
-impl Copying {
-    fn of(primary: &Upstream, now: Millis) -> Option<Copying> {
+impl SyncProgress {
+    fn of(primary: &Upstream, now: Millis) -> Option<SyncProgress> {
         let idle_secs = |heard| now.since(heard).as_secs() as i64;
         let Some(Transfer { total, received, heard }) = primary.transfer else {
             // The primary is still creating the snapshot, so its size is unknown.
             let idle_secs = idle_secs(primary.heard);
-            let unknown = Copying { total: -1, received: 0, left: -1, percent: -0.0, idle_secs };
+            let unknown = SyncProgress { total: -1, received: 0, left: -1, percent: -0.0, idle_secs };
             return (primary.link == LinkStatus::Sync).then_some(unknown);
         };
         let total = total.unwrap_or(0);
@@ -256,6 +256,6 @@ impl Copying {
         let total = i64::try_from(total).unwrap_or(i64::MAX);
         let left = total.saturating_sub_unsigned(received);
         let idle_secs = idle_secs(heard);
-        Some(Copying { total, received, left, percent, idle_secs })
+        Some(SyncProgress { total, received, left, percent, idle_secs })
     }
 }

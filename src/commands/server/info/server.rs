@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use super::figure::{Figure, always, gauge, text};
+use super::figure::{Field, always, gauge, text};
 use crate::config::kind::Choices;
 
-pub(super) const FIGURES: &[Figure] = &[
+pub(super) const FIGURES: &[Field] = &[
     text("redis_version", "The Redis version that this server is compatible with.", |_| {
         crate::REDIS_VERSION.into()
     }),

@@ -1,8 +1,8 @@
 //! INFO's Stats section: counters since the start or the last CONFIG RESETSTAT, and their rates.
 
-use super::figure::{Figure, Source, always, by_workers, counter, gauge};
+use super::figure::{Field, Source, always, by_workers, counter, gauge};
 
-pub(super) const FIGURES: &[Figure] = &[
+pub(super) const FIGURES: &[Field] = &[
     counter("total_connections_received", "Connections that clients have opened.", |it| {
         &it.stats.connections_received
     }),
@@ -40,7 +40,7 @@ pub(super) const FIGURES: &[Figure] = &[
     counter("evicted_clients", "Clients evicted because of `maxmemory-clients`.", |it| {
         &it.stats.evicted_clients
     }),
-    Figure {
+    Field {
         name: "total_eviction_exceeded_time",
         help: "Total milliseconds spent above `maxmemory`.",
         source: Source::Counted {

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::ids;
-use super::references::{Losses, REFERENCES_ARG, References};
+use super::references::{Removals, REFERENCES_ARG, References};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
@@ -20,7 +20,7 @@ const IDS_ARG: Arg =
 
 /// The result for one entry, with its code in the reply.
 #[derive(Clone, Copy)]
-enum Fate {
+enum DeleteResult {
     Missing = -1,
     Gone = 1,
     /// Some group still needs it.
@@ -46,16 +46,16 @@ pub const XDELEX: Command = Command::new(
 fn xdelex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let (references, ids) = read_wanted(args)?;
-    let mut losses = Losses::default();
+    let mut losses = Removals::default();
     let mut fates = SmallVec::new();
     if let Some(mut stream) = cx.db.get_mut::<Stream>(&key)? {
         for &id in &ids {
             let is_there = stream.get(id).is_some();
             fates.push(match references {
-                References::Acked if stream.is_needed(id) => Fate::Needed,
+                References::Acked if stream.is_needed(id) => DeleteResult::Needed,
                 _ => {
                     delete(&mut stream, id, references, &mut losses);
-                    if is_there { Fate::Gone } else { Fate::Missing }
+                    if is_there { DeleteResult::Gone } else { DeleteResult::Missing }
                 }
             });
         }
@@ -83,22 +83,22 @@ pub const XACKDEL: Command = Command::new(
 fn xackdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, name) = (args.key()?, args.bytes()?);
     let (references, ids) = read_wanted(args)?;
-    let mut losses = Losses::default();
+    let mut losses = Removals::default();
     let mut fates = SmallVec::new();
     if let Some(mut stream) = cx.db.get_mut::<Stream>(&key)? {
         for &id in &ids {
             // A pending entry may already be deleted. It is acknowledged all the same.
             if stream.change_group(name, |group| group.acknowledge(id)) != Some(true) {
-                fates.push(Fate::Missing);
+                fates.push(DeleteResult::Missing);
                 continue;
             }
             losses.acknowledged(name, id);
             if references == References::Acked && stream.is_needed(id) {
-                fates.push(Fate::Needed);
+                fates.push(DeleteResult::Needed);
                 continue;
             }
             delete(&mut stream, id, references, &mut losses);
-            fates.push(Fate::Gone);
+            fates.push(DeleteResult::Gone);
         }
     }
     Ok(answer(cx, &key, (ids.len(), &fates), &losses))
@@ -131,7 +131,7 @@ fn read_wanted(args: &mut Args<'_>) -> CmdResult<(References, SmallVec<[StreamId
     Ok((references.unwrap_or_default(), ids))
 }
 
-fn delete(stream: &mut Stream, id: StreamId, references: References, losses: &mut Losses) {
+fn delete(stream: &mut Stream, id: StreamId, references: References, losses: &mut Removals) {
     if references == References::Drop {
         losses.forget(stream, id);
     }
@@ -144,12 +144,12 @@ fn delete(stream: &mut Stream, id: StreamId, references: References, losses: &mu
 fn answer(
     cx: &mut Ctx<'_>,
     key: &Key<'_>,
-    (wanted, fates): (usize, &SmallVec<[Fate; 8]>),
-    losses: &Losses,
+    (wanted, fates): (usize, &SmallVec<[DeleteResult; 8]>),
+    losses: &Removals,
 ) -> Reply {
     cx.out.array(wanted);
     for at in 0..wanted {
-        let fate = fates.get(at).copied().unwrap_or(Fate::Missing);
+        let fate = fates.get(at).copied().unwrap_or(DeleteResult::Missing);
         cx.out.int(fate as i64);
     }
     cx.propagate_nothing();
@@ -157,7 +157,7 @@ fn answer(
         cx.changed_by(key, Event::stream("xdel"), losses.deleted.len());
     }
     if losses.forgotten() > 0 {
-        cx.noted_by(key, None, losses.forgotten());
+        cx.metadata_changed_by(key, None, losses.forgotten());
     }
     losses.propagate(cx, key);
     Reply::Written

@@ -68,7 +68,7 @@ pub fn trim(cx: &mut Ctx<'_>, key: &Key<'_>, exact: &ExactTrim) {
 
 /// Whether commands are propagated at all. Otherwise the caller need not build them.
 pub fn is_logged(cx: &Ctx<'_>) -> bool {
-    cx.followers.contains(Followers::LOGGED)
+    cx.observers.contains(Followers::LOGGED)
 }
 
 /// A consumer, with its stream and group.

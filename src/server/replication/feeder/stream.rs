@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::WriteHalf;
 
 use super::{CHUNK_BYTES, End, Feeder};
-use crate::commands::cluster::tell_of_moves;
+use crate::commands::cluster::propagate_open_slots;
 use crate::replication::LogReader;
 use crate::replication::room::Lag;
 use crate::server::net::Stream;
@@ -33,7 +33,7 @@ impl Feeder<'_> {
             self.server.introduce_shard();
         }
         if self.announced.is_redpoll || self.announced.version > 0 {
-            tell_of_moves(self.server);
+            propagate_open_slots(self.server);
         }
         loop {
             // A restarted log may end before `at`, so also wake on a restart.
