@@ -28,7 +28,7 @@ impl Arguments {
     /// next `--`. The argument right after `--name` is always a value, so that a password may begin
     /// with dashes. The exceptions are `--save` and `--sentinel`, which need no value.
     #[must_use]
-    pub fn sort<A: AsRef<[u8]>>(arguments: &[A]) -> Arguments {
+    pub fn parse<A: AsRef<[u8]>>(arguments: &[A]) -> Arguments {
         let mut rest: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();
         let count = rest.len();
         let mut sorted = Arguments::default();

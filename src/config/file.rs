@@ -257,7 +257,7 @@ pub(super) fn split_directive(line: &[u8]) -> Result<Option<Directive>, Unbalanc
     let Some(comment) = words::find_comment(line) else { return split(line) };
     let whole = split(line);
     let name = first_word(line);
-    let is_value = |directive: &Option<Directive>| directive.as_ref().is_some_and(makes_sense);
+    let is_value = |directive: &Option<Directive>| directive.as_ref().is_some_and(is_valid);
     if is_secret(name) || whole.as_ref().is_ok_and(is_value) {
         return whole;
     }
@@ -265,7 +265,7 @@ pub(super) fn split_directive(line: &[u8]) -> Result<Option<Directive>, Unbalanc
 }
 
 /// Whether a setting accepts these arguments.
-fn makes_sense((name, words): &Directive) -> bool {
+fn is_valid((name, words): &Directive) -> bool {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let mut settings = Settings::default();
     let read = |setting: &Setting| setting.read(&mut settings, &words, Source::FirstLine).is_ok();

@@ -38,7 +38,7 @@ fn rewrite_some(
     for setting in rewritten {
         let is_included = included.contains(&setting);
         let places = places_of(&lines, setting);
-        if !is_included && is_said_by(&lines, &places, setting, settings) {
+        if !is_included && is_set_by(&lines, &places, setting, settings) {
             continue;
         }
         let is_default = setting.is_same(settings, &defaults);
@@ -86,7 +86,7 @@ fn places_of(lines: &[Line], setting: &'static Setting) -> Vec<usize> {
 }
 
 /// Whether these lines of a setting, read in order, give its current value.
-fn is_said_by(
+fn is_set_by(
     lines: &[Line],
     places: &[usize],
     setting: &'static Setting,

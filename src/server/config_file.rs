@@ -52,7 +52,7 @@ pub(super) enum ConfigError {
 /// If an input cannot be read or a line is invalid. `Display` gives the message for the user.
 pub(super) fn load(arguments: &[OsString], is_sentinel: bool) -> Result<Loaded, ConfigError> {
     let words: Vec<&[u8]> = arguments.iter().map(|word| word.as_bytes()).collect();
-    let arguments = Arguments::sort(&words);
+    let arguments = Arguments::parse(&words);
     if let Err(error) = argv::hide(&words, &arguments.secrets) {
         eprintln!("redpoll: the process list shows the passwords on the command line: {error}");
     }

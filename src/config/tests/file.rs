@@ -126,7 +126,7 @@ fn user_and_rename_command_lines_are_stored_verbatim() {
 #[test]
 fn command_lines_are_parsed_as_redis_server_does() {
     let check = |arguments: &[&str], expect: Result<&str, &str>| {
-        let sorted = Arguments::sort(arguments);
+        let sorted = Arguments::parse(arguments);
         let file = sorted.file.iter().map(|_| part("hz 7\nsave 1 1"));
         let parts: Vec<_> = file.chain([sorted.overrides()]).collect();
         let loaded = load(&parts, &mut |_| Ok(Vec::new())).map(|loaded| {
@@ -158,15 +158,15 @@ fn command_lines_are_parsed_as_redis_server_does() {
     );
     let words =
         ["a.conf", "--requirepass", "--x", "--hz", "5", "--masterauth yz", "--user", "u", "on"];
-    assert_eq!(Arguments::sort(&words).secrets, [(2, 0), (5, 13), (7, 0), (8, 0)]);
+    assert_eq!(Arguments::parse(&words).secrets, [(2, 0), (5, 13), (7, 0), (8, 0)]);
     let words = ["--sentinel", "a.conf", "--sentinel", "--sentinel", "auth-pass", "m", "x y"];
-    let sorted = Arguments::sort(&words);
+    let sorted = Arguments::parse(&words);
     assert!(sorted.sentinel && sorted.file.is_some() && sorted.secrets.contains(&(6, 0)));
     assert_eq!(text(&sorted.overrides().text), "\nsentinel\nsentinel auth-pass m \"x y\"");
-    assert!(!Arguments::sort(&["--requirepass", "--sentinel"]).sentinel);
-    let sorted = Arguments::sort(&["a.conf", "--hz", "5", "-"]);
+    assert!(!Arguments::parse(&["--requirepass", "--sentinel"]).sentinel);
+    let sorted = Arguments::parse(&["a.conf", "--hz", "5", "-"]);
     assert_eq!((sorted.file.as_deref(), sorted.stdin), (Some(b"a.conf".as_slice()), true));
-    assert!(Arguments::sort(&["-"]).stdin);
+    assert!(Arguments::parse(&["-"]).stdin);
 }
 
 proptest! {
