@@ -169,7 +169,7 @@ mod tests {
         told(&mut local, "CLIENT TRACKING OFF");
         told(&mut local, "CLIENT TRACKING ON BCAST NOLOOP");
         assert_eq!(told(&mut local, "SET c 1 PX 1"), "+OK");
-        local.pass(Millis(2));
+        local.advance_clock(Millis(2));
         assert_eq!(told(&mut local, "KEYS *"), "[]");
         assert_eq!(told(&mut local, "EXISTS c"), ":0");
         let told: Vec<String> = local.collect().iter().map(show).collect();

@@ -15,21 +15,21 @@ use crate::state::transaction::Execution;
 
 /// A command that waits for the control plane. Its duration is recorded when the reply arrives.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct DeferredCommand {
     request: OwnedRequest,
     command: &'static Registered,
     begun: Instant,
 }
 
-impl Question {
+impl DeferredCommand {
     /// Captures the last request of a batch, whose reply the connection is waiting for.
-    pub(super) fn of(step: &Step<'_>, begun: Instant) -> Option<Box<Question>> {
+    pub(super) fn of(step: &Step<'_>, begun: Instant) -> Option<Box<DeferredCommand>> {
         let (request, command) = (step.request.into(), step.command?);
-        Some(Box::new(Question { request, command, begun }))
+        Some(Box::new(DeferredCommand { request, command, begun }))
     }
 
     /// Records the command's statistics, now that its reply has arrived.
-    pub(super) fn answered(&self, worker: &mut Worker, client: &ClientShared) {
+    pub(super) fn record(&self, worker: &mut Worker, client: &ClientShared) {
         let took = worker.clock.read() - self.begun;
         worker.account(client).command(self.command, self.request.as_raw(), took);
     }
@@ -58,7 +58,7 @@ fn of_transaction(execution: &Execution) -> Traffic {
 
 /// Records per-slot execution time and traffic. Does nothing outside cluster mode.
 #[inline]
-pub(super) fn write_down_slots(
+pub(super) fn record_slots(
     account: &CommandRecorder<'_>,
     steps: &[Step<'_>],
     keys: &[Key<'_>],
@@ -82,7 +82,7 @@ pub(super) fn write_down_slots(
 
 /// Records the calls of a batch and their duration. The duration of a command whose reply is
 /// deferred is recorded later, when it is known.
-pub(super) fn write_down(
+pub(super) fn record_batch(
     account: &CommandRecorder<'_>,
     steps: &[Step<'_>],
     elapsed: Duration,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::group;
 use super::session::Session;
-use super::stage::Stay;
+use super::stage::LockDuration;
 use super::worker::Worker;
 use crate::base::Rng;
 use crate::commands::reply_limit;
@@ -28,7 +28,7 @@ pub fn run_long_scripts(lane: usize, server: &Arc<Server>) {
 
 fn run(worker: &mut Worker, call: LongCall) {
     let LongCall { client, request, ticket, work } = call;
-    worker.stay = Stay::Long { work };
+    worker.lock_duration = LockDuration::Long { work };
     let (server, shared) = (Arc::clone(&worker.server), Arc::clone(&client.shared));
     let mut session = Session::new(client);
     let mut bytes = Vec::with_capacity(request.heap_bytes());

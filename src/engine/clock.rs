@@ -23,7 +23,7 @@ impl Clock {
 
     /// A clock frozen at `at` until [`Clock::resync`], so that tests do not depend on their speed.
     #[must_use]
-    pub(super) fn standing(at: Duration) -> Clock {
+    pub(super) fn frozen(at: Duration) -> Clock {
         // The base is in the future, so the elapsed time always saturates to zero.
         Clock { base: now() + CENTURY, unix_at_base: at }
     }
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn frozen_clock_does_not_advance() {
-        let clock = Clock::standing(Duration::from_micros(5_001_000));
+        let clock = Clock::frozen(Duration::from_micros(5_001_000));
         let begun = now();
         while begun.elapsed() < Duration::from_millis(2) {}
         assert_eq!(clock.time(), (Millis(5001), 5_001_000));

@@ -5,9 +5,9 @@
 
 use smallvec::SmallVec;
 
-use super::eviction::{Bailiff, Room, Turn, write_eviction_notices};
+use super::eviction::{EvictionDriver, Headroom, EvictionContext, write_eviction_notices};
 use super::requests::Requests;
-use super::stage::{Lent, Stay};
+use super::stage::{WorkerRefs, LockDuration};
 use crate::base::{Millis, Slot, same_bytes};
 use crate::commands::admission::{self, Latest};
 use crate::commands::{Registered, Table, scripting};
@@ -55,7 +55,7 @@ pub(super) struct Step<'a> {
 
 /// A planned batch: its requests and the keys to lock.
 #[derive(Default)]
-pub(super) struct Group<'a> {
+pub(super) struct Batch<'a> {
     pub steps: SmallVec<[Step<'a>; STEPS_MAX]>,
     pub keys: SmallVec<[Key<'a>; KEYS_MAX]>,
     pub exclusive: bool,
@@ -85,7 +85,7 @@ fn is_alone(command: &Registered, request: RawRequest<'_>) -> bool {
 
 /// The inputs of planning.
 #[derive(Clone, Copy)]
-pub(super) struct Scene<'a> {
+pub(super) struct PlanContext<'a> {
     pub server: &'a Server,
     pub table: &'static Table,
     pub settings: &'a Settings,
@@ -93,13 +93,13 @@ pub(super) struct Scene<'a> {
     pub execution: Option<&'a Execution>,
 }
 
-impl<'a> Group<'a> {
+impl<'a> Batch<'a> {
     /// Adds requests until one must run alone, a limit is reached or none is left.
     ///
     /// This stays a separate function. If it were inlined into its only caller, the per-request
     /// helpers would no longer be inlined.
     #[inline(never)]
-    pub(super) fn plan(&mut self, scene: Scene<'a>, client: &Client, requests: &'a Requests) {
+    pub(super) fn plan(&mut self, scene: PlanContext<'a>, client: &Client, requests: &'a Requests) {
         let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_let_in();
         let steps_max = if one_by_one || wants_exact_times(scene.settings) { 1 } else { STEPS_MAX };
         let (mut latest, has_company) = (None, requests.left().len() > 1);
@@ -141,7 +141,7 @@ impl<'a> Group<'a> {
     /// because a client that needs one of their keys waits for all of them.
     fn takes_script(
         &self,
-        scene: Scene<'a>,
+        scene: PlanContext<'a>,
         command: &Registered,
         request: RawRequest<'_>,
     ) -> bool {
@@ -160,7 +160,7 @@ impl<'a> Group<'a> {
     #[inline]
     fn add(
         &mut self,
-        scene: Scene<'a>,
+        scene: PlanContext<'a>,
         client: &Client,
         request: RawRequest<'a>,
         found: CmdResult<&'static Registered>,
@@ -199,7 +199,7 @@ impl<'a> Group<'a> {
     }
 
     /// Adds the keys of the queued commands, then the watched keys. Returns the end of the former.
-    fn add_transaction(&mut self, scene: Scene<'a>, db: u8, execution: &'a Execution) -> usize {
+    fn add_transaction(&mut self, scene: PlanContext<'a>, db: u8, execution: &'a Execution) -> usize {
         let keyspace = &scene.server.keyspace;
         self.transaction_bytes = execution.transaction.heap_bytes();
         for queued in &execution.transaction.queued {
@@ -218,7 +218,7 @@ impl<'a> Group<'a> {
     }
 }
 
-impl Group<'_> {
+impl Batch<'_> {
     /// Leaves all but the first request to later batches.
     pub(super) fn keep_first(&mut self) {
         self.steps.truncate(1);
@@ -274,30 +274,30 @@ fn all_flags(
 }
 
 /// Enforcement of `maxmemory` for a batch.
-impl Group<'_> {
+impl Batch<'_> {
     /// Evicts keys for the batch, and shortens the batch if memory is still short. Commands from
     /// the primary are exempt, because the primary has already admitted them.
     #[inline]
-    pub(super) fn make_room(
+    pub(super) fn enforce_maxmemory(
         &mut self,
         client: &Client,
         out: &mut Encoder,
-        bailiff: &mut Bailiff,
-        lent: &mut Lent<'_>,
+        bailiff: &mut EvictionDriver,
+        lent: &mut WorkerRefs<'_>,
     ) {
         if client.is_trusted() {
             return;
         }
-        let Lent { lane, server, settings, clock, .. } = *lent;
-        let turn = Turn { server, settings, lane, clock, rng: lent.rng };
-        let room = bailiff.make_room(turn, || self.bytes_wanted());
-        if settings.maxmemory > 0 && lent.stay == Stay::Short {
+        let WorkerRefs { lane, server, settings, clock, .. } = *lent;
+        let turn = EvictionContext { server, settings, lane, clock, rng: lent.rng };
+        let room = bailiff.evict_for(turn, || self.bytes_wanted());
+        if settings.maxmemory > 0 && lent.stay == LockDuration::Short {
             write_eviction_notices(client, out);
         }
-        if room != Room::Enough {
+        if room != Headroom::Enough {
             self.shorten();
         }
-        if room == Room::None {
+        if room == Headroom::None {
             lent.conditions |= Condition::OUT_OF_MEMORY;
         }
     }

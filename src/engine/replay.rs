@@ -20,7 +20,7 @@ pub struct Replay {
 
 /// The reason why the replay cannot continue.
 #[derive(Debug, thiserror::Error)]
-pub enum Stuck {
+pub enum ReplayError {
     /// A command would have to wait, for the control plane or for a key, which a replay cannot do.
     #[error("a command that waits")]
     Waits,
@@ -49,7 +49,7 @@ impl Replay {
 
     /// Whether there is a command of that name.
     #[must_use]
-    pub fn knows(name: &[u8], subcommand: Option<&[u8]>) -> bool {
+    pub fn has_command(name: &[u8], subcommand: Option<&[u8]>) -> bool {
         let table = Table::get();
         let Some(command) = table.find(name) else { return false };
         command.subcommands.is_empty()
@@ -71,15 +71,15 @@ impl Replay {
     ///
     /// # Errors
     /// If a command cannot be completed.
-    pub fn run(&mut self, commands: &[u8]) -> Result<(), Stuck> {
+    pub fn run(&mut self, commands: &[u8]) -> Result<(), ReplayError> {
         self.session.parser().feed(commands);
         loop {
             match self.session.run(&mut self.worker) {
                 Progress::NeedsInput => return Ok(()),
                 Progress::Yielded => self.worker.clock.resync(),
-                Progress::Waiting | Progress::Closing | Progress::Leaving => {
+                Progress::Waiting | Progress::Closing | Progress::BecomesReplica => {
                     let foreign = self.worker.server.replication.lock().unrunnable.take();
-                    return Err(foreign.map_or(Stuck::Waits, Stuck::Foreign));
+                    return Err(foreign.map_or(ReplayError::Waits, ReplayError::Foreign));
                 }
             }
         }
@@ -163,9 +163,9 @@ mod tests {
 
     #[test]
     fn commands_are_known_by_their_full_names() {
-        assert!(Replay::knows(b"set", Some(b"key")));
-        assert!(Replay::knows(b"XGROUP", Some(b"create")));
-        assert!(!Replay::knows(b"XGROUP", Some(b"nonsense")));
-        assert!(!Replay::knows(b"nonsense", None));
+        assert!(Replay::has_command(b"set", Some(b"key")));
+        assert!(Replay::has_command(b"XGROUP", Some(b"create")));
+        assert!(!Replay::has_command(b"XGROUP", Some(b"nonsense")));
+        assert!(!Replay::has_command(b"nonsense", None));
     }
 }

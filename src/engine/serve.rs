@@ -66,7 +66,7 @@ pub(super) fn under_locks(cx: &mut Ctx<'_>, clock: &Clock) -> bool {
 
 /// Serves the clients blocked on the `ready` keys, each under separate locks.
 #[cold]
-pub(super) fn apart(worker: &mut Worker, mut ready: ReadyKeys) {
+pub(super) fn separately(worker: &mut Worker, mut ready: ReadyKeys) {
     while let Some(name) = ready.take_first() {
         let mut last = None;
         while let Some(waiter) = worker.server.waiters.next(&name, last.as_ref()) {
@@ -92,7 +92,7 @@ pub(super) fn recheck(worker: &mut Worker, waiter: &Arc<Waiter>) {
             attempt(cx, waiter, name);
             std::mem::take(&mut cx.effects.ready)
         });
-        apart(worker, found.unwrap_or_default());
+        separately(worker, found.unwrap_or_default());
     }
 }
 
@@ -145,7 +145,7 @@ fn with_locks_of<R>(
     match stage::enter(lent, caller, locks, |cx, _| work(cx)) {
         Ok(result) => Some(result),
         Err(claim) => {
-            look_again_after(&worker.server, waiter, &claim);
+            recheck_after(&worker.server, waiter, &claim);
             None
         }
     }
@@ -153,7 +153,7 @@ fn with_locks_of<R>(
 
 /// Makes a blocked client recheck its keys when a slot reservation ends.
 #[cold]
-fn look_again_after(server: &Server, waiter: &Waiter, claim: &Claim) {
+fn recheck_after(server: &Server, waiter: &Waiter, claim: &Claim) {
     let client = Arc::clone(&waiter.client);
     let word = Box::new(move || client.post(Mail::Recheck));
     if !server.keyspace.gate().claims().tell_of_end(claim, word) {

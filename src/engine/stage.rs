@@ -20,7 +20,7 @@ use crate::state::{Client, ClientFlags, Lane, Mail, Server, WorkerStats};
 pub(super) type View = Cache<Arc<ArcSwap<ClusterView>>, Arc<ClusterView>>;
 
 /// References to the worker's state that commands use.
-pub(super) struct Lent<'a> {
+pub(super) struct WorkerRefs<'a> {
     pub lane: usize,
     pub server: &'a Server,
     pub table: &'static Table,
@@ -30,12 +30,12 @@ pub(super) struct Lent<'a> {
     pub rng: &'a mut Rng,
     /// Node conditions that only this worker has detected.
     pub conditions: Condition,
-    pub stay: Stay,
+    pub stay: LockDuration,
 }
 
 /// How long a thread may hold slot locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stay {
+pub(super) enum LockDuration {
     /// Briefly: other threads block on the locks.
     #[default]
     Short,
@@ -63,10 +63,10 @@ pub(super) struct Locks<'k, 'a> {
 
 /// Takes the keyspace lock. Fails with the conflicting reservation if a needed slot is reserved.
 #[inline]
-fn pass_gate<'a>(lent: &Lent<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<Pass<'a>, Claim> {
+fn lock_keyspace<'a>(lent: &WorkerRefs<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<Pass<'a>, Claim> {
     let gate = lent.server.keyspace.gate();
-    if let Stay::Long { work } = lent.stay {
-        return claim(lent, db, locks, work);
+    if let LockDuration::Long { work } = lent.stay {
+        return reserve(lent, db, locks, work);
     }
     if locks.exclusive {
         return gate.exclusive_unless_claimed();
@@ -84,8 +84,8 @@ fn pass_gate<'a>(lent: &Lent<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<Pass<
 /// Reserves the needed slots. Waits for conflicting reservations until they end or exceed
 /// `busy-reply-threshold`.
 #[cold]
-fn claim<'a>(
-    lent: &Lent<'a>,
+fn reserve<'a>(
+    lent: &WorkerRefs<'a>,
     db: u8,
     locks: &Locks<'_, '_>,
     work: Work,
@@ -110,14 +110,14 @@ fn claim<'a>(
 /// it.
 #[inline]
 pub(super) fn enter<'a, 'b, R>(
-    lent: Lent<'a>,
+    lent: WorkerRefs<'a>,
     caller: Caller<'a>,
     locks: Locks<'_, 'b>,
     work: impl FnOnce(&mut Ctx<'a>, &[Key<'b>]) -> R,
 ) -> Result<R, Claim> {
     // Declared first, so that it is released last.
-    let _pass = pass_gate(&lent, caller.client.db, &locks)?;
-    let Lent { lane, server, table, settings, view, clock, rng, conditions, stay } = lent;
+    let _pass = lock_keyspace(&lent, caller.client.db, &locks)?;
+    let WorkerRefs { lane, server, table, settings, view, clock, rng, conditions, stay } = lent;
     let Caller { client, out, tickets, execution, effects } = caller;
     let Locks { keys, exclusive } = locks;
     let is_trusted = client.is_trusted();
@@ -149,7 +149,7 @@ pub(super) fn enter<'a, 'b, R>(
         observers: Followers::empty(),
         execution,
         may_block: !is_trusted,
-        may_offload: !is_trusted && stay == Stay::Short && server.long_scripts.are_served(),
+        may_offload: !is_trusted && stay == LockDuration::Short && server.long_scripts.are_served(),
         within: CallContext::TopLevel,
         woken_by: None,
         tickets,
@@ -158,7 +158,7 @@ pub(super) fn enter<'a, 'b, R>(
     take(&mut cx.db, keys);
     let shows_all = is_trusted || cx.client.flags.contains(ClientFlags::IMPORTS);
     cx.db.expiry = expiry(cx.db.expiry, shows_all, conditions);
-    cx.observers = followers(server, settings, is_trusted, conditions);
+    cx.observers = observers(server, settings, is_trusted, conditions);
     cx.observers.enable_side_effects(&mut cx.db, settings);
     let result = work(&mut cx, keys);
     close(&mut cx);
@@ -167,7 +167,7 @@ pub(super) fn enter<'a, 'b, R>(
 
 /// The observers to notify of this connection's changes.
 #[inline]
-fn followers(
+fn observers(
     server: &Server,
     settings: &Settings,
     is_trusted: bool,

@@ -29,7 +29,7 @@ const THREADS: usize = 4;
 pub struct Local {
     pub server: Arc<Server>,
     /// The queue of requests to the control plane.
-    pub asks: Arc<Asks>,
+    pub control_requests: Arc<Asks>,
     pub(super) worker: Worker,
     pub(super) session: Session,
     /// Unix time.
@@ -79,7 +79,7 @@ impl Local {
     /// starts at the first one's time and is advanced separately.
     #[must_use]
     pub fn another(&self, index: usize) -> Local {
-        let asks = Arc::clone(&self.asks);
+        let asks = Arc::clone(&self.control_requests);
         Local::connect(Arc::clone(&self.server), self.worker.table, asks, index, self.time)
     }
 
@@ -103,19 +103,19 @@ impl Local {
         let mut client = Client::new(shared, true);
         client.log_out(server.acl.users().default_user());
         let mut worker = Worker::new(index, Arc::clone(&server), Rng::from_seed(index as u64 + 1));
-        worker.clock = Clock::standing(time);
+        worker.clock = Clock::frozen(time);
         worker.table = table;
-        Local { server, asks, worker, session: Session::new(client), time }
+        Local { server, control_requests: asks, worker, session: Session::new(client), time }
     }
 
     /// Lets time pass for this connection.
-    pub fn pass(&mut self, time: Millis) {
+    pub fn advance_clock(&mut self, time: Millis) {
         self.time += Duration::from_millis(time.0);
-        self.worker.clock = Clock::standing(self.time);
+        self.worker.clock = Clock::frozen(self.time);
     }
 
     /// Switches this connection to the real clock.
-    pub fn let_time_pass(&mut self) {
+    pub fn use_real_clock(&mut self) {
         self.worker.clock = Clock::new();
     }
 
@@ -188,13 +188,13 @@ impl Local {
     /// If the output is no sequence of replies.
     pub fn feed(&mut self, bytes: &[u8]) -> Vec<Value> {
         self.session.parser().feed(bytes);
-        self.go_on()
+        self.resume()
     }
 
     /// Delivers a message as another thread would, and returns the replies that follow.
     pub fn deliver(&mut self, mail: Mail) -> Vec<Value> {
         self.session.deliver(mail);
-        self.go_on()
+        self.resume()
     }
 
     /// Delivers pending mailbox messages, runs what can run now and returns the replies.
@@ -204,7 +204,7 @@ impl Local {
         for mail in mail {
             self.session.deliver(mail);
         }
-        self.go_on()
+        self.resume()
     }
 
     /// Ends the connection, as when its socket is closed.
@@ -243,7 +243,7 @@ impl Local {
     }
 
     /// Runs what can run now and returns the replies. Collects them each time the session yields.
-    fn go_on(&mut self) -> Vec<Value> {
+    fn resume(&mut self) -> Vec<Value> {
         let mut replies = Vec::new();
         loop {
             let progress = self.session.run(&mut self.worker);

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Cache};
 
-use super::stage::{Lent, Stay, View};
-use super::{Bailiff, Clock, evict_clients};
+use super::stage::{WorkerRefs, LockDuration, View};
+use super::{EvictionDriver, Clock, evict_clients};
 use crate::base::Rng;
 use crate::cluster::ClusterView;
 use crate::commands::{CommandRecorder, Table};
@@ -22,8 +22,8 @@ pub struct Worker {
     pub table: &'static Table,
     pub clock: Clock,
     pub rng: Rng,
-    pub(super) stay: Stay,
-    bailiff: Bailiff,
+    pub(super) lock_duration: LockDuration,
+    eviction: EvictionDriver,
     settings: Cache<Arc<ArcSwap<Settings>>, Arc<Settings>>,
     view: Option<View>,
 }
@@ -37,8 +37,8 @@ impl Worker {
             table: Table::get(),
             clock: Clock::new(),
             rng,
-            stay: Stay::Short,
-            bailiff: Bailiff::default(),
+            lock_duration: LockDuration::Short,
+            eviction: EvictionDriver::default(),
             settings: Cache::new(Arc::clone(&server.settings)),
             view: server.cluster.as_ref().map(|view| Cache::new(Arc::clone(view))),
             server,
@@ -53,8 +53,8 @@ impl Worker {
 
     /// Borrows the eviction driver and the state that a batch's commands need.
     #[inline]
-    pub(super) fn lend(&mut self) -> (&mut Bailiff, Lent<'_>) {
-        let lent = Lent {
+    pub(super) fn lend(&mut self) -> (&mut EvictionDriver, WorkerRefs<'_>) {
+        let lent = WorkerRefs {
             lane: self.index,
             server: &self.server,
             table: self.table,
@@ -63,9 +63,9 @@ impl Worker {
             clock: &self.clock,
             rng: &mut self.rng,
             conditions: Condition::empty(),
-            stay: self.stay,
+            stay: self.lock_duration,
         };
-        (&mut self.bailiff, lent)
+        (&mut self.eviction, lent)
     }
 
     /// Whether the current cluster view differs from `seen`.
@@ -77,12 +77,12 @@ impl Worker {
     /// The statistics recorder for a connection's commands, at the current time.
     pub(super) fn account<'a>(&'a mut self, client: &'a ClientShared) -> CommandRecorder<'a> {
         let now = self.clock.time().0;
-        let (_, Lent { lane, server, settings, .. }) = self.lend();
+        let (_, WorkerRefs { lane, server, settings, .. }) = self.lend();
         CommandRecorder { server, settings, stats: server.stats.worker(lane), now, client }
     }
 
     /// Updates a connection's memory usage, and evicts clients if `maxmemory-clients` is exceeded.
-    pub fn weigh(&mut self, client: &ClientShared) {
+    pub fn update_client_memory(&mut self, client: &ClientShared) {
         let grown = self.server.clients.weigh(client);
         self.server.keyspace.meter().note(grown);
         evict_clients(&self.server, self.settings.load());

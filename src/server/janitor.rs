@@ -16,7 +16,7 @@ use crate::base::{Rng, Slot};
 use crate::cluster::ClusterView;
 use crate::commands::Followers;
 use crate::commands::follow;
-use crate::engine::{Bailiff, Turn};
+use crate::engine::{EvictionDriver, EvictionContext};
 use crate::keyspace::{Held, Table};
 use crate::state::{Lane, Server};
 
@@ -45,7 +45,7 @@ impl Janitor {
         let thread =
             std::thread::Builder::new().name("background".to_owned()).spawn(move || {
                 let lane = server.lane(Lane::Janitor);
-                let (mut sweep, mut bailiff) = (Sweep::new(lane), Bailiff::default());
+                let (mut sweep, mut bailiff) = (Sweep::new(lane), EvictionDriver::default());
                 let (mut rng, mut is_full) = (Rng::from_entropy(), false);
                 let mut hoard = Hoard::default();
                 let mut round = sweep.clock().read();
@@ -59,7 +59,7 @@ impl Janitor {
                         hoard.tick();
                         round = now + ROUND;
                     }
-                    is_full = bailiff.help(Turn {
+                    is_full = bailiff.evict_in_background(EvictionContext {
                         server: &server,
                         settings: &server.settings.load(),
                         lane,

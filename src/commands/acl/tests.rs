@@ -171,7 +171,7 @@ fn failed_logins_are_logged() {
 fn changes_go_to_the_control_plane_and_leave_no_secrets_in_a_log() {
     let mut local = Local::default();
     local.feed(b"ACL SETUSER u on >secret\r\n");
-    let ask = local.asks.take().expect("a request");
+    let ask = local.control_requests.take().expect("a request");
     assert!(matches!(&ask.request, Request::Acl(AclRequest::SetUser { name, .. }) if name == b"u"));
     assert!(!format!("{ask:?}").contains("secret"));
 }

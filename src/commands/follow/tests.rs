@@ -141,7 +141,7 @@ fn tracking_client_is_notified_of_an_expired_key() {
     let told = |reader: &mut Local| reader.collect().iter().map(show).collect::<Vec<_>>();
     reader.check("SET k v PX 10 => +OK\nGET k => \"v\"");
     let mut other = reader.another(1);
-    other.pass(Millis(20));
+    other.advance_clock(Millis(20));
     other.check("GET k => nil");
     assert_eq!(told(&mut reader), ["[\"invalidate\" [\"k\"]]"]);
 

@@ -136,7 +136,7 @@ mod tests {
             let mut local = Local::default();
             local.server.log.set_logging(Logging::On);
             local.check("SET gone v PX 1 => +OK\nSET live v => +OK");
-            local.pass(Millis(2));
+            local.advance_clock(Millis(2));
             local.check(script);
             local.check("DBSIZE => :1");
             let log = local.server.log.read(0, usize::MAX).expect("the log is complete").concat();

@@ -161,7 +161,7 @@ fn an_expired_field_is_gone_for_every_command() {
         HPEXPIRE h 1 FIELDS 2 a b => [:1 :1]
         ",
     );
-    local.pass(Millis(2));
+    local.advance_clock(Millis(2));
     local.check(
         "
         HLEN h => :1
@@ -170,7 +170,7 @@ fn an_expired_field_is_gone_for_every_command() {
         HPEXPIRE h 1 FIELDS 1 c => [:1]
         ",
     );
-    local.pass(Millis(2));
+    local.advance_clock(Millis(2));
     local.check(
         "
         EXISTS h => :0
@@ -229,7 +229,7 @@ fn increment_ignores_an_expired_field() {
     for (command, expected) in [("HINCRBY", ":1"), ("HINCRBYFLOAT", "\"1\"")] {
         let mut local = Local::default();
         local.check("HSET h a 41 b 1 => :2\nHPEXPIRE h 1 FIELDS 1 a => [:1]");
-        local.pass(Millis(2));
+        local.advance_clock(Millis(2));
         local.check(&format!("{command} h a 1 => {expected}\nHTTL h FIELDS 1 a => [:-1]"));
     }
 }

@@ -304,7 +304,7 @@ fn a_consumer_is_active_when_it_gets_something() {
         XREADGROUP GROUP g c STREAMS s > => [[\"s\" [[\"1-0\" [\"f\" \"v\"]]]]]
         ",
     );
-    local.pass(Millis(5));
+    local.advance_clock(Millis(5));
     local.check(
         "
         XREADGROUP GROUP g c STREAMS s 0 => [[\"s\" [[\"1-0\" [\"f\" \"v\"]]]]]

@@ -64,7 +64,7 @@ mod tests {
     /// EXEC's reply, after the control plane's requests have been handled.
     fn exec(local: &mut Local) -> String {
         let mut replies = local.feed(b"EXEC\r\n");
-        while let Some(ask) = local.asks.take() {
+        while let Some(ask) = local.control_requests.take() {
             let Request::Acl(change) = ask.request else { panic!("{:?}", ask.request) };
             let (server, new) =
                 (&local.server, local.server.acl.new_users(&local.server.settings()));

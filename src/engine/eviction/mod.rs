@@ -34,7 +34,7 @@ const STRIDE: usize = 16;
 /// The number of unsuccessful searches for a victim that ends a round.
 const MISSES_MAX: usize = 8;
 /// The duration of one eviction round on the background thread.
-const JANITOR_TURN: Duration = Duration::from_millis(25);
+const BACKGROUND_ROUND: Duration = Duration::from_millis(25);
 
 /// The number of slots whose keys the background thread enqueues per round after the policy has
 /// changed to S3-FIFO.
@@ -42,7 +42,7 @@ const ADOPTED_AT_A_TIME: usize = 256;
 
 /// How much memory is available below `maxmemory` for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Room {
+pub(super) enum Headroom {
     Enough,
     /// Less than the batch may need, so its requests run one at a time.
     Little,
@@ -52,20 +52,20 @@ pub(super) enum Room {
 
 /// The eviction driver: one thread's eviction state.
 #[derive(Default)]
-pub struct Bailiff {
+pub struct EvictionDriver {
     evictor: Evictor,
 }
 
 /// The reason why an eviction round ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ended {
+enum RoundOutcome {
     Sufficed,
     OutOfTime,
     NothingLeft,
 }
 
 /// The context of the thread that runs an eviction round.
-pub struct Turn<'a> {
+pub struct EvictionContext<'a> {
     pub server: &'a Server,
     pub settings: &'a Settings,
     /// The thread's shard of the keyspace lock.
@@ -74,26 +74,26 @@ pub struct Turn<'a> {
     pub rng: &'a mut Rng,
 }
 
-impl Bailiff {
+impl EvictionDriver {
     /// Evicts keys until `needed` more bytes fit. Costs three atomic loads if they already fit.
     #[inline]
-    pub(super) fn make_room(&mut self, turn: Turn<'_>, needed: impl FnOnce() -> u64) -> Room {
+    pub(super) fn evict_for(&mut self, turn: EvictionContext<'_>, needed: impl FnOnce() -> u64) -> Headroom {
         let limit = turn.settings.maxmemory;
         if limit == 0 || !may_evict(turn.server, turn.settings) {
-            return Room::Enough;
+            return Headroom::Enough;
         }
         let needed = needed();
         let Server { keyspace, garbage, .. } = turn.server;
         let held = keyspace.meter().used() + garbage.pending_bytes();
         if held + needed + limit / NEAR <= limit {
-            return Room::Enough;
+            return Headroom::Enough;
         }
         self.near_limit(turn, limit, needed)
     }
 
     #[cold]
-    fn near_limit(&mut self, mut turn: Turn<'_>, limit: u64, needed: u64) -> Room {
-        let Turn { server, settings, .. } = turn;
+    fn near_limit(&mut self, mut turn: EvictionContext<'_>, limit: u64, needed: u64) -> Headroom {
+        let EvictionContext { server, settings, .. } = turn;
         let started = turn.clock.read();
         let now = turn.clock.unix(started);
         let cost = server.memory.cost() * READ_SHARE;
@@ -101,15 +101,15 @@ impl Bailiff {
         let meter = server.keyspace.meter();
         let fits = || meter.used() + needed <= limit;
         if !fits() {
-            let until = started + turn_time(settings.maxmemory_eviction_tenacity);
+            let until = started + round_duration(settings.maxmemory_eviction_tenacity);
             let ended = self.evict(&mut turn, now, until, fits);
             server.memory.note_exceeded(meter.used() > limit, now);
-            let is_full = || ended == Ended::NothingLeft && meter.used() > limit;
+            let is_full = || ended == RoundOutcome::NothingLeft && meter.used() > limit;
             if is_full() {
                 self.read_memory(&turn, READ_BEFORE_REFUSAL);
             }
-            if ended != Ended::Sufficed {
-                return if is_full() { Room::None } else { Room::Little };
+            if ended != RoundOutcome::Sufficed {
+                return if is_full() { Headroom::None } else { Headroom::Little };
             }
         }
         // Values that await lazy freeing also count. Free them now if their memory is needed.
@@ -118,11 +118,11 @@ impl Bailiff {
                 break;
             }
         }
-        Room::Enough
+        Headroom::Enough
     }
 
     /// Samples the allocator if the latest sample is older than `age`.
-    fn read_memory(&self, turn: &Turn<'_>, age: Millis) {
+    fn read_memory(&self, turn: &EvictionContext<'_>, age: Millis) {
         let Server { memory, keyspace, garbage, log, .. } = turn.server;
         let started = turn.clock.read();
         if memory.read_if_older(age, turn.clock.unix(started), keyspace, (garbage, log)) {
@@ -132,7 +132,7 @@ impl Bailiff {
 
     /// Runs one round on the background thread: maintains the S3-FIFO queues, and evicts if the
     /// limit is exceeded. Returns whether work remains.
-    pub fn help(&mut self, mut turn: Turn<'_>) -> bool {
+    pub fn evict_in_background(&mut self, mut turn: EvictionContext<'_>) -> bool {
         let limit = turn.settings.maxmemory;
         let pass = turn.server.keyspace.gate().enter(turn.lane, false);
         let is_more = turn.server.keyspace.tend_queues(ADOPTED_AT_A_TIME);
@@ -144,29 +144,29 @@ impl Bailiff {
         }
         let started = turn.clock.read();
         let now = turn.clock.unix(started);
-        self.evict(&mut turn, now, started + JANITOR_TURN, fits) == Ended::OutOfTime || is_more
+        self.evict(&mut turn, now, started + BACKGROUND_ROUND, fits) == RoundOutcome::OutOfTime || is_more
     }
 
     /// Deletes keys until enough are gone, none are left or time is up.
     fn evict(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut EvictionContext<'_>,
         now: Millis,
         until: Instant,
         fits: impl Fn() -> bool,
-    ) -> Ended {
-        let Turn { server, settings, .. } = *turn;
+    ) -> RoundOutcome {
+        let EvictionContext { server, settings, .. } = *turn;
         let Some(criteria) = criteria(settings).filter(|_| may_evict(server, settings)) else {
-            return Ended::NothingLeft;
+            return RoundOutcome::NothingLeft;
         };
         let pass = server.keyspace.gate().enter(turn.lane, false);
         if !may_evict(server, settings) {
-            return Ended::NothingLeft; // the role changed meanwhile
+            return RoundOutcome::NothingLeft; // the role changed meanwhile
         }
         let (mut garbage, mut count, mut misses) = (Vec::new(), 0, 0);
         let ended = loop {
             if fits() {
-                break Ended::Sufficed;
+                break RoundOutcome::Sufficed;
             }
             let evicted = |place, key: &[u8]| follow::removed(server, place, key, Event::EVICTED);
             match self.evictor.evict(&server.keyspace, criteria, now, turn.rng, evicted) {
@@ -175,11 +175,11 @@ impl Bailiff {
                     garbage.extend(heavy);
                 }
                 Eviction::NotFound => misses += 1,
-                Eviction::NothingLeft => break Ended::NothingLeft,
+                Eviction::NothingLeft => break RoundOutcome::NothingLeft,
             }
             let is_checked = count % STRIDE == 0 || misses > 0;
             if misses == MISSES_MAX || (is_checked && turn.clock.read() >= until) {
-                break Ended::OutOfTime;
+                break RoundOutcome::OutOfTime;
             }
         };
         drop(pass);
@@ -236,7 +236,7 @@ fn criteria(settings: &Settings) -> Option<Criteria> {
 
 /// The time limit of one eviction round: 50 microseconds per step of tenacity up to 10, then
 /// doubling every ten steps, and practically unlimited at 100.
-fn turn_time(tenacity: u32) -> Duration {
+fn round_duration(tenacity: u32) -> Duration {
     match tenacity {
         0..=10 => Duration::from_micros(50 * u64::from(tenacity)),
         11..=99 => Duration::from_micros(500).mul_f64((f64::from(tenacity - 10) / 10.0).exp2()),

@@ -32,7 +32,7 @@ fn evicted(local: &Local) -> u64 {
 
 #[test]
 fn more_tenacity_is_more_time() {
-    let times: Vec<Duration> = (0..=100).map(turn_time).collect();
+    let times: Vec<Duration> = (0..=100).map(round_duration).collect();
     assert_eq!(times[0], Duration::ZERO);
     assert_eq!(times[10], Duration::from_micros(500));
     assert_eq!(times[20], Duration::from_millis(1));
@@ -86,7 +86,7 @@ fn stale_memory_sample_does_not_cause_oom() {
         memory.update(now, keyspace, (garbage, log), wrong);
         // With so slow a sample, the next regular one would be due only after a hundred seconds.
         memory.note_cost(Duration::from_secs(1));
-        local.pass(Millis::from_secs(50));
+        local.advance_clock(Millis::from_secs(50));
         local.check("SET k v => +OK");
     }
 }
@@ -139,8 +139,8 @@ fn background_thread_evicts_after_the_limit_is_lowered() {
     let mut local = local(MaxmemoryPolicy::AllkeysRandom);
     overfill(&mut local, &[]);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
-    let (mut bailiff, mut rng, clock) = (Bailiff::default(), Rng::from_seed(1), Clock::new());
-    while bailiff.help(Turn {
+    let (mut bailiff, mut rng, clock) = (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
+    while bailiff.evict_in_background(EvictionContext {
         server: &local.server,
         settings: &settings,
         lane: 0,
@@ -159,10 +159,10 @@ fn nothing_is_evicted_while_the_dataset_is_loaded() {
     overfill(&mut local, &[]);
     let before = evicted(&local);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
-    let (mut bailiff, mut rng, clock) = (Bailiff::default(), Rng::from_seed(1), Clock::new());
+    let (mut bailiff, mut rng, clock) = (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
     let mut help = |local: &Local| {
         let (server, settings) = (&*local.server, &settings);
-        bailiff.help(Turn { server, settings, lane: 0, clock: &clock, rng: &mut rng })
+        bailiff.evict_in_background(EvictionContext { server, settings, lane: 0, clock: &clock, rng: &mut rng })
     };
     local.server.conditions.set(Condition::LOADING, true);
     help(&local);

@@ -41,7 +41,7 @@ pub(super) fn wait(session: &mut Session, worker: &mut Worker, claim: &Claim) ->
 
 fn wait_for_end(session: &mut Session, server: &Server, claim: &Claim, until: Option<Millis>) {
     session.client.set(ClientFlags::POSTPONED, true);
-    session.wait_for(Wait::Claim(until));
+    session.wait_for(Wait::Reservation(until));
     let client = Arc::clone(&session.client.shared);
     let word = Box::new(move || client.post(Mail::Free));
     if !server.keyspace.gate().claims().tell_of_end(claim, word) {
@@ -51,13 +51,13 @@ fn wait_for_end(session: &mut Session, server: &Server, claim: &Claim, until: Op
 
 /// Offloads the next request to a long-script thread. The connection waits for the reply.
 #[cold]
-pub(super) fn leave(session: &mut Session, server: &Server, work: Work) {
+pub(super) fn offload(session: &mut Session, server: &Server, work: Work) {
     let request = session.requests.first().into();
     session.requests.advance(1);
     session.muted = session.client.is_muted();
     let client = session.client.send_another();
     session.tickets += 1;
     let ticket = session.tickets;
-    session.wait_for(Wait::Answer(ticket));
+    session.wait_for(Wait::Reply(ticket));
     server.long_scripts.post(LongCall { client, request, ticket, work });
 }

@@ -12,7 +12,7 @@ use crate::state::{ClientFlags, Mail};
 /// closed. The size is checked again here, because the request may have been parsed while the
 /// connection was still authenticated.
 #[cold]
-pub(super) fn may_go_on(session: &mut Session, worker: &mut Worker) -> bool {
+pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
     let Session { client, requests, out, .. } = session;
     let (_, lent) = worker.lend();
     let (settings, stats) = (lent.settings, &lent.server.stats);

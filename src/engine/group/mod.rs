@@ -14,14 +14,14 @@ mod detours;
 mod logins;
 mod steps;
 
-use steps::Ran;
+use steps::BatchOutcome;
 
-use super::account::{self, Question};
-use super::plan::{Group, Scene, prefetch_elements, take_execution};
+use super::account::{self, DeferredCommand};
+use super::plan::{Batch, PlanContext, prefetch_elements, take_execution};
 use super::serve;
 use super::session::Session;
 use super::stage::{self, Caller, Locks};
-use super::wait::{Outcome, Owed, Wait};
+use super::wait::{Outcome, DeferredReplies, Wait};
 use super::worker::Worker;
 use crate::commands::{CommandRecorder, Retry, Effects, ReadyKeys, Registered, reply_limit};
 use crate::spec::CmdError;
@@ -30,16 +30,16 @@ use crate::state::{Client, ClientFlags, Server};
 
 /// Runs the next batch of the session's parsed requests. Returns the number of requests consumed.
 pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
-    if !session.client.is_let_in() && !logins::may_go_on(session, worker) {
+    if !session.client.is_let_in() && !logins::may_continue(session, worker) {
         return 0;
     }
-    let mut terms = Terms::default();
+    let mut terms = RetryOptions::default();
     loop {
         match run_once(session, worker, &terms) {
             Ok(taken) => return taken,
-            Err(Retry::Exclusive) => terms.alone = true,
+            Err(Retry::Exclusive) => terms.exclusive = true,
             Err(Retry::Offload { work }) => {
-                detours::leave(session, &worker.server, work);
+                detours::offload(session, &worker.server, work);
                 return 1;
             }
             // Retry with the first request only: perhaps only a later one needs the reserved slots.
@@ -49,7 +49,7 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
                 if refusal.is_none() {
                     return 0;
                 }
-                terms = Terms { alone: false, one_by_one: true, refusal };
+                terms = RetryOptions { exclusive: false, one_by_one: true, refusal };
             }
         }
     }
@@ -57,19 +57,19 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
 
 /// Options for retrying a batch that could not run.
 #[derive(Default)]
-struct Terms {
+struct RetryOptions {
     /// Take the keyspace lock exclusively.
-    alone: bool,
+    exclusive: bool,
     /// Run only the first request.
     one_by_one: bool,
     /// Reply to the first request with this error instead of running it.
     refusal: Option<CmdError>,
 }
 
-impl Terms {
+impl RetryOptions {
     #[inline]
-    fn apply(&self, group: &mut Group<'_>) {
-        group.exclusive |= self.alone;
+    fn apply(&self, group: &mut Batch<'_>) {
+        group.exclusive |= self.exclusive;
         if self.one_by_one {
             group.keep_first();
         }
@@ -85,16 +85,16 @@ impl Terms {
 /// # Errors
 /// Returns how to retry if the first request cannot run with these options. The attempt has then
 /// had no effect.
-fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result<usize, Retry> {
-    let Session { client, requests, out, tickets, feed, question, .. } = session;
+fn run_once(session: &mut Session, worker: &mut Worker, terms: &RetryOptions) -> Result<usize, Retry> {
+    let Session { client, requests, out, tickets, pending_stream: feed, deferred_command: question, .. } = session;
     let execution = take_execution(client, requests, worker.table);
     let (bailiff, mut lent) = worker.lend();
-    let stage::Lent { lane, server, table, settings, clock, .. } = lent;
+    let stage::WorkerRefs { lane, server, table, settings, clock, .. } = lent;
     let effects = &mut Effects::default();
 
     let outcome = {
-        let mut group = Group::default();
-        let scene = Scene { server, table, settings, execution: execution.as_ref() };
+        let mut group = Batch::default();
+        let scene = PlanContext { server, table, settings, execution: execution.as_ref() };
         group.plan(scene, client, requests);
         if group.hostile {
             close_hostile(client);
@@ -103,9 +103,9 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
             return Ok(0);
         }
         terms.apply(&mut group);
-        group.make_room(client, out, bailiff, &mut lent);
+        group.enforce_maxmemory(client, out, bailiff, &mut lent);
 
-        let Group { steps, keys, exclusive, has_elements, .. } = &mut group;
+        let Batch { steps, keys, exclusive, has_elements, .. } = &mut group;
         let caller = Caller { client, out, tickets, execution: execution.as_ref(), effects };
         let locks = Locks { keys, exclusive: *exclusive };
         let entered = stage::enter(lent, caller, locks, |cx, keys| {
@@ -127,19 +127,19 @@ fn run_once(session: &mut Session, worker: &mut Worker, terms: &Terms) -> Result
             && ran.taken > 0
         {
             let elapsed = clock.read().saturating_duration_since(ran.began);
-            *question = effects.awaiting.and_then(|_| Question::of(&steps[0], ran.began));
+            *question = effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
             let (stats, client) = (server.stats.worker(lane), &*client.shared);
             let account = CommandRecorder { server, settings, stats, now: ran.now, client };
             let is_answered = ran.blocked.is_none() && question.is_none();
-            account::write_down(&account, &steps[..ran.taken], elapsed, is_answered);
-            account::write_down_slots(&account, steps, keys, elapsed, (requests, &execution));
+            account::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
+            account::record_slots(&account, steps, keys, elapsed, (requests, &execution));
         }
         outcome
     };
     match outcome {
         Ok(ran) => Ok(conclude(session, worker, execution, ran, effects)),
         Err(anew) => {
-            put_back(&mut session.client, execution);
+            restore_transaction(&mut session.client, execution);
             session.out.set_limit(usize::MAX);
             Err(anew)
         }
@@ -153,7 +153,7 @@ fn conclude(
     session: &mut Session,
     worker: &mut Worker,
     execution: Option<Execution>,
-    ran: Ran,
+    ran: BatchOutcome,
     effects: &mut Effects,
 ) -> usize {
     let (taken, view) = (ran.taken, ran.view);
@@ -168,7 +168,7 @@ fn conclude(
         session.view_changed(&worker.server);
     }
     if !ready.is_empty() {
-        serve::apart(worker, ready);
+        serve::separately(worker, ready);
     }
     taken
 }
@@ -180,11 +180,11 @@ fn settle(
     session: &mut Session,
     server: &Server,
     execution: Option<Execution>,
-    ran: Ran,
+    ran: BatchOutcome,
     effects: &mut Effects,
 ) -> ReadyKeys {
     if ran.taken == 0 {
-        hold_back(session, execution, ran.paused);
+        postpone(session, execution, ran.paused);
         return std::mem::take(&mut effects.ready);
     }
     session.requests.advance(ran.taken);
@@ -195,14 +195,14 @@ fn settle(
     session.gaps.open(&effects.deferred_positions, &mut session.out);
     session.muted = effects.muted;
     let replies = ran.replies;
-    session.owed = ran.need.and(effects.logged_to).map(|reach| Owed { reach, replies });
+    session.deferred_replies = ran.need.and(effects.logged_to).map(|reach| DeferredReplies { reach, replies });
     if let Some(wait) = ran.blocked {
         session.wait_for(Wait::Keys(wait));
     } else if let Some(ticket) = effects.awaiting.or(session.gaps.first()) {
-        session.wait_for(Wait::Answer(ticket));
+        session.wait_for(Wait::Reply(ticket));
     } else if let Some(wanted) = effects.durability_request.take() {
         let outcome = Outcome::Report(wanted.report);
-        session.wait_for_safety(server, wanted.need, wanted.deadline, outcome);
+        session.wait_for_durability(server, wanted.need, wanted.deadline, outcome);
     }
     std::mem::take(&mut effects.ready)
 }
@@ -217,7 +217,7 @@ fn close_hostile(client: &mut Client) {
 
 /// Postpones the connection's next command until the pause ends, and restores its transaction.
 #[cold]
-fn hold_back(
+fn postpone(
     session: &mut Session,
     execution: Option<Execution>,
     command: Option<&'static Registered>,
@@ -226,14 +226,14 @@ fn hold_back(
     if let Some(command) = command {
         client.shared.note_command(command.index);
     }
-    put_back(client, execution);
+    restore_transaction(client, execution);
     client.set(ClientFlags::POSTPONED, true);
     session.wait_for(Wait::Pause);
 }
 
 /// Returns a transaction to the connection after EXEC could not run it.
 #[cold]
-fn put_back(client: &mut Client, execution: Option<Execution>) {
+fn restore_transaction(client: &mut Client, execution: Option<Execution>) {
     if let Some(Execution { transaction, watching }) = execution {
         client.set(ClientFlags::MULTI, true);
         (client.transaction, client.watching) = (transaction, watching);

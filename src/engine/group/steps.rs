@@ -19,7 +19,7 @@ use crate::state::ClientFlags;
 use crate::state::durability::Need;
 
 /// The outcome of running a batch.
-pub(super) struct Ran {
+pub(super) struct BatchOutcome {
     /// The number of requests consumed; the rest go into the next batch. Zero if the first must
     /// wait.
     pub taken: usize,
@@ -38,11 +38,11 @@ pub(super) struct Ran {
     pub view: Option<*const ClusterView>,
 }
 
-impl Ran {
+impl BatchOutcome {
     /// The state before the first step.
     #[inline]
-    fn new(cx: &Ctx<'_>) -> Ran {
-        Ran {
+    fn new(cx: &Ctx<'_>) -> BatchOutcome {
+        BatchOutcome {
             taken: 0,
             paused: None,
             blocked: None,
@@ -65,8 +65,8 @@ pub(super) fn run(
     steps: &mut [Step<'_>],
     keys: &[Key<'_>],
     clock: &Clock,
-) -> Ran {
-    let mut ran = Ran::new(cx);
+) -> BatchOutcome {
+    let mut ran = BatchOutcome::new(cx);
     // Checked under the locks: no command of a killed client follows the kill.
     let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
     cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
@@ -94,7 +94,7 @@ pub(super) fn run(
             ran.replies.wrote();
         }
         if std::mem::take(&mut cx.effects.redirected) && ran.need.is_some() {
-            ran.replies.sends_after_keys();
+            ran.replies.redirected();
             cx.effects.logged_to = Some(Reach::in_log(cx.server.log.end()));
         }
         write_pushes(cx, &mut ran);
@@ -140,7 +140,7 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
     }
     if cx.client.is_trusted() {
         mute(cx, mark); // no other of those flags is ever set
-    } else if cx.client.flags.intersects(AFTERMATH) {
+    } else if cx.client.flags.intersects(POST_COMMAND_FLAGS) {
         settle_flags(cx, mark, step);
     }
     true
@@ -149,7 +149,7 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
 /// Writes the invalidations that a command caused for its own connection, after its reply. They
 /// are sent even if NOACK replaces that reply.
 #[inline]
-fn write_pushes(cx: &mut Ctx<'_>, ran: &mut Ran) {
+fn write_pushes(cx: &mut Ctx<'_>, ran: &mut BatchOutcome) {
     if cx.effects.pushes.is_empty() {
         return;
     }
@@ -234,7 +234,7 @@ fn reject(cx: &mut Ctx<'_>, step: &Step<'_>, refusal: &Refusal) {
 }
 
 /// Client flags that need processing after each command.
-const AFTERMATH: ClientFlags = ClientFlags::ASKING
+const POST_COMMAND_FLAGS: ClientFlags = ClientFlags::ASKING
     .union(ClientFlags::ASKING_NEXT)
     .union(ClientFlags::REPLY_OFF)
     .union(ClientFlags::REPLY_SKIP)

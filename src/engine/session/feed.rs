@@ -18,13 +18,13 @@ const TAKEN_MAX: usize = 64;
 
 /// Received bytes of the replication stream that are not in the replication log yet.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Feed {
+pub(in crate::engine) struct PendingStream {
     raw: BytesMut,
     /// How many of them have run, or are queued in an open transaction.
     run: usize,
 }
 
-impl Feed {
+impl PendingStream {
     /// Records that `bytes` more bytes of commands have run. Call it while their keys are locked,
     /// so that later changes to those keys also come later in the AOF.
     pub(in crate::engine) fn advance(&mut self, bytes: u64, server: &Server, client: &Client) {
@@ -42,14 +42,14 @@ impl Session {
     pub fn of_primary(mut client: Client) -> Session {
         client.set(ClientFlags::PRIMARY.union(ClientFlags::REPLY_OFF), true);
         let mut session = Session::new(client);
-        session.feed = Some(Box::default());
+        session.pending_stream = Some(Box::default());
         session
     }
 
     /// Takes bytes of the stream; call [`Session::run`] afterwards.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.requests.parser.feed(bytes);
-        if let Some(feed) = &mut self.feed {
+        if let Some(feed) = &mut self.pending_stream {
             feed.raw.extend_from_slice(bytes);
         }
     }
@@ -57,7 +57,7 @@ impl Session {
     /// Bytes of the stream that were received and have not run.
     #[must_use]
     pub fn fed(&self) -> usize {
-        self.feed.as_ref().map_or(0, |feed| feed.raw.len())
+        self.pending_stream.as_ref().map_or(0, |feed| feed.raw.len())
     }
 }
 

@@ -9,23 +9,23 @@ use crate::spec::CmdResult;
 
 /// The outstanding deferred replies, in output order.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Gaps(VecDeque<Missing>);
+pub(in crate::engine) struct DeferredSlots(VecDeque<DeferredSlot>);
 
 /// A deferred reply that is outstanding, or that arrived ahead of an earlier one.
 #[derive(Debug)]
-struct Missing {
+struct DeferredSlot {
     ticket: u64,
     early: Option<CmdResult<Value>>,
     /// The output that follows this reply.
     rest: Encoder,
 }
 
-impl Gaps {
+impl DeferredSlots {
     /// Splits the output at the positions of the deferred replies.
     pub(in crate::engine) fn open(&mut self, missing: &[DeferredPosition], out: &mut Encoder) {
         for gap in missing.iter().rev() {
             let rest = out.split_off(gap.place);
-            self.0.push_front(Missing { ticket: gap.ticket, early: None, rest });
+            self.0.push_front(DeferredSlot { ticket: gap.ticket, early: None, rest });
         }
     }
 

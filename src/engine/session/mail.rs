@@ -3,7 +3,7 @@
 
 use super::Session;
 use crate::commands::pubsub::write_change;
-use crate::engine::wait::{Nudge, Owed, Replies, Wait};
+use crate::engine::wait::{Wakeup, DeferredReplies, Replies, Wait};
 use crate::resp::Value;
 use crate::spec::CmdResult;
 use crate::state::pubsub::Medium;
@@ -31,13 +31,13 @@ impl Session {
                 self.drop_unwanted_reply(mark);
                 self.client.logged_to = self.client.logged_to.and(logged_to);
                 let replies = Replies::one(mark).up_to(&self.out);
-                self.owed = logged_to.map(|reach| Owed { reach, replies });
+                self.deferred_replies = logged_to.map(|reach| DeferredReplies { reach, replies });
             }
-            Mail::Durable { ticket } if self.awaits_safety(ticket) => self.nudge(Nudge::Safe),
+            Mail::Durable { ticket } if self.awaits_safety(ticket) => self.nudge(Wakeup::Durable),
             Mail::Unblock { ticket, with_error }
                 if self.awaits_keys(ticket) || self.awaits_safety(ticket) =>
             {
-                self.nudge(Nudge::Unblock(with_error));
+                self.nudge(Wakeup::Unblock(with_error));
             }
             Mail::Durable { ticket }
             | Mail::Served { ticket, .. }
@@ -45,7 +45,7 @@ impl Session {
                 tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
             }
             Mail::Push(value) => self.gaps.end(&mut self.out).value(&value),
-            Mail::Free => self.nudge(Nudge::Free),
+            Mail::Free => self.nudge(Wakeup::Free),
             Mail::Wake => {
                 if matches!(self.wait, Some(Wait::Pause)) {
                     self.stop_waiting();
@@ -55,8 +55,8 @@ impl Session {
             Mail::UserChanged => {}
             Mail::ShardChannelGone(channel) => self.lose_shard_channel(&channel),
             Mail::Kill => self.killed = true,
-            Mail::Demoted => self.nudge(Nudge::Demoted),
-            Mail::Recheck => self.nudge(Nudge::Recheck),
+            Mail::Demoted => self.nudge(Wakeup::Demoted),
+            Mail::Recheck => self.nudge(Wakeup::Recheck),
         }
     }
 
@@ -72,13 +72,13 @@ impl Session {
             answer = match self.gaps.close(&mut self.out) {
                 None => return,
                 Some((_, Some(early))) => early,
-                Some((next, None)) => return self.wait_for(Wait::Answer(next)),
+                Some((next, None)) => return self.wait_for(Wait::Reply(next)),
             };
         }
     }
 
-    fn nudge(&mut self, nudge: Nudge) {
-        self.nudge = self.nudge.max(Some(nudge));
+    fn nudge(&mut self, nudge: Wakeup) {
+        self.wakeup = self.wakeup.max(Some(nudge));
     }
 
     /// Rechecks blocked keys and shard channels after the cluster view changed during a batch. The
@@ -86,7 +86,7 @@ impl Session {
     #[cold]
     pub(in crate::engine) fn view_changed(&mut self, server: &Server) {
         if matches!(self.wait, Some(Wait::Keys(_))) {
-            self.nudge(Nudge::Recheck);
+            self.nudge(Wakeup::Recheck);
         }
         if let Some(view) = &server.cluster
             && self.client.subscriptions.count(Medium::ShardChannel) > 0
@@ -96,7 +96,7 @@ impl Session {
     }
 
     fn awaits_answer(&self, expected: u64) -> bool {
-        matches!(self.wait, Some(Wait::Answer(ticket)) if ticket == expected)
+        matches!(self.wait, Some(Wait::Reply(ticket)) if ticket == expected)
     }
 
     fn awaits_keys(&self, ticket: u64) -> bool {
@@ -104,7 +104,7 @@ impl Session {
     }
 
     fn awaits_safety(&self, ticket: u64) -> bool {
-        matches!(&self.wait, Some(Wait::Safety(wait)) if wait.ticket == ticket)
+        matches!(&self.wait, Some(Wait::Durability(wait)) if wait.ticket == ticket)
     }
 
     fn lose_shard_channel(&mut self, channel: &[u8]) {

@@ -8,12 +8,12 @@ mod mail;
 
 use std::sync::atomic::Ordering;
 
-use feed::Feed;
-use gaps::Gaps;
+use feed::PendingStream;
+use gaps::DeferredSlots;
 
-use super::account::Question;
+use super::account::DeferredCommand;
 use super::requests::Requests;
-use super::wait::{Nudge, Outcome, Owed, SafetyWait, Wait};
+use super::wait::{Wakeup, Outcome, DeferredReplies, DurabilityWait, Wait};
 use crate::base::Millis;
 use crate::resp::{Encoder, Mark, Parser, Spares};
 use crate::state::durability::Need;
@@ -30,17 +30,17 @@ pub struct Session {
     pub(super) tickets: u64,
     pub(super) wait: Option<Wait>,
     /// Deferred replies that are still missing from the output.
-    pub(super) gaps: Gaps,
+    pub(super) gaps: DeferredSlots,
     /// Replies that may have to wait until their writes are durable.
-    pub(super) owed: Option<Owed>,
+    pub(super) deferred_replies: Option<DeferredReplies>,
     /// The command that waits for the control plane. Its statistics are recorded when it completes.
-    pub(super) question: Option<Box<Question>>,
+    pub(super) deferred_command: Option<Box<DeferredCommand>>,
     /// CLIENT REPLY suppresses the deferred reply.
     pub(super) muted: bool,
-    pub(super) nudge: Option<Nudge>,
+    pub(super) wakeup: Option<Wakeup>,
     pub(super) killed: bool,
     /// The pending replication stream. Set only for the link to this node's primary.
-    pub(super) feed: Option<Box<Feed>>,
+    pub(super) pending_stream: Option<Box<PendingStream>>,
 }
 
 impl Session {
@@ -53,13 +53,13 @@ impl Session {
             out,
             tickets: 0,
             wait: None,
-            gaps: Gaps::default(),
-            owed: None,
-            question: None,
+            gaps: DeferredSlots::default(),
+            deferred_replies: None,
+            deferred_command: None,
             muted: false,
-            nudge: None,
+            wakeup: None,
             killed: false,
-            feed: None,
+            pending_stream: None,
         }
     }
 
@@ -96,7 +96,7 @@ impl Session {
     }
 
     /// Blocks the next request until the writes are durable.
-    pub(super) fn wait_for_safety(
+    pub(super) fn wait_for_durability(
         &mut self,
         server: &Server,
         need: Need,
@@ -106,7 +106,7 @@ impl Session {
         self.tickets += 1;
         let ticket = self.tickets;
         server.durability.enter(need, &self.client.shared, ticket);
-        self.wait_for(Wait::Safety(SafetyWait { ticket, deadline, need, outcome }));
+        self.wait_for(Wait::Durability(DurabilityWait { ticket, deadline, need, outcome }));
     }
 
     pub(super) fn stop_waiting(&mut self) {
@@ -117,15 +117,15 @@ impl Session {
     /// Whether output is held, either until writes are durable or until a reply is complete.
     #[must_use]
     pub fn holds_output(&self) -> bool {
-        let unsafe_yet = matches!(&self.wait, Some(Wait::Safety(wait)) if wait.holds_output());
+        let unsafe_yet = matches!(&self.wait, Some(Wait::Durability(wait)) if wait.holds_output());
         unsafe_yet || self.gaps.are_open()
     }
 
     /// Whether the session waits for work that this node completes by itself. The reply is then
     /// sent even to a client that has closed its sending side.
     #[must_use]
-    pub fn is_owed(&self) -> bool {
-        matches!(self.wait, Some(Wait::Answer(_) | Wait::Claim(_))) || self.holds_output()
+    pub fn expects_reply(&self) -> bool {
+        matches!(self.wait, Some(Wait::Reply(_) | Wait::Reservation(_))) || self.holds_output()
     }
 
     /// When the waiting session must run again even if it gets no message.

@@ -57,7 +57,7 @@ fn filled() -> Local {
 fn run(local: &mut Local, request: &[String]) -> bool {
     local.feed(&encode_command(request));
     for _ in 0..3 {
-        while let Some(ask) = local.asks.take() {
+        while let Some(ask) = local.control_requests.take() {
             if let Some(from) = ask.from {
                 local.deliver(Mail::Answer { ticket: from.ticket, answer: Ok(Value::ok()) });
             }

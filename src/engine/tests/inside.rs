@@ -156,7 +156,7 @@ fn permissions_apply_to_nested_commands() {
 fn scripts_cannot_call_control_plane_commands() {
     let mut local = local();
     local.check("RUN k MEMORY PURGE => [-ERR This Redis command is not allowed from script]");
-    assert!(local.asks.take().is_none(), "nothing was asked");
+    assert!(local.control_requests.take().is_none(), "nothing was asked");
 }
 
 /// Each call counts, and so does the command around it.

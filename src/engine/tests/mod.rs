@@ -96,7 +96,7 @@ fn requests_run_up_to_a_protocol_error_and_not_after_it() {
 fn control_request_blocks_the_following_requests() {
     let mut local = Local::default();
     assert_eq!(local.feed(b"SET a 1\r\nCONFIG SET timeout 7\r\nGET a\r\n"), [Value::ok()]);
-    let ask = local.asks.take().expect("posted");
+    let ask = local.control_requests.take().expect("posted");
     assert!(matches!(ask.request, Request::Config(ConfigRequest::Set { .. })));
     let ticket = ask.from.expect("somebody waits").ticket;
     let late = Mail::Answer { ticket: ticket + 1, answer: Ok(Value::Int(0)) };
@@ -121,7 +121,7 @@ fn nothing_expires_or_is_evicted_while_writes_wait() {
         let mut local = Local::default();
         local.server.log.set_logging(Logging::On);
         local.check("SET k v PX 10 => +OK");
-        local.pass(Millis(20));
+        local.advance_clock(Millis(20));
         let end = local.server.log.end();
         local.server.conditions.set(condition, true);
         local.check("GET k => nil");
@@ -139,7 +139,7 @@ fn nothing_that_expires_is_removed_while_writes_wait() {
     for waits in [Condition::HANDOVER, Condition::SHUTTING_DOWN] {
         let mut local = Local::default();
         local.check("SET a 1 PX 10 => +OK\nSET b 1 => +OK");
-        local.pass(Millis(20));
+        local.advance_clock(Millis(20));
         local.server.conditions.set(waits, true);
         local.check("GET a => nil\nDBSIZE => :2");
         assert_eq!(local.feed(b"SET b 2\r\n"), []);
@@ -253,7 +253,7 @@ fn a_write_that_is_not_acknowledged_in_time_is_an_error() {
     let mut local = Local::with_settings(settings);
     local.server.log.set_logging(Logging::On);
     let mut replies = local.feed(b"GET k\r\nSET k v\r\nGET k\r\n");
-    local.pass(Millis(1));
+    local.advance_clock(Millis(1));
     replies.extend(local.collect());
     let shown: Vec<String> = replies.iter().map(show).collect();
     let refused = "-NOACK The write was applied here, but not acknowledged by enough replicas in \

@@ -47,7 +47,7 @@ fn writes_wait_once_the_lease_has_expired() {
     let now = unix_millis();
     local.server.conditions.set_lease(now + minute);
     local.check("SET k v => +OK");
-    local.pass(minute + minute);
+    local.advance_clock(minute + minute);
     assert!(local.feed(b"SET k w\r\n").is_empty());
     local.another(1).check("GET k => \"v\"\nPUBLISH c m => :0\nEVAL_RO return 0 => nil");
     assert!(local.another(1).feed(b"EVAL return 0\r\n").is_empty(), "the script may write");
@@ -123,7 +123,7 @@ fn key_that_expires_within_a_transaction_unblocks_no_client() {
     let mut local = Local::with_settings(settings);
     let mut worker = local.another(1);
     assert!(worker.feed(b"BRPOP jobs 0\r\n").is_empty());
-    local.let_time_pass();
+    local.use_real_clock();
     local.check(
         "
         MULTI => +OK

@@ -114,7 +114,7 @@ fn restarted_script_emits_each_notification_once() {
     listener.feed(b"PSUBSCRIBE *\r\n");
     monitor.feed(b"MONITOR\r\n");
     local.run(&["SET", "old", "1", "PX", "1"]);
-    local.pass(Millis(10));
+    local.advance_clock(Millis(10));
     listener.collect();
     monitor.collect();
     logged(&local, &mut at);
@@ -210,7 +210,7 @@ fn scripts_end_when_their_time_is_over() {
     let settings = Settings::default();
     let settings = Settings { script_time_max: Millis(20), save: Vec::new(), ..settings };
     let mut local = Local::with_settings(settings);
-    local.let_time_pass();
+    local.use_real_clock();
     let endless = "while true do pcall(function() while true do end end) end";
     let error = eval(&mut local, endless, &[], &[]);
     assert!(error.starts_with("-ERR Script killed by user with SCRIPT KILL..."), "{error}");

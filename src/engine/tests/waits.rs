@@ -25,7 +25,7 @@ fn acknowledge(local: &Local) {
 
 /// Completes the connection's pending control request.
 fn answer(local: &mut Local) -> Vec<String> {
-    let ask = local.asks.take().expect("posted");
+    let ask = local.control_requests.take().expect("posted");
     assert!(matches!(ask.request, Request::Config(ConfigRequest::Set { .. })));
     let ticket = ask.from.expect("somebody waits").ticket;
     shown(&local.deliver(Mail::Answer { ticket, answer: Ok(Value::ok()) }))
@@ -56,7 +56,7 @@ fn answers_of_a_transaction_may_come_in_any_order() {
         let transaction = b"MULTI\r\nCONFIG SET timeout 7\r\nCONFIG SET timeout 8\r\nPING\r\n\
             CONFIG SET timeout 9\r\nEXEC\r\nPING\r\n";
         let mut told = local.feed(transaction);
-        let tickets: Vec<u64> = std::iter::from_fn(|| local.asks.take())
+        let tickets: Vec<u64> = std::iter::from_fn(|| local.control_requests.take())
             .map(|ask| ask.from.expect("somebody waits").ticket)
             .collect();
         for at in order {
@@ -159,7 +159,7 @@ fn reply_off_suppresses_noack_errors() {
     local.server.log.set_logging(Logging::On);
     local.feed(b"CLIENT REPLY OFF\r\nSET k v\r\n");
     assert!(local.is_held());
-    local.pass(crate::base::Millis(1));
+    local.advance_clock(crate::base::Millis(1));
     assert!(local.collect().is_empty());
     assert_eq!(shown(&local.feed(b"CLIENT REPLY ON\r\n")), ["+OK"]);
 }
@@ -327,7 +327,7 @@ fn a_key_that_has_expired_when_a_waiter_looks_at_it_is_gone_in_the_log_too() {
     let mut waiting = local.another(1);
     assert!(waiting.feed(b"SELECT 1\r\nBLPOP k 0\r\n").len() == 1);
     local.check("RPUSH k a => :1\nPEXPIRE k 10 => :1");
-    local.pass(Millis(20));
+    local.advance_clock(Millis(20));
     local.check("SWAPDB 0 1 => +OK");
     assert!(waiting.collect().is_empty());
     let logged = local.server.log.read(0, usize::MAX).expect("all is kept").concat();

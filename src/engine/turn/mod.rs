@@ -30,7 +30,7 @@ pub enum Progress {
     /// The caller must write the pending output, then close the connection.
     Closing,
     /// The caller must write the pending output, then start sending the replication stream.
-    Leaving,
+    BecomesReplica,
 }
 
 impl Session {
@@ -43,19 +43,19 @@ impl Session {
                 self.look_up_user(worker, version);
             }
             if self.wait.is_none()
-                && let Some(owed) = self.owed.take()
+                && let Some(owed) = self.deferred_replies.take()
             {
-                self.keep_back(worker, owed);
+                self.defer_replies(worker, owed);
             }
             let leaves = self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY);
-            let awaits_reply = || self.holds_output() || matches!(self.wait, Some(Wait::Answer(_)));
+            let awaits_reply = || self.holds_output() || matches!(self.wait, Some(Wait::Reply(_)));
             if self.killed || (leaves && !awaits_reply()) {
                 return Progress::Closing;
             }
             if self.client.sync.is_some() {
-                return Progress::Leaving;
+                return Progress::BecomesReplica;
             }
-            if self.question.is_some() {
+            if self.deferred_command.is_some() {
                 self.account_for_answer(worker);
             }
             let held = self.holds_output();
@@ -82,7 +82,7 @@ impl Session {
     /// deleted or lost access to a subscribed channel, but only after any pending reply.
     #[cold]
     fn look_up_user(&mut self, worker: &Worker, version: u64) {
-        if matches!(self.wait, Some(Wait::Answer(_))) {
+        if matches!(self.wait, Some(Wait::Reply(_))) {
             return;
         }
         self.client.user_version = version;
@@ -151,10 +151,10 @@ impl Session {
     /// settings.
     #[cold]
     fn account_for_answer(&mut self, worker: &mut Worker) {
-        if !matches!(self.wait, Some(Wait::Answer(_)))
-            && let Some(question) = self.question.take()
+        if !matches!(self.wait, Some(Wait::Reply(_)))
+            && let Some(question) = self.deferred_command.take()
         {
-            question.answered(worker, &self.client.shared);
+            question.record(worker, &self.client.shared);
         }
     }
 

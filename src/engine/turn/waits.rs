@@ -7,7 +7,7 @@ use crate::commands::{GETACK, Report};
 use crate::engine::serve;
 use crate::engine::session::Session;
 use crate::engine::wait::{
-    DEMOTED, End, Next, Nudge, Outcome, Owed, SafetyWait, UNBLOCKED, Wait, deadline_of_writes,
+    DEMOTED, End, Next, Wakeup, Outcome, DeferredReplies, DurabilityWait, UNBLOCKED, Wait, deadline_of_writes,
     need_of_writes,
 };
 use crate::engine::worker::Worker;
@@ -19,7 +19,7 @@ use crate::state::{Ask, ClientFlags, Request, Server};
 impl Session {
     /// Holds replies until their writes are durable, if the settings require that.
     #[cold]
-    pub(super) fn keep_back(&mut self, worker: &mut Worker, owed: Owed) {
+    pub(super) fn defer_replies(&mut self, worker: &mut Worker, owed: DeferredReplies) {
         debug_assert!(self.wait.is_none() && !self.gaps.are_open(), "first things first");
         let now = worker.clock.time().0;
         let (_, lent) = worker.lend();
@@ -38,22 +38,22 @@ impl Session {
         }
         let deadline = deadline_of_writes(settings, &need, now);
         let replies = owed.replies.up_to(&self.out);
-        self.wait_for_safety(server, need, deadline, Outcome::Release(replies));
+        self.wait_for_durability(server, need, deadline, Outcome::Release(replies));
     }
 
     /// Processes wake-ups and timeouts, and returns whether the next request must still wait.
     #[inline]
     pub(super) fn is_waiting(&mut self, worker: &mut Worker) -> bool {
-        let nudge = self.nudge.take();
+        let nudge = self.wakeup.take();
         match &self.wait {
             None => false,
-            Some(Wait::Answer(_) | Wait::Pause) => true,
-            Some(Wait::Claim(until)) => {
+            Some(Wait::Reply(_) | Wait::Pause) => true,
+            Some(Wait::Reservation(until)) => {
                 let until = *until;
                 self.is_waiting_for_slots(worker, until, nudge)
             }
             Some(Wait::Keys(_)) => self.is_waiting_for_keys(worker, nudge),
-            Some(Wait::Safety(_)) => self.is_waiting_for_safety(worker, nudge),
+            Some(Wait::Durability(_)) => self.is_waiting_for_durability(worker, nudge),
         }
     }
 
@@ -62,9 +62,9 @@ impl Session {
         &mut self,
         worker: &Worker,
         until: Option<Millis>,
-        nudge: Option<Nudge>,
+        nudge: Option<Wakeup>,
     ) -> bool {
-        let are_free = nudge == Some(Nudge::Free);
+        let are_free = nudge == Some(Wakeup::Free);
         if are_free {
             worker.server.keyspace.gate().claims().note_return();
         }
@@ -75,30 +75,30 @@ impl Session {
         !ends
     }
 
-    fn is_waiting_for_keys(&mut self, worker: &mut Worker, nudge: Option<Nudge>) -> bool {
+    fn is_waiting_for_keys(&mut self, worker: &mut Worker, nudge: Option<Wakeup>) -> bool {
         let Some(Wait::Keys(wait)) = &self.wait else { return false };
         let now = worker.clock.time().0;
         let is_over = wait.deadline.is_some_and(|deadline| deadline <= now);
         let is_due = wait.waiter.retry.as_ref().is_some_and(|retry| retry.take_if_due(now));
-        let nudge = nudge.max(is_due.then_some(Nudge::Recheck));
+        let nudge = nudge.max(is_due.then_some(Wakeup::Recheck));
         let outcome = match nudge {
-            Some(Nudge::Unblock(true)) => Err(UNBLOCKED),
-            Some(Nudge::Demoted) => Err(DEMOTED),
-            Some(Nudge::Unblock(false)) => Ok(wait.otherwise),
+            Some(Wakeup::Unblock(true)) => Err(UNBLOCKED),
+            Some(Wakeup::Demoted) => Err(DEMOTED),
+            Some(Wakeup::Unblock(false)) => Ok(wait.otherwise),
             _ if is_over => Ok(wait.otherwise),
-            Some(Nudge::Recheck | Nudge::Free | Nudge::Safe) => {
+            Some(Wakeup::Recheck | Wakeup::Free | Wakeup::Durable) => {
                 serve::recheck(worker, &wait.waiter);
                 return true;
             }
             None => return true,
         };
         // If another thread has already served this client, the reply is in the mailbox.
-        let unblocked = matches!(nudge, Some(Nudge::Unblock(_)));
+        let unblocked = matches!(nudge, Some(Wakeup::Unblock(_)));
         if !unblocked && !wait.give_up(&worker.server) {
             return true;
         }
         self.stop_waiting();
-        let closes = matches!(nudge, Some(Nudge::Demoted));
+        let closes = matches!(nudge, Some(Wakeup::Demoted));
         self.client.set(ClientFlags::CLOSE_AFTER_REPLY, closes);
         let mark = self.out.mark();
         match outcome {
@@ -109,8 +109,8 @@ impl Session {
         false
     }
 
-    fn is_waiting_for_safety(&mut self, worker: &mut Worker, nudge: Option<Nudge>) -> bool {
-        let Some(Wait::Safety(wait)) = &mut self.wait else { return false };
+    fn is_waiting_for_durability(&mut self, worker: &mut Worker, nudge: Option<Wakeup>) -> bool {
+        let Some(Wait::Durability(wait)) = &mut self.wait else { return false };
         let now = worker.clock.time().0;
         let (_, lent) = worker.lend();
         let gate = &lent.server.durability;
@@ -121,21 +121,21 @@ impl Session {
                 wait.need = need;
                 gate.enter(need, &self.client.shared, wait.ticket);
             }
-            Next::Ends(end) => self.end_wait_for_safety(lent.server, end, nudge),
+            Next::Ends(end) => self.end_durability_wait(lent.server, end, nudge),
         }
         self.wait.is_some()
     }
 
-    fn end_wait_for_safety(&mut self, server: &Server, end: End, nudge: Option<Nudge>) {
-        let Some(Wait::Safety(wait)) = self.wait.take() else { return };
+    fn end_durability_wait(&mut self, server: &Server, end: End, nudge: Option<Wakeup>) {
+        let Some(Wait::Durability(wait)) = self.wait.take() else { return };
         let gate = &server.durability;
-        if nudge != Some(Nudge::Safe) {
+        if nudge != Some(Wakeup::Durable) {
             gate.leave(self.client.shared.id, wait.ticket);
         }
         self.stop_waiting();
         let wait = match (wait, &end) {
-            (SafetyWait { outcome: Outcome::Report(Report::ControlRequest(request)), .. }, End::Met) => {
-                return self.ask_control(server, *request);
+            (DurabilityWait { outcome: Outcome::Report(Report::ControlRequest(request)), .. }, End::Met) => {
+                return self.post_control_request(server, *request);
             }
             (wait, _) => wait,
         };
@@ -143,7 +143,7 @@ impl Session {
         let reports = !wait.holds_output();
         wait.finish(end, gate, &mut self.out);
         if reports {
-            if nudge == Some(Nudge::Demoted) {
+            if nudge == Some(Wakeup::Demoted) {
                 self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
             }
             self.drop_unwanted_reply(mark);
@@ -151,12 +151,12 @@ impl Session {
     }
 
     /// Posts a request to the control plane and makes the connection wait for the reply.
-    fn ask_control(&mut self, server: &Server, request: Request) {
+    fn post_control_request(&mut self, server: &Server, request: Request) {
         self.tickets += 1;
         let ticket = self.tickets;
         let from = Some(Waiting { client: Arc::clone(&self.client.shared), ticket });
         server.control.post(Ask { request, from });
-        self.wait_for(Wait::Answer(ticket));
+        self.wait_for(Wait::Reply(ticket));
     }
 }
 

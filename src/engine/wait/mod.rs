@@ -4,7 +4,7 @@ mod keys;
 mod safety;
 
 pub(super) use keys::KeyWait;
-pub(super) use safety::{End, Next, Outcome, Owed, Replies, SafetyWait};
+pub(super) use safety::{End, Next, Outcome, DeferredReplies, Replies, DurabilityWait};
 pub(super) use safety::{deadline_of_writes, need_of_writes};
 
 use crate::base::Millis;
@@ -23,15 +23,15 @@ pub(super) const DEMOTED: CmdError = CmdError::text(
 #[derive(Debug)]
 pub(super) enum Wait {
     /// The deferred reply with this ticket.
-    Answer(u64),
+    Reply(u64),
     /// The end of CLIENT PAUSE.
     Pause,
     /// The end of a slot reservation, with an optional deadline.
-    Claim(Option<Millis>),
+    Reservation(Option<Millis>),
     /// One of the keys of a blocking command.
     Keys(KeyWait),
     /// The durability of writes.
-    Safety(SafetyWait),
+    Durability(DurabilityWait),
 }
 
 impl Wait {
@@ -39,8 +39,8 @@ impl Wait {
     pub fn show(&self, client: &mut Client) {
         let can_end = match self {
             Wait::Keys(_) => true,
-            Wait::Safety(wait) => !wait.holds_output(),
-            Wait::Answer(_) | Wait::Pause | Wait::Claim(_) => false,
+            Wait::Durability(wait) => !wait.holds_output(),
+            Wait::Reply(_) | Wait::Pause | Wait::Reservation(_) => false,
         };
         client.set(ClientFlags::UNBLOCKABLE, can_end);
         client.set(ClientFlags::BLOCKED, true);
@@ -50,9 +50,9 @@ impl Wait {
     pub fn deadline(&self) -> Option<Millis> {
         match self {
             Wait::Keys(wait) => wait.alarm(),
-            Wait::Safety(wait) => wait.deadline,
-            Wait::Claim(until) => *until,
-            Wait::Answer(_) | Wait::Pause => None,
+            Wait::Durability(wait) => wait.deadline,
+            Wait::Reservation(until) => *until,
+            Wait::Reply(_) | Wait::Pause => None,
         }
     }
 
@@ -62,15 +62,15 @@ impl Wait {
             Wait::Keys(wait) => {
                 wait.give_up(server);
             }
-            Wait::Safety(wait) => server.durability.leave(client.shared.id, wait.ticket),
-            Wait::Answer(_) | Wait::Pause | Wait::Claim(_) => {}
+            Wait::Durability(wait) => server.durability.leave(client.shared.id, wait.ticket),
+            Wait::Reply(_) | Wait::Pause | Wait::Reservation(_) => {}
         }
     }
 }
 
 /// The reason to reexamine a wait, in ascending priority. Of several reasons, the highest is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Nudge {
+pub(super) enum Wakeup {
     Recheck,
     /// A slot reservation has ended.
     Free,
@@ -79,5 +79,5 @@ pub(super) enum Nudge {
     /// CLIENT UNBLOCK has already ended the wait. `true` asks for an error reply.
     Unblock(bool),
     /// The writes are durable.
-    Safe,
+    Durable,
 }

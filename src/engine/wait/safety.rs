@@ -7,7 +7,7 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{DEMOTED, Nudge, UNBLOCKED};
+use super::{DEMOTED, Wakeup, UNBLOCKED};
 use crate::base::Millis;
 use crate::commands::{AOF_DISABLED, Report};
 use crate::config::Settings;
@@ -23,12 +23,12 @@ use crate::state::durability::{Durability, Need};
 const NOT_ACKNOWLEDGED: &str =
     "NOACK The write was applied here, but not acknowledged by enough replicas in time";
 /// The reply that replaces a redirect if the key's migration was not acknowledged in time.
-const NOT_KNOWN_TO_HAVE_LEFT: &str =
+const MOVE_NOT_ACKNOWLEDGED: &str =
     "TRYAGAIN The key has been moved, which not enough replicas have acknowledged in time";
 
 /// A connection's wait for its writes to become durable.
 #[derive(Debug)]
-pub(in crate::engine) struct SafetyWait {
+pub(in crate::engine) struct DurabilityWait {
     pub ticket: u64,
     pub deadline: Option<Millis>,
     pub need: Need,
@@ -49,7 +49,7 @@ pub(in crate::engine) enum End {
     /// The durability requirement is met.
     Met,
     /// The wait timed out or was cancelled before the requirement was met.
-    Late,
+    TimedOut,
     Failed(CmdError),
 }
 
@@ -62,7 +62,7 @@ pub(in crate::engine) enum Next {
     Ends(End),
 }
 
-impl SafetyWait {
+impl DurabilityWait {
     /// Whether output is held during the wait.
     pub fn holds_output(&self) -> bool {
         matches!(self.outcome, Outcome::Release(_))
@@ -71,21 +71,21 @@ impl SafetyWait {
     /// Decides the next state of the wait, given the wake-up reason and the current time.
     pub fn next(
         &self,
-        nudge: Option<Nudge>,
+        nudge: Option<Wakeup>,
         now: Millis,
         settings: &Settings,
         gate: &Durability,
     ) -> Next {
         match nudge {
-            Some(Nudge::Safe) => Next::Ends(End::Met),
-            Some(Nudge::Unblock(true)) if !self.holds_output() => {
+            Some(Wakeup::Durable) => Next::Ends(End::Met),
+            Some(Wakeup::Unblock(true)) if !self.holds_output() => {
                 Next::Ends(End::Failed(UNBLOCKED))
             }
-            Some(Nudge::Unblock(false)) if !self.holds_output() => Next::Ends(End::Late),
-            Some(Nudge::Demoted) => self.demoted(),
-            _ if self.deadline.is_some_and(|deadline| deadline <= now) => Next::Ends(End::Late),
-            Some(Nudge::Recheck) => self.look_again(settings, gate),
-            Some(Nudge::Free | Nudge::Unblock(_)) | None => Next::Waits,
+            Some(Wakeup::Unblock(false)) if !self.holds_output() => Next::Ends(End::TimedOut),
+            Some(Wakeup::Demoted) => self.demoted(),
+            _ if self.deadline.is_some_and(|deadline| deadline <= now) => Next::Ends(End::TimedOut),
+            Some(Wakeup::Recheck) => self.on_settings_changed(settings, gate),
+            Some(Wakeup::Free | Wakeup::Unblock(_)) | None => Next::Waits,
         }
     }
 
@@ -94,13 +94,13 @@ impl SafetyWait {
     fn demoted(&self) -> Next {
         match self.outcome {
             Outcome::Report(_) => Next::Ends(End::Failed(DEMOTED)),
-            Outcome::Release(_) if self.need.replicas > 0 => Next::Ends(End::Late),
+            Outcome::Release(_) if self.need.replicas > 0 => Next::Ends(End::TimedOut),
             Outcome::Release(_) => Next::Waits,
         }
     }
 
     /// Handles a change of settings: drops the requirements that they no longer impose.
-    fn look_again(&self, settings: &Settings, gate: &Durability) -> Next {
+    fn on_settings_changed(&self, settings: &Settings, gate: &Durability) -> Next {
         let mut need = self.need;
         match self.outcome {
             Outcome::Report(_) if need.on_disk && !settings.appendonly => {
@@ -133,7 +133,7 @@ impl SafetyWait {
 
 /// Replies that are deferred until the replication log is durable up to a position.
 #[derive(Debug)]
-pub(in crate::engine) struct Owed {
+pub(in crate::engine) struct DeferredReplies {
     pub reach: Reach,
     pub replies: Replies,
 }
@@ -177,9 +177,9 @@ impl Replies {
     }
 
     /// Marks the current reply as a redirect for keys that have been migrated.
-    pub fn sends_after_keys(&mut self) {
+    pub fn redirected(&mut self) {
         if let Some(start) = self.starts.last_mut() {
-            start.otherwise = Some(NOT_KNOWN_TO_HAVE_LEFT);
+            start.otherwise = Some(MOVE_NOT_ACKNOWLEDGED);
         }
     }
 
@@ -240,10 +240,10 @@ pub(in crate::engine) fn deadline_of_writes(
 mod tests {
     use super::*;
 
-    fn wait(outcome: Outcome) -> SafetyWait {
+    fn wait(outcome: Outcome) -> DurabilityWait {
         let reach = Reach::in_log(10);
         let need = Need { reach, replicas: 1, on_disk: true, ..Need::default() };
-        SafetyWait { ticket: 1, deadline: Some(Millis(50)), need, outcome }
+        DurabilityWait { ticket: 1, deadline: Some(Millis(50)), need, outcome }
     }
 
     /// Compares the wait of WAIT with that of a held reply, before and at the deadline.
@@ -254,24 +254,24 @@ mod tests {
             [Outcome::Report(Report::Replicas), Outcome::Release(Replies::default())].map(wait);
         for (nudge, of_report, of_release) in [
             (None, "waits", "waits"),
-            (Some(Nudge::Safe), "met", "met"),
-            (Some(Nudge::Unblock(false)), "late", "waits"),
-            (Some(Nudge::Unblock(true)), "failed", "waits"),
-            (Some(Nudge::Demoted), "failed", "late"),
+            (Some(Wakeup::Durable), "met", "met"),
+            (Some(Wakeup::Unblock(false)), "late", "waits"),
+            (Some(Wakeup::Unblock(true)), "failed", "waits"),
+            (Some(Wakeup::Demoted), "failed", "late"),
             // The settings no longer require durability.
-            (Some(Nudge::Recheck), "failed", "met"),
+            (Some(Wakeup::Recheck), "failed", "met"),
         ] {
-            let named = |wait: &SafetyWait, now| match wait.next(nudge, now, &settings, &gate) {
+            let named = |wait: &DurabilityWait, now| match wait.next(nudge, now, &settings, &gate) {
                 Next::Waits => "waits",
                 Next::Needs(_) => "needs",
                 Next::Ends(End::Met) => "met",
-                Next::Ends(End::Late) => "late",
+                Next::Ends(End::TimedOut) => "late",
                 Next::Ends(End::Failed(_)) => "failed",
             };
             let told = [&reports, &releases].map(|wait| named(wait, Millis(49)));
             assert_eq!(told, [of_report, of_release], "{nudge:?}");
             let over = named(&releases, Millis(50));
-            assert_eq!(over, if nudge == Some(Nudge::Safe) { "met" } else { "late" }, "{nudge:?}");
+            assert_eq!(over, if nudge == Some(Wakeup::Durable) { "met" } else { "late" }, "{nudge:?}");
         }
     }
 }

@@ -10,7 +10,7 @@ use super::first;
 use super::folder::{Folder, FolderError};
 use super::output::Output;
 use crate::base::Millis;
-use crate::engine::{Replay, Stuck, unix_time};
+use crate::engine::{Replay, ReplayError, unix_time};
 use crate::persist::aof::seal::{self, Ending};
 use crate::persist::aof::{Item, Manifest, ScanError, Scanner};
 use crate::persist::rdb::{Fault, RdbError, file, is_rdb};
@@ -74,7 +74,7 @@ pub(super) enum LoadError {
         path: String,
         offset: u64,
         #[source]
-        cause: Stuck,
+        cause: ReplayError,
     },
 }
 
@@ -248,7 +248,7 @@ impl Loader<'_> {
                 Some(Item::Command(bytes, args)) => {
                     let arg = |index: usize| args.get(index).map(|range| &bytes[range.clone()]);
                     let name = arg(0).unwrap_or_default();
-                    if !Replay::knows(name, arg(1)) {
+                    if !Replay::has_command(name, arg(1)) {
                         return Err(unknown_command(shown(), offset, name, arg(1)));
                     }
                     batch.extend_from_slice(bytes);

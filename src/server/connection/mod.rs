@@ -115,7 +115,7 @@ impl Connection {
         let server = Arc::clone(&self.desk.worker.borrow().server);
         self.session.end(&server);
         let client = Arc::clone(&self.session.client.shared);
-        if self.progress == Progress::Leaving && !self.session.is_killed() {
+        if self.progress == Progress::BecomesReplica && !self.session.is_killed() {
             let Connection { stream, session, desk, .. } = self;
             return Some(Box::pin(async move {
                 replication::feed(stream, session, &server, &desk.replicator).await;
@@ -169,10 +169,10 @@ impl Connection {
     /// The task's result after the session has run, or `None` if it should read more.
     fn outcome(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
         match self.progress {
-            Progress::Closing | Progress::Leaving if self.backlog.is_none() => {
+            Progress::Closing | Progress::BecomesReplica if self.backlog.is_none() => {
                 Some(Poll::Ready(()))
             }
-            Progress::Closing | Progress::Leaving => Some(Poll::Pending),
+            Progress::Closing | Progress::BecomesReplica => Some(Poll::Pending),
             _ if self.held_up => Some(Poll::Pending),
             Progress::Yielded => {
                 self.runnable = true;
@@ -180,7 +180,7 @@ impl Connection {
             }
             Progress::Waiting => {
                 let has_enough = self.session.parser().buffered() > READ_AHEAD_MAX;
-                let is_last = self.ended && self.session.is_owed();
+                let is_last = self.ended && self.session.expects_reply();
                 (has_enough || is_last).then_some(Poll::Pending)
             }
             Progress::NeedsInput => None,
@@ -194,7 +194,7 @@ impl Connection {
                 self.rest();
                 Some(Poll::Pending)
             }
-            Poll::Ready(Ok(0)) if self.session.is_owed() => {
+            Poll::Ready(Ok(0)) if self.session.expects_reply() => {
                 self.ended = true;
                 Some(Poll::Pending)
             }
@@ -329,7 +329,7 @@ impl Connection {
     fn publish_sizes(&self) {
         let chunks = self.backlog.as_ref().map_or(0, |backlog| backlog.chunks());
         self.session.publish_sizes(self.pending(), chunks);
-        self.desk.worker.borrow_mut().weigh(&self.session.client.shared);
+        self.desk.worker.borrow_mut().update_client_memory(&self.session.client.shared);
     }
 
     /// Reads from the socket into the session's parser. Zero means end of file.

@@ -50,7 +50,7 @@ impl PrimaryLink {
                     tokio::task::yield_now().await;
                     continue;
                 }
-                Progress::Closing | Progress::Leaving => return Err(self.end_of(&session)),
+                Progress::Closing | Progress::BecomesReplica => return Err(self.end_of(&session)),
             }
             tokio::select! {
                 biased;
