@@ -8,33 +8,33 @@
 
 use redpoll::base::{KeyHasher, Millis, Rng, Slot};
 use redpoll::keyspace::{
-    Criteria, Eviction, Evictor, Held, Key, Keyspace, Lifetime, NewStr, Order, Recording,
+    Criteria, Eviction, Evictor, LockedSlots, Key, Keyspace, Lifetime, NewStr, Order, LruMode,
 };
 
 const START_MICROS: u64 = 1_700_000_000_000_000;
 const MICROS_PER_REQUEST: u64 = 1000;
 const SHARES: [f64; 3] = [0.01, 0.1, 0.3];
-const LFU: Recording = Recording::Frequency { log_factor: 10, decay_minutes: 1 };
+const LFU: LruMode = LruMode::Frequency { log_factor: 10, decay_minutes: 1 };
 
 /// A policy as the keyspace sees it.
 struct Policy {
     name: &'static str,
     order: Order,
     samples: usize,
-    recording: Recording,
+    recording: LruMode,
 }
 
 const POLICIES: [Policy; 5] = [
-    Policy { name: "random", order: Order::Random, samples: 5, recording: Recording::LastUse },
-    Policy { name: "lru", order: Order::LeastRecent, samples: 5, recording: Recording::LastUse },
+    Policy { name: "random", order: Order::Random, samples: 5, recording: LruMode::LastUse },
+    Policy { name: "lru", order: Order::LeastRecent, samples: 5, recording: LruMode::LastUse },
     Policy {
         name: "lru, 10 samples",
         order: Order::LeastRecent,
         samples: 10,
-        recording: Recording::LastUse,
+        recording: LruMode::LastUse,
     },
     Policy { name: "lfu", order: Order::LeastFrequent, samples: 5, recording: LFU },
-    Policy { name: "s3fifo", order: Order::Queued, samples: 5, recording: Recording::Uses },
+    Policy { name: "s3fifo", order: Order::Queued, samples: 5, recording: LruMode::Uses },
 ];
 
 /// Ranks with probabilities proportional to `1 / rank^skew`.
@@ -104,7 +104,7 @@ impl Cache<'_> {
     fn new(policy: &Policy, capacity: usize) -> Cache<'_> {
         let mut rng = Rng::from_seed(1);
         let keyspace = Keyspace::new(1, KeyHasher::seeded(&mut rng), 1);
-        keyspace.set_recording(policy.recording);
+        keyspace.set_lru_mode(policy.recording);
         keyspace.set_queues(policy.order == Order::Queued);
         Cache { keyspace, policy, evictor: Evictor::default(), rng, capacity, len: 0 }
     }
@@ -113,7 +113,7 @@ impl Cache<'_> {
     fn request(&mut self, key: u64, now: Millis) -> bool {
         let name = key.to_be_bytes();
         let mut keys = [Key::new(&name, self.keyspace.hash(&name), Slot::of(&name))];
-        let mut held = Held::lock(&self.keyspace, 0, &mut keys, now);
+        let mut held = LockedSlots::lock(&self.keyspace, 0, &mut keys, now);
         if held.read(&keys[0]).is_some() {
             return true;
         }
@@ -125,7 +125,7 @@ impl Cache<'_> {
             let done = self.evictor.evict(keyspace, criteria, now, rng, |_, _| {});
             self.len -= usize::from(matches!(done, Eviction::Done(_)));
         }
-        let mut held = Held::lock(&self.keyspace, 0, &mut keys, now);
+        let mut held = LockedSlots::lock(&self.keyspace, 0, &mut keys, now);
         held.set_string(&keys[0], NewStr::Bytes(b"value"), Lifetime::Forever);
         self.len += 1;
         false

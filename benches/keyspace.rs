@@ -7,7 +7,7 @@
 use std::hint::black_box;
 
 use redpoll::base::{KeyHasher, Millis, Rng, Slot};
-use redpoll::keyspace::{Held, Key, Keyspace, Lifetime, NewStr, Place};
+use redpoll::keyspace::{LockedSlots, Key, Keyspace, Lifetime, NewStr, Place};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -41,13 +41,13 @@ fn time(
     keyspace: &Keyspace,
     names: &[[u8; 16]],
     batch: usize,
-    mut work: impl FnMut(&mut Held<'_>, &Key<'_>),
+    mut work: impl FnMut(&mut LockedSlots<'_>, &Key<'_>),
 ) -> f64 {
     let start = cpu();
     for names in names.chunks(batch) {
         let mut keys: smallvec::SmallVec<[Key<'_>; 64]> =
             names.iter().map(|name| Key::new(name, keyspace.hash(name), Slot::of(name))).collect();
-        let mut held = Held::lock(keyspace, 0, &mut keys, NOW);
+        let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
         for key in &keys {
             work(&mut held, key);
         }
@@ -56,11 +56,11 @@ fn time(
     (cpu() - start) as f64 / names.len() as f64
 }
 
-fn set(held: &mut Held<'_>, key: &Key<'_>) {
+fn set(held: &mut LockedSlots<'_>, key: &Key<'_>) {
     held.set_string(key, NewStr::Bytes(&VALUE), Lifetime::Forever);
 }
 
-fn get(held: &mut Held<'_>, key: &Key<'_>) {
+fn get(held: &mut LockedSlots<'_>, key: &Key<'_>) {
     let text = held.string(key).expect("a string").expect("present");
     // Copy the value, as a reply would.
     let mut out = [0u8; 64];
@@ -78,13 +78,13 @@ fn main() {
         let names: Vec<[u8; 16]> = (number..keys.min(number + 16)).map(name).collect();
         let mut keys: Vec<Key<'_>> =
             names.iter().map(|name| Key::new(name, keyspace.hash(name), Slot::of(name))).collect();
-        let mut held = Held::lock(&keyspace, 0, &mut keys, NOW);
+        let mut held = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
         keys.iter().for_each(|key| set(&mut held, key));
     }
     let fill = (cpu() - start) as f64 / keys as f64;
     let after = memory();
     let per_key = |total: usize| total as f64 / keys as f64;
-    let (_, counted) = Held::in_background(&keyspace, 0, |all| all.total_size());
+    let (_, counted) = LockedSlots::in_background(&keyspace, 0, |all| all.total_size());
     println!("fill           {fill:7.1} ns/key");
     println!("allocated      {:7.1} bytes/key", per_key(after.0 - before.0));
     println!("resident       {:7.1} bytes/key", per_key(after.1 - before.1));

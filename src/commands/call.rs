@@ -54,7 +54,7 @@ impl Ctx<'_> {
         let before = self.effects.changes;
         let mut args = Args::new(request, keys, command);
         let result = (command.run)(self, &mut args);
-        if !self.db.incidents.is_empty() {
+        if !self.db.side_effects.is_empty() {
             self.report_side_effects();
         }
         if self.observers.contains(Followers::LOGGED) {
@@ -210,7 +210,7 @@ impl<'a> NestedCommand<'a> {
         command: &'static Registered,
         request: RawRequest<'a>,
     ) -> Option<NestedCommand<'a>> {
-        if command.needs_exclusive_lock() && !cx.db.is_whole() {
+        if command.needs_exclusive_lock() && !cx.db.is_exclusive() {
             return None;
         }
         let mut keys = SmallVec::new();
@@ -265,7 +265,7 @@ impl<'a> NestedCommand<'a> {
 
     /// Runs the command and, unless it blocks, records its duration.
     fn run(&self, cx: &mut Ctx<'_>, lap: &mut Instant) -> CmdResult<Reply> {
-        if cx.db.is_whole() {
+        if cx.db.is_exclusive() {
             cx.db.select(self.db);
         }
         crate::state::running::record_nested(self.command.index);

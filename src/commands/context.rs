@@ -7,7 +7,7 @@ use crate::acl::Users;
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
-use crate::keyspace::{Claim, Claims, Held, Work};
+use crate::keyspace::{Reservation, Reservations, LockedSlots, Work};
 use crate::replication::{Journal, Reach};
 use crate::resp::{Encoder, Mark, OwnedRequest, Value};
 use crate::spec::CmdError;
@@ -110,7 +110,7 @@ pub enum Retry {
     /// Retry on a long-script thread.
     Offload { work: Work },
     /// Retry when this slot reservation has ended.
-    After(Claim),
+    After(Reservation),
 }
 
 /// A placeholder for a deferred reply inside a reply that has already been written.
@@ -134,7 +134,7 @@ pub struct Ctx<'a> {
     /// Reads the monotonic clock. Use it only to measure durations.
     pub read_clock: fn() -> Instant,
     /// The locked slots of the batch's keys.
-    pub db: Held<'a>,
+    pub db: LockedSlots<'a>,
     pub out: &'a mut Encoder,
     pub client: &'a mut Client,
     pub server: &'a Server,
@@ -169,12 +169,12 @@ pub struct Ctx<'a> {
 impl Ctx<'_> {
     /// Whether the command must wait for a slot reservation that covers data other than its keys.
     /// `find` looks for that reservation. Call this before the command has any effect.
-    pub fn waits_for_reservation(&mut self, find: impl FnOnce(&Claims) -> Option<Claim>) -> bool {
+    pub fn waits_for_reservation(&mut self, find: impl FnOnce(&Reservations) -> Option<Reservation>) -> bool {
         // The other threads block on the slot locks instead.
         let looks = self.lane < Lane::looking(self.server.identity.worker_threads);
-        let claims = self.server.keyspace.gate().claims();
+        let claims = self.server.keyspace.keyspace_lock().reservations();
         // A reservation that the holder of the exclusive lock sees is still pending.
-        if !looks || !claims.are_there() || self.db.is_whole() {
+        if !looks || !claims.any() || self.db.is_exclusive() {
             return false;
         }
         self.effects.retry = find(claims).map(Retry::After);

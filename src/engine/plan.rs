@@ -12,7 +12,7 @@ use crate::base::{Millis, Slot, same_bytes};
 use crate::commands::admission::{self, Latest};
 use crate::commands::{Registered, Table, scripting};
 use crate::config::Settings;
-use crate::keyspace::{Held, Key};
+use crate::keyspace::{LockedSlots, Key};
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult, Flags, Plan};
 use crate::state::conditions::Condition;
@@ -240,7 +240,7 @@ impl Batch<'_> {
 /// Prefetches the collection elements that the requests will look up, if there are several
 /// requests. `keys` are the batch's keys.
 #[inline]
-pub(super) fn prefetch_elements(steps: &[Step<'_>], keys: &[Key<'_>], db: &Held<'_>) {
+pub(super) fn prefetch_elements(steps: &[Step<'_>], keys: &[Key<'_>], db: &LockedSlots<'_>) {
     if steps.len() < 2 {
         return;
     }

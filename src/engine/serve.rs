@@ -15,7 +15,7 @@ use super::worker::Worker;
 use crate::base::Slot;
 use crate::commands::admission::routing;
 use crate::commands::{Ctx, Effects, NestedCommand, ReadyKeys, keys, reply_limit};
-use crate::keyspace::{Claim, Key};
+use crate::keyspace::{Reservation, Key};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
 use crate::state::waiters::{Call, Place, Served, Waiter};
@@ -153,10 +153,10 @@ fn with_locks_of<R>(
 
 /// Makes a blocked client recheck its keys when a slot reservation ends.
 #[cold]
-fn recheck_after(server: &Server, waiter: &Waiter, claim: &Claim) {
+fn recheck_after(server: &Server, waiter: &Waiter, claim: &Reservation) {
     let client = Arc::clone(&waiter.client);
     let word = Box::new(move || client.post(Mail::Recheck));
-    if !server.keyspace.gate().claims().tell_of_end(claim, word) {
+    if !server.keyspace.keyspace_lock().reservations().notify_on_end(claim, word) {
         waiter.client.post(Mail::Recheck);
     }
 }

@@ -10,7 +10,7 @@ use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::commands::{Ctx, Effects, Followers, Table, CallContext};
 use crate::config::Settings;
-use crate::keyspace::{Claim, Counters, Expiry, Extent, Held, Key, Pass, Place, Wish, Work};
+use crate::keyspace::{Reservation, Counters, Expiry, ReservationScope, LockedSlots, Key, KeyspaceGuard, Place, ReservationRequest, Work};
 use crate::resp::Encoder;
 use crate::state::conditions::Condition;
 use crate::state::transaction::Execution;
@@ -63,18 +63,18 @@ pub(super) struct Locks<'k, 'a> {
 
 /// Takes the keyspace lock. Fails with the conflicting reservation if a needed slot is reserved.
 #[inline]
-fn lock_keyspace<'a>(lent: &WorkerRefs<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<Pass<'a>, Claim> {
-    let gate = lent.server.keyspace.gate();
+fn lock_keyspace<'a>(lent: &WorkerRefs<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<KeyspaceGuard<'a>, Reservation> {
+    let gate = lent.server.keyspace.keyspace_lock();
     if let LockDuration::Long { work } = lent.stay {
         return reserve(lent, db, locks, work);
     }
     if locks.exclusive {
-        return gate.exclusive_unless_claimed();
+        return gate.exclusive_unless_reserved();
     }
     let pass = gate.enter(lent.lane, false);
-    if gate.claims().are_there() {
+    if gate.reservations().any() {
         let mut places = locks.keys.iter().map(|key| Place { db, slot: key.slot });
-        if let Some(claim) = gate.claims().on(&mut places) {
+        if let Some(claim) = gate.reservations().on(&mut places) {
             return Err(claim);
         }
     }
@@ -89,18 +89,18 @@ fn reserve<'a>(
     db: u8,
     locks: &Locks<'_, '_>,
     work: Work,
-) -> Result<Pass<'a>, Claim> {
+) -> Result<KeyspaceGuard<'a>, Reservation> {
     let mut places: Vec<Place> =
         locks.keys.iter().map(|key| Place { db, slot: key.slot }).collect();
     places.sort_unstable();
     places.dedup();
-    let extent = if locks.exclusive { Extent::All } else { Extent::Places(places) };
+    let extent = if locks.exclusive { ReservationScope::All } else { ReservationScope::Places(places) };
     let looking = Lane::looking(lent.server.identity.worker_threads);
     let now = || lent.clock.time().0;
     let patience = lent.settings.busy_reply_threshold;
     let is_too_long = |since| patience > Millis::ZERO && now() >= since + patience;
-    let wish = Wish { extent, work, now: &now, is_too_long: &is_too_long };
-    lent.server.keyspace.gate().enter_for_long((lent.lane, looking), &wish)
+    let wish = ReservationRequest { extent, work, now: &now, is_too_long: &is_too_long };
+    lent.server.keyspace.keyspace_lock().reserve((lent.lane, looking), &wish)
 }
 
 /// Locks the keys, binds them to their locks and runs `work`.
@@ -114,7 +114,7 @@ pub(super) fn enter<'a, 'b, R>(
     caller: Caller<'a>,
     locks: Locks<'_, 'b>,
     work: impl FnOnce(&mut Ctx<'a>, &[Key<'b>]) -> R,
-) -> Result<R, Claim> {
+) -> Result<R, Reservation> {
     // Declared first, so that it is released last.
     let _pass = lock_keyspace(&lent, caller.client.db, &locks)?;
     let WorkerRefs { lane, server, table, settings, view, clock, rng, conditions, stay } = lent;
@@ -135,7 +135,7 @@ pub(super) fn enter<'a, 'b, R>(
         unix_micros,
         began,
         read_clock: clock::now,
-        db: Held::new(&server.keyspace, client.db, now),
+        db: LockedSlots::new(&server.keyspace, client.db, now),
         out,
         client,
         server,
@@ -154,7 +154,7 @@ pub(super) fn enter<'a, 'b, R>(
         woken_by: None,
         tickets,
     };
-    let take = if exclusive { Held::take_all } else { Held::take_keys };
+    let take = if exclusive { LockedSlots::take_all } else { LockedSlots::take_keys };
     take(&mut cx.db, keys);
     let shows_all = is_trusted || cx.client.flags.contains(ClientFlags::IMPORTS);
     cx.db.expiry = expiry(cx.db.expiry, shows_all, conditions);
@@ -199,7 +199,7 @@ fn expiry(usual: Expiry, shows_all: bool, conditions: Condition) -> Expiry {
 #[inline]
 fn close(cx: &mut Ctx<'_>) {
     // Serving blocked clients can expire keys, and no later command would report that.
-    if !cx.db.incidents.is_empty() {
+    if !cx.db.side_effects.is_empty() {
         cx.report_side_effects();
         cx.end_unit();
     }

@@ -27,26 +27,26 @@ const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// The scope of a reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Extent {
+pub enum ReservationScope {
     Places(Vec<Place>),
     /// Every slot of every database.
     All,
 }
 
-impl Extent {
+impl ReservationScope {
     #[must_use]
     pub fn has(&self, place: Place) -> bool {
         match self {
-            Extent::Places(places) => places.contains(&place),
-            Extent::All => true,
+            ReservationScope::Places(places) => places.contains(&place),
+            ReservationScope::All => true,
         }
     }
 
-    fn overlaps(&self, other: &Extent) -> bool {
+    fn overlaps(&self, other: &ReservationScope) -> bool {
         match (self, other) {
-            (Extent::Places(places), other) => places.iter().any(|&place| other.has(place)),
-            (Extent::All, Extent::Places(places)) => !places.is_empty(),
-            (Extent::All, Extent::All) => true,
+            (ReservationScope::Places(places), other) => places.iter().any(|&place| other.has(place)),
+            (ReservationScope::All, ReservationScope::Places(places)) => !places.is_empty(),
+            (ReservationScope::All, ReservationScope::All) => true,
         }
     }
 }
@@ -64,7 +64,7 @@ pub enum Work {
 
 /// A slot reservation, as other threads see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct Reservation {
     id: u64,
     /// When the reservation began.
     pub since: Millis,
@@ -72,8 +72,8 @@ pub struct Claim {
 }
 
 /// A request for a reservation.
-pub struct Wish<'w> {
-    pub extent: Extent,
+pub struct ReservationRequest<'w> {
+    pub extent: ReservationScope,
     pub work: Work,
     pub now: &'w dyn Fn() -> Millis,
     /// Whether to give up waiting for a conflicting reservation that began at the given time.
@@ -83,8 +83,8 @@ pub struct Wish<'w> {
 type Callback = Box<dyn FnOnce() + Send>;
 
 struct Entry {
-    claim: Claim,
-    extent: Extent,
+    claim: Reservation,
+    extent: ReservationScope,
     /// The callbacks to run when the reservation ends.
     waiting: Vec<Callback>,
 }
@@ -101,24 +101,24 @@ struct Inner {
 
 /// The table of active slot reservations.
 #[derive(Default)]
-pub struct Claims {
+pub struct Reservations {
     count: AtomicUsize,
     inner: Mutex<Inner>,
     changed: Condvar,
 }
 
-impl Claims {
+impl Reservations {
     /// Whether any reservation exists. This is one atomic load.
     #[inline]
     #[must_use]
-    pub fn are_there(&self) -> bool {
+    pub fn any(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
     /// A reservation that covers one of these slots.
     #[cold]
     #[must_use]
-    pub fn on(&self, mut places: impl Iterator<Item = Place>) -> Option<Claim> {
+    pub fn on(&self, mut places: impl Iterator<Item = Place>) -> Option<Reservation> {
         let inner = self.inner.lock();
         let has = |place| inner.entries.iter().find(|entry| entry.extent.has(place));
         places.find_map(has).map(|entry| entry.claim)
@@ -128,24 +128,24 @@ impl Claims {
     #[inline]
     #[must_use]
     pub fn has(&self, place: Place) -> bool {
-        self.are_there() && self.on(std::iter::once(place)).is_some()
+        self.any() && self.on(std::iter::once(place)).is_some()
     }
 
     /// The oldest reservation.
     #[must_use]
-    pub fn first(&self) -> Option<Claim> {
+    pub fn first(&self) -> Option<Reservation> {
         self.find(|_, _| true)
     }
 
     /// The reservation whose holder may be using the interpreter of the functions.
     #[must_use]
-    pub fn on_functions(&self) -> Option<Claim> {
+    pub fn on_functions(&self) -> Option<Reservation> {
         // A reservation of all slots may call functions too.
-        self.find(|claim, extent| claim.work == Work::Functions || *extent == Extent::All)
+        self.find(|claim, extent| claim.work == Work::Functions || *extent == ReservationScope::All)
     }
 
-    fn find(&self, wanted: impl Fn(&Claim, &Extent) -> bool) -> Option<Claim> {
-        if !self.are_there() {
+    fn find(&self, wanted: impl Fn(&Reservation, &ReservationScope) -> bool) -> Option<Reservation> {
+        if !self.any() {
             return None;
         }
         let inner = self.inner.lock();
@@ -155,14 +155,14 @@ impl Claims {
 
     /// Registers a callback for the end of a reservation. Returns false if it has already ended.
     #[must_use]
-    pub fn tell_of_end(&self, claim: &Claim, callback: Callback) -> bool {
+    pub fn notify_on_end(&self, claim: &Reservation, callback: Callback) -> bool {
         let mut inner = self.inner.lock();
         let entry = inner.entries.iter_mut().find(|entry| entry.claim.id == claim.id);
         entry.map(|entry| entry.waiting.push(callback)).is_some()
     }
 
     /// Records that a notified waiter has retried.
-    pub fn note_return(&self) {
+    pub fn record_retry(&self) {
         let mut inner = self.inner.lock();
         inner.returning = inner.returning.saturating_sub(1);
         if inner.returning == 0 {
@@ -174,7 +174,7 @@ impl Claims {
     ///
     /// # Errors
     /// The conflicting reservation, if it has lasted too long according to [`Wish::is_too_long`].
-    pub(super) fn take(&self, wish: &Wish<'_>) -> Result<Claim, Claim> {
+    pub(super) fn take(&self, wish: &ReservationRequest<'_>) -> Result<Reservation, Reservation> {
         let (mut inner, mut yields) = (self.inner.lock(), 0);
         loop {
             let taken = inner.entries.iter().find(|entry| entry.extent.overlaps(&wish.extent));
@@ -196,14 +196,14 @@ impl Claims {
         }
         inner.latest += 1;
         let since = (wish.now)();
-        let claim = Claim { id: inner.latest, since, work: wish.work };
+        let claim = Reservation { id: inner.latest, since, work: wish.work };
         let extent = wish.extent.clone();
         inner.entries.push(Entry { claim, extent, waiting: Vec::new() });
         self.count.store(inner.entries.len(), Ordering::Relaxed);
         Ok(claim)
     }
 
-    pub(super) fn give_up(&self, claim: &Claim) {
+    pub(super) fn give_up(&self, claim: &Reservation) {
         let mut inner = self.inner.lock();
         let at = inner.entries.iter().position(|entry| entry.claim.id == claim.id);
         let entry = inner.entries.remove(at.expect("a reservation ends once"));
@@ -222,7 +222,7 @@ impl Claims {
 }
 
 /// The guard of a thread that waits until there are no reservations; see [`Claims::keep_out`].
-pub(super) struct ExclusiveWaiter<'c>(&'c Claims);
+pub(super) struct ExclusiveWaiter<'c>(&'c Reservations);
 
 impl ExclusiveWaiter<'_> {
     /// Blocks until there are no reservations.

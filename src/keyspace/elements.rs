@@ -32,7 +32,7 @@ impl Keyspace {
     fn has_expiring_elements_in(&self, place: Place, lane: usize) -> bool {
         let mut next = Some(0);
         while let Some(position) = next {
-            let _pass = self.gate().enter(lane, false);
+            let _pass = self.keyspace_lock().enter(lane, false);
             let (is_found, rest) = self.with_slot(place, |store| search_buckets(store, position));
             if is_found {
                 return true;
@@ -65,7 +65,7 @@ fn search_buckets(store: &SlotStore, mut position: u64) -> (bool, Option<u64>) {
 mod tests {
     use super::*;
     use crate::base::{KeyHasher, Rng};
-    use crate::keyspace::{Encode, EntryRef, Held, Key, Walk};
+    use crate::keyspace::{Encode, EntryRef, LockedSlots, Key, SnapshotIter};
     use crate::types::{Hash, Limits};
 
     const NOW: Millis = Millis(1000);
@@ -81,23 +81,23 @@ mod tests {
         }
     }
 
-    fn change(keyspace: &Keyspace, change: impl FnOnce(&mut Held<'_>, &Key<'_>)) {
-        let _pass = keyspace.gate().enter(0, false);
+    fn change(keyspace: &Keyspace, change: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>)) {
+        let _pass = keyspace.keyspace_lock().enter(0, false);
         let mut keys = [Key::new(b"key", keyspace.hash(b"key"), Slot::of(b"key"))];
-        let mut held = Held::lock(keyspace, 0, &mut keys, NOW);
+        let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
         let [key] = keys;
         change(&mut held, &key);
         held.release();
     }
 
-    fn expire_first(held: &mut Held<'_>, key: &Key<'_>, at: Option<Millis>) {
+    fn expire_first(held: &mut LockedSlots<'_>, key: &Key<'_>, at: Option<Millis>) {
         let mut hash = held.get_mut::<Hash>(key).expect("a hash").expect("it is there");
         assert!(hash.set_expiry(b"field 0", at));
     }
 
     /// A hash with `fields` fields, one with the expiry `at`, and a snapshot that has not reached
     /// it.
-    fn hash_under_snapshot(fields: usize, at: Option<Millis>) -> (Keyspace, Walk) {
+    fn hash_under_snapshot(fields: usize, at: Option<Millis>) -> (Keyspace, SnapshotIter) {
         let keyspace = Keyspace::new(2, KeyHasher::seeded(&mut Rng::from_seed(1)), 1);
         let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(2)));
         change(&keyspace, |held, key| {
@@ -108,7 +108,7 @@ mod tests {
         });
         change(&keyspace, |held, key| expire_first(held, key, at));
         let encoder = || Box::new(Nothing::default()) as Box<dyn Encode>;
-        let walk = keyspace.begin_snapshot(&keyspace.gate().exclusive(), None, encoder);
+        let walk = keyspace.begin_snapshot(&keyspace.keyspace_lock().exclusive(), None, encoder);
         (keyspace, walk.expect("no other is under way"))
     }
 
@@ -119,8 +119,8 @@ mod tests {
             |keyspace| change(keyspace, |held, key| expire_first(held, key, None)),
             |keyspace| change(keyspace, |held, key| assert!(held.remove(key))),
             |keyspace| {
-                let _alone = keyspace.gate().exclusive();
-                Held::whole(keyspace, 0, &mut [], NOW).flush(0);
+                let _alone = keyspace.keyspace_lock().exclusive();
+                LockedSlots::exclusive(keyspace, 0, &mut [], NOW).flush(0);
             },
         ];
         // A small hash is encoded when it is captured, and a large one is cloned.

@@ -11,7 +11,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::claims::{Claim, Claims, Extent, Wish};
+use super::claims::{Reservation, Reservations, ReservationScope, ReservationRequest};
 
 /// One thread's shard of the lock. It takes two cache lines, because the adjacent-line prefetcher
 /// would otherwise cause false sharing.
@@ -20,13 +20,13 @@ use super::claims::{Claim, Claims, Extent, Wish};
 struct LockShard(Mutex<()>);
 
 /// The keyspace lock, together with the slot reservations.
-pub struct Gate {
+pub struct KeyspaceLock {
     lanes: Box<[LockShard]>,
-    claims: Claims,
+    reservations: Reservations,
 }
 
 /// A guard of the keyspace lock. A thread may access slots while it holds one.
-pub enum Pass<'g> {
+pub enum KeyspaceGuard<'g> {
     /// Shared access, concurrent with other threads and under the slots' locks.
     Shared(MutexGuard<'g, ()>),
     /// Exclusive access: no other thread accesses any slot.
@@ -38,8 +38,8 @@ pub enum Pass<'g> {
 /// The guard of long work: its reservation and the lock shards that it holds.
 pub struct LongGuard<'g> {
     lanes: Vec<MutexGuard<'g, ()>>,
-    claims: &'g Claims,
-    claim: Claim,
+    claims: &'g Reservations,
+    claim: Reservation,
 }
 
 impl Drop for LongGuard<'_> {
@@ -49,19 +49,19 @@ impl Drop for LongGuard<'_> {
     }
 }
 
-impl Gate {
+impl KeyspaceLock {
     /// Creates the lock for threads numbered from 0 to `threads - 1`.
     #[must_use]
-    pub fn new(threads: usize) -> Gate {
+    pub fn new(threads: usize) -> KeyspaceLock {
         let lanes = (0..threads.max(1)).map(|_| LockShard::default()).collect();
-        Gate { lanes, claims: Claims::default() }
+        KeyspaceLock { lanes, reservations: Reservations::default() }
     }
 
     /// The slot reservations.
     #[inline]
     #[must_use]
-    pub fn claims(&self) -> &Claims {
-        &self.claims
+    pub fn reservations(&self) -> &Reservations {
+        &self.reservations
     }
 
     /// The number of lock shards.
@@ -73,19 +73,19 @@ impl Gate {
     /// Locks the shard of `thread`. That takes about 17 ns unless another thread holds the
     /// exclusive lock. With `exclusive`, takes the exclusive lock instead.
     #[inline]
-    pub fn enter(&self, thread: usize, exclusive: bool) -> Pass<'_> {
-        if exclusive { self.exclusive() } else { Pass::Shared(self.lanes[thread].0.lock()) }
+    pub fn enter(&self, thread: usize, exclusive: bool) -> KeyspaceGuard<'_> {
+        if exclusive { self.exclusive() } else { KeyspaceGuard::Shared(self.lanes[thread].0.lock()) }
     }
 
     /// Takes the exclusive lock, after all reservations have ended. A thread without its own shard
     /// can access slots only this way.
     #[cold]
-    pub fn exclusive(&self) -> Pass<'_> {
-        self.exclusive_unless_claimed().unwrap_or_else(|_| {
-            let waiter = self.claims.keep_out();
+    pub fn exclusive(&self) -> KeyspaceGuard<'_> {
+        self.exclusive_unless_reserved().unwrap_or_else(|_| {
+            let waiter = self.reservations.keep_out();
             loop {
                 waiter.wait();
-                if let Ok(pass) = self.exclusive_unless_claimed() {
+                if let Ok(pass) = self.exclusive_unless_reserved() {
                     return pass;
                 }
             }
@@ -97,14 +97,14 @@ impl Gate {
     /// # Errors
     /// A reservation, if there is one.
     #[cold]
-    pub fn exclusive_unless_claimed(&self) -> Result<Pass<'_>, Claim> {
+    pub fn exclusive_unless_reserved(&self) -> Result<KeyspaceGuard<'_>, Reservation> {
         let (first, others) = self.lanes.split_first().expect("the lock has at least one shard");
         let first = first.0.lock();
-        if let Some(claim) = self.claims.first() {
+        if let Some(claim) = self.reservations.first() {
             return Err(claim);
         }
         let others = others.iter().map(|lane| lane.0.lock());
-        Ok(Pass::Exclusive(std::iter::once(first).chain(others).collect()))
+        Ok(KeyspaceGuard::Exclusive(std::iter::once(first).chain(others).collect()))
     }
 
     /// Reserves the requested slots for long work on `thread`, once no other reservation overlaps
@@ -115,19 +115,19 @@ impl Gate {
     /// # Errors
     /// The conflicting reservation, if it has lasted too long.
     #[cold]
-    pub fn enter_for_long(
+    pub fn reserve(
         &self,
         (thread, checking): (usize, usize),
-        wish: &Wish<'_>,
-    ) -> Result<Pass<'_>, Claim> {
+        wish: &ReservationRequest<'_>,
+    ) -> Result<KeyspaceGuard<'_>, Reservation> {
         debug_assert!(thread >= checking, "the barrier would wait for this thread");
-        let is_all = wish.extent == Extent::All;
-        let claim = self.claims.take(wish)?;
+        let is_all = wish.extent == ReservationScope::All;
+        let claim = self.reservations.take(wish)?;
         // The barrier: wait for the threads that have not seen the reservation.
         self.lanes[..checking].iter().for_each(|lane| drop(lane.0.lock()));
         let kept = if is_all { checking..self.lanes.len() } else { thread..thread + 1 };
         let lanes = self.lanes[kept].iter().map(|lane| lane.0.lock()).collect();
-        Ok(Pass::Long(LongGuard { lanes, claims: &self.claims, claim }))
+        Ok(KeyspaceGuard::Long(LongGuard { lanes, claims: &self.reservations, claim }))
     }
 }
 
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn exclusive_work_never_overlaps_any_other() {
-        let gate = Gate::new(4);
+        let gate = KeyspaceLock::new(4);
         // The number of threads that hold the lock. An exclusive one counts as a thousand.
         let inside = AtomicI64::new(0);
         std::thread::scope(|scope| {

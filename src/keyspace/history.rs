@@ -14,7 +14,7 @@ const COUNTER_MAX: u32 = 255;
 
 /// The mode of the LRU/LFU metadata. It follows from `maxmemory-policy` and the `lfu-*` settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Recording {
+pub enum LruMode {
     #[default]
     LastUse,
     Frequency {
@@ -52,14 +52,14 @@ impl Tally {
 /// The current time in the units of the LRU/LFU metadata. It is computed once per batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    recording: Recording,
+    recording: LruMode,
     seconds: u32,
     minutes: u32,
 }
 
 impl Clock {
     #[must_use]
-    pub fn new(now: Millis, recording: Recording) -> Clock {
+    pub fn new(now: Millis, recording: LruMode) -> Clock {
         let seconds = now.as_secs();
         Clock {
             recording,
@@ -73,9 +73,9 @@ impl Clock {
     #[must_use]
     pub fn fresh(&self) -> u32 {
         match self.recording {
-            Recording::LastUse => self.seconds,
-            Recording::Frequency { .. } => self.minutes << 8 | COUNTER_NEW,
-            Recording::Uses => 0,
+            LruMode::LastUse => self.seconds,
+            LruMode::Frequency { .. } => self.minutes << 8 | COUNTER_NEW,
+            LruMode::Uses => 0,
         }
     }
 
@@ -84,15 +84,15 @@ impl Clock {
     #[must_use]
     pub fn used(&self, lru: u32, random: u64) -> u32 {
         match self.recording {
-            Recording::LastUse => self.seconds,
-            Recording::Frequency { log_factor, .. } => {
+            LruMode::LastUse => self.seconds,
+            LruMode::Frequency { log_factor, .. } => {
                 let counter = u32::from(self.frequency(lru));
                 let odds =
                     u64::from(counter.saturating_sub(COUNTER_NEW)) * u64::from(log_factor) + 1;
                 let grows = counter < COUNTER_MAX && random.is_multiple_of(odds);
                 self.minutes << 8 | (counter + u32::from(grows))
             }
-            Recording::Uses => {
+            LruMode::Uses => {
                 let tally = Tally::of(lru);
                 Tally { uses: tally.uses + 1, ..tally }.pack()
             }
@@ -108,12 +108,12 @@ impl Clock {
     /// The access counter, after decay.
     #[must_use]
     pub fn frequency(&self, lru: u32) -> u8 {
-        if self.recording == Recording::Uses {
+        if self.recording == LruMode::Uses {
             return Tally::of(lru).uses as u8;
         }
         let counter = lru & 0xff;
         let decay = match self.recording {
-            Recording::Frequency { decay_minutes: minutes @ 1.., .. } => {
+            LruMode::Frequency { decay_minutes: minutes @ 1.., .. } => {
                 (self.minutes.wrapping_sub(lru >> 8) & 0xffff) / minutes
             }
             _ => 0,
@@ -134,7 +134,7 @@ impl Clock {
     }
 
     #[must_use]
-    pub fn recording(&self) -> Recording {
+    pub fn recording(&self) -> LruMode {
         self.recording
     }
 }
@@ -143,12 +143,12 @@ impl Clock {
 mod tests {
     use super::*;
 
-    const LFU: Recording = Recording::Frequency { log_factor: 10, decay_minutes: 1 };
+    const LFU: LruMode = LruMode::Frequency { log_factor: 10, decay_minutes: 1 };
 
     #[test]
     fn idle_time_survives_the_wrap_of_the_clock() {
-        let before = Clock::new(Millis::from_secs((1 << 24) - 3), Recording::LastUse);
-        let after = Clock::new(Millis::from_secs((1 << 24) + 4), Recording::LastUse);
+        let before = Clock::new(Millis::from_secs((1 << 24) - 3), LruMode::LastUse);
+        let after = Clock::new(Millis::from_secs((1 << 24) + 4), LruMode::LastUse);
         assert_eq!(after.idle_secs(before.fresh()), 7);
         assert_eq!(after.idle_secs(after.from_idle(100)), 100);
     }

@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 
 use super::access::Expiry;
 use super::database::Database;
-use super::gate::Gate;
+use super::gate::KeyspaceLock;
 use super::hidden::HiddenSlots;
-use super::history::Recording;
-use super::meter::Meter;
+use super::history::LruMode;
+use super::meter::MemoryAccounting;
 use super::queues::Queues;
 use super::slot_store::SlotStore;
 use super::snapshot::Snapshots;
@@ -45,13 +45,13 @@ pub struct Keyspace {
     /// Maps each database number to an index into `databases`.
     order: Box<[AtomicU8]>,
     hasher: KeyHasher,
-    gate: Gate,
+    keyspace_lock: KeyspaceLock,
     expiry: AtomicU8,
     /// A [`Recording`], packed.
-    recording: AtomicU64,
+    lru_mode: AtomicU64,
     /// Reads leave the LRU metadata alone, so that it records the last modification.
     ignores_reads: AtomicBool,
-    meter: Meter,
+    meter: MemoryAccounting,
     /// The S3-FIFO queues. They exist only in mode [`Recording::Uses`] with a memory limit.
     queues: ArcSwapOption<Queues>,
     /// The slots whose keys clients must not see yet.
@@ -78,11 +78,11 @@ impl Keyspace {
             databases: (0..databases).map(|_| OnceLock::new()).collect(),
             order: (0..databases).map(|index| AtomicU8::new(index as u8)).collect(),
             hasher,
-            gate: Gate::new(threads),
+            keyspace_lock: KeyspaceLock::new(threads),
             expiry: AtomicU8::new(Expiry::default() as u8),
-            recording: AtomicU64::new(0),
+            lru_mode: AtomicU64::new(0),
             ignores_reads: AtomicBool::new(false),
-            meter: Meter::default(),
+            meter: MemoryAccounting::default(),
             queues: ArcSwapOption::empty(),
             hidden: HiddenSlots::default(),
             snapshots: Snapshots::default(),
@@ -101,8 +101,8 @@ impl Keyspace {
     }
 
     #[must_use]
-    pub fn gate(&self) -> &Gate {
-        &self.gate
+    pub fn keyspace_lock(&self) -> &KeyspaceLock {
+        &self.keyspace_lock
     }
 
     #[must_use]
@@ -151,8 +151,8 @@ impl Keyspace {
     /// Whether a slot is reserved for long work. Active expiry and eviction skip such slots.
     #[inline]
     #[must_use]
-    pub fn is_claimed(&self, place: Place) -> bool {
-        self.gate.claims().has(place)
+    pub fn is_reserved(&self, place: Place) -> bool {
+        self.keyspace_lock.reservations().has(place)
     }
 
     /// Runs `work` under one slot's lock, and updates the counts afterwards.
@@ -229,7 +229,7 @@ impl Keyspace {
     /// Periodic maintenance of the S3-FIFO queues: adds the keys that predate the queues, for up to
     /// `slots` slots, and removes stale items. The caller must hold the keyspace lock. Returns
     /// whether work remains.
-    pub fn tend_queues(&self, slots: usize) -> bool {
+    pub fn maintain_queues(&self, slots: usize) -> bool {
         let Some(queues) = &*self.queues.load() else { return false };
         let is_more = (0..slots).all(|_| queues.adopt(self));
         queues.clean(self, slots * ITEMS_PER_SLOT) || is_more
@@ -237,7 +237,7 @@ impl Keyspace {
 
     /// The memory accounting.
     #[must_use]
-    pub fn meter(&self) -> &Meter {
+    pub fn meter(&self) -> &MemoryAccounting {
         &self.meter
     }
 
@@ -269,7 +269,7 @@ impl Keyspace {
     /// [`Keyspace::counts`] without the hidden slots. It never waits for a slot's lock, so a
     /// command may call it while it holds any slot locks.
     #[must_use]
-    pub fn shown_counts(&self, db: u8) -> (usize, usize) {
+    pub fn visible_counts(&self, db: u8) -> (usize, usize) {
         let (mut keys, mut expires) = self.counts(db);
         for slot in self.hidden.iter().filter(|_| self.is_allocated(db)) {
             if let Some(store) = self.slot(Place { db, slot }).try_lock() {
@@ -338,15 +338,15 @@ impl Keyspace {
     /// The mode of the LRU/LFU metadata.
     #[inline]
     #[must_use]
-    pub fn recording(&self) -> Recording {
-        let packed = self.recording.load(Ordering::Relaxed);
+    pub fn lru_mode(&self) -> LruMode {
+        let packed = self.lru_mode.load(Ordering::Relaxed);
         if packed == 0 {
-            return Recording::LastUse;
+            return LruMode::LastUse;
         }
         if packed == USES {
-            return Recording::Uses;
+            return LruMode::Uses;
         }
-        Recording::Frequency {
+        LruMode::Frequency {
             log_factor: (packed >> 32) as u32 >> 1,
             decay_minutes: packed as u32,
         }
@@ -354,16 +354,16 @@ impl Keyspace {
 
     /// Sets the mode from `maxmemory-policy` and the `lfu-*` settings. The log factor is capped at
     /// 2^31 - 1.
-    pub fn set_recording(&self, recording: Recording) {
+    pub fn set_lru_mode(&self, recording: LruMode) {
         let packed = match recording {
-            Recording::LastUse => 0,
-            Recording::Uses => USES,
-            Recording::Frequency { log_factor, decay_minutes } => {
+            LruMode::LastUse => 0,
+            LruMode::Uses => USES,
+            LruMode::Frequency { log_factor, decay_minutes } => {
                 let factor = u64::from(log_factor.min(u32::MAX >> 1));
                 (factor << 1 | 1) << 32 | u64::from(decay_minutes)
             }
         };
-        self.recording.store(packed, Ordering::Relaxed);
+        self.lru_mode.store(packed, Ordering::Relaxed);
     }
 
     /// Turns on or off that reads do not count as uses of a key, as the `lrm` policies need it.

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 /// changes a size writes to it.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub struct Meter {
+pub struct MemoryAccounting {
     on: AtomicBool,
     used: AtomicI64,
 }
 
-impl Meter {
+impl MemoryAccounting {
     /// Whether batches measure the growth of their slots. They do only while the estimate is
     /// needed.
     #[inline]
@@ -39,7 +39,7 @@ impl Meter {
 
     /// Adds the growth of memory outside the keyspace.
     #[inline]
-    pub fn note(&self, grown: i64) {
+    pub fn add_external(&self, grown: i64) {
         if self.is_on() {
             self.add(grown);
         }
@@ -54,7 +54,7 @@ impl Meter {
 
     /// Like [`Meter::used`], but not clamped to zero. It is the baseline for [`Meter::correct`].
     #[must_use]
-    pub fn believed(&self) -> i64 {
+    pub fn raw_estimate(&self) -> i64 {
         self.used.load(Ordering::Relaxed)
     }
 
@@ -71,9 +71,9 @@ mod tests {
 
     #[test]
     fn a_sample_replaces_the_earlier_estimate() {
-        let meter = Meter::default();
+        let meter = MemoryAccounting::default();
         meter.add(100);
-        let believed = meter.believed();
+        let believed = meter.raw_estimate();
         meter.add(5); // added while the allocator is being sampled
         meter.correct(believed, 1000);
         assert_eq!(meter.used(), 1005);

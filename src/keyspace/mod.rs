@@ -31,19 +31,19 @@ pub mod sweep;
 pub mod table;
 
 pub use access::{
-    CollectionMut, Counters, Expiry, Garbage, Held, Incident, IncidentKind, Key, Lifetime,
+    CollectionMut, Counters, Expiry, Garbage, LockedSlots, SideEffect, SideEffectKind, Key, Lifetime,
     WrongType,
 };
-pub use claims::{Claim, Claims, Extent, Wish, Work};
+pub use claims::{Reservation, Reservations, ReservationScope, ReservationRequest, Work};
 pub use entry::{Entry, EntryMut, EntryRef};
 pub use evict::{Criteria, Eviction, Evictor, Order};
-pub use gate::{Gate, Pass};
-pub use history::{Clock, Recording};
+pub use gate::{KeyspaceLock, KeyspaceGuard};
+pub use history::{Clock, LruMode};
 pub use keyspace::{Keyspace, Place};
-pub use meter::Meter;
+pub use meter::MemoryAccounting;
 pub use scan::AllSlots;
 pub use slot_store::SlotStore;
-pub use snapshot::{Chunk, Encode, Preempted, Walk};
+pub use snapshot::{Chunk, Encode, Preempted, SnapshotIter};
 pub use string::{INLINE_MAX, NewStr, StrRef};
 pub use sweep::{Sweeper, Swept};
 pub use table::Table;

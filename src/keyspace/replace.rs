@@ -1,7 +1,7 @@
 //! Atomic replacement of the dataset with one that was loaded into a temporary keyspace.
 
 use super::access::Garbage;
-use super::gate::Pass;
+use super::gate::KeyspaceGuard;
 use super::keyspace::{Keyspace, Place};
 use crate::base::Slot;
 
@@ -9,9 +9,9 @@ impl Keyspace {
     /// Creates a temporary keyspace with the same number of databases and the same hash function.
     /// Its keyspace lock is unused, so only the threads that fill it may access it.
     #[must_use]
-    pub fn beside(&self) -> Keyspace {
+    pub fn new_temporary(&self) -> Keyspace {
         let other = Keyspace::new(self.databases(), self.hasher().clone(), 1);
-        other.set_recording(self.recording());
+        other.set_lru_mode(self.lru_mode());
         other
     }
 
@@ -21,8 +21,8 @@ impl Keyspace {
     /// # Panics
     /// Unless `pass` is exclusive.
     #[must_use]
-    pub fn replace(&self, pass: &Pass<'_>, other: Keyspace) -> Vec<Garbage> {
-        assert!(matches!(pass, Pass::Exclusive(_)), "the exclusive keyspace lock is required");
+    pub fn replace(&self, pass: &KeyspaceGuard<'_>, other: Keyspace) -> Vec<Garbage> {
+        assert!(matches!(pass, KeyspaceGuard::Exclusive(_)), "the exclusive keyspace lock is required");
         let mut garbage = Vec::new();
         for db in 0..=(self.databases() - 1) as u8 {
             if !self.is_allocated(db) && !other.is_allocated(db) {
@@ -53,12 +53,12 @@ impl Keyspace {
 mod tests {
     use super::*;
     use crate::base::{KeyHasher, Millis, Rng};
-    use crate::keyspace::{Entry, Held, Key, NewStr};
+    use crate::keyspace::{Entry, LockedSlots, Key, NewStr};
 
     fn put(keyspace: &Keyspace, db: u8, name: &str, value: &str) {
         let bytes = name.as_bytes();
         let mut keys = [Key::new(bytes, keyspace.hash(bytes), Slot::of(bytes))];
-        let mut held = Held::lock(keyspace, db, &mut keys, Millis(1));
+        let mut held = LockedSlots::lock(keyspace, db, &mut keys, Millis(1));
         let [key] = keys;
         held.put(&key, Entry::string(bytes, NewStr::Bytes(value.as_bytes()), None, 0));
         held.release();
@@ -80,12 +80,12 @@ mod tests {
             put(&keyspace, 1, &format!("gone{index}"), "value");
         }
         let before = keyspace.meter().used();
-        let other = keyspace.beside();
+        let other = keyspace.new_temporary();
         for index in 0..50 {
             put(&other, 0, &format!("new{index}"), "value");
             put(&other, 2, &format!("more{index}"), "value");
         }
-        let garbage = keyspace.replace(&keyspace.gate().exclusive(), other);
+        let garbage = keyspace.replace(&keyspace.keyspace_lock().exclusive(), other);
         assert_eq!([0, 1, 2, 3].map(|db| keyspace.counts(db).0), [50, 0, 50, 0]);
         assert!(has(&keyspace, 0, "new7") && has(&keyspace, 2, "more7"));
         assert!(!has(&keyspace, 0, "old7") && !has(&keyspace, 1, "gone7"));

@@ -99,7 +99,7 @@ impl Sweeper {
             let schedule =
                 schedule.filter(|schedule| self.is_in_block || schedule.take(self.slot, now));
             self.is_in_block = schedule.is_some();
-            let is_free = !keyspace.is_hidden(self.slot) && !keyspace.is_claimed(place);
+            let is_free = !keyspace.is_hidden(self.slot) && !keyspace.is_reserved(place);
             let ended = if self.is_in_block && is_free {
                 keyspace.with_slot(place, |store| {
                     let left = visits - swept.visited;

@@ -17,7 +17,7 @@ use crate::cluster::ClusterView;
 use crate::commands::Followers;
 use crate::commands::follow;
 use crate::engine::{EvictionDriver, EvictionContext};
-use crate::keyspace::{Held, Table};
+use crate::keyspace::{LockedSlots, Table};
 use crate::state::{Lane, Server};
 
 /// The interval of active expiry cycles. Each cycle uses only a share of it.
@@ -98,13 +98,13 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
         give_way();
         // Once this lock is granted, every command that began while this node owned the slots has
         // ended.
-        let _alone = server.keyspace.gate().exclusive();
+        let _alone = server.keyspace.keyspace_lock().exclusive();
         let view = published.load();
         let followers = Followers::of(server, &server.settings.load());
         let mut told = 0;
         for &slot in lost.by_ref() {
             if is_lost(&view, slot) {
-                Held::in_background(&server.keyspace, 0, |all| {
+                LockedSlots::in_background(&server.keyspace, 0, |all| {
                     told += KEYS_PER_SLOT + follow::report_slot_deleted(server, followers, all, slot);
                     tables.push(all.flush_slot(slot));
                 });

@@ -170,7 +170,7 @@ impl ControlLoop {
 
     /// Whether a long script that began before the shutdown is still running.
     fn has_running_script(&self) -> bool {
-        let oldest = self.server.keyspace.gate().claims().first();
+        let oldest = self.server.keyspace.keyspace_lock().reservations().first();
         oldest.zip(self.ending.as_ref()).is_some_and(|(claim, ending)| claim.since <= ending.began)
     }
 
@@ -320,7 +320,7 @@ fn set_goal(server: &Arc<Server>, goal: &Arc<AtomicU64>) {
     let (shared, known) = (Arc::clone(server), Arc::clone(goal));
     let work = move || {
         // Under the exclusive lock the log's end is final, because later writes are paused.
-        let _alone = shared.keyspace.gate().exclusive();
+        let _alone = shared.keyspace.keyspace_lock().exclusive();
         known.store(shared.log.end(), Ordering::Relaxed);
         if !shared.conditions.load().contains(Condition::HANDOVER) {
             shared.log.append_if_active(GETACK);

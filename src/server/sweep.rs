@@ -6,7 +6,7 @@ use crate::base::{Millis, Slot};
 use crate::commands::follow;
 use crate::engine::Clock;
 use crate::keyspace::sweep::{Removed, Sweeper};
-use crate::keyspace::{Expiry, Held, Key, Place};
+use crate::keyspace::{Expiry, LockedSlots, Key, Place};
 use crate::spec::Event;
 use crate::state::Server;
 use crate::state::conditions::Condition;
@@ -56,7 +56,7 @@ impl Sweep {
             }
             let now = self.clock.unix(reading);
             let mut garbage = Vec::new();
-            let pass = server.keyspace.gate().enter(self.lane, false);
+            let pass = server.keyspace.keyspace_lock().enter(self.lane, false);
             let conditions = server.conditions.load();
             if conditions.contains(Condition::REPLICA) {
                 // A replica deletes only keys with a replica-local expiry. Its primary expires the
@@ -95,11 +95,11 @@ impl Sweep {
         let Some(Name { db, key: name }) = server.own_expiries.take_due(now) else { return false };
         let keyspace = &server.keyspace;
         let mut keys = [Key::new(&name, keyspace.hash(&name), Slot::of(&name))];
-        if keyspace.is_claimed(Place { db, slot: keys[0].slot }) {
+        if keyspace.is_reserved(Place { db, slot: keys[0].slot }) {
             server.own_expiries.note(Name { db, key: name }, now);
             return false;
         }
-        let mut held = Held::lock(keyspace, db, &mut keys, now);
+        let mut held = LockedSlots::lock(keyspace, db, &mut keys, now);
         let [key] = keys;
         held.expiry = Expiry::Delete;
         match held.expiry_of(&key) {

@@ -16,7 +16,7 @@ use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::snapshot::Count;
-use crate::keyspace::{Chunk, Clock, Encode, Pass, Walk};
+use crate::keyspace::{Chunk, Clock, Encode, KeyspaceGuard, SnapshotIter};
 use crate::persist::aof::CommandEncoder;
 use crate::persist::rdb::file::{Hints, Needs, RecordEncoder};
 use crate::persist::rdb::{Dialect, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED};
@@ -66,7 +66,7 @@ pub(super) enum Urgency {
 /// A running snapshot: the dataset as of one moment, with its function libraries.
 pub(super) struct Dataset {
     server: Arc<Server>,
-    walk: Walk,
+    walk: SnapshotIter,
     needs: Needs,
     /// Whether a stream may have been extended when the snapshot began.
     has_extended_streams: bool,
@@ -74,12 +74,12 @@ pub(super) struct Dataset {
 }
 
 /// Starts a snapshot. Returns `None` if another is running, or the dataset is only partly loaded.
-pub(super) fn begin(server: &Arc<Server>, pass: &Pass<'_>, wanted: &Wanted) -> Option<Dataset> {
+pub(super) fn begin(server: &Arc<Server>, pass: &KeyspaceGuard<'_>, wanted: &Wanted) -> Option<Dataset> {
     if is_loading(server) {
         return None;
     }
     let (settings, needs) = (server.settings(), Needs::default());
-    let clock = Clock::new(unix_millis(), server.keyspace.recording());
+    let clock = Clock::new(unix_millis(), server.keyspace.lru_mode());
     let encoder = || -> Box<dyn Encode> {
         match wanted.form {
             Form::Commands => Box::<CommandEncoder>::default(),
@@ -107,15 +107,15 @@ pub(super) fn begin_in_turn<N>(
     wanted: &Wanted,
     urgency: Urgency,
     waits: impl Fn() -> bool,
-    note: impl FnOnce(&Pass<'_>) -> N,
+    note: impl FnOnce(&KeyspaceGuard<'_>) -> N,
 ) -> Option<(Dataset, N)> {
     loop {
         // A reliable check needs the exclusive lock, so do a cheap one first.
         let preempts = urgency == Urgency::Preempts;
-        if !is_loading(server) && (preempts || !server.keyspace.is_walked()) {
-            let pass = server.keyspace.gate().exclusive();
+        if !is_loading(server) && (preempts || !server.keyspace.has_snapshot()) {
+            let pass = server.keyspace.keyspace_lock().exclusive();
             if preempts && !is_loading(server) {
-                server.keyspace.preempt_walk(&pass);
+                server.keyspace.preempt_snapshot(&pass);
             }
             if let Some(dataset) = begin(server, &pass, wanted) {
                 return Some((dataset, note(&pass)));
@@ -255,7 +255,7 @@ mod tests {
     use crate::engine::testing::Local;
 
     fn begin_now(server: &Arc<Server>, slots: Option<SlotSet>) -> Option<Dataset> {
-        let pass = server.keyspace.gate().exclusive();
+        let pass = server.keyspace.keyspace_lock().exclusive();
         begin(server, &pass, &Wanted { form: Form::Commands, slots, functions: false })
     }
 

@@ -74,9 +74,9 @@ impl Gauge {
         let mut latest = self.latest.lock();
         let meter = keyspace.meter();
         for attempt in 1..=ATTEMPTS {
-            let (believed, pending) = (meter.believed(), garbage.pending_bytes());
+            let (believed, pending) = (meter.raw_estimate(), garbage.pending_bytes());
             *latest = read(&latest);
-            let (believed_now, pending_now) = (meter.believed(), garbage.pending_bytes());
+            let (believed_now, pending_now) = (meter.raw_estimate(), garbage.pending_bytes());
             let moved = believed.abs_diff(believed_now) + pending.abs_diff(pending_now);
             if moved <= MOVED_MAX || attempt == ATTEMPTS {
                 let uncounted = pending_now + log.beyond_backlog();

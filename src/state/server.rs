@@ -21,7 +21,7 @@ use crate::cluster::ClusterView;
 use crate::cluster::migration::PausedSlots;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
-use crate::keyspace::{Keyspace, Recording};
+use crate::keyspace::{Keyspace, LruMode};
 use crate::replication::Log;
 
 /// Facts about the process that never change.
@@ -117,7 +117,7 @@ impl Server {
         follow(&keyspace, &settings);
         let log = Log::default();
         log.set_backlog(settings.repl_backlog_size);
-        let scripts = Scripts::new(keyspace.gate().threads());
+        let scripts = Scripts::new(keyspace.keyspace_lock().threads());
         Server {
             acl: Acl::new(catalog, &settings),
             replication: Replication::new(identity.run_id),
@@ -213,7 +213,7 @@ impl Server {
 
 /// Applies the memory settings to the keyspace.
 fn follow(keyspace: &Keyspace, settings: &Settings) {
-    keyspace.set_recording(recording(settings));
+    keyspace.set_lru_mode(recording(settings));
     keyspace.set_ignores_reads(settings.maxmemory_policy.is_lrm());
     keyspace.meter().set_on(settings.maxmemory > 0);
     let is_queued = settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo;
@@ -221,13 +221,13 @@ fn follow(keyspace: &Keyspace, settings: &Settings) {
 }
 
 /// The LRU/LFU metadata that entries must record for `maxmemory-policy`.
-fn recording(settings: &Settings) -> Recording {
+fn recording(settings: &Settings) -> LruMode {
     if settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo {
-        Recording::Uses
+        LruMode::Uses
     } else if settings.maxmemory_policy.is_lfu() {
         let (log_factor, decay_minutes) = (settings.lfu_log_factor, settings.lfu_decay_time);
-        Recording::Frequency { log_factor, decay_minutes }
+        LruMode::Frequency { log_factor, decay_minutes }
     } else {
-        Recording::LastUse
+        LruMode::LastUse
     }
 }

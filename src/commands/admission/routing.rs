@@ -82,7 +82,7 @@ fn facts(flags: Flags) -> CommandFacts {
 }
 
 /// Counts distinct, present and missing keys without touching them.
-fn key_facts(db: &mut crate::keyspace::Held<'_>, keys: &[Key<'_>]) -> KeyFacts {
+fn key_facts(db: &mut crate::keyspace::LockedSlots<'_>, keys: &[Key<'_>]) -> KeyFacts {
     let mut distinct: Vec<&[u8]> = keys.iter().map(|key| key.bytes).collect();
     distinct.sort_unstable();
     distinct.dedup();

@@ -12,7 +12,7 @@ use crate::cluster::ClusterView;
 use crate::commands::admission::routing;
 use crate::commands::scan::{Extra, Options, Page};
 use crate::commands::{Args, Command, Ctx, Reply, follow};
-use crate::keyspace::{Claims, EntryRef};
+use crate::keyspace::{Reservations, EntryRef};
 use crate::spec::{
     Arg, ArgKind, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group,
     KeyFlags, KeySpec, Plan,
@@ -65,7 +65,7 @@ fn clusterscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(MISMATCH);
     }
     routing::check_slot(cx, Flags::READONLY, slot)?;
-    if cx.waits_for_reservation(Claims::first) {
+    if cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;

@@ -5,7 +5,7 @@ use crate::base::Slot;
 use crate::base::number::parse_i64;
 use crate::cluster::ClusterView;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::{AllSlots, Claims};
+use crate::keyspace::{AllSlots, Reservations};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Server;
 
@@ -56,7 +56,7 @@ type SlotMetrics = (Slot, [u64; METRICS.len()]);
 
 fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     enabled(cx)?;
-    if cx.waits_for_reservation(Claims::first) {
+    if cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;

@@ -12,7 +12,7 @@ use super::{Ctx, tracking};
 use crate::base::Millis;
 use crate::base::Slot;
 use crate::config::Settings;
-use crate::keyspace::{AllSlots, Held, IncidentKind, Key, Place};
+use crate::keyspace::{AllSlots, LockedSlots, SideEffectKind, Key, Place};
 use crate::resp::OwnedRequest;
 use crate::spec::event::EventClass;
 use crate::spec::{Event, Flags};
@@ -62,10 +62,10 @@ impl Followers {
 
     /// Makes the keyspace report key creations and misses if those events are enabled.
     #[inline]
-    pub fn enable_side_effects(self, db: &mut Held<'_>, settings: &Settings) {
+    pub fn enable_side_effects(self, db: &mut LockedSlots<'_>, settings: &Settings) {
         if self.contains(Followers::NOTIFIED) {
-            db.tell_created = settings.notify_keyspace_events.contains(EventClass::NEW);
-            db.tell_missed = settings.notify_keyspace_events.contains(EventClass::KEY_MISS);
+            db.report_created = settings.notify_keyspace_events.contains(EventClass::NEW);
+            db.report_missed = settings.notify_keyspace_events.contains(EventClass::KEY_MISS);
         }
     }
 
@@ -210,17 +210,17 @@ impl Ctx<'_> {
     /// creations and misses.
     #[cold]
     pub fn report_side_effects(&mut self) {
-        for incident in std::mem::take(&mut self.db.incidents) {
+        for incident in std::mem::take(&mut self.db.side_effects) {
             let name = Name { db: incident.place.db, key: incident.key };
             match incident.kind {
-                IncidentKind::Expired => {
+                SideEffectKind::Expired => {
                     if self.observers.contains(Followers::LOGGED) {
                         let verb = removal_verb(self.settings, Event::EXPIRED);
                         self.effects.journal.add(name.db, [verb, &*name.key].into_iter());
                     }
                     self.notify_observers(name, Event::EXPIRED, NOBODY);
                 }
-                IncidentKind::ElementsExpired(fields) => {
+                SideEffectKind::ElementsExpired(fields) => {
                     if self.observers.contains(Followers::LOGGED) {
                         let head: [&[u8]; 2] = [b"HDEL", &name.key];
                         let args: Vec<&[u8]> =
@@ -229,9 +229,9 @@ impl Ctx<'_> {
                     }
                     self.notify_observers(name, Event::HASH_EXPIRED, NOBODY);
                 }
-                IncidentKind::Emptied => self.notify_observers(name, Event::DEL, NOBODY),
-                IncidentKind::Created => self.notify(name, Event::NEW),
-                IncidentKind::Missed => self.notify(name, Event::MISSED),
+                SideEffectKind::Emptied => self.notify_observers(name, Event::DEL, NOBODY),
+                SideEffectKind::Created => self.notify(name, Event::NEW),
+                SideEffectKind::Missed => self.notify(name, Event::MISSED),
             }
         }
     }

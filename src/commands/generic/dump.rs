@@ -4,7 +4,7 @@ use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::server::value_digest;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::{Clock, Expiry, Key, Recording};
+use crate::keyspace::{Clock, Expiry, Key, LruMode};
 use crate::persist::rdb::Object;
 use crate::persist::rdb::dump::{self, DumpError};
 use crate::persist::rdb::{Fault, RdbError};
@@ -90,8 +90,8 @@ impl History {
     /// The entry's LRU/LFU metadata, if this option matches the current LRU/LFU mode.
     fn recorded(self, clock: &Clock) -> Option<u32> {
         match (self, clock.recording()) {
-            (History::IdleSecs(seconds), Recording::LastUse) => Some(clock.from_idle(seconds)),
-            (History::Frequency(counter), Recording::Frequency { .. }) => {
+            (History::IdleSecs(seconds), LruMode::LastUse) => Some(clock.from_idle(seconds)),
+            (History::Frequency(counter), LruMode::Frequency { .. }) => {
                 Some(clock.from_frequency(counter))
             }
             _ => None,

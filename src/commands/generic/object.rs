@@ -1,7 +1,7 @@
 //! OBJECT: a key's encoding and access metadata.
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::keyspace::{Recording, StrRef};
+use crate::keyspace::{LruMode, StrRef};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -115,8 +115,8 @@ fn object_freq(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Nil);
     };
     match cx.db.clock.recording() {
-        Recording::LastUse => Err(FREQUENCY_UNKNOWN),
-        Recording::Frequency { .. } | Recording::Uses => {
+        LruMode::LastUse => Err(FREQUENCY_UNKNOWN),
+        LruMode::Frequency { .. } | LruMode::Uses => {
             Ok(Reply::Int(i64::from(cx.db.clock.frequency(lru))))
         }
     }
@@ -146,9 +146,9 @@ fn object_idletime(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Nil);
     };
     match cx.db.clock.recording() {
-        Recording::LastUse => Ok(Reply::Int(cx.db.clock.idle_secs(lru) as i64)),
-        Recording::Frequency { .. } => Err(IDLE_UNKNOWN),
-        Recording::Uses => Err(IDLE_UNKNOWN_UNDER_S3_FIFO),
+        LruMode::LastUse => Ok(Reply::Int(cx.db.clock.idle_secs(lru) as i64)),
+        LruMode::Frequency { .. } => Err(IDLE_UNKNOWN),
+        LruMode::Uses => Err(IDLE_UNKNOWN_UNDER_S3_FIFO),
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::base::glob;
 use crate::commands::scan::{Extra, Options, Page, read_cursor};
 use crate::commands::{Args, Command, Ctx, Reply, follow};
-use crate::keyspace::Claims;
+use crate::keyspace::Reservations;
 use crate::keyspace::EntryRef;
 use crate::spec::{
     Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Event, Flags, Group, Plan,
@@ -30,7 +30,7 @@ pub const KEYS: Command = Command::new(
 );
 
 fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.waits_for_reservation(Claims::first) {
+    if cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     let pattern = args.bytes()?;
@@ -73,7 +73,7 @@ pub const SCAN: Command = Command::new(
 );
 
 fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.waits_for_reservation(Claims::first) {
+    if cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     let cursor = read_cursor(args.bytes()?)?;
@@ -108,7 +108,7 @@ pub const RANDOMKEY: Command = Command::new(
 );
 
 fn randomkey(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.waits_for_reservation(Claims::first) {
+    if cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     let server = cx.server;

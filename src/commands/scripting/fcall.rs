@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::eval::{FLAGS, READ, WRITTEN};
 use super::run::{Program, ScriptArgs, run};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Claims;
+use crate::keyspace::Reservations;
 use crate::script::Arguments;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::scripts::Form;
@@ -48,7 +48,7 @@ pub const FCALL_RO: Command = Command::new(
 
 fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let name = args.bytes()?;
-    if cx.waits_for_reservation(Claims::on_functions) {
+    if cx.waits_for_reservation(Reservations::on_functions) {
         return Ok(Reply::Written);
     }
     let functions = &cx.server.functions;

@@ -127,7 +127,7 @@ impl<'r, 'a> Run<'r, 'a> {
         if self.anew.is_some() {
             self.cx.forget_kept_back();
             std::mem::take(&mut self.images).restore(self.cx);
-            self.cx.db.incidents.clear(); // nothing came to be
+            self.cx.db.side_effects.clear(); // nothing came to be
             return self.retry;
         }
         self.cx.tell_kept_back();

@@ -4,7 +4,7 @@ use super::flags::apply;
 use super::host::Run;
 use crate::commands::admission::gates;
 use crate::commands::{Retry, Args, Ctx, DeferredMessages, Reply, CallContext};
-use crate::keyspace::Claims;
+use crate::keyspace::Reservations;
 use crate::replication::Journal;
 use crate::resp::{Encoder, RawRequest};
 use crate::script::header::ScriptFlags;
@@ -70,7 +70,7 @@ fn preparation(cx: &Ctx<'_>, program: &Program<'_>) -> Option<Retry> {
     if cx.may_offload && program.profile.is_long() {
         return Some(Retry::Offload { work: program.form.into() });
     }
-    (!cx.db.is_whole() && program.profile.roams()).then_some(Retry::Exclusive)
+    (!cx.db.is_exclusive() && program.profile.roams()).then_some(Retry::Exclusive)
 }
 
 /// A callback for errors in a reply.
@@ -88,14 +88,14 @@ pub(super) fn run(
 ) -> CmdResult<Reply> {
     check_flags(cx, program.flags, program.only_reads)?;
     // While waiting for the exclusive lock, the client could not be sent a BUSY error.
-    if program.profile.roams() && cx.waits_for_reservation(Claims::first) {
+    if program.profile.roams() && cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     if let Some(anew) = preparation(cx, program) {
         cx.effects.retry = Some(anew);
         return Ok(Reply::Written);
     }
-    let may_start_anew = cx.may_offload || !cx.db.is_whole();
+    let may_start_anew = cx.may_offload || !cx.db.is_exclusive();
     cx.effects.deferred_messages = may_start_anew.then(DeferredMessages::default);
     cx.show_first(args.command(), args.request());
     let (server, stats, lane) = (cx.server, cx.stats, cx.lane);
@@ -121,7 +121,7 @@ pub(super) fn run(
     }
     *cx.out = out;
     cx.client.db = db;
-    if cx.db.is_whole() {
+    if cx.db.is_exclusive() {
         cx.db.select(db);
     }
     if let Some(anew) = anew {

@@ -2,7 +2,7 @@
 
 use super::eval::{digest, compile_and_cache, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::keyspace::Claims;
+use crate::keyspace::Reservations;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::scripts::{Form, Unkillable};
 
@@ -141,7 +141,7 @@ pub(super) fn kill_form(cx: &mut Ctx<'_>, form: Form) -> CmdResult<Reply> {
     let threshold = cx.settings.busy_reply_threshold;
     let outcome = cx.server.scripts.kill(cx.now, threshold, form);
     // A running script may yet become killable, so wait for it.
-    if outcome == Err(Unkillable::NotBusy) && cx.waits_for_reservation(Claims::first) {
+    if outcome == Err(Unkillable::NotBusy) && cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     match outcome {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::keyspace::Claims;
+use crate::keyspace::Reservations;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -79,7 +79,7 @@ pub const MEMORY_STATS: Command = Command::new(
 );
 
 fn memory_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    if cx.waits_for_reservation(Claims::first) {
+    if cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     let memory = cx.server.read_memory(cx.now);

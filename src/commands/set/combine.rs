@@ -5,7 +5,7 @@
 use smallvec::SmallVec;
 
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
-use crate::keyspace::{Held, Key};
+use crate::keyspace::{LockedSlots, Key};
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, CmdError, CmdResult, CommandSpec, Event, Find, Flags, Group,
     KeyFlags, KeySpec,
@@ -194,7 +194,7 @@ fn use_all(cx: &mut Ctx<'_>, keys: &[Key<'_>]) -> CmdResult<()> {
     Ok(())
 }
 
-fn sets<'a>(db: &'a Held<'_>, keys: &[Key<'_>]) -> CmdResult<Sets<'a>> {
+fn sets<'a>(db: &'a LockedSlots<'_>, keys: &[Key<'_>]) -> CmdResult<Sets<'a>> {
     keys.iter().map(|key| Ok(db.view::<Set>(key)?)).collect()
 }
 

@@ -35,7 +35,7 @@ fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     while args.left() > 0 {
         let key = args.key()?;
         let existed = cx.db.exists(&key);
-        if !cx.db.incidents.is_empty() {
+        if !cx.db.side_effects.is_empty() {
             // Report a lazy expiry now, so that it does not count as a change to the watched key.
             cx.report_side_effects();
         }

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::inputs::{Aggregate, Elements, Inputs, Keys, count_keys, read_keys, read_weights};
 use super::{begin, put};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Held;
+use crate::keyspace::LockedSlots;
 use crate::spec::{
     Arg, Arity, Begin, CmdError, CmdResult, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec,
 };
@@ -89,7 +89,7 @@ impl<'a> Combination<'a> {
 
     /// # Errors
     /// If a key holds neither a set nor a sorted set.
-    pub fn compute(&self, db: &Held<'_>, limits: &Limits) -> CmdResult<Elements> {
+    pub fn compute(&self, db: &LockedSlots<'_>, limits: &Limits) -> CmdResult<Elements> {
         let inputs = Inputs::new(db, &self.keys, &self.weights)?;
         Ok(match self.operation {
             Operation::Union => inputs.union(self.aggregate, limits),

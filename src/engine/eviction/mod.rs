@@ -134,8 +134,8 @@ impl EvictionDriver {
     /// limit is exceeded. Returns whether work remains.
     pub fn evict_in_background(&mut self, mut turn: EvictionContext<'_>) -> bool {
         let limit = turn.settings.maxmemory;
-        let pass = turn.server.keyspace.gate().enter(turn.lane, false);
-        let is_more = turn.server.keyspace.tend_queues(ADOPTED_AT_A_TIME);
+        let pass = turn.server.keyspace.keyspace_lock().enter(turn.lane, false);
+        let is_more = turn.server.keyspace.maintain_queues(ADOPTED_AT_A_TIME);
         drop(pass);
         let meter = turn.server.keyspace.meter();
         let fits = || limit == 0 || meter.used() <= limit;
@@ -159,7 +159,7 @@ impl EvictionDriver {
         let Some(criteria) = criteria(settings).filter(|_| may_evict(server, settings)) else {
             return RoundOutcome::NothingLeft;
         };
-        let pass = server.keyspace.gate().enter(turn.lane, false);
+        let pass = server.keyspace.keyspace_lock().enter(turn.lane, false);
         if !may_evict(server, settings) {
             return RoundOutcome::NothingLeft; // the role changed meanwhile
         }

@@ -8,7 +8,7 @@ use crate::commands::admission;
 use crate::engine::session::Session;
 use crate::engine::wait::Wait;
 use crate::engine::worker::Worker;
-use crate::keyspace::{Claim, Work};
+use crate::keyspace::{Reservation, Work};
 use crate::spec::{CmdError, Flags};
 use crate::state::{ClientFlags, LongCall, Mail, Server};
 
@@ -23,7 +23,7 @@ const BUSY_FUNCTION: CmdError = CmdError::text(
 /// Handles a next request that needs reserved slots. Returns the BUSY error to reply with, or
 /// `None` if the connection now waits or may retry.
 #[cold]
-pub(super) fn wait(session: &mut Session, worker: &mut Worker, claim: &Claim) -> Option<CmdError> {
+pub(super) fn wait(session: &mut Session, worker: &mut Worker, claim: &Reservation) -> Option<CmdError> {
     let threshold = worker.settings().busy_reply_threshold;
     let now = worker.clock.time().0;
     let until = claim.since + threshold;
@@ -39,12 +39,12 @@ pub(super) fn wait(session: &mut Session, worker: &mut Worker, claim: &Claim) ->
     None
 }
 
-fn wait_for_end(session: &mut Session, server: &Server, claim: &Claim, until: Option<Millis>) {
+fn wait_for_end(session: &mut Session, server: &Server, claim: &Reservation, until: Option<Millis>) {
     session.client.set(ClientFlags::POSTPONED, true);
     session.wait_for(Wait::Reservation(until));
     let client = Arc::clone(&session.client.shared);
     let word = Box::new(move || client.post(Mail::Free));
-    if !server.keyspace.gate().claims().tell_of_end(claim, word) {
+    if !server.keyspace.keyspace_lock().reservations().notify_on_end(claim, word) {
         session.stop_waiting();
     }
 }

@@ -66,7 +66,7 @@ impl Session {
     ) -> bool {
         let are_free = nudge == Some(Wakeup::Free);
         if are_free {
-            worker.server.keyspace.gate().claims().note_return();
+            worker.server.keyspace.keyspace_lock().reservations().record_retry();
         }
         let ends = are_free || until.is_some_and(|until| until <= worker.clock.time().0);
         if ends {

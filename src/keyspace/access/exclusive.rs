@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::{Garbage, Held};
+use super::{Garbage, LockedSlots};
 use crate::base::Slot;
 use crate::keyspace::keyspace::Place;
 use crate::keyspace::slot_store::SlotStore;
 
-impl Held<'_> {
+impl LockedSlots<'_> {
     /// Empties a database and moves its tables to the garbage list. Returns the number of keys
     /// removed.
     ///
     /// # Panics
     /// Outside exclusive mode.
     pub fn flush(&mut self, db: u8) -> usize {
-        assert!(self.is_whole(), "the exclusive keyspace lock is required");
+        assert!(self.is_exclusive(), "the exclusive keyspace lock is required");
         if !self.keyspace.is_allocated(db) {
             return 0;
         }
@@ -43,7 +43,7 @@ impl Held<'_> {
     /// # Panics
     /// Outside exclusive mode, or if a database does not exist.
     pub fn swap(&mut self, one: u8, other: u8) {
-        assert!(self.is_whole(), "the exclusive keyspace lock is required");
+        assert!(self.is_exclusive(), "the exclusive keyspace lock is required");
         self.unlock();
         self.index = Some(BTreeMap::new());
         self.keyspace.swap(one, other);

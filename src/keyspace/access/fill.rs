@@ -1,10 +1,10 @@
 //! Bulk insertion for loading a dataset, where the keys are new and each slot's size is known in
 //! advance.
 
-use super::{Held, Key};
+use super::{LockedSlots, Key};
 use crate::keyspace::entry::Entry;
 
-impl Held<'_> {
+impl LockedSlots<'_> {
     /// Reserves room for `keys` keys in the slot of `key`, if that slot is empty.
     #[inline]
     pub fn expect(&mut self, key: &Key<'_>, keys: usize) {

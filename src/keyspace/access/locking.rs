@@ -7,10 +7,10 @@ use arc_swap::Guard;
 use parking_lot::MutexGuard;
 use smallvec::SmallVec;
 
-use super::{Counters, Expiry, Garbage, Incident};
+use super::{Counters, Expiry, Garbage, SideEffect};
 use crate::base::{Millis, Slot, same_bytes};
 use crate::keyspace::entry::EntryRef;
-use crate::keyspace::history::{Clock, Recording};
+use crate::keyspace::history::{Clock, LruMode};
 use crate::keyspace::keyspace::{Keyspace, Place};
 use crate::keyspace::queues::Queues;
 use crate::keyspace::slot_store::SlotStore;
@@ -52,7 +52,7 @@ struct SlotGuard<'k> {
 }
 
 /// The locked slots of a batch, through which commands read and change keys. See [`super`].
-pub struct Held<'k> {
+pub struct LockedSlots<'k> {
     pub(in crate::keyspace) keyspace: &'k Keyspace,
     db: u8,
     guards: SmallVec<[SlotGuard<'k>; GUARDS_INLINE]>,
@@ -74,27 +74,27 @@ pub struct Held<'k> {
     grown: i64,
     pub counters: Counters,
     /// The side effects of lookups and insertions, in order.
-    pub incidents: Vec<Incident>,
+    pub side_effects: Vec<SideEffect>,
     /// Whether to record the creation of a key in [`Held::incidents`].
-    pub tell_created: bool,
+    pub report_created: bool,
     /// Whether to record a read miss in [`Held::incidents`].
-    pub tell_missed: bool,
+    pub report_missed: bool,
     pub garbage: Vec<Garbage>,
 }
 
-impl<'k> Held<'k> {
+impl<'k> LockedSlots<'k> {
     /// Creates a `Held` without any locked slot. The struct is large, so callers create it in its
     /// final place and lock the slots there.
     #[inline(always)]
     #[must_use]
-    pub fn new(keyspace: &'k Keyspace, db: u8, now: Millis) -> Held<'k> {
-        Held {
+    pub fn new(keyspace: &'k Keyspace, db: u8, now: Millis) -> LockedSlots<'k> {
+        LockedSlots {
             keyspace,
             db,
             guards: SmallVec::new(),
             index: None,
             now,
-            clock: Clock::new(now, keyspace.recording()),
+            clock: Clock::new(now, keyspace.lru_mode()),
             ignores_reads: keyspace.ignores_reads(),
             expiry: keyspace.expiry(),
             removes_expired: false,
@@ -104,16 +104,16 @@ impl<'k> Held<'k> {
             queues: None,
             grown: 0,
             counters: Counters::default(),
-            incidents: Vec::new(),
-            tell_created: false,
-            tell_missed: false,
+            side_effects: Vec::new(),
+            report_created: false,
+            report_missed: false,
             garbage: Vec::new(),
         }
     }
 
     /// Locks the keys' slots in ascending order, and prefetches what the lookups will touch.
-    pub fn lock(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> Held<'k> {
-        let mut held = Held::new(keyspace, db, now);
+    pub fn lock(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> LockedSlots<'k> {
+        let mut held = LockedSlots::new(keyspace, db, now);
         held.take_keys(keys);
         held
     }
@@ -214,8 +214,8 @@ impl<'k> Held<'k> {
 
     /// Creates a `Held` in exclusive mode, with access to every slot. The thread must hold the
     /// exclusive keyspace lock.
-    pub fn whole(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> Held<'k> {
-        let mut held = Held::new(keyspace, db, now);
+    pub fn exclusive(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> LockedSlots<'k> {
+        let mut held = LockedSlots::new(keyspace, db, now);
         held.take_all(keys);
         held
     }
@@ -234,7 +234,7 @@ impl<'k> Held<'k> {
     /// # Panics
     /// If this changes the database outside exclusive mode.
     pub fn select(&mut self, db: u8) {
-        assert!(self.is_whole() || db == self.db, "a batch works on one database");
+        assert!(self.is_exclusive() || db == self.db, "a batch works on one database");
         self.db = db;
     }
 
@@ -242,8 +242,8 @@ impl<'k> Held<'k> {
     /// every slot that the queues adopted before it was locked.
     #[inline]
     fn look_up_queues(&mut self) {
-        let recording = self.keyspace.recording();
-        if recording == Recording::Uses {
+        let recording = self.keyspace.lru_mode();
+        if recording == LruMode::Uses {
             self.clock = Clock::new(self.now, recording);
             self.queues = Some(self.keyspace.queues());
         }
@@ -262,7 +262,7 @@ impl<'k> Held<'k> {
 
     /// Whether this is exclusive mode, in which any slot may be accessed.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_exclusive(&self) -> bool {
         self.index.is_some()
     }
 
@@ -288,7 +288,7 @@ impl<'k> Held<'k> {
     #[inline]
     pub fn key_if_locked<'a>(&mut self, db: u8, bytes: &'a [u8]) -> Option<Key<'a>> {
         let slot = Slot::of(bytes);
-        if !self.is_whole() {
+        if !self.is_exclusive() {
             let lock = self.lock_of(Place { db, slot })?;
             return Some(Key { bytes, hash: self.keyspace.hash(bytes), slot, lock });
         }
@@ -316,7 +316,7 @@ impl<'k> Held<'k> {
     /// they bind a key.
     #[must_use]
     pub fn may_touch(&self, db: u8, bytes: &[u8]) -> bool {
-        self.is_whole() || self.lock_of(Place { db, slot: Slot::of(bytes) }).is_some()
+        self.is_exclusive() || self.lock_of(Place { db, slot: Slot::of(bytes) }).is_some()
     }
 
     fn lock_of(&self, place: Place) -> Option<u32> {
@@ -351,7 +351,7 @@ impl<'k> Held<'k> {
     /// Whether further slots can be locked without risk of deadlock: no other thread runs, or the
     /// batch holds no slot.
     pub(in crate::keyspace) fn may_lock_more(&self) -> bool {
-        self.is_whole() || self.guards.is_empty()
+        self.is_exclusive() || self.guards.is_empty()
     }
 
     #[inline]
@@ -408,7 +408,7 @@ impl<'k> Held<'k> {
     pub fn size(&self, db: u8) -> usize {
         let grown = |guard: &SlotGuard<'_>| guard.store.len() as i64 - i64::from(guard.keys);
         let here = self.guards.iter().filter(|guard| guard.place.db == db);
-        let keys = self.keyspace.shown_counts(db).0 as i64 + here.map(grown).sum::<i64>();
+        let keys = self.keyspace.visible_counts(db).0 as i64 + here.map(grown).sum::<i64>();
         usize::try_from(keys).unwrap_or(0)
     }
 
@@ -447,7 +447,7 @@ impl<'k> Held<'k> {
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for LockedSlots<'_> {
     fn drop(&mut self) {
         if !self.guards.is_empty() {
             self.unlock();

@@ -20,7 +20,7 @@ mod strings;
 
 use std::ops::{Deref, DerefMut};
 
-pub use locking::{Held, Key};
+pub use locking::{LockedSlots, Key};
 
 use super::entry::{Entry, EntryMut, EntryRef};
 use super::keyspace::Place;
@@ -64,15 +64,15 @@ pub enum Expiry {
 
 /// A side effect of a lookup or an insertion, which the command itself does not report.
 #[derive(Debug)]
-pub struct Incident {
-    pub kind: IncidentKind,
+pub struct SideEffect {
+    pub kind: SideEffectKind,
     pub place: Place,
     pub key: Box<[u8]>,
 }
 
 /// What happened to the key of an [`Incident`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum IncidentKind {
+pub enum SideEffectKind {
     /// A lookup found it expired and deleted it.
     Expired,
     /// A lookup found these elements of its collection expired and removed them.
@@ -162,7 +162,7 @@ impl<T: Collection> Drop for CollectionMut<'_, T> {
     }
 }
 
-impl Held<'_> {
+impl LockedSlots<'_> {
     /// Finds a key that is not expired.
     #[inline(always)]
     fn live(&mut self, key: &Key<'_>) -> Option<Spot> {
@@ -190,13 +190,13 @@ impl Held<'_> {
         if self.expiry == Expiry::Delete || self.removes_expired {
             self.discard(key, spot);
             self.counters.expired += 1;
-            self.note(IncidentKind::Expired, key);
+            self.note(SideEffectKind::Expired, key);
         }
     }
 
     #[cold]
-    fn note(&mut self, kind: IncidentKind, key: &Key<'_>) {
-        self.incidents.push(Incident { kind, place: self.place(key), key: key.bytes.into() });
+    fn note(&mut self, kind: SideEffectKind, key: &Key<'_>) {
+        self.side_effects.push(SideEffect { kind, place: self.place(key), key: key.bytes.into() });
     }
 
     /// Removes an entry and frees it, at once or lazily.
@@ -273,8 +273,8 @@ impl Held<'_> {
     #[inline]
     fn miss(&mut self, key: &Key<'_>) {
         self.counters.misses += 1;
-        if self.tell_missed {
-            self.note(IncidentKind::Missed, key);
+        if self.report_missed {
+            self.note(SideEffectKind::Missed, key);
         }
     }
 
@@ -365,8 +365,8 @@ impl Held<'_> {
     #[inline]
     fn add(&mut self, key: &Key<'_>, entry: Entry) {
         self.add_quietly(key, entry);
-        if self.tell_created {
-            self.note(IncidentKind::Created, key);
+        if self.report_created {
+            self.note(SideEffectKind::Created, key);
         }
     }
 

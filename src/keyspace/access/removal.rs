@@ -1,6 +1,6 @@
 //! Removal of keys and of expired collection elements.
 
-use super::{Expiry, Garbage, Held, IncidentKind, Key, Spot};
+use super::{Expiry, Garbage, LockedSlots, SideEffectKind, Key, Spot};
 use crate::base::Millis;
 use crate::types::{Hash, Kind};
 
@@ -8,7 +8,7 @@ use crate::types::{Hash, Kind};
 /// removed later.
 const ELEMENTS_PER_LOOKUP: usize = 100;
 
-impl Held<'_> {
+impl LockedSlots<'_> {
     /// Hides a collection's expired elements and removes some of them. Returns whether that removed
     /// the key.
     #[cold]
@@ -31,13 +31,13 @@ impl Held<'_> {
             // All elements have expired, and there are too many to list, so the whole key expires.
             let entry = self.take_at(key, spot);
             self.garbage.push(Garbage::Entry(entry));
-            self.note(IncidentKind::Expired, key);
+            self.note(SideEffectKind::Expired, key);
             return true;
         }
-        self.note(IncidentKind::ElementsExpired(elements), key);
+        self.note(SideEffectKind::ElementsExpired(elements), key);
         if left == 0 {
             self.discard(key, spot);
-            self.note(IncidentKind::Emptied, key);
+            self.note(SideEffectKind::Emptied, key);
         }
         left == 0
     }
@@ -63,7 +63,7 @@ impl Held<'_> {
         let gone: Vec<Box<[u8]>> = gone.collect();
         drop(hash);
         if !gone.is_empty() {
-            self.note(IncidentKind::ElementsExpired(gone), key);
+            self.note(SideEffectKind::ElementsExpired(gone), key);
         }
     }
 

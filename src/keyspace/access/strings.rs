@@ -1,12 +1,12 @@
 //! String operations: setting, replacing in place where the block allows it, and editing with
 //! amortised growth.
 
-use super::{Held, Key, Lifetime, WrongType};
+use super::{LockedSlots, Key, Lifetime, WrongType};
 use crate::keyspace::entry::Entry;
 use crate::keyspace::string::{NewStr, StrRef};
 use crate::keyspace::table::Spot;
 
-impl Held<'_> {
+impl LockedSlots<'_> {
     /// Looks a string up for reading, like [`Held::read`].
     ///
     /// # Errors

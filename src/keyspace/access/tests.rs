@@ -28,16 +28,16 @@ fn keys<'a>(keyspace: &Keyspace, names: &[&'a [u8]]) -> Vec<Key<'a>> {
 fn with_key<R>(
     keyspace: &Keyspace,
     now: Millis,
-    work: impl FnOnce(&mut Held<'_>, &Key<'_>) -> R,
+    work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>) -> R,
 ) -> R {
     let mut keys = keys(keyspace, &[b"key"]);
-    let mut held = Held::lock(keyspace, 0, &mut keys, now);
+    let mut held = LockedSlots::lock(keyspace, 0, &mut keys, now);
     let result = work(&mut held, &keys[0]);
     held.slot(&keys[0]).check(keyspace.hasher());
     result
 }
 
-fn text(held: &mut Held<'_>, key: &Key<'_>) -> Option<Vec<u8>> {
+fn text(held: &mut LockedSlots<'_>, key: &Key<'_>) -> Option<Vec<u8>> {
     held.string(key).expect("a string").map(|text| text.to_cow().into_owned())
 }
 
@@ -45,7 +45,7 @@ fn fill(keyspace: &Keyspace, count: u32, lifetime: impl Fn(u32) -> Lifetime) {
     for number in 0..count {
         let name = number.to_string();
         let mut keys = keys(keyspace, &[name.as_bytes()]);
-        let mut held = Held::lock(keyspace, 0, &mut keys, NOW);
+        let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
         held.set_string(&keys[0], NewStr::Bytes(b"v"), lifetime(number));
     }
 }
@@ -95,8 +95,8 @@ fn an_expired_key_is_deleted_by_a_primary_and_hidden_by_a_replica() {
         assert!(held.peek(key).is_none());
         assert!(held.read(key).is_none());
         assert_eq!(held.counters.expired, 1);
-        assert_eq!(&*held.incidents[0].key, b"key");
-        assert_eq!(held.incidents[0].kind, IncidentKind::Expired);
+        assert_eq!(&*held.side_effects[0].key, b"key");
+        assert_eq!(held.side_effects[0].kind, SideEffectKind::Expired);
     });
     assert_eq!(keyspace.counts(0), (0, 0));
 }
@@ -108,7 +108,7 @@ fn a_destination_is_cleared_even_if_it_has_expired() {
     with_key(&keyspace, NOW, |held, key| held.set_string(key, NewStr::Bytes(b"old"), past));
     with_key(&keyspace, NOW, |held, key| {
         assert!(held.clear(key) && !held.clear(key));
-        assert!(held.incidents.is_empty() && held.counters.expired == 0);
+        assert!(held.side_effects.is_empty() && held.counters.expired == 0);
     });
     assert_eq!(keyspace.counts(0), (0, 0));
 }
@@ -156,8 +156,8 @@ fn collections_are_typed_and_their_bytes_are_counted() {
 #[test]
 fn exclusive_mode_reaches_the_whole_keyspace() {
     let keyspace = keyspace();
-    let pass = keyspace.gate().exclusive();
-    let mut held = Held::whole(&keyspace, 0, &mut [], NOW);
+    let pass = keyspace.keyspace_lock().exclusive();
+    let mut held = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
     for number in 0..300u32 {
         let name = number.to_string();
         let key = held.key(name.as_bytes());
@@ -257,7 +257,7 @@ enum Value {
 
 type Model = BTreeMap<usize, (Value, Option<Millis>)>;
 
-fn apply(held: &mut Held<'_>, keys: &[Key<'_>], model: &mut Model, at: usize, op: Op) {
+fn apply(held: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &mut Model, at: usize, op: Op) {
     let (key, now) = (&keys[at], held.now);
     match op {
         Op::Set(text, span) => {
@@ -305,7 +305,7 @@ fn apply(held: &mut Held<'_>, keys: &[Key<'_>], model: &mut Model, at: usize, op
     }
 }
 
-fn agree(held: &mut Held<'_>, keys: &[Key<'_>], model: &Model) {
+fn agree(held: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &Model) {
     for (at, key) in keys.iter().enumerate() {
         let expected = model.get(&at);
         assert_eq!(held.expiry(key), expected.map(|(_, expiry)| *expiry));
@@ -333,7 +333,7 @@ proptest! {
             }
             model.retain(|_, (_, expiry)| expiry.is_none_or(|at| at >= now));
             let mut keys = keys(&keyspace, &NAMES);
-            let mut held = Held::lock(&keyspace, 0, &mut keys, now);
+            let mut held = LockedSlots::lock(&keyspace, 0, &mut keys, now);
             apply(&mut held, &keys, &mut model, at, op);
             held.slot(&keys[0]).check(keyspace.hasher());
             agree(&mut held, &keys, &model);
@@ -352,15 +352,15 @@ fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
     let keyspace = keyspace();
     let names: Vec<Vec<u8>> = (0..12u32).map(|number| number.to_string().into_bytes()).collect();
     fill(&keyspace, 12, |_| Lifetime::Forever);
-    let set = |held: &mut Held<'_>, key: &Key<'_>, value| {
+    let set = |held: &mut LockedSlots<'_>, key: &Key<'_>, value| {
         held.set_string(key, NewStr::Int(value), Lifetime::Forever);
     };
-    let get = |held: &mut Held<'_>, key: &Key<'_>| {
+    let get = |held: &mut LockedSlots<'_>, key: &Key<'_>| {
         held.string(key).expect("a string").expect("present").as_i64().expect("a number")
     };
     for name in &names {
         let mut keys = keys(&keyspace, &[name]);
-        set(&mut Held::lock(&keyspace, 0, &mut keys, NOW), &keys[0], 100);
+        set(&mut LockedSlots::lock(&keyspace, 0, &mut keys, NOW), &keys[0], 100);
     }
     let exclusive = AtomicUsize::new(0);
     std::thread::scope(|scope| {
@@ -370,14 +370,14 @@ fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
                 let mut rng = Rng::from_seed(thread as u64);
                 for _ in 0..500 {
                     let alone = rng.chance(0.01);
-                    let pass = keyspace.gate().enter(thread, alone);
+                    let pass = keyspace.keyspace_lock().enter(thread, alone);
                     let picked: Vec<&[u8]> = (0..6).map(|_| &names[rng.index(12)][..]).collect();
                     let mut keys = keys(keyspace, &picked);
                     let mut held = if alone {
                         exclusive.fetch_add(1, Ordering::Relaxed);
-                        Held::whole(keyspace, 0, &mut keys, NOW)
+                        LockedSlots::exclusive(keyspace, 0, &mut keys, NOW)
                     } else {
-                        Held::lock(keyspace, 0, &mut keys, NOW)
+                        LockedSlots::lock(keyspace, 0, &mut keys, NOW)
                     };
                     for pair in keys.chunks_exact(2) {
                         let (from, to) = (get(&mut held, &pair[0]), get(&mut held, &pair[1]));
@@ -393,7 +393,7 @@ fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
         }
     });
     let mut all = keys(&keyspace, &names.iter().map(|name| &name[..]).collect::<Vec<_>>());
-    let mut held = Held::lock(&keyspace, 0, &mut all, NOW);
+    let mut held = LockedSlots::lock(&keyspace, 0, &mut all, NOW);
     assert_eq!(all.iter().map(|key| get(&mut held, key)).sum::<i64>(), 1200);
     assert!(exclusive.into_inner() > 0);
 }
@@ -405,7 +405,7 @@ fn a_sweep_removes_expired_fields() {
     for number in 0..50 {
         let name = number.to_string();
         let mut keys = keys(&keyspace, &[name.as_bytes()]);
-        let mut held = Held::lock(&keyspace, 0, &mut keys, NOW);
+        let mut held = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
         let mut hash = held.get_or_create::<Hash>(&keys[0]).expect("a hash");
         hash.insert(b"a", b"1", &limits);
         hash.insert(b"b", b"2", &limits);
@@ -439,7 +439,7 @@ fn a_sweep_removes_expired_fields() {
 fn fields_that_expire_later_are_swept_later() {
     let (keyspace, limits) = (keyspace(), limits());
     let mut keys = keys(&keyspace, &[b"{tag}hash", b"{tag}string"]);
-    let mut held = Held::lock(&keyspace, 0, &mut keys, NOW);
+    let mut held = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
     let mut hash = held.get_or_create::<Hash>(&keys[0]).expect("a hash");
     hash.insert(b"field", b"1", &limits);
     hash.set_expiry(b"field", Some(NOW + Millis(50)));
@@ -460,7 +460,7 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
     let keyspace = keyspace();
     let put = |db, name: &[u8], lifetime| {
         let mut keys = keys(&keyspace, &[name]);
-        let mut held = Held::lock(&keyspace, db, &mut keys, NOW);
+        let mut held = LockedSlots::lock(&keyspace, db, &mut keys, NOW);
         held.set_string(&keys[0], NewStr::Bytes(b"v"), lifetime);
     };
     (0..2).for_each(|db| put(db, b"stays", Lifetime::Forever));
@@ -489,7 +489,7 @@ fn a_lookup_removes_expired_fields_on_a_primary_only() {
         hash.insert(b"a", b"1", &limits);
         hash.set_expiry(b"a", Some(NOW + Millis(5)));
     });
-    let len = |held: &mut Held<'_>, key: &Key<'_>| {
+    let len = |held: &mut LockedSlots<'_>, key: &Key<'_>| {
         held.get::<Hash>(key).expect("a hash").map(Collection::len)
     };
     with_key(&keyspace, NOW + Millis(5), |held, key| assert_eq!(len(held, key), Some(1)));
@@ -501,9 +501,9 @@ fn a_lookup_removes_expired_fields_on_a_primary_only() {
     }
     with_key(&keyspace, NOW + Millis(6), |held, key| {
         assert_eq!(len(held, key), None);
-        let kinds: Vec<_> = held.incidents.drain(..).map(|incident| incident.kind).collect();
-        let gone = IncidentKind::ElementsExpired(vec![b"a"[..].into()]);
-        assert_eq!(kinds, [gone, IncidentKind::Emptied]);
+        let kinds: Vec<_> = held.side_effects.drain(..).map(|incident| incident.kind).collect();
+        let gone = SideEffectKind::ElementsExpired(vec![b"a"[..].into()]);
+        assert_eq!(kinds, [gone, SideEffectKind::Emptied]);
     });
     assert_eq!(keyspace.counts(0), (0, 0));
 }
@@ -525,10 +525,10 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
         });
         let len = with_key(&keyspace, NOW + Millis(6), |held, key| {
             let len = held.get::<Hash>(key).expect("a hash").map(Collection::len);
-            let kinds: Vec<_> = held.incidents.drain(..).map(|incident| incident.kind).collect();
+            let kinds: Vec<_> = held.side_effects.drain(..).map(|incident| incident.kind).collect();
             match &kinds[..] {
-                [IncidentKind::Expired] => assert!(live == 0 && held.garbage.len() == 1),
-                [IncidentKind::ElementsExpired(some)] => assert!(some.len() < MANY / 10),
+                [SideEffectKind::Expired] => assert!(live == 0 && held.garbage.len() == 1),
+                [SideEffectKind::ElementsExpired(some)] => assert!(some.len() < MANY / 10),
                 other => panic!("{other:?}"),
             }
             len
@@ -564,14 +564,14 @@ fn hidden_fields_are_visible_to_commands_from_the_primary() {
             hash.set_expiry(field.as_bytes(), Some(NOW + Millis(5)));
         }
     });
-    let len = |held: &mut Held<'_>, key: &Key<'_>| {
+    let len = |held: &mut LockedSlots<'_>, key: &Key<'_>| {
         held.get::<Hash>(key).expect("a hash").map(Collection::len)
     };
     with_key(&keyspace, NOW + Millis(6), |held, key| {
         assert_eq!(len(held, key), Some(1));
         held.expire_fields(key, &[many[499].as_bytes(), b"live"]);
-        let gone = IncidentKind::ElementsExpired(vec![many[499].as_bytes().into()]);
-        assert!(held.incidents.iter().any(|incident| incident.kind == gone));
+        let gone = SideEffectKind::ElementsExpired(vec![many[499].as_bytes().into()]);
+        assert!(held.side_effects.iter().any(|incident| incident.kind == gone));
     });
     with_key(&keyspace, NOW + Millis(6), |held, key| {
         held.expiry = Expiry::Show;

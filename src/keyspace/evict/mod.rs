@@ -125,7 +125,7 @@ impl Evictor {
         {
             return queues.evict(keyspace, rng, evicted);
         }
-        let clock = Clock::new(now, keyspace.recording());
+        let clock = Clock::new(now, keyspace.lru_mode());
         let mut search = Search { keyspace, criteria, clock, rng };
         for _ in 0..ROUNDS_MAX {
             self.oversized.check_next(keyspace, criteria.volatile_only);
@@ -202,7 +202,7 @@ impl Evictor {
     /// Offers a slot's keys to the pool, in whole buckets, until `wanted` have been seen. Returns
     /// the number seen.
     fn visit(&mut self, search: &mut Search<'_>, place: Place, start: u64, wanted: usize) -> usize {
-        if search.keyspace.is_claimed(place) {
+        if search.keyspace.is_reserved(place) {
             return 0;
         }
         let store = search.keyspace.slot(place).lock();
@@ -280,7 +280,7 @@ impl Search<'_> {
         evicted: &mut impl FnMut(Place, &[u8]),
     ) -> Option<Option<Garbage>> {
         let Candidate { score, place, key } = candidate;
-        if self.keyspace.is_claimed(*place) {
+        if self.keyspace.is_reserved(*place) {
             return None;
         }
         let (hash, hasher) = (self.keyspace.hash(key), self.keyspace.hasher());

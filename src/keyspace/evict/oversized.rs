@@ -47,7 +47,7 @@ impl OversizedSlots {
     }
 
     fn check_slot(&mut self, keyspace: &Keyspace, place: Place, expiring: bool) {
-        if keyspace.is_claimed(place) {
+        if keyspace.is_reserved(place) {
             return;
         }
         let len = {

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::base::{KeyHasher, Slot};
-use crate::keyspace::{Held, Key, Lifetime, NewStr, Recording};
+use crate::keyspace::{LockedSlots, Key, Lifetime, NewStr, LruMode};
 
 const START: Millis = Millis(1_700_000_000_000);
 
@@ -25,11 +25,11 @@ fn with(
     db: u8,
     name: &str,
     now: Millis,
-    work: impl FnOnce(&mut Held<'_>, &Key<'_>),
+    work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>),
 ) {
     let name = name.as_bytes();
     let mut keys = [Key::new(name, keyspace.hash(name), Slot::of(name))];
-    let mut held = Held::lock(keyspace, db, &mut keys, now);
+    let mut held = LockedSlots::lock(keyspace, db, &mut keys, now);
     work(&mut held, &keys[0]);
 }
 
@@ -81,7 +81,7 @@ fn least_recently_used_keys_are_evicted_first() {
 #[test]
 fn least_frequently_used_keys_are_evicted_first() {
     let keyspace = keyspace(1);
-    keyspace.set_recording(Recording::Frequency { log_factor: 0, decay_minutes: 0 });
+    keyspace.set_lru_mode(LruMode::Frequency { log_factor: 0, decay_minutes: 0 });
     for n in 0..1000_u32 {
         set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, START);
         for _ in 0..n / 5 {

@@ -114,7 +114,7 @@ impl Queues {
             }
             let slot = Slot::new((*next % Slot::COUNT) as u16).expect("below the count");
             let place = Place { db, slot };
-            if keyspace.is_claimed(place) {
+            if keyspace.is_reserved(place) {
                 return false; // later
             }
             *next += 1;
@@ -179,7 +179,7 @@ impl Queues {
                 continue;
             };
             let Some((item, queue)) = shard.with(S3Fifo::next) else { continue };
-            if keyspace.is_claimed(item.place) || keyspace.is_hidden(item.place.slot) {
+            if keyspace.is_reserved(item.place) || keyspace.is_hidden(item.place.slot) {
                 shard.with(|fifo| fifo.turn_back(item, queue));
                 continue;
             }
@@ -239,7 +239,7 @@ impl Queues {
     fn turn(&self, keyspace: &Keyspace, queue: usize) {
         let (shard, queue) = (&self.shards[queue / 2], QUEUES[queue % 2]);
         let Some(item) = shard.with(|fifo| fifo.turn(queue)) else { return };
-        if keyspace.is_claimed(item.place) {
+        if keyspace.is_reserved(item.place) {
             return shard.with(|fifo| fifo.turn_back(item, queue));
         }
         keyspace.with_slot(item.place, |store| {

@@ -2,21 +2,21 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::base::{KeyHasher, Millis};
-use crate::keyspace::{Criteria, Evictor, Held, Key, Lifetime, NewStr, Order, Recording};
+use crate::keyspace::{Criteria, Evictor, LockedSlots, Key, Lifetime, NewStr, Order, LruMode};
 
 const NOW: Millis = Millis(1_700_000_000_000);
 
 fn keyspace(on: bool) -> Keyspace {
     let keyspace = Keyspace::new(2, KeyHasher::seeded(&mut Rng::from_seed(7)), 1);
-    keyspace.set_recording(Recording::Uses);
+    keyspace.set_lru_mode(LruMode::Uses);
     keyspace.set_queues(on);
     keyspace
 }
 
-fn with<R>(keyspace: &Keyspace, name: &str, work: impl FnOnce(&mut Held<'_>, &Key<'_>) -> R) -> R {
+fn with<R>(keyspace: &Keyspace, name: &str, work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>) -> R) -> R {
     let name = name.as_bytes();
     let mut keys = [Key::new(name, keyspace.hash(name), Slot::of(name))];
-    let mut held = Held::lock(keyspace, 0, &mut keys, NOW);
+    let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
     work(&mut held, &keys[0])
 }
 
@@ -86,12 +86,12 @@ fn switching_policies_leaves_every_key_evictable() {
     for round in 0..4 {
         names(round * 500..(round + 1) * 500).iter().for_each(|name| set(&keyspace, name));
         keyspace.set_queues(false);
-        keyspace.set_recording(Recording::LastUse);
+        keyspace.set_lru_mode(LruMode::LastUse);
         assert!(names(0..500).iter().all(|name| get(&keyspace, name)));
-        keyspace.set_recording(Recording::Uses);
+        keyspace.set_lru_mode(LruMode::Uses);
         keyspace.set_queues(true);
         if round % 2 == 0 {
-            while keyspace.tend_queues(100) {}
+            while keyspace.maintain_queues(100) {}
         }
     }
     assert_eq!(evict(&keyspace, usize::MAX, 1).len(), 2000);
@@ -106,7 +106,7 @@ fn stale_items_of_deleted_keys_are_purged() {
     }
     set(&keyspace, "k1");
     set(&keyspace, "k2");
-    while keyspace.tend_queues(1) {}
+    while keyspace.maintain_queues(1) {}
     assert_eq!(keyspace.queues().as_ref().expect("they are on").len(), 2);
     assert_eq!(evict(&keyspace, usize::MAX, 1).len(), 2);
 }
@@ -115,13 +115,13 @@ fn stale_items_of_deleted_keys_are_purged() {
 fn flush_and_swap_reset_the_queues() {
     let keyspace = keyspace(true);
     names(0..100).iter().for_each(|name| set(&keyspace, name));
-    let mut held = Held::whole(&keyspace, 0, &mut [], NOW);
+    let mut held = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
     held.swap(0, 1);
     drop(held);
     names(100..150).iter().for_each(|name| set(&keyspace, name));
     assert_eq!(evict(&keyspace, usize::MAX, 1).len(), 150);
     names(0..100).iter().for_each(|name| set(&keyspace, name));
-    let mut held = Held::whole(&keyspace, 0, &mut [], NOW);
+    let mut held = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
     assert_eq!(held.flush(0), 100);
     drop(held);
     assert_eq!(keyspace.queues().as_ref().expect("they are on").len(), 0);

@@ -11,7 +11,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use super::access::{Expiry, Garbage, Held};
+use super::access::{Expiry, Garbage, LockedSlots};
 use super::entry::EntryRef;
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;
@@ -37,9 +37,9 @@ const UNDECLARED: CmdError =
 
 /// Access to slots that a batch has not named. It is the only way to them from outside this module
 /// tree, and it exists only while locking them cannot deadlock.
-pub struct AllSlots<'h, 'k>(&'h mut Held<'k>);
+pub struct AllSlots<'h, 'k>(&'h mut LockedSlots<'k>);
 
-impl<'k> Held<'k> {
+impl<'k> LockedSlots<'k> {
     /// Gives access to all slots to a command that is declared with `plan`.
     ///
     /// The engine runs such a command without any slot lock, or under the exclusive keyspace lock,
@@ -62,19 +62,19 @@ impl<'k> Held<'k> {
         db: u8,
         work: impl FnOnce(&mut AllSlots<'_, 'k>) -> R,
     ) -> R {
-        work(&mut AllSlots(&mut Held::new(keyspace, db, Millis::ZERO)))
+        work(&mut AllSlots(&mut LockedSlots::new(keyspace, db, Millis::ZERO)))
     }
 }
 
 impl<'k> Deref for AllSlots<'_, 'k> {
-    type Target = Held<'k>;
-    fn deref(&self) -> &Held<'k> {
+    type Target = LockedSlots<'k>;
+    fn deref(&self) -> &LockedSlots<'k> {
         self.0
     }
 }
 
 impl<'k> DerefMut for AllSlots<'_, 'k> {
-    fn deref_mut(&mut self) -> &mut Held<'k> {
+    fn deref_mut(&mut self) -> &mut LockedSlots<'k> {
         self.0
     }
 }
@@ -124,7 +124,7 @@ impl AllSlots<'_, '_> {
         expired: &mut Vec<Box<[u8]>>,
     ) -> Option<(Slot, u64)> {
         let mut position = position & POSITION_MASK;
-        if self.keyspace.counts(self.db()).0 == 0 && !self.is_whole() {
+        if self.keyspace.counts(self.db()).0 == 0 && !self.is_exclusive() {
             return None;
         }
         let mut seen = 0;
@@ -272,7 +272,7 @@ impl AllSlots<'_, '_> {
         let (keyspace, db, now) = (self.keyspace, self.db(), self.now);
         let mut removed = 0;
         for name in names {
-            if self.is_whole() {
+            if self.is_exclusive() {
                 let key = self.key(&name);
                 removed += usize::from(!self.exists(&key));
                 continue;

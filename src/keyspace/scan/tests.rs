@@ -14,10 +14,10 @@ fn keyspace() -> Keyspace {
     Keyspace::new(2, KeyHasher::seeded(&mut Rng::from_seed(1)), 4)
 }
 
-fn change(keyspace: &Keyspace, name: &str, work: impl FnOnce(&mut Held<'_>, &Key<'_>)) {
+fn change(keyspace: &Keyspace, name: &str, work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>)) {
     let name = name.as_bytes();
     let mut keys = [Key::new(name, keyspace.hash(name), Slot::of(name))];
-    let mut held = Held::lock(keyspace, 0, &mut keys, NOW);
+    let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
     work(&mut held, &keys[0]);
 }
 
@@ -45,7 +45,7 @@ fn with_expired(count: u32) -> Keyspace {
 }
 
 /// Scans to the end. Returns the keys seen, the keys deleted, and the number of calls.
-fn scan_all(held: &mut Held<'_>, count: usize) -> (BTreeSet<String>, BTreeSet<String>, usize) {
+fn scan_all(held: &mut LockedSlots<'_>, count: usize) -> (BTreeSet<String>, BTreeSet<String>, usize) {
     let (mut seen, mut gone, mut cursor, mut calls) = (BTreeSet::new(), BTreeSet::new(), 0, 0);
     loop {
         let mut page = 0;
@@ -70,7 +70,7 @@ fn scan_all(held: &mut Held<'_>, count: usize) -> (BTreeSet<String>, BTreeSet<St
 fn a_scan_shows_every_key_and_random_ones_are_spread() {
     let keyspace = with_expired(4000);
     keyspace.set_expiry(Expiry::Hide);
-    let mut held = Held::lock(&keyspace, 0, &mut [], NOW + Millis(2));
+    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
     let (seen, gone, calls) = scan_all(&mut held, 10);
     assert_eq!(seen, (0..4000).filter(|n| n % 4 != 0).map(|n| n.to_string()).collect());
     assert!(calls > 200);
@@ -86,7 +86,7 @@ fn a_scan_shows_every_key_and_random_ones_are_spread() {
 #[test]
 fn a_scan_removes_the_expired_keys_it_meets() {
     let keyspace = with_expired(1000);
-    let mut held = Held::lock(&keyspace, 0, &mut [], NOW + Millis(2));
+    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
     let (seen, gone, _) = scan_all(&mut held, 50);
     assert_eq!((seen.len(), gone.len()), (750, 250));
     assert!(gone.iter().all(|name| name.parse::<u32>().expect("a number") % 4 == 0));
@@ -97,11 +97,11 @@ fn a_scan_removes_the_expired_keys_it_meets() {
 #[test]
 fn scan_in_exclusive_mode_records_expired_keys_as_incidents() {
     let keyspace = with_expired(1000);
-    let pass = keyspace.gate().exclusive();
-    let mut held = Held::whole(&keyspace, 0, &mut [], NOW + Millis(2));
+    let pass = keyspace.keyspace_lock().exclusive();
+    let mut held = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW + Millis(2));
     let on_expired = |_: Place, _: &[u8]| panic!("they are incidents");
     AllSlots(&mut held).scan(0, 1000, |_| (), on_expired);
-    assert_eq!(held.incidents.len(), 250);
+    assert_eq!(held.side_effects.len(), 250);
     held.release();
     assert_eq!(keyspace.counts(0), (750, 0));
     drop(pass);
@@ -114,7 +114,7 @@ fn the_one_live_key_is_drawn_whatever_has_expired() {
     for number in 0..2000 {
         set(&keyspace, &number.to_string(), Lifetime::Until(NOW + Millis(1)));
     }
-    let mut held = Held::lock(&keyspace, 0, &mut [], NOW + Millis(2));
+    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
     let drawn =
         AllSlots(&mut held).random_key(&mut Rng::from_seed(4), |_, key| assert_ne!(key, b"live"));
     assert_eq!(drawn, Some(b"live".to_vec()));
@@ -124,7 +124,7 @@ fn the_one_live_key_is_drawn_whatever_has_expired() {
 fn a_lone_key_is_scanned_and_drawn() {
     let keyspace = keyspace();
     set(&keyspace, "key", Lifetime::Forever);
-    let mut held = Held::lock(&keyspace, 0, &mut [], NOW);
+    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
     assert_eq!(
         AllSlots(&mut held).random_key(&mut Rng::from_seed(4), |_, _| ()),
         Some(b"key".to_vec())
@@ -139,7 +139,7 @@ fn a_lone_key_is_scanned_and_drawn() {
 #[test]
 fn all_slots_needs_the_declaration_and_no_slot_locks() {
     let keyspace = keyspace();
-    let mut held = Held::lock(&keyspace, 0, &mut [], NOW);
+    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
     assert!(held.all_slots(Plan::Alone).is_err());
     assert!(held.all_slots(Plan::AllSlots).is_ok());
     change(&keyspace, "key", |held, _| assert!(held.all_slots(Plan::AllSlots).is_err()));
@@ -151,9 +151,9 @@ fn hidden_keys_are_not_counted_while_their_slot_is_locked() {
     keyspace.hide(&[Slot::of(b"hidden")].into_iter().collect());
     set(&keyspace, "hidden", Lifetime::Until(NOW + Millis(1)));
     set(&keyspace, "shown", Lifetime::Forever);
-    change(&keyspace, "hidden", |held, _| assert_eq!(held.keyspace().shown_counts(0), (1, 0)));
+    change(&keyspace, "hidden", |held, _| assert_eq!(held.keyspace().visible_counts(0), (1, 0)));
     keyspace.hide(&Default::default());
-    assert_eq!(keyspace.shown_counts(0), (2, 1));
+    assert_eq!(keyspace.visible_counts(0), (2, 1));
 }
 
 proptest! {
@@ -174,7 +174,7 @@ proptest! {
         (0..kept).for_each(|number| set(&keyspace, &of(number), Lifetime::Forever));
         let (mut seen, mut cursor, mut others) = (BTreeSet::new(), 0, kept);
         for (grow, burst) in bursts.into_iter().cycle() {
-            let mut held = Held::lock(&keyspace, 0, &mut [], NOW);
+            let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
             let show = |entry: EntryRef<'_>| {
                 seen.insert(name(entry));
             };

@@ -41,7 +41,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::entry::{Entry, EntryRef};
-use super::gate::Pass;
+use super::gate::KeyspaceGuard;
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;
 use super::string::StrRef;
@@ -282,11 +282,11 @@ impl Keyspace {
     /// Unless `pass` is exclusive.
     pub fn begin_snapshot(
         &self,
-        pass: &Pass<'_>,
+        pass: &KeyspaceGuard<'_>,
         slots: Option<SlotSet>,
         mut encoder: impl FnMut() -> Box<dyn Encode>,
-    ) -> Option<Walk> {
-        assert!(matches!(pass, Pass::Exclusive(_)), "the exclusive keyspace lock is required");
+    ) -> Option<SnapshotIter> {
+        assert!(matches!(pass, KeyspaceGuard::Exclusive(_)), "the exclusive keyspace lock is required");
         let _changing = self.snapshots.changing.lock();
         if self.snapshots.active.load().is_some() {
             return None;
@@ -321,7 +321,7 @@ impl Keyspace {
         self.snapshots.latest.store(epoch, Ordering::Relaxed);
         self.snapshots.active.store(Some(Arc::clone(&active)));
         self.snapshots.current.store(epoch, Ordering::Relaxed);
-        Some(Walk::new(active, Captured::new(encoder()), counts, todo))
+        Some(SnapshotIter::new(active, Captured::new(encoder()), counts, todo))
     }
 
     /// (keys, keys with an expiry) in some slots of a database.
@@ -337,7 +337,7 @@ impl Keyspace {
 
     /// Whether a snapshot is in progress.
     #[must_use]
-    pub fn is_walked(&self) -> bool {
+    pub fn has_snapshot(&self) -> bool {
         self.snapshots.active.load().is_some()
     }
 
@@ -353,8 +353,8 @@ impl Keyspace {
     ///
     /// # Panics
     /// Unless `pass` is exclusive, which ensures that no writer is capturing for the snapshot.
-    pub fn preempt_walk(&self, pass: &Pass<'_>) {
-        assert!(matches!(pass, Pass::Exclusive(_)), "the exclusive keyspace lock is required");
+    pub fn preempt_snapshot(&self, pass: &KeyspaceGuard<'_>) {
+        assert!(matches!(pass, KeyspaceGuard::Exclusive(_)), "the exclusive keyspace lock is required");
         if let Some(active) = self.snapshots.active.load_full() {
             self.end_snapshot(&active);
         }
@@ -377,7 +377,7 @@ impl Keyspace {
 
 mod walk;
 
-pub use walk::Walk;
+pub use walk::SnapshotIter;
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use super::*;
 use crate::base::{KeyHasher, Rng};
 use crate::keyspace::sweep::Removed;
 use crate::keyspace::{
-    Criteria, Eviction, Evictor, Garbage, Held, IncidentKind, Key, Lifetime, NewStr, Order, Sweeper,
+    Criteria, Eviction, Evictor, Garbage, LockedSlots, SideEffectKind, Key, Lifetime, NewStr, Order, Sweeper,
 };
 use crate::types::{Hash, Limits};
 
@@ -175,7 +175,7 @@ struct World {
     model: Dataset,
     sweeper: Sweeper,
     rng: Rng,
-    walk: Option<(Walk, Dataset, Reader)>,
+    walk: Option<(SnapshotIter, Dataset, Reader)>,
     walks: usize,
 }
 
@@ -202,20 +202,20 @@ impl World {
         &mut self,
         db: u8,
         names: &[Vec<u8>],
-        work: impl FnOnce(&mut Held<'_>, &[Key<'_>], &mut Dataset) -> R,
+        work: impl FnOnce(&mut LockedSlots<'_>, &[Key<'_>], &mut Dataset) -> R,
     ) -> R {
         let key = |name: &Vec<u8>| (self.keyspace.hash(name), Slot::of(name));
         let hashes: Vec<_> = names.iter().map(key).collect();
         let keys = names.iter().zip(hashes);
         let mut keys: Vec<Key<'_>> =
             keys.map(|(name, (hash, slot))| Key::new(name, hash, slot)).collect();
-        let mut held = Held::lock(&self.keyspace, db, &mut keys, self.now);
+        let mut held = LockedSlots::lock(&self.keyspace, db, &mut keys, self.now);
         // Keys that the lookups expire are removed from the model first.
         for key in &keys {
             held.exists(key);
         }
-        for incident in held.incidents.drain(..) {
-            assert_eq!(incident.kind, IncidentKind::Expired);
+        for incident in held.side_effects.drain(..) {
+            assert_eq!(incident.kind, SideEffectKind::Expired);
             self.model.remove(&(incident.place.db, incident.key.to_vec()));
         }
         work(&mut held, &keys, &mut self.model)
@@ -234,12 +234,12 @@ impl World {
     /// Replaces the whole dataset with `count` keys in one database.
     fn replace(&mut self, db: u8, count: u16) {
         let former = std::mem::replace(&mut self.keyspace, keyspace());
-        let other = former.beside();
+        let other = former.new_temporary();
         self.keyspace = other;
         self.model.clear();
         (0..count).for_each(|key| self.set(db, key, 20, None));
         let other = std::mem::replace(&mut self.keyspace, former);
-        drop(self.keyspace.replace(&self.keyspace.gate().exclusive(), other));
+        drop(self.keyspace.replace(&self.keyspace.keyspace_lock().exclusive(), other));
     }
 
     fn remove(&mut self, db: u8, key: u16) {
@@ -276,9 +276,9 @@ impl World {
         });
     }
 
-    fn whole(&mut self, work: impl FnOnce(&mut Held<'_>)) {
-        let _alone = self.keyspace.gate().exclusive();
-        work(&mut Held::whole(&self.keyspace, 0, &mut [], self.now));
+    fn whole(&mut self, work: impl FnOnce(&mut LockedSlots<'_>)) {
+        let _alone = self.keyspace.keyspace_lock().exclusive();
+        work(&mut LockedSlots::exclusive(&self.keyspace, 0, &mut [], self.now));
     }
 
     fn swap(&mut self, one: u8, other: u8) {
@@ -324,7 +324,7 @@ impl World {
     }
 
     fn begin(&mut self) {
-        let pass = self.keyspace.gate().exclusive();
+        let pass = self.keyspace.keyspace_lock().exclusive();
         let slots = self.slots();
         let begin =
             || self.keyspace.begin_snapshot(&pass, slots.clone(), || Box::<Plain>::default());
@@ -334,13 +334,13 @@ impl World {
             return;
         }
         if let Some((mut former, ..)) = self.walk.take() {
-            self.keyspace.preempt_walk(&pass);
+            self.keyspace.preempt_snapshot(&pass);
             walk = begin();
             drop(pass);
             let end = former.advance(&self.keyspace, Some(0), &mut |_| panic!("it is over"));
             assert_eq!(end, Err(Preempted));
             former.stop(&self.keyspace);
-            assert!(self.keyspace.is_walked(), "the new one goes on");
+            assert!(self.keyspace.has_snapshot(), "the new one goes on");
         }
         let walk = walk.expect("none is under way");
         self.walks += 1;
@@ -460,8 +460,8 @@ fn snapshot_is_consistent_under_concurrent_writes() {
                         Key::new(names[0].as_bytes(), one.0, one.1),
                         Key::new(names[1].as_bytes(), other.0, other.1),
                     ];
-                    let _pass = keyspace.gate().enter(thread, false);
-                    let mut held = Held::lock(keyspace, 0, &mut keys, NOW);
+                    let _pass = keyspace.keyspace_lock().enter(thread, false);
+                    let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
                     for key in &keys {
                         held.append(key, b"x").expect("a string");
                     }
@@ -469,7 +469,7 @@ fn snapshot_is_consistent_under_concurrent_writes() {
             });
         }
         for _ in 0..60 {
-            let pass = keyspace.gate().exclusive();
+            let pass = keyspace.keyspace_lock().exclusive();
             let mut walk =
                 keyspace.begin_snapshot(&pass, None, || Box::<Plain>::default()).expect("one");
             drop(pass);

@@ -13,7 +13,7 @@ use crate::keyspace::table::Table;
 type Sink<'a> = dyn FnMut(Chunk) + 'a;
 
 /// A snapshot in progress. See [`super`].
-pub struct Walk {
+pub struct SnapshotIter {
     active: Arc<Active>,
     /// The entries that the iterator has captured itself and not emitted yet.
     own: Captured,
@@ -25,15 +25,15 @@ pub struct Walk {
     keys_done: u64,
 }
 
-impl Walk {
+impl SnapshotIter {
     pub(super) fn new(
         active: Arc<Active>,
         own: Captured,
         counts: Vec<Count>,
         todo: Vec<(u8, usize)>,
-    ) -> Walk {
+    ) -> SnapshotIter {
         let slot = Slot::new(0).expect("slot 0");
-        Walk { active, own, counts, todo, slot, position: 0, keys_done: 0 }
+        SnapshotIter { active, own, counts, todo, slot, position: 0, keys_done: 0 }
     }
 
     /// The key counts at the start of the snapshot, by database in ascending order. Empty databases
@@ -78,7 +78,7 @@ impl Walk {
         lane: Option<usize>,
         sink: &mut Sink<'_>,
     ) -> Result<bool, Preempted> {
-        let pass = lane.map(|lane| keyspace.gate().enter(lane, false));
+        let pass = lane.map(|lane| keyspace.keyspace_lock().enter(lane, false));
         if !keyspace.is_current(&self.active) {
             return Err(Preempted);
         }

@@ -8,7 +8,7 @@ use super::incremental::WriteForm;
 use super::load::{LoadError, Loader};
 use super::writer::Writer;
 use crate::engine::unix_millis;
-use crate::keyspace::Held;
+use crate::keyspace::LockedSlots;
 use crate::replication::Logging;
 use crate::resp::Value;
 use crate::state::conditions::Condition;
@@ -47,7 +47,7 @@ impl Writer {
         let server = Arc::clone(&self.server);
         // The exclusive lock waits for the batches admitted earlier. After that, no client writes.
         server.conditions.set(Condition::LOADING, true);
-        let alone = server.keyspace.gate().exclusive();
+        let alone = server.keyspace.keyspace_lock().exclusive();
         let end = server.log.reach();
         server.log.set_logging(Logging::Off);
         empty(&server);
@@ -63,7 +63,7 @@ impl Writer {
         if let Some(open) = &mut self.open {
             open.incremental.output.forget_space();
         }
-        let alone = server.keyspace.gate().exclusive();
+        let alone = server.keyspace.keyspace_lock().exclusive();
         server.log_if_wanted();
         drop(alone);
         server.conditions.set(Condition::LOADING, false);
@@ -80,7 +80,7 @@ fn empty(server: &Server) {
         for name in server.watches.names(db) {
             server.watches.touch(db, &name);
         }
-        let mut held = Held::whole(&server.keyspace, db, &mut [], now);
+        let mut held = LockedSlots::exclusive(&server.keyspace, db, &mut [], now);
         held.flush(db);
         let garbage = std::mem::take(&mut held.garbage);
         held.release();

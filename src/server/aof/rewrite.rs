@@ -64,7 +64,7 @@ impl Writer {
         if !is_wanted {
             return;
         }
-        if server.keyspace.is_walked() || server.keyspace.gate().claims().are_there() {
+        if server.keyspace.has_snapshot() || server.keyspace.keyspace_lock().reservations().any() {
             server.aof.rewrite_is_put_off();
             return;
         }
@@ -103,9 +103,9 @@ impl Writer {
     fn moment(&self, settings: &Settings) -> Option<Moment> {
         let (server, form) = (&self.server, base::form(settings));
         // Do not wait for a long script: this thread must keep writing the AOF.
-        let alone = server.keyspace.gate().exclusive_unless_claimed().ok()?;
+        let alone = server.keyspace.keyspace_lock().exclusive_unless_reserved().ok()?;
         if self.open.is_none() && self.is_urgent() {
-            server.keyspace.preempt_walk(&alone);
+            server.keyspace.preempt_snapshot(&alone);
         }
         let dataset = walk::begin(server, &alone, &Wanted::all(form))?;
         server.log_if_wanted();
@@ -185,7 +185,7 @@ impl Writer {
         if self.is_resting() || self.is_loading() {
             return;
         }
-        if server.keyspace.is_walked() && !self.is_urgent() {
+        if server.keyspace.has_snapshot() && !self.is_urgent() {
             server.aof.rewrite_is_put_off();
             return;
         }
@@ -306,7 +306,7 @@ impl Writer {
             return;
         }
         // The exclusive lock waits for the last batches that reply without waiting for an fsync.
-        let alone = server.keyspace.gate().exclusive();
+        let alone = server.keyspace.keyspace_lock().exclusive();
         let end = server.log.reach();
         drop(alone);
         let Some(open) = &mut self.open else { return };

@@ -72,7 +72,7 @@ impl Writer {
         if written == self.synced || aof.phase() != Phase::On {
             return;
         }
-        let is_walking = aof.is_rewriting() || self.server.keyspace.is_walked();
+        let is_walking = aof.is_rewriting() || self.server.keyspace.has_snapshot();
         let held_back = settings.no_appendfsync_on_rewrite && is_walking;
         if settings.appendfsync == Fsync::Always {
             if !held_back {

@@ -122,7 +122,7 @@ impl Writer {
         let total = self.folder.size(&manifest)?;
         let base_bytes = self.folder.size_of(manifest.base.iter())?;
         let server = Arc::clone(&self.server);
-        let alone = server.keyspace.gate().exclusive();
+        let alone = server.keyspace.keyspace_lock().exclusive();
         server.log_if_wanted();
         let log = &server.log;
         let point = LogPoint::end_of(log);
@@ -333,7 +333,7 @@ impl Writer {
     /// Writes and fsyncs the remainder, then stops writing. Returns false if that failed.
     pub(super) fn close(&mut self) -> bool {
         let server = Arc::clone(&self.server);
-        let alone = server.keyspace.gate().exclusive();
+        let alone = server.keyspace.keyspace_lock().exclusive();
         server.log_if_wanted();
         let end = server.log.reach();
         drop(alone);

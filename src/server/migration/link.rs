@@ -116,7 +116,7 @@ impl Link {
     async fn log_wanted(&self, on: bool) {
         let server = std::sync::Arc::clone(&self.ways.server);
         let change = move || {
-            let alone = server.keyspace.gate().exclusive();
+            let alone = server.keyspace.keyspace_lock().exclusive();
             match on {
                 true => server.exports.fetch_add(1, Ordering::AcqRel),
                 false => server.exports.fetch_sub(1, Ordering::AcqRel),
@@ -338,7 +338,7 @@ impl Link {
     async fn end_of_writes(&self) -> u64 {
         let server = std::sync::Arc::clone(&self.ways.server);
         let look = move || {
-            let _alone = server.keyspace.gate().exclusive();
+            let _alone = server.keyspace.keyspace_lock().exclusive();
             server.log.end()
         };
         tokio::task::spawn_blocking(look).await.expect("reading the log offset does not panic")

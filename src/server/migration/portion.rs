@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::base::{Slot, SlotSet};
-use crate::keyspace::Held;
+use crate::keyspace::LockedSlots;
 use crate::replication::LogReader;
 use crate::server::walk::{Form, Urgency, Wanted, begin_in_turn};
 use crate::state::{Lane, Server};
@@ -51,7 +51,7 @@ pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<Portion> {
 }
 
 fn size_of(server: &Server, slot: Slot) -> (u64, u64) {
-    let (keys, bytes) = Held::in_background(&server.keyspace, 0, |all| all.slot_size(slot));
+    let (keys, bytes) = LockedSlots::in_background(&server.keyspace, 0, |all| all.slot_size(slot));
     (keys as u64, bytes)
 }
 

@@ -81,7 +81,7 @@ impl Beside {
         let (ended, outcome) = oneshot::channel();
         let shared = Arc::clone(server);
         let work = move || {
-            let keyspace = shared.keyspace.beside();
+            let keyspace = shared.keyspace.new_temporary();
             let source = Pieces { received, current: Bytes::new() };
             let filled = fill_beside(&shared, &keyspace, source);
             // If the link has ended, the keyspace is dropped here.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::base::{JobId, Millis, Slot, SlotSet};
 use crate::commands::cluster::{apply_slot_states, track_slot_import};
 use crate::commands::limits_of;
-use crate::keyspace::{Held, Keyspace, Pass};
+use crate::keyspace::{LockedSlots, Keyspace, KeyspaceGuard};
 use crate::persist::rdb::file::{Loading, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill};
@@ -153,11 +153,11 @@ fn announce(server: &Server) {
 /// Empties every database.
 pub(super) fn flush(server: &Server) {
     let lazily = server.settings.load().replica_lazy_flush;
-    let _alone = server.keyspace.gate().exclusive();
+    let _alone = server.keyspace.keyspace_lock().exclusive();
     let keyspace = &server.keyspace;
     announce(server);
     for db in keyspace.database_numbers() {
-        let mut held = Held::whole(keyspace, db, &mut [], Millis::ZERO);
+        let mut held = LockedSlots::exclusive(keyspace, db, &mut [], Millis::ZERO);
         held.flush(db);
         let garbage = std::mem::take(&mut held.garbage);
         held.release();
@@ -168,7 +168,7 @@ pub(super) fn flush(server: &Server) {
 }
 
 /// Swaps in a temporary keyspace that holds a full sync.
-pub(super) fn replace(server: &Server, pass: &Pass<'_>, copy: Keyspace) {
+pub(super) fn replace(server: &Server, pass: &KeyspaceGuard<'_>, copy: Keyspace) {
     announce(server);
     // Always free lazily, whatever the settings, because all clients wait for the exclusive lock.
     server.garbage.throw(server.keyspace.replace(pass, copy));

@@ -2,7 +2,7 @@
 
 use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
-use crate::keyspace::Pass;
+use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Action, Input};
 use crate::state::conditions::Condition;
 use crate::state::control::ReplicationRequest;
@@ -10,9 +10,9 @@ use crate::state::replication::HistoryPoint;
 use crate::state::{Ask, Mail, Request, Server};
 
 /// Takes the exclusive lock. A role change does not wait for a long read-only script, but kills it.
-fn wait_for_all(server: &Server) -> Pass<'_> {
-    let gate = server.keyspace.gate();
-    gate.exclusive_unless_claimed().unwrap_or_else(|_| {
+fn wait_for_all(server: &Server) -> KeyspaceGuard<'_> {
+    let gate = server.keyspace.keyspace_lock();
+    gate.exclusive_unless_reserved().unwrap_or_else(|_| {
         server.scripts.end_readers(unix_millis());
         gate.exclusive()
     })
@@ -20,12 +20,12 @@ fn wait_for_all(server: &Server) -> Pass<'_> {
 
 /// Changes the role under the exclusive lock. `input` gets the replication offset at that time.
 pub(super) fn change(server: &Server, input: impl FnOnce(u64) -> Input) {
-    let pass = server.keyspace.gate().exclusive();
+    let pass = server.keyspace.keyspace_lock().exclusive();
     change_within(server, &pass, input(server.log.end()));
 }
 
 /// Like [`change`], for a caller that already holds the exclusive lock.
-pub(super) fn change_within(server: &Server, _: &Pass<'_>, input: Input) {
+pub(super) fn change_within(server: &Server, _: &KeyspaceGuard<'_>, input: Input) {
     let (now, mut actions) = (unix_millis(), Vec::new());
     server.replication.lock().step(now, input, &mut actions);
     server.refresh_role(now);
@@ -98,7 +98,7 @@ pub(in crate::server) fn follow(server: &Server, host: String, port: u16) {
 /// request a partial resync. Returns whether this node is a replica.
 pub(in crate::server) fn restore(server: &Server, point: HistoryPoint, new_name: ReplId) -> bool {
     let HistoryPoint { id, offset, db } = point;
-    let pass = server.keyspace.gate().exclusive();
+    let pass = server.keyspace.keyspace_lock().exclusive();
     server.log.restart(offset);
     change_within(server, &pass, Input::Restored { id, offset, new_name });
     server.with_member(|member, _| member.loaded(Some((id, offset))));

@@ -210,7 +210,7 @@ impl Owner {
     fn look_for_successor(&self, now: Millis) -> Next {
         let Some(handover) = &self.handover else { return Next::Wait };
         // Under the exclusive lock the log's end is final, because later writes are paused.
-        let _alone = self.server.keyspace.gate().exclusive();
+        let _alone = self.server.keyspace.keyspace_lock().exclusive();
         handover.next(now, &self.server.replication.lock(), self.server.log.end())
     }
 
@@ -251,14 +251,14 @@ fn perform_aside(server: &Server, order: Order) -> Option<Order> {
         Order::PauseWrites { done } => {
             server.conditions.set(Condition::HANDOVER, true);
             // The exclusive lock waits for the writes that began before the pause.
-            let _alone = server.keyspace.gate().exclusive();
+            let _alone = server.keyspace.keyspace_lock().exclusive();
             if done.send(server.log.end()).is_err() {
                 tracing::debug!("the requester of the write pause no longer waits");
             }
         }
         Order::ResumeWrites => release_writes(server),
         Order::FollowSettings { waiting } => {
-            let alone = server.keyspace.gate().exclusive();
+            let alone = server.keyspace.keyspace_lock().exclusive();
             server.log_if_wanted();
             drop(alone);
             server.durability.recheck();

@@ -11,7 +11,7 @@ use std::sync::mpsc::sync_channel;
 use crate::REDIS_VERSION;
 use crate::engine::unix_millis;
 use crate::keyspace::snapshot::Count;
-use crate::keyspace::{Chunk, Pass};
+use crate::keyspace::{Chunk, KeyspaceGuard};
 use crate::persist::rdb::file::{FileWriter, Header, Needs, ReplicationPoint, put_version};
 use crate::persist::rdb::{Dialect, VERSION};
 use crate::server::data_file::{self, Paced, Successor};
@@ -67,7 +67,7 @@ pub(in crate::server) fn save(
 }
 
 /// As [`save`], for a thread that holds the exclusive keyspace lock.
-pub(super) fn save_alone(server: &Arc<Server>, pass: &Pass<'_>) -> Result<Saved, SaveError> {
+pub(super) fn save_alone(server: &Arc<Server>, pass: &KeyspaceGuard<'_>) -> Result<Saved, SaveError> {
     save_with(server, &AtomicBool::new(false), Turn::Has(pass))
 }
 
@@ -76,7 +76,7 @@ enum Turn<'a> {
     /// It takes the lock briefly, once the snapshot can start.
     Takes(Urgency),
     /// The caller holds the exclusive lock.
-    Has(&'a Pass<'a>),
+    Has(&'a KeyspaceGuard<'a>),
 }
 
 fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: Turn<'_>) -> Result<Saved, SaveError> {

@@ -11,7 +11,7 @@ use super::file::{SaveError, path, save_alone};
 use super::fill::{Done, Host, Source, Target, fill};
 use crate::base::{ReplId, Rng};
 use crate::engine::unix_millis;
-use crate::keyspace::Held;
+use crate::keyspace::LockedSlots;
 use crate::persist::rdb::{Fault, RdbError, file};
 use crate::replication::identity::is_offset;
 use crate::server::replication;
@@ -100,9 +100,9 @@ pub(in crate::server) fn reload(
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let (_replacing, pass) = loop {
         let replacing = server.replacing.lock();
-        let pass = server.keyspace.gate().exclusive();
+        let pass = server.keyspace.keyspace_lock().exclusive();
         // Loading bypasses copy-on-write, so no snapshot may be running.
-        if !server.keyspace.is_walked() {
+        if !server.keyspace.has_snapshot() {
             break (replacing, pass);
         }
         drop((pass, replacing));
@@ -113,7 +113,7 @@ pub(in crate::server) fn reload(
         server.persistence.note_saved(saved.changes);
     }
     if how.flush {
-        let mut held = Held::whole(&server.keyspace, 0, &mut [], unix_millis());
+        let mut held = LockedSlots::exclusive(&server.keyspace, 0, &mut [], unix_millis());
         for db in 0..server.keyspace.databases() {
             held.flush(db as u8);
         }

@@ -85,7 +85,7 @@ impl Saver {
     }
 
     fn is_busy(&self, server: &Server) -> bool {
-        self.running.is_some() || server.keyspace.is_walked()
+        self.running.is_some() || server.keyspace.has_snapshot()
     }
 
     /// BGSAVE.
@@ -108,7 +108,7 @@ impl Saver {
         if is_rewriting {
             return Err(REWRITING);
         }
-        if server.keyspace.is_walked() {
+        if server.keyspace.has_snapshot() {
             return Err(BUSY);
         }
         self.begin(server, Purpose::Background);
@@ -155,7 +155,7 @@ impl Saver {
             }
             return;
         }
-        let waits = self.running.is_none() && server.keyspace.is_walked();
+        let waits = self.running.is_none() && server.keyspace.has_snapshot();
         if waits {
             answer(from, Ok(Value::ok()));
             self.supersede(server, Purpose::Flush(None));

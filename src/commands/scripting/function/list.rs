@@ -3,7 +3,7 @@
 use super::BASE;
 use crate::base::glob;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::keyspace::Claims;
+use crate::keyspace::Reservations;
 use crate::resp::Encoder;
 use crate::script::{Function, Library};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags};
@@ -39,7 +39,7 @@ fn list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::echoing(&[b"ERR Unknown argument ", option]));
         }
     }
-    if cx.waits_for_reservation(Claims::on_functions) {
+    if cx.waits_for_reservation(Reservations::on_functions) {
         return Ok(Reply::Written);
     }
     let libraries = cx.server.functions.lock(cx.settings.script_memory_max);

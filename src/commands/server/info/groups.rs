@@ -74,7 +74,7 @@ fn latencies(lines: &mut Lines, reading: &Reading<'_>) {
 fn keyspace(lines: &mut Lines, reading: &Reading<'_>) {
     let keyspace = &reading.server.keyspace;
     for db in keyspace.database_numbers().filter(|&db| keyspace.is_allocated(db)) {
-        let (keys, expires) = keyspace.shown_counts(db);
+        let (keys, expires) = keyspace.visible_counts(db);
         if keys > 0 {
             lines.put(&format!("db{db}"), format_args!("keys={keys},expires={expires},avg_ttl=0"));
         }

@@ -10,7 +10,7 @@ use crc_fast::{CrcAlgorithm, Digest, checksum, checksum_combine};
 
 use super::opcode;
 use crate::base::{Millis, ReplId};
-use crate::keyspace::{Clock, Encode, EntryRef, Recording};
+use crate::keyspace::{Clock, Encode, EntryRef, LruMode};
 use crate::persist::rdb::{
     Dialect, Object, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED, Writer, write_object,
 };
@@ -225,11 +225,11 @@ pub fn write_record(
         writer.out.extend(at.0.to_le_bytes());
     }
     match (hints, clock.recording()) {
-        (Hints::Idle, Recording::LastUse) => {
+        (Hints::Idle, LruMode::LastUse) => {
             writer.byte(opcode::IDLE);
             writer.length(clock.idle_secs(entry.lru()));
         }
-        (Hints::Frequency, Recording::Frequency { .. }) => {
+        (Hints::Frequency, LruMode::Frequency { .. }) => {
             writer.byte(opcode::FREQUENCY);
             writer.byte(clock.frequency(entry.lru()));
         }

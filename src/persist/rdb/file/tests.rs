@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{KeyHasher, Millis, ReplId, Rng};
-use crate::keyspace::{Clock, Entry, EntryRef, NewStr, Recording};
+use crate::keyspace::{Clock, Entry, EntryRef, NewStr, LruMode};
 use crate::persist::rdb::dump::{self, checksum};
 use crate::persist::rdb::{Dialect, Fault, Loaded, Object, RdbError, Writer, write_object};
 use crate::types::{Hash, Limits, Set, Zset};
@@ -330,8 +330,8 @@ proptest! {
         compress in any::<bool>(),
     ) {
         let recording = match hints {
-            Hints::Frequency => Recording::Frequency { log_factor: 10, decay_minutes: 1 },
-            Hints::Idle | Hints::None => Recording::LastUse,
+            Hints::Frequency => LruMode::Frequency { log_factor: 10, decay_minutes: 1 },
+            Hints::Idle | Hints::None => LruMode::LastUse,
         };
         let clock = Clock::new(Millis::from_secs(1_700_000_000), recording);
         let mut expected = Seen::default();
@@ -369,7 +369,7 @@ proptest! {
         good_checksum in any::<bool>(),
     ) {
         let mut writer = Writer::new(true);
-        let clock = Clock::new(Millis(0), Recording::LastUse);
+        let clock = Clock::new(Millis(0), LruMode::LastUse);
         for kind in 0..4 {
             let entry = entry(&[kind], kind, 40, None, 0);
             write_record(&mut writer, entry.view(), Hints::None, &clock, &mut |_| {});

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use super::PrimaryLink;
 use crate::base::ReplId;
 use crate::engine::unix_millis;
-use crate::keyspace::Pass;
+use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Input, LinkStatus, Transfer};
 use crate::replication::transfer::Body;
 use crate::server::data_file::{self, Successor};
@@ -99,7 +99,7 @@ impl PrimaryLink {
             load::flush(&server); // drop the partly loaded data
         }
         let copied = filled?;
-        let pass = server.keyspace.gate().exclusive();
+        let pass = server.keyspace.keyspace_lock().exclusive();
         self.take_history(&pass, id, offset, copied.db);
         drop((pass, shown));
         Ok(())
@@ -109,7 +109,7 @@ impl PrimaryLink {
     fn replace(&mut self, loaded: Loaded, id: Option<ReplId>, offset: u64) {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
-        let pass = server.keyspace.gate().exclusive();
+        let pass = server.keyspace.keyspace_lock().exclusive();
         server.with_member(|member, _| member.starts_over());
         load::replace(&server, &pass, loaded.keyspace);
         self.take_history(&pass, id, offset, loaded.copied.db);
@@ -119,7 +119,7 @@ impl PrimaryLink {
     }
 
     /// Adopts the primary's replication ID and `offset`. Its stream continues in database `db`.
-    fn take_history(&mut self, pass: &Pass<'_>, id: Option<ReplId>, offset: u64, db: u8) {
+    fn take_history(&mut self, pass: &KeyspaceGuard<'_>, id: Option<ReplId>, offset: u64, db: u8) {
         let server = &*self.server;
         server.log.restart(offset);
         server.durability.begin_anew();

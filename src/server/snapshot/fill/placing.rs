@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::Done;
 use crate::base::{Millis, Slot};
 use crate::engine::unix_millis;
-use crate::keyspace::{Clock, Entry, Expiry, Held, Key, Keyspace, Place, Recording};
+use crate::keyspace::{Clock, Entry, Expiry, LockedSlots, Key, Keyspace, Place, LruMode};
 use crate::persist::rdb::file::{RawBatch, RawRecord, Record, Undecoded, Usage};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::server::walk::give_way;
@@ -116,7 +116,7 @@ impl<'a> Placing<'a> {
             keyspace.prefetch_slot(Place { db, slot });
             keys.push(Key::new(&one.key, keyspace.hash(&one.key), slot));
         }
-        let clock = Clock::new(now, keyspace.recording());
+        let clock = Clock::new(now, keyspace.lru_mode());
         let mut entries: SmallVec<[Option<Entry>; CHUNK_KEYS]> = SmallVec::new();
         for one in &read {
             entries.push(match one.entry(self.limits, history(&clock, one.note.usage)) {
@@ -142,8 +142,8 @@ impl<'a> Placing<'a> {
     ) -> Result<(), usize> {
         let keyspace = self.keyspace;
         let expected = self.expected[usize::from(db)].load(Ordering::Relaxed) as usize;
-        let _pass = self.first_lane.map(|lane| keyspace.gate().enter(lane + number, false));
-        let mut held = Held::lock(keyspace, db, keys, now);
+        let _pass = self.first_lane.map(|lane| keyspace.keyspace_lock().enter(lane + number, false));
+        let mut held = LockedSlots::lock(keyspace, db, keys, now);
         // Expired keys must stay visible when loading for a replica or an AOF.
         held.expiry = Expiry::Show;
         for (index, (key, entry)) in keys.iter().zip(entries).enumerate() {
@@ -167,7 +167,7 @@ impl<'a> Placing<'a> {
             return Ok(());
         }
         let (now, keyspace) = (unix_millis(), self.keyspace);
-        let clock = Clock::new(now, keyspace.recording());
+        let clock = Clock::new(now, keyspace.lru_mode());
         let entry = value.into_entry(&key, expiry, history(&clock, usage));
         let mut keys = [Key::new(&key, keyspace.hash(&key), Slot::of(&key))];
         self.loaded.fetch_add(1, Ordering::Relaxed);
@@ -189,8 +189,8 @@ impl<'a> Placing<'a> {
 /// A key's LRU/LFU metadata, from the file if it has the kind that the eviction policy uses.
 fn history(clock: &Clock, usage: Option<Usage>) -> u32 {
     match (usage, clock.recording()) {
-        (Some(Usage::IdleSecs(seconds)), Recording::LastUse) => clock.from_idle(seconds),
-        (Some(Usage::Frequency(count)), Recording::Frequency { .. }) => clock.from_frequency(count),
+        (Some(Usage::IdleSecs(seconds)), LruMode::LastUse) => clock.from_idle(seconds),
+        (Some(Usage::Frequency(count)), LruMode::Frequency { .. }) => clock.from_frequency(count),
         _ => clock.fresh(),
     }
 }
