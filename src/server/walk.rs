@@ -18,7 +18,7 @@ use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, Clock, Encode, KeyspaceGuard, SnapshotIter};
 use crate::persist::aof::CommandEncoder;
-use crate::persist::rdb::file::{Hints, Needs, RecordEncoder};
+use crate::persist::rdb::file::{Hints, RequiredVersion, RecordEncoder};
 use crate::persist::rdb::{Dialect, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED};
 use crate::state::conditions::Condition;
 use crate::state::functions::Sources;
@@ -67,7 +67,7 @@ pub(super) enum Urgency {
 pub(super) struct Dataset {
     server: Arc<Server>,
     walk: SnapshotIter,
-    needs: Needs,
+    needs: RequiredVersion,
     /// Whether a stream may have been extended when the snapshot began.
     has_extended_streams: bool,
     functions: Arc<Sources>,
@@ -78,14 +78,14 @@ pub(super) fn begin(server: &Arc<Server>, pass: &KeyspaceGuard<'_>, wanted: &Wan
     if is_loading(server) {
         return None;
     }
-    let (settings, needs) = (server.settings(), Needs::default());
+    let (settings, needs) = (server.settings(), RequiredVersion::default());
     let clock = Clock::new(unix_millis(), server.keyspace.lru_mode());
     let encoder = || -> Box<dyn Encode> {
         match wanted.form {
             Form::Commands => Box::<CommandEncoder>::default(),
             Form::Records(dialect) => {
                 let encoder = RecordEncoder::new(settings.rdbcompression, hints(&settings), clock);
-                Box::new(encoder.noting(&needs).speaking(dialect))
+                Box::new(encoder.with_required_version(&needs).with_dialect(dialect))
             }
         }
     };
@@ -145,7 +145,7 @@ impl Dataset {
     }
 
     /// The RDB features that the records need. Complete once all have been emitted.
-    pub(super) fn needs(&self) -> &Needs {
+    pub(super) fn needs(&self) -> &RequiredVersion {
         &self.needs
     }
 

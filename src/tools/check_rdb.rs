@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use crate::base::{KeyHasher, Millis, Rng};
 use crate::engine::unix_millis;
-use crate::persist::rdb::file::{Loading, Record, Sink, load};
+use crate::persist::rdb::file::{LoadOptions, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::types::Limits;
 
@@ -90,7 +90,7 @@ pub fn run(path: &Path) -> ExitCode {
         reading: None,
     };
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_entropy()));
-    let loading = Loading { limits: &limits, databases: DATABASES_MAX, checksum: true };
+    let loading = LoadOptions { limits: &limits, databases: DATABASES_MAX, checksum: true };
     let outcome = load(file, loading, &mut tally);
     match &outcome {
         Ok(outcome) => {

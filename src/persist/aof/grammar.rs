@@ -57,7 +57,7 @@ pub enum Fault {
 /// A syntax error with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{fault}")]
-pub struct Flaw {
+pub struct SyntaxError {
     /// Bytes before it.
     pub at: usize,
     /// Lines before it.
@@ -73,7 +73,7 @@ pub struct Flaw {
 ///
 /// # Errors
 /// If it is invalid or incomplete.
-pub fn piece(bytes: &[u8]) -> Result<Piece, Flaw> {
+pub fn piece(bytes: &[u8]) -> Result<Piece, SyntaxError> {
     match bytes.first() {
         Some(b'*') => command(bytes).map(Piece::Command),
         Some(b'#') => annotation(bytes).map(Piece::Annotation),
@@ -81,7 +81,7 @@ pub fn piece(bytes: &[u8]) -> Result<Piece, Flaw> {
     }
 }
 
-fn annotation(bytes: &[u8]) -> Result<usize, Flaw> {
+fn annotation(bytes: &[u8]) -> Result<usize, SyntaxError> {
     let shown = &bytes[..bytes.len().min(ANNOTATION_MAX)];
     match shown.iter().position(|&byte| byte == b'\n') {
         Some(end) => Ok(end + 1),
@@ -90,7 +90,7 @@ fn annotation(bytes: &[u8]) -> Result<usize, Flaw> {
     }
 }
 
-fn command(bytes: &[u8]) -> Result<Command, Flaw> {
+fn command(bytes: &[u8]) -> Result<Command, SyntaxError> {
     let (count, mut at) = number(bytes, 0, b'*', 0)?;
     if count < 1 || count > i64::from(i32::MAX) {
         return Err(bad(0, 0, Fault::Count(count)));
@@ -121,7 +121,7 @@ fn command(bytes: &[u8]) -> Result<Command, Flaw> {
 }
 
 /// The number of a line that begins at `at` with `sigil`, and where the next line begins.
-fn number(bytes: &[u8], at: usize, sigil: u8, lines: u64) -> Result<(i64, usize), Flaw> {
+fn number(bytes: &[u8], at: usize, sigil: u8, lines: u64) -> Result<(i64, usize), SyntaxError> {
     let line = &bytes[at..];
     match line.first() {
         None => return Err(end(at, lines, Fault::End, 1)),
@@ -146,10 +146,10 @@ fn number(bytes: &[u8], at: usize, sigil: u8, lines: u64) -> Result<(i64, usize)
     }
 }
 
-fn bad(at: usize, lines: u64, fault: Fault) -> Flaw {
-    Flaw { at, lines, fault, is_end: false, missing: 0 }
+fn bad(at: usize, lines: u64, fault: Fault) -> SyntaxError {
+    SyntaxError { at, lines, fault, is_end: false, missing: 0 }
 }
 
-fn end(at: usize, lines: u64, fault: Fault, missing: u64) -> Flaw {
-    Flaw { at, lines, fault, is_end: true, missing }
+fn end(at: usize, lines: u64, fault: Fault, missing: u64) -> SyntaxError {
+    SyntaxError { at, lines, fault, is_end: true, missing }
 }

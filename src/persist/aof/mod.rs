@@ -22,7 +22,7 @@ pub mod seal;
 mod stream;
 
 pub use commands::{CommandEncoder, select};
-pub use grammar::{Fault, Flaw};
+pub use grammar::{Fault, SyntaxError};
 pub use manifest::{Kind, Manifest, ManifestError, Part, Rule};
 pub use scan::{Item, ScanError, Scanner};
 pub use stream::Stream;

@@ -108,7 +108,7 @@ impl<R: Read> Scanner<R> {
     /// The offset at which the file can be truncated without leaving anything incomplete: the start
     /// of an open transaction, or else the current position.
     #[must_use]
-    pub fn safe_end(&self) -> u64 {
+    pub fn truncation_point(&self) -> u64 {
         self.open.unwrap_or(self.offset)
     }
 

@@ -23,8 +23,8 @@ fn scan(bytes: &[u8]) -> (usize, u64, Option<ScanError>) {
         match scanner.next_item() {
             Ok(Some(Item::Command(..))) => commands += 1,
             Ok(Some(Item::Annotation(_))) => {}
-            Ok(None) => return (commands, scanner.safe_end(), None),
-            Err(error) => return (commands, scanner.safe_end(), Some(error)),
+            Ok(None) => return (commands, scanner.truncation_point(), None),
+            Err(error) => return (commands, scanner.truncation_point(), Some(error)),
         }
     }
 }

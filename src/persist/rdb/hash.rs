@@ -34,7 +34,7 @@ pub(super) fn write(writer: &mut Writer, hash: &Hash, pause: &mut Pause<'_>) {
     for (field, value) in hash.iter() {
         writer.value(field);
         writer.value(value);
-        writer.breathe(pause);
+        writer.flush_if_long(pause);
     }
 }
 
@@ -61,7 +61,7 @@ fn write_timed(writer: &mut Writer, hash: &Hash, first: Millis, pause: &mut Paus
         writer.length(if at == 0 { 0 } else { at - first.0 + 1 });
         writer.value(field);
         writer.value(value);
-        writer.breathe(pause);
+        writer.flush_if_long(pause);
     }
 }
 
@@ -72,7 +72,7 @@ fn write_timed_valkey(writer: &mut Writer, hash: &Hash, pause: &mut Pause<'_>) {
         writer.value(value);
         let at = Some(time_of(hash, field)).filter(|&at| at > 0);
         writer.out.extend(at.map_or(NEVER, |at| at as i64).to_le_bytes());
-        writer.breathe(pause);
+        writer.flush_if_long(pause);
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) fn write(writer: &mut Writer, list: &List, pause: &mut Pause<'_>) {
     for listpack in list.listpacks() {
         writer.length(container::PACKED);
         writer.string(listpack);
-        writer.breathe(pause);
+        writer.flush_if_long(pause);
     }
 }
 

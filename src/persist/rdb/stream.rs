@@ -45,7 +45,7 @@ pub(super) fn write(writer: &mut Writer, stream: &Stream, pause: &mut Pause<'_>)
     for (id, node) in stream.nodes() {
         writer.string(&id.to_bytes());
         writer.string(node);
-        writer.breathe(pause);
+        writer.flush_if_long(pause);
     }
     let ids = stream.ids();
     writer.length(stream.len() as u64);
@@ -74,7 +74,7 @@ fn write_idempotency(writer: &mut Writer, state: Option<&Idempotency>, pause: &m
         for (iid, id) in producer.records() {
             writer.string(iid);
             write_id(writer, id);
-            writer.breathe(pause);
+            writer.flush_if_long(pause);
         }
     }
     writer.length(state.map_or(0, |state| state.added));
@@ -94,7 +94,7 @@ fn write_group(writer: &mut Writer, group: &Group, layout: Layout, pause: &mut P
         writer.out.extend(pending.id.to_bytes());
         writer.out.extend(pending.delivery.at.0.to_le_bytes());
         writer.length(pending.delivery.count);
-        writer.breathe(pause);
+        writer.flush_if_long(pause);
     }
     writer.length(group.consumers().len() as u64);
     for consumer in group.consumers() {
@@ -112,7 +112,7 @@ fn write_group(writer: &mut Writer, group: &Group, layout: Layout, pause: &mut P
         writer.length(group.released_len() as u64);
         for released in group.released() {
             writer.out.extend(released.id.to_bytes());
-            writer.breathe(pause);
+            writer.flush_if_long(pause);
         }
     }
 }

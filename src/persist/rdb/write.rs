@@ -31,7 +31,7 @@ impl Writer {
 
     /// Hands the output to `pause` if it has grown long.
     #[inline]
-    pub fn breathe(&mut self, pause: &mut dyn FnMut(&mut Vec<u8>)) {
+    pub fn flush_if_long(&mut self, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         if self.out.len() >= PIECE_BYTES {
             pause(&mut self.out);
         }

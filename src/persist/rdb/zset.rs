@@ -24,7 +24,7 @@ pub(super) fn write(writer: &mut Writer, zset: &Zset, pause: &mut Pause<'_>) {
     for (member, score) in zset.iter().rev() {
         writer.value(member);
         writer.out.extend(score.to_le_bytes());
-        writer.breathe(pause);
+        writer.flush_if_long(pause);
     }
 }
 

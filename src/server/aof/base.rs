@@ -12,7 +12,7 @@ use crate::engine::unix_time;
 use crate::keyspace::Chunk;
 use crate::persist::aof::select;
 use crate::persist::rdb::Dialect;
-use crate::persist::rdb::file::{Header, Needs};
+use crate::persist::rdb::file::{Header, RequiredVersion};
 use crate::resp::encode_command;
 use crate::server::data_file::{self, Paced};
 use crate::server::snapshot::{self, RdbFile};
@@ -70,7 +70,7 @@ impl Job {
 /// Writes the base of an empty dataset.
 pub(super) fn write_empty(server: &Server, settings: &Settings, file: File) -> io::Result<Written> {
     let base = Base::start(Paced::new(file, false), form(settings), server, settings)?;
-    base.finish(&Needs::default())
+    base.finish(&RequiredVersion::default())
 }
 
 /// A base that is being written.
@@ -116,7 +116,7 @@ impl Base {
     }
 
     /// Completes the file and fsyncs it.
-    fn finish(self, needs: &Needs) -> io::Result<Written> {
+    fn finish(self, needs: &RequiredVersion) -> io::Result<Written> {
         let file = match self {
             Base::Rdb(file) => snapshot::finish(*file, needs)?,
             Base::Commands { out, .. } => {

@@ -156,7 +156,7 @@ impl Loader<'_> {
             Err(error) => return Err(error),
         };
         if let Some(error) = cut {
-            self.cut_off(path, scanner.safe_end(), is_last, error)?;
+            self.cut_off(path, scanner.truncation_point(), is_last, error)?;
         }
         self.before += size;
         Ok(())

@@ -8,7 +8,7 @@ use crate::base::{JobId, Millis, Slot, SlotSet};
 use crate::commands::cluster::{apply_slot_states, track_slot_import};
 use crate::commands::limits_of;
 use crate::keyspace::{LockedSlots, Keyspace, KeyspaceGuard};
-use crate::persist::rdb::file::{Loading, Record, Sink, load};
+use crate::persist::rdb::file::{LoadOptions, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill};
 use crate::server::walk::give_way;
@@ -63,7 +63,7 @@ impl Sink for Review {
         true
     }
 
-    fn looks_over(&self) -> bool {
+    fn skips_keys(&self) -> bool {
         true
     }
 
@@ -90,7 +90,7 @@ pub(super) fn review(server: &Server, file: &mut File) -> Result<u64, RdbError> 
     let settings = server.settings();
     let limits = limits_of(&settings, &server.keyspace);
     let databases = server.keyspace.databases();
-    let loading = Loading { limits: &limits, databases, checksum: settings.rdbchecksum };
+    let loading = LoadOptions { limits: &limits, databases, checksum: settings.rdbchecksum };
     Ok(load(file, loading, &mut Review)?.keys)
 }
 

@@ -12,7 +12,7 @@ use crate::REDIS_VERSION;
 use crate::engine::unix_millis;
 use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, KeyspaceGuard};
-use crate::persist::rdb::file::{FileWriter, Header, Needs, ReplicationPoint, put_version};
+use crate::persist::rdb::file::{FileWriter, Header, RequiredVersion, ReplicationPoint, put_version};
 use crate::persist::rdb::{Dialect, VERSION};
 use crate::server::data_file::{self, Paced, Successor};
 use crate::server::walk::{self, Dataset, Form, Urgency, Wanted, give_way};
@@ -186,7 +186,7 @@ pub(in crate::server) fn start(
 ///
 /// # Errors
 /// Any I/O error.
-pub(in crate::server) fn finish(file: RdbFile, needs: &Needs) -> io::Result<File> {
+pub(in crate::server) fn finish(file: RdbFile, needs: &RequiredVersion) -> io::Result<File> {
     let out = file.finish_for(needs)?;
     let file = out.into_inner().map_err(io::IntoInnerError::into_error)?.into_file();
     put_version(&file, needs)?;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Seek;
 
 use crate::commands::limits_of;
-use crate::persist::rdb::file::{Loading, Record, Sink, load};
+use crate::persist::rdb::file::{LoadOptions, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::state::Server;
 
@@ -38,7 +38,7 @@ pub(in crate::server) fn holds_keys(server: &Server, file: &mut File) -> Result<
     let settings = server.settings();
     let limits = limits_of(&settings, &server.keyspace);
     let databases = server.keyspace.databases();
-    let loading = Loading { limits: &limits, databases, checksum: false };
+    let loading = LoadOptions { limits: &limits, databases, checksum: false };
     file.rewind().map_err(|error| RdbError { at: 0, fault: Fault::Io(error) })?;
     let outcome = load(file, loading, &mut probe);
     if probe.holds_keys { Ok(true) } else { outcome.map(|outcome| outcome.keys > 0) }

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::{Checker, Stop, head, system_text};
 use crate::base::{KeyHasher, Rng};
 use crate::persist::aof::{Fault, Item, ScanError, Scanner, seal};
-use crate::persist::rdb::file::{Loading, Outcome, Record, Sink, load};
+use crate::persist::rdb::file::{LoadOptions, Outcome, Record, Sink, load};
 use crate::persist::rdb::{Fault as RdbFault, is_rdb};
 use crate::types::Limits;
 
@@ -95,7 +95,7 @@ impl Checker<'_> {
         let path = name.path.display();
         let (mut last_read, mut first_line) = (0, self.lines);
         loop {
-            let (at, safe, sealed) = (scanner.offset(), scanner.safe_end(), scanner.sealed());
+            let (at, safe, sealed) = (scanner.offset(), scanner.truncation_point(), scanner.sealed());
             let was_open = scanner.is_in_transaction();
             let item = match scanner.next_item() {
                 Ok(None) => break,
@@ -134,7 +134,7 @@ impl Checker<'_> {
             let text = "Reached EOF before reading EXEC for MULTI";
             writeln!(self.out, "0x{last_read:16x}: {text}")?;
         }
-        Ok(End { good: scanner.safe_end(), is_time: false })
+        Ok(End { good: scanner.truncation_point(), is_time: false })
     }
 
     /// Prints the error, unless the file merely ends between two lines.
@@ -242,7 +242,7 @@ impl Checker<'_> {
     fn rdb(&mut self, name: &Name<'_>, file: &File) -> Result<Outcome, Stop> {
         writeln!(self.out, "[offset 0] Checking RDB file {}", name.shown)?;
         let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(0)));
-        let loading = Loading { limits: &limits, databases: DATABASES, checksum: true };
+        let loading = LoadOptions { limits: &limits, databases: DATABASES, checksum: true };
         let mut tally = Tally::default();
         let outcome = load(file, loading, &mut tally);
         let out = &mut self.out;

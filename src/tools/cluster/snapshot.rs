@@ -10,7 +10,7 @@ use super::error::ToolError;
 use super::link::Link;
 use crate::base::error::with_causes;
 use crate::base::{KeyHasher, Rng};
-use crate::persist::rdb::file::{Loading, Sink, load};
+use crate::persist::rdb::file::{LoadOptions, Sink, load};
 use crate::types::Limits;
 
 /// Receives the snapshot of a full sync and returns its size. The transfer begins with the size, or
@@ -67,7 +67,7 @@ pub(super) fn read(
     /// The largest number of databases that a node can have.
     const DATABASES: usize = 256;
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_entropy()));
-    let loading = Loading { limits: &limits, databases: DATABASES, checksum: true };
+    let loading = LoadOptions { limits: &limits, databases: DATABASES, checksum: true };
     load(from, loading, sink).map(drop).map_err(|error| ToolError::File {
         what: format!("read {name}"),
         cause: io::Error::other(with_causes(&error)),

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read};
 
 use super::summed::Summed;
-use super::{CHECKSUM_SINCE, Note, RawRecord, Usage, modules, opcode, skim};
+use super::{CHECKSUM_SINCE, RecordMeta, RawRecord, Usage, modules, opcode, skim};
 use crate::base::{Millis, Slot, SlotSet};
 use crate::persist::rdb::object::ValueType;
 use crate::persist::rdb::unsupported::Unsupported;
@@ -53,7 +53,7 @@ pub trait Sink {
 
     /// Whether keys are skipped without decoding. Undecoded keys are still passed on if the sink
     /// takes them.
-    fn looks_over(&self) -> bool {
+    fn skips_keys(&self) -> bool {
         false
     }
 
@@ -103,7 +103,7 @@ pub trait Sink {
 
 /// The options for reading a file.
 #[derive(Clone, Copy, Debug)]
-pub struct Loading<'a> {
+pub struct LoadOptions<'a> {
     pub limits: &'a Limits,
     /// The number of databases. A file that selects a higher one is rejected.
     pub databases: usize,
@@ -133,20 +133,20 @@ pub struct Outcome {
 /// discard what it has received.
 pub fn load<R: Read>(
     source: R,
-    loading: Loading<'_>,
+    loading: LoadOptions<'_>,
     sink: &mut dyn Sink,
 ) -> Result<Outcome, RdbError> {
     let mut reader = Reader::new(Summed::new(source, loading.checksum));
     let version = read_version(&mut reader)?;
     let takes_raw = sink.takes_raw();
     let outcome = Outcome::default();
-    let mut walk = Walk { reader, loading, takes_raw, sink, db: 0, outcome };
+    let mut walk = FileReader { reader, loading, takes_raw, sink, db: 0, outcome };
     walk.outcome.version = version;
     walk.records()?;
     if version >= CHECKSUM_SINCE {
         walk.compare_checksum()?;
     }
-    let Walk { reader, mut outcome, .. } = walk;
+    let FileReader { reader, mut outcome, .. } = walk;
     outcome.bytes = reader.position();
     outcome.rest = reader.into_input().into_rest();
     Ok(outcome)
@@ -177,16 +177,16 @@ fn read_version<R: Read>(reader: &mut Reader<R>) -> Result<u16, RdbError> {
 }
 
 /// The state of reading one file.
-struct Walk<'a, R> {
+struct FileReader<'a, R> {
     reader: Reader<Summed<R>>,
-    loading: Loading<'a>,
+    loading: LoadOptions<'a>,
     takes_raw: bool,
     sink: &'a mut dyn Sink,
     db: u8,
     outcome: Outcome,
 }
 
-impl<R: Read> Walk<'_, R> {
+impl<R: Read> FileReader<'_, R> {
     /// Reads to the end of the records.
     fn records(&mut self) -> Result<(), RdbError> {
         let (mut expiry, mut usage) = (None, None);
@@ -208,7 +208,7 @@ impl<R: Read> Walk<'_, R> {
                 value_type @ 0..opcode::SLOT_INFO => {
                     self.key(value_type, expiry.take(), usage.take())?;
                 }
-                other => self.remark(other)?,
+                other => self.read_metadata(other)?,
             }
         }
     }
@@ -231,7 +231,7 @@ impl<R: Read> Walk<'_, R> {
     }
 
     /// Reads a record that is not part of a key.
-    fn remark(&mut self, kind: u8) -> Result<(), RdbError> {
+    fn read_metadata(&mut self, kind: u8) -> Result<(), RdbError> {
         let reader = &mut self.reader;
         match kind {
             opcode::SELECT => {
@@ -281,7 +281,7 @@ impl<R: Read> Walk<'_, R> {
         if ValueType::from_byte(value_type, self.reader.dialect).is_none() {
             return self.unsupported_key(value_type);
         }
-        if !self.hand_over(value_type, expiry, usage)? {
+        if !self.emit_raw(value_type, expiry, usage)? {
             self.decode(value_type, expiry, usage)?;
         }
         if self.outcome.keys.is_multiple_of(KEYS_PER_PROGRESS) {
@@ -308,7 +308,7 @@ impl<R: Read> Walk<'_, R> {
 
     /// Passes the next key to the sink undecoded. Returns whether that was possible.
     #[inline]
-    fn hand_over(
+    fn emit_raw(
         &mut self,
         value_type: u8,
         expiry: Option<Millis>,
@@ -320,7 +320,7 @@ impl<R: Read> Walk<'_, R> {
         let measure = || skim::length(value_type, dialect, input.buffered());
         let measured = self.takes_raw.then(measure);
         let Some(length) = measured.flatten() else { return Ok(false) };
-        let note = Note { db: self.db, dialect, value_type, expiry, usage, at };
+        let note = RecordMeta { db: self.db, dialect, value_type, expiry, usage, at };
         let taken = self.sink.raw(RawRecord { note, bytes: &input.buffered()[..length] });
         input.take(length);
         self.reader.count(length);
@@ -335,7 +335,7 @@ impl<R: Read> Walk<'_, R> {
         expiry: Option<Millis>,
         usage: Option<Usage>,
     ) -> Result<(), RdbError> {
-        if self.sink.looks_over() {
+        if self.sink.skips_keys() {
             self.outcome.keys += 1;
             return skim::pass(value_type, &mut self.reader);
         }

@@ -28,10 +28,10 @@ mod save;
 pub(super) mod skim;
 mod summed;
 
-pub use load::{Loading, Outcome, Record, Sink, load};
-pub use raw::{Note, RawBatch, RawRecord, Undecoded};
+pub use load::{LoadOptions, Outcome, Record, Sink, load};
+pub use raw::{RecordMeta, RawBatch, RawRecord, Undecoded};
 pub use save::{
-    FileWriter, Header, Hints, Needs, RecordEncoder, ReplicationPoint, put_version, write_record,
+    FileWriter, Header, Hints, RequiredVersion, RecordEncoder, ReplicationPoint, put_version, write_record,
 };
 
 /// The first file version that ends with a checksum.

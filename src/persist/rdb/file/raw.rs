@@ -11,7 +11,7 @@ use crate::types::Limits;
 
 /// The metadata that precedes a key in the file.
 #[derive(Clone, Copy, Debug)]
-pub struct Note {
+pub struct RecordMeta {
     pub db: u8,
     pub dialect: Dialect,
     pub value_type: u8,
@@ -24,7 +24,7 @@ pub struct Note {
 /// The raw bytes of a key and its value: complete, but not validated.
 #[derive(Clone, Copy, Debug)]
 pub struct RawRecord<'a> {
-    pub note: Note,
+    pub note: RecordMeta,
     pub bytes: &'a [u8],
 }
 
@@ -45,7 +45,7 @@ impl<'a> RawRecord<'a> {
 /// A key whose value is still to be decoded.
 #[derive(Debug)]
 pub struct Undecoded<'a> {
-    pub note: Note,
+    pub note: RecordMeta,
     /// Where the value ends.
     pub end: u64,
     pub key: Cow<'a, [u8]>,
@@ -59,7 +59,7 @@ impl Undecoded<'_> {
     /// If it is malformed; [`super::super::Fault::Empty`] for an empty collection.
     #[inline]
     pub fn entry(&self, limits: &Limits, lru: u32) -> Result<Entry, RdbError> {
-        let Note { value_type, expiry, .. } = self.note;
+        let RecordMeta { value_type, expiry, .. } = self.note;
         let mut value = self.value;
         let entry = if value_type == ValueType::String as u8 {
             let text = match value.text()? {
@@ -80,7 +80,7 @@ impl Undecoded<'_> {
 pub struct RawBatch {
     bytes: Vec<u8>,
     /// Each record's metadata and its end in `bytes`.
-    notes: Vec<(Note, usize)>,
+    notes: Vec<(RecordMeta, usize)>,
 }
 
 impl RawBatch {

@@ -45,12 +45,12 @@ pub struct ReplicationPoint {
 
 /// The RDB version that the records require, shared by all encoders of a snapshot.
 #[derive(Clone, Debug, Default)]
-pub struct Needs {
+pub struct RequiredVersion {
     /// The newest version that a record has needed; 0 if all fit [`VERSION`].
     version: Arc<AtomicU16>,
 }
 
-impl Needs {
+impl RequiredVersion {
     fn note(&self, entry: EntryRef<'_>) {
         if entry.next_element_expiry() < Millis::MAX {
             self.version.fetch_max(VERSION_TIMED, Ordering::Relaxed);
@@ -173,11 +173,11 @@ impl<W: Write> FileWriter<W> {
 
     /// Writes end and checksum.
     pub fn finish(self) -> io::Result<W> {
-        self.finish_for(&Needs::default())
+        self.finish_for(&RequiredVersion::default())
     }
 
     /// As [`FileWriter::finish`] for a file that then gets its version by [`put_version`].
-    pub fn finish_for(mut self, needs: &Needs) -> io::Result<W> {
+    pub fn finish_for(mut self, needs: &RequiredVersion) -> io::Result<W> {
         self.put(&[opcode::END])?;
         let head = needs.version().map_or(std::mem::take(&mut self.head), head);
         let bytes = self.bytes;
@@ -195,7 +195,7 @@ impl<W: Write> FileWriter<W> {
 ///
 /// # Errors
 /// Any I/O error.
-pub fn put_version(file: &File, needs: &Needs) -> io::Result<()> {
+pub fn put_version(file: &File, needs: &RequiredVersion) -> io::Result<()> {
     match needs.version() {
         None => Ok(()),
         Some(version) => file.write_all_at(head(version).as_bytes(), 0),
@@ -243,27 +243,27 @@ pub struct RecordEncoder {
     writer: Writer,
     hints: Hints,
     clock: Clock,
-    needs: Needs,
+    needs: RequiredVersion,
 }
 
 impl RecordEncoder {
     /// `compress` is the setting `rdbcompression`.
     #[must_use]
     pub fn new(compress: bool, hints: Hints, clock: Clock) -> RecordEncoder {
-        let needs = Needs::default();
+        let needs = RequiredVersion::default();
         RecordEncoder { writer: Writer::new(compress), hints, clock, needs }
     }
 
     /// Makes the encoder record the required RDB version in `needs`.
     #[must_use]
-    pub fn noting(mut self, needs: &Needs) -> RecordEncoder {
+    pub fn with_required_version(mut self, needs: &RequiredVersion) -> RecordEncoder {
         self.needs = needs.clone();
         self
     }
 
     /// Sets the dialect, which is Redis' by default.
     #[must_use]
-    pub fn speaking(mut self, dialect: Dialect) -> RecordEncoder {
+    pub fn with_dialect(mut self, dialect: Dialect) -> RecordEncoder {
         self.writer.dialect = dialect;
         self
     }

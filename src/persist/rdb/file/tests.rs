@@ -68,7 +68,7 @@ impl Sink for Seen {
 fn read(bytes: &[u8]) -> Result<(Seen, Outcome), RdbError> {
     let mut seen = Seen::default();
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
-    let loading = Loading { limits: &limits, databases: 16, checksum: true };
+    let loading = LoadOptions { limits: &limits, databases: 16, checksum: true };
     let outcome = load(bytes, loading, &mut seen)?;
     // A sink that skips the keys gets the same totals.
     let looked = load(bytes, loading, &mut LookedOver).expect("all of it is known");
@@ -80,7 +80,7 @@ fn read(bytes: &[u8]) -> Result<(Seen, Outcome), RdbError> {
 struct LookedOver;
 
 impl Sink for LookedOver {
-    fn looks_over(&self) -> bool {
+    fn skips_keys(&self) -> bool {
         true
     }
 
@@ -122,7 +122,7 @@ impl Sink for Later {
 fn read_later(bytes: &[u8]) -> Result<Seen, RdbError> {
     let mut later = Later { seen: Seen::default(), batch: RawBatch::default() };
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
-    let loading = Loading { limits: &limits, databases: 16, checksum: true };
+    let loading = LoadOptions { limits: &limits, databases: 16, checksum: true };
     let outcome = load(bytes, loading, &mut later);
     let Later { mut seen, batch } = later;
     for record in batch.iter() {
@@ -435,7 +435,7 @@ fn read_skipping(bytes: &[u8]) -> Result<(Skipping, Outcome), RdbError> {
     let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
     let mut sink = Skipping::default();
     let outcome =
-        load(bytes, Loading { limits: &limits, databases: 16, checksum: true }, &mut sink)?;
+        load(bytes, LoadOptions { limits: &limits, databases: 16, checksum: true }, &mut sink)?;
     Ok((sink, outcome))
 }
 

@@ -22,7 +22,7 @@ use crate::base::{Slot, SlotSet};
 use crate::commands::limits_of;
 use crate::commands::scripting::function::install;
 use crate::keyspace::Keyspace;
-use crate::persist::rdb::file::{Loading, Outcome, RawBatch, RawRecord, Record, Sink, load};
+use crate::persist::rdb::file::{LoadOptions, Outcome, RawBatch, RawRecord, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::state::Server;
 use crate::state::functions::Sources;
@@ -106,7 +106,7 @@ pub(in crate::server) fn fill<R: Read>(
 ) -> Result<Filled, RdbError> {
     let settings = server.settings();
     let limits = limits_of(&settings, keyspace);
-    let loading = Loading {
+    let loading = LoadOptions {
         limits: &limits,
         databases: keyspace.databases(),
         checksum: settings.rdbchecksum,
