@@ -8,7 +8,7 @@ use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
 use crate::keyspace::{Reservation, Reservations, LockedSlots, Work};
-use crate::replication::{Journal, Reach};
+use crate::replication::{Journal, WritePosition};
 use crate::resp::{Encoder, Mark, OwnedRequest, Value};
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
@@ -79,7 +79,7 @@ pub struct Effects {
     /// The commands that the batch propagates to replicas and the AOF.
     pub journal: Journal,
     /// The replication log's position after the batch was appended.
-    pub logged_to: Option<Reach>,
+    pub logged_to: Option<WritePosition>,
     /// The command now running is propagated even if it changes nothing.
     pub forced: bool,
     /// The commands to propagate instead of the running command. `None` propagates the command as

@@ -2,7 +2,7 @@
 
 use super::{Ctx, Reply};
 use crate::base::Millis;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::resp::Encoder;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Request;
@@ -27,7 +27,7 @@ pub enum Report {
 
 impl Report {
     /// Writes the reply that reports the durability of the writes up to `reach`.
-    pub fn write(self, out: &mut Encoder, gate: &Durability, reach: Reach) {
+    pub fn write(self, out: &mut Encoder, gate: &Durability, reach: WritePosition) {
         let (applied, on_disk) = gate.replicas_at(reach.offset);
         match self {
             Report::ControlRequest(_) => out.error(CmdError::FewReplicas.wire()),

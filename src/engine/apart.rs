@@ -9,7 +9,7 @@ use super::stage::LockDuration;
 use super::worker::Worker;
 use crate::base::Rng;
 use crate::commands::reply_limit;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::resp::Limits;
 use crate::state::{LongCall, Mail, Server};
@@ -51,7 +51,7 @@ fn run(worker: &mut Worker, call: LongCall) {
     if session.killed {
         return shared.post(Mail::Kill);
     }
-    let logged_to = Some(session.client.logged_to).filter(|reach| *reach != Reach::default());
+    let logged_to = Some(session.client.logged_to).filter(|reach| *reach != WritePosition::default());
     let reply = std::mem::take(&mut session.out).into_bytes().into();
     shared.post(Mail::Served { ticket, reply, logged_to });
 }

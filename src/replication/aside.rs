@@ -18,33 +18,33 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// A write position: an offset in the replication log and one in the replica-local writes. Both
 /// only grow, except that the log may restart at any offset under another replication ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reach {
+pub struct WritePosition {
     /// The offset in the replication log.
     pub offset: u64,
     /// The bytes of replica-local writes so far, including their bookkeeping overhead.
-    pub aside: u64,
+    pub local: u64,
 }
 
-impl Reach {
+impl WritePosition {
     /// The position of a write that went only to the replication log.
     #[must_use]
-    pub fn in_log(offset: u64) -> Reach {
-        Reach { offset, aside: 0 }
+    pub fn in_log(offset: u64) -> WritePosition {
+        WritePosition { offset, local: 0 }
     }
 
     /// Combines this position with that of a later write. A component that is zero in `later` keeps
     /// its earlier value.
     #[must_use]
-    pub fn and(self, later: Option<Reach>) -> Reach {
-        let Reach { offset, aside } = later.unwrap_or_default();
+    pub fn and(self, later: Option<WritePosition>) -> WritePosition {
+        let WritePosition { offset, local: aside } = later.unwrap_or_default();
         let newer = |later, before| if later > 0 { later } else { before };
-        Reach { offset: newer(offset, self.offset), aside: newer(aside, self.aside) }
+        WritePosition { offset: newer(offset, self.offset), local: newer(aside, self.local) }
     }
 }
 
 /// Replica-local commands that ran at one offset of the replication log.
 #[derive(Debug)]
-pub struct Piece {
+pub struct LocalChunk {
     /// The log offset at which the commands ran.
     pub at: u64,
     /// The value of [`Reach::aside`] after this piece.
@@ -57,7 +57,7 @@ pub struct Piece {
     bytes: Vec<u8>,
 }
 
-impl Piece {
+impl LocalChunk {
     /// The encoded commands, with the SELECTs needed to start and end in the log's database.
     #[must_use]
     pub fn into_bytes(mut self) -> Vec<u8> {
@@ -79,7 +79,7 @@ impl Piece {
 /// The queue of replica-local writes that the AOF has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Aside {
-    pieces: VecDeque<Piece>,
+    pieces: VecDeque<LocalChunk>,
     end: u64,
     /// Whether the last piece may grow.
     is_open: bool,
@@ -93,13 +93,13 @@ impl Aside {
         (at, stream_db): (u64, Option<u8>),
         commands: impl Iterator<Item = (u8, Commands<'a>)>,
     ) -> u64 {
-        let fits = |last: &&mut Piece| {
+        let fits = |last: &&mut LocalChunk| {
             (last.at, last.stream_db) == (at, stream_db) && last.bytes.len() < PIECE_BYTES
         };
         let is_open = std::mem::replace(&mut self.is_open, true);
         if self.pieces.back_mut().filter(fits).is_none_or(|_| !is_open) {
-            self.end += size_of::<Piece>() as u64;
-            let piece = Piece { at, end: self.end, stream_db, db: stream_db, bytes: Vec::new() };
+            self.end += size_of::<LocalChunk>() as u64;
+            let piece = LocalChunk { at, end: self.end, stream_db, db: stream_db, bytes: Vec::new() };
             self.pieces.push_back(piece);
         }
         let piece = self.pieces.back_mut().expect("the queue has a piece");
@@ -121,7 +121,7 @@ impl Aside {
         self.pieces.front().map(|piece| piece.at)
     }
 
-    pub(super) fn take_first(&mut self) -> Option<Piece> {
+    pub(super) fn take_first(&mut self) -> Option<LocalChunk> {
         self.pieces.pop_front()
     }
 
@@ -187,9 +187,9 @@ mod tests {
 
     #[test]
     fn combined_position_has_the_latest_of_each_component() {
-        let reach = |offset, aside| Reach { offset, aside };
+        let reach = |offset, aside| WritePosition { offset, local: aside };
         assert_eq!(reach(5, 7).and(None), reach(5, 7));
-        assert_eq!(reach(5, 7).and(Some(Reach::in_log(3))), reach(3, 7));
+        assert_eq!(reach(5, 7).and(Some(WritePosition::in_log(3))), reach(3, 7));
         assert_eq!(reach(5, 7).and(Some(reach(0, 8))), reach(5, 8));
     }
 }

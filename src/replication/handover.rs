@@ -6,7 +6,7 @@ use crate::base::Millis;
 
 /// A coordinated failover in progress.
 #[derive(Clone, Debug)]
-pub struct Handover {
+pub struct CoordinatedFailover {
     /// The address of the replica to promote. `None` means any replica.
     pub target: Option<(String, u16)>,
     /// When the wait for a replica ends. `None` means never.
@@ -20,11 +20,11 @@ pub struct Handover {
 pub enum Next {
     Wait,
     /// Promote the replica at this address.
-    HandTo(String, u16),
-    GiveUp,
+    Promote(String, u16),
+    Abort,
 }
 
-impl Handover {
+impl CoordinatedFailover {
     /// Decides the next step, by whether a replica has acknowledged the log up to `end` or the
     /// deadline has passed.
     #[must_use]
@@ -36,14 +36,14 @@ impl Handover {
         let is_caught_up =
             |replica: &&Replica| replica.phase == Phase::Online && replica.acknowledged == end;
         if let Some(replica) = role.replicas.values().filter(is_target).find(is_caught_up) {
-            return Next::HandTo(replica.ip.clone(), replica.port);
+            return Next::Promote(replica.ip.clone(), replica.port);
         }
         if self.deadline.is_none_or(|deadline| now < deadline) {
             return Next::Wait;
         }
         match &self.target {
-            Some((host, port)) if self.force => Next::HandTo(host.clone(), *port),
-            _ => Next::GiveUp,
+            Some((host, port)) if self.force => Next::Promote(host.clone(), *port),
+            _ => Next::Abort,
         }
     }
 }
@@ -57,13 +57,13 @@ mod tests {
     fn role() -> Role {
         let mut role = Role::new(ReplId::random(&mut Rng::from_seed(1)));
         for (id, acknowledged) in [(1, 99), (2, 100)] {
-            role.enter(id, Replica { acknowledged, ..Replica::of_test(id as u16) });
+            role.add_replica(id, Replica { acknowledged, ..Replica::of_test(id as u16) });
         }
         role
     }
 
-    fn to(port: u16, deadline: Option<u64>, force: bool) -> Handover {
-        Handover {
+    fn to(port: u16, deadline: Option<u64>, force: bool) -> CoordinatedFailover {
+        CoordinatedFailover {
             target: Some(("192.0.2.1".to_owned(), port)),
             deadline: deadline.map(Millis),
             force,
@@ -71,12 +71,12 @@ mod tests {
     }
 
     fn hand_to(port: u16) -> Next {
-        Next::HandTo("192.0.2.1".to_owned(), port)
+        Next::Promote("192.0.2.1".to_owned(), port)
     }
 
     #[test]
     fn caught_up_replica_is_promoted() {
-        let any = Handover { target: None, deadline: None, force: false };
+        let any = CoordinatedFailover { target: None, deadline: None, force: false };
         assert_eq!(any.next(Millis(0), &role(), 100), hand_to(2));
         assert_eq!(any.next(Millis(0), &role(), 101), Next::Wait);
         assert_eq!(to(2, None, false).next(Millis(0), &role(), 100), hand_to(2));
@@ -87,11 +87,11 @@ mod tests {
 
     #[test]
     fn lagging_target_is_promoted_only_with_force() {
-        let next = |handover: Handover, now| handover.next(Millis(now), &role(), 100);
+        let next = |handover: CoordinatedFailover, now| handover.next(Millis(now), &role(), 100);
         assert_eq!(next(to(1, None, false), u64::MAX), Next::Wait, "there is no deadline");
         assert_eq!(next(to(1, Some(50), true), 49), Next::Wait);
         assert_eq!(next(to(1, Some(50), true), 50), hand_to(1));
-        assert_eq!(next(to(1, Some(50), false), 50), Next::GiveUp);
+        assert_eq!(next(to(1, Some(50), false), 50), Next::Abort);
         assert_eq!(next(to(2, Some(50), false), 50), hand_to(2), "the target has caught up");
     }
 }

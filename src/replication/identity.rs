@@ -15,43 +15,43 @@ pub fn is_offset(offset: &u64) -> bool {
 
 /// A node's current and previous replication IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct ReplicationIds {
     pub id: ReplId,
-    pub second: Option<Second>,
+    pub previous: Option<PreviousId>,
 }
 
 /// The previous replication ID (`replid2`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Second {
+pub struct PreviousId {
     pub id: ReplId,
     /// The first byte that may differ from the stream with that ID (`second_repl_offset`).
     pub until: u64,
 }
 
-impl Identity {
+impl ReplicationIds {
     /// A random replication ID that no other node has.
     #[must_use]
-    pub fn fresh(rng: &mut Rng) -> Identity {
-        Identity { id: ReplId::random(rng), second: None }
+    pub fn fresh(rng: &mut Rng) -> ReplicationIds {
+        ReplicationIds { id: ReplId::random(rng), previous: None }
     }
 
     /// The primary's replication ID, as adopted after a full sync.
     #[must_use]
-    pub fn of_primary(id: ReplId) -> Identity {
-        Identity { id, second: None }
+    pub fn of_primary(id: ReplId) -> ReplicationIds {
+        ReplicationIds { id, previous: None }
     }
 
     /// Switches to a new ID from the byte after `offset`, because this replica or its primary was
     /// promoted.
     pub fn shift(&mut self, id: ReplId, offset: u64) {
-        self.second = Some(Second { id: self.id, until: offset + 1 });
+        self.previous = Some(PreviousId { id: self.id, until: offset + 1 });
         self.id = id;
     }
 
     /// Like [`Identity::shift`], but if nothing was written under the current ID, the second ID is
     /// kept. That is the one that replicas know.
     pub fn shift_or_rename(&mut self, id: ReplId, offset: u64) {
-        match self.second {
+        match self.previous {
             Some(second) if second.until == offset + 1 => self.id = id,
             _ => self.shift(id, offset),
         }
@@ -61,8 +61,8 @@ impl Identity {
     /// bytes as this node.
     #[must_use]
     pub fn shares(&self, asked: ReplId, next: u64) -> bool {
-        let as_second = |second: Second| asked == second.id && next <= second.until;
-        asked == self.id || self.second.is_some_and(as_second)
+        let as_second = |second: PreviousId| asked == second.id && next <= second.until;
+        asked == self.id || self.previous.is_some_and(as_second)
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn previous_id_is_valid_up_to_the_offset_of_the_change() {
         let mut rng = Rng::from_seed(1);
-        let mut identity = Identity::fresh(&mut rng);
+        let mut identity = ReplicationIds::fresh(&mut rng);
         let (old, new) = (identity.id, ReplId::random(&mut rng));
         assert!(identity.shares(old, 1000));
         identity.shift(new, 50);

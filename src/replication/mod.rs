@@ -23,10 +23,10 @@ pub mod room;
 pub mod sync;
 pub mod transfer;
 
-pub use aside::{Piece, Reach};
+pub use aside::{LocalChunk, WritePosition};
 pub use handshake::Handshake;
-pub use identity::Identity;
+pub use identity::ReplicationIds;
 pub use journal::Journal;
 pub use log::{Gap, Log, LogReader, Logging};
 pub use role::Role;
-pub use sync::{Announced, Ask, Decision, Phase, Replica, Standing};
+pub use sync::{Announced, SyncRequest, Decision, Phase, Replica, BacklogState};

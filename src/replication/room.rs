@@ -41,7 +41,7 @@ impl Limits {
 
     /// The maximum number of bytes beyond the backlog that are retained for one replica.
     #[must_use]
-    pub fn kept_max(&self) -> u64 {
+    pub fn retained_max(&self) -> u64 {
         match self.hard {
             0 => UNLIMITED,
             _ => self.step().saturating_mul(MULTIPLE_MAX).max(self.dataset).max(KEPT_MIN),
@@ -51,9 +51,9 @@ impl Limits {
     /// The number of bytes beyond the backlog that are retained for a replica that was disconnected
     /// with a lag of `behind` bytes.
     #[must_use]
-    pub fn kept_for_parted(&self, behind: u64) -> u64 {
+    pub fn retained_for_disconnected(&self, behind: u64) -> u64 {
         let step = self.step().max(self.soft);
-        behind.saturating_add(step).max(KEPT_MIN).min(self.kept_max())
+        behind.saturating_add(step).max(KEPT_MIN).min(self.retained_max())
     }
 }
 
@@ -78,16 +78,16 @@ impl Lag {
     }
 
     /// Records the current lag. Call it whenever the lag has shrunk.
-    pub fn note(&mut self, behind: u64) {
+    pub fn record(&mut self, behind: u64) {
         if let Some(lowest) = &mut self.lowest {
             *lowest = (*lowest).min(behind);
         }
     }
 
     /// Whether to disconnect the replica, whose lag is now `behind` bytes. Call it periodically.
-    pub fn is_too_much(&mut self, now: Millis, behind: u64, limits: &Limits) -> bool {
+    pub fn exceeds_limits(&mut self, now: Millis, behind: u64, limits: &Limits) -> bool {
         let has_hard = limits.hard > 0;
-        self.note(behind);
+        self.record(behind);
         let Some(lowest) = self.lowest else {
             return has_hard && behind > limits.step().max(limits.dataset).max(KEPT_MIN);
         };
@@ -117,7 +117,7 @@ mod tests {
     fn disconnected_at(mut lag: Lag, limits: &Limits, behind: &[u64]) -> Option<usize> {
         let mut asked = behind.iter().enumerate();
         let found = asked.find(|&(second, &behind)| {
-            lag.is_too_much(Millis(1_000 * second as u64), behind * MB, limits)
+            lag.exceeds_limits(Millis(1_000 * second as u64), behind * MB, limits)
         });
         found.map(|(second, _)| second)
     }
@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(stream(&[25, 20, 31]), Some(2), "the lag has grown beyond the limit");
         assert_eq!(stream(&[20, 0, 11]), Some(2), "it had caught up");
         let mut caught_up = Lag::of_stream(25 * MB);
-        caught_up.note(0);
+        caught_up.record(0);
         assert_eq!(disconnected_at(caught_up, &LIMITS, &[11]), Some(0), "between two checks");
     }
 
@@ -168,12 +168,12 @@ mod tests {
     #[test]
     fn retention_is_bounded() {
         let of = |hard, dataset| Limits { hard, dataset, ..LIMITS };
-        assert_eq!(of(100 * MB, 0).kept_max(), 400 * MB);
-        assert_eq!(of(100 * MB, 900 * MB).kept_max(), 900 * MB);
-        assert_eq!(of(MB, 0).kept_max(), 128 * MB);
-        assert_eq!(of(0, 0).kept_max(), UNLIMITED);
-        assert_eq!(of(100 * MB, 0).kept_for_parted(110 * MB), 210 * MB);
-        assert_eq!(of(100 * MB, 0).kept_for_parted(350 * MB), 400 * MB);
-        assert_eq!(of(MB, 0).kept_for_parted(2 * MB), 128 * MB);
+        assert_eq!(of(100 * MB, 0).retained_max(), 400 * MB);
+        assert_eq!(of(100 * MB, 900 * MB).retained_max(), 900 * MB);
+        assert_eq!(of(MB, 0).retained_max(), 128 * MB);
+        assert_eq!(of(0, 0).retained_max(), UNLIMITED);
+        assert_eq!(of(100 * MB, 0).retained_for_disconnected(110 * MB), 210 * MB);
+        assert_eq!(of(100 * MB, 0).retained_for_disconnected(350 * MB), 400 * MB);
+        assert_eq!(of(MB, 0).retained_for_disconnected(2 * MB), 128 * MB);
     }
 }

@@ -1,7 +1,7 @@
 //! The primary's side of SYNC and PSYNC: the choice between partial and full sync, and its record
 //! of each replica.
 
-use super::identity::Identity;
+use super::identity::ReplicationIds;
 use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::Term;
 
@@ -44,7 +44,7 @@ pub struct Filter {
 
 /// A replica's SYNC or PSYNC request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum SyncRequest {
     /// SYNC, which predates partial resync. The reply names no offset, and the replica sends no
     /// acknowledgements.
     Legacy,
@@ -55,8 +55,8 @@ pub enum Ask {
 
 /// A node's replication IDs and backlog range at the time of a sync request.
 #[derive(Clone, Copy, Debug)]
-pub struct Standing {
-    pub identity: Identity,
+pub struct BacklogState {
+    pub identity: ReplicationIds,
     /// The offset just before the first retained byte. `None` if there is no backlog.
     pub kept_after: Option<u64>,
     /// The log's end offset.
@@ -67,22 +67,22 @@ pub struct Standing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// Partial resync from the byte after this offset.
-    Continue { after: u64 },
+    Partial { after: u64 },
     /// Full sync.
     Full,
 }
 
 /// Chooses between a partial and a full sync.
 #[must_use]
-pub fn decide(standing: &Standing, ask: &Ask) -> Decision {
-    let (Ask::From { id: Some(id), next, .. }, Some(kept_after)) = (ask, standing.kept_after)
+pub fn decide(standing: &BacklogState, ask: &SyncRequest) -> Decision {
+    let (SyncRequest::From { id: Some(id), next, .. }, Some(kept_after)) = (ask, standing.kept_after)
     else {
         return Decision::Full;
     };
     let Ok(next) = u64::try_from(*next) else { return Decision::Full };
     let kept = kept_after + 1..=standing.end + 1;
     if standing.identity.shares(*id, next) && kept.contains(&next) {
-        Decision::Continue { after: next - 1 }
+        Decision::Partial { after: next - 1 }
     } else {
         Decision::Full
     }
@@ -128,7 +128,7 @@ pub struct Replica {
     pub acknowledged: u64,
     /// The highest offset that the replica has acknowledged as fsynced.
     pub on_disk: u64,
-    pub heard: Millis,
+    pub last_received: Millis,
 }
 
 impl Replica {
@@ -136,20 +136,20 @@ impl Replica {
     pub fn acknowledge(&mut self, now: Millis, applied: u64, on_disk: Option<u64>) {
         self.acknowledged = self.acknowledged.max(applied);
         self.on_disk = self.on_disk.max(on_disk.unwrap_or(0));
-        self.heard = now;
+        self.last_received = now;
     }
 
     /// Whether the replica has timed out. A replica that waits for its snapshot, or that used SYNC,
     /// sends nothing and so never times out here.
     #[must_use]
-    pub fn is_silent(&self, now: Millis, timeout: Millis) -> bool {
-        self.phase == Phase::Online && !self.is_legacy && now.since(self.heard) > timeout
+    pub fn has_timed_out(&self, now: Millis, timeout: Millis) -> bool {
+        self.phase == Phase::Online && !self.is_legacy && now.since(self.last_received) > timeout
     }
 
     /// Seconds since the replica last sent something. Zero until it is online.
     #[must_use]
     pub fn lag_secs(&self, now: Millis) -> u64 {
-        if self.phase == Phase::Online { now.since(self.heard).as_secs() } else { 0 }
+        if self.phase == Phase::Online { now.since(self.last_received).as_secs() } else { 0 }
     }
 }
 
@@ -166,7 +166,7 @@ impl Replica {
             is_redpoll: true,
             acknowledged: 0,
             on_disk: 0,
-            heard: Millis(0),
+            last_received: Millis(0),
         }
     }
 }
@@ -181,19 +181,19 @@ mod tests {
         let mut rng = Rng::from_seed(3);
         let (id, other) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
         let standing =
-            Standing { identity: Identity::of_primary(id), kept_after: Some(100), end: 200 };
+            BacklogState { identity: ReplicationIds::of_primary(id), kept_after: Some(100), end: 200 };
         let ask =
-            |id, next| decide(&standing, &Ask::From { id: Some(id), next, takes_over: false });
-        let resume = |after| Decision::Continue { after };
+            |id, next| decide(&standing, &SyncRequest::From { id: Some(id), next, takes_over: false });
+        let resume = |after| Decision::Partial { after };
         assert_eq!(ask(id, 101), resume(100));
         assert_eq!(ask(id, 201), resume(200), "nothing is missing");
         assert_eq!(ask(id, 100), Decision::Full, "the byte is gone");
         assert_eq!(ask(id, 202), Decision::Full, "the byte was never written");
         assert_eq!(ask(other, 150), Decision::Full);
         assert_eq!(ask(id, -1), Decision::Full);
-        assert_eq!(decide(&standing, &Ask::Legacy), Decision::Full);
-        let nothing_kept = Standing { kept_after: None, ..standing };
-        let ask = Ask::From { id: Some(id), next: 201, takes_over: false };
+        assert_eq!(decide(&standing, &SyncRequest::Legacy), Decision::Full);
+        let nothing_kept = BacklogState { kept_after: None, ..standing };
+        let ask = SyncRequest::From { id: Some(id), next: 201, takes_over: false };
         assert_eq!(decide(&nothing_kept, &ask), Decision::Full);
     }
 
@@ -201,21 +201,21 @@ mod tests {
     fn second_replication_id_is_valid_up_to_the_change() {
         let mut rng = Rng::from_seed(4);
         let (old, new) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
-        let mut identity = Identity::of_primary(old);
+        let mut identity = ReplicationIds::of_primary(old);
         identity.shift(new, 150);
-        let standing = Standing { identity, kept_after: Some(100), end: 200 };
-        let ask = |next| decide(&standing, &Ask::From { id: Some(old), next, takes_over: false });
-        assert_eq!(ask(151), Decision::Continue { after: 150 });
+        let standing = BacklogState { identity, kept_after: Some(100), end: 200 };
+        let ask = |next| decide(&standing, &SyncRequest::From { id: Some(old), next, takes_over: false });
+        assert_eq!(ask(151), Decision::Partial { after: 150 });
         assert_eq!(ask(152), Decision::Full);
     }
 
     #[test]
     fn only_online_psync_replicas_time_out() {
         let online = || Replica::of_test(1);
-        let is_silent = |replica: Replica, at| replica.is_silent(Millis(at), Millis(60_000));
+        let is_silent = |replica: Replica, at| replica.has_timed_out(Millis(at), Millis(60_000));
         assert!(!is_silent(online(), 60_000));
         assert!(is_silent(online(), 60_001));
-        assert!(!is_silent(Replica { heard: Millis(1), ..online() }, 60_001));
+        assert!(!is_silent(Replica { last_received: Millis(1), ..online() }, 60_001));
         let legacy = Replica { is_legacy: true, ..online() };
         assert!(!is_silent(legacy, u64::MAX), "a SYNC replica never acknowledges");
         for phase in [Phase::WaitStart, Phase::WaitEnd, Phase::SendBulk] {

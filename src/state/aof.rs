@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::control::Waiting;
 use crate::base::Millis;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 
 /// Whether writes go to the AOF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,12 +120,12 @@ impl Aof {
 
     /// The number of bytes up to `end` that are not yet in the AOF.
     #[must_use]
-    pub fn behind(&self, end: Reach) -> u64 {
+    pub fn behind(&self, end: WritePosition) -> u64 {
         let left =
             |end: u64, written: &AtomicU64| end.saturating_sub(written.load(Ordering::Relaxed));
         match self.phase() {
             Phase::Off => 0,
-            _ => left(end.offset, &self.written) + left(end.aside, &self.written_aside),
+            _ => left(end.offset, &self.written) + left(end.local, &self.written_aside),
         }
     }
 

@@ -12,7 +12,7 @@ use super::Server;
 use super::conditions::Condition;
 use crate::base::number::parse_i64;
 use crate::base::{Millis, ReplId};
-use crate::replication::{Phase, Replica, Role, Standing};
+use crate::replication::{Phase, Replica, Role, BacklogState};
 
 /// The replication role, shared by all threads.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Server {
     #[must_use]
     pub fn history_point(&self) -> Option<HistoryPoint> {
         let role = self.replication.lock();
-        let is_known = role.backlog_after.is_some() || role.has_history;
+        let is_known = role.backlog_after.is_some() || role.can_partial_resync;
         let id = role.identity.id;
         drop(role);
         let db = self.log.db().unwrap_or(0);
@@ -90,10 +90,10 @@ impl Server {
 
     /// The replication IDs and the backlog's range, for deciding a PSYNC.
     #[must_use]
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> BacklogState {
         let role = self.replication.lock();
         let kept_after = role.backlog_after.map(|after| after.max(self.log.first()));
-        Standing { identity: role.identity, kept_after, end: self.log.end() }
+        BacklogState { identity: role.identity, kept_after, end: self.log.end() }
     }
 
     /// Updates the node conditions that depend on the role, the primary link and the replicas.

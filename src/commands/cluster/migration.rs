@@ -15,7 +15,7 @@ use crate::cluster::admin::AdminError;
 use crate::cluster::migration::{Command as Wanted, Fields, SourceMessage, ImportEvent, Stage, all_of};
 use crate::commands::{Args, Command, Ctx, Followers, Reply, Report, follow};
 use crate::config::table::Fsync;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
@@ -268,7 +268,7 @@ fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<R
     let mut need = Need { reach: cx.client.logged_to, ..Need::default() };
     match word {
         SourceMessage::SnapshotEof | SourceMessage::Paused => {
-            need.reach = cx.server.log.reach();
+            need.reach = cx.server.log.write_position();
             // Clients are paused for the last step, so it needs no more durability than a normal
             // write.
             let fsync = cx.settings.appendfsync;
@@ -303,10 +303,10 @@ fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<R
 
 /// Propagates the grant to the replicas before the new slot claim is announced, so that a promoted
 /// replica knows that it owns these slots.
-fn propagate_grant(cx: &Ctx<'_>, job: JobId) -> Reach {
+fn propagate_grant(cx: &Ctx<'_>, job: JobId) -> WritePosition {
     let (words, mut command) = (ImportEvent::Granted { job }.to_args(""), Vec::new());
     encode(&mut command, words.iter().map(String::as_bytes));
-    Reach::in_log(cx.server.log.append_if_active(&command))
+    WritePosition::in_log(cx.server.log.append_if_active(&command))
 }
 
 /// Handles the primary's notice of an import into this shard. The notice is ignored in an AOF,

@@ -8,7 +8,7 @@ use crate::cluster::migration::{Command as Migration, ImportEvent};
 use crate::cluster::{Admin, ClusterView};
 use crate::commands::{Ctx, Reply};
 use crate::replication::journal::encode;
-use crate::replication::{Phase, Reach};
+use crate::replication::{Phase, WritePosition};
 use crate::spec::{CmdError, CmdResult};
 use crate::state::conditions::Condition;
 use crate::state::control::LocalFacts;
@@ -60,17 +60,17 @@ pub(super) fn setslot_replicas(server: &Server, view: &ClusterView) -> usize {
 
 /// Propagates a SETSLOT to the replicas before it is applied. Returns its position in the
 /// replication log.
-pub(super) fn propagate_set_slot(cx: &Ctx<'_>, slot: Slot, action: &SetSlot) -> CmdResult<Reach> {
+pub(super) fn propagate_set_slot(cx: &Ctx<'_>, slot: Slot, action: &SetSlot) -> CmdResult<WritePosition> {
     if cx.server.conditions.load().contains(Condition::HANDOVER) {
         return Err(CmdError::text("TRYAGAIN A manual failover to a replica is in progress"));
     }
     Ok(append(cx.server, slot, action))
 }
 
-fn append(server: &Server, slot: Slot, action: &SetSlot) -> Reach {
+fn append(server: &Server, slot: Slot, action: &SetSlot) -> WritePosition {
     let (words, mut command) = (action.to_args(slot), Vec::new());
     encode(&mut command, words.iter().map(String::as_bytes));
-    Reach::in_log(server.log.append_if_active(&command))
+    WritePosition::in_log(server.log.append_if_active(&command))
 }
 
 /// Propagates the state of all migrating and importing slots, which a new replica does not know

@@ -54,7 +54,7 @@ impl Followers {
         followers.set(Followers::WATCHED, !server.watches.is_empty());
         followers.set(Followers::AWAITED, server.waiters.count() > 0);
         followers.set(Followers::TRACKED, server.tracking.clients() > 0);
-        followers.set(Followers::LOGGED, server.log.wants_effects());
+        followers.set(Followers::LOGGED, server.log.wants_propagation());
         followers.set(Followers::MONITORED, server.monitors.count() > 0);
         followers.set(Followers::NOTIFIED, !settings.notify_keyspace_events.is_empty());
         followers

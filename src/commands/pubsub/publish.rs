@@ -59,7 +59,7 @@ fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Repl
     let message = Bytes::copy_from_slice(args.bytes()?);
     // Replica-local writes only go to the AOF, which does not need messages. In a cluster, the bus
     // delivers messages instead of replication.
-    let is_propagated = cx.view.is_none() && !cx.server.log.is_aside();
+    let is_propagated = cx.view.is_none() && !cx.server.log.is_local();
     let is_logged = is_propagated && cx.observers.contains(Followers::LOGGED);
     let request = is_logged.then(|| args.request());
     if cx.defer_publish((&channel, &message), shard, request) {

@@ -2,7 +2,7 @@
 
 use crate::base::ReplId;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::replication::Ask;
+use crate::replication::SyncRequest;
 use crate::replication::role::Failover;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::ClientFlags;
@@ -45,7 +45,7 @@ fn psync(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         may_sync(cx)?;
     }
     let next = crate::base::number::parse_i64(next).ok_or(CmdError::NotInteger)?;
-    leave(cx, Ask::From { id, next, takes_over });
+    leave(cx, SyncRequest::From { id, next, takes_over });
     Ok(Reply::Written)
 }
 
@@ -68,7 +68,7 @@ pub const SYNC: Command = Command::new(
 
 fn sync(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     may_sync(cx)?;
-    leave(cx, Ask::Legacy);
+    leave(cx, SyncRequest::Legacy);
     Ok(Reply::Written)
 }
 
@@ -98,7 +98,7 @@ fn may_sync(cx: &Ctx<'_>) -> CmdResult<()> {
 }
 
 /// Turns the connection into a replica link, which ends its normal command session.
-fn leave(cx: &mut Ctx<'_>, ask: Ask) {
+fn leave(cx: &mut Ctx<'_>, ask: SyncRequest) {
     cx.client.set(ClientFlags::REPLICA, true);
     cx.client.sync = Some(ask);
 }

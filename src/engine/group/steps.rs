@@ -12,7 +12,7 @@ use crate::engine::plan::Step;
 use crate::engine::serve;
 use crate::engine::wait::{KeyWait, Replies, need_of_writes};
 use crate::keyspace::Key;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::resp::{Mark, RawRequest};
 use crate::spec::{CmdError, Flags, Group as Family, Plan};
 use crate::state::ClientFlags;
@@ -95,7 +95,7 @@ pub(super) fn run(
         }
         if std::mem::take(&mut cx.effects.redirected) && ran.need.is_some() {
             ran.replies.redirected();
-            cx.effects.logged_to = Some(Reach::in_log(cx.server.log.end()));
+            cx.effects.logged_to = Some(WritePosition::in_log(cx.server.log.end()));
         }
         write_pushes(cx, &mut ran);
         if let Some(wanted) = cx.effects.block_request.take() {

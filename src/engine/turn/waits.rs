@@ -24,7 +24,7 @@ impl Session {
         let now = worker.clock.time().0;
         let (_, lent) = worker.lend();
         let (server, settings) = (lent.server, lent.settings);
-        let Some(need) = need_of_writes(server.log.wants_effects(), server, settings) else {
+        let Some(need) = need_of_writes(server.log.wants_propagation(), server, settings) else {
             return;
         };
         let need = Need { reach: owed.reach, ..need };

@@ -12,7 +12,7 @@ use crate::base::Millis;
 use crate::commands::{AOF_DISABLED, Report};
 use crate::config::Settings;
 use crate::config::table::Fsync;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::resp::{Encoder, Mark};
 use crate::spec::CmdError;
 use crate::state::Server;
@@ -134,7 +134,7 @@ impl DurabilityWait {
 /// Replies that are deferred until the replication log is durable up to a position.
 #[derive(Debug)]
 pub(in crate::engine) struct DeferredReplies {
-    pub reach: Reach,
+    pub reach: WritePosition,
     pub replies: Replies,
 }
 
@@ -221,7 +221,7 @@ pub(in crate::engine) fn need_of_writes(
         return None;
     }
     // Replica-local writes never reach other replicas.
-    let replicas = if server.log.is_aside() { 0 } else { need.replicas };
+    let replicas = if server.log.is_local() { 0 } else { need.replicas };
     let need = Need { replicas, is_kept: replicas > 0, ..need };
     (need != Need::default()).then_some(need)
 }
@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     fn wait(outcome: Outcome) -> DurabilityWait {
-        let reach = Reach::in_log(10);
+        let reach = WritePosition::in_log(10);
         let need = Need { reach, replicas: 1, on_disk: true, ..Need::default() };
         DurabilityWait { ticket: 1, deadline: Some(Millis(50)), need, outcome }
     }

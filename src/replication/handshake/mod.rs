@@ -22,13 +22,13 @@ const VALKEY_VERSION: &[u8] = b"9.0.0";
 
 /// The parameters of a handshake: what the replica announces and requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Greeting {
+pub struct HandshakeParams {
     /// The optional user name, and the password.
     pub auth: Option<(Option<Vec<u8>>, Vec<u8>)>,
     pub port: u16,
     pub ip: Option<Vec<u8>>,
     /// The replica's replication ID and offset. `None` requests a full sync.
-    pub history: Option<(ReplId, u64)>,
+    pub cached_position: Option<(ReplId, u64)>,
     /// Send `PSYNC ... FAILOVER`, which asks the peer to become the primary.
     pub is_failover: bool,
     /// This node's ID as a shard member, and its voted term.
@@ -50,31 +50,31 @@ pub enum Input<'a> {
 pub enum Action {
     Send(Vec<u8>),
     /// The shard member must accept this primary before any further action is performed.
-    Bind(Led),
+    Bind(ShardReply),
     /// Partial resync: the stream continues where it stopped, under a new replication ID if there
     /// is one.
-    Resume {
+    PartialResync {
         id: Option<ReplId>,
     },
     /// Full sync: a snapshot follows, then the stream from `offset`. Without a replication ID, no
     /// partial resync will be possible later.
-    Receive {
+    FullSync {
         id: Option<ReplId>,
         offset: u64,
         is_legacy: bool,
     },
     /// Discard the cached replication ID and offset, which this primary cannot use.
-    ForgetHistory,
+    DiscardCachedId,
     Fail(Failure),
 }
 
 /// A primary's reply to `REPLCONF shard-member`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Led {
+pub enum ShardReply {
     /// The primary leads this term, and its log ends at this offset.
     Term(Term, u64),
     /// The primary's durability guarantee is off. The value is the highest term that it has seen.
-    Nothing(Option<Term>),
+    GuaranteeOff(Option<Term>),
 }
 
 /// The reason why a handshake failed.
@@ -111,7 +111,7 @@ enum Stage {
 /// The state machine of one replication handshake, on the replica's side.
 #[derive(Clone, Debug)]
 pub struct Handshake {
-    greeting: Greeting,
+    greeting: HandshakeParams,
     stage: Stage,
     /// When the last line was received.
     last_received: Millis,
@@ -124,19 +124,19 @@ fn command(args: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Parses the reply to `REPLCONF shard-member`. Any other reply means that the guarantee is off.
-fn parse_shard_reply(line: &[u8]) -> Led {
+fn parse_shard_reply(line: &[u8]) -> ShardReply {
     let text = std::str::from_utf8(line).unwrap_or_default();
     let leads = || {
         let (term, end) = text.strip_prefix("+LEADS ")?.split_once(' ')?;
-        Some(Led::Term(term.parse().ok()?, end.parse().ok()?))
+        Some(ShardReply::Term(term.parse().ok()?, end.parse().ok()?))
     };
     let word = || text.strip_prefix("+FREE ")?.parse().ok();
-    leads().unwrap_or_else(|| Led::Nothing(word()))
+    leads().unwrap_or_else(|| ShardReply::GuaranteeOff(word()))
 }
 
 impl Handshake {
     /// Starts the handshake on a new connection.
-    pub fn start(now: Millis, greeting: Greeting, out: &mut Vec<Action>) -> Handshake {
+    pub fn start(now: Millis, greeting: HandshakeParams, out: &mut Vec<Action>) -> Handshake {
         out.push(Action::Send(command(&[b"PING"])));
         Handshake { greeting, stage: Stage::Ping, last_received: now }
     }
@@ -229,7 +229,7 @@ impl Handshake {
 
     fn send_psync(&mut self, out: &mut Vec<Action>) {
         self.stage = Stage::Sync;
-        out.push(Action::Send(match self.greeting.history {
+        out.push(Action::Send(match self.greeting.cached_position {
             None => command(&[b"PSYNC", b"?", b"-1"]),
             Some((id, offset)) => {
                 let (id, next) = (id.to_text(), (offset + 1).to_string());
@@ -251,10 +251,10 @@ impl Handshake {
             let id = id.filter(|_| offset.is_some());
             self.stage = Stage::Done;
             let offset = offset.unwrap_or(0);
-            out.push(Action::Receive { id, offset, is_legacy: false });
-        } else if tokens[0] == b"+CONTINUE" && self.greeting.history.is_some() {
+            out.push(Action::FullSync { id, offset, is_legacy: false });
+        } else if tokens[0] == b"+CONTINUE" && self.greeting.cached_position.is_some() {
             self.stage = Stage::Done;
-            out.push(Action::Resume { id });
+            out.push(Action::PartialResync { id });
         } else if temporary.iter().any(|prefix| line.starts_with(prefix)) {
             let text = String::from_utf8_lossy(line).into_owned();
             self.fail(Failure::TryLater(text), out);
@@ -262,9 +262,9 @@ impl Handshake {
             self.fail(Failure::Refused(String::from_utf8_lossy(line).into_owned()), out);
         } else {
             self.stage = Stage::Done;
-            out.push(Action::ForgetHistory);
+            out.push(Action::DiscardCachedId);
             out.push(Action::Send(b"SYNC\r\n".to_vec()));
-            out.push(Action::Receive { id: None, offset: 0, is_legacy: true });
+            out.push(Action::FullSync { id: None, offset: 0, is_legacy: true });
         }
     }
 

@@ -11,9 +11,9 @@ struct Fixture {
     now: Millis,
 }
 
-fn start(greeting: Greeting) -> (Fixture, Vec<Action>) {
+fn start(greeting: HandshakeParams) -> (Fixture, Vec<Action>) {
     let mut out = Vec::new();
-    let greeting = Greeting { timeout: Millis(60_000), ..greeting };
+    let greeting = HandshakeParams { timeout: Millis(60_000), ..greeting };
     let machine = Handshake::start(Millis(0), greeting, &mut out);
     (Fixture { machine, now: Millis(0) }, out)
 }
@@ -60,7 +60,7 @@ fn sent(actions: &[Action]) -> String {
 
 #[test]
 fn new_replica_sends_replconf_and_requests_a_full_sync() {
-    let (mut stage, first) = start(Greeting { port: 7, ..Greeting::default() });
+    let (mut stage, first) = start(HandshakeParams { port: 7, ..HandshakeParams::default() });
     assert_eq!(sent(&first), "PING");
     let greeting = "REPLCONF listening-port 7 REPLCONF capa eof capa psync2 capa redpoll \
                     REPLCONF version 9.0.0";
@@ -70,7 +70,7 @@ fn new_replica_sends_replconf_and_requests_a_full_sync() {
     assert_eq!(sent(&stage.line("+OK")), "PSYNC ? -1");
     assert_eq!(stage.line(""), [], "a keepalive");
     let id = ReplId::random(&mut Rng::from_seed(1));
-    let expected = Action::Receive { id: Some(id), offset: 77, is_legacy: false };
+    let expected = Action::FullSync { id: Some(id), offset: 77, is_legacy: false };
     assert_eq!(stage.line(&format!("+FULLRESYNC {id} 77")), [expected]);
 }
 
@@ -78,7 +78,7 @@ fn new_replica_sends_replconf_and_requests_a_full_sync() {
 fn replica_authenticates_and_fails_when_refused() {
     let auth = Some((Some(b"me".to_vec()), b"secret".to_vec()));
     let ip = Some(b"10.0.0.1".to_vec());
-    let (mut stage, _) = start(Greeting { auth, ip, ..Greeting::default() });
+    let (mut stage, _) = start(HandshakeParams { auth, ip, ..HandshakeParams::default() });
     let greeting = sent(&stage.line("-NOAUTH Authentication required."));
     assert!(greeting.starts_with("AUTH me secret REPLCONF listening-port 0"), "{greeting}");
     assert!(greeting.contains("ip-address 10.0.0.1"));
@@ -92,45 +92,45 @@ fn partial_resync_adopts_the_replication_id_of_the_reply() {
     let (id, new) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
     let history = Some((id, 41));
     for (answer, expected) in [
-        ("+CONTINUE".to_owned(), Action::Resume { id: None }),
-        (format!("+CONTINUE {new}"), Action::Resume { id: Some(new) }),
+        ("+CONTINUE".to_owned(), Action::PartialResync { id: None }),
+        (format!("+CONTINUE {new}"), Action::PartialResync { id: Some(new) }),
         (
             "+FULLRESYNC nonsense 5".to_owned(),
-            Action::Receive { id: None, offset: 5, is_legacy: false },
+            Action::FullSync { id: None, offset: 5, is_legacy: false },
         ),
     ] {
-        let (mut stage, _) = start(Greeting { history, ..Greeting::default() });
+        let (mut stage, _) = start(HandshakeParams { cached_position: history, ..HandshakeParams::default() });
         assert_eq!(stage.until_psync(), format!("PSYNC {id} 42"));
         assert_eq!(stage.line(&answer), [expected]);
     }
-    let (mut stage, _) = start(Greeting { history, is_failover: true, ..Greeting::default() });
+    let (mut stage, _) = start(HandshakeParams { cached_position: history, is_failover: true, ..HandshakeParams::default() });
     assert_eq!(stage.until_psync(), format!("PSYNC {id} 42 FAILOVER"));
 }
 
 #[test]
 fn temporary_error_is_retried_and_unknown_psync_falls_back_to_sync() {
     for text in ["-NOMASTERLINK Can't SYNC", "-LOADING Redis is"] {
-        let (mut stage, _) = start(Greeting::default());
+        let (mut stage, _) = start(HandshakeParams::default());
         stage.until_psync();
         assert_eq!(stage.line(text), [Action::Fail(Failure::TryLater(text.into()))]);
     }
-    let (mut stage, _) = start(Greeting::default());
+    let (mut stage, _) = start(HandshakeParams::default());
     stage.until_psync();
     let expected = [
-        Action::ForgetHistory,
+        Action::DiscardCachedId,
         Action::Send(b"SYNC\r\n".to_vec()),
-        Action::Receive { id: None, offset: 0, is_legacy: true },
+        Action::FullSync { id: None, offset: 0, is_legacy: true },
     ];
     assert_eq!(stage.line("-ERR unknown command 'PSYNC'"), expected);
 }
 
 #[test]
 fn timeout_is_shorter_before_psync_than_after() {
-    let (mut stage, _) = start(Greeting::default());
+    let (mut stage, _) = start(HandshakeParams::default());
     assert_eq!(stage.after(5_000), []);
     assert_eq!(stage.after(1), [Action::Fail(Failure::Timeout)]);
     assert_eq!(stage.after(100_000), [], "it fails once");
-    let (mut stage, _) = start(Greeting::default());
+    let (mut stage, _) = start(HandshakeParams::default());
     stage.until_psync();
     assert_eq!(stage.after(60_000), []);
     stage.line("");
@@ -140,7 +140,7 @@ fn timeout_is_shorter_before_psync_than_after() {
 
 #[test]
 fn an_error_to_ping_is_fatal() {
-    let (mut stage, _) = start(Greeting::default());
+    let (mut stage, _) = start(HandshakeParams::default());
     let expected = Action::Fail(Failure::Ping("-ERR what".into()));
     assert_eq!(stage.line("-ERR what"), [expected]);
 }
@@ -149,10 +149,10 @@ fn an_error_to_ping_is_fatal() {
 fn offset_beyond_i64_is_ignored() {
     let id = ReplId::random(&mut Rng::from_seed(1));
     for (offset, known) in [(i64::MAX as u64, true), (1 << 63, false), (u64::MAX, false)] {
-        let (mut stage, _) = start(Greeting::default());
+        let (mut stage, _) = start(HandshakeParams::default());
         stage.until_psync();
         let told = stage.line(&format!("+FULLRESYNC {id} {offset}"));
-        let [Action::Receive { id: found, offset, .. }] = told.as_slice() else {
+        let [Action::FullSync { id: found, offset, .. }] = told.as_slice() else {
             panic!("{told:?}");
         };
         assert_eq!((found.is_some(), *offset > 0), (known, known));
@@ -190,14 +190,14 @@ proptest! {
         is_failover: bool,
     ) {
         let history = has_history.then(|| (ReplId::random(&mut Rng::from_seed(1)), 7));
-        let (mut stage, _) = start(Greeting { history, is_failover, ..Greeting::default() });
+        let (mut stage, _) = start(HandshakeParams { cached_position, is_failover, ..HandshakeParams::default() });
         let mut has_ended = false;
         for line in lines {
             let mut out = Vec::new();
             stage.machine.step(stage.now, Input::Line(&line), &mut out);
             prop_assert!(!has_ended || out.is_empty(), "{:?}", out);
             has_ended |= out.iter().any(|action| {
-                !matches!(action, Action::Send(_) | Action::ForgetHistory)
+                !matches!(action, Action::Send(_) | Action::DiscardCachedId)
             });
         }
     }

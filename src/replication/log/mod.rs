@@ -25,7 +25,7 @@ use parking_lot::{Condvar, Mutex};
 
 pub use self::readers::{Gap, LogReader};
 use self::retained::Retained;
-use super::aside::{Piece, Reach};
+use super::aside::{LocalChunk, WritePosition};
 use super::journal::{Commands, Journal, SHARED_MIN, encode};
 
 /// Nominal size of a block. One append is never split, so a block may be larger.
@@ -43,7 +43,7 @@ pub enum Logging {
     /// Into the replication log.
     On,
     /// Into the replica-local writes, because the log holds the primary's stream.
-    Aside,
+    Local,
 }
 
 /// The replication log, shared by all threads that append to it or read it.
@@ -68,7 +68,7 @@ impl Log {
     /// keys that may change.
     #[inline]
     #[must_use]
-    pub fn wants_effects(&self) -> bool {
+    pub fn wants_propagation(&self) -> bool {
         self.logging.load(Ordering::Acquire) != Logging::Off as u8
     }
 
@@ -82,8 +82,8 @@ impl Log {
     /// Whether propagated commands are buffered as replica-local writes.
     #[inline]
     #[must_use]
-    pub fn is_aside(&self) -> bool {
-        self.logging.load(Ordering::Acquire) == Logging::Aside as u8
+    pub fn is_local(&self) -> bool {
+        self.logging.load(Ordering::Acquire) == Logging::Local as u8
     }
 
     /// Sets where propagated commands go. Call it under the exclusive keyspace lock, so that the
@@ -160,11 +160,11 @@ impl Log {
 
     /// Appends a batch's journal to the log, or to the replica-local writes. Returns the position
     /// after it.
-    pub fn append(&self, journal: &Journal) -> Reach {
-        if self.is_aside() {
+    pub fn append(&self, journal: &Journal) -> WritePosition {
+        if self.is_local() {
             return self.append_local(journal.commands());
         }
-        Reach::in_log(self.write(|inner| {
+        WritePosition::in_log(self.write(|inner| {
             for (db, commands) in journal.commands() {
                 inner.select(db);
                 match commands {
@@ -176,13 +176,13 @@ impl Log {
     }
 
     /// Like [`Log::append`], for one command on `db`.
-    pub fn append_command(&self, db: u8, args: &[&[u8]]) -> Reach {
-        if self.is_aside() {
+    pub fn append_command(&self, db: u8, args: &[&[u8]]) -> WritePosition {
+        if self.is_local() {
             let mut command = Vec::new();
             encode(&mut command, args.iter().copied());
             return self.append_local(std::iter::once((db, Commands::Copied(&command))));
         }
-        Reach::in_log(self.write(|inner| {
+        WritePosition::in_log(self.write(|inner| {
             inner.select(db);
             encode(&mut inner.tail, args.iter().copied());
         }))
@@ -232,7 +232,7 @@ impl Log {
 
     /// Buffers replica-local writes at the log's current end.
     #[cold]
-    fn append_local<'a>(&self, commands: impl Iterator<Item = (u8, Commands<'a>)>) -> Reach {
+    fn append_local<'a>(&self, commands: impl Iterator<Item = (u8, Commands<'a>)>) -> WritePosition {
         let aside = {
             let mut inner = self.inner.lock();
             let place = (inner.end(), inner.db);
@@ -241,7 +241,7 @@ impl Log {
             end
         };
         self.wake_sleepers();
-        Reach { offset: 0, aside }
+        WritePosition { offset: 0, local: aside }
     }
 
     /// Wakes all waiting tasks and threads.
@@ -278,10 +278,10 @@ impl Log {
 
     /// Blocks until there are writes beyond `reach`, for at most `timeout`. Returns whether there
     /// are.
-    pub fn wait_beyond(&self, reach: Reach, timeout: Duration) -> bool {
+    pub fn wait_beyond(&self, reach: WritePosition, timeout: Duration) -> bool {
         let is_more = || {
             self.end.load(Ordering::SeqCst) > reach.offset
-                || self.aside_end.load(Ordering::SeqCst) > reach.aside
+                || self.aside_end.load(Ordering::SeqCst) > reach.local
         };
         let mut sleeping = self.sleeping.lock();
         self.sleepers.fetch_add(1, Ordering::SeqCst);
@@ -298,25 +298,25 @@ impl Log {
     /// The current write position. It closes the last piece of local writes, so later writes are
     /// not part of the pieces [taken](Log::take_aside) up to this position.
     #[must_use]
-    pub fn reach(&self) -> Reach {
+    pub fn write_position(&self) -> WritePosition {
         let mut inner = self.inner.lock();
-        Reach { offset: inner.end(), aside: inner.aside.close() }
+        WritePosition { offset: inner.end(), local: inner.aside.close() }
     }
 
     /// The log offset of the oldest piece of replica-local writes.
     #[must_use]
-    pub fn first_aside(&self) -> Option<u64> {
+    pub fn first_local_offset(&self) -> Option<u64> {
         self.inner.lock().aside.first_at()
     }
 
     /// Removes and returns the oldest piece of replica-local writes.
     #[must_use]
-    pub fn take_aside(&self) -> Option<Piece> {
+    pub fn take_local(&self) -> Option<LocalChunk> {
         self.inner.lock().aside.take_first()
     }
 
     /// Drops the replica-local writes up to `end`, a value of [`Reach::aside`].
-    pub fn forget_aside(&self, end: u64) {
+    pub fn drop_local(&self, end: u64) {
         self.inner.lock().aside.forget(end);
     }
 }

@@ -83,7 +83,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::reader`].
-    pub fn patient_reader(&self, offset: u64) -> Result<LogReader, Gap> {
+    pub fn aof_reader(&self, offset: u64) -> Result<LogReader, Gap> {
         let mut inner = self.inner.lock();
         inner.check(offset)?;
         let place = ReaderPosition::new(offset);

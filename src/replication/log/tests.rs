@@ -56,7 +56,7 @@ fn log_is_trimmed_except_for_bytes_that_readers_need() {
     drop(lost);
     fill(10);
     assert!(log.read(retained.offset(), 1).is_ok(), "a clone retains the same bytes");
-    let patient = log.patient_reader(log.end()).expect("the end");
+    let patient = log.aof_reader(log.end()).expect("the end");
     fill(60);
     assert!(log.read(patient.offset(), 1).is_ok(), "the AOF reader has no bound");
     drop(patient);

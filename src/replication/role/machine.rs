@@ -7,45 +7,45 @@
 use super::{Failover, Role, Upstream};
 use crate::base::{Millis, ReplId};
 use crate::keyspace::Expiry;
-use crate::replication::Identity;
+use crate::replication::ReplicationIds;
 
 /// An event that changes the role. `end` is the log's end offset at that moment, and `name` is a
 /// new replication ID.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Become a replica of this primary.
-    Follow { host: String, port: u16, end: u64 },
+    ReplicateFrom { host: String, port: u16, end: u64 },
     /// Become a primary, under a new replication ID.
-    Lead { name: ReplId, end: u64 },
+    Promote { name: ReplId, end: u64 },
     /// This primary starts a new term of its shard, under a new replication ID.
     BeginTerm { name: ReplId, end: u64 },
     /// Start a coordinated failover: pause writes until a replica has caught up.
-    HandOver,
+    StartFailover,
     /// Ask this replica to become the primary, and replicate from it.
-    HandTo { host: String, port: u16, end: u64 },
+    FailOverTo { host: String, port: u16, end: u64 },
     /// The replica has become the primary.
-    HandedOver,
+    FailoverDone,
     /// The failover is aborted, and this node stays the primary.
-    KeepRole,
+    AbortFailover,
     /// The primary has accepted a partial resync, under a new replication ID if it named one.
     Resumed { id: Option<ReplId>, end: u64 },
     /// The dataset is about to be flushed, so no partial resync is possible any more.
     Dropped,
     /// A full sync has replaced the dataset. `is_shared` is false if the primary sent no
     /// replication ID, so that no other node has `id`.
-    Copied { id: ReplId, is_shared: bool, offset: u64 },
+    FullSyncDone { id: ReplId, is_shared: bool, offset: u64 },
     /// A snapshot was loaded at startup. A primary has lost the writes after the snapshot, so it
     /// takes a new replication ID. Replicas that are not ahead of the snapshot can still do a
     /// partial resync.
     Restored { id: ReplId, offset: u64, new_name: ReplId },
     /// Start the backlog at `end`. A primary takes a new replication ID, because its earlier writes
     /// are in no log.
-    KeepBacklog { name: ReplId, end: u64 },
+    CreateBacklog { name: ReplId, end: u64 },
     /// Drop the backlog, because the primary has had no replica for a long time. Its further writes
     /// are in no log.
     DropBacklog { name: ReplId },
     /// Change the replication ID and forget the old one, which rules out partial resyncs.
-    Rename { name: ReplId },
+    ChangeReplId { name: ReplId },
 }
 
 /// An effect of a role change. The driver performs them in order.
@@ -54,7 +54,7 @@ pub enum Action {
     /// Set or clear the `replicaof` setting.
     NamePrimary(Option<(String, u16)>),
     /// Recompute where propagated commands go; see [`Role::logging`].
-    Relog,
+    UpdateLogging,
     /// Set how expired keys are treated.
     Expire(Expiry),
     /// Discard the state that was kept for the primary's stream.
@@ -63,16 +63,16 @@ pub enum Action {
     Demote,
     /// Disconnect these replicas, so that they reconnect and learn the new replication ID.
     Disconnect(Vec<u64>),
-    HoldWrites,
-    ReleaseWrites,
+    PauseWrites,
+    ResumeWrites,
 }
 
 impl Role {
     /// Handles one input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Millis, input: Input, out: &mut Vec<Action>) {
         match input {
-            Input::Follow { host, port, end } => self.follow(now, host, port, end, out),
-            Input::Lead { name, end } => {
+            Input::ReplicateFrom { host, port, end } => self.follow(now, host, port, end, out),
+            Input::Promote { name, end } => {
                 if self.lead(now, out) {
                     self.identity.shift(name, end);
                     self.disconnect_all(out);
@@ -82,53 +82,53 @@ impl Role {
                 self.identity.shift_or_rename(name, end);
                 self.disconnect_all(out);
             }
-            Input::HandOver => {
+            Input::StartFailover => {
                 self.failover = Failover::WaitingForSync;
-                out.push(Action::HoldWrites);
+                out.push(Action::PauseWrites);
             }
-            Input::HandTo { host, port, end } => {
+            Input::FailOverTo { host, port, end } => {
                 self.failover = Failover::InProgress;
                 self.follow(now, host, port, end, out);
             }
-            Input::HandedOver => {
+            Input::FailoverDone => {
                 self.failover = Failover::None;
-                out.push(Action::ReleaseWrites);
+                out.push(Action::ResumeWrites);
             }
-            Input::KeepRole => {
+            Input::AbortFailover => {
                 if std::mem::take(&mut self.failover) == Failover::InProgress {
                     self.lead(now, out);
                 }
-                out.push(Action::ReleaseWrites);
+                out.push(Action::ResumeWrites);
             }
             Input::Resumed { id, end } => self.resume(id, end, out),
             Input::Dropped => {
-                (self.has_history, self.backlog_after) = (false, None);
+                (self.can_partial_resync, self.backlog_after) = (false, None);
                 self.disconnect_all(out);
             }
-            Input::Copied { id, is_shared, offset } => {
+            Input::FullSyncDone { id, is_shared, offset } => {
                 self.finish_full_sync(id, is_shared, offset, out)
             }
             Input::Restored { id, offset, new_name } => self.restore(id, offset, new_name, out),
-            Input::KeepBacklog { name, end } if self.backlog_after.is_none() => {
+            Input::CreateBacklog { name, end } if self.backlog_after.is_none() => {
                 if !self.is_replica() {
-                    self.identity = Identity::of_primary(name);
+                    self.identity = ReplicationIds::of_primary(name);
                 }
                 self.keep_backlog(end, out);
             }
-            Input::KeepBacklog { .. } => {}
+            Input::CreateBacklog { .. } => {}
             Input::DropBacklog { name } => self.drop_backlog(name, out),
-            Input::Rename { name } => self.identity = Identity::of_primary(name),
+            Input::ChangeReplId { name } => self.identity = ReplicationIds::of_primary(name),
         }
     }
 
     fn follow(&mut self, now: Millis, host: String, port: u16, end: u64, out: &mut Vec<Action>) {
         let was_primary = !self.is_replica();
         // The new primary may continue this primary's stream, which allows a partial resync.
-        self.has_history |= was_primary && self.backlog_after.is_some();
+        self.can_partial_resync |= was_primary && self.backlog_after.is_some();
         self.alone_since = None;
         out.push(Action::NamePrimary(Some((host.clone(), port))));
         self.upstream = Some(Upstream::new(host, port, now, end));
-        out.extend([Action::Relog, Action::Expire(Expiry::Hide)]);
+        out.extend([Action::UpdateLogging, Action::Expire(Expiry::Hide)]);
         if was_primary {
             out.push(Action::Demote);
         }
@@ -140,7 +140,7 @@ impl Role {
             return false;
         }
         self.alone_since = self.replicas.is_empty().then_some(now);
-        out.extend([Action::NamePrimary(None), Action::LeaveStream, Action::Relog]);
+        out.extend([Action::NamePrimary(None), Action::LeaveStream, Action::UpdateLogging]);
         out.push(Action::Expire(Expiry::Delete));
         true
     }
@@ -165,9 +165,9 @@ impl Role {
         offset: u64,
         out: &mut Vec<Action>,
     ) {
-        self.parted.clear();
-        self.identity = Identity::of_primary(id);
-        self.has_history = is_shared;
+        self.disconnected.clear();
+        self.identity = ReplicationIds::of_primary(id);
+        self.can_partial_resync = is_shared;
         self.backlog_after = Some(offset);
         if let Some(upstream) = &mut self.upstream {
             upstream.received = offset;
@@ -176,30 +176,30 @@ impl Role {
     }
 
     fn restore(&mut self, id: ReplId, offset: u64, new_name: ReplId, out: &mut Vec<Action>) {
-        self.parted.clear();
-        self.identity = Identity::of_primary(id);
+        self.disconnected.clear();
+        self.identity = ReplicationIds::of_primary(id);
         if self.is_replica() {
-            self.has_history = true;
+            self.can_partial_resync = true;
         } else {
             self.identity.shift(new_name, offset);
             self.backlog_after = Some(offset);
         }
-        out.push(Action::Relog);
+        out.push(Action::UpdateLogging);
     }
 
     fn keep_backlog(&mut self, end: u64, out: &mut Vec<Action>) {
         self.backlog_after = Some(end);
-        out.push(Action::Relog);
+        out.push(Action::UpdateLogging);
     }
 
     fn drop_backlog(&mut self, name: ReplId, out: &mut Vec<Action>) {
         if self.is_replica() || !self.replicas.is_empty() {
             return;
         }
-        self.parted.clear();
+        self.disconnected.clear();
         (self.backlog_after, self.alone_since) = (None, None);
-        self.identity = Identity::of_primary(name);
-        out.push(Action::Relog);
+        self.identity = ReplicationIds::of_primary(name);
+        out.push(Action::UpdateLogging);
     }
 
     fn disconnect_all(&self, out: &mut Vec<Action>) {

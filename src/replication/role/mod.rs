@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 pub use self::machine::{Action, Input};
 pub use self::upstream::{LinkStatus, Transfer, Upstream};
-use super::{Identity, LogReader, Logging, Phase, Replica};
+use super::{ReplicationIds, LogReader, Logging, Phase, Replica};
 use crate::base::{Millis, ReplId};
 
 /// The state of a coordinated failover (FAILOVER) on the old primary.
@@ -39,7 +39,7 @@ impl Failover {
 /// A replica that was disconnected because it lagged too far. It may reconnect with a partial
 /// resync.
 #[derive(Debug)]
-pub struct Parted {
+pub struct DisconnectedReplica {
     pub ip: String,
     pub port: u16,
     /// Retains the part of the log that the replica lacks.
@@ -50,16 +50,16 @@ pub struct Parted {
 /// A node's replication state, as a primary or as a replica.
 #[derive(Debug)]
 pub struct Role {
-    pub identity: Identity,
+    pub identity: ReplicationIds,
     /// The offset at which the backlog started. `None` if there is no backlog.
     pub backlog_after: Option<u64>,
     /// `None` on a primary.
     pub upstream: Option<Upstream>,
     /// Whether this node can request a partial resync with its replication ID and offset.
-    pub has_history: bool,
+    pub can_partial_resync: bool,
     /// The connected replicas, by client ID.
     pub replicas: BTreeMap<u64, Replica>,
-    pub parted: Vec<Parted>,
+    pub disconnected: Vec<DisconnectedReplica>,
     pub failover: Failover,
     /// The latest command from the primary or the append-only file that could not be run, so that
     /// the dataset has diverged. The thread that applies the commands takes this value and handles
@@ -74,12 +74,12 @@ impl Role {
     #[must_use]
     pub fn new(name: ReplId) -> Role {
         Role {
-            identity: Identity::of_primary(name),
+            identity: ReplicationIds::of_primary(name),
             backlog_after: None,
             upstream: None,
-            has_history: false,
+            can_partial_resync: false,
             replicas: BTreeMap::new(),
-            parted: Vec::new(),
+            disconnected: Vec::new(),
             failover: Failover::None,
             unrunnable: None,
             alone_since: None,
@@ -113,7 +113,7 @@ impl Role {
     pub fn logging(&self, has_file: bool, is_awaited: bool) -> Logging {
         match self.is_replica() {
             false if self.backlog_after.is_some() || has_file || is_awaited => Logging::On,
-            true if has_file => Logging::Aside,
+            true if has_file => Logging::Local,
             _ => Logging::Off,
         }
     }
@@ -127,14 +127,14 @@ impl Role {
 
     /// Adds a replica. It has its own log reader now, so the one kept from an earlier disconnection
     /// is dropped.
-    pub fn enter(&mut self, id: u64, replica: Replica) {
-        self.parted.retain(|one| (&one.ip, one.port) != (&replica.ip, replica.port));
+    pub fn add_replica(&mut self, id: u64, replica: Replica) {
+        self.disconnected.retain(|one| (&one.ip, one.port) != (&replica.ip, replica.port));
         self.replicas.insert(id, replica);
         self.alone_since = None;
     }
 
     /// Removes a replica.
-    pub fn leave(&mut self, id: u64, now: Millis) {
+    pub fn remove_replica(&mut self, id: u64, now: Millis) {
         self.replicas.remove(&id);
         if self.replicas.is_empty() && !self.is_replica() {
             self.alone_since = Some(now);

@@ -16,7 +16,7 @@ fn step(role: &mut Role, input: Input) -> Vec<Action> {
 }
 
 fn follow(end: u64) -> Input {
-    Input::Follow { host: "primary".to_owned(), port: 1, end }
+    Input::ReplicateFrom { host: "primary".to_owned(), port: 1, end }
 }
 
 fn named() -> Action {
@@ -26,8 +26,8 @@ fn named() -> Action {
 /// A primary with replication ID 1 and one replica, whose client ID is 7.
 fn primary() -> Role {
     let mut role = Role::new(name(1));
-    step(&mut role, Input::KeepBacklog { name: name(1), end: 0 });
-    role.enter(7, Replica::of_test(7));
+    step(&mut role, Input::CreateBacklog { name: name(1), end: 0 });
+    role.add_replica(7, Replica::of_test(7));
     role
 }
 
@@ -35,33 +35,33 @@ fn primary() -> Role {
 fn demoted_primary_can_request_a_partial_resync() {
     let mut role = primary();
     let actions = step(&mut role, follow(100));
-    assert_eq!(actions, [named(), Action::Relog, Action::Expire(Expiry::Hide), Action::Demote]);
-    assert!(role.is_replica() && !role.is_linked() && role.has_history);
+    assert_eq!(actions, [named(), Action::UpdateLogging, Action::Expire(Expiry::Hide), Action::Demote]);
+    assert!(role.is_replica() && !role.is_linked() && role.can_partial_resync);
     assert_eq!(role.upstream.as_ref().map(|upstream| upstream.received), Some(100));
     let actions = step(&mut role, follow(100));
     assert_eq!(actions.last(), Some(&Action::Expire(Expiry::Hide)), "no second demotion");
 
     let mut fresh = Role::new(name(1));
     step(&mut fresh, follow(0));
-    assert!(!fresh.has_history, "no other node knows its replication ID");
+    assert!(!fresh.can_partial_resync, "no other node knows its replication ID");
 }
 
 #[test]
 fn promoted_replica_takes_a_new_replication_id() {
     let mut role = primary();
     step(&mut role, follow(100));
-    let actions = step(&mut role, Input::Lead { name: name(2), end: 150 });
+    let actions = step(&mut role, Input::Promote { name: name(2), end: 150 });
     let back = [
         Action::NamePrimary(None),
         Action::LeaveStream,
-        Action::Relog,
+        Action::UpdateLogging,
         Action::Expire(Expiry::Delete),
         Action::Disconnect(vec![7]),
     ];
     assert_eq!(actions, back);
     assert_eq!(role.identity.id, name(2));
     assert!(role.identity.shares(name(1), 151) && !role.identity.shares(name(1), 152));
-    assert_eq!(step(&mut role, Input::Lead { name: name(3), end: 150 }), [], "already a primary");
+    assert_eq!(step(&mut role, Input::Promote { name: name(3), end: 150 }), [], "already a primary");
     assert_eq!(role.identity.id, name(2));
 }
 
@@ -69,7 +69,7 @@ fn promoted_replica_takes_a_new_replication_id() {
 fn replicas_can_resume_from_a_primary_that_wins_its_shard_votes_later() {
     let mut role = primary();
     step(&mut role, follow(100));
-    step(&mut role, Input::Lead { name: name(2), end: 150 });
+    step(&mut role, Input::Promote { name: name(2), end: 150 });
     step(&mut role, Input::BeginTerm { name: name(3), end: 150 });
     assert_eq!(role.identity.id, name(3));
     assert!(role.identity.shares(name(1), 151) && !role.identity.shares(name(1), 152));
@@ -80,16 +80,16 @@ fn replicas_can_resume_from_a_primary_that_wins_its_shard_votes_later() {
 #[test]
 fn aborted_failover_keeps_the_role_and_replication_id() {
     let mut role = primary();
-    assert_eq!(step(&mut role, Input::HandOver), [Action::HoldWrites]);
-    assert_eq!(step(&mut role, Input::KeepRole), [Action::ReleaseWrites], "none caught up");
+    assert_eq!(step(&mut role, Input::StartFailover), [Action::PauseWrites]);
+    assert_eq!(step(&mut role, Input::AbortFailover), [Action::ResumeWrites], "none caught up");
     assert_eq!(role.failover, Failover::None);
 
-    step(&mut role, Input::HandOver);
-    step(&mut role, Input::HandTo { host: "primary".to_owned(), port: 1, end: 9 });
+    step(&mut role, Input::StartFailover);
+    step(&mut role, Input::FailOverTo { host: "primary".to_owned(), port: 1, end: 9 });
     assert_eq!((role.failover, role.is_replica()), (Failover::InProgress, true));
-    let actions = step(&mut role, Input::KeepRole);
+    let actions = step(&mut role, Input::AbortFailover);
     assert_eq!(actions.first(), Some(&Action::NamePrimary(None)));
-    assert_eq!(actions.last(), Some(&Action::ReleaseWrites), "not before this is a primary again");
+    assert_eq!(actions.last(), Some(&Action::ResumeWrites), "not before this is a primary again");
     assert!(!role.is_replica());
     assert_eq!(role.identity.id, name(1), "its replicas need no new ID");
 }
@@ -97,8 +97,8 @@ fn aborted_failover_keeps_the_role_and_replication_id() {
 #[test]
 fn completed_failover_releases_paused_writes() {
     let mut role = primary();
-    step(&mut role, Input::HandTo { host: "primary".to_owned(), port: 1, end: 9 });
-    assert_eq!(step(&mut role, Input::HandedOver), [Action::ReleaseWrites]);
+    step(&mut role, Input::FailOverTo { host: "primary".to_owned(), port: 1, end: 9 });
+    assert_eq!(step(&mut role, Input::FailoverDone), [Action::ResumeWrites]);
     assert!(role.is_replica() && role.failover == Failover::None);
 }
 
@@ -116,7 +116,7 @@ fn partial_resync_may_change_the_replication_id() {
     let mut restored = Role::new(name(1));
     step(&mut restored, follow(0));
     step(&mut restored, Input::Restored { id: name(2), offset: 50, new_name: name(3) });
-    assert!(restored.has_history && restored.identity.id == name(2));
+    assert!(restored.can_partial_resync && restored.identity.id == name(2));
     assert_eq!(restored.backlog_after, None, "what came before the stream is not here");
     step(&mut restored, Input::Resumed { id: None, end: 50 });
     assert_eq!(restored.backlog_after, Some(50));
@@ -127,19 +127,19 @@ fn full_sync_adopts_the_replication_id_of_the_primary() {
     let mut role = primary();
     step(&mut role, follow(100));
     assert_eq!(step(&mut role, Input::Dropped), [Action::Disconnect(vec![7])]);
-    assert!(!role.has_history && role.backlog_after.is_none());
-    step(&mut role, Input::Copied { id: name(2), is_shared: true, offset: 900 });
-    assert!(role.has_history);
+    assert!(!role.can_partial_resync && role.backlog_after.is_none());
+    step(&mut role, Input::FullSyncDone { id: name(2), is_shared: true, offset: 900 });
+    assert!(role.can_partial_resync);
     assert_eq!((role.identity.id, role.backlog_after), (name(2), Some(900)));
-    step(&mut role, Input::Copied { id: name(3), is_shared: false, offset: 900 });
-    assert!(!role.has_history, "the primary sent no replication ID");
+    step(&mut role, Input::FullSyncDone { id: name(3), is_shared: false, offset: 900 });
+    assert!(!role.can_partial_resync, "the primary sent no replication ID");
 }
 
 #[test]
 fn restarted_primary_takes_a_new_replication_id() {
     let mut role = Role::new(name(1));
     let restored = Input::Restored { id: name(2), offset: 50, new_name: name(3) };
-    assert_eq!(step(&mut role, restored), [Action::Relog]);
+    assert_eq!(step(&mut role, restored), [Action::UpdateLogging]);
     assert_eq!((role.identity.id, role.backlog_after), (name(3), Some(50)));
     assert!(role.identity.shares(name(2), 51) && !role.identity.shares(name(2), 52));
 }
@@ -147,17 +147,17 @@ fn restarted_primary_takes_a_new_replication_id() {
 #[test]
 fn replication_id_changes_when_the_backlog_is_created_or_dropped() {
     let mut role = Role::new(name(1));
-    let keep = |seed| Input::KeepBacklog { name: name(seed), end: 30 };
-    assert_eq!(step(&mut role, keep(2)), [Action::Relog]);
+    let keep = |seed| Input::CreateBacklog { name: name(seed), end: 30 };
+    assert_eq!(step(&mut role, keep(2)), [Action::UpdateLogging]);
     assert_eq!((role.identity.id, role.backlog_after), (name(2), Some(30)));
     assert_eq!(step(&mut role, keep(3)), [], "the backlog exists already");
     assert_eq!(role.identity.id, name(2));
 
-    role.enter(7, Replica::of_test(7));
+    role.add_replica(7, Replica::of_test(7));
     assert_eq!(step(&mut role, Input::DropBacklog { name: name(4) }), [], "a replica needs it");
-    role.leave(7, NOW);
+    role.remove_replica(7, NOW);
     assert_eq!(role.alone_since, Some(NOW));
-    assert_eq!(step(&mut role, Input::DropBacklog { name: name(4) }), [Action::Relog]);
+    assert_eq!(step(&mut role, Input::DropBacklog { name: name(4) }), [Action::UpdateLogging]);
     assert_eq!((role.identity.id, role.backlog_after), (name(4), None));
 }
 
@@ -167,11 +167,11 @@ fn commands_are_logged_only_when_they_have_a_consumer() {
     assert_eq!(role.logging(false, false), Logging::Off);
     assert_eq!(role.logging(true, false), Logging::On);
     assert_eq!(role.logging(false, true), Logging::On, "an offset is what writes wait for");
-    step(&mut role, Input::KeepBacklog { name: name(1), end: 0 });
+    step(&mut role, Input::CreateBacklog { name: name(1), end: 0 });
     assert_eq!(role.logging(false, false), Logging::On);
     step(&mut role, follow(0));
     assert_eq!(role.logging(false, true), Logging::Off, "the log is the primary's");
-    assert_eq!(role.logging(true, true), Logging::Aside);
+    assert_eq!(role.logging(true, true), Logging::Local);
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub struct Transfer {
     /// The snapshot's size. `None` if it ends with an EOF mark.
     pub total: Option<u64>,
     pub received: u64,
-    pub heard: Millis,
+    pub last_received: Millis,
 }
 
 /// The primary that this node replicates.
@@ -45,7 +45,7 @@ pub struct Upstream {
     pub port: u16,
     pub link: LinkStatus,
     /// When the replica last received something from the primary.
-    pub heard: Millis,
+    pub last_received: Millis,
     /// When the link went down. `None` if it is up or has never been up.
     pub down_since: Option<Millis>,
     pub transfer: Option<Transfer>,
@@ -61,7 +61,7 @@ impl Upstream {
             host,
             port,
             link: LinkStatus::Connect,
-            heard: now,
+            last_received: now,
             down_since: None,
             transfer: None,
             received,
@@ -80,13 +80,13 @@ impl Upstream {
         if link != LinkStatus::Sync {
             self.transfer = None;
         }
-        (self.link, self.heard) = (link, now);
+        (self.link, self.last_received) = (link, now);
     }
 
     /// The time since this replica's data was last known to match the primary's.
     #[must_use]
     pub fn data_age(&self, now: Millis) -> Millis {
         let is_up = self.link == LinkStatus::Connected;
-        now.since(if is_up { self.heard } else { self.down_since.unwrap_or_default() })
+        now.since(if is_up { self.last_received } else { self.down_since.unwrap_or_default() })
     }
 }

@@ -24,7 +24,7 @@ pub(in crate::server) struct Incomplete;
 pub(in crate::server) fn needs_flush(server: &Server) -> bool {
     let aof = &server.aof;
     let is_written = aof.phase() == Phase::On
-        && aof.behind(server.log.reach()) == 0
+        && aof.behind(server.log.write_position()) == 0
         && !server.conditions.load().contains(Condition::AOF_FAILS);
     server.settings.load().appendonly && !is_written
 }
@@ -36,7 +36,7 @@ impl Writer {
         if aof.flush() != Flush::Requested || !self.is_complete() {
             return;
         }
-        let end = self.server.log.reach();
+        let end = self.server.log.write_position();
         let outcome = self.write_and_sync(end);
         // A full sync may have replaced the dataset meanwhile: then the next base counts.
         if !self.is_complete() {

@@ -48,7 +48,7 @@ impl Writer {
         // The exclusive lock waits for the batches admitted earlier. After that, no client writes.
         server.conditions.set(Condition::LOADING, true);
         let alone = server.keyspace.keyspace_lock().exclusive();
-        let end = server.log.reach();
+        let end = server.log.write_position();
         server.log.set_logging(Logging::Off);
         empty(&server);
         drop(alone);

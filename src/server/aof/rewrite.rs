@@ -307,7 +307,7 @@ impl Writer {
         }
         // The exclusive lock waits for the last batches that reply without waiting for an fsync.
         let alone = server.keyspace.keyspace_lock().exclusive();
-        let end = server.log.reach();
+        let end = server.log.write_position();
         drop(alone);
         let Some(open) = &mut self.open else { return };
         match open.incremental.write(&server.log, end, WriteForm::default()) {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 
 use super::writer::Event;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::server::data_file;
 
 struct Job {
     file: Arc<File>,
-    reach: Reach,
+    reach: WritePosition,
     done: Box<dyn FnOnce() + Send>,
 }
 
@@ -38,7 +38,7 @@ impl Syncer {
     }
 
     /// Syncs `file`, which has everything up to `reach`, then calls `done`.
-    pub(super) fn sync(&self, file: Arc<File>, reach: Reach, done: impl FnOnce() + Send + 'static) {
+    pub(super) fn sync(&self, file: Arc<File>, reach: WritePosition, done: impl FnOnce() + Send + 'static) {
         let sent = self.0.send(Job { file, reach, done: Box::new(done) });
         assert!(sent.is_ok(), "the thread lives as long as its owner");
     }

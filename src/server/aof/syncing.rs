@@ -13,7 +13,7 @@ use super::writer::{Open, Writer};
 use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::unix_time;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::state::aof::Phase;
 
 /// Group commit stops waiting when no further client has written within this time.
@@ -67,7 +67,7 @@ impl Writer {
 
     /// Fsyncs the written data, inline or in the background, if `appendfsync` or a waiting client
     /// requires it.
-    pub(super) fn sync_if_due(&mut self, settings: &Settings, written: Reach, now: Duration) {
+    pub(super) fn sync_if_due(&mut self, settings: &Settings, written: WritePosition, now: Duration) {
         let aof = &self.server.aof;
         if written == self.synced || aof.phase() != Phase::On {
             return;
@@ -101,16 +101,16 @@ impl Writer {
 
     /// Handles a completed background fsync. Ignores it if the file has been replaced since, or has
     /// already been fsynced further.
-    pub(super) fn is_synced(&mut self, file: &Arc<File>, reach: Reach) {
+    pub(super) fn is_synced(&mut self, file: &Arc<File>, reach: WritePosition) {
         let is_ours = |open: &Open| Arc::ptr_eq(open.incremental.output.file(), file);
-        let is_further = reach.offset >= self.synced.offset && reach.aside >= self.synced.aside;
+        let is_further = reach.offset >= self.synced.offset && reach.local >= self.synced.local;
         if self.open.as_ref().is_some_and(is_ours) && is_further {
             self.is_safe(reach);
         }
     }
 
     /// Starts a background fsync.
-    fn begin_sync(&self, written: Reach) {
+    fn begin_sync(&self, written: WritePosition) {
         if let Some(open) = &self.open {
             let syncing = Arc::clone(&self.server);
             let file = Arc::clone(open.incremental.output.file());
@@ -131,7 +131,7 @@ impl Writer {
     }
 
     /// Records that the AOF is durable up to `reach`, which releases the waiting clients.
-    pub(super) fn is_safe(&mut self, reach: Reach) {
+    pub(super) fn is_safe(&mut self, reach: WritePosition) {
         self.synced = reach;
         if self.server.aof.phase() != Phase::On {
             return;

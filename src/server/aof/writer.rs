@@ -27,7 +27,7 @@ use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::persist::aof::Manifest;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
 use crate::state::{Lane, Server};
@@ -44,7 +44,7 @@ const BEHIND_MAX: u64 = 1024 * 1024 * 1024;
 /// An event from a helper thread.
 pub(super) enum Event {
     /// The outcome of a background fsync of this file up to this position.
-    Synced(Arc<File>, Reach, io::Result<()>),
+    Synced(Arc<File>, WritePosition, io::Result<()>),
     /// The rewrite of this number has ended.
     Rewritten(u64, io::Result<Written>),
 }
@@ -73,7 +73,7 @@ pub(super) struct Writer {
     pub rewrites: u64,
     pub syncer: Syncer,
     /// The position up to which the AOF is fsynced.
-    pub synced: Reach,
+    pub synced: WritePosition,
     /// When the latest sync began.
     pub synced_at: Duration,
     /// The state of group commit under `appendfsync always`.
@@ -97,7 +97,7 @@ impl Writer {
             open: None,
             rewrite: None,
             rewrites: 0,
-            synced: Reach::default(),
+            synced: WritePosition::default(),
             synced_at: Duration::ZERO,
             crowd: Crowd::default(),
             retry_at: Duration::ZERO,
@@ -151,7 +151,7 @@ impl Writer {
             drop(settings);
             match &self.open {
                 Some(open) if is_idle => {
-                    let failing = self.is_failing().then(|| self.server.log.reach());
+                    let failing = self.is_failing().then(|| self.server.log.write_position());
                     let from = failing.unwrap_or_else(|| open.incremental.written());
                     if self.server.log.wait_beyond(from, TICK) && always {
                         // Let a worker on the same core continue first, so that this fsync covers
@@ -202,7 +202,7 @@ impl Writer {
         }
         if self.open.is_none() {
             // A later base will include these replica-local writes.
-            server.log.forget_aside(u64::MAX);
+            server.log.drop_local(u64::MAX);
         }
         if wanted && self.open.is_none() {
             self.begin();
@@ -248,7 +248,7 @@ impl Writer {
         let Some(open) = &mut self.open else { return false };
         let now = unix_time();
         let (server, settings) = (Arc::clone(&self.server), self.server.settings.load_full());
-        let (before, end) = (open.incremental.written(), server.log.reach());
+        let (before, end) = (open.incremental.written(), server.log.write_position());
         let form = form(&settings, now, server.aof.phase());
         if settings.appendfsync != Fsync::Always {
             open.incremental.output.forgive();
@@ -276,7 +276,7 @@ impl Writer {
         let Some(open) = &self.open else { return };
         let aof = &self.server.aof;
         aof.size.store(open.other_bytes + open.incremental.output.end(), Ordering::Relaxed);
-        let Reach { offset, aside } = open.incremental.written();
+        let WritePosition { offset, local: aside } = open.incremental.written();
         aof.written.store(offset, Ordering::Relaxed);
         aof.written_aside.store(aside, Ordering::Relaxed);
     }
@@ -306,7 +306,7 @@ impl Writer {
     }
 
     /// Leaves the failed state after a successful write. First repeats any failed background fsync.
-    fn works_again(&mut self, settings: &Settings, written: Reach) {
+    fn works_again(&mut self, settings: &Settings, written: WritePosition) {
         if settings.appendfsync != Fsync::Always
             && let Some(open) = &self.open
         {
@@ -322,7 +322,7 @@ impl Writer {
     }
 
     /// Writes and syncs the log up to `end`.
-    pub(super) fn write_and_sync(&mut self, end: Reach) -> io::Result<()> {
+    pub(super) fn write_and_sync(&mut self, end: WritePosition) -> io::Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         open.incremental.write(&self.server.log, end, WriteForm::default())?;
         open.incremental.output.finish()?;
@@ -335,7 +335,7 @@ impl Writer {
         let server = Arc::clone(&self.server);
         let alone = server.keyspace.keyspace_lock().exclusive();
         server.log_if_wanted();
-        let end = server.log.reach();
+        let end = server.log.write_position();
         drop(alone);
         let written = self.write_and_sync(end);
         if let Err(error) = &written {
@@ -374,6 +374,6 @@ fn system_text(error: &io::Error) -> String {
 /// Refuses writes while the AOF lags too far behind. The control plane calls this periodically, so
 /// it works even while the AOF thread is blocked.
 pub(in crate::server) fn watch(server: &Server) {
-    let is_behind = server.aof.behind(server.log.reach()) > BEHIND_MAX;
+    let is_behind = server.aof.behind(server.log.write_position()) > BEHIND_MAX;
     server.conditions.set(Condition::AOF_BEHIND, is_behind);
 }

@@ -9,7 +9,7 @@ use crate::cluster::Input;
 use crate::cluster::shard_bridge::MemberOutput;
 use crate::config::table::Fsync;
 use crate::engine::unix_millis;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::shard::{self, Action, Member};
 use crate::state::Server;
 
@@ -28,7 +28,7 @@ pub(in crate::server) fn await_log(server: &Server) {
         member.retire(history, end);
         end
     });
-    let reach = Reach::in_log(end.unwrap_or_default());
+    let reach = WritePosition::in_log(end.unwrap_or_default());
     let is_synced = server.settings.load().appendfsync != Fsync::No;
     let until = Instant::now() + SYNCED_AFTER;
     while is_synced && !server.durability.is_on_disk(reach) && Instant::now() < until {

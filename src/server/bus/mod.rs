@@ -316,7 +316,7 @@ impl Bus {
         // While a replica loads a full sync, and after a load has failed, the log still ends at the
         // offset of data that it does not serve.
         let is_loading = server.conditions.load().contains(Condition::LOADING);
-        let has_data = !is_loading && (role.has_history || role.backlog_after.is_some());
+        let has_data = !is_loading && (role.can_partial_resync || role.backlog_after.is_some());
         let offset_counts = role.upstream.is_none() || has_data;
         drop(role);
         let offset = if offset_counts { server.log.end() } else { 0 };

@@ -187,7 +187,7 @@ impl Copies {
         let waits = || !events.iter().all(Sender::is_closed);
         walk::begin_in_turn(&self.server, &wanted, Urgency::Waits, waits, |pass| {
             let name = ReplId::random(rng);
-            change_within(server, pass, Input::KeepBacklog { name, end: server.log.end() });
+            change_within(server, pass, Input::CreateBacklog { name, end: server.log.end() });
             let (offset, db) = (server.log.end(), server.log.db().unwrap_or(0));
             let role = server.replication.lock();
             let (id, is_primary) = (role.identity.id, role.upstream.is_none());

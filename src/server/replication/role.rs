@@ -40,7 +40,7 @@ fn perform(server: &Server, action: Action) {
                 from: None,
             });
         }
-        Action::Relog => server.log_if_wanted(),
+        Action::UpdateLogging => server.log_if_wanted(),
         Action::Expire(expiry) => server.keyspace.set_expiry(expiry),
         Action::LeaveStream => {
             server.own_expiries.clear();
@@ -53,8 +53,8 @@ fn perform(server: &Server, action: Action) {
             let clients = replicas.iter().filter_map(|&id| server.clients.get(id));
             clients.for_each(|client| client.post(Mail::Kill));
         }
-        Action::HoldWrites => server.conditions.set(Condition::HANDOVER, true),
-        Action::ReleaseWrites => release_writes(server),
+        Action::PauseWrites => server.conditions.set(Condition::HANDOVER, true),
+        Action::ResumeWrites => release_writes(server),
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) fn lead(server: &Server, name: ReplId) {
     let end = server.log.end();
     if was_replica {
         tracing::info!(offset = end, "MASTER MODE enabled: promoted to primary");
-        change_within(server, &pass, Input::Lead { name, end });
+        change_within(server, &pass, Input::Promote { name, end });
     }
     server.with_member(|member, _| {
         if let Some(record) = member.lead() {
@@ -91,7 +91,7 @@ pub(super) fn release_writes(server: &Server) {
 /// Makes this node a replica of the given primary.
 pub(in crate::server) fn follow(server: &Server, host: String, port: u16) {
     let pass = wait_for_all(server);
-    change_within(server, &pass, Input::Follow { host, port, end: server.log.end() });
+    change_within(server, &pass, Input::ReplicateFrom { host, port, end: server.log.end() });
 }
 
 /// Restores a snapshot's replication position before clients are served, so that a replica can
@@ -112,5 +112,5 @@ pub(in crate::server) fn restore(server: &Server, point: HistoryPoint, new_name:
 /// Releases the log retained for replicas that have not reconnected within `repl-timeout`.
 pub(super) fn forget_parted(server: &Server, now: Millis) {
     let patience = Millis::from_secs(u64::from(server.settings.load().repl_timeout));
-    server.replication.lock().parted.retain(|one| now.since(one.since) <= patience);
+    server.replication.lock().disconnected.retain(|one| now.since(one.since) <= patience);
 }

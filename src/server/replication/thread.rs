@@ -16,7 +16,7 @@ use super::role::{change, forget_parted, lead, release_writes};
 use super::{Order, Replicator};
 use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
-use crate::replication::handover::{Handover, Next};
+use crate::replication::handover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
 use crate::resp::Value;
 use crate::state::Server;
@@ -77,7 +77,7 @@ struct Owner {
     server: Arc<Server>,
     link: PrimaryLink,
     copies: Arc<Copies>,
-    handover: Option<Handover>,
+    handover: Option<CoordinatedFailover>,
     looked: Millis,
     pinged: Millis,
 }
@@ -134,7 +134,7 @@ impl Owner {
         let waiting = match order {
             Order::Follow { host, port, waiting } => {
                 tracing::info!(host, port, "REPLICAOF enabled: replicating from a primary");
-                change(&self.server, |end| Input::Follow { host, port, end });
+                change(&self.server, |end| Input::ReplicateFrom { host, port, end });
                 waiting
             }
             Order::Lead { done, waiting } => {
@@ -150,7 +150,7 @@ impl Owner {
             }
             Order::RenameHistory { waiting } => {
                 let name = ReplId::random(self.link.rng());
-                change(&self.server, |_| Input::Rename { name });
+                change(&self.server, |_| Input::ChangeReplId { name });
                 waiting
             }
             Order::PauseWrites { .. }
@@ -168,14 +168,14 @@ impl Owner {
         match command {
             HandOver::Start { target, timeout, force } => {
                 let deadline = timeout.map(|timeout| unix_millis() + timeout);
-                self.handover = Some(Handover { target, deadline, force });
+                self.handover = Some(CoordinatedFailover { target, deadline, force });
                 tracing::info!("FAILOVER requested: writes are paused");
-                change(&self.server, |_| Input::HandOver);
+                change(&self.server, |_| Input::StartFailover);
             }
             HandOver::Abort => {
                 tracing::info!("FAILOVER aborted by the user");
                 self.handover = None;
-                change(&self.server, |_| Input::KeepRole);
+                change(&self.server, |_| Input::AbortFailover);
             }
         }
     }
@@ -185,15 +185,15 @@ impl Owner {
         self.copies.start_if_due(now);
         match self.look_for_successor(now) {
             Next::Wait => {}
-            Next::GiveUp => {
+            Next::Abort => {
                 tracing::warn!("FAILOVER aborted: no replica caught up before the timeout");
                 self.handover = None;
-                change(&self.server, |_| Input::KeepRole);
+                change(&self.server, |_| Input::AbortFailover);
             }
-            Next::HandTo(host, port) => {
+            Next::Promote(host, port) => {
                 tracing::info!(host, port, "FAILOVER: asking the target to become primary");
                 self.handover = None;
-                change(&self.server, |end| Input::HandTo { host, port, end });
+                change(&self.server, |end| Input::FailOverTo { host, port, end });
                 return;
             }
         }

@@ -8,7 +8,7 @@ use std::task::Waker;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::resp::Value;
 use crate::spec::CmdError;
 
@@ -24,7 +24,7 @@ pub enum Mail {
     Push(Arc<Value>),
     /// A blocking command was served. `reply` is encoded in the connection's protocol, and
     /// `logged_to` is the replication log position after the command's changes.
-    Served { ticket: u64, reply: Bytes, logged_to: Option<Reach> },
+    Served { ticket: u64, reply: Bytes, logged_to: Option<WritePosition> },
     /// The writes that the connection waits for are durable.
     Durable { ticket: u64 },
     /// The connection's ACL user has been changed or deleted.

@@ -18,7 +18,7 @@ use super::transaction::Transaction;
 use super::watches::Watching;
 use crate::acl::User;
 use crate::config::Caller;
-use crate::replication::{Announced, Ask, Reach};
+use crate::replication::{Announced, SyncRequest, WritePosition};
 use crate::resp::Proto;
 
 /// The state of a connection that only its own thread accesses.
@@ -35,7 +35,7 @@ pub struct Client {
     pub user_version: u64,
     pub flags: ClientFlags,
     /// The replication log position after this connection's latest write.
-    pub logged_to: Reach,
+    pub logged_to: WritePosition,
     /// What MULTI has queued.
     pub transaction: Transaction,
     /// What WATCH watches.
@@ -44,7 +44,7 @@ pub struct Client {
     /// The options that a replica announced with REPLCONF.
     pub announced: Box<Announced>,
     /// A pending SYNC or PSYNC request, which turns the connection into a replica link.
-    pub sync: Option<Ask>,
+    pub sync: Option<SyncRequest>,
     /// The offset to acknowledge in response to the primary's REPLCONF GETACK.
     pub acknowledge: Option<u64>,
     /// The key prefixes that CLIENT TRACKING follows in broadcasting mode.
@@ -63,7 +63,7 @@ impl Client {
             user: None,
             user_version: 0,
             flags,
-            logged_to: Reach::default(),
+            logged_to: WritePosition::default(),
             transaction: Transaction::default(),
             watching: Watching::default(),
             subscriptions: Subscriptions::default(),

@@ -18,13 +18,13 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use super::{ClientShared, Mail};
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 
 /// A durability requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Need {
     /// The position up to which the requirement applies.
-    pub reach: Reach,
+    pub reach: WritePosition,
     /// On the disk of this node.
     pub on_disk: bool,
     /// Applied by this many replicas.
@@ -100,9 +100,9 @@ impl Durability {
 
     /// Records that everything up to `reach` is on disk. The position only decreases when a new AOF
     /// is started.
-    pub fn synced(&self, reach: Reach) {
+    pub fn synced(&self, reach: WritePosition) {
         self.on_disk.store(reach.offset, Ordering::SeqCst);
-        self.aside_on_disk.store(reach.aside, Ordering::SeqCst);
+        self.aside_on_disk.store(reach.local, Ordering::SeqCst);
         self.settle();
     }
 
@@ -160,12 +160,12 @@ impl Durability {
 
     /// Whether everything is on disk up to `reach`.
     #[must_use]
-    pub fn is_on_disk(&self, reach: Reach) -> bool {
+    pub fn is_on_disk(&self, reach: WritePosition) -> bool {
         let on_disk = self.on_disk.load(Ordering::SeqCst);
         let in_log = on_disk != NOTHING && on_disk >= reach.offset;
         // A requirement for replica-local writes only does not depend on the log's offset.
-        let is_aside = reach.offset == 0 && reach.aside > 0;
-        (in_log || is_aside) && self.aside_on_disk.load(Ordering::SeqCst) >= reach.aside
+        let is_aside = reach.offset == 0 && reach.local > 0;
+        (in_log || is_aside) && self.aside_on_disk.load(Ordering::SeqCst) >= reach.local
     }
 
     /// Replicas that have applied the log up to `offset`, and those that have it on disk.

@@ -7,9 +7,9 @@ use crate::state::client::Origin;
 #[test]
 fn a_need_is_met_by_disks_and_replicas_together() {
     let gate = Durability::new(0);
-    let reach = Reach::in_log(10);
+    let reach = WritePosition::in_log(10);
     let need = Need { reach, on_disk: true, replicas: 2, replica_disks: 1, ..Need::default() };
-    gate.synced(Reach::in_log(10));
+    gate.synced(WritePosition::in_log(10));
     gate.acknowledged(1, 10, 0);
     gate.acknowledged(2, 9, 0);
     assert!(!gate.is_met(&need));
@@ -20,17 +20,17 @@ fn a_need_is_met_by_disks_and_replicas_together() {
     gate.forget_replica(1);
     assert!(!gate.is_met(&need));
     assert_eq!(gate.replicas_at(10), (1, 1));
-    assert!(gate.is_met(&Need { reach: Reach::in_log(10), ..Need::default() }));
+    assert!(gate.is_met(&Need { reach: WritePosition::in_log(10), ..Need::default() }));
 }
 
 #[test]
 fn replica_local_writes_become_durable_independently() {
     let gate = Durability::new(0);
     let need = |offset, aside| {
-        let reach = Reach { offset, aside };
+        let reach = WritePosition { offset, local: aside };
         Need { reach, on_disk: true, ..Need::default() }
     };
-    gate.synced(Reach { offset: 10, aside: 20 });
+    gate.synced(WritePosition { offset: 10, local: 20 });
     assert!(gate.is_met(&need(10, 20)) && gate.is_met(&need(0, 20)));
     assert!(!gate.is_met(&need(0, 21)) && !gate.is_met(&need(11, 0)));
     gate.begin_anew();
@@ -61,7 +61,7 @@ fn word(client: &ClientShared) -> Vec<u64> {
 }
 
 fn on_disk(offset: u64) -> Need {
-    Need { reach: Reach::in_log(offset), on_disk: true, ..Need::default() }
+    Need { reach: WritePosition::in_log(offset), on_disk: true, ..Need::default() }
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn worker_is_woken_once_and_notifies_its_own_connections() {
     gate.enter(on_disk(20), &second, 12);
     gate.enter(on_disk(30), &late, 13);
     gate.enter(on_disk(10), &stranger, 14);
-    gate.synced(Reach::in_log(20));
+    gate.synced(WritePosition::in_log(20));
     assert_eq!((woken.0.load(Ordering::SeqCst), gate.waiting()), (1, 1));
     assert_eq!(word(&stranger), [14], "it belongs to no worker");
     assert_eq!(word(&first), [0; 0], "only its worker notifies it");
@@ -90,7 +90,7 @@ fn worker_is_woken_once_and_notifies_its_own_connections() {
     gate.serve(0, &waker);
     assert_eq!((word(&first), word(&second)), (vec![11], vec![12]));
     assert_eq!((word(&late), gate.take_out(3)), (vec![], Some(13)));
-    gate.synced(Reach::in_log(30));
+    gate.synced(WritePosition::in_log(30));
     assert_eq!((woken.0.load(Ordering::SeqCst), gate.waiting()), (1, 0));
     gate.enter(on_disk(30), &late, 15);
     assert_eq!(word(&late), [15], "it is met already");

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use super::watches::Name;
 use super::{ClientShared, Mail};
 use crate::base::Millis;
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::resp::{OwnedRequest, Proto, Value};
 use crate::spec::CmdError;
 use crate::types::Kind;
@@ -120,7 +120,7 @@ pub struct Served {
 
 impl Served {
     /// Sends the reply. `logged_to` is the replication log position after the command's changes.
-    pub fn send(self, logged_to: Option<Reach>) {
+    pub fn send(self, logged_to: Option<WritePosition>) {
         let Served { waiter, reply, pushes } = self;
         waiter.client.post(Mail::Served { ticket: waiter.ticket, reply, logged_to });
         pushes.into_iter().for_each(|(client, push)| client.post(Mail::Push(push)));

@@ -108,7 +108,7 @@ pub(super) const FIGURES: &[Field] = &[
         written(it).map(Aof::is_scheduled).into()
     }),
     gauge("aof_buffer_length", "Bytes not yet written to the AOF.", |it| {
-        written(it).map(|aof| aof.behind(it.server.log.reach())).into()
+        written(it).map(|aof| aof.behind(it.server.log.write_position())).into()
     }),
     gauge("aof_pending_bio_fsync", "1 while an fsync of the AOF is running.", |it| {
         written(it).map(|aof| aof.is_syncing.load(Ordering::Relaxed)).into()

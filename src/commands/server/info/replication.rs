@@ -5,7 +5,7 @@ use super::reading::Reading;
 use crate::base::{Millis, NodeId};
 use crate::replication::role::{Failover, LinkStatus, Transfer, Upstream};
 use crate::replication::sync::Replica;
-use crate::replication::{Identity, Phase};
+use crate::replication::{ReplicationIds, Phase};
 use crate::shard::Report;
 
 pub(super) const FIGURES: &[Field] = &[
@@ -103,12 +103,12 @@ pub(super) const FIGURES: &[Field] = &[
         it.replication().identity.id.to_string().into()
     }),
     text("master_replid2", "The previous replication ID, or zeros.", |it| {
-        let second = it.replication().identity.second;
+        let second = it.replication().identity.previous;
         second.map_or("0".repeat(40), |second| second.id.to_string()).into()
     }),
     gauge("master_repl_offset", "This node's replication offset.", |it| it.replication().end.into()),
     gauge("second_repl_offset", "The offset up to which `master_replid2` is valid, or -1.", |it| {
-        it.replication().identity.second.map_or(-1, |second| second.until as i64).into()
+        it.replication().identity.previous.map_or(-1, |second| second.until as i64).into()
     }),
     gauge("repl_backlog_active", "1 if there is a replication backlog.", |it| {
         it.replication().kept_after.is_some().into()
@@ -183,7 +183,7 @@ fn replicas(lines: &mut Lines, reading: &Reading<'_>) {
 
 /// A snapshot of this node's replication state: its primary, its replicas and its offsets.
 pub(super) struct ReplicationStatus {
-    identity: Identity,
+    identity: ReplicationIds,
     end: u64,
     /// The offset after which the backlog starts.
     kept_after: Option<u64>,
@@ -217,9 +217,9 @@ impl ReplicationStatus {
         let role = server.replication.lock();
         let end = server.log.end();
         let upstream = role.upstream.clone();
-        let heard = upstream.as_ref().map_or(Millis::ZERO, |primary| now.since(primary.heard));
+        let heard = upstream.as_ref().map_or(Millis::ZERO, |primary| now.since(primary.last_received));
         let max_lag = u64::from(reading.settings.min_replicas_max_lag);
-        let is_current = role.is_linked() || role.has_history;
+        let is_current = role.is_linked() || role.can_partial_resync;
         ReplicationStatus {
             identity: role.identity,
             end,
@@ -244,9 +244,9 @@ impl ReplicationStatus {
 impl SyncProgress {
     fn of(primary: &Upstream, now: Millis) -> Option<SyncProgress> {
         let idle_secs = |heard| now.since(heard).as_secs() as i64;
-        let Some(Transfer { total, received, heard }) = primary.transfer else {
+        let Some(Transfer { total, received, last_received: heard }) = primary.transfer else {
             // The primary is still creating the snapshot, so its size is unknown.
-            let idle_secs = idle_secs(primary.heard);
+            let idle_secs = idle_secs(primary.last_received);
             let unknown = SyncProgress { total: -1, received: 0, left: -1, percent: -0.0, idle_secs };
             return (primary.link == LinkStatus::Sync).then_some(unknown);
         };

@@ -4,7 +4,7 @@ use std::io;
 
 use super::output::Output;
 use crate::persist::aof::{Stream, select};
-use crate::replication::{Gap, Log, LogReader, Reach};
+use crate::replication::{Gap, Log, LogReader, WritePosition};
 
 /// Bytes written at once.
 const WRITE_BYTES: usize = 1024 * 1024;
@@ -12,7 +12,7 @@ const WRITE_BYTES: usize = 1024 * 1024;
 /// A position in the replication log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogPoint {
-    pub reach: Reach,
+    pub reach: WritePosition,
     /// The database that is selected at this position.
     pub db: Option<u8>,
     /// The number of times that the log had been restarted.
@@ -22,7 +22,7 @@ pub(super) struct LogPoint {
 impl LogPoint {
     /// The end of the log. Call it under the exclusive lock.
     pub(super) fn end_of(log: &Log) -> LogPoint {
-        LogPoint { reach: log.reach(), db: log.db(), restarts: log.restarts() }
+        LogPoint { reach: log.write_position(), db: log.db(), restarts: log.restarts() }
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Incremental {
     /// What is to be written next.
     pending: Vec<u8>,
     /// The position up to which the log and the replica-local writes have been read.
-    read: Reach,
+    read: WritePosition,
     /// The offset up to which replica-local writes are in the file.
     written_aside: u64,
 }
@@ -58,9 +58,9 @@ impl Incremental {
     /// # Errors
     /// If the log has been restarted since, or no longer has that position.
     pub(super) fn new(output: Output, log: &Log, from: LogPoint) -> io::Result<Incremental> {
-        let reader = log.patient_reader(from.reach.offset).map_err(lost)?;
+        let reader = log.aof_reader(from.reach.offset).map_err(lost)?;
         // The base already includes earlier replica-local writes.
-        log.forget_aside(from.reach.aside);
+        log.drop_local(from.reach.local);
         let incremental = Incremental {
             output,
             reader,
@@ -68,15 +68,15 @@ impl Incremental {
             stream: Stream::default(),
             pending: from.db.map(select).unwrap_or_default(),
             read: from.reach,
-            written_aside: from.reach.aside,
+            written_aside: from.reach.local,
         };
         // After a restart of the log, the same offsets hold different data.
         if incremental.follows(log) { Ok(incremental) } else { Err(log_restarted()) }
     }
 
     /// The position up to which the file is written.
-    pub(super) fn written(&self) -> Reach {
-        Reach { offset: self.reader.offset(), aside: self.written_aside }
+    pub(super) fn written(&self) -> WritePosition {
+        WritePosition { offset: self.reader.offset(), local: self.written_aside }
     }
 
     /// Whether the log has not been restarted since this file was started.
@@ -88,7 +88,7 @@ impl Incremental {
     ///
     /// # Errors
     /// On an I/O error. Nothing is lost, and the call can be repeated.
-    pub(super) fn write(&mut self, log: &Log, end: Reach, form: WriteForm) -> io::Result<()> {
+    pub(super) fn write(&mut self, log: &Log, end: WritePosition, form: WriteForm) -> io::Result<()> {
         loop {
             // After a restart of the log, `end` may be lower than the position already read.
             if !self.follows(log) {
@@ -99,21 +99,21 @@ impl Incremental {
             self.output.put(&mut self.pending, form.ahead)?;
             self.pending.shrink_to(2 * WRITE_BYTES);
             self.reader.advance_to(self.read.offset - self.stream.held() as u64);
-            self.written_aside = self.read.aside;
+            self.written_aside = self.read.local;
             if is_last {
                 return Ok(());
             }
         }
     }
 
-    fn has_more(&self, end: Reach) -> bool {
-        self.read.offset < end.offset || self.read.aside < end.aside
+    fn has_more(&self, end: WritePosition) -> bool {
+        self.read.offset < end.offset || self.read.local < end.local
     }
 
     /// Reads towards `end` into the pending buffer, up to about `WRITE_BYTES`.
-    fn fill(&mut self, log: &Log, end: Reach, second: Option<u64>) -> io::Result<()> {
+    fn fill(&mut self, log: &Log, end: WritePosition, second: Option<u64>) -> io::Result<()> {
         while self.has_more(end) && self.pending.len() < WRITE_BYTES {
-            let aside = (self.read.aside < end.aside).then(|| log.first_aside());
+            let aside = (self.read.local < end.local).then(|| log.first_local_offset());
             // After a restart of the log, the same offsets hold different data.
             if !self.follows(log) {
                 return Err(log_restarted());
@@ -148,12 +148,12 @@ impl Incremental {
     /// Takes the next chunk of replica-local writes, which belongs at the current log offset.
     fn fill_from_aside(&mut self, log: &Log, second: Option<u64>) -> io::Result<()> {
         debug_assert_eq!(self.stream.held(), 0, "local writes lie between commands");
-        let piece = log.take_aside();
+        let piece = log.take_local();
         if !self.follows(log) {
             return Err(log_restarted());
         }
         let piece = piece.expect("local writes stay until they are taken");
-        self.read.aside = piece.end;
+        self.read.local = piece.end;
         self.stream.take(&piece.into_bytes(), second, &mut self.pending);
         Ok(())
     }

@@ -15,11 +15,11 @@ fn restarted_log_is_not_written_to_the_old_file() {
     let point = LogPoint::end_of(&log);
     let mut old = Incremental::new(file(), &log, point).expect("it is there");
     log.append_command(0, &[b"B"]);
-    old.write(&log, log.reach(), WriteForm::default()).expect("it is written");
+    old.write(&log, log.write_position(), WriteForm::default()).expect("it is written");
     let written = old.written();
     for end in [0, point.reach.offset, written.offset + 100] {
         log.restart(end);
-        let end = Reach::in_log(end);
+        let end = WritePosition::in_log(end);
         assert!(old.write(&log, end, WriteForm::default()).is_err(), "from {written:?} to {end:?}");
         assert!(Incremental::new(file(), &log, point).is_err(), "{end:?}");
     }
@@ -96,7 +96,7 @@ proptest! {
         steps in proptest::collection::vec(step(), 0..60),
     ) {
         let log = Log::default();
-        log.set_logging(Logging::Aside);
+        log.set_logging(Logging::Local);
         let file = || Output::new(tempfile::tempfile().expect("a temporary file"), 0);
         let follow = |log: &Log| Incremental::new(file(), log, LogPoint::end_of(log));
         let mut primary = Primary { log: &log, db: None };
@@ -106,11 +106,11 @@ proptest! {
             let names = ["a", "b"].map(|which| format!("{which}{index}"));
             let [one, other] = &names;
             match step {
-                Step::Stream(db) if log.is_aside() => {
+                Step::Stream(db) if log.is_local() => {
                     primary.send(&[(db, one)]);
                     expected.push((db, one.clone()));
                 }
-                Step::Transaction(first, second) if log.is_aside() => {
+                Step::Transaction(first, second) if log.is_local() => {
                     let all = [(first, "MULTI"), (first, one), (second, other), (second, "EXEC")];
                     primary.send(&all);
                     expected.extend(all.map(|(db, word)| (db, word.to_owned())));
@@ -119,16 +119,16 @@ proptest! {
                     log.append_command(db, &[one.as_bytes()]);
                     expected.push((db, one.clone()));
                 }
-                Step::ChangeRole if log.is_aside() => {
+                Step::ChangeRole if log.is_local() => {
                     log.forget_db();
                     log.set_logging(Logging::On);
                 }
                 Step::ChangeRole => {
                     primary.db = log.db();
-                    log.set_logging(Logging::Aside);
+                    log.set_logging(Logging::Local);
                 }
                 Step::Write => {
-                    open.write(&log, log.reach(), WriteForm::default()).expect("it is written");
+                    open.write(&log, log.write_position(), WriteForm::default()).expect("it is written");
                 }
                 Step::Switch => {
                     let point = LogPoint::end_of(&log);
@@ -138,8 +138,8 @@ proptest! {
                 }
             }
         }
-        open.write(&log, log.reach(), WriteForm::default()).expect("it is written");
-        prop_assert_eq!(open.written(), log.reach());
+        open.write(&log, log.write_position(), WriteForm::default()).expect("it is written");
+        prop_assert_eq!(open.written(), log.write_position());
         found.extend(content(open.output.file()));
         prop_assert_eq!(found, expected);
     }
@@ -148,20 +148,20 @@ proptest! {
 #[test]
 fn local_writes_before_the_start_are_not_in_the_file() {
     let log = Log::default();
-    log.set_logging(Logging::Aside);
+    log.set_logging(Logging::Local);
     log.append_command(0, &[b"before"]);
     let point = LogPoint::end_of(&log);
     log.append_command(1, &[b"after"]);
     log.append_command(1, &[b"PUBLISH", b"channel", b"message"]);
     let output = Output::new(tempfile::tempfile().expect("a temporary file"), 0);
     let mut open = Incremental::new(output, &log, point).expect("it is there");
-    open.write(&log, log.reach(), WriteForm::default()).expect("it is written");
+    open.write(&log, log.write_position(), WriteForm::default()).expect("it is written");
     assert_eq!(content(open.output.file()), [(1, "after".to_owned())]);
     log.append_command(1, &[b"lost"]);
     log.restart(7);
-    assert!(open.write(&log, log.reach(), WriteForm::default()).is_err());
+    assert!(open.write(&log, log.write_position(), WriteForm::default()).is_err());
     assert_eq!(
-        (log.first_aside(), content(open.output.file()).len()),
+        (log.first_local_offset(), content(open.output.file()).len()),
         (None, 1),
         "the restart discards local writes"
     );

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{CHUNK_BYTES, End, Feeder, TICK};
 use crate::engine::unix_millis;
 use crate::replication::LogReader;
-use crate::replication::sync::{Ask, Phase};
+use crate::replication::sync::{SyncRequest, Phase};
 use crate::replication::transfer::Framing;
 use crate::server::net::Stream;
 use crate::server::replication::copy::{Event, Waiting};
@@ -36,7 +36,7 @@ impl Feeder<'_> {
             self.write(write, SORRY).await?;
             return Err(End::NoCopy);
         };
-        if self.ask != Ask::Legacy {
+        if self.ask != SyncRequest::Legacy {
             self.write(write, &line).await?;
         }
         if let Some(mark) = mark {
@@ -51,7 +51,7 @@ impl Feeder<'_> {
             return Err(End::Served);
         }
         self.set_phase(Phase::Online);
-        if mark.is_some() && self.ask != Ask::Legacy {
+        if mark.is_some() && self.ask != SyncRequest::Legacy {
             while self.acks.get() == before {
                 self.acked.notified().await;
             }

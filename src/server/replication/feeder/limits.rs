@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::{End, Feeder, TICK};
 use crate::base::Millis;
 use crate::engine::unix_millis;
-use crate::replication::role::Parted;
+use crate::replication::role::DisconnectedReplica;
 use crate::replication::room::Limits;
 
 impl Feeder<'_> {
@@ -16,10 +16,10 @@ impl Feeder<'_> {
             let (now, behind, limits) = (unix_millis(), self.behind(), self.limits());
             self.client.output_bytes.store(behind, Ordering::Relaxed);
             if let Some(place) = &*self.place.borrow() {
-                place.allow(limits.kept_max());
+                place.allow(limits.retained_max());
             }
             let mut lag = self.lag.get();
-            let is_too_much = lag.is_too_much(now, behind, &limits);
+            let is_too_much = lag.exceeds_limits(now, behind, &limits);
             self.lag.set(lag);
             if is_too_much {
                 let stats = &self.server.stats;
@@ -35,7 +35,7 @@ impl Feeder<'_> {
     fn is_silent(&self, now: Millis) -> bool {
         let timeout = Millis::from_secs(u64::from(self.server.settings.load().repl_timeout));
         let role = self.server.replication.lock();
-        role.replicas.get(&self.client.id).is_some_and(|replica| replica.is_silent(now, timeout))
+        role.replicas.get(&self.client.id).is_some_and(|replica| replica.has_timed_out(now, timeout))
     }
 
     /// The bytes of the replication log that have not been sent to the replica.
@@ -60,10 +60,10 @@ impl Feeder<'_> {
     pub(super) fn part(&self) {
         let place = self.place.take().filter(|_| self.lag.get().is_streaming());
         if let Some(place) = place {
-            place.allow(self.limits().kept_for_parted(self.behind()));
+            place.allow(self.limits().retained_for_disconnected(self.behind()));
             let (ip, port) = self.address();
-            let parted = Parted { ip, port, place, since: unix_millis() };
-            self.server.replication.lock().parted.push(parted);
+            let parted = DisconnectedReplica { ip, port, place, since: unix_millis() };
+            self.server.replication.lock().disconnected.push(parted);
         }
     }
 }

@@ -8,7 +8,7 @@ use super::{End, Feeder};
 use crate::base::number::parse_i64;
 use crate::engine::Session;
 use crate::engine::unix_millis;
-use crate::replication::sync::{Ask, Phase, Replica};
+use crate::replication::sync::{SyncRequest, Phase, Replica};
 use crate::resp::RawRequest;
 use crate::server::net::Stream;
 
@@ -25,7 +25,7 @@ impl Feeder<'_> {
                     self.client.last_active.store(unix_millis().0, Ordering::Relaxed);
                     self.heard.set(unix_millis());
                     // A replica that is loading its full sync sends only keepalives.
-                    self.note(|replica| replica.heard = unix_millis());
+                    self.note(|replica| replica.last_received = unix_millis());
                 }
                 Err(error) => return End::Broken(error),
             }
@@ -81,25 +81,25 @@ impl Feeder<'_> {
             port,
             phase,
             rdb_only: self.announced.rdb_only,
-            is_legacy: self.ask == Ask::Legacy,
+            is_legacy: self.ask == SyncRequest::Legacy,
             is_redpoll: self.announced.is_redpoll,
             acknowledged: 0,
             on_disk: 0,
-            heard: unix_millis(),
+            last_received: unix_millis(),
         };
-        self.server.replication.lock().enter(self.client.id, replica);
+        self.server.replication.lock().add_replica(self.client.id, replica);
         self.server.refresh_role(unix_millis());
     }
 
     /// Removes the replica from the role's list.
     pub(super) fn leave(&self) {
-        self.server.replication.lock().leave(self.client.id, unix_millis());
+        self.server.replication.lock().remove_replica(self.client.id, unix_millis());
         self.server.durability.forget_replica(self.client.id);
         self.server.refresh_role(unix_millis());
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
-        self.note(|replica| (replica.phase, replica.heard) = (phase, unix_millis()));
+        self.note(|replica| (replica.phase, replica.last_received) = (phase, unix_millis()));
         self.server.refresh_role(unix_millis());
     }
 

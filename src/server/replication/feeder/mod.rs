@@ -29,7 +29,7 @@ use crate::acl::User;
 use crate::base::Millis;
 use crate::engine::{Session, unix_millis};
 use crate::replication::room::Lag;
-use crate::replication::sync::{Ask, Decision, Phase, decide};
+use crate::replication::sync::{SyncRequest, Decision, Phase, decide};
 use crate::replication::{Announced, LogReader};
 use crate::server::net::Stream;
 use crate::state::{ClientShared, Mail, Server};
@@ -74,7 +74,7 @@ struct Feeder<'a> {
     /// The ACL user as which the replica authenticated.
     user: Option<Arc<User>>,
     announced: Announced,
-    ask: Ask,
+    ask: SyncRequest,
     /// When the replica last sent anything.
     heard: Cell<Millis>,
     /// The number of acknowledgements received.
@@ -162,7 +162,7 @@ impl Feeder<'_> {
     }
 
     async fn try_bring(&self, write: &mut WriteHalf<Stream>) -> Result<Infallible, End> {
-        if matches!(self.ask, Ask::From { takes_over: true, .. }) {
+        if matches!(self.ask, SyncRequest::From { takes_over: true, .. }) {
             self.replicator.lead().await;
         }
         // Read this first, so that any later restart of the log is detected.
@@ -196,12 +196,12 @@ impl Feeder<'_> {
         let stats = &self.server.stats;
         let standing = self.server.standing();
         let reader = match decide(&standing, &self.ask) {
-            Decision::Continue { after } => self.server.log.reader(after).ok(),
+            Decision::Partial { after } => self.server.log.reader(after).ok(),
             Decision::Full => None,
         };
         if reader.is_some() {
             stats.sync_partial_ok.fetch_add(1, Ordering::Relaxed);
-        } else if let Ask::From { id: Some(asked), next, .. } = &self.ask {
+        } else if let SyncRequest::From { id: Some(asked), next, .. } = &self.ask {
             tracing::info!(
                             replica = %self.name(),
             requested_replid = %asked,
@@ -249,7 +249,7 @@ mod tests {
             let shared = Arc::new(ClientShared::new(9, Origin::here(), Millis(1)));
             shared.post(Mail::Kill);
             let mut session = Session::new(Client::new(shared, true));
-            session.client.sync = Some(Ask::Legacy);
+            session.client.sync = Some(SyncRequest::Legacy);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(async {
                 let stream = Socket::Tcp(socket).attach().expect("attached");

@@ -53,7 +53,7 @@ impl Feeder<'_> {
                 reader.advance_to(self.safe(at).max(reader.offset()));
                 self.sent.set(Some(at));
                 let mut lag = self.lag.get();
-                lag.note(self.behind());
+                lag.record(self.behind());
                 self.lag.set(lag);
             }
         }

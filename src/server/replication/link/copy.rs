@@ -37,7 +37,7 @@ impl PrimaryLink {
         let told = |body: &Body| {
             if let Some(upstream) = &mut server.replication.lock().upstream {
                 let (total, received) = (body.total(), body.received());
-                upstream.transfer = Some(Transfer { total, received, heard: unix_millis() });
+                upstream.transfer = Some(Transfer { total, received, last_received: unix_millis() });
             }
         };
         if let Some(meanwhile) = beside::is_wanted(&server, id) {
@@ -126,6 +126,6 @@ impl PrimaryLink {
         server.log.set_db(Some(db));
         let is_shared = id.is_some();
         let id = id.unwrap_or_else(|| ReplId::random(&mut self.rng));
-        change_within(server, pass, Input::Copied { id, is_shared, offset });
+        change_within(server, pass, Input::FullSyncDone { id, is_shared, offset });
     }
 }

@@ -17,7 +17,7 @@ use crate::base::error::with_causes;
 use crate::base::{Millis, ReplId, Rng};
 use crate::engine::{Worker, unix_millis};
 use crate::replication::Handshake;
-use crate::replication::handshake::{Action, Failure, Greeting, Input};
+use crate::replication::handshake::{Action, Failure, HandshakeParams, Input};
 use crate::replication::role::{self, Failover, LinkStatus, Role};
 use crate::server::net::{Dialer, Source};
 use crate::state::conditions::Condition;
@@ -102,7 +102,7 @@ impl PrimaryLink {
             if hands_over && matches!(cut, Cut::Handshake(Failure::Refused(_))) {
                 // The target has refused to take over, so this node stays primary and resumes
                 // writes.
-                change(&self.server, |_| role::Input::KeepRole);
+                change(&self.server, |_| role::Input::AbortFailover);
                 return;
             }
             if !was_up {
@@ -157,13 +157,13 @@ impl PrimaryLink {
                 match action {
                     Action::Send(bytes) => wire.write(&bytes).await?,
                     Action::Bind(led) => self.bind(led).await?,
-                    Action::ForgetHistory => self.with_role(|role| role.has_history = false),
+                    Action::DiscardCachedId => self.with_role(|role| role.can_partial_resync = false),
                     Action::Fail(failure) => return Err(failure.into()),
-                    Action::Resume { id } => {
+                    Action::PartialResync { id } => {
                         self.end_failover();
                         return Ok(Agreed::Resume(id));
                     }
-                    Action::Receive { id, offset, is_legacy } => {
+                    Action::FullSync { id, offset, is_legacy } => {
                         self.end_failover();
                         let replid = id.map(tracing::field::display);
                         tracing::info!(replid, offset, "Full resync from primary");
@@ -182,21 +182,21 @@ impl PrimaryLink {
         }
     }
 
-    fn greeting(&self) -> Greeting {
+    fn greeting(&self) -> HandshakeParams {
         let settings = self.server.settings.load();
         let end = self.server.log.end();
         let password = settings.masterauth.clone().filter(|password| !password.is_empty());
         let user = settings.masteruser.clone().filter(|user| !user.is_empty());
         let announced = settings.replica_announce_port;
         let member = self.member(settings.min_replicas_to_ack > 0);
-        self.with_role(|role| Greeting {
+        self.with_role(|role| HandshakeParams {
             // A primary in a manual failover does not identify as a member: its target is not the
             // leader yet.
             member: member.filter(|_| role.failover != Failover::InProgress),
             auth: password.map(|password| (user, password)),
             port: if announced == 0 { settings.port } else { announced },
             ip: settings.replica_announce_ip.clone().filter(|ip| !ip.is_empty()),
-            history: role.has_history.then_some((role.identity.id, end)),
+            cached_position: role.can_partial_resync.then_some((role.identity.id, end)),
             is_failover: role.failover == Failover::InProgress,
             timeout: Millis::from_secs(u64::from(settings.repl_timeout)),
         })
@@ -206,7 +206,7 @@ impl PrimaryLink {
     /// PSYNC.
     fn end_failover(&self) {
         if self.with_role(|role| role.failover != Failover::None) {
-            change(&self.server, |_| role::Input::HandedOver);
+            change(&self.server, |_| role::Input::FailoverDone);
             tracing::info!("FAILOVER succeeded: this node is now a replica");
         }
     }

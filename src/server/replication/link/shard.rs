@@ -5,7 +5,7 @@ use tokio::time::timeout;
 
 use super::PrimaryLink;
 use crate::base::NodeId;
-use crate::replication::handshake::Led;
+use crate::replication::handshake::ShardReply;
 use crate::server::replication::receive::Cut;
 use crate::shard::{Overtaken, Term};
 use crate::state::{Ask, Request};
@@ -31,13 +31,13 @@ impl PrimaryLink {
 
     /// Accepts the primary's term, unless this member has voted in a higher one. Returns once the
     /// hard state is persisted.
-    pub(super) async fn bind(&self, led: Led) -> Result<(), Cut> {
+    pub(super) async fn bind(&self, led: ShardReply) -> Result<(), Cut> {
         let server = &self.server;
         let led = match led {
-            Led::Term(term, end) => Some((term, end)),
+            ShardReply::Term(term, end) => Some((term, end)),
             // In a cluster, a node that has lost its hard state also has a new node ID.
-            Led::Nothing(_) if server.cluster.is_some() => None,
-            Led::Nothing(word) => {
+            ShardReply::GuaranteeOff(_) if server.cluster.is_some() => None,
+            ShardReply::GuaranteeOff(word) => {
                 let trusts = server.with_member(|member, _| member.trusts(word));
                 if trusts == Some(false) {
                     return Err(Cut::Forgetful);

@@ -12,7 +12,7 @@ use super::{ACKNOWLEDGE_EVERY, PrimaryLink};
 use crate::config::table::Fsync;
 use crate::engine::unix_millis;
 use crate::engine::{Progress, Session};
-use crate::replication::Reach;
+use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::server::net::Stream;
 use crate::server::replication::receive::{Cut, Wire};
@@ -90,7 +90,7 @@ impl PrimaryLink {
             return Cut::Killed;
         }
         let unrunnable = self.with_role(|role| {
-            role.has_history = false;
+            role.can_partial_resync = false;
             role.unrunnable.take()
         });
         unrunnable.map_or(Cut::Garbled, Cut::Unrunnable)
@@ -113,7 +113,7 @@ impl PrimaryLink {
         let received = self.server.log.end() + (session.fed() + count) as u64;
         self.with_role(|role| {
             if let Some(upstream) = &mut role.upstream {
-                (upstream.heard, upstream.received) = (unix_millis(), received);
+                (upstream.last_received, upstream.received) = (unix_millis(), received);
             }
         });
     }
@@ -162,7 +162,7 @@ impl Listed {
     /// After a GETACK, arranges another acknowledgement once `offset` is fsynced. A client on the
     /// primary may be in WAITAOF.
     fn await_disk(&self, offset: u64) {
-        let (server, reach) = (&self.server, Reach::in_log(offset));
+        let (server, reach) = (&self.server, WritePosition::in_log(offset));
         let settings = server.settings.load();
         // A GETACK must not cause fsyncs that the policy would not do.
         let is_synced = settings.appendonly && settings.appendfsync != Fsync::No;
