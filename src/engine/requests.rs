@@ -1,6 +1,6 @@
 //! A connection's request queue: requests are received, parsed and then run in order.
 
-use crate::resp::{Batch, Limits, Parser, ProtocolError, RawRequest, Spares};
+use crate::resp::{Batch, Limits, Parser, ProtocolError, RawRequest, BufferPool};
 
 /// The input of a connection that has not run yet.
 #[derive(Debug, Default)]
@@ -79,13 +79,13 @@ impl Requests {
 
     /// Borrows the buffers for parsing from the worker's pool.
     #[inline]
-    pub fn borrow_buffers(&mut self, spares: &mut Spares) {
+    pub fn borrow_buffers(&mut self, spares: &mut BufferPool) {
         self.batch.borrow(spares);
     }
 
     /// Returns the buffers to the pool if all parsed requests have run.
     #[inline]
-    pub fn give_buffers_back(&mut self, spares: &mut Spares) {
+    pub fn give_buffers_back(&mut self, spares: &mut BufferPool) {
         if self.is_done() {
             self.forget_done();
             self.batch.give_back(spares);

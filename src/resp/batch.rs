@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::limits::BIG_ARG;
-use super::spares::Spares;
+use super::spares::BufferPool;
 
 /// The position of an argument's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Batch {
 
     /// Takes buffers from the pool, unless the batch already has some.
     #[inline]
-    pub fn borrow(&mut self, spares: &mut Spares) {
+    pub fn borrow(&mut self, spares: &mut BufferPool) {
         if self.requests.capacity() == 0 {
             *self = spares.take_batch();
         }
@@ -85,7 +85,7 @@ impl Batch {
 
     /// Returns an empty batch's buffers to the pool.
     #[inline]
-    pub fn give_back(&mut self, spares: &mut Spares) {
+    pub fn give_back(&mut self, spares: &mut BufferPool) {
         if self.is_empty() && self.requests.capacity() > 0 {
             spares.put_batch(std::mem::take(self));
         }

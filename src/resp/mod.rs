@@ -20,5 +20,5 @@ pub use error::ProtocolError;
 pub use limits::{BIG_ARG, Limits};
 pub use output::OutputQueue;
 pub use request::Parser;
-pub use spares::Spares;
+pub use spares::BufferPool;
 pub use value::Value;

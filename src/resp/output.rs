@@ -6,7 +6,7 @@ use std::io::IoSlice;
 use bytes::Bytes;
 
 use super::encoder::{Encoder, SHARED_MIN};
-use super::spares::{BUFFER_KEPT_MAX, Spares};
+use super::spares::{BUFFER_KEPT_MAX, BufferPool};
 
 #[derive(Debug)]
 enum Chunk {
@@ -79,7 +79,7 @@ impl OutputQueue {
 
     /// Returns an empty queue's buffers to the pool.
     #[inline]
-    pub fn give_back(&mut self, spares: &mut Spares) {
+    pub fn give_back(&mut self, spares: &mut BufferPool) {
         if self.pending == 0 {
             spares.put_output(std::mem::take(&mut self.front));
             if self.chunks.capacity() > 0 {

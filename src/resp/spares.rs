@@ -19,14 +19,14 @@ const OUTPUT_BYTES_KEPT: usize = 512 * 1024;
 
 /// A pool of empty input buffers, batches and output buffers, shared by one thread's connections.
 #[derive(Debug, Default)]
-pub struct Spares {
+pub struct BufferPool {
     inputs: Vec<Vec<u8>>,
     batches: Vec<Batch>,
     outputs: Vec<Vec<u8>>,
     output_bytes: usize,
 }
 
-impl Spares {
+impl BufferPool {
     /// An input buffer. It has no capacity if the pool is empty.
     #[inline]
     pub(super) fn take_input(&mut self) -> Vec<u8> {
@@ -94,7 +94,7 @@ mod tests {
         }
 
         /// Receives `bytes` and answers each request with `reply`.
-        fn serve(&mut self, spares: &mut Spares, bytes: &[u8], reply: &[u8]) {
+        fn serve(&mut self, spares: &mut BufferPool, bytes: &[u8], reply: &[u8]) {
             self.parser.borrow(spares);
             self.parser.feed(bytes);
             self.batch.borrow(spares);
@@ -106,7 +106,7 @@ mod tests {
         }
 
         /// Simulates writing all replies to the socket.
-        fn rest(&mut self, spares: &mut Spares) {
+        fn rest(&mut self, spares: &mut BufferPool) {
             self.queue.advance(self.queue.pending());
             self.parser.give_back(spares);
             self.batch.give_back(spares);
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn an_idle_connection_holds_no_buffers() {
-        let spares = &mut Spares::default();
+        let spares = &mut BufferPool::default();
         let many = b"*1\r\n$4\r\nPING\r\n".repeat(256);
         let long = [b"*2\r\n$4\r\nECHO\r\n$200000\r\n", &[b'x'; 200_000][..], b"\r\n"].concat();
         let large = vec![b'y'; 3_000_000];
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn connections_take_turns_with_the_same_buffers() {
-        let spares = &mut Spares::default();
+        let spares = &mut BufferPool::default();
         let mut connections = [Connection::new(), Connection::new()];
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..10 {
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn the_pool_size_is_bounded() {
-        let spares = &mut Spares::default();
+        let spares = &mut BufferPool::default();
         for _ in 0..2 * OUTPUTS_KEPT {
             spares.put_output(Vec::with_capacity(8));
             spares.put_input(Vec::with_capacity(8));
@@ -171,7 +171,7 @@ mod tests {
         }
         assert_eq!(spares.outputs.len(), OUTPUTS_KEPT);
         assert_eq!((spares.inputs.len(), spares.batches.len()), (INPUTS_KEPT, BATCHES_KEPT));
-        *spares = Spares::default();
+        *spares = BufferPool::default();
         for _ in 0..100 {
             spares.put_output(Vec::with_capacity(BUFFER_KEPT_MAX));
             spares.put_output(Vec::with_capacity(BUFFER_KEPT_MAX + 1));

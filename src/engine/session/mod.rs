@@ -15,7 +15,7 @@ use super::account::DeferredCommand;
 use super::requests::Requests;
 use super::wait::{Wakeup, Outcome, DeferredReplies, DurabilityWait, Wait};
 use crate::base::Millis;
-use crate::resp::{Encoder, Mark, Parser, Spares};
+use crate::resp::{Encoder, Mark, Parser, BufferPool};
 use crate::state::durability::Need;
 use crate::state::{Client, ClientFlags, Server};
 
@@ -77,14 +77,14 @@ impl Session {
 
     /// Borrows buffers from the worker's pool. A session holds buffers only while it needs them.
     #[inline]
-    pub fn borrow_buffers(&mut self, spares: &mut Spares) {
+    pub fn borrow_buffers(&mut self, spares: &mut BufferPool) {
         self.requests.borrow_buffers(spares);
         self.out.borrow(spares);
     }
 
     /// Returns unused buffers to the worker's pool.
     #[inline]
-    pub fn give_buffers_back(&mut self, spares: &mut Spares) {
+    pub fn give_buffers_back(&mut self, spares: &mut BufferPool) {
         self.requests.give_buffers_back(spares);
         self.out.give_back(spares);
     }

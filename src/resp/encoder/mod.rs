@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-use super::spares::Spares;
+use super::spares::BufferPool;
 use super::value::Value;
 use crate::base::number::{format_double, format_plain_double};
 
@@ -65,7 +65,7 @@ impl Encoder {
 
     /// Takes a buffer from the pool, unless the encoder already has one.
     #[inline]
-    pub fn borrow(&mut self, spares: &mut Spares) {
+    pub fn borrow(&mut self, spares: &mut BufferPool) {
         if self.buf.capacity() == 0 {
             self.buf = spares.take_output();
         }
@@ -73,7 +73,7 @@ impl Encoder {
 
     /// Returns an empty encoder's buffer to the pool.
     #[inline]
-    pub fn give_back(&mut self, spares: &mut Spares) {
+    pub fn give_back(&mut self, spares: &mut BufferPool) {
         if self.is_empty() && self.heap_bytes() > 0 {
             spares.put_output(std::mem::take(&mut self.buf));
             self.shared = Vec::new();

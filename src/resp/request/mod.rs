@@ -18,7 +18,7 @@ use bytes::buf::Limit;
 use super::batch::{Batch, Parts};
 use super::error::ProtocolError;
 use super::limits::{BIG_ARG, LINE_MAX, Limits};
-use super::spares::{BUFFER_KEPT_MAX, Spares};
+use super::spares::{BUFFER_KEPT_MAX, BufferPool};
 use super::whole::whole_request;
 use crate::base::number::parse_i64;
 use crate::base::words;
@@ -217,7 +217,7 @@ impl Parser {
 
     /// Takes an input buffer from the pool, unless the parser already has one.
     #[inline]
-    pub fn borrow(&mut self, spares: &mut Spares) {
+    pub fn borrow(&mut self, spares: &mut BufferPool) {
         if self.input.capacity() == 0 {
             self.input = spares.take_input();
         }
@@ -225,7 +225,7 @@ impl Parser {
 
     /// Returns the input buffer to the pool if it is empty.
     #[inline]
-    pub fn give_back(&mut self, spares: &mut Spares) {
+    pub fn give_back(&mut self, spares: &mut BufferPool) {
         if self.input.is_empty() && self.input.capacity() > 0 {
             spares.put_input(std::mem::take(&mut self.input));
         }

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::base::Rng;
 use crate::base::rng::seeds;
-use crate::resp::{OwnedRequest, RawRequest, Spares};
+use crate::resp::{OwnedRequest, RawRequest, BufferPool};
 
 /// The result of parsing a stream: its requests, their wire lengths, and any error.
 #[derive(Debug, PartialEq)]
@@ -267,7 +267,7 @@ fn a_buffer_that_was_once_big_is_given_back() {
     let (parsed, mut parser) = parse_in_reads(&stream, &Limits::default(), 10, || 1460);
     assert_eq!(parsed.requests.len(), 1);
     assert!(parser.capacity() <= BUFFER_KEPT_MAX, "{}", parser.capacity());
-    parser.give_back(&mut Spares::default());
+    parser.give_back(&mut BufferPool::default());
     assert_eq!(parser.capacity(), 0);
 }
 

@@ -24,7 +24,7 @@ use super::net::Stream;
 use super::replication::{self, Replicator};
 use crate::base::Millis;
 use crate::engine::{Progress, Session, Worker};
-use crate::resp::{OutputQueue, Spares};
+use crate::resp::{OutputQueue, BufferPool};
 use crate::state::Mail;
 
 /// Bytes read ahead of a request that is waiting.
@@ -40,7 +40,7 @@ const ALARM_MAX: Duration = Duration::from_secs(3600);
 pub(super) struct Desk {
     pub worker: RefCell<Worker>,
     pub replicator: Replicator,
-    pub spares: RefCell<Spares>,
+    pub spares: RefCell<BufferPool>,
     /// Messages on their way from a mailbox to its session; empty in between.
     mail: RefCell<VecDeque<Mail>>,
 }
