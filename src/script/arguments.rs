@@ -72,7 +72,7 @@ impl Frame<'_> {
     ///
     /// # Errors
     /// A stack overflow error that names `what`.
-    pub fn make_room(&self, values: usize, what: &str) -> Result<(), Raise> {
+    pub fn ensure_stack(&self, values: usize, what: &str) -> Result<(), Raise> {
         match self.reserve(values) && !self.is_deep() {
             true => Ok(()),
             false => Err(Raise::here(format!("stack overflow ({what})"))),

@@ -10,9 +10,9 @@ const QUICK: Duration = Duration::from_micros(30);
 
 /// The profile of one script or function: how long it ran, and whether it used undeclared keys.
 #[derive(Debug, Default)]
-pub struct Habits {
+pub struct ScriptProfile {
     /// The script accesses undeclared keys, so it needs the exclusive keyspace lock.
-    roams: AtomicBool,
+    uses_undeclared_keys: AtomicBool,
     /// The script ran long or did something that cannot be rolled back, so it is offloaded to the
     /// long-script thread.
     is_long: AtomicBool,
@@ -22,14 +22,14 @@ pub struct Habits {
     quick_runs: AtomicU32,
 }
 
-impl Habits {
+impl ScriptProfile {
     #[must_use]
-    pub fn roams(&self) -> bool {
-        self.roams.load(Ordering::Relaxed)
+    pub fn uses_undeclared_keys(&self) -> bool {
+        self.uses_undeclared_keys.load(Ordering::Relaxed)
     }
 
-    pub fn note_roaming(&self) {
-        self.roams.store(true, Ordering::Relaxed);
+    pub fn record_undeclared_key(&self) {
+        self.uses_undeclared_keys.store(true, Ordering::Relaxed);
     }
 
     #[must_use]
@@ -47,11 +47,11 @@ impl Habits {
     /// keys.
     #[must_use]
     pub fn is_quick(&self) -> bool {
-        self.quick_runs.load(Ordering::Relaxed) >= SHORT_RUNS && !self.roams() && !self.is_long()
+        self.quick_runs.load(Ordering::Relaxed) >= SHORT_RUNS && !self.uses_undeclared_keys() && !self.is_long()
     }
 
     /// Records the duration of a run. The caller need not time every run of a quick script.
-    pub fn note_time(&self, took: Duration) {
+    pub fn record_duration(&self, took: Duration) {
         if took > QUICK {
             self.quick_runs.store(0, Ordering::Relaxed);
         } else if self.quick_runs.load(Ordering::Relaxed) < SHORT_RUNS {
@@ -60,14 +60,14 @@ impl Habits {
     }
 
     /// Records a long run, so that the next run is offloaded.
-    pub fn note_long(&self) {
+    pub fn record_long(&self) {
         self.quick_runs.store(0, Ordering::Relaxed);
         self.is_long.store(true, Ordering::Relaxed);
         self.short_runs.store(0, Ordering::Relaxed);
     }
 
     /// Records a run that ended soon although it was allowed to run long.
-    pub fn note_short(&self) {
+    pub fn record_short(&self) {
         if self.short_runs.fetch_add(1, Ordering::Relaxed) + 1 >= SHORT_RUNS {
             self.is_long.store(false, Ordering::Relaxed);
         }
@@ -80,29 +80,29 @@ mod tests {
 
     #[test]
     fn script_is_short_after_consecutive_short_runs() {
-        let habits = Habits::default();
+        let habits = ScriptProfile::default();
         assert!(!habits.is_long() && !habits.is_short());
-        habits.note_long();
-        (1..SHORT_RUNS).for_each(|_| habits.note_short());
+        habits.record_long();
+        (1..SHORT_RUNS).for_each(|_| habits.record_short());
         assert!(habits.is_long() && !habits.is_short());
-        habits.note_short();
+        habits.record_short();
         assert!(!habits.is_long() && habits.is_short());
-        habits.note_long();
+        habits.record_long();
         assert!(habits.is_long() && !habits.is_short());
     }
 
     #[test]
     fn one_slow_run_ends_quick_status() {
-        let habits = Habits::default();
-        let run = |count| (0..count).for_each(|_| habits.note_time(QUICK));
+        let habits = ScriptProfile::default();
+        let run = |count| (0..count).for_each(|_| habits.record_duration(QUICK));
         run(SHORT_RUNS - 1);
         assert!(!habits.is_quick());
         run(1);
         assert!(habits.is_quick());
-        habits.note_time(2 * QUICK);
+        habits.record_duration(2 * QUICK);
         assert!(!habits.is_quick());
         run(SHORT_RUNS);
-        habits.note_roaming();
+        habits.record_undeclared_key();
         assert!(!habits.is_quick());
     }
 }

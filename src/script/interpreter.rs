@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::convert::write_result;
-use super::lua::{BOTTOM_HAS_ROOM, Chunk, Frame, Kind, Lua, Pushed, Raise, WordTable};
+use super::lua::{BOTTOM_HAS_ROOM, Chunk, Frame, Kind, Lua, Pushed, Raise, ArgTable};
 use super::{Host, Random, sandbox};
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
@@ -38,8 +38,8 @@ pub struct Interpreter {
     lua: Lua,
     /// The error handler, which records where an error was raised.
     handler: Chunk,
-    keys: WordTable,
-    args: WordTable,
+    keys: ArgTable,
+    args: ArgTable,
     compiled: BTreeMap<Sha, Chunk>,
     /// The most recently used compiled script.
     latest: Option<(Sha, Chunk)>,
@@ -59,7 +59,7 @@ impl Interpreter {
         let globals = lua.keep();
         let handler = lua.keep();
         let [keys, args] =
-            ["KEYS", "ARGV"].map(|name| WordTable::new(&mut lua.frame(), globals, name));
+            ["KEYS", "ARGV"].map(|name| ArgTable::new(&mut lua.frame(), globals, name));
         Interpreter { lua, handler, keys, args, compiled: BTreeMap::new(), latest: None }
     }
 
@@ -73,13 +73,13 @@ impl Interpreter {
         let is_lower = bytes < self.lua.memory_max();
         self.lua.set_memory_max(bytes);
         if is_lower {
-            self.forget_compiled();
+            self.clear_compiled();
         }
     }
 
     /// Frees all compiled scripts. The server's script cache keeps their source code.
     #[cold]
-    fn forget_compiled(&mut self) {
+    fn clear_compiled(&mut self) {
         self.latest = None;
         for chunk in std::mem::take(&mut self.compiled).into_values() {
             self.lua.forget(chunk);
@@ -108,7 +108,7 @@ impl Interpreter {
             return Ok(*chunk);
         }
         if self.compiled.len() >= COMPILED_MAX || self.lua.memory() > self.lua.memory_max() / 2 {
-            self.forget_compiled();
+            self.clear_compiled();
         }
         self.lua.compile(body, "@user_script").map_err(|text| {
             CmdError::echoing(&[b"ERR Error compiling script (new function): ", &text])

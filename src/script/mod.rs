@@ -17,7 +17,7 @@ mod random;
 mod sandbox;
 
 pub use functions::{Arguments, Change, Function, Libraries, Library, Origin, Policy};
-pub use habits::Habits;
+pub use habits::ScriptProfile;
 pub use interpreter::{Interpreter, Script, ScriptError, Sha};
 pub use random::Random;
 
@@ -31,14 +31,14 @@ pub const KILLED: &str = "Script killed by user with SCRIPT KILL...";
 
 /// The destinations to which a script's writes are propagated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Audience {
+pub struct PropagationTargets {
     pub file: bool,
     pub replicas: bool,
 }
 
 /// The level of a `redis.log` message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Importance {
+pub enum ScriptLogLevel {
     Debug,
     Verbose,
     Notice,
@@ -56,7 +56,7 @@ pub trait Host {
     /// Whether the script's user may run a command; `None` for an unknown command.
     fn may_run(&mut self, request: &OwnedRequest) -> Option<bool>;
 
-    fn log(&mut self, importance: Importance, text: &[u8]);
+    fn log(&mut self, importance: ScriptLogLevel, text: &[u8]);
 
     /// Sets the destinations of the script's following writes.
     fn set_audience(&mut self, audience: Audience);

@@ -9,9 +9,9 @@ use crate::resp::{Proto, Value};
 /// A mock host that echoes each command as an array, and returns some given replies verbatim.
 struct Echo {
     logged: Vec<Vec<u8>>,
-    audience: Vec<Audience>,
+    audience: Vec<PropagationTargets>,
     /// The number of polls after which the script is killed.
-    patience: usize,
+    polls_left: usize,
 }
 
 impl Host for Echo {
@@ -49,17 +49,17 @@ impl Host for Echo {
         (request.as_raw().arg(0) != b"unheard").then_some(request.as_raw().len() == 1)
     }
 
-    fn log(&mut self, _: Importance, text: &[u8]) {
+    fn log(&mut self, _: ScriptLogLevel, text: &[u8]) {
         self.logged.push(text.to_vec());
     }
 
-    fn set_audience(&mut self, audience: Audience) {
+    fn set_propagation(&mut self, audience: PropagationTargets) {
         self.audience.push(audience);
     }
 
-    fn goes_on(&mut self) -> bool {
-        self.patience = self.patience.saturating_sub(1);
-        self.patience > 0
+    fn should_continue(&mut self) -> bool {
+        self.polls_left = self.polls_left.saturating_sub(1);
+        self.polls_left > 0
     }
 }
 
@@ -73,7 +73,7 @@ const MEMORY: usize = 32 << 20;
 impl Bench {
     fn new() -> Bench {
         let interpreter = Interpreter::new(MEMORY, Arc::default());
-        let host = Echo { logged: Vec::new(), audience: Vec::new(), patience: 10_000 };
+        let host = Echo { logged: Vec::new(), audience: Vec::new(), polls_left: 10_000 };
         Bench { interpreter, host }
     }
 
@@ -282,10 +282,10 @@ fn endless_scripts_can_be_killed() {
         "return ('x'):rep(30000):gsub('.-.-.-.-b', '')",
     ] {
         let mut bench = Bench::new();
-        bench.host.patience = 5;
+        bench.host.polls_left = 5;
         let reply = bench.run(script, Proto::Resp2);
         assert!(reply.contains("Script killed by user with SCRIPT KILL..."), "{script}: {reply}");
-        bench.host.patience = 10;
+        bench.host.polls_left = 10;
         assert_eq!(bench.run("return 1", Proto::Resp2), ":1");
     }
 }
@@ -449,7 +449,7 @@ fn scripts_talk_to_the_host() {
         Proto::Resp2,
     );
     assert_eq!(bench.host.logged, [b"a 5 b"]);
-    assert_eq!(bench.host.audience, [Audience { file: true, replicas: false }]);
+    assert_eq!(bench.host.audience, [PropagationTargets { file: true, replicas: false }]);
     check(&[
         ("return {redis.acl_check_cmd('a'), redis.acl_check_cmd('a', 'b')}", "[:1 nil]"),
         (

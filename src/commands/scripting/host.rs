@@ -9,7 +9,7 @@ use crate::base::{Millis, Slot};
 use crate::commands::{Retry, Args, Ctx, Followers, Gates, NestedCommand, Registered, keys, permission};
 use crate::resp::{Encoder, OwnedRequest, RawRequest};
 use crate::script::header::ScriptFlags;
-use crate::script::{Audience, Habits, Host, Importance};
+use crate::script::{PropagationTargets, ScriptProfile, Host, ScriptLogLevel};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 use crate::state::scripts::Running;
@@ -94,7 +94,7 @@ impl<'r, 'a> Run<'r, 'a> {
         cx: &'r mut Ctx<'a>,
         args: &Args<'r>,
         running: &'r Running,
-        (flags, habits): (ScriptFlags, &'r Habits),
+        (flags, habits): (ScriptFlags, &'r ScriptProfile),
         keys: RawRequest<'_>,
     ) -> Run<'r, 'a> {
         let slot = keys.get(0).filter(|_| cx.view.is_some()).map(Slot::of);
@@ -113,7 +113,7 @@ impl<'r, 'a> Run<'r, 'a> {
             profile: habits,
             wrote: false,
             slot,
-            propagation: Audience { file: true, replicas: true },
+            propagation: PropagationTargets { file: true, replicas: true },
             began,
             is_timed,
             lap,
@@ -135,12 +135,12 @@ impl<'r, 'a> Run<'r, 'a> {
         // to be timed only occasionally.
         if self.is_timed {
             self.read_clock();
-            self.profile.note_time(self.took());
+            self.profile.record_duration(self.took());
         }
         if self.took() >= SHORT {
-            self.profile.note_long();
+            self.profile.record_long();
         } else if !self.profile.is_short() {
-            self.profile.note_short();
+            self.profile.record_short();
         }
         self.retry
     }
@@ -323,15 +323,15 @@ impl<'r, 'a> Run<'r, 'a> {
     }
 }
 
-const NO_PROPAGATION: Audience = Audience { file: false, replicas: false };
+const NO_PROPAGATION: PropagationTargets = PropagationTargets { file: false, replicas: false };
 
 /// Writes a script's message into the server's log.
-pub(super) fn log(importance: Importance, text: &[u8]) {
+pub(super) fn log(importance: ScriptLogLevel, text: &[u8]) {
     let text = String::from_utf8_lossy(text);
     match importance {
-        Importance::Debug | Importance::Verbose => tracing::debug!("{text}"),
-        Importance::Notice => tracing::info!("{text}"),
-        Importance::Warning => tracing::warn!("{text}"),
+        ScriptLogLevel::Debug | ScriptLogLevel::Verbose => tracing::debug!("{text}"),
+        ScriptLogLevel::Notice => tracing::info!("{text}"),
+        ScriptLogLevel::Warning => tracing::warn!("{text}"),
     }
 }
 
@@ -363,13 +363,13 @@ impl Host for Run<'_, '_> {
         Some(permission::check(command, request, self.cx.client).is_ok())
     }
 
-    fn log(&mut self, importance: Importance, text: &[u8]) {
+    fn log(&mut self, importance: ScriptLogLevel, text: &[u8]) {
         if self.retry.is_none() {
             log(importance, text);
         }
     }
 
-    fn set_audience(&mut self, audience: Audience) {
+    fn set_propagation(&mut self, audience: PropagationTargets) {
         self.propagation = audience;
     }
 
@@ -379,7 +379,7 @@ impl Host for Run<'_, '_> {
         now.saturating_duration_since(*FIRST_READING.get_or_init(|| now))
     }
 
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         self.running.describe(self.request.args());
         let threshold = self.cx.settings.busy_reply_threshold;
         self.read_clock();

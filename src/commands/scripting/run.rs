@@ -8,7 +8,7 @@ use crate::keyspace::Reservations;
 use crate::replication::Journal;
 use crate::resp::{Encoder, RawRequest};
 use crate::script::header::ScriptFlags;
-use crate::script::{Habits, Host, ScriptError};
+use crate::script::{ScriptProfile, Host, ScriptError};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 use crate::state::scripts::Form;
@@ -18,7 +18,7 @@ pub(super) struct Program<'p> {
     pub form: Form,
     /// Its declared flags.
     pub flags: ScriptFlags,
-    pub profile: &'p Habits,
+    pub profile: &'p ScriptProfile,
     /// It is run by a read-only command, such as `EVAL_RO`.
     pub only_reads: bool,
 }
@@ -70,7 +70,7 @@ fn preparation(cx: &Ctx<'_>, program: &Program<'_>) -> Option<Retry> {
     if cx.may_offload && program.profile.is_long() {
         return Some(Retry::Offload { work: program.form.into() });
     }
-    (!cx.db.is_exclusive() && program.profile.roams()).then_some(Retry::Exclusive)
+    (!cx.db.is_exclusive() && program.profile.uses_undeclared_keys()).then_some(Retry::Exclusive)
 }
 
 /// A callback for errors in a reply.
@@ -88,7 +88,7 @@ pub(super) fn run(
 ) -> CmdResult<Reply> {
     check_flags(cx, program.flags, program.only_reads)?;
     // While waiting for the exclusive lock, the client could not be sent a BUSY error.
-    if program.profile.roams() && cx.waits_for_reservation(Reservations::first) {
+    if program.profile.uses_undeclared_keys() && cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
     if let Some(anew) = preparation(cx, program) {
@@ -126,8 +126,8 @@ pub(super) fn run(
     }
     if let Some(anew) = anew {
         match anew {
-            Retry::Exclusive => program.profile.note_roaming(),
-            Retry::Offload { .. } => program.profile.note_long(),
+            Retry::Exclusive => program.profile.record_undeclared_key(),
+            Retry::Offload { .. } => program.profile.record_long(),
             Retry::After(_) => {}
         }
         cx.out.rewind(mark);

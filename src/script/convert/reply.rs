@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
     }
 
     fn push_array(&mut self, frame: &mut Frame<'_>, len: usize) -> Result<(), Raise> {
-        frame.make_room(4, "in a reply")?;
+        frame.ensure_stack(4, "in a reply")?;
         // If the array may contain nils, the length that a script sees depends on how the table
         // grew.
         frame.push_table(if frame.proto() == Proto::Resp2 { len } else { 0 }, 0)?;
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
         len: usize,
         mut push_value: impl FnMut(&mut Self, &mut Frame<'_>) -> Result<(), Raise>,
     ) -> Result<(), Raise> {
-        frame.make_room(6, "in a reply")?;
+        frame.ensure_stack(6, "in a reply")?;
         frame.push_table(0, 1)?;
         frame.push_table(0, len)?;
         let table = frame.top();

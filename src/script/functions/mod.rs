@@ -14,7 +14,7 @@ pub use change::{Change, Origin, Policy};
 use super::header::ScriptFlags;
 use super::interpreter::{ScriptError, push_words, read_error, write_value};
 use super::lua::{BOTTOM_HAS_ROOM, Chunk, Lua};
-use super::{Habits, Host, Random, sandbox};
+use super::{ScriptProfile, Host, Random, sandbox};
 use crate::base::words;
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
@@ -25,7 +25,7 @@ pub struct Function {
     pub name: Vec<u8>,
     pub description: Option<Vec<u8>>,
     pub flags: ScriptFlags,
-    pub habits: Arc<Habits>,
+    pub habits: Arc<ScriptProfile>,
     callback: Chunk,
 }
 

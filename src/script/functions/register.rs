@@ -37,7 +37,7 @@ fn run(
     // Stack indexes: the library, its registered functions, its environment, the error handler.
     let (library, list, scene, errors) = (1, 2, 3, 4);
     frame.push_table(0, 0)?;
-    push_scene(frame, list)?;
+    push_load_environment(frame, list)?;
     frame.push_chunk(handler)?;
     frame.show_globals(scene)?;
     frame.push_copy(library)?;
@@ -58,7 +58,7 @@ fn run(
 
 /// Pushes the environment of a library that is being loaded: a table `redis` that can register
 /// functions, which are added to the table at `list`.
-fn push_scene(frame: &mut Frame<'_>, list: usize) -> Pushed {
+fn push_load_environment(frame: &mut Frame<'_>, list: usize) -> Pushed {
     frame.push_table(0, 1)?;
     let scene = frame.top();
     frame.push_nil()?;

@@ -120,7 +120,7 @@ fn pack_integer(out: &mut Vec<u8>, value: i64) {
 /// Packs the table on top: as an array if its keys are the numbers from 1 on.
 fn pack_table(frame: &mut Frame<'_>, out: &mut Buffer<'_>, depth: usize) -> Result<(), Raise> {
     let table = frame.top();
-    frame.make_room(4, "in function mp_encode_lua_table")?;
+    frame.ensure_stack(4, "in function mp_encode_lua_table")?;
     let (mut count, mut largest, mut is_array) = (0_usize, 0.0_f64, true);
     frame.push_nil()?;
     while frame.next(table)? {
@@ -181,7 +181,7 @@ fn unpack(frame: &mut Frame<'_>, limit: i64, offset: i64) -> Outcome {
         return Ok(values);
     }
     let next = if reader.rest.is_empty() { -1.0 } else { (len - reader.rest.len()) as f64 };
-    frame.make_room(1, "in function mp_unpack_full")?;
+    frame.ensure_stack(1, "in function mp_unpack_full")?;
     frame.push_number(next)?;
     frame.insert(2);
     Ok(values + 1)
@@ -234,7 +234,7 @@ impl<'a> Reader<'a> {
 
     /// Pushes the next value.
     fn push_value(&mut self, frame: &mut Builder<'_, '_>) -> Result<(), Broken> {
-        frame.make_room(
+        frame.ensure_stack(
             1,
             "too many return values at once; use unpack_one or unpack_limit instead.",
         )?;
@@ -267,7 +267,7 @@ impl<'a> Reader<'a> {
     fn push_array(&mut self, frame: &mut Builder<'_, '_>, len: usize) -> Result<(), Broken> {
         frame.push_table(0, 0)?;
         let table = frame.top();
-        frame.make_room(1, "in function mp_decode_to_lua_array")?;
+        frame.ensure_stack(1, "in function mp_decode_to_lua_array")?;
         for index in 1..=len {
             self.push_value(frame)?;
             frame.set_element(table, index)?;

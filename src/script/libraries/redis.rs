@@ -6,7 +6,7 @@ use crate::base::number::format_double;
 use crate::resp::{OwnedRequest, Proto};
 use crate::script::convert::push_reply;
 use crate::script::lua::{Buffers, Frame, Kind, Outcome, Pushed, Raise};
-use crate::script::{Audience, Importance};
+use crate::script::{PropagationTargets, ScriptLogLevel};
 
 /// The version of Valkey whose scripting interface redpoll has.
 const VALKEY_VERSION: &str = "9.1.0";
@@ -217,10 +217,10 @@ fn log(frame: &mut Frame<'_>) -> Outcome {
         return Err(raise(frame, "First argument must be a number (log level)."));
     };
     let importance = match level as i64 {
-        0 => Importance::Debug,
-        1 => Importance::Verbose,
-        2 => Importance::Notice,
-        3 => Importance::Warning,
+        0 => ScriptLogLevel::Debug,
+        1 => ScriptLogLevel::Verbose,
+        2 => ScriptLogLevel::Notice,
+        3 => ScriptLogLevel::Warning,
         _ => return Err(raise(frame, "Invalid debug level.")),
     };
     let mut text = frame.buffer();
@@ -256,7 +256,7 @@ fn set_repl(frame: &mut Frame<'_>) -> Outcome {
         let text = "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.";
         return Err(raise(frame, text));
     }
-    frame.host().set_audience(Audience { file: flags & 1 != 0, replicas: flags & 2 != 0 });
+    frame.host().set_propagation(PropagationTargets { file: flags & 1 != 0, replicas: flags & 2 != 0 });
     Ok(0)
 }
 

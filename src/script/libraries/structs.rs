@@ -184,7 +184,7 @@ fn unpack(frame: &mut Frame<'_>) -> Outcome {
         at += format.padding(at, &item);
         let end = at.checked_add(item.size).ok_or_else(too_short)?;
         let bytes = data.get(at..end).ok_or_else(too_short)?;
-        frame.make_room(2, "too many results")?;
+        frame.ensure_stack(2, "too many results")?;
         at = end;
         match item.letter {
             b'B' | b'H' | b'L' | b'T' | b'I' => frame.push_number(format.get(bytes) as f64)?,

@@ -33,4 +33,4 @@ pub use memory::Buffer;
 pub use native::{Outcome, Raise};
 pub use shared::Buffers;
 pub use state::{BOTTOM_HAS_ROOM, Chunk, Lua};
-pub use words::WordTable;
+pub use words::ArgTable;

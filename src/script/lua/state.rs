@@ -219,7 +219,7 @@ unsafe extern "C-unwind" fn pace(state: *mut lua_State, _: *mut lua_Debug) {
         let shared = Shared::of(state);
         shared.bounded.set(false);
         set_growth(state, shared);
-        let goes_on = shared.host.get().is_none_or(|mut host| host.as_mut().goes_on());
+        let goes_on = shared.host.get().is_none_or(|mut host| host.as_mut().should_continue());
         let steps = if goes_on { PACE } else { 1 };
         if ffi::lua_gethookcount(state) != steps {
             ffi::lua_sethook(state, Some(pace), ffi::LUA_MASKCOUNT, steps);

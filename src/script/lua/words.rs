@@ -14,7 +14,7 @@ use crate::resp::RawRequest;
 const KEPT_MAX: usize = 16;
 
 /// A reusable global table of a script's keys or arguments.
-pub struct WordTable {
+pub struct ArgTable {
     name: &'static str,
     /// The contents of the read-only globals table.
     globals: Chunk,
@@ -22,12 +22,12 @@ pub struct WordTable {
     table: Chunk,
 }
 
-impl WordTable {
-    pub fn new(frame: &mut Frame<'_>, globals: Chunk, name: &'static str) -> WordTable {
-        WordTable::add(frame, globals, name).expect(BOTTOM_HAS_ROOM)
+impl ArgTable {
+    pub fn new(frame: &mut Frame<'_>, globals: Chunk, name: &'static str) -> ArgTable {
+        ArgTable::add(frame, globals, name).expect(BOTTOM_HAS_ROOM)
     }
 
-    fn add(frame: &mut Frame<'_>, globals: Chunk, name: &'static str) -> Result<WordTable, Raise> {
+    fn add(frame: &mut Frame<'_>, globals: Chunk, name: &'static str) -> Result<ArgTable, Raise> {
         frame.push_chunk(globals)?;
         let at = frame.top();
         frame.push_table(0, 0)?;
@@ -35,7 +35,7 @@ impl WordTable {
         frame.set_field(at, name)?;
         let table = frame.keep();
         frame.truncate(at - 1);
-        Ok(WordTable { name, globals, table })
+        Ok(ArgTable { name, globals, table })
     }
 
     /// Fills the table with the arguments, and pushes it.
@@ -72,7 +72,7 @@ impl WordTable {
         if !is_clean {
             // SAFETY: the number is one that `keep` gave, and is replaced below.
             unsafe { ffi::luaL_unref(state, ffi::LUA_REGISTRYINDEX, self.table.0) };
-            *self = WordTable::new(frame, self.globals, self.name);
+            *self = ArgTable::new(frame, self.globals, self.name);
         }
     }
 }

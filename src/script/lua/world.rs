@@ -37,7 +37,7 @@ impl Frame<'_> {
 
     /// Pushes a text, prefixed with the location of the call in the script.
     pub fn push_located(&mut self, text: &[u8]) -> Pushed {
-        self.make_room(LOCATION_VALUES, "location")?;
+        self.ensure_stack(LOCATION_VALUES, "location")?;
         self.room()?;
         // SAFETY: there is room, and memory is not refused.
         unsafe { ffi::luaL_where(self.state, 1) };
@@ -92,7 +92,7 @@ impl Frame<'_> {
     fn poll(&self) -> Result<(), Raise> {
         // SAFETY: as in `host`, whose result borrows the frame as a whole.
         let goes_on =
-            self.shared.host.get().is_none_or(|mut host| unsafe { host.as_mut().goes_on() });
+            self.shared.host.get().is_none_or(|mut host| unsafe { host.as_mut().should_continue() });
         if !goes_on {
             // A protected call may catch the error, so the next step raises it again.
             self.shared.steps_left.set(0);

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::base::Millis;
 use crate::script::header::ScriptFlags;
-use crate::script::{Habits, Sha};
+use crate::script::{ScriptProfile, Sha};
 
 /// A script in the script cache.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub struct KnownScript {
     /// The start of the body in `text`, after the `#!` line if there is one.
     pub start: usize,
     pub flags: ScriptFlags,
-    pub habits: Habits,
+    pub habits: ScriptProfile,
     /// Kept until SCRIPT FLUSH.
     pub(super) is_loaded: AtomicBool,
     /// The script has left the cache, although a thread may still hold a reference.
@@ -31,7 +31,7 @@ impl KnownScript {
             text: text.into(),
             start,
             flags,
-            habits: Habits::default(),
+            habits: ScriptProfile::default(),
             is_loaded: AtomicBool::new(false),
             is_forgotten: AtomicBool::new(false),
             used: AtomicU64::new(0),

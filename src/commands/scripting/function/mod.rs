@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::script::kill_form;
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::resp::{Encoder, OwnedRequest};
-use crate::script::{Audience, Change, Host, Importance, Libraries, Origin, Policy};
+use crate::script::{PropagationTargets, Change, Host, ScriptLogLevel, Libraries, Origin, Policy};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Server;
 use crate::state::functions::Sources;
@@ -98,18 +98,18 @@ impl Host for Loader {
         None
     }
 
-    fn log(&mut self, importance: Importance, text: &[u8]) {
+    fn log(&mut self, importance: ScriptLogLevel, text: &[u8]) {
         super::host::log(importance, text);
     }
 
-    fn set_audience(&mut self, _: Audience) {}
+    fn set_propagation(&mut self, _: PropagationTargets) {}
 
     /// A library cannot reach `os` while it is loaded.
     fn clock(&mut self) -> Duration {
         Duration::ZERO
     }
 
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         self.is_late |= self.until.is_some_and(|(until, clock)| clock() > until);
         !self.is_late
     }

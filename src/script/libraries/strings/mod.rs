@@ -96,7 +96,7 @@ fn push_captures(
     captures: &[Capture],
     whole: Option<(usize, usize)>,
 ) -> Outcome {
-    frame.make_room(captures.len() + 1, "too many captures")?;
+    frame.ensure_stack(captures.len() + 1, "too many captures")?;
     if let ([], Some((start, end))) = (captures, whole) {
         frame.push_bytes(&text[start..end])?;
         return Ok(1);
