@@ -46,7 +46,7 @@ impl Group {
         let is_lasting = cx.now.since(since) > hello_span(cx);
         if is_lasting && !before.is_some_and(|view| view.is_logged) {
             let more = format!("#its master is {} {}", primary.host, primary.port);
-            self.tell_more(cx, Level::Warning, "+config-conflict", from, &more);
+            self.emit_with(cx, Level::Warning, "+config-conflict", from, &more);
         }
         let conflicts_since = conflicts.then_some(since);
         let view = View { primary, config_epoch: epoch, conflicts_since, is_logged: is_lasting };

@@ -26,7 +26,7 @@ impl Group {
         if is_down {
             member.went_down = Some(now);
         }
-        self.tell(cx, Level::Warning, if is_down { "+sdown" } else { "-sdown" }, id);
+        self.emit(cx, Level::Warning, if is_down { "+sdown" } else { "-sdown" }, id);
     }
 
     /// Whether an instance meets a condition for SDOWN.
@@ -63,9 +63,9 @@ impl Group {
         match is_agreed {
             true => {
                 let more = format!("#quorum {agreeing}/{}", self.quorum);
-                self.tell_more(cx, Level::Warning, "+odown", self.primary, &more);
+                self.emit_with(cx, Level::Warning, "+odown", self.primary, &more);
             }
-            false => self.tell(cx, Level::Warning, "-odown", self.primary),
+            false => self.emit(cx, Level::Warning, "-odown", self.primary),
         }
     }
 

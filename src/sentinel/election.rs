@@ -92,7 +92,7 @@ impl Group {
     pub fn vote(&mut self, cx: &mut Context, candidate: &str, epoch: Epoch) {
         (self.leader, self.leader_epoch) = (Some(candidate.to_owned()), epoch);
         cx.save_epoch(epoch);
-        self.tell_text(cx, Level::Warning, "+vote-for-leader", format!("{candidate} {epoch}"));
+        self.emit_text(cx, Level::Warning, "+vote-for-leader", format!("{candidate} {epoch}"));
         if candidate != cx.my_id.to_string() {
             self.step_down(cx);
             self.postpone_failover(cx);
@@ -105,7 +105,7 @@ impl Group {
             cx.epoch = epoch.min(Epoch(cx.epoch.max(EPOCH_JUMP_MAX).0 + EPOCH_STEP));
             cx.save_epoch(cx.epoch);
             let text = cx.epoch.to_string();
-            self.tell_text(cx, Level::Warning, "+new-epoch", text);
+            self.emit_text(cx, Level::Warning, "+new-epoch", text);
         }
         epoch <= cx.epoch
     }

@@ -13,7 +13,7 @@ pub struct ConnectionId(pub u64);
 
 /// The driver's ID for a client that is waiting for a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Asker(pub u64);
+pub struct RequesterId(pub u64);
 
 /// A client's command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,8 +54,8 @@ pub enum Input {
         name: String,
         ips: Vec<String>,
     },
-    Asked {
-        by: Asker,
+    Request {
+        by: RequesterId,
         request: Request,
     },
     ScriptStarted {
@@ -92,8 +92,8 @@ pub enum Action {
     Resolve {
         name: String,
     },
-    Answer {
-        to: Asker,
+    Reply {
+        to: RequesterId,
         reply: Value,
         /// The reply to send instead if the latest `Persist` has failed.
         unless_saved: Option<Value>,
@@ -101,7 +101,7 @@ pub enum Action {
     Event(Event),
     RunScript {
         job: JobId,
-        words: Vec<String>,
+        argv: Vec<String>,
     },
     KillScript {
         job: JobId,

@@ -109,7 +109,7 @@ impl Group {
         let (epoch, is_forced) = (cx.epoch.next(), cause == Cause::Operator);
         self.adopt(cx, epoch);
         let name = if cause == Cause::Tie { "+try-tie-break" } else { "+try-failover" };
-        self.tell(cx, Level::Warning, name, self.primary);
+        self.emit(cx, Level::Warning, name, self.primary);
         self.rival_seen = None;
         self.forced_epoch = is_forced.then_some(epoch).or(self.forced_epoch);
         self.postpone_failover(cx);
@@ -124,7 +124,7 @@ impl Group {
             chosen: None,
             candidate: None,
             is_wait_logged: false,
-            needed_shard_votes: self.needs_words,
+            needed_shard_votes: self.needs_shard_votes,
         });
         let me = cx.my_id.to_string();
         self.vote(cx, &me, epoch);
@@ -165,7 +165,7 @@ impl Group {
     }
 
     fn abort(&mut self, cx: &mut Context, reason: &'static str) {
-        self.tell(cx, Level::Warning, reason, self.primary);
+        self.emit(cx, Level::Warning, reason, self.primary);
         self.failover = None;
     }
 
@@ -188,7 +188,7 @@ impl Group {
             return;
         };
         if failover.promoted().is_some() {
-            self.tell(cx, Level::Warning, "+failover-end", self.primary);
+            self.emit(cx, Level::Warning, "+failover-end", self.primary);
             self.switch(cx, id, false);
         } else {
             self.abort(cx, "-failover-abort-slave-timeout");
@@ -208,7 +208,7 @@ impl Group {
             return;
         }
         self.lost_elections = 0;
-        self.tell(cx, Level::Warning, "+elected-leader", self.primary);
+        self.emit(cx, Level::Warning, "+elected-leader", self.primary);
         if cause == Cause::Tie {
             (self.config_epoch, self.failover, self.not_before) = (epoch, None, None);
             cx.save_config();
@@ -216,7 +216,7 @@ impl Group {
         }
         cx.crash_if_wanted(SimulatedCrash::AfterElection);
         self.enter(cx, State::SelectReplica);
-        self.tell(cx, Level::Warning, "+failover-state-select-slave", self.primary);
+        self.emit(cx, Level::Warning, "+failover-state-select-slave", self.primary);
     }
 
     fn choose(&mut self, cx: &mut Context) {
@@ -228,23 +228,23 @@ impl Group {
         if failover.needed_shard_votes && !failover.is_forced && is_back {
             return self.abort(cx, "-failover-abort-no-good-slave");
         }
-        let found = if self.needs_words { self.find_elected(cx) } else { self.select_replica(cx) };
+        let found = if self.needs_shard_votes { self.find_elected(cx) } else { self.select_replica(cx) };
         let Some(chosen) = found.filter(|found| *found != self.primary) else {
             return self.on_no_replica(cx, found.is_some());
         };
-        self.tell(cx, Level::Warning, "+selected-slave", chosen);
+        self.emit(cx, Level::Warning, "+selected-slave", chosen);
         self.failover.as_mut().expect("a failover is under way").chosen = Some(chosen);
         self.enter(cx, State::SendPromotion);
-        self.tell(cx, Level::Notice, "+failover-state-send-slaveof-noone", chosen);
+        self.emit(cx, Level::Notice, "+failover-state-send-slaveof-noone", chosen);
     }
 
     /// Handles the case that no replica can be promoted. `has_primary` is set if the old primary
     /// has won the shard votes.
     fn on_no_replica(&mut self, cx: &mut Context, has_primary: bool) {
-        let waits = self.needs_words && !self.has_waited(cx, self.options.failover_timeout);
+        let waits = self.needs_shard_votes && !self.has_waited(cx, self.options.failover_timeout);
         if !waits || has_primary {
             self.abort(cx, "-failover-abort-no-good-slave");
-            if self.needs_words {
+            if self.needs_shard_votes {
                 self.try_after(cx, SHARD_VOTES_RETRY_AFTER);
             }
             return;
@@ -253,7 +253,7 @@ impl Group {
             self.has_waited(cx, SHARD_VOTES_WARN_AFTER) && !self.failover().is_wait_logged;
         if let Some(lacks) = self.missing_shard_votes().filter(|_| is_stuck) {
             self.failover.as_mut().expect("a failover is under way").is_wait_logged = true;
-            self.tell_more(cx, Level::Warning, "+failover-waits", self.primary, &lacks);
+            self.emit_with(cx, Level::Warning, "+failover-waits", self.primary, &lacks);
         }
     }
 
@@ -270,7 +270,7 @@ impl Group {
             return;
         }
         self.enter(cx, State::WaitPromotion);
-        self.tell(cx, Level::Notice, "+failover-state-wait-promotion", chosen);
+        self.emit(cx, Level::Notice, "+failover-state-wait-promotion", chosen);
     }
 
     fn wait_for_promotion(&mut self, cx: &mut Context) {
@@ -285,15 +285,15 @@ impl Group {
         self.config_epoch = self.failover().epoch;
         cx.save_config();
         self.enter(cx, State::ReconfReplicas);
-        self.tell(cx, Level::Warning, "+promoted-slave", id);
+        self.emit(cx, Level::Warning, "+promoted-slave", id);
         cx.crash_if_wanted(SimulatedCrash::AfterPromotion);
-        self.tell(cx, Level::Warning, "+failover-state-reconf-slaves", self.primary);
+        self.emit(cx, Level::Warning, "+failover-state-reconf-slaves", self.primary);
         let from = self.primary().address.clone();
         self.call_client_script(cx, true, &from);
         self.broadcast_hello(cx);
         // If the old primary is alive, it still accepts writes, which would be lost.
         if self.send_replicaof(cx, self.primary, Some(id)) {
-            self.tell(cx, Level::Notice, "+convert-to-slave", self.primary);
+            self.emit(cx, Level::Notice, "+convert-to-slave", self.primary);
         }
     }
 
@@ -306,7 +306,7 @@ impl Group {
             if let Reconf::Sent(at) = self.get(*id).reconf
                 && cx.now.since(at) > cx.timing.replica_reconf_timeout
             {
-                self.tell(cx, Level::Notice, "-slave-reconf-sent-timeout", *id);
+                self.emit(cx, Level::Notice, "-slave-reconf-sent-timeout", *id);
                 self.get_mut(*id).reconf = Reconf::Done;
             }
             if self.veto(cx, self.get(*id), self.get(promoted)).is_some() {
@@ -328,7 +328,7 @@ impl Group {
             if self.get(id).reconf == Reconf::None && self.send_replicaof(cx, id, Some(promoted)) {
                 under_way += 1;
                 self.get_mut(id).reconf = Reconf::Sent(cx.now);
-                self.tell(cx, Level::Notice, "+slave-reconf-sent", id);
+                self.emit(cx, Level::Notice, "+slave-reconf-sent", id);
             }
         }
     }
@@ -347,14 +347,14 @@ impl Group {
             return;
         }
         if is_late {
-            self.tell(cx, Level::Warning, "+failover-end-for-timeout", self.primary);
+            self.emit(cx, Level::Warning, "+failover-end-for-timeout", self.primary);
         }
-        self.tell(cx, Level::Warning, "+failover-end", self.primary);
+        self.emit(cx, Level::Warning, "+failover-end", self.primary);
         self.enter(cx, State::UpdateConfig);
         for id in others.iter().filter(|_| is_late) {
             if self.get(*id).reconf == Reconf::None && self.send_replicaof(cx, *id, Some(promoted))
             {
-                self.tell(cx, Level::Notice, "+slave-reconf-sent-be", *id);
+                self.emit(cx, Level::Notice, "+slave-reconf-sent-be", *id);
             }
         }
     }

@@ -46,7 +46,7 @@ pub(super) struct Group {
     pub awaits_names: bool,
     /// The group's durability guarantee is on: a replica is promoted only after it has won the
     /// shard votes.
-    pub needs_words: bool,
+    pub needs_shard_votes: bool,
 }
 
 impl Group {
@@ -69,7 +69,7 @@ impl Group {
             forced_epoch: None,
             other_names: BTreeSet::new(),
             awaits_names: false,
-            needs_words: false,
+            needs_shard_votes: false,
         }
     }
 
@@ -155,12 +155,12 @@ impl Group {
     }
 
     /// Emits an event about one instance.
-    pub fn tell(&self, cx: &mut Context, level: Level, name: &'static str, id: InstanceId) {
-        self.tell_more(cx, level, name, id, "");
+    pub fn emit(&self, cx: &mut Context, level: Level, name: &'static str, id: InstanceId) {
+        self.emit_with(cx, level, name, id, "");
     }
 
     /// Emits an event about one instance, with `more` appended to the text.
-    pub fn tell_more(
+    pub fn emit_with(
         &self,
         cx: &mut Context,
         level: Level,
@@ -170,11 +170,11 @@ impl Group {
     ) {
         let blank = if more.is_empty() { "" } else { " " };
         let text = format!("{}{blank}{more}", self.describe(cx, id));
-        self.tell_text(cx, level, name, text);
+        self.emit_text(cx, level, name, text);
     }
 
     /// Emits an event about the group. A warning also runs the notification script.
-    pub fn tell_text(&self, cx: &mut Context, level: Level, name: &'static str, text: String) {
+    pub fn emit_text(&self, cx: &mut Context, level: Level, name: &'static str, text: String) {
         let script = String::from_utf8_lossy(&self.options.notification_script);
         if level == Level::Warning && !script.is_empty() {
             let argv = vec![script.into_owned(), name.to_owned(), text.clone()];
@@ -273,7 +273,7 @@ impl Group {
             let as_expected = kind.role() == Some(role);
             let name = if as_expected { "+role-change" } else { "-role-change" };
             let more = format!("new reported role is {}", role.text());
-            self.tell_more(cx, Level::Verbose, name, id, &more);
+            self.emit_with(cx, Level::Verbose, name, id, &more);
         }
         if cx.tilt_since.is_none() && kind == Kind::Replica && !self.forget_if_unrelated(cx, id) {
             self.on_replica_info(cx, id);
@@ -293,7 +293,7 @@ impl Group {
             }
             let replica = cx.new_instance(Kind::Replica, &self.name, address.clone());
             let id = self.add(replica);
-            self.tell(cx, Level::Notice, "+slave", id);
+            self.emit(cx, Level::Notice, "+slave", id);
             cx.save_soon();
         }
     }
@@ -319,7 +319,7 @@ impl Group {
         let (from, to) = (&self.primary().address, &self.get(new).address);
         let (old_ip, new_ip) = (cx.shown(from), cx.shown(to));
         let text = format!("{} {old_ip} {} {new_ip} {}", self.name, from.port, to.port);
-        self.tell_text(cx, Level::Warning, "+switch-master", text);
+        self.emit_text(cx, Level::Warning, "+switch-master", text);
         let now = cx.now;
         let old = std::mem::replace(&mut self.primary, new);
         self.get_mut(old).becomes(Kind::Replica, now);
@@ -329,7 +329,7 @@ impl Group {
         self.get_mut(new).becomes(Kind::Primary, now);
         self.clear_failover_state();
         for id in self.ids(Kind::Replica) {
-            self.tell(cx, Level::Notice, "+slave", id);
+            self.emit(cx, Level::Notice, "+slave", id);
         }
         cx.save_config();
     }
@@ -347,7 +347,7 @@ impl Group {
     /// SENTINEL RESET: forgets everything about the instances except the primary's address.
     pub fn reset(&mut self, cx: &mut Context) {
         self.clear_failover_state();
-        self.needs_words = false;
+        self.needs_shard_votes = false;
         for id in [self.ids(Kind::Replica), self.ids(Kind::Sentinel)].concat() {
             self.remove(cx, id);
         }
@@ -355,7 +355,7 @@ impl Group {
         let fresh = cx.new_instance(Kind::Primary, &self.name, address);
         self.remove(cx, self.primary);
         self.primary = self.add(fresh);
-        self.tell(cx, Level::Warning, "+reset-master", self.primary);
+        self.emit(cx, Level::Warning, "+reset-master", self.primary);
         cx.must_save = true;
     }
 }

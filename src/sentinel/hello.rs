@@ -105,7 +105,7 @@ impl Machine {
         let is_there = |other: &&Instance| self.cx.names.is_same(&other.address, &hello.sentinel);
         let replaced = group.of_kind(Kind::Sentinel).find(is_there);
         if let Some((replaced, run_id)) = replaced.map(|other| (other.id, other.run_id.clone())) {
-            group.tell(&mut self.cx, Level::Notice, "+sentinel-invalid-addr", replaced);
+            group.emit(&mut self.cx, Level::Notice, "+sentinel-invalid-addr", replaced);
             self.forget_sentinel(&run_id.unwrap_or_default());
         }
         self.add_sentinel(&id, hello)
@@ -117,7 +117,7 @@ impl Machine {
             return None;
         }
         let new = group.add(self.cx.new_sentinel(id, hello.sentinel.clone()));
-        group.tell(&mut self.cx, Level::Notice, "+sentinel", new);
+        group.emit(&mut self.cx, Level::Notice, "+sentinel", new);
         self.cx.save_soon();
         Some(new)
     }
@@ -132,7 +132,7 @@ impl Machine {
                 self.cx.reconnect(group.get(found).link);
                 let more = format!("ip {host} port {port} for {id}");
                 let name = "+sentinel-address-switch";
-                group.tell_more(&mut self.cx, Level::Notice, name, group.primary, &more);
+                group.emit_with(&mut self.cx, Level::Notice, name, group.primary, &more);
             }
         }
         self.cx.save_soon();
@@ -167,7 +167,7 @@ impl Group {
             self.failover.take_if(|failover| failover.epoch <= epoch);
             return;
         }
-        self.tell(cx, Level::Warning, "+config-update-from", from);
+        self.emit(cx, Level::Warning, "+config-update-from", from);
         let old = self.primary().address.clone();
         self.switch(cx, found, false);
         self.call_client_script(cx, false, &old);

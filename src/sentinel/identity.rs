@@ -39,7 +39,7 @@ impl Group {
         } else {
             (member.report.role_since, member.report.primary_since) = (cx.now, cx.now);
         }
-        self.tell(cx, Level::Notice, "+reboot", id);
+        self.emit(cx, Level::Notice, "+reboot", id);
         self.note_restart_in_failover(cx, id);
     }
 
@@ -84,7 +84,7 @@ impl Group {
         let is_unrelated = primary.report.dataset.replid.is_some() && self.is_foreign(server);
         self.get_mut(id).is_unproven = false;
         if is_unrelated {
-            self.tell_more(
+            self.emit_with(
                 cx,
                 Level::Warning,
                 "-slave",

@@ -33,7 +33,7 @@ use super::conf::SentinelId;
 use super::context::{Context, hello_of};
 use super::down::is_valid_ping_reply;
 use super::event::Level;
-use super::exchange::{Action, Asker, ConnectionId, Input, Request};
+use super::exchange::{Action, RequesterId, ConnectionId, Input, Request};
 use super::group::Group;
 use super::links::{Channel, LinkId, Owner, ReplyKind};
 use crate::base::{Epoch, Millis};
@@ -75,7 +75,7 @@ pub struct Machine {
     /// When a failed save is tried again.
     save_again: Millis,
     /// Requests that are waiting for a name lookup.
-    pub(super) waiting: Vec<(String, Asker, Request)>,
+    pub(super) waiting: Vec<(String, RequesterId, Request)>,
 }
 
 impl Machine {
@@ -110,7 +110,7 @@ impl Machine {
             Input::Closed { connection } => self.closed(connection),
             Input::Received { connection, reply } => self.received(connection, &reply),
             Input::Resolved { name, ips } => self.resolved(&name, ips),
-            Input::Asked { by, request } => self.on_request(by, request),
+            Input::Request { by, request } => self.on_request(by, request),
             Input::ScriptStarted { job, pid } => {
                 let events = self.cx.scripts.started(job, pid);
                 self.emit_script_events(events.into_iter().collect());
@@ -347,7 +347,7 @@ impl Machine {
         let waiting = std::mem::take(&mut self.waiting);
         let (ready, waiting) = waiting.into_iter().partition(|(wanted, ..)| wanted == name);
         self.waiting = waiting;
-        let ready: Vec<(String, Asker, Request)> = ready;
+        let ready: Vec<(String, RequesterId, Request)> = ready;
         for (_, by, request) in ready {
             self.answer(by, &request);
         }
@@ -391,8 +391,8 @@ fn without_save(action: Action) -> Action {
             let command = vec![b"PING".to_vec()];
             Action::Send { connection, command, relies_on_save: false }
         }
-        Action::Answer { to, unless_saved: Some(reply), .. } => {
-            Action::Answer { to, reply, unless_saved: None }
+        Action::Reply { to, unless_saved: Some(reply), .. } => {
+            Action::Reply { to, reply, unless_saved: None }
         }
         action => action,
     }

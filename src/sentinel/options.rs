@@ -50,7 +50,7 @@ impl Options {
 
 /// The special handling that an option needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sort {
+pub(super) enum OptionKind {
     Plain,
     /// Never shown in logs or events. A change reconnects to the servers.
     Credential,
@@ -61,7 +61,7 @@ pub(super) enum Sort {
 /// One option of a group.
 pub(super) struct GroupOption {
     pub name: &'static str,
-    pub sort: Sort,
+    pub sort: OptionKind,
     /// The error text for an invalid value in the configuration file.
     pub wrong: &'static str,
     pub read: fn(&mut Options, &[u8]) -> Option<()>,
@@ -93,56 +93,56 @@ fn shown(number: impl ToString) -> Vec<u8> {
 pub(super) const OPTIONS: &[GroupOption] = &[
     GroupOption {
         name: "down-after-milliseconds",
-        sort: Sort::Plain,
+        sort: OptionKind::Plain,
         wrong: NOT_POSITIVE,
         read: |options, value| span(value, 1).map(|span| options.down_after = span),
         show: |options| shown(options.down_after),
     },
     GroupOption {
         name: "failover-timeout",
-        sort: Sort::Plain,
+        sort: OptionKind::Plain,
         wrong: NOT_POSITIVE,
         read: |options, value| span(value, 1).map(|span| options.failover_timeout = span),
         show: |options| shown(options.failover_timeout),
     },
     GroupOption {
         name: "parallel-syncs",
-        sort: Sort::Plain,
+        sort: OptionKind::Plain,
         wrong: "parallel-syncs must be 1 or greater.",
         read: |options, value| number(value, 1).map(|number| options.parallel_syncs = number),
         show: |options| shown(options.parallel_syncs),
     },
     GroupOption {
         name: "notification-script",
-        sort: Sort::Script("Notification"),
+        sort: OptionKind::Script("Notification"),
         wrong: "",
         read: |options, value| put(&mut options.notification_script, value),
         show: |options| options.notification_script.clone(),
     },
     GroupOption {
         name: "client-reconfig-script",
-        sort: Sort::Script("Client reconfiguration"),
+        sort: OptionKind::Script("Client reconfiguration"),
         wrong: "",
         read: |options, value| put(&mut options.client_reconfig_script, value),
         show: |options| options.client_reconfig_script.clone(),
     },
     GroupOption {
         name: "auth-pass",
-        sort: Sort::Credential,
+        sort: OptionKind::Credential,
         wrong: "",
         read: |options, value| put(&mut options.auth_pass, value),
         show: |options| options.auth_pass.clone(),
     },
     GroupOption {
         name: "auth-user",
-        sort: Sort::Credential,
+        sort: OptionKind::Credential,
         wrong: "",
         read: |options, value| put(&mut options.auth_user, value),
         show: |options| options.auth_user.clone(),
     },
     GroupOption {
         name: "master-reboot-down-after-period",
-        sort: Sort::Plain,
+        sort: OptionKind::Plain,
         wrong: "negative time parameter.",
         read: |options, value| span(value, 0).map(|span| options.reboot_down_after = span),
         show: |options| shown(options.reboot_down_after),

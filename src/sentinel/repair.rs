@@ -47,7 +47,7 @@ impl Group {
             || (self.was_up_for(cx, id, delay) && cx.now.since(replica.report.role_since) > delay);
         if is_settled && self.reconfigure(cx, id) {
             self.get_mut(id).is_replaced = false;
-            self.tell(cx, Level::Notice, "+convert-to-slave", id);
+            self.emit(cx, Level::Notice, "+convert-to-slave", id);
         }
     }
 
@@ -59,7 +59,7 @@ impl Group {
         let is_settled = self.was_up_for(cx, id, timeout)
             && cx.now.since(replica.report.primary_since) > timeout;
         if self.needs_repair(cx, replica) && is_settled && self.reconfigure(cx, id) {
-            self.tell(cx, Level::Notice, "+fix-slave-config", id);
+            self.emit(cx, Level::Notice, "+fix-slave-config", id);
         }
     }
 
@@ -103,7 +103,7 @@ impl Group {
             std::mem::replace(&mut self.get_mut(id).is_refusal_logged, refusal.is_some());
         let Some(reason) = refusal else { return self.send_replicaof(cx, id, Some(self.primary)) };
         if !was_logged {
-            self.tell_more(cx, Level::Warning, "-slave-reconf-refused", id, &format!("#{reason}"));
+            self.emit_with(cx, Level::Warning, "-slave-reconf-refused", id, &format!("#{reason}"));
         }
         false
     }
@@ -139,11 +139,11 @@ impl Group {
         let is_there = follows.is_some_and(|to| cx.names.is_same(to, &self.get(promoted).address));
         if matches!(reconf, Reconf::Sent(_)) && is_there {
             self.get_mut(id).reconf = Reconf::InProgress;
-            self.tell(cx, Level::Notice, "+slave-reconf-inprog", id);
+            self.emit(cx, Level::Notice, "+slave-reconf-inprog", id);
         }
         if self.get(id).reconf == Reconf::InProgress && is_link_up {
             self.get_mut(id).reconf = Reconf::Done;
-            self.tell(cx, Level::Notice, "+slave-reconf-done", id);
+            self.emit(cx, Level::Notice, "+slave-reconf-done", id);
         }
     }
 }

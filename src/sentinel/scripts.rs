@@ -86,7 +86,7 @@ impl Scripts {
                 free -= 1;
                 (job.is_running, job.is_killed, job.at) = (true, false, now);
                 job.runs += 1;
-                out.push(Action::RunScript { job: job.id, words: job.words.clone() });
+                out.push(Action::RunScript { job: job.id, argv: job.words.clone() });
             }
         }
         events

@@ -66,7 +66,7 @@ impl Group {
             && now.since(link.available) <= recent
             && report.priority != 0
             && report.at.is_some_and(|at| now.since(at) <= info_life)
-            && (self.needs_words || report.link_down_for <= link_down_max)
+            && (self.needs_shard_votes || report.link_down_for <= link_down_max)
     }
 
     /// Since when the primary has not served as one. A primary that reports the replica role

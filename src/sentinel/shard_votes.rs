@@ -80,7 +80,7 @@ impl Group {
         let asks = |other: &Instance| cx.links.get(other.link).requires_shard_votes;
         let others: Vec<Option<bool>> = self.of_kind(Kind::Sentinel).map(asks).collect();
         // Once the guarantee is on, an unreachable sentinel is assumed to still support it.
-        let is_known = self.needs_words || others.iter().all(Option::is_some);
+        let is_known = self.needs_shard_votes || others.iter().all(Option::is_some);
         let known = self.servers().filter_map(|server| {
             let id = server.member.as_ref()?.answer.me;
             Some(Peer { id, has_failed: server.is_down() })
@@ -90,7 +90,7 @@ impl Group {
             sentinel: cx.my_id.to_node_id(),
             sentinels: others.len() + 1,
             all_require_votes: is_known && !others.contains(&Some(false)),
-            word: terms.max().filter(|_| self.needs_words),
+            word: terms.max().filter(|_| self.needs_shard_votes),
             members: known.collect(),
         }
     }
@@ -116,7 +116,7 @@ impl Group {
         let (me, now) = (answer.me, cx.now);
         let is_primary = id == self.primary && answer.is_primary;
         // A primary that knows of no term has lost its hard state, and so its data.
-        let has_forgotten = self.needs_words && answer.word.is_none();
+        let has_forgotten = self.needs_shard_votes && answer.word.is_none();
         let waits = is_primary && (has_forgotten || answer.is_bound && !answer.may_lead);
         let server = self.get_mut(id);
         let before = server.member.as_ref().and_then(|member| member.waits_since);
@@ -142,13 +142,13 @@ impl Group {
             // off.
             Some(word) => !primary.is_some_and(|it| !it.is_bound && it.word >= word),
             None if self.servers().all(has_reported) => false,
-            None => self.needs_words,
+            None => self.needs_shard_votes,
         };
-        if needs_words != self.needs_words {
-            self.needs_words = needs_words;
+        if needs_words != self.needs_shard_votes {
+            self.needs_shard_votes = needs_words;
             cx.must_save = true;
             let name = if needs_words { "+promise" } else { "-promise" };
-            self.tell(cx, Level::Notice, name, self.primary);
+            self.emit(cx, Level::Notice, name, self.primary);
         }
     }
 
@@ -252,7 +252,7 @@ impl Group {
     /// them are intact and reachable.
     pub fn missing_shard_votes(&self) -> Option<String> {
         let answers = self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
-        let latest = answers.max_by_key(|answer| answer.word).filter(|_| self.needs_words)?;
+        let latest = answers.max_by_key(|answer| answer.word).filter(|_| self.needs_shard_votes)?;
         let List { members, needed } = &latest.list;
         let wanted = members.len().saturating_sub(*needed);
         let counts = |server: &&Instance| {

@@ -47,7 +47,7 @@ impl Machine {
         // A group of this name may have been removed after a vote in any epoch so far.
         group.leader_epoch = self.cx.epoch;
         let more = format!("quorum {quorum}");
-        group.tell_more(&mut self.cx, Level::Warning, "+monitor", group.primary, &more);
+        group.emit_with(&mut self.cx, Level::Warning, "+monitor", group.primary, &more);
         self.groups.insert(name, group);
         self.cx.must_save = true;
         saved(Value::ok())
@@ -56,7 +56,7 @@ impl Machine {
     pub(super) fn remove(&mut self, name: &[u8]) -> Answer {
         self.group(name)?;
         let group = self.groups.remove(&name_text(name)).expect("looked up above");
-        group.tell(&mut self.cx, Level::Warning, "-monitor", group.primary);
+        group.emit(&mut self.cx, Level::Warning, "-monitor", group.primary);
         group.members.values().for_each(|member| self.cx.forget(member));
         self.cx.must_save = true;
         saved(Value::ok())

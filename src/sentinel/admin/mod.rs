@@ -12,7 +12,7 @@ mod tests;
 use super::address::Address;
 use super::conf::{name_bytes, name_text};
 use super::election::Verdict;
-use super::exchange::{Action, Asker, Request};
+use super::exchange::{Action, RequesterId, Request};
 use super::group::Group;
 use super::machine::Machine;
 use super::options::is_plain;
@@ -57,7 +57,7 @@ pub(super) fn integer(arg: &[u8]) -> Result<i64, ErrorText> {
 }
 
 impl Machine {
-    pub(super) fn on_request(&mut self, by: Asker, request: Request) {
+    pub(super) fn on_request(&mut self, by: RequesterId, request: Request) {
         if let Some(name) = self.name_to_look_up(&request)
             && self.cx.look_up(&name)
         {
@@ -67,7 +67,7 @@ impl Machine {
         self.answer(by, &request);
     }
 
-    pub(super) fn answer(&mut self, by: Asker, request: &Request) {
+    pub(super) fn answer(&mut self, by: RequesterId, request: &Request) {
         let answer = match request {
             Request::Sentinel(args) => {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
@@ -89,7 +89,7 @@ impl Machine {
         };
         let refused = |refusal: ErrorText| Value::Error(refusal.into()).into();
         let Reply { value: reply, unless_saved } = answer.unwrap_or_else(refused);
-        self.cx.out.push(Action::Answer { to: by, reply, unless_saved });
+        self.cx.out.push(Action::Reply { to: by, reply, unless_saved });
     }
 
     /// The host of a SENTINEL MONITOR request, if it has to be resolved first.

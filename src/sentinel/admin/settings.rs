@@ -5,7 +5,7 @@ use super::super::event::Level;
 use super::super::group::Group;
 use super::super::instance::Kind;
 use super::super::machine::Machine;
-use super::super::options::{GlobalOption, GroupOption, Sort, rename};
+use super::super::options::{GlobalOption, GroupOption, OptionKind, rename};
 use super::{Answer, ErrorText, integer, saved, text, wrong};
 use crate::base::{Millis, glob};
 use crate::resp::Value;
@@ -49,7 +49,7 @@ impl Machine {
             }
             [value, ..] => {
                 let option = GroupOption::find(option).ok_or_else(|| wrong(&unknown))?;
-                if let Sort::Script(which) = option.sort {
+                if let OptionKind::Script(which) = option.sort {
                     if self.cx.globals.deny_scripts_reconfig {
                         return Err(wrong(SCRIPTS_DENIED));
                     }
@@ -60,7 +60,7 @@ impl Machine {
                     }
                 }
                 (option.read)(&mut group.options, value).ok_or_else(|| invalid(value))?;
-                if option.sort == Sort::Credential {
+                if option.sort == OptionKind::Credential {
                     reauthenticate(group, &mut self.cx);
                 }
                 (1, if option.name == "auth-pass" { "******".to_owned() } else { text(value) })
@@ -68,7 +68,7 @@ impl Machine {
             [] => return Err(wrong(unknown)),
         };
         let more = format!("{shown} {logged}");
-        group.tell_more(&mut self.cx, Level::Warning, "+set", group.primary, &more);
+        group.emit_with(&mut self.cx, Level::Warning, "+set", group.primary, &more);
         self.cx.must_save = true;
         Ok(used)
     }

@@ -1,4 +1,4 @@
-use super::super::{Action, Asker, Environment, Input, Machine, Request, conf};
+use super::super::{Action, RequesterId, Environment, Input, Machine, Request, conf};
 use crate::base::{Millis, Rng};
 use crate::resp::{Encoder, Proto, Value};
 
@@ -17,10 +17,10 @@ impl Sentinel {
     fn ask(&mut self, line: &str) -> Value {
         let words = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
         let mut actions = Vec::new();
-        let input = Input::Asked { by: Asker(7), request: Request::Sentinel(words) };
+        let input = Input::Request { by: RequesterId(7), request: Request::Sentinel(words) };
         self.0.step(Millis(0), input, &mut actions);
         let answer = actions.into_iter().find_map(|action| match action {
-            Action::Answer { to: Asker(7), reply, .. } => Some(reply),
+            Action::Reply { to: RequesterId(7), reply, .. } => Some(reply),
             _ => None,
         });
         answer.expect("an answer in the same step")
@@ -130,7 +130,7 @@ fn vote_is_not_sent_until_it_is_saved() {
     let ask = |sentinel: &mut Sentinel, epoch: &str, saves: bool| {
         let words = ["is-master-down-by-addr", "127.0.0.1", "6379", epoch, "foo"];
         let words = words.map(|word| word.as_bytes().to_vec()).to_vec();
-        let input = Input::Asked { by: Asker(1), request: Request::Sentinel(words) };
+        let input = Input::Request { by: RequesterId(1), request: Request::Sentinel(words) };
         let mut actions = Vec::new();
         sentinel.0.step(Millis(1), input, &mut actions);
         if let Some(at) = actions.iter().position(|a| matches!(a, Action::Persist { .. }))
@@ -140,7 +140,7 @@ fn vote_is_not_sent_until_it_is_saved() {
             actions.extend(sentinel.0.not_saved(rest));
         }
         actions.into_iter().find_map(|action| match action {
-            Action::Answer { reply, .. } => Some(reply),
+            Action::Reply { reply, .. } => Some(reply),
             _ => None,
         })
     };

@@ -11,8 +11,8 @@ use super::super::event::Level;
 use super::super::group::{Group, MEMBERS_MAX};
 use super::super::instance::Kind;
 use super::super::machine::Machine;
-use super::super::options::{GlobalOption, Globals, GroupOption, Sort, is_plain, rename};
-use super::{ConfError, Directive, Mistake, SentinelId, Source, name_text, text};
+use super::super::options::{GlobalOption, Globals, GroupOption, OptionKind, is_plain, rename};
+use super::{ConfError, Directive, DirectiveError, SentinelId, Source, name_text, text};
 use crate::base::{Epoch, Millis, Rng};
 
 /// The order in which directives are applied, whatever their order in the file.
@@ -71,7 +71,7 @@ impl Machine {
             // An election in an epoch that the group has already used cannot succeed.
             cx.epoch = cx.epoch.max(group.config_epoch).max(group.leader_epoch);
             let more = format!("quorum {}", group.quorum);
-            group.tell_more(&mut cx, Level::Warning, "+monitor", group.primary, &more);
+            group.emit_with(&mut cx, Level::Warning, "+monitor", group.primary, &more);
         }
         Ok(Machine::new(cx, groups, now))
     }
@@ -88,14 +88,14 @@ struct Loading {
 }
 
 impl Loading {
-    fn apply(&mut self, directive: &Directive) -> Result<(), Mistake> {
+    fn apply(&mut self, directive: &Directive) -> Result<(), DirectiveError> {
         let (name, source) = (directive.name(), directive.source);
         let words: Vec<&[u8]> = directive.words.iter().skip(1).map(Vec::as_slice).collect();
         match (directive.pass(), &*words) {
             (Pass::Globals, [value]) => self.global(&name, value),
             (Pass::Monitor(_), [group, host, port, quorum]) => {
                 let quorum = text(quorum).parse().ok().filter(|quorum| *quorum > 0);
-                let quorum = quorum.ok_or(Mistake::Quorum)?;
+                let quorum = quorum.ok_or(DirectiveError::Quorum)?;
                 self.monitor(source, name_text(group), self.address(host, port)?, quorum)
             }
             (Pass::Members(_), [group, host, port, rest @ ..]) => {
@@ -108,22 +108,22 @@ impl Loading {
             (Pass::Options, [group, rest @ ..]) => {
                 self.option(source, &name, name_text(group), rest)
             }
-            _ => Err(Mistake::Unknown),
+            _ => Err(DirectiveError::Unknown),
         }
     }
 
-    fn global(&mut self, name: &[u8], value: &[u8]) -> Result<(), Mistake> {
+    fn global(&mut self, name: &[u8], value: &[u8]) -> Result<(), DirectiveError> {
         match name {
-            b"myid" => self.cx.my_id = SentinelId::from_text(value).map_err(|_| Mistake::Id)?,
+            b"myid" => self.cx.my_id = SentinelId::from_text(value).map_err(|_| DirectiveError::Id)?,
             b"current-epoch" => {
                 self.has_saved_state = true;
                 raise(&mut self.cx.epoch, value)?;
             }
             _ => {
-                let option = GlobalOption::find(name).ok_or(Mistake::Unknown)?;
+                let option = GlobalOption::find(name).ok_or(DirectiveError::Unknown)?;
                 let mistake = match &*(option.show)(&Globals::default()) {
-                    b"yes" | b"no" => Mistake::YesOrNo(option.name),
-                    _ => Mistake::Value("Invalid value."),
+                    b"yes" | b"no" => DirectiveError::YesOrNo(option.name),
+                    _ => DirectiveError::Value("Invalid value."),
                 };
                 (option.read)(&mut self.cx.globals, value).ok_or(mistake)?;
             }
@@ -137,9 +137,9 @@ impl Loading {
         name: String,
         address: Address,
         quorum: u32,
-    ) -> Result<(), Mistake> {
+    ) -> Result<(), DirectiveError> {
         if !self.declared.insert((source, name.clone(), None)) {
-            return Err(Mistake::DuplicateName);
+            return Err(DirectiveError::DuplicateName);
         }
         if !self.groups.contains_key(&name) {
             let group = new_group(&mut self.cx, &self.groups, &name, address, quorum)?;
@@ -157,12 +157,12 @@ impl Loading {
 
     /// The address of an instance. Host names are resolved later. Saved state may have names from
     /// before `resolve-hostnames` was turned off.
-    fn address(&self, host: &[u8], port: &[u8]) -> Result<Address, Mistake> {
-        let port = text(port).parse().map_err(|_| Mistake::Port)?;
+    fn address(&self, host: &[u8], port: &[u8]) -> Result<Address, DirectiveError> {
+        let port = text(port).parse().map_err(|_| DirectiveError::Port)?;
         let is_literal = is_ip(&text(host));
         let is_name = self.has_saved_state || (self.cx.globals.resolve_hostnames && is_plain(host));
         if host.is_empty() || !(is_literal || is_name) {
-            return Err(Mistake::Host);
+            return Err(DirectiveError::Host);
         }
         Ok(Address::new(text(host), port))
     }
@@ -175,9 +175,9 @@ impl Loading {
         group: &str,
         address: Address,
         rest: &[&[u8]],
-    ) -> Result<(), Mistake> {
+    ) -> Result<(), DirectiveError> {
         let cx = &mut self.cx;
-        let group = self.groups.get_mut(group).ok_or(Mistake::NoSuchPrimary)?;
+        let group = self.groups.get_mut(group).ok_or(DirectiveError::NoSuchPrimary)?;
         match (name, rest) {
             (b"known-replica" | b"known-slave", []) => {
                 let is_known = cx.names.is_same(&group.primary().address, &address)
@@ -196,7 +196,7 @@ impl Loading {
                     group.add(cx.new_sentinel(&run_id, address));
                 }
             }
-            _ => return Err(Mistake::Unknown),
+            _ => return Err(DirectiveError::Unknown),
         }
         Ok(())
     }
@@ -207,43 +207,43 @@ impl Loading {
         name: &[u8],
         group_name: String,
         words: &[&[u8]],
-    ) -> Result<(), Mistake> {
+    ) -> Result<(), DirectiveError> {
         let is_superseded = self.is_saved_before(source, &group_name);
-        let group = self.groups.get_mut(&group_name).ok_or(Mistake::NoSuchPrimary)?;
+        let group = self.groups.get_mut(&group_name).ok_or(DirectiveError::NoSuchPrimary)?;
         match (name, words) {
             // A config epoch belongs to the address in its own file, not to the saved one.
             (b"config-epoch", [_]) if is_superseded => {}
             (b"config-epoch", [word]) => raise(&mut group.config_epoch, word)?,
             (b"leader-epoch", [word]) => raise(&mut group.leader_epoch, word)?,
-            (b"needs-words", [b"yes"]) => group.needs_words = true,
+            (b"needs-words", [b"yes"]) => group.needs_shard_votes = true,
             (b"rename-command", [command, called]) => {
                 let renamed = (source, group_name, Some(command.to_ascii_uppercase()));
                 if !self.declared.insert(renamed) {
-                    return Err(Mistake::RenamedTwice);
+                    return Err(DirectiveError::RenamedTwice);
                 }
                 rename(&mut group.options, command, called);
             }
             // Redis accepts this in the file. A failover must reconfigure at least one replica.
             (b"parallel-syncs", [b"0"]) => group.options.parallel_syncs = 1,
             (_, [value]) => {
-                let option = GroupOption::find(name).ok_or(Mistake::Unknown)?;
-                if let Sort::Script(which) = option.sort
+                let option = GroupOption::find(name).ok_or(DirectiveError::Unknown)?;
+                if let OptionKind::Script(which) = option.sort
                     && !value.is_empty()
                     && !(self.cx.environment.is_executable)(&text(value))
                 {
-                    return Err(Mistake::Script(which));
+                    return Err(DirectiveError::Script(which));
                 }
-                (option.read)(&mut group.options, value).ok_or(Mistake::Value(option.wrong))?;
+                (option.read)(&mut group.options, value).ok_or(DirectiveError::Value(option.wrong))?;
             }
-            _ => return Err(Mistake::Unknown),
+            _ => return Err(DirectiveError::Unknown),
         }
         Ok(())
     }
 }
 
 /// Raises an epoch to the value of a directive, but not above the highest epoch that peers accept.
-fn raise(epoch: &mut Epoch, value: &[u8]) -> Result<(), Mistake> {
-    let value = text(value).parse().map(Epoch).map_err(|_| Mistake::Epoch)?;
+fn raise(epoch: &mut Epoch, value: &[u8]) -> Result<(), DirectiveError> {
+    let value = text(value).parse().map(Epoch).map_err(|_| DirectiveError::Epoch)?;
     *epoch = value.min(EPOCH_MAX).max(*epoch);
     Ok(())
 }
@@ -256,12 +256,12 @@ pub(in crate::sentinel) fn new_group(
     name: &str,
     address: Address,
     quorum: u32,
-) -> Result<Group, Mistake> {
+) -> Result<Group, DirectiveError> {
     if groups.contains_key(name) {
-        return Err(Mistake::DuplicateName);
+        return Err(DirectiveError::DuplicateName);
     }
     if name.is_empty() || name.contains(|c: char| c.is_ascii_control() || c == ' ' || c == ',') {
-        return Err(Mistake::Name);
+        return Err(DirectiveError::Name);
     }
     Ok(Group::new(name, address, quorum, cx))
 }

@@ -42,7 +42,7 @@ pub struct Directive {
 
 /// The error in one directive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Mistake {
+pub enum DirectiveError {
     #[error("Unrecognized sentinel configuration statement.")]
     Unknown,
     #[error("Unbalanced quotes in configuration line")]
@@ -78,7 +78,7 @@ pub enum Mistake {
 #[error("{mistake}")]
 pub struct ConfError {
     pub line: usize,
-    pub mistake: Mistake,
+    pub mistake: DirectiveError,
 }
 
 /// Parses the directives in a file's text.
@@ -102,7 +102,7 @@ pub fn directives(text: &[u8]) -> Result<Vec<Directive>, ConfError> {
 
 /// The arguments of a line after `sentinel`; `None` for any other line. A trailing comment is
 /// allowed, except after secrets, which may contain any character.
-fn split(line: &[u8]) -> Option<Result<Vec<Vec<u8>>, Mistake>> {
+fn split(line: &[u8]) -> Option<Result<Vec<Vec<u8>>, DirectiveError>> {
     let mut bare = line.trim_ascii().split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     if !bare.next()?.eq_ignore_ascii_case(b"sentinel") {
         return None;
@@ -113,7 +113,7 @@ fn split(line: &[u8]) -> Option<Result<Vec<Vec<u8>>, Mistake>> {
     });
     let comment = if is_secret { None } else { words::find_comment(line) };
     let words = words::split(&line[..comment.unwrap_or(line.len())]);
-    Some(words.map(|words| words.into_iter().skip(1).collect()).map_err(|_| Mistake::Quotes))
+    Some(words.map(|words| words.into_iter().skip(1).collect()).map_err(|_| DirectiveError::Quotes))
 }
 
 fn text(word: &[u8]) -> String {
@@ -191,7 +191,7 @@ impl Group {
         lines.push(line(&[b"config-epoch", name, &number(self.config_epoch.0)]));
         let leader_epoch = cx.saves.epoch_to_write(self.leader_epoch);
         lines.push(line(&[b"leader-epoch", name, &number(leader_epoch.0)]));
-        if self.needs_words {
+        if self.needs_shard_votes {
             lines.push(line(&[b"needs-words", name, b"yes"]));
         }
         for member in self.members.values() {

@@ -65,7 +65,7 @@ fn merge(old: &[(&[u8], Option<Words>)], mut wanted: Wanted) -> Vec<u8> {
         };
         let is_default = |it: Assignment| it.value == it.default && wanted.has_group_of(&it.option);
         let is_default = Assignment::of(stale).is_some_and(is_default);
-        match wanted.take_successor(stale) {
+        match wanted.take_replacement(stale) {
             Some(successor) => push(&mut out, successor.as_bytes()),
             None if is_default && !wanted.by_subject.contains_key(&subject(stale)) => {
                 push(&mut out, line);
@@ -136,7 +136,7 @@ impl Wanted {
     }
 
     /// Removes the next line with the same subject.
-    fn take_successor(&mut self, words: &Words) -> Option<String> {
+    fn take_replacement(&mut self, words: &Words) -> Option<String> {
         let indexes = self.by_subject.get_mut(&subject(words))?;
         std::iter::from_fn(|| indexes.pop_front()).find_map(|index| self.lines[index].take())
     }

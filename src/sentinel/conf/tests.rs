@@ -1,5 +1,5 @@
 use super::super::context::{EPOCH_MAX, Environment};
-use super::super::{Action, Asker, Input, Request};
+use super::super::{Action, RequesterId, Input, Request};
 use super::*;
 use crate::base::{Millis, Rng};
 use crate::resp::Value;
@@ -118,9 +118,9 @@ const MARK: &str = "# Written by the sentinel\nsentinel myid ";
 fn ask(machine: &mut Machine, words: &[&[u8]]) -> bool {
     let request = Request::Sentinel(words.iter().map(|word| word.to_vec()).collect());
     let mut actions = Vec::new();
-    machine.step(Millis(5), Input::Asked { by: Asker(1), request }, &mut actions);
+    machine.step(Millis(5), Input::Request { by: RequesterId(1), request }, &mut actions);
     let is_success =
-        |action: &Action| matches!(action, Action::Answer { reply, .. } if reply.error().is_none());
+        |action: &Action| matches!(action, Action::Reply { reply, .. } if reply.error().is_none());
     actions.iter().any(is_success)
 }
 

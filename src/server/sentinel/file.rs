@@ -14,7 +14,7 @@ use crate::config::file::{Origin, Place, SentinelLine};
 use crate::config::rewrite::rewrite_one;
 use crate::config::table::LogLevel;
 use crate::config::{Setting, Settings};
-use crate::sentinel::conf::{self, Directive, Mistake, Source};
+use crate::sentinel::conf::{self, Directive, DirectiveError, Source};
 use crate::sentinel::{Environment, Machine};
 use crate::server::process;
 use crate::server::replace::{New, current_text, is_read_only, replace};
@@ -28,7 +28,7 @@ pub(in crate::server) enum FileError {
     Line {
         place: Place,
         #[source]
-        mistake: Mistake,
+        mistake: DirectiveError,
     },
     #[error("the state cannot be saved")]
     Write(#[from] io::Error),

@@ -27,7 +27,7 @@ use crate::config::Settings;
 use crate::config::file::SentinelLine;
 use crate::resp::Value;
 use crate::sentinel::{
-    Action, Asker, ConnectionId, Environment, Input, Level, Machine, Request, event,
+    Action, RequesterId, ConnectionId, Environment, Input, Level, Machine, Request, event,
 };
 use crate::spec::CmdError;
 use crate::state::control::Waiting;
@@ -49,7 +49,7 @@ pub(super) struct Watch {
     events: Receiver<Input>,
     sender: Sender<Input>,
     talks: BTreeMap<ConnectionId, Talk>,
-    waiting: BTreeMap<Asker, Waiting>,
+    waiting: BTreeMap<RequesterId, Waiting>,
     last_asker: u64,
     dialer: Dialer,
     scripts: Scripts,
@@ -112,11 +112,11 @@ impl Watch {
     /// Passes a client's request to the state machine, which sends the reply.
     pub(super) fn ask(&mut self, request: Request, waiting: Option<Waiting>) {
         self.last_asker += 1;
-        let by = Asker(self.last_asker);
+        let by = RequesterId(self.last_asker);
         if let Some(waiting) = waiting {
             self.waiting.insert(by, waiting);
         }
-        self.handle(Input::Asked { by, request });
+        self.handle(Input::Request { by, request });
     }
 
     pub(super) fn handle(&mut self, input: Input) {
@@ -176,7 +176,7 @@ impl Watch {
             Action::Resolve { name } => {
                 connection::look_up(name, self.dialer.clone(), self.sender.clone());
             }
-            Action::Answer { to, reply, .. } => {
+            Action::Reply { to, reply, .. } => {
                 if let Some(waiting) = self.waiting.remove(&to) {
                     waiting.answer(match reply {
                         Value::Error(text) => {
@@ -187,7 +187,7 @@ impl Watch {
                 }
             }
             Action::Event(event) => self.tell(&event),
-            Action::RunScript { job, words } => {
+            Action::RunScript { job, argv: words } => {
                 for input in self.scripts.run(job, &words) {
                     self.report(input);
                 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use redpoll::base::Millis;
 use redpoll::resp::Value;
-use redpoll::sentinel::{Asker, Input, Request};
+use redpoll::sentinel::{RequesterId, Input, Request};
 
 use super::{Shape, World, group_name};
 use crate::server::Place;
@@ -29,7 +29,7 @@ impl World {
     pub fn request(&mut self, place: usize, request: Request) -> Option<Value> {
         self.next += 1;
         self.answer = None;
-        self.step(place, Input::Asked { by: Asker(self.next), request });
+        self.step(place, Input::Request { by: RequesterId(self.next), request });
         self.answer.take()
     }
 

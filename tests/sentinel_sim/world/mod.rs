@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use redpoll::base::{Millis, NodeId, Rng};
 use redpoll::resp::Value;
-use redpoll::sentinel::{Action, Asker, ConnectionId, Environment, Input, Machine, conf};
+use redpoll::sentinel::{Action, RequesterId, ConnectionId, Environment, Input, Machine, conf};
 use redpoll::shard::Term;
 
 use crate::checkers::Checkers;
@@ -105,7 +105,7 @@ pub struct World {
     writes: u64,
     /// Pending requests to sentinels: the connection for the reply and, for a vote request, the
     /// group.
-    askers: BTreeMap<Asker, (u64, Option<usize>)>,
+    askers: BTreeMap<RequesterId, (u64, Option<usize>)>,
     /// The reply to the test's own latest request.
     answer: Option<Value>,
     /// All sentinel events, for scenarios and failure reports.

@@ -2,7 +2,7 @@
 
 use redpoll::base::Millis;
 use redpoll::resp::Value;
-use redpoll::sentinel::{Action, Asker, ConnectionId, Input, Request};
+use redpoll::sentinel::{Action, RequesterId, ConnectionId, Input, Request};
 
 use super::{CONNECT_TIMEOUT, Connection, Event, Kind, World};
 use crate::server::{Effects, Place};
@@ -29,7 +29,7 @@ impl World {
                 }
                 self.send(number, 0, |number| Event::Command(number, command));
             }
-            Action::Answer { to, reply, .. } => self.answer(place, to, reply),
+            Action::Reply { to, reply, .. } => self.answer(place, to, reply),
             Action::Resolve { name } => {
                 let ips =
                     self.look_up(&name).map(|at| self.hosts.ip_of(&name, at)).into_iter().collect();
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    fn answer(&mut self, place: usize, to: Asker, reply: Value) {
+    fn answer(&mut self, place: usize, to: RequesterId, reply: Value) {
         let Some((number, group)) = self.askers.remove(&to) else {
             self.answer = Some(reply);
             return;
@@ -210,9 +210,9 @@ impl World {
             }
         };
         self.next += 1;
-        let by = Asker(self.next);
+        let by = RequesterId(self.next);
         self.askers.insert(by, (number, vote.map(|(group, ..)| group)));
-        self.step(to, Input::Asked { by, request });
+        self.step(to, Input::Request { by, request });
     }
 
     /// Applies a command's side effects: delivers a published message, or disconnects subscribers.
