@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::control::answer_to;
 use super::replace::{New, replace};
-use super::scribe::Scribe;
+use super::scribe::FileWriter;
 use crate::acl::{Catalog, DEFAULT_USER, FileError, Users};
 use crate::base::text;
 use crate::config::Settings;
@@ -65,7 +65,7 @@ pub(super) fn load_at_start(server: &Server, settings: &Settings) -> Result<(), 
         // Drop the lines, because every change of a setting copies all settings.
         server.put_in_force(Arc::new(Settings { user: Lines::default(), ..settings.clone() }));
     }
-    look_at_password(server, settings);
+    warn_about_requirepass(server, settings);
     Ok(())
 }
 
@@ -80,7 +80,7 @@ fn load(server: &Server, settings: &Settings) -> Result<Users, LoadError> {
 }
 
 /// Warns if rules for the default user override `requirepass`, or if that is not UTF-8.
-fn look_at_password(server: &Server, settings: &Settings) {
+fn warn_about_requirepass(server: &Server, settings: &Settings) {
     let users = server.acl.users();
     let user = users.default_user();
     if let Some(password) = &settings.requirepass
@@ -95,7 +95,7 @@ fn look_at_password(server: &Server, settings: &Settings) {
 
 /// Sets the default user's password if CONFIG SET named `requirepass`. An unchanged value counts
 /// too, because the user's rules may have changed since. Clearing an unset password has no effect.
-pub(super) fn follow_password(
+pub(super) fn apply_requirepass(
     server: &Server,
     pairs: &[(&[u8], &[u8])],
     before: &Settings,
@@ -113,7 +113,7 @@ pub(super) fn follow_password(
 /// Executes one ACL request. ACL SAVE is completed by the file writer thread.
 pub(super) fn serve(
     server: &Arc<Server>,
-    scribe: &Scribe,
+    scribe: &FileWriter,
     request: AclRequest,
     waiting: Option<Waiting>,
 ) {
@@ -138,7 +138,7 @@ pub(super) fn serve(
             Ok(users) => {
                 replace_users(server, users, waiting, Value::ok());
                 tracing::info!("ACL file loaded");
-                return look_at_password(server, &settings);
+                return warn_about_requirepass(server, &settings);
             }
             Err(error) => {
                 tracing::warn!(%error, "could not load the ACL file");
@@ -148,7 +148,7 @@ pub(super) fn serve(
         AclRequest::Save => {
             let (users, catalog) = (server.acl.users(), server.acl.catalog);
             let save = move || answer_to(waiting, save(&users.to_text(catalog), &settings));
-            return scribe.order(save);
+            return scribe.submit(save);
         }
         AclRequest::GenPass { digits } => {
             let password = random_digits(digits).map_err(|error| refused(&error));

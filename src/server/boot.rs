@@ -14,18 +14,18 @@ use super::acl::{self, UsersError};
 use super::aof::{AppendOnly, Incomplete};
 use super::bus::{Bus, BusError};
 use super::config_file::{self, ConfigFile, Loaded};
-use super::connection::tending::Tender;
-use super::control::turns::Turns;
+use super::connection::tending::ClientsCron;
+use super::control::turns::Scheduler;
 use super::control::{ControlError, ControlLoop};
-use super::courier::Courier;
+use super::courier::ConnectionPool;
 use super::cron::Cron;
-use super::janitor::Janitor;
+use super::janitor::BackgroundThread;
 use super::listeners::Listeners;
-use super::membership::{Membership, NotesError, NotesFile};
+use super::membership::{MemberDriver, HardStateError, HardStateFile};
 use super::net::listen::{self, ListenError};
 use super::replication::{self, ReplicationThread, Replicator};
-use super::scribe::Scribe;
-use super::sentinel::{FileError, Watch};
+use super::scribe::FileWriter;
+use super::sentinel::{FileError, SentinelDriver};
 use super::snapshot::{self, Saver};
 use super::supervisor::Supervisor;
 use super::unsupported::{self, Unsupported};
@@ -70,7 +70,7 @@ enum StartError {
     #[error("could not join the cluster")]
     Bus(#[from] BusError),
     #[error(transparent)]
-    Notes(#[from] NotesError),
+    Notes(#[from] HardStateError),
     #[error("could not start the sentinel")]
     Watch(#[from] FileError),
     #[error("the control plane ended")]
@@ -122,34 +122,34 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     crash::install();
     let listeners = listen::open_all(&settings)?;
     let where_to = listen::describe(&listeners);
-    unsupported::tell_of_no_effect(&settings);
-    let watch = watched.map(|lines| Watch::open(&settings, file.as_ref(), &lines)).transpose()?;
+    unsupported::log_ineffective(&settings);
+    let watch = watched.map(|lines| SentinelDriver::open(&settings, file.as_ref(), &lines)).transpose()?;
     detach(&settings, mode)?;
     let bus = settings.cluster_enabled.then(|| Bus::open(&settings)).transpose()?;
-    let notes = notes_of(&settings, is_sentinel)?;
+    let notes = open_hard_state(&settings, is_sentinel)?;
     let server =
         Arc::new(build(settings, file.as_ref(), Control::default(), bus.as_ref(), is_sentinel));
     crash::attach(&server);
     notes.iter().for_each(|notes| drop(server.shard.set(Shard::new(notes.member()))));
     acl::load_at_start(&server, &server.settings())?;
     let loads_aof = server.settings.load().appendonly;
-    take_position(&server, loads_aof);
+    set_initial_role(&server, loads_aof);
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
-    let membership = notes.map(|notes| Membership::new(&server, replication.replicator(), notes));
+    let membership = notes.map(|notes| MemberDriver::new(&server, replication.replicator(), notes));
     server.persistence.saves.lock().last_saved = server.identity.started;
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
-    let janitor = Janitor::start(Arc::clone(&server)).map_err(StartError::Thread)?;
+    let janitor = BackgroundThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
     log_listening(&server, workers.len(), &where_to);
     let control = ControlLoop {
         server: Arc::clone(&server),
-        turns: Turns::default(),
+        turns: Scheduler::default(),
         logging,
         listeners,
         cron: Cron::default(),
-        tender: Tender::default(),
-        scribe: Scribe::start().map_err(StartError::Thread)?,
+        tender: ClientsCron::default(),
+        scribe: FileWriter::start().map_err(StartError::Thread)?,
         file,
         bus,
         membership,
@@ -186,9 +186,9 @@ fn detach(settings: &Settings, mode: Mode) -> Result<(), StartError> {
 
 /// Opens the hard state file of a standalone server's shard member. In a cluster, `nodes.conf`
 /// holds that state.
-fn notes_of(settings: &Settings, is_sentinel: bool) -> Result<Option<NotesFile>, NotesError> {
+fn open_hard_state(settings: &Settings, is_sentinel: bool) -> Result<Option<HardStateFile>, HardStateError> {
     let is_alone = !settings.cluster_enabled && !is_sentinel;
-    is_alone.then(|| NotesFile::open(settings)).transpose()
+    is_alone.then(|| HardStateFile::open(settings)).transpose()
 }
 
 fn log_listening(server: &Server, workers: usize, addresses: &str) {
@@ -207,10 +207,10 @@ fn run_control(control: ControlLoop) -> Result<(), StartError> {
 
 /// Sets the initial role and the loading flag. This precedes serving, so no client sees an empty
 /// dataset or mistakes a replica for a primary.
-fn take_position(server: &Server, loads_aof: bool) {
+fn set_initial_role(server: &Server, loads_aof: bool) {
     server.refresh_role(server.identity.started);
-    let follows = follow_at_start(server);
-    let has_data = !server.identity.is_sentinel && snapshot::is_there(server);
+    let follows = replicate_at_start(server);
+    let has_data = !server.identity.is_sentinel && snapshot::exists(server);
     let is_loading = loads_aof || follows || has_data;
     server.conditions.set(Condition::LOADING, is_loading);
     if !is_loading {
@@ -221,9 +221,9 @@ fn take_position(server: &Server, loads_aof: bool) {
 /// Makes the node a replica if its settings or `nodes.conf` name a primary, and returns whether
 /// they do. The dataset is then loaded as a replica's, so that a partial resync is possible. The
 /// link opens after loading.
-fn follow_at_start(server: &Server) -> bool {
+fn replicate_at_start(server: &Server) -> bool {
     let Some((host, port)) = primary_at_start(server) else { return false };
-    replication::follow(server, host, port);
+    replication::replicate_from(server, host, port);
     true
 }
 
@@ -277,7 +277,7 @@ fn build(
         drop(server.shard.set(Shard::new(bus.member())));
     }
     server.memory.ask(resources::allocated);
-    let installed = server.courier.set(Box::new(Courier::default()));
+    let installed = server.courier.set(Box::new(ConnectionPool::default()));
     installed.expect("a new server has no MIGRATE client");
     server
 }

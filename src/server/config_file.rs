@@ -110,7 +110,7 @@ fn cannot_open(path: &Path, cause: io::Error) -> ConfigError {
 
 impl ConfigFile {
     /// Performs CONFIG REWRITE, logs the outcome and returns the reply.
-    pub(super) fn rewrite_and_tell(&self, settings: &Settings) -> Result<Value, CmdError> {
+    pub(super) fn rewrite_and_log(&self, settings: &Settings) -> Result<Value, CmdError> {
         let path = self.path.display();
         self.rewrite(settings).map_err(|error| {
             tracing::warn!(%error, %path, "config rewrite failed");

@@ -38,7 +38,7 @@ type Name = (Vec<u8>, Vec<u8>);
 
 /// A blocking MIGRATE client with a pool of idle connections, by host and port.
 #[derive(Debug, Default)]
-pub(super) struct Courier {
+pub(super) struct ConnectionPool {
     idle: Mutex<BTreeMap<Name, Connection>>,
 }
 
@@ -49,7 +49,7 @@ struct Broken {
     retry: bool,
 }
 
-impl courier::Courier for Courier {
+impl courier::Courier for ConnectionPool {
     fn deliver(&self, to: Address<'_>, requests: &[Vec<u8>]) -> Receipt {
         let name = (to.host.to_vec(), to.port.to_vec());
         let kept = self.take(&name);
@@ -80,7 +80,7 @@ impl courier::Courier for Courier {
     }
 }
 
-impl Courier {
+impl ConnectionPool {
     /// Takes the pooled connection to this address, if there is one.
     fn take(&self, name: &Name) -> Option<Connection> {
         courier::Courier::tidy(self);
@@ -123,7 +123,7 @@ fn converse(
     requests: &[Vec<u8>],
 ) -> Result<Receipt, Broken> {
     if connection.timeout.replace(to.timeout) != Some(to.timeout) {
-        let limited = connection.socket.get_ref().limit_waits(Some(to.timeout.to_duration()));
+        let limited = connection.socket.get_ref().set_timeout(Some(to.timeout.to_duration()));
         limited.map_err(|error| broken(Receipt::default(), Failure::Write, &error))?;
     }
     let mut preface = Vec::new();

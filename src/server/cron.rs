@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::resources::Hoard;
+use super::resources::ThreadCache;
 use super::{aof, resources};
 use crate::base::Millis;
 use crate::engine::evict_clients;
@@ -21,7 +21,7 @@ pub(super) struct Cron {
     /// The value of `jemalloc-bg-thread` last passed to the allocator, or `None` before the first
     /// tick.
     frees_in_background: Option<bool>,
-    hoard: Hoard,
+    thread_cache: ThreadCache,
 }
 
 impl Cron {
@@ -47,7 +47,7 @@ impl Cron {
             self.frees_in_background = Some(wanted);
             resources::free_in_background(wanted);
         }
-        self.hoard.tick();
+        self.thread_cache.tick();
     }
 
     /// Samples memory usage, and records the peak and whether `maxmemory` is exceeded.

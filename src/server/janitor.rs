@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::resources::Hoard;
-use super::sweep::Sweep;
-use super::walk::give_way;
+use super::resources::ThreadCache;
+use super::sweep::ActiveExpiry;
+use super::walk::yield_core;
 use crate::base::{Rng, Slot};
 use crate::cluster::ClusterView;
 use crate::commands::Followers;
@@ -24,38 +24,38 @@ use crate::state::{Lane, Server};
 const ROUND: Duration = Duration::from_millis(100);
 /// While lost slots are emptied, the exclusive lock is released after the deletion of this many
 /// keys has been reported.
-const KEYS_TOLD: usize = 250;
+const KEYS_PER_LOCK: usize = 250;
 /// Detaching a slot's table costs as much as reporting this many deleted keys.
 const KEYS_PER_SLOT: usize = 4;
 
 /// A handle to the background thread.
-pub(super) struct Janitor {
+pub(super) struct BackgroundThread {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
-impl Janitor {
+impl BackgroundThread {
     /// Starts the thread.
     ///
     /// # Errors
     /// If the thread cannot be created.
-    pub(super) fn start(server: Arc<Server>) -> io::Result<Janitor> {
+    pub(super) fn start(server: Arc<Server>) -> io::Result<BackgroundThread> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread =
             std::thread::Builder::new().name("background".to_owned()).spawn(move || {
                 let lane = server.lane(Lane::Janitor);
-                let (mut sweep, mut bailiff) = (Sweep::new(lane), EvictionDriver::default());
+                let (mut sweep, mut bailiff) = (ActiveExpiry::new(lane), EvictionDriver::default());
                 let (mut rng, mut is_full) = (Rng::from_entropy(), false);
-                let mut hoard = Hoard::default();
+                let mut hoard = ThreadCache::default();
                 let mut round = sweep.clock().read();
                 while !stopped.load(Ordering::Acquire) {
                     let left = round.saturating_duration_since(sweep.clock().read());
-                    do_chores(&server, if is_full { Duration::ZERO } else { left });
+                    run_lazy_free(&server, if is_full { Duration::ZERO } else { left });
                     // Lazy-free work may wake this thread often, which must not add expiry cycles.
                     let now = sweep.clock().read();
                     if now >= round {
-                        sweep.turn(&server, ROUND);
+                        sweep.cycle(&server, ROUND);
                         hoard.tick();
                         round = now + ROUND;
                     }
@@ -68,7 +68,7 @@ impl Janitor {
                     });
                 }
             })?;
-        Ok(Janitor { stop, thread })
+        Ok(BackgroundThread { stop, thread })
     }
 
     /// Ends the thread.
@@ -79,14 +79,14 @@ impl Janitor {
 }
 
 /// Frees queued garbage and empties lost slots.
-fn do_chores(server: &Server, patience: Duration) {
+fn run_lazy_free(server: &Server, patience: Duration) {
     let chores = server.garbage.collect(patience);
     chores.garbage.into_iter().for_each(|garbage| server.garbage.free(garbage));
     // This includes objects that other threads freed because they needed the memory.
     server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
     for table in empty(server, &chores.lost_slots) {
         drop(table);
-        give_way();
+        yield_core();
     }
 }
 
@@ -95,7 +95,7 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
     let mut tables = Vec::new();
     let mut lost = lost.iter();
     while let Some(published) = server.cluster.as_ref().filter(|_| lost.len() > 0) {
-        give_way();
+        yield_core();
         // Once this lock is granted, every command that began while this node owned the slots has
         // ended.
         let _alone = server.keyspace.keyspace_lock().exclusive();
@@ -110,7 +110,7 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
                 });
                 server.stats.reset_slot(slot);
             }
-            if told > KEYS_TOLD {
+            if told > KEYS_PER_LOCK {
                 break;
             }
         }

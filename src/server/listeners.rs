@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::accept::descriptors::Descriptors;
-use super::accept::{Acceptor, Reception};
+use super::accept::{Acceptor, Admitter};
 use super::net::{Closer, Listener, listen};
 use super::workers::{Order, WorkerHandle};
 use crate::base::error::with_causes;
@@ -17,7 +17,7 @@ const ACCEPTING_WORKER: usize = 0;
 
 /// What the node listens on.
 pub(super) struct Listeners {
-    reception: Reception,
+    reception: Admitter,
     descriptors: Descriptors,
     /// Setting this to true stops the current TCP acceptors.
     stop_tcp: watch::Sender<bool>,
@@ -49,7 +49,7 @@ impl Listeners {
             server.put_in_force(Arc::new(Settings { maxclients, ..Settings::clone(&settings) }));
         }
         let mut started = Listeners {
-            reception: Reception { server, workers },
+            reception: Admitter { server, workers },
             descriptors,
             stop_tcp: watch::Sender::new(false),
             tcp: Vec::new(),

@@ -93,7 +93,7 @@ fn rename_over(path: &Path, content: &[u8], new: New, sync: bool) -> io::Result<
         let mut file = create(&temporary, old.is_none() && new == New::Shared)?;
         file.write_all(content)?;
         if let Some(old) = old {
-            take_after(&file, &old)?;
+            copy_ownership(&file, &old)?;
         }
         if sync {
             file.sync_all()?;
@@ -134,7 +134,7 @@ fn create(path: &Path, is_shared: bool) -> io::Result<File> {
 
 /// Copies the owner, group and mode of `old`. If the group cannot be set, the group's permissions
 /// are cleared, because they would apply to a different group.
-fn take_after(file: &File, old: &Metadata) -> io::Result<()> {
+fn copy_ownership(file: &File, old: &Metadata) -> io::Result<()> {
     let own = file.metadata()?;
     let mut mode = old.mode() & 0o7777;
     if own.gid() != old.gid() && fchown(file, None, Some(old.gid())).is_err() {

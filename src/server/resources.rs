@@ -130,33 +130,33 @@ fn command(name: &CStr) -> i32 {
 /// Flushes a quiet thread's allocator caches (tcache and slab blocks). They hold up to several
 /// megabytes, and keep the surrounding pages from being returned to the system.
 #[derive(Default)]
-pub(super) struct Hoard {
+pub(super) struct ThreadCache {
     ticks: u32,
     /// The thread's total of allocated and freed bytes at the last check, and at the last flush.
     seen: u64,
-    handed_in: u64,
+    flushed_at: u64,
 }
 
-impl Hoard {
+impl ThreadCache {
     /// Called by the owning thread ten times a second. Flushes nothing while the thread is busy.
     pub(super) fn tick(&mut self) {
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(TICKS_PER_LOOK) {
-            self.look();
+            self.check();
         }
     }
 
-    fn look(&mut self) {
+    fn check(&mut self) {
         let moved = moved_bytes();
         let is_quiet = moved.wrapping_sub(self.seen) < QUIET_BYTES;
         if is_quiet {
             blocks::hand_in();
         }
-        if is_quiet && moved != self.handed_in {
+        if is_quiet && moved != self.flushed_at {
             // This fails harmlessly if the environment has disabled the tcache. The pages are not
             // purged here, because that can take long.
             command(c"thread.tcache.flush");
-            self.handed_in = moved;
+            self.flushed_at = moved;
         }
         self.seen = moved;
     }

@@ -8,30 +8,30 @@ use std::thread::{Builder, JoinHandle};
 type Job = Box<dyn FnOnce() + Send>;
 
 /// A handle to the file writer thread. Dropping it waits for the pending jobs.
-pub(super) struct Scribe {
+pub(super) struct FileWriter {
     jobs: Option<Sender<Job>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Scribe {
+impl FileWriter {
     /// Starts the thread.
     ///
     /// # Errors
     /// If the thread cannot be created.
-    pub fn start() -> io::Result<Scribe> {
+    pub fn start() -> io::Result<FileWriter> {
         let (jobs, orders) = channel::<Job>();
         let work = move || orders.into_iter().for_each(|job| job());
         let thread = Builder::new().name("file-writer".to_owned()).spawn(work)?;
-        Ok(Scribe { jobs: Some(jobs), thread: Some(thread) })
+        Ok(FileWriter { jobs: Some(jobs), thread: Some(thread) })
     }
 
-    pub fn order(&self, job: impl FnOnce() + Send + 'static) {
+    pub fn submit(&self, job: impl FnOnce() + Send + 'static) {
         let jobs = self.jobs.as_ref().expect("it is open until it is dropped");
         jobs.send(Box::new(job)).expect("the thread takes jobs until then");
     }
 }
 
-impl Drop for Scribe {
+impl Drop for FileWriter {
     fn drop(&mut self) {
         drop(self.jobs.take());
         if let Some(thread) = self.thread.take() {

@@ -9,7 +9,7 @@ use tokio::signal::unix::SignalKind;
 
 use super::aof;
 use super::control::{ControlLoop, answer_to};
-use super::snapshot::{SaveError, Saved, Then};
+use super::snapshot::{SaveError, Saved, AfterSave};
 use crate::base::{Millis, Slot};
 use crate::commands::GETACK;
 use crate::config::kind::ShutdownOn;
@@ -23,7 +23,7 @@ use crate::state::scripts::{Form, Unkillable};
 use crate::state::{Mail, Server};
 
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.
-const CALLED_OFF: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
+const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
 
 /// What a shutdown waits for, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ enum Stage {
 
 /// A shutdown under way.
 #[derive(Debug)]
-pub(super) struct Ending {
+pub(super) struct PendingShutdown {
     options: Shutdown,
     stage: Stage,
     /// The offset that replicas must acknowledge. It is known only once all running writes have
@@ -57,7 +57,7 @@ fn serves_slots(server: &Server) -> bool {
 
 impl ControlLoop {
     /// Handles SIGTERM or SIGINT. Returns false if the process must exit now.
-    pub(super) fn ends_by(&mut self, signal: SignalKind) -> bool {
+    pub(super) fn on_signal(&mut self, signal: SignalKind) -> bool {
         let settings = self.server.settings.load_full();
         let is_interrupt = signal == SignalKind::interrupt();
         let name = if is_interrupt { "SIGINT" } else { "SIGTERM" };
@@ -90,7 +90,7 @@ impl ControlLoop {
             _ => None,
         };
         let (now, force) = (how.contains(ShutdownOn::NOW), how.contains(ShutdownOn::FORCE));
-        let goes_on = self.end(Shutdown { save, now, force, abort: false }, None);
+        let goes_on = self.begin_shutdown(Shutdown { save, now, force, abort: false }, None);
         if let Some(ending) = &mut self.ending {
             ending.by_signal = true;
         }
@@ -100,7 +100,7 @@ impl ControlLoop {
     /// Starts a shutdown. Returns false if the process must exit now, and true if it first waits
     /// for replicas or a save. A second request joins the first, and can add only FORCE and NOSAVE
     /// to it.
-    fn end(&mut self, options: Shutdown, from: Option<Waiting>) -> bool {
+    fn begin_shutdown(&mut self, options: Shutdown, from: Option<Waiting>) -> bool {
         if let Some(ending) = &mut self.ending {
             ending.waiting.extend(from);
             ending.options.force |= options.force;
@@ -114,7 +114,7 @@ impl ControlLoop {
         let began = unix_millis();
         let deadline = began + timeout;
         let stage = Stage::Replicas { deadline };
-        let ending = self.ending.insert(Ending {
+        let ending = self.ending.insert(PendingShutdown {
             options,
             stage,
             goal,
@@ -135,7 +135,7 @@ impl ControlLoop {
     }
 
     /// Moves to the next stage when the current one is over; false if the process is to end now.
-    pub(super) fn look_at_end(&mut self, now: Millis) -> bool {
+    pub(super) fn advance_shutdown(&mut self, now: Millis) -> bool {
         let Some(ending) = &self.ending else { return true };
         match (ending.stage, self.server.aof.flush()) {
             (Stage::Replicas { deadline }, _) => {
@@ -144,7 +144,7 @@ impl ControlLoop {
             }
             (Stage::Aof, Flush::Failed) if !ending.options.force => {
                 tracing::warn!("not shutting down: the append-only file could not be written");
-                self.stay_up();
+                self.cancel_shutdown();
                 true
             }
             (Stage::Aof, _) if self.awaits_script() => self.end_busy_scripts(now),
@@ -162,7 +162,7 @@ impl ControlLoop {
     /// without it a restart would load the flushed keys.
     fn saves(&self) -> bool {
         let has_points = !self.server.settings.load().save.is_empty();
-        let is_wanted = |ending: &Ending| ending.options.save.unwrap_or(has_points);
+        let is_wanted = |ending: &PendingShutdown| ending.options.save.unwrap_or(has_points);
         !is_loading(&self.server)
             && (self.ending.as_ref().is_some_and(is_wanted)
                 || (self.saver.owes_flush() && !self.has_running_script()))
@@ -202,7 +202,7 @@ impl ControlLoop {
         }
         // A signal cannot be answered with an error, and its sender expects the process to end.
         if !ending.by_signal {
-            self.stay_up();
+            self.cancel_shutdown();
         }
         true
     }
@@ -250,45 +250,45 @@ impl ControlLoop {
     /// Serves SHUTDOWN; false if the process is to end now.
     pub(super) fn serve_shutdown(&mut self, options: Shutdown, waiting: Option<Waiting>) -> bool {
         if options.abort {
-            answer_to(waiting, self.abort_end());
+            answer_to(waiting, self.abort_shutdown());
             return true;
         }
         tracing::info!("user requested shutdown");
-        self.end(options, waiting)
+        self.begin_shutdown(options, waiting)
     }
 
     /// SHUTDOWN ABORT.
-    fn abort_end(&mut self) -> CmdResult<Value> {
+    fn abort_shutdown(&mut self) -> CmdResult<Value> {
         if self.ending.as_ref().is_none_or(|ending| ending.stage == Stage::Snapshot) {
             return Err(CmdError::text("ERR No shutdown in progress."));
         }
         tracing::info!("shutdown aborted");
-        self.stay_up();
+        self.cancel_shutdown();
         Ok(Value::ok())
     }
 
     /// Handles the end of a save. Returns false if the process must exit now.
     pub(super) fn saved(&mut self, outcome: Result<Saved, SaveError>) -> bool {
         let is_saved = outcome.is_ok();
-        match self.saver.settle(&self.server, outcome) {
-            Then::GoOn => true,
-            Then::End => {
+        match self.saver.on_save_ended(&self.server, outcome) {
+            AfterSave::Continue => true,
+            AfterSave::End => {
                 if is_saved {
                     self.server.with_member(|member, _| member.has_saved());
                     self.server.aof.has_final_snapshot.store(true, Ordering::Release);
                 }
                 false
             }
-            Then::StayUp => {
+            AfterSave::StayUp => {
                 tracing::warn!("not shutting down: the dataset could not be saved");
-                self.stay_up();
+                self.cancel_shutdown();
                 true
             }
         }
     }
 
     /// Cancels the shutdown and resumes service.
-    fn stay_up(&mut self) {
+    fn cancel_shutdown(&mut self) {
         let server = &self.server;
         server.shutdown_at.store(0, Ordering::Relaxed);
         server.aof.set_flush(Flush::Idle);
@@ -297,7 +297,7 @@ impl ControlLoop {
         server.conditions.set(Condition::SHUTTING_DOWN, false);
         server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
         if let Some(ending) = self.ending.take() {
-            ending.waiting.into_iter().for_each(|one| one.answer(Err(CALLED_OFF)));
+            ending.waiting.into_iter().for_each(|one| one.answer(Err(SHUTDOWN_FAILED)));
         }
     }
 }

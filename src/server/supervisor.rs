@@ -66,28 +66,28 @@ impl Supervisor {
             process::reap_children().for_each(drop);
         }
         match self.phase {
-            Phase::Starting | Phase::Serving if is_ending => self.ends(),
+            Phase::Starting | Phase::Serving if is_ending => self.notify_stopping(),
             Phase::Starting if !is_loading => {
                 self.phase = Phase::Serving;
-                self.tell("READY=1\nSTATUS=Ready to accept connections");
+                self.notify("READY=1\nSTATUS=Ready to accept connections");
             }
             Phase::Starting | Phase::Ending if self.asked + ASK_EVERY <= now => {
                 self.asked = now;
-                self.tell(ASKED_FOR);
+                self.notify(ASKED_FOR);
             }
             _ => {}
         }
     }
 
     /// Reports that the process is shutting down.
-    pub(super) fn ends(&mut self) {
+    pub(super) fn notify_stopping(&mut self) {
         if self.phase != Phase::Ending {
             self.phase = Phase::Ending;
-            self.tell("STOPPING=1\nSTATUS=Shutting down");
+            self.notify("STOPPING=1\nSTATUS=Shutting down");
         }
     }
 
-    fn tell(&self, what: &str) {
+    fn notify(&self, what: &str) {
         if let Some(socket) = &self.socket
             && let Err(error) = socket.send(what)
         {

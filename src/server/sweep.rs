@@ -19,16 +19,16 @@ const SHARE_PERCENT: u32 = 5;
 const VISITS: usize = 256;
 
 /// The state of active expiry.
-pub(super) struct Sweep {
+pub(super) struct ActiveExpiry {
     /// The thread's shard of the keyspace lock, which also indexes its counters.
     lane: usize,
     clock: Clock,
     sweeper: Sweeper,
 }
 
-impl Sweep {
-    pub(super) fn new(lane: usize) -> Sweep {
-        Sweep { lane, clock: Clock::new(), sweeper: Sweeper::default() }
+impl ActiveExpiry {
+    pub(super) fn new(lane: usize) -> ActiveExpiry {
+        ActiveExpiry { lane, clock: Clock::new(), sweeper: Sweeper::default() }
     }
 
     /// The thread's clock.
@@ -38,7 +38,7 @@ impl Sweep {
 
     /// Runs one cycle. It continues where the last one stopped, until it has visited every slot or
     /// used its share of `every`.
-    pub(super) fn turn(&mut self, server: &Server, every: Duration) {
+    pub(super) fn cycle(&mut self, server: &Server, every: Duration) {
         self.clock.resync();
         const RESTING: Condition =
             Condition::NO_ACTIVE_EXPIRE.union(Condition::CRON_PAUSED).union(Condition::LOADING);
@@ -61,7 +61,7 @@ impl Sweep {
             if conditions.contains(Condition::REPLICA) {
                 // A replica deletes only keys with a replica-local expiry. Its primary expires the
                 // others.
-                match self.expire_own(server, now) {
+                match self.expire_local(server, now) {
                     true => continue,
                     false => return,
                 }
@@ -91,7 +91,7 @@ impl Sweep {
     /// Checks one key with a replica-local expiry, and deletes it if it has expired. The deletion
     /// goes to the AOF but not to sub-replicas. Returns whether a key was checked. The caller holds
     /// the keyspace lock.
-    fn expire_own(&self, server: &Server, now: Millis) -> bool {
+    fn expire_local(&self, server: &Server, now: Millis) -> bool {
         let Some(Name { db, key: name }) = server.own_expiries.take_due(now) else { return false };
         let keyspace = &server.keyspace;
         let mut keys = [Key::new(&name, keyspace.hash(&name), Slot::of(&name))];
@@ -130,14 +130,14 @@ mod tests {
         local.check("SET k v PX 1 => +OK");
         let begun = unix_time();
         while unix_time() < begun + Duration::from_millis(5) {}
-        let (mut sweep, long) = (Sweep::new(3), Duration::from_secs(60));
+        let (mut sweep, long) = (ActiveExpiry::new(3), Duration::from_secs(60));
         for condition in [Condition::HANDOVER, Condition::SHUTTING_DOWN, Condition::PAUSE_ALL] {
             local.server.conditions.set(condition, true);
-            sweep.turn(&local.server, long);
+            sweep.cycle(&local.server, long);
             local.server.conditions.set(condition, false);
             local.check("DBSIZE => :1");
         }
-        sweep.turn(&local.server, long);
+        sweep.cycle(&local.server, long);
         local.check("DBSIZE => :0");
     }
 }

@@ -79,7 +79,7 @@ pub(super) fn warn_of_partial_effect(settings: &Settings, before: Option<&Settin
 }
 
 /// Logs the settings that were given but have no effect in redpoll.
-pub(super) fn tell_of_no_effect(settings: &Settings) {
+pub(super) fn log_ineffective(settings: &Settings) {
     warn_of_partial_effect(settings, None);
     let defaults = Settings::default();
     let given = TABLE.iter().filter(|setting| {

@@ -41,7 +41,7 @@ pub(super) enum Form {
 
 /// The content and format of a snapshot.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct SnapshotOptions {
     pub form: Form,
     /// The slots to include, or `None` for all.
     pub slots: Option<SlotSet>,
@@ -49,9 +49,9 @@ pub(super) struct Wanted {
     pub functions: bool,
 }
 
-impl Wanted {
-    pub(super) fn all(form: Form) -> Wanted {
-        Wanted { form, slots: None, functions: true }
+impl SnapshotOptions {
+    pub(super) fn all(form: Form) -> SnapshotOptions {
+        SnapshotOptions { form, slots: None, functions: true }
     }
 }
 
@@ -74,7 +74,7 @@ pub(super) struct Dataset {
 }
 
 /// Starts a snapshot. Returns `None` if another is running, or the dataset is only partly loaded.
-pub(super) fn begin(server: &Arc<Server>, pass: &KeyspaceGuard<'_>, wanted: &Wanted) -> Option<Dataset> {
+pub(super) fn begin(server: &Arc<Server>, pass: &KeyspaceGuard<'_>, wanted: &SnapshotOptions) -> Option<Dataset> {
     if is_loading(server) {
         return None;
     }
@@ -102,9 +102,9 @@ pub(super) fn begin(server: &Arc<Server>, pass: &KeyspaceGuard<'_>, wanted: &Wan
 
 /// Like [`begin`], but blocks until a snapshot can start. `note` runs under the exclusive lock, so
 /// its result is consistent with the snapshot. Returns `None` once `waits` returns false.
-pub(super) fn begin_in_turn<N>(
+pub(super) fn begin_when_possible<N>(
     server: &Arc<Server>,
-    wanted: &Wanted,
+    wanted: &SnapshotOptions,
     urgency: Urgency,
     waits: impl Fn() -> bool,
     note: impl FnOnce(&KeyspaceGuard<'_>) -> N,
@@ -166,7 +166,7 @@ impl Dataset {
     ///
     /// # Errors
     /// If the sink fails, `stop` is set, or a more urgent snapshot preempts this one.
-    pub(super) fn hand_over(
+    pub(super) fn emit(
         &mut self,
         lane: Option<Lane>,
         stop: &AtomicBool,
@@ -186,14 +186,14 @@ impl Dataset {
             taken?;
             progress.keys_done.store(walk.keys_done(), Ordering::Relaxed);
             progress.captured_bytes.store(walk.captured_bytes(), Ordering::Relaxed);
-            dawdle(server, walk.keys_done() - before, stop);
+            apply_save_delay(server, walk.keys_done() - before, stop);
             if stop.load(Ordering::Acquire) {
                 return Err(io::Error::other("the snapshot was cancelled"));
             }
             if !is_more {
                 return Ok(());
             }
-            give_way();
+            yield_core();
         }
     }
 }
@@ -220,7 +220,7 @@ fn hints(settings: &Settings) -> Hints {
 
 /// `rdb-key-save-delay`: slows the snapshot down after `keys` keys, for tests. A negative value is
 /// the number of keys per microsecond. Returns early when `stop` is set.
-fn dawdle(server: &Server, keys: u64, stop: &AtomicBool) {
+fn apply_save_delay(server: &Server, keys: u64, stop: &AtomicBool) {
     let delay = i64::from(server.settings.load().rdb_key_save_delay);
     if delay == 0 {
         return;
@@ -237,7 +237,7 @@ fn dawdle(server: &Server, keys: u64, stop: &AtomicBool) {
 ///
 /// It yields at most once per `STINT`. On a busy machine each yield costs milliseconds, and even an
 /// empty database takes hundreds of pieces.
-pub(super) fn give_way() {
+pub(super) fn yield_core() {
     thread_local! {
         static WORKS_SINCE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     }
@@ -256,7 +256,7 @@ mod tests {
 
     fn begin_now(server: &Arc<Server>, slots: Option<SlotSet>) -> Option<Dataset> {
         let pass = server.keyspace.keyspace_lock().exclusive();
-        begin(server, &pass, &Wanted { form: Form::Commands, slots, functions: false })
+        begin(server, &pass, &SnapshotOptions { form: Form::Commands, slots, functions: false })
     }
 
     #[test]
@@ -269,7 +269,7 @@ mod tests {
         drop(first);
         let mut second = begin_now(server, None).expect("no snapshot is running");
         let full = |_| Err(io::Error::other("full"));
-        let outcome = second.hand_over(Some(Lane::Saver), &AtomicBool::new(false), full);
+        let outcome = second.emit(Some(Lane::Saver), &AtomicBool::new(false), full);
         assert_eq!(outcome.expect_err("the sink's").to_string(), "full");
         drop(second);
         server.conditions.set(Condition::LOADING, true);
@@ -291,7 +291,7 @@ mod tests {
             bytes.extend_from_slice(&chunk.bytes);
             Ok(())
         };
-        dataset.hand_over(Some(Lane::Saver), &AtomicBool::new(false), sink).expect("all of it");
+        dataset.emit(Some(Lane::Saver), &AtomicBool::new(false), sink).expect("all of it");
         assert_eq!(bytes, b"*3\r\n$3\r\nSET\r\n$6\r\nwanted\r\n$1\r\n1\r\n");
     }
 }

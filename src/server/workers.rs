@@ -11,10 +11,10 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::accept::Acceptor;
-use super::connection::{Connection, Desk};
+use super::connection::{Connection, WorkerContext};
 use super::net::Socket;
 use super::replication::Replicator;
-use super::resources::Hoard;
+use super::resources::ThreadCache;
 use crate::base::{Millis, Rng};
 use crate::engine::{Session, Worker, unix_millis};
 use crate::state::client::Origin;
@@ -65,7 +65,7 @@ pub(super) fn spawn(
         };
         drop(report);
         let worker = Worker::new(index, server, Rng::from_entropy());
-        runtime.block_on(run(Rc::new(Desk::new(worker, replicator)), receiver));
+        runtime.block_on(run(Rc::new(WorkerContext::new(worker, replicator)), receiver));
     })?;
     if let Ok(error) = started.recv() {
         return Err(error);
@@ -73,18 +73,18 @@ pub(super) fn spawn(
     Ok((WorkerHandle(sender), thread))
 }
 
-async fn run(desk: Rc<Desk>, mut orders: UnboundedReceiver<Order>) {
+async fn run(desk: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
     let clock = Rc::clone(&desk);
     tokio::task::spawn_local(async move {
         let mut ticks = tokio::time::interval(RESYNC_EVERY.to_duration());
-        let mut hoard = Hoard::default();
+        let mut hoard = ThreadCache::default();
         loop {
             ticks.tick().await;
             clock.worker.borrow_mut().clock.resync();
             hoard.tick();
         }
     });
-    tokio::task::spawn_local(open_gates(Rc::clone(&desk)));
+    tokio::task::spawn_local(notify_durable(Rc::clone(&desk)));
     while let Some(order) = orders.recv().await {
         match order {
             Order::Serve(socket, origin) => serve(socket, origin, &desk),
@@ -97,7 +97,7 @@ async fn run(desk: Rc<Desk>, mut orders: UnboundedReceiver<Order>) {
 }
 
 /// Notifies this worker's connections when their writes are durable, all in one wake-up.
-async fn open_gates(desk: Rc<Desk>) {
+async fn notify_durable(desk: Rc<WorkerContext>) {
     let (server, index) = {
         let worker = desk.worker.borrow();
         (Arc::clone(&worker.server), worker.index)
@@ -110,7 +110,7 @@ async fn open_gates(desk: Rc<Desk>) {
 }
 
 /// Registers a connection, which was admitted when it was accepted, and begins to serve it.
-fn serve(socket: Socket, origin: Origin, desk: &Rc<Desk>) {
+fn serve(socket: Socket, origin: Origin, desk: &Rc<WorkerContext>) {
     let server = Arc::clone(&desk.worker.borrow().server);
     let now = unix_millis();
     let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, now));

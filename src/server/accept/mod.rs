@@ -19,7 +19,7 @@ use crate::state::client::Origin;
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 
 /// The minimum interval between log lines about failed accepts.
-const TROUBLE_TOLD_EVERY: Duration = Duration::from_secs(10);
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 const PROTECTED: &[u8] =
@@ -40,7 +40,7 @@ const PROTECTED: &[u8] =
 /// A task that accepts from one listener until it is stopped.
 pub(super) struct Acceptor {
     pub listener: Listener,
-    pub reception: Reception,
+    pub reception: Admitter,
     /// Becomes true when this listener is to close.
     pub stop: watch::Receiver<bool>,
 }
@@ -62,15 +62,15 @@ impl Acceptor {
 
 /// Admits connections and distributes them to the workers.
 #[derive(Clone)]
-pub(super) struct Reception {
+pub(super) struct Admitter {
     pub server: Arc<Server>,
     pub workers: Arc<[WorkerHandle]>,
 }
 
-impl Reception {
+impl Admitter {
     async fn accept_all(&self, listener: Listener) -> io::Result<()> {
         let listener = listener.attach()?;
-        let mut trouble = Trouble::default();
+        let mut trouble = AcceptErrors::default();
         loop {
             let accepted = listener.accept().await.and_then(|(stream, peer)| {
                 let origin = stream.origin(&peer);
@@ -111,18 +111,18 @@ impl Reception {
 
 /// Rate limiting for the log lines about accept errors.
 #[derive(Default)]
-struct Trouble {
+struct AcceptErrors {
     told: Option<Instant>,
 }
 
-impl Trouble {
+impl AcceptErrors {
     /// Backs off after an error such as running out of descriptors or memory, so that other
     /// connections can close. A client that aborted before it was accepted causes no pause.
     async fn pause_after(&mut self, error: &io::Error) {
         if error.kind() == io::ErrorKind::ConnectionAborted {
             return;
         }
-        if self.told.is_none_or(|told| told.elapsed() >= TROUBLE_TOLD_EVERY) {
+        if self.told.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
             self.told = Some(Instant::now());
             tracing::warn!(%error, "accept failed");
         }
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn refused_client_is_not_counted() {
         let server = Arc::clone(&Local::default().server);
-        let reception = Reception { server: Arc::clone(&server), workers: Arc::new([]) };
+        let reception = Admitter { server: Arc::clone(&server), workers: Arc::new([]) };
         let (ours, mut theirs) = UnixStream::pair().expect("two ends");
         let before = server.clients.count();
         reception.place(Socket::Unix(ours), Origin { fd: 0, loopback: false, ..Origin::here() });

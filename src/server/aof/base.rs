@@ -62,7 +62,7 @@ impl Job {
         let mut base = Base::start(paced, self.form, &self.server, &settings)?;
         self.dataset.functions().try_for_each(|source| base.function(source))?;
         let lane = Some(Lane::AppendOnly);
-        self.dataset.hand_over(lane, &self.stop, |chunk| base.take(&chunk))?;
+        self.dataset.emit(lane, &self.stop, |chunk| base.take(&chunk))?;
         base.finish(self.dataset.needs())
     }
 }

@@ -18,7 +18,7 @@ use std::io::{self, Read, Seek};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::base;
-use super::folder::{Folder, FolderError};
+use super::folder::{AofDir, AofDirError};
 use super::load::LoadError;
 use crate::persist::aof::Manifest;
 use crate::persist::rdb::Fault;
@@ -35,10 +35,10 @@ const STEP_BYTES: u64 = 32 << 20;
 /// If the snapshot cannot be loaded or the files cannot be created. Nothing has changed then.
 pub(super) fn begin(
     server: &Server,
-    folder: &Folder,
+    folder: &AofDir,
     quit: &AtomicBool,
 ) -> Result<Manifest, LoadError> {
-    let loaded = snapshot::load_for_log(server, quit);
+    let loaded = snapshot::load_for_aof(server, quit);
     if quit.load(Ordering::Acquire) {
         return Err(LoadError::Stopped);
     }
@@ -62,7 +62,7 @@ pub(super) fn begin(
         if quit.load(Ordering::Acquire) {
             return Err(LoadError::Stopped);
         }
-        return Err(FolderError::io("write", &temporary)(cause).into());
+        return Err(AofDirError::io("write", &temporary)(cause).into());
     }
     let path = folder.file(&part.name);
     let kept = manifest.history.len();
@@ -82,8 +82,8 @@ pub(super) fn begin(
 /// If the directory has data files of unknown origin.
 pub(super) fn interrupted(
     server: &Server,
-    folder: &Folder,
-) -> Result<Option<Manifest>, FolderError> {
+    folder: &AofDir,
+) -> Result<Option<Manifest>, AofDirError> {
     let mut names = folder.files()?;
     let prepared = folder.prepared_manifest();
     let base = prepared.as_ref().and_then(|manifest| manifest.base.as_ref());
@@ -99,7 +99,7 @@ pub(super) fn interrupted(
 }
 
 /// Whether a file is empty, or an RDB that has no keys or was cut off before the first.
-fn holds_nothing(server: &Server, folder: &Folder, name: &[u8]) -> bool {
+fn holds_nothing(server: &Server, folder: &AofDir, name: &[u8]) -> bool {
     let Ok(mut file) = File::open(folder.file(name)) else { return false };
     if file.metadata().is_ok_and(|file| file.len() == 0) {
         return true;

@@ -79,7 +79,7 @@ impl Writer {
         self.server.aof.set_flush(Flush::Requested);
         while !self.is_complete() && self.server.aof.flush() == Flush::Requested {
             self.handle_events();
-            self.follow_settings();
+            self.apply_settings();
             std::thread::sleep(POLL_EVERY);
         }
     }

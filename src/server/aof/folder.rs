@@ -12,7 +12,7 @@ use crate::server::data_file;
 
 /// An error in accessing the AOF directory, or in its contents.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum FolderError {
+pub(super) enum AofDirError {
     #[error("could not {what} {path}")]
     Io {
         what: &'static str,
@@ -35,16 +35,16 @@ pub(super) enum FolderError {
     NoManifest { path: String, name: String },
 }
 
-impl FolderError {
-    pub(super) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FolderError {
+impl AofDirError {
+    pub(super) fn io(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> AofDirError {
         let path = path.display().to_string();
-        move |cause| FolderError::Io { what, path, cause }
+        move |cause| AofDirError::Io { what, path, cause }
     }
 }
 
 /// The directory that holds the AOF's base, incremental files and manifest.
 #[derive(Clone, Debug)]
-pub(super) struct Folder {
+pub(super) struct AofDir {
     path: PathBuf,
     /// The common prefix of the file names.
     pub prefix: Vec<u8>,
@@ -52,15 +52,15 @@ pub(super) struct Folder {
     old_file: PathBuf,
 }
 
-impl Folder {
+impl AofDir {
     /// The directory that the settings name, inside the working directory.
     ///
     /// # Errors
     /// If there is no working directory.
-    pub(super) fn of(settings: &Settings) -> io::Result<Folder> {
+    pub(super) fn of(settings: &Settings) -> io::Result<AofDir> {
         let dir = std::env::current_dir()?;
         let prefix = settings.appendfilename.clone();
-        Ok(Folder {
+        Ok(AofDir {
             path: dir.join(OsStr::from_bytes(&settings.appenddirname)),
             old_file: dir.join(OsStr::from_bytes(&prefix)),
             prefix,
@@ -68,10 +68,10 @@ impl Folder {
     }
 
     /// Creates the directory if it does not exist.
-    pub(super) fn create(&self) -> Result<(), FolderError> {
+    pub(super) fn create(&self) -> Result<(), AofDirError> {
         match fs::create_dir(&self.path) {
             Err(error) if !self.path.is_dir() => {
-                Err(FolderError::io("create the directory", &self.path)(error))
+                Err(AofDirError::io("create the directory", &self.path)(error))
             }
             _ => Ok(()),
         }
@@ -95,43 +95,43 @@ impl Folder {
     }
 
     /// The manifest; `None` if there is none.
-    pub(super) fn read_manifest(&self) -> Result<Option<Manifest>, FolderError> {
+    pub(super) fn read_manifest(&self) -> Result<Option<Manifest>, AofDirError> {
         let path = self.manifest();
         let text = match fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(FolderError::io("read", &path)(error)),
+            Err(error) => return Err(AofDirError::io("read", &path)(error)),
         };
         let shown = path.display().to_string();
         Manifest::parse(&text)
             .map(Some)
-            .map_err(|cause| FolderError::Manifest { path: shown, cause })
+            .map_err(|cause| AofDirError::Manifest { path: shown, cause })
     }
 
     /// Replaces the manifest atomically and durably.
-    pub(super) fn write_manifest(&self, manifest: &Manifest) -> Result<(), FolderError> {
+    pub(super) fn write_manifest(&self, manifest: &Manifest) -> Result<(), AofDirError> {
         self.prepare_manifest(manifest)?;
         self.place_manifest()
     }
 
     /// Renames the temporary manifest into place.
-    pub(super) fn place_manifest(&self) -> Result<(), FolderError> {
+    pub(super) fn place_manifest(&self) -> Result<(), AofDirError> {
         self.rename(&self.temporary("manifest"), &self.manifest())
     }
 
     /// Writes a temporary manifest, which has no effect yet.
-    pub(super) fn prepare_manifest(&self, manifest: &Manifest) -> Result<(), FolderError> {
+    pub(super) fn prepare_manifest(&self, manifest: &Manifest) -> Result<(), AofDirError> {
         let temporary = self.temporary("manifest");
         let write = || {
             let mut file = data_file::create(&temporary, &self.model())?;
             file.write_all(&manifest.encode())?;
             data_file::sync(&file)
         };
-        write().map_err(FolderError::io("write", &temporary))
+        write().map_err(AofDirError::io("write", &temporary))
     }
 
     /// Marks the manifest, if there is one, as older than the snapshot.
-    pub(super) fn outdate(&self) -> Result<(), FolderError> {
+    pub(super) fn outdate(&self) -> Result<(), AofDirError> {
         match self.read_manifest()? {
             Some(mut manifest) if !manifest.is_outdated => {
                 manifest.is_outdated = true;
@@ -147,23 +147,23 @@ impl Folder {
     }
 
     /// The names of all files that look like parts of a dataset.
-    pub(super) fn files(&self) -> Result<Vec<Vec<u8>>, FolderError> {
+    pub(super) fn files(&self) -> Result<Vec<Vec<u8>>, AofDirError> {
         let entries = match fs::read_dir(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(FolderError::io("read", &self.path))?,
+            entries => entries.map_err(AofDirError::io("read", &self.path))?,
         };
         let names = entries.map(|entry| Ok(entry?.file_name().into_encoded_bytes()));
         let names: io::Result<Vec<Vec<u8>>> = names.collect();
-        let mut names = names.map_err(FolderError::io("read", &self.path))?;
+        let mut names = names.map_err(AofDirError::io("read", &self.path))?;
         names.retain(|name| Manifest::may_name(&self.prefix, name));
         names.sort_unstable();
         Ok(names)
     }
 
     /// The error for a data file `name` without a manifest.
-    pub(super) fn without_manifest(&self, name: &[u8]) -> FolderError {
+    pub(super) fn without_manifest(&self, name: &[u8]) -> AofDirError {
         let name = String::from_utf8_lossy(name).into_owned();
-        FolderError::NoManifest { path: self.path.display().to_string(), name }
+        AofDirError::NoManifest { path: self.path.display().to_string(), name }
     }
 
     /// The file whose permissions new files inherit, so that all parts have the same.
@@ -173,36 +173,36 @@ impl Folder {
     }
 
     /// Renames a file durably.
-    pub(super) fn rename(&self, from: &Path, to: &Path) -> Result<(), FolderError> {
-        data_file::place(from, to).map_err(FolderError::io("rename", from))
+    pub(super) fn rename(&self, from: &Path, to: &Path) -> Result<(), AofDirError> {
+        data_file::place(from, to).map_err(AofDirError::io("rename", from))
     }
 
     /// Creates an empty file, or truncates one that a failed attempt left.
-    pub(super) fn create_file(&self, path: &Path) -> Result<File, FolderError> {
+    pub(super) fn create_file(&self, path: &Path) -> Result<File, AofDirError> {
         let file = self.open_locked(path)?;
-        file.set_len(0).map_err(FolderError::io("empty", path))?;
+        file.set_len(0).map_err(AofDirError::io("empty", path))?;
         Ok(file)
     }
 
     /// Opens an incremental file for appending.
-    pub(super) fn open_file(&self, part: &Part) -> Result<File, FolderError> {
+    pub(super) fn open_file(&self, part: &Part) -> Result<File, AofDirError> {
         self.open_locked(&self.file(&part.name))
     }
 
     /// Locks the last incremental file against other processes, until the result is dropped.
-    pub(super) fn lock(&self) -> Result<Option<File>, FolderError> {
+    pub(super) fn lock(&self) -> Result<Option<File>, AofDirError> {
         let manifest = self.read_manifest()?.unwrap_or_default();
         let last = manifest.increments.last().map(|part| self.file(&part.name));
         last.filter(|path| path.exists()).map(|path| self.open_locked(&path)).transpose()
     }
 
     /// Opens a file for writing and locks it, so that two processes cannot overwrite each other.
-    fn open_locked(&self, path: &Path) -> Result<File, FolderError> {
+    fn open_locked(&self, path: &Path) -> Result<File, AofDirError> {
         let opened = data_file::open(path, &self.model());
-        let file = opened.map_err(FolderError::io("open", path))?;
+        let file = opened.map_err(AofDirError::io("open", path))?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => {
-                Err(FolderError::Locked { path: path.display().to_string() })
+                Err(AofDirError::Locked { path: path.display().to_string() })
             }
             // Not all file systems have locks.
             Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
@@ -210,7 +210,7 @@ impl Folder {
     }
 
     /// Bytes of all files that make up the dataset.
-    pub(super) fn size(&self, manifest: &Manifest) -> Result<u64, FolderError> {
+    pub(super) fn size(&self, manifest: &Manifest) -> Result<u64, AofDirError> {
         self.size_of(manifest.parts())
     }
 
@@ -218,18 +218,18 @@ impl Folder {
     pub(super) fn size_of<'a>(
         &self,
         parts: impl Iterator<Item = &'a Part>,
-    ) -> Result<u64, FolderError> {
+    ) -> Result<u64, AofDirError> {
         let mut total = 0;
         for part in parts {
             let path = self.file(&part.name);
-            total += fs::metadata(&path).map_err(FolderError::io("find", &path))?.len();
+            total += fs::metadata(&path).map_err(AofDirError::io("find", &path))?.len();
         }
         Ok(total)
     }
 
     /// Upgrades a single-file AOF of Redis before 7.0, if there is one. The manifest is written
     /// before the file is moved; until the move, the file is found in its old place.
-    pub(super) fn upgrade(&self) -> Result<Option<Manifest>, FolderError> {
+    pub(super) fn upgrade(&self) -> Result<Option<Manifest>, AofDirError> {
         if !self.old_file.is_file() {
             return Ok(None);
         }
@@ -242,19 +242,19 @@ impl Folder {
     }
 
     /// Finishes an upgrade that was interrupted: moves the old file to where its manifest has it.
-    pub(super) fn finish_upgrade(&self, manifest: &Manifest) -> Result<(), FolderError> {
+    pub(super) fn finish_upgrade(&self, manifest: &Manifest) -> Result<(), AofDirError> {
         let base = manifest.base.as_ref().filter(|base| base.name == self.prefix);
         let is_missing = base.is_some_and(|base| !self.file(&base.name).exists());
         if is_missing && self.old_file.is_file() { self.move_old_file() } else { Ok(()) }
     }
 
-    fn move_old_file(&self) -> Result<(), FolderError> {
+    fn move_old_file(&self) -> Result<(), AofDirError> {
         self.rename(&self.old_file, &self.file(&self.prefix))
     }
 
     /// Removes the history files from the manifest, and deletes them on a separate thread because
     /// deleting a large file is slow.
-    pub(super) fn remove_history(&self, manifest: &mut Manifest) -> Result<(), FolderError> {
+    pub(super) fn remove_history(&self, manifest: &mut Manifest) -> Result<(), AofDirError> {
         if manifest.history.is_empty() {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::first;
-use super::folder::{Folder, FolderError};
+use super::folder::{AofDir, AofDirError};
 use super::output::Output;
 use crate::base::Millis;
 use crate::engine::{Replay, ReplayError, unix_time};
@@ -29,7 +29,7 @@ const RUN_BYTES: usize = 64 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Folder(#[from] AofDirError),
     #[error(transparent)]
     Snapshot(#[from] snapshot::LoadError),
     #[error("could not read {path}")]
@@ -47,7 +47,7 @@ pub(super) enum LoadError {
         cause: RdbError,
     },
     #[error("{path} ends in the middle of a command: see the setting aof-load-truncated")]
-    CutOff {
+    Truncated {
         path: String,
         #[source]
         cause: ScanError,
@@ -95,7 +95,7 @@ impl Loader<'_> {
     }
 
     /// Loads all files. Returns the resulting manifest, or `None` if there is no AOF.
-    pub(super) fn load(mut self, folder: &Folder) -> Result<Option<Manifest>, LoadError> {
+    pub(super) fn load(mut self, folder: &AofDir) -> Result<Option<Manifest>, LoadError> {
         let found = match folder.read_manifest()? {
             Some(manifest) => Some(manifest),
             None => match first::interrupted(&self.server, folder)? {
@@ -152,11 +152,11 @@ impl Loader<'_> {
         let cut = match outcome {
             Ok(()) if !scanner.is_in_transaction() => None,
             Ok(()) => Some(LoadError::OpenTransaction { path: shown() }),
-            Err(error @ LoadError::CutOff { .. }) => Some(error),
+            Err(error @ LoadError::Truncated { .. }) => Some(error),
             Err(error) => return Err(error),
         };
         if let Some(error) = cut {
-            self.cut_off(path, scanner.truncation_point(), is_last, error)?;
+            self.truncate_tail(path, scanner.truncation_point(), is_last, error)?;
         }
         self.before += size;
         Ok(())
@@ -178,8 +178,8 @@ impl Loader<'_> {
             Err(cause) => return Err(LoadError::Content { path: shown(), cause }),
         };
         if is_torn {
-            self.may_be_cut(is_last, LoadError::Torn { path: shown() })?;
-            tell_of_cut(path, sealed);
+            self.may_truncate(is_last, LoadError::Torn { path: shown() })?;
+            log_truncation(path, sealed);
         }
         let file = File::options().write(true).open(path);
         let file = file.map_err(|cause| LoadError::Read { path: shown(), cause })?;
@@ -193,21 +193,21 @@ impl Loader<'_> {
 
     /// Returns `error` unless the file's end may be dropped: only in the last file, with
     /// `aof-load-truncated`.
-    fn may_be_cut(&self, is_last: bool, error: LoadError) -> Result<(), LoadError> {
+    fn may_truncate(&self, is_last: bool, error: LoadError) -> Result<(), LoadError> {
         if is_last && self.server.settings.load().aof_load_truncated { Ok(()) } else { Err(error) }
     }
 
     /// Truncates an incomplete end of a file, if that is allowed.
-    fn cut_off(
+    fn truncate_tail(
         &self,
         path: &Path,
         safe_end: u64,
         is_last: bool,
         error: LoadError,
     ) -> Result<(), LoadError> {
-        self.may_be_cut(is_last, error)?;
+        self.may_truncate(is_last, error)?;
         shorten(path, safe_end)?;
-        tell_of_cut(path, safe_end);
+        log_truncation(path, safe_end);
         Ok(())
     }
 
@@ -236,7 +236,7 @@ impl Loader<'_> {
                     let path = shown();
                     let is_end = matches!(error, ScanError::Content { is_end: true, .. });
                     return Err(if is_end {
-                        LoadError::CutOff { path, cause: error }
+                        LoadError::Truncated { path, cause: error }
                     } else {
                         LoadError::Content { path, cause: error }
                     });
@@ -285,7 +285,7 @@ fn unknown_command(path: String, offset: u64, name: &[u8], key: Option<&[u8]>) -
     }
 }
 
-fn tell_of_cut(path: &Path, bytes: u64) {
+fn log_truncation(path: &Path, bytes: u64) {
     let path = path.display().to_string();
     tracing::warn!(path, bytes, "AOF was truncated: dropped its incomplete end");
 }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use self::folder::{Folder, FolderError};
+use self::folder::{AofDir, AofDirError};
 use self::load::{LoadError, Loader};
 use self::writer::Writer;
 use crate::base::error::with_causes;
@@ -49,7 +49,7 @@ impl AppendOnly {
     /// # Errors
     /// If the thread cannot be spawned, or there is no working directory.
     pub(super) fn start(server: &Arc<Server>, load: bool) -> io::Result<AppendOnly> {
-        let folder = Folder::of(&server.settings.load())?;
+        let folder = AofDir::of(&server.settings.load())?;
         let mut writer = Writer::new(Arc::clone(server), folder)?;
         let (server, quit) = (Arc::clone(server), Arc::new(AtomicBool::new(false)));
         let until = Arc::clone(&quit);
@@ -86,7 +86,7 @@ pub(super) fn prepare(before: &Settings, after: &Settings) -> Result<(), SetErro
     if before.appendonly || !after.appendonly {
         return Ok(());
     }
-    let folder = Folder::of(after).map_err(FolderError::io("find", Path::new(".")));
+    let folder = AofDir::of(after).map_err(AofDirError::io("find", Path::new(".")));
     folder.and_then(|folder| folder.create()).map_err(|error| {
         tracing::error!(error = with_causes(&error), "appendonly cannot be turned on");
         SetError::not_applied("appendonly", "Unable to turn on AOF. Check server logs.")
@@ -97,7 +97,7 @@ pub(super) fn prepare(before: &Settings, after: &Settings) -> Result<(), SetErro
 fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result<(), LoadError> {
     let lock = writer.folder.lock()?;
     let known = writer.folder.read_manifest()?;
-    let is_outdated = known.is_some_and(|known| known.is_outdated) && snapshot::is_there(server);
+    let is_outdated = known.is_some_and(|known| known.is_outdated) && snapshot::exists(server);
     let loaded = if is_outdated {
         let folder = writer.folder.path().display().to_string();
         tracing::warn!(

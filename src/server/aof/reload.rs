@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::give_up;
-use super::incremental::WriteForm;
+use super::incremental::WriteOptions;
 use super::load::{LoadError, Loader};
 use super::writer::Writer;
 use crate::engine::unix_millis;
@@ -53,7 +53,7 @@ impl Writer {
         empty(&server);
         drop(alone);
         if let Some(open) = &mut self.open {
-            let written = open.incremental.write(&server.log, end, WriteForm::default());
+            let written = open.incremental.write(&server.log, end, WriteOptions::default());
             // Trim now, so that the loader does not truncate the file under its writer.
             if let Err(error) = written.and_then(|()| open.incremental.output.trim()) {
                 tracing::error!(%error, "could not write the end of the AOF before reloading");

@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use super::base::{self, Job, Written};
-use super::folder::{self, Folder, FolderError};
+use super::folder::{self, AofDir, AofDirError};
 use super::growth::Growth;
-use super::incremental::{Incremental, LogPoint, WriteForm};
+use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::output::Output;
 use super::writer::{Event, Open, Writer};
 use crate::base::Millis;
@@ -27,7 +27,7 @@ use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::persist::aof::{Manifest, Part};
-use crate::server::walk::{self, Dataset, Form, Wanted};
+use crate::server::walk::{self, Dataset, Form, SnapshotOptions};
 use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
 
@@ -45,7 +45,7 @@ pub(super) struct Rewrite {
 }
 
 /// A snapshot of the dataset, and the log position at which it was taken.
-struct Moment {
+struct RewriteStart {
     dataset: Dataset,
     form: Form,
     point: LogPoint,
@@ -100,25 +100,25 @@ impl Writer {
 
     /// Starts the snapshot for a base and records the log position. Returns `None` if another
     /// snapshot is running, the dataset is being replaced, or a long script is running.
-    fn moment(&self, settings: &Settings) -> Option<Moment> {
+    fn start_snapshot(&self, settings: &Settings) -> Option<RewriteStart> {
         let (server, form) = (&self.server, base::form(settings));
         // Do not wait for a long script: this thread must keep writing the AOF.
         let alone = server.keyspace.keyspace_lock().exclusive_unless_reserved().ok()?;
         if self.open.is_none() && self.is_urgent() {
             server.keyspace.preempt_snapshot(&alone);
         }
-        let dataset = walk::begin(server, &alone, &Wanted::all(form))?;
+        let dataset = walk::begin(server, &alone, &SnapshotOptions::all(form))?;
         server.log_if_wanted();
-        Some(Moment { dataset, form, point: LogPoint::end_of(&server.log) })
+        Some(RewriteStart { dataset, form, point: LogPoint::end_of(&server.log) })
     }
 
-    fn start_rewrite(&mut self) -> Result<(), FolderError> {
+    fn start_rewrite(&mut self) -> Result<(), AofDirError> {
         let settings = self.server.settings.load_full();
         if self.open.is_none() {
-            self.find_folder(&settings)?;
+            self.resolve_dir(&settings)?;
         }
         self.folder.create()?;
-        let Some(moment) = self.moment(&settings) else {
+        let Some(moment) = self.start_snapshot(&settings) else {
             self.server.aof.rewrite_is_put_off();
             return Ok(());
         };
@@ -131,16 +131,16 @@ impl Writer {
     }
 
     /// Switches to a new incremental file at `point`. Returns the new file's sequence number.
-    fn switch(&mut self, settings: &Settings, point: LogPoint) -> Result<u64, FolderError> {
+    fn switch(&mut self, settings: &Settings, point: LogPoint) -> Result<u64, AofDirError> {
         let log = &self.server.log;
         let open = self.open.as_mut().expect("there is a file to switch from");
         let old = open.manifest.increments.last().map(|part| self.folder.file(&part.name));
         let old = old.unwrap_or_default();
         let second = settings.aof_timestamp_enabled.then(|| unix_time().as_secs());
         open.incremental
-            .write(log, point.reach, WriteForm { second, ahead: 0 })
-            .map_err(FolderError::io("write", &old))?;
-        open.incremental.output.finish().map_err(FolderError::io("sync", &old))?;
+            .write(log, point.reach, WriteOptions { second, ahead: 0 })
+            .map_err(AofDirError::io("write", &old))?;
+        open.incremental.output.finish().map_err(AofDirError::io("sync", &old))?;
         let part = open.manifest.next_increment(&self.folder.prefix);
         let path = self.folder.file(&part.name);
         let file = self.folder.create_file(&path)?;
@@ -152,12 +152,12 @@ impl Writer {
         // If the dataset was replaced after the snapshot began, this fails and the AOF starts over.
         let incremental = Incremental::new(Output::new(file, 0), log, point);
         open.incremental =
-            incremental.map_err(FolderError::io("write the replication log to", &path))?;
-        self.is_safe(point.reach);
+            incremental.map_err(AofDirError::io("write the replication log to", &path))?;
+        self.mark_durable(point.reach);
         Ok(part.seq)
     }
 
-    fn spawn(&mut self, moment: Moment, first: u64) -> Result<(), FolderError> {
+    fn spawn(&mut self, moment: RewriteStart, first: u64) -> Result<(), AofDirError> {
         let stop = Arc::new(AtomicBool::new(false));
         let temporary = self.folder.temporary("base");
         let job = Job {
@@ -172,7 +172,7 @@ impl Writer {
         let (number, events) = (self.rewrites, self.sender.clone());
         let work = move || drop(events.send(Event::Rewritten(number, job.run())));
         let thread = std::thread::Builder::new().name("aof-rewrite".to_owned()).spawn(work);
-        let thread = thread.map_err(FolderError::io("start a thread for", &temporary))?;
+        let thread = thread.map_err(AofDirError::io("start a thread for", &temporary))?;
         self.rewrite = Some(Rewrite { number, stop, thread, temporary, form: moment.form, first });
         tracing::info!("Background append only file rewriting started");
         Ok(())
@@ -182,7 +182,7 @@ impl Writer {
     /// complete.
     pub(super) fn begin(&mut self) {
         let server = Arc::clone(&self.server);
-        if self.is_resting() || self.is_loading() {
+        if self.is_backing_off() || self.is_loading() {
             return;
         }
         if server.keyspace.has_snapshot() && !self.is_urgent() {
@@ -195,32 +195,32 @@ impl Writer {
         if let Err(error) = self.try_to_begin() {
             let error = with_causes(&error);
             tracing::error!(error, "could not turn on the append-only file");
-            self.abandon_beginning();
+            self.abandon_first_base();
         }
     }
 
     /// Resolves the AOF directory again. The working directory may have changed or been deleted
     /// since the files were last written.
-    fn find_folder(&mut self, settings: &Settings) -> Result<(), FolderError> {
-        let found = Folder::of(settings);
-        self.folder = found.map_err(FolderError::io("find", Path::new(".")))?;
+    fn resolve_dir(&mut self, settings: &Settings) -> Result<(), AofDirError> {
+        let found = AofDir::of(settings);
+        self.folder = found.map_err(AofDirError::io("find", Path::new(".")))?;
         Ok(())
     }
 
-    fn try_to_begin(&mut self) -> Result<(), FolderError> {
+    fn try_to_begin(&mut self) -> Result<(), AofDirError> {
         let settings = self.server.settings.load_full();
-        self.find_folder(&settings)?;
+        self.resolve_dir(&settings)?;
         self.folder.create()?;
         let manifest = self.folder.read_manifest()?.unwrap_or_default();
         let path = self.folder.temporary("incr");
         let file = self.folder.create_file(&path)?;
-        let Some(moment) = self.moment(&settings) else {
+        let Some(moment) = self.start_snapshot(&settings) else {
             self.server.aof.rewrite_is_put_off();
             return Ok(());
         };
         let log = &self.server.log;
         let incremental = Incremental::new(Output::new(file, 0), log, moment.point)
-            .map_err(FolderError::io("write the replication log to", &path))?;
+            .map_err(AofDirError::io("write the replication log to", &path))?;
         self.open = Some(Open { manifest, incremental, other_bytes: 0, temporary: Some(path) });
         self.server.aof.set_phase(Phase::Beginning);
         self.spawn(moment, u64::MAX)
@@ -236,7 +236,7 @@ impl Writer {
         let server = Arc::clone(&self.server);
         let was_beginning = server.aof.phase() == Phase::Beginning;
         let taken = match outcome {
-            Ok(written) => self.take_base((&temporary, form), &written, first).map_err(|error| {
+            Ok(written) => self.install_base((&temporary, form), &written, first).map_err(|error| {
                 folder::remove(&temporary);
                 with_causes(&error)
             }),
@@ -247,7 +247,7 @@ impl Writer {
             Err(error) => {
                 tracing::error!(error, "Background AOF rewrite terminated with error");
                 if was_beginning {
-                    self.abandon_beginning();
+                    self.abandon_first_base();
                     return;
                 }
             }
@@ -256,12 +256,12 @@ impl Writer {
     }
 
     /// Replaces all files before incremental file number `first` with a new base.
-    fn take_base(
+    fn install_base(
         &mut self,
         (temporary, form): (&Path, Form),
         written: &Written,
         first: u64,
-    ) -> Result<(), FolderError> {
+    ) -> Result<(), AofDirError> {
         let folder = &self.folder;
         let mut manifest = match &self.open {
             Some(open) => open.manifest.clone(),
@@ -292,7 +292,7 @@ impl Writer {
         if open.temporary.take().is_some() {
             let safe = open.incremental.written();
             aof.set_phase(Phase::On);
-            self.is_safe(safe);
+            self.mark_durable(safe);
             self.catch_up();
         }
         Ok(())
@@ -310,17 +310,17 @@ impl Writer {
         let end = server.log.write_position();
         drop(alone);
         let Some(open) = &mut self.open else { return };
-        match open.incremental.write(&server.log, end, WriteForm::default()) {
+        match open.incremental.write(&server.log, end, WriteOptions::default()) {
             Ok(()) => {
                 self.sync_now();
-                self.is_safe(end);
+                self.mark_durable(end);
             }
-            Err(error) => self.fails("write to", &error),
+            Err(error) => self.on_failure("write to", &error),
         }
     }
 
     /// Gives its final name to the incremental file that was written during the first base.
-    fn establish(&self, path: &Path, manifest: &Manifest) -> Result<Part, FolderError> {
+    fn establish(&self, path: &Path, manifest: &Manifest) -> Result<Part, AofDirError> {
         self.sync_now();
         let part = manifest.next_increment(&self.folder.prefix);
         self.folder.rename(path, &self.folder.file(&part.name))?;
@@ -328,9 +328,9 @@ impl Writer {
     }
 
     /// Discards the files of a failed first base. The AOF thread retries after a pause.
-    fn abandon_beginning(&mut self) {
+    fn abandon_first_base(&mut self) {
         self.abandon_rewrite();
-        self.rest();
+        self.back_off();
         self.close();
         self.server.aof.rewrite_ends(unix_millis(), false);
         self.server.aof.end_flush(Flush::Failed);

@@ -25,11 +25,11 @@ const GATHER_BUSILY: Duration = Duration::from_micros(500);
 const TURN: Duration = Duration::from_micros(10);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// A sync that takes longer than this is counted as delayed.
-const SYNC_PATIENCE: Duration = Duration::from_secs(2);
+const SYNC_DELAY_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// What group commit knows from the previous fsync.
 #[derive(Debug, Default)]
-pub(super) struct Crowd {
+pub(super) struct GroupCommit {
     /// How long the latest sync took.
     took: Duration,
     /// The number of clients that waited for it or for the next one.
@@ -45,7 +45,7 @@ impl Writer {
     /// most half that time. Otherwise it waits for half of them, whose writes are fsynced while the
     /// workers serve the other half.
     pub(super) fn gather(&mut self) {
-        let Crowd { took, size } = self.crowd;
+        let GroupCommit { took, size } = self.crowd;
         let durability = &self.server.durability;
         let turns = u32::try_from(size).unwrap_or(u32::MAX);
         if took >= TURN.saturating_mul(turns) {
@@ -61,7 +61,7 @@ impl Writer {
         }
         if durability.waiting() == 0 {
             // The clients have stopped writing.
-            self.crowd = Crowd::default();
+            self.crowd = GroupCommit::default();
         }
     }
 
@@ -80,8 +80,8 @@ impl Writer {
             }
             // Count the clients released now, and those that arrived during the fsync.
             let size = self.server.durability.waiting();
-            self.crowd = Crowd { took: unix_time().saturating_sub(now), size };
-            self.is_safe(written);
+            self.crowd = GroupCommit { took: unix_time().saturating_sub(now), size };
+            self.mark_durable(written);
             return;
         }
         // A client that waits for the disk gets an fsync whatever the policy.
@@ -93,7 +93,7 @@ impl Writer {
         if !aof.is_syncing.swap(true, Ordering::AcqRel) {
             self.synced_at = now;
             self.begin_sync(written);
-        } else if now.saturating_sub(self.synced_at) > SYNC_PATIENCE {
+        } else if now.saturating_sub(self.synced_at) > SYNC_DELAY_THRESHOLD {
             self.synced_at = now;
             aof.delayed_syncs.fetch_add(1, Ordering::Relaxed);
         }
@@ -101,11 +101,11 @@ impl Writer {
 
     /// Handles a completed background fsync. Ignores it if the file has been replaced since, or has
     /// already been fsynced further.
-    pub(super) fn is_synced(&mut self, file: &Arc<File>, reach: WritePosition) {
+    pub(super) fn on_synced(&mut self, file: &Arc<File>, reach: WritePosition) {
         let is_ours = |open: &Open| Arc::ptr_eq(open.incremental.output.file(), file);
         let is_further = reach.offset >= self.synced.offset && reach.local >= self.synced.local;
         if self.open.as_ref().is_some_and(is_ours) && is_further {
-            self.is_safe(reach);
+            self.mark_durable(reach);
         }
     }
 
@@ -131,7 +131,7 @@ impl Writer {
     }
 
     /// Records that the AOF is durable up to `reach`, which releases the waiting clients.
-    pub(super) fn is_safe(&mut self, reach: WritePosition) {
+    pub(super) fn mark_durable(&mut self, reach: WritePosition) {
         self.synced = reach;
         if self.server.aof.phase() != Phase::On {
             return;

@@ -52,7 +52,7 @@ fn a_manifest_names_files_that_are_on_the_disk() {
     let settings = Settings { rdb_key_save_delay: 50_000, ..settings(folder.path()) };
     let mut local = Local::with_settings(settings.clone());
     let server = Arc::clone(&local.server);
-    let files = Folder::of(&server.settings.load()).expect("a working directory");
+    let files = AofDir::of(&server.settings.load()).expect("a working directory");
     let mut writer = Writer::new(Arc::clone(&server), files).expect("a thread");
     let quit = AtomicBool::new(false);
     local.check("SET before 1 => +OK");
@@ -90,7 +90,7 @@ fn a_first_base_is_on_the_disk_before_it_has_its_name() {
     assert_eq!(snapshots.iter().map(|file| &*file.name).collect::<Vec<_>>(), ["dump.rdb"]);
 
     let empty = Local::with_settings(settings(folder.path()));
-    let files = Folder::of(&empty.server.settings.load()).expect("a working directory");
+    let files = AofDir::of(&empty.server.settings.load()).expect("a working directory");
     first::begin(&empty.server, &files, &stop).expect("the snapshot is taken over");
     let placed = disk::placed_in(files.path());
     let names: Vec<&str> = placed.iter().map(|file| &*file.name).collect();

@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use super::base::Written;
 use super::flush::Incomplete;
-use super::folder::{self, Folder, FolderError};
-use super::incremental::{Incremental, LogPoint, WriteForm};
+use super::folder::{self, AofDir, AofDirError};
+use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::output::Output;
 use super::rewrite::Rewrite;
 use super::syncer::Syncer;
-use super::syncing::Crowd;
+use super::syncing::GroupCommit;
 use crate::base::error::with_causes;
 use crate::config::Settings;
 use crate::config::table::Fsync;
@@ -62,7 +62,7 @@ pub(super) struct Open {
 /// The state of the AOF thread.
 pub(super) struct Writer {
     pub server: Arc<Server>,
-    pub folder: Folder,
+    pub folder: AofDir,
     /// The shard of the keyspace lock that the AOF's threads use.
     pub lane: usize,
     pub sender: Sender<Event>,
@@ -77,7 +77,7 @@ pub(super) struct Writer {
     /// When the latest sync began.
     pub synced_at: Duration,
     /// The state of group commit under `appendfsync always`.
-    pub crowd: Crowd,
+    pub crowd: GroupCommit,
     /// When a failed write is tried again.
     retry_at: Duration,
 }
@@ -85,7 +85,7 @@ pub(super) struct Writer {
 impl Writer {
     /// # Errors
     /// If its helper thread cannot be created.
-    pub(super) fn new(server: Arc<Server>, folder: Folder) -> io::Result<Writer> {
+    pub(super) fn new(server: Arc<Server>, folder: AofDir) -> io::Result<Writer> {
         let (sender, events) = channel();
         Ok(Writer {
             lane: server.lane(Lane::AppendOnly),
@@ -99,13 +99,13 @@ impl Writer {
             rewrites: 0,
             synced: WritePosition::default(),
             synced_at: Duration::ZERO,
-            crowd: Crowd::default(),
+            crowd: GroupCommit::default(),
             retry_at: Duration::ZERO,
         })
     }
 
     /// Continues the loaded AOF in its last incremental file, creating one if there is none.
-    pub(super) fn adopt(&mut self, mut manifest: Manifest) -> Result<(), FolderError> {
+    pub(super) fn adopt(&mut self, mut manifest: Manifest) -> Result<(), AofDirError> {
         let part = match manifest.increments.last() {
             Some(last) => last.clone(),
             None => {
@@ -118,7 +118,7 @@ impl Writer {
         };
         let file = self.folder.open_file(&part)?;
         let size =
-            file.metadata().map_err(FolderError::io("find", &self.folder.file(&part.name)))?;
+            file.metadata().map_err(AofDirError::io("find", &self.folder.file(&part.name)))?;
         let total = self.folder.size(&manifest)?;
         let base_bytes = self.folder.size_of(manifest.base.iter())?;
         let server = Arc::clone(&self.server);
@@ -135,7 +135,7 @@ impl Writer {
         server.aof.base_size.store(base_bytes, Ordering::Relaxed);
         self.publish();
         server.aof.set_phase(Phase::On);
-        self.is_safe(written);
+        self.mark_durable(written);
         Ok(())
     }
 
@@ -170,7 +170,7 @@ impl Writer {
     /// Runs one iteration of the loop. Returns whether anything was written.
     pub(super) fn round(&mut self, quit: &AtomicBool) -> bool {
         self.handle_events();
-        self.follow_settings();
+        self.apply_settings();
         self.rewrite_if_wanted();
         self.reload_if_wanted(quit);
         self.flush_if_requested();
@@ -180,8 +180,8 @@ impl Writer {
     pub(super) fn handle_events(&mut self) {
         loop {
             match self.events.try_recv() {
-                Ok(Event::Synced(file, reach, Ok(()))) => self.is_synced(&file, reach),
-                Ok(Event::Synced(_, _, Err(error))) => self.fails("sync", &error),
+                Ok(Event::Synced(file, reach, Ok(()))) => self.on_synced(&file, reach),
+                Ok(Event::Synced(_, _, Err(error))) => self.on_failure("sync", &error),
                 Ok(Event::Rewritten(number, outcome)) => self.end_rewrite(number, outcome),
                 Err(TryRecvError::Empty | TryRecvError::Disconnected) => return,
             }
@@ -190,7 +190,7 @@ impl Writer {
 
     /// Turns the AOF on or off according to `appendonly`, and starts it over if the log was
     /// restarted.
-    pub(super) fn follow_settings(&mut self) {
+    pub(super) fn apply_settings(&mut self) {
         let wanted = self.server.settings.load().appendonly;
         let server = Arc::clone(&self.server);
         let is_stale = |open: &Open| !open.incremental.follows(&server.log);
@@ -230,8 +230,8 @@ impl Writer {
 
     /// Makes the next start load the snapshot instead of the AOF; false if that fails.
     pub(super) fn mark_outdated(&self) -> bool {
-        let folder = Folder::of(&self.server.settings.load());
-        let folder = folder.map_err(FolderError::io("find", Path::new(".")));
+        let folder = AofDir::of(&self.server.settings.load());
+        let folder = folder.map_err(AofDirError::io("find", Path::new(".")));
         let Err(error) = folder.and_then(|folder| folder.outdate()) else { return true };
         let error = with_causes(&error);
         tracing::warn!(error, "could not mark the old append-only files as outdated");
@@ -241,7 +241,7 @@ impl Writer {
     /// Writes the pending part of the log and fsyncs it if due. Returns whether anything was
     /// written.
     fn turn(&mut self) -> bool {
-        if self.is_resting() {
+        if self.is_backing_off() {
             return false;
         }
         self.gather();
@@ -251,7 +251,7 @@ impl Writer {
         let (before, end) = (open.incremental.written(), server.log.write_position());
         let form = form(&settings, now, server.aof.phase());
         if settings.appendfsync != Fsync::Always {
-            open.incremental.output.forgive();
+            open.incremental.output.clear_sync_failure();
         }
         let outcome = open.incremental.write(&server.log, end, form);
         let written = open.incremental.written();
@@ -260,10 +260,10 @@ impl Writer {
         match outcome {
             // The log was restarted, and the next round starts a new AOF.
             Err(_) if !follows => {}
-            Err(error) => self.fails("write to", &error),
+            Err(error) => self.on_failure("write to", &error),
             Ok(()) => {
                 if self.is_failing() && !server.aof.is_syncing.load(Ordering::Acquire) {
-                    self.works_again(&settings, written);
+                    self.on_recovered(&settings, written);
                 }
                 self.sync_if_due(&settings, written, now);
             }
@@ -282,12 +282,12 @@ impl Writer {
     }
 
     /// Whether the thread is backing off after a failure.
-    pub(super) fn is_resting(&self) -> bool {
+    pub(super) fn is_backing_off(&self) -> bool {
         unix_time() < self.retry_at
     }
 
     /// Starts backing off after a failure.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn back_off(&mut self) {
         self.retry_at = unix_time() + RETRY_AFTER;
     }
 
@@ -296,8 +296,8 @@ impl Writer {
     }
 
     /// Records an I/O failure. Write commands are refused until a retry succeeds.
-    pub(super) fn fails(&mut self, what: &'static str, error: &io::Error) {
-        self.rest();
+    pub(super) fn on_failure(&mut self, what: &'static str, error: &io::Error) {
+        self.back_off();
         if !self.is_failing() {
             tracing::error!(%error, "could not {what} the append-only file: writes are refused");
         }
@@ -306,15 +306,15 @@ impl Writer {
     }
 
     /// Leaves the failed state after a successful write. First repeats any failed background fsync.
-    fn works_again(&mut self, settings: &Settings, written: WritePosition) {
+    fn on_recovered(&mut self, settings: &Settings, written: WritePosition) {
         if settings.appendfsync != Fsync::Always
             && let Some(open) = &self.open
         {
             if let Err(error) = open.incremental.output.sync() {
-                self.fails("sync", &error);
+                self.on_failure("sync", &error);
                 return;
             }
-            self.is_safe(written);
+            self.mark_durable(written);
         }
         tracing::info!("AOF write error resolved: accepting writes again");
         self.server.conditions.set(Condition::AOF_FAILS, false);
@@ -324,9 +324,9 @@ impl Writer {
     /// Writes and syncs the log up to `end`.
     pub(super) fn write_and_sync(&mut self, end: WritePosition) -> io::Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
-        open.incremental.write(&self.server.log, end, WriteForm::default())?;
+        open.incremental.write(&self.server.log, end, WriteOptions::default())?;
         open.incremental.output.finish()?;
-        self.is_safe(end);
+        self.mark_durable(end);
         Ok(())
     }
 
@@ -357,9 +357,9 @@ impl Writer {
 }
 
 /// The write options. Preallocation is used only when every write is fsynced.
-fn form(settings: &Settings, now: Duration, phase: Phase) -> WriteForm {
+fn form(settings: &Settings, now: Duration, phase: Phase) -> WriteOptions {
     let is_synced = settings.appendfsync == Fsync::Always && !settings.no_appendfsync_on_rewrite;
-    WriteForm {
+    WriteOptions {
         second: settings.aof_timestamp_enabled.then_some(now.as_secs()),
         ahead: if is_synced && phase == Phase::On { settings.aof_space_ahead } else { 0 },
     }

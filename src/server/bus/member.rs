@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// At shutdown, retires the member and waits for the AOF to hold every acknowledged write. The node
 /// restarts from the AOF, so it is intact only if that succeeds.
-pub(in crate::server) fn await_log(server: &Server) {
+pub(in crate::server) fn await_aof_sync(server: &Server) {
     if server.with_member(|member, _| member.notes().is_bound) != Some(true) {
         return;
     }
@@ -55,7 +55,7 @@ impl Bus {
     }
 
     /// Ticks the member. Called periodically, and when it has new hard state to save.
-    pub(in crate::server) fn tend_member(&mut self) {
+    pub(in crate::server) fn tick_member(&mut self) {
         let Some(server) = &self.server else { return };
         let wanted = server.settings.load().min_replicas_to_ack as usize;
         if wanted == 0 && !self.machine.shard_hard_state().is_bound {
@@ -70,7 +70,7 @@ impl Bus {
     pub(super) fn save_final_hard_state(&mut self) {
         let Some(server) = &self.server else { return };
         if server.settings.load().appendonly {
-            await_log(server);
+            await_aof_sync(server);
         }
         if let Some(notes) = server.with_member(|member, _| member.last_notes()) {
             let output = MemberOutput { notes, ..MemberOutput::default() };
@@ -111,11 +111,11 @@ impl Bus {
         }
         let Some(output) = output else { return };
         if follow_ups.unlink {
-            self.order(Order::Relink);
+            self.order(Order::Reconnect);
         }
         // The member's view of the roles can be 100 ms old, so another node may own the slots now.
         if follow_ups.lead && self.machine.shard_facts().owns {
-            self.order(Order::Lead { done: None, waiting: None });
+            self.order(Order::Promote { done: None, waiting: None });
         }
         self.machine.step(now, Input::Member(Box::new(output)), &mut self.actions);
         if follow_ups.seek {

@@ -10,7 +10,7 @@ use crate::base::{Millis, SlotSet};
 use crate::cluster::migration::{PausedSlots, Order, TargetMessage};
 use crate::replication::journal::encode;
 use crate::resp::Value;
-use crate::server::migration::{Ways, ask};
+use crate::server::migration::{ExportContext, request_export};
 use crate::state::conditions::Condition;
 use crate::state::{Mail, Server};
 
@@ -26,7 +26,7 @@ impl Bus {
                 self.exports.order(job, errand, ways);
             }
             Order::RequestExport(job, route) => {
-                tokio::task::spawn_local(ask(self.ways(server), job, *route));
+                tokio::task::spawn_local(request_export(self.ways(server), job, *route));
             }
             Order::PauseSlots(held) => hold(&server, held),
             Order::SendToSource { client, message: word } => say(&server, client, &words(word)),
@@ -41,8 +41,8 @@ impl Bus {
         }
     }
 
-    fn ways(&self, server: Arc<Server>) -> Ways {
-        Ways { server, source: self.dialer.source.clone(), events: self.sender.clone() }
+    fn ways(&self, server: Arc<Server>) -> ExportContext {
+        ExportContext { server, source: self.dialer.source.clone(), events: self.sender.clone() }
     }
 
     /// Reports to the state machine when each import connection last received data.

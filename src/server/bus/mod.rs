@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use self::admin::Answer;
 pub(super) use self::link::Event;
 use self::link::LinkTasks;
-pub(super) use self::member::await_log;
+pub(super) use self::member::await_aof_sync;
 use self::nodes_conf_writer::{NodesConfWriter, Save};
 use self::nodes_file::NodesFile;
 use self::nodes_file::NodesFileError;
@@ -198,7 +198,7 @@ impl Bus {
     }
 
     /// Whether all links can take more published messages. If not, [`Event::Drained`] will follow.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn can_publish(&self) -> bool {
         let now = Instant::now();
         !self.links.values().any(|link| link.queue.needs_backpressure(self.sendbuf_limit, now))
     }
@@ -261,12 +261,12 @@ impl Bus {
             self.report_replication(now);
             self.report_importers();
             self.step(Input::Tick);
-            self.tend_member();
+            self.tick_member();
         }
     }
 
     /// Reports once to the state machine that loading is done, and which slots contain keys.
-    pub(super) fn tell_loaded(&mut self) {
+    pub(super) fn report_loaded(&mut self) {
         let Some(server) = self.server.as_ref().filter(|_| !self.reported_loaded) else { return };
         let slots = server.keyspace.occupied_slots(0);
         self.reported_loaded = true;

@@ -60,11 +60,11 @@ impl Bus {
                 Action::DropAllKeys => self.drop_keys(Slot::all()),
                 Action::Deliver { message, shard } => self.deliver(&message, shard),
                 Action::ReplicateFrom { ip: host, port, .. } => {
-                    self.order(Order::Follow { host, port, waiting: None });
+                    self.order(Order::ReplicateFrom { host, port, waiting: None });
                 }
                 Action::StopReplicating => {
                     let (done, leads) = oneshot::channel();
-                    self.order(Order::Lead { done: Some(done), waiting: None });
+                    self.order(Order::Promote { done: Some(done), waiting: None });
                     tokio::task::spawn_local(report_promoted(leads, self.sender.clone()));
                 }
                 Action::PauseWrites { .. } => {

@@ -5,20 +5,20 @@ use crate::config::kind::BufferLimit;
 
 /// The time since which the soft limit has been exceeded, or zero.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Overdue(Millis);
+pub(super) struct SoftLimitTimer(Millis);
 
-impl Overdue {
+impl SoftLimitTimer {
     /// Whether `pending` bytes exceed the hard limit, or have exceeded the soft limit for too long.
     /// Falling below the soft limit resets its timer. `look_up` is called only if output is
     /// pending.
     #[inline]
-    pub(super) fn is_too_much(
+    pub(super) fn is_exceeded(
         &mut self,
         pending: u64,
         look_up: impl FnOnce() -> (BufferLimit, Millis),
     ) -> bool {
         if pending == 0 {
-            *self = Overdue::default();
+            *self = SoftLimitTimer::default();
             return false;
         }
         let (limit, now) = look_up();
@@ -26,7 +26,7 @@ impl Overdue {
             return true;
         }
         if limit.soft == 0 || pending < limit.soft {
-            *self = Overdue::default();
+            *self = SoftLimitTimer::default();
             return false;
         }
         if self.0 == Millis::ZERO {
@@ -44,8 +44,8 @@ mod tests {
 
     #[test]
     fn soft_limit_timer_resets_when_the_client_catches_up() {
-        let mut overdue = Overdue::default();
-        let mut look = |pending, at| overdue.is_too_much(pending, || (LIMIT, Millis(at)));
+        let mut overdue = SoftLimitTimer::default();
+        let mut look = |pending, at| overdue.is_exceeded(pending, || (LIMIT, Millis(at)));
         assert!(!look(100, 1_000));
         assert!(!look(999, 11_000));
         assert!(!look(99, 11_001), "it has caught up");
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn hard_limit_applies_at_once_and_zero_disables_it() {
         let at_once =
-            |pending, limit| Overdue::default().is_too_much(pending, || (limit, Millis(1)));
+            |pending, limit| SoftLimitTimer::default().is_exceeded(pending, || (limit, Millis(1)));
         assert!(at_once(1000, LIMIT));
         assert!(!at_once(999, LIMIT));
         assert!(!at_once(u64::MAX, BufferLimit { hard: 0, soft: 0, soft_seconds: 0 }));

@@ -19,7 +19,7 @@ use bytes::BufMut;
 use tokio::io::AsyncReadExt;
 use tokio::time::Sleep;
 
-use self::limit::Overdue;
+use self::limit::SoftLimitTimer;
 use super::net::Stream;
 use super::replication::{self, Replicator};
 use crate::base::Millis;
@@ -37,7 +37,7 @@ const USUAL_INPUT: usize = 64 * 1024;
 const ALARM_MAX: Duration = Duration::from_secs(3600);
 
 /// The worker context: the state shared by the connections of one worker.
-pub(super) struct Desk {
+pub(super) struct WorkerContext {
     pub worker: RefCell<Worker>,
     pub replicator: Replicator,
     pub spares: RefCell<BufferPool>,
@@ -45,10 +45,10 @@ pub(super) struct Desk {
     mail: RefCell<VecDeque<Mail>>,
 }
 
-impl Desk {
-    pub(super) fn new(worker: Worker, replicator: Replicator) -> Desk {
+impl WorkerContext {
+    pub(super) fn new(worker: Worker, replicator: Replicator) -> WorkerContext {
         let (worker, spares, mail) = (RefCell::new(worker), RefCell::default(), RefCell::default());
-        Desk { worker, replicator, spares, mail }
+        WorkerContext { worker, replicator, spares, mail }
     }
 }
 
@@ -57,7 +57,7 @@ impl Desk {
 pub(super) struct Connection {
     stream: Stream,
     session: Session,
-    desk: Rc<Desk>,
+    context: Rc<WorkerContext>,
     /// Output that the socket did not take at once; never empty.
     backlog: Option<Box<OutputQueue>>,
     /// Bytes or messages have come since the session last ran.
@@ -66,7 +66,7 @@ pub(super) struct Connection {
     has_read: bool,
     progress: Progress,
     /// There are replies to write in the next turn.
-    put_off: bool,
+    is_write_postponed: bool,
     /// Held replies have just been released. That happens for all connections at once, so their
     /// writes need no postponing.
     released: bool,
@@ -76,35 +76,35 @@ pub(super) struct Connection {
     held_up: bool,
     /// The peer has closed its sending side, but still expects a reply.
     ended: bool,
-    overdue: Overdue,
+    overdue: SoftLimitTimer,
     /// The timer of the current wait, with its deadline.
     alarm: Option<(Millis, Pin<Box<Sleep>>)>,
 }
 
 /// Yields until the runtime has polled all other sockets. A task that simply wakes itself would get
 /// dozens of turns before that.
-fn step_back(cx: &mut Context<'_>) -> Poll<()> {
+fn yield_to_others(cx: &mut Context<'_>) -> Poll<()> {
     let is_over = pin!(tokio::task::yield_now()).poll(cx).is_ready();
     debug_assert!(!is_over, "it yields once");
     Poll::Pending
 }
 
 impl Connection {
-    pub(super) fn new(stream: Stream, session: Session, desk: Rc<Desk>) -> Connection {
+    pub(super) fn new(stream: Stream, session: Session, desk: Rc<WorkerContext>) -> Connection {
         Connection {
             stream,
             session,
-            desk,
+            context: desk,
             backlog: None,
             runnable: false,
             has_read: false,
             progress: Progress::NeedsInput,
-            put_off: false,
+            is_write_postponed: false,
             released: false,
             publishes: false,
             held_up: false,
             ended: false,
-            overdue: Overdue::default(),
+            overdue: SoftLimitTimer::default(),
             alarm: None,
         }
     }
@@ -112,13 +112,13 @@ impl Connection {
     /// Unregisters the finished connection. For a replica, returns the future that sends it the
     /// replication stream.
     pub(super) fn end(mut self) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
-        let server = Arc::clone(&self.desk.worker.borrow().server);
+        let server = Arc::clone(&self.context.worker.borrow().server);
         self.session.end(&server);
         let client = Arc::clone(&self.session.client.shared);
         if self.progress == Progress::BecomesReplica && !self.session.is_killed() {
-            let Connection { stream, session, desk, .. } = self;
+            let Connection { stream, session, context: desk, .. } = self;
             return Some(Box::pin(async move {
-                replication::feed(stream, session, &server, &desk.replicator).await;
+                replication::serve_replica(stream, session, &server, &desk.replicator).await;
                 server.clients.remove(&client);
             }));
         }
@@ -142,17 +142,17 @@ impl Connection {
                 // Yield, or a client that gets no replies, such as a migration's source, would
                 // monopolize the worker.
                 if std::mem::replace(&mut has_run, true) {
-                    return step_back(cx);
+                    return yield_to_others(cx);
                 }
                 self.run();
-                if self.puts_off(cx) {
+                if self.postpones_write(cx) {
                     return Poll::Pending;
                 }
             }
             if self.session.is_killed() || self.flush(cx).is_err() || self.is_over_output_limit() {
                 return Poll::Ready(());
             }
-            if self.progress == Progress::Waiting && self.alarm_rings(cx) {
+            if self.progress == Progress::Waiting && self.has_timed_out(cx) {
                 self.runnable = true;
                 continue;
             }
@@ -176,7 +176,7 @@ impl Connection {
             _ if self.held_up => Some(Poll::Pending),
             Progress::Yielded => {
                 self.runnable = true;
-                Some(step_back(cx))
+                Some(yield_to_others(cx))
             }
             Progress::Waiting => {
                 let has_enough = self.session.parser().buffered() > READ_AHEAD_MAX;
@@ -200,7 +200,7 @@ impl Connection {
             }
             Poll::Ready(Ok(0) | Err(_)) => Some(Poll::Ready(())),
             Poll::Ready(Ok(read)) => {
-                let worker = self.desk.worker.borrow();
+                let worker = self.context.worker.borrow();
                 let stats = worker.server.stats.worker(worker.index);
                 stats.reads.add(1);
                 stats.net_in_bytes.add(read as u64);
@@ -219,7 +219,7 @@ impl Connection {
             self.held_up = false;
             return false;
         }
-        let worker = self.desk.worker.borrow();
+        let worker = self.context.worker.borrow();
         let outbox = &worker.server.control.outbox;
         if outbox.is_full() {
             self.held_up = outbox.holds_up(&self.session.client.shared, self.publishes);
@@ -234,9 +234,9 @@ impl Connection {
         if self.session.parser().capacity() > USUAL_INPUT {
             self.publish_sizes(); // the query buffer counts as client memory
         }
-        let mut spares = self.desk.spares.borrow_mut();
+        let mut spares = self.context.spares.borrow_mut();
         self.session.borrow_buffers(&mut spares);
-        self.progress = self.session.run(&mut self.desk.worker.borrow_mut());
+        self.progress = self.session.run(&mut self.context.worker.borrow_mut());
         self.session.give_buffers_back(&mut spares);
         drop(spares);
         if self.progress == Progress::Closing {
@@ -247,12 +247,12 @@ impl Connection {
 
     /// Hands the messages that have come to the session, which then has to run.
     fn read_mail(&mut self, cx: &Context<'_>) {
-        let mail = &mut *self.desk.mail.borrow_mut();
+        let mail = &mut *self.context.mail.borrow_mut();
         self.session.client.shared.collect(cx.waker(), mail);
         if mail.is_empty() {
             return;
         }
-        self.session.borrow_buffers(&mut self.desk.spares.borrow_mut());
+        self.session.borrow_buffers(&mut self.context.spares.borrow_mut());
         let before = self.session.out().len();
         for mail in mail.drain(..) {
             self.released |= self.session.holds_output();
@@ -267,7 +267,7 @@ impl Connection {
     /// Returns buffers to the pool, because no more input is available.
     fn rest(&mut self) {
         let parser = self.session.parser();
-        parser.give_back(&mut self.desk.spares.borrow_mut());
+        parser.give_back(&mut self.context.spares.borrow_mut());
         if parser.buffered() > 0 {
             self.wait_for_rest();
         }
@@ -280,7 +280,7 @@ impl Connection {
         if std::mem::take(&mut self.has_read) {
             return self.note_activity();
         }
-        let (now, _) = self.desk.worker.borrow().clock.time();
+        let (now, _) = self.context.worker.borrow().clock.time();
         if tending::is_idle(&self.session.client.shared, now) {
             self.session.parser().shrink();
         }
@@ -289,31 +289,31 @@ impl Connection {
     /// Records activity: the peer has sent or received something, so it is not idle.
     #[cold]
     fn note_activity(&self) {
-        let (now, _) = self.desk.worker.borrow().clock.time();
+        let (now, _) = self.context.worker.borrow().clock.time();
         self.session.client.shared.last_active.store(now.0, Ordering::Relaxed);
     }
 
     /// Whether to postpone writing new replies until all readable connections have run. The writes
     /// then happen back to back, and a client with several connections is woken once instead of for
     /// each.
-    fn puts_off(&mut self, cx: &Context<'_>) -> bool {
+    fn postpones_write(&mut self, cx: &Context<'_>) -> bool {
         let news = !self.session.out().is_empty() && self.backlog.is_none();
         let waits = self.released || self.session.holds_output();
-        self.put_off = news && !waits && self.progress != Progress::Closing && !self.put_off;
-        if self.put_off {
+        self.is_write_postponed = news && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
+        if self.is_write_postponed {
             cx.waker().wake_by_ref();
         }
-        self.put_off
+        self.is_write_postponed
     }
 
     /// Whether the session's wait has timed out. Otherwise arms a timer to wake the task.
-    fn alarm_rings(&mut self, cx: &mut Context<'_>) -> bool {
+    fn has_timed_out(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(deadline) = self.session.deadline() else {
             self.alarm = None;
             return false;
         };
         if self.alarm.as_ref().is_none_or(|(at, _)| *at != deadline) {
-            let (now, _) = self.desk.worker.borrow().clock.time();
+            let (now, _) = self.context.worker.borrow().clock.time();
             let left = deadline.since(now).to_duration().min(ALARM_MAX);
             self.alarm = Some((deadline, Box::pin(tokio::time::sleep(left))));
         }
@@ -329,13 +329,13 @@ impl Connection {
     fn publish_sizes(&self) {
         let chunks = self.backlog.as_ref().map_or(0, |backlog| backlog.chunks());
         self.session.publish_sizes(self.pending(), chunks);
-        self.desk.worker.borrow_mut().update_client_memory(&self.session.client.shared);
+        self.context.worker.borrow_mut().update_client_memory(&self.session.client.shared);
     }
 
     /// Reads from the socket into the session's parser. Zero means end of file.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let parser = self.session.parser();
-        parser.borrow(&mut self.desk.spares.borrow_mut());
+        parser.borrow(&mut self.context.spares.borrow_mut());
         let mut spare = parser.spare();
         debug_assert!(spare.has_remaining_mut(), "the parser always has room");
         pin!(self.stream.read_buf(&mut spare)).poll(cx)

@@ -22,7 +22,7 @@ impl Connection {
 
     /// Writes as much of the pending output as the socket takes.
     pub(super) fn flush(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        self.put_off = false;
+        self.is_write_postponed = false;
         let mut sent = Sent::default();
         if !self.session.out().is_empty() && !self.session.holds_output() {
             self.send_replies(cx, &mut sent)?;
@@ -31,7 +31,7 @@ impl Connection {
             self.send_backlog(cx, &mut sent)?;
         }
         if sent.bytes > 0 {
-            let worker = self.desk.worker.borrow();
+            let worker = self.context.worker.borrow();
             let stats = worker.server.stats.worker(worker.index);
             stats.writes.add(sent.writes);
             stats.net_out_bytes.add(sent.bytes as u64);
@@ -49,7 +49,7 @@ impl Connection {
         }
         if count == out.len() {
             out.clear();
-            out.give_back(&mut self.desk.spares.borrow_mut());
+            out.give_back(&mut self.context.spares.borrow_mut());
         } else {
             let backlog = self.backlog.get_or_insert_default();
             backlog.take_from(out);
@@ -82,8 +82,8 @@ impl Connection {
     /// Whether the pending output exceeds `client-output-buffer-limit`.
     pub(super) fn is_over_output_limit(&mut self) -> bool {
         let pending = (self.pending() + self.session.out().len()) as u64;
-        let (desk, client) = (&self.desk, &self.session.client);
-        let over = self.overdue.is_too_much(pending, || {
+        let (desk, client) = (&self.context, &self.session.client);
+        let over = self.overdue.is_exceeded(pending, || {
             let mut worker = desk.worker.borrow_mut();
             let limits = worker.settings().client_output_buffer_limit;
             let listens = client.flags.contains(ClientFlags::SUBSCRIBED);

@@ -21,11 +21,11 @@ pub(super) fn is_idle(client: &ClientShared, now: Millis) -> bool {
 
 /// Finds and wakes the connections that need a periodic check.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Tender {
+pub(in crate::server) struct ClientsCron {
     looked: Millis,
 }
 
-impl Tender {
+impl ClientsCron {
     pub(in crate::server) fn tick(&mut self, server: &Server, now: Millis) {
         if now.since(self.looked) < TEND_EVERY {
             return;

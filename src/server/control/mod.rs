@@ -15,18 +15,18 @@ use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
 use self::pauses::Pauses;
-use self::turns::{Turns, Work};
+use self::turns::{Scheduler, Work};
 use super::bus::{Bus, BusError};
 use super::config_file::ConfigFile;
-use super::connection::tending::Tender;
+use super::connection::tending::ClientsCron;
 use super::cron::Cron;
 use super::listeners::Listeners;
 use super::logging::Logging;
-use super::membership::Membership;
+use super::membership::MemberDriver;
 use super::replication::{self, Replicator};
-use super::scribe::Scribe;
-use super::sentinel::Watch;
-use super::shutdown::Ending;
+use super::scribe::FileWriter;
+use super::sentinel::SentinelDriver;
+use super::shutdown::PendingShutdown;
 use super::snapshot::{LoadError, Saver};
 use super::supervisor::Supervisor;
 use super::{acl, resources};
@@ -56,25 +56,25 @@ pub(super) enum ControlError {
 /// What the control plane owns.
 pub(super) struct ControlLoop {
     pub server: Arc<Server>,
-    pub turns: Turns,
+    pub turns: Scheduler,
     pub logging: Logging,
     pub listeners: Listeners,
     pub cron: Cron,
-    pub tender: Tender,
+    pub tender: ClientsCron,
     /// What CONFIG REWRITE writes; `None` without a configuration file.
     pub file: Option<ConfigFile>,
-    pub scribe: Scribe,
+    pub scribe: FileWriter,
     /// `None` when cluster mode is off.
     pub bus: Option<Bus>,
     /// `None` in clusters, and on a sentinel.
-    pub membership: Option<Membership>,
+    pub membership: Option<MemberDriver>,
     /// `None` on a server.
-    pub watch: Option<Watch>,
+    pub watch: Option<SentinelDriver>,
     pub pauses: Pauses,
     pub replicator: Replicator,
     pub saver: Saver,
     /// A shutdown under way.
-    pub ending: Option<Ending>,
+    pub ending: Option<PendingShutdown>,
     pub supervisor: Supervisor,
 }
 
@@ -101,8 +101,8 @@ impl ControlLoop {
         loop {
             let proceed = tokio::select! {
                 biased;
-                () = received(&mut terminate) => self.ends_by(SignalKind::terminate()),
-                () = received(&mut interrupt) => self.ends_by(SignalKind::interrupt()),
+                () = received(&mut terminate) => self.on_signal(SignalKind::terminate()),
+                () = received(&mut interrupt) => self.on_signal(SignalKind::interrupt()),
                 () = received(&mut hangup) => true,
                 loaded = ended(&mut loading) => self.loaded(loaded)?,
                 ending = self.saver.ending() => self.saved(ending),
@@ -118,7 +118,7 @@ impl ControlLoop {
                 }) => self.work(work)?,
             };
             if !proceed {
-                self.supervisor.ends();
+                self.supervisor.notify_stopping();
                 if let Some(bus) = self.bus {
                     bus.stop();
                 }
@@ -132,8 +132,8 @@ impl ControlLoop {
 
     fn work(&mut self, work: Work) -> Result<bool, ControlError> {
         match (work, &mut self.bus) {
-            (Work::Ask(ask), _) => return self.serve(ask),
-            (Work::Watched(input), _) => {
+            (Work::Request(ask), _) => return self.serve(ask),
+            (Work::Sentinel(input), _) => {
                 if let Some(watch) = &mut self.watch {
                     watch.handle(input);
                 }
@@ -150,16 +150,16 @@ impl ControlLoop {
         if let Some(bus) = &mut self.bus {
             bus.tick(now);
         }
-        self.membership.iter_mut().for_each(Membership::tick);
+        self.membership.iter_mut().for_each(MemberDriver::tick);
         self.cron.tick(&self.server, now);
         self.tender.tick(&self.server, now);
         self.supervisor.tick(&self.server, self.ending.is_some(), now);
         let is_loading = self.server.conditions.load().contains(Condition::LOADING);
         if let Some(bus) = self.bus.as_mut().filter(|_| !is_loading) {
-            bus.tell_loaded();
+            bus.report_loaded();
         }
         self.saver.tick(&self.server, now);
-        if !self.look_at_end(now) {
+        if !self.advance_shutdown(now) {
             return Ok(false);
         }
         self.pauses.tick(&self.server, now);
@@ -178,15 +178,15 @@ impl ControlLoop {
             },
             Request::Sentinel(request) => {
                 if let Some(watch) = &mut self.watch {
-                    watch.ask(request, waiting);
+                    watch.request(request, waiting);
                 }
             }
             Request::Replication(request) => {
                 replication::serve(&self.server, &self.replicator, request, waiting);
             }
             Request::KeepNotes => {
-                self.bus.iter_mut().for_each(Bus::tend_member);
-                self.membership.iter_mut().for_each(Membership::tick);
+                self.bus.iter_mut().for_each(Bus::tick_member);
+                self.membership.iter_mut().for_each(MemberDriver::tick);
             }
             Request::Errand(errand) => answer_to(
                 waiting,
@@ -196,7 +196,7 @@ impl ControlLoop {
                 },
             ),
             Request::GiveUpData => {
-                self.membership.iter_mut().for_each(Membership::give_up_data);
+                self.membership.iter_mut().for_each(MemberDriver::give_up_data);
                 answer_to(waiting, Ok(Value::ok()));
             }
             Request::Snapshot(request) => self.serve_snapshots(request, waiting)?,

@@ -22,7 +22,7 @@ struct Change<'a> {
 }
 
 /// A component's hook for changed settings. `N` is the control loop, or a test double.
-struct Concern<N> {
+struct ConfigHook<N> {
     /// Performs the steps that can fail. An error rejects the whole change.
     prepare: fn(&mut N, &mut Change<'_>) -> Result<(), SetError>,
     /// Reverts `prepare` because a later hook has rejected the change.
@@ -31,14 +31,14 @@ struct Concern<N> {
     apply: fn(&mut N, &mut Change<'_>) -> Result<(), ControlError>,
 }
 
-impl<N> Concern<N> {
-    const NONE: Concern<N> =
-        Concern { prepare: |_, _| Ok(()), undo: |_, _| {}, apply: |_, _| Ok(()) };
+impl<N> ConfigHook<N> {
+    const NONE: ConfigHook<N> =
+        ConfigHook { prepare: |_, _| Ok(()), undo: |_, _| {}, apply: |_, _| Ok(()) };
 }
 
 /// All hooks, in order. A setting that is only read needs none.
-const CONCERNS: &[Concern<ControlLoop>] = &[
-    Concern {
+const HOOKS: &[ConfigHook<ControlLoop>] = &[
+    ConfigHook {
         prepare: |_, change| {
             let refused = unsupported::check(&change.after, Some(&change.before));
             refused.map_err(|refusal| SetError::not_applied(refusal.setting, refusal.reason))
@@ -47,14 +47,14 @@ const CONCERNS: &[Concern<ControlLoop>] = &[
             unsupported::warn_of_partial_effect(&change.after, Some(&change.before));
             Ok(())
         },
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
-    Concern {
+    ConfigHook {
         prepare: |_, change| dir::change(&change.before, Arc::make_mut(&mut change.after)),
         undo: |_, change| dir::go_back(&change.before, &change.after),
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
-    Concern {
+    ConfigHook {
         prepare: |_, change| aof::prepare(&change.before, &change.after),
         apply: |node, change| {
             if change.after.appendonly && !change.before.appendonly {
@@ -63,44 +63,44 @@ const CONCERNS: &[Concern<ControlLoop>] = &[
             }
             Ok(())
         },
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
     // This is the last hook that may reject, because it cannot always be undone.
-    Concern {
+    ConfigHook {
         prepare: |node, change| node.listeners.change(&change.before, &change.after),
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
-    Concern {
+    ConfigHook {
         apply: |node, change| {
             node.logging.apply(&change.after);
             Ok(())
         },
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
-    Concern {
+    ConfigHook {
         apply: |node, change| {
-            snapshot::follow(&node.server, &change.after);
+            snapshot::update_write_block(&node.server, &change.after);
             Ok(())
         },
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
     // From here on, the data plane uses the new settings.
-    Concern {
+    ConfigHook {
         apply: |node, change| {
             node.server.put_in_force(Arc::clone(&change.after));
             node.server.refresh_role(unix_millis());
             Ok(())
         },
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
-    Concern {
+    ConfigHook {
         apply: |node, change| {
-            acl::follow_password(&node.server, change.pairs, &change.before, &change.after);
+            acl::apply_requirepass(&node.server, change.pairs, &change.before, &change.after);
             Ok(())
         },
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
-    Concern {
+    ConfigHook {
         apply: |node, change| {
             node.bus.iter_mut().for_each(|bus| bus.reconfigure(&change.after));
             if let Some(membership) = &mut node.membership {
@@ -108,25 +108,25 @@ const CONCERNS: &[Concern<ControlLoop>] = &[
             }
             Ok(())
         },
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
-    Concern {
+    ConfigHook {
         apply: |node, change| {
             let is_new = change.after.min_replicas_to_ack != change.before.min_replicas_to_ack;
             if is_new && !node.server.replication.is_replica() {
                 // The reply waits, so that the setting applies to every write after it.
-                node.replicator.order(Order::FollowSettings { waiting: change.waiting.take() });
+                node.replicator.order(Order::ApplySettings { waiting: change.waiting.take() });
             }
             Ok(())
         },
-        ..Concern::NONE
+        ..ConfigHook::NONE
     },
 ];
 
 /// Prepares all hooks in order. If one rejects the change, undoes the earlier ones in reverse
 /// order.
 fn prepare<N>(
-    concerns: &[Concern<N>],
+    concerns: &[ConfigHook<N>],
     node: &mut N,
     change: &mut Change<'_>,
 ) -> Result<(), SetError> {
@@ -170,11 +170,11 @@ impl ControlLoop {
         let mut after = Settings::clone(&before);
         let set = after.set(&pairs, caller).map(drop);
         let mut change = Change { before, after: Arc::new(after), pairs: &pairs, waiting };
-        if let Err(refusal) = set.and_then(|()| prepare(CONCERNS, self, &mut change)) {
+        if let Err(refusal) = set.and_then(|()| prepare(HOOKS, self, &mut change)) {
             answer_to(change.waiting, Err(CmdError::owned(refusal.to_string())));
             return Ok(());
         }
-        for concern in CONCERNS {
+        for concern in HOOKS {
             (concern.apply)(self, &mut change)?;
         }
         answer_to(change.waiting, Ok(Value::ok()));
@@ -188,9 +188,9 @@ impl ControlLoop {
         };
         let mut settings = Settings::clone(&self.server.settings.load());
         let (users, catalog) = (self.server.acl.users(), self.server.acl.catalog);
-        self.scribe.order(move || {
+        self.scribe.submit(move || {
             settings.user = acl::lines(&users, catalog, &settings);
-            answer_to(waiting, file.rewrite_and_tell(&settings));
+            answer_to(waiting, file.rewrite_and_log(&settings));
         });
     }
 }
@@ -205,8 +205,8 @@ mod tests {
     const fn agrees(
         prepare: fn(&mut Diary, &mut Change<'_>) -> Result<(), SetError>,
         undo: fn(&mut Diary, &Change<'_>),
-    ) -> Concern<Diary> {
-        Concern { prepare, undo, ..Concern::NONE }
+    ) -> ConfigHook<Diary> {
+        ConfigHook { prepare, undo, ..ConfigHook::NONE }
     }
 
     fn noted(diary: &mut Diary, word: &'static str) -> Result<(), SetError> {

@@ -5,15 +5,15 @@ use std::task::{Context, Poll};
 
 use crate::sentinel::Input;
 use crate::server::bus::{Bus, Event};
-use crate::server::sentinel::Watch;
+use crate::server::sentinel::SentinelDriver;
 use crate::state::{Ask, Control, Published};
 
 /// The next work item of the control loop.
 pub(in crate::server) enum Work {
     Event(Event),
     /// An event or a timer of the sentinel.
-    Watched(Input),
-    Ask(Ask),
+    Sentinel(Input),
+    Request(Ask),
     /// Messages for other nodes' subscribers.
     Messages(Vec<Published>),
 }
@@ -24,29 +24,29 @@ const SHARES: [u32; 3] = [32, 8, 1];
 
 /// The scheduler's state: the current source, and the items that it has had in this turn.
 #[derive(Debug, Default)]
-pub(in crate::server) struct Turns {
+pub(in crate::server) struct Scheduler {
     whose: usize,
     done: u32,
 }
 
-impl Turns {
+impl Scheduler {
     /// What is to be done next, if there is anything.
     pub(super) fn poll_next(
         &mut self,
         cx: &mut Context<'_>,
         bus: &mut Option<Bus>,
-        watch: &mut Option<Watch>,
+        watch: &mut Option<SentinelDriver>,
         control: &Control,
     ) -> Poll<Work> {
         self.poll(|whose| match (whose, bus.as_mut()) {
             (0, Some(bus)) => bus.poll_event(cx).map(Work::Event),
             (0, None) => match watch {
-                Some(watch) => watch.poll_event(cx).map(Work::Watched),
+                Some(watch) => watch.poll_event(cx).map(Work::Sentinel),
                 None => Poll::Pending,
             },
-            (1, _) => control.asks.poll_take(cx).map(Work::Ask),
+            (1, _) => control.asks.poll_take(cx).map(Work::Request),
             // If the bus has no room, it wakes the loop when it has.
-            (2, Some(bus)) if bus.has_room() => control.outbox.poll_take(cx).map(Work::Messages),
+            (2, Some(bus)) if bus.can_publish() => control.outbox.poll_take(cx).map(Work::Messages),
             _ => Poll::Pending,
         })
     }
@@ -77,7 +77,7 @@ mod tests {
 
     /// How often each source was served when `ready` of them always had something.
     fn served(ready: &[usize], times: u32) -> [u32; 3] {
-        let (mut turns, mut served) = (Turns::default(), [0; 3]);
+        let (mut turns, mut served) = (Scheduler::default(), [0; 3]);
         for _ in 0..times {
             let source =
                 |whose| if ready.contains(&whose) { Poll::Ready(whose) } else { Poll::Pending };

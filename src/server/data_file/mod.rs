@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-pub(super) use successor::Successor;
+pub(super) use successor::Replacement;
 
 /// Read and write permission for the server's user only.
 const OWNER_ONLY: u32 = 0o600;
@@ -32,7 +32,7 @@ pub(super) fn create(path: &Path, model: &Path) -> io::Result<File> {
     let file = options().create(true).truncate(true).open(path)?;
     #[cfg(test)]
     tests::disk::created(&file);
-    hand_on_mode(&file, model);
+    copy_mode(&file, model);
     Ok(file)
 }
 
@@ -45,7 +45,7 @@ pub(super) fn open(path: &Path, model: &Path) -> io::Result<File> {
         Ok(file) => {
             #[cfg(test)]
             tests::disk::created(&file);
-            hand_on_mode(&file, model);
+            copy_mode(&file, model);
             Ok(file)
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => options().open(path),
@@ -61,7 +61,7 @@ fn options() -> OpenOptions {
 
 /// Copies the mode of `model`. The umask is ignored: the model's mode already reflects it, or a
 /// deliberate change.
-fn hand_on_mode(file: &File, model: &Path) {
+fn copy_mode(file: &File, model: &Path) {
     let access = |file: &Metadata| file.permissions().mode() & ACCESS;
     let given = || {
         let wanted = fs::metadata(model).map_or(OWNER_ONLY, |model| access(&model) | OWNER_ONLY);
@@ -105,10 +105,10 @@ pub(super) fn place(from: &Path, to: &Path) -> io::Result<()> {
     #[cfg(test)]
     tests::disk::placing(from, to);
     fs::rename(from, to)?;
-    sync_folder(to.parent().unwrap_or(Path::new(".")))
+    sync_dir(to.parent().unwrap_or(Path::new(".")))
 }
 
-fn sync_folder(folder: &Path) -> io::Result<()> {
+fn sync_dir(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()?;
     #[cfg(test)]
     tests::disk::folder_synced(folder);

@@ -7,25 +7,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A temporary RDB file. It is deleted on drop unless it has been renamed into place.
 #[derive(Debug)]
-pub(in crate::server) struct Successor {
+pub(in crate::server) struct Replacement {
     pub file: File,
     path: PathBuf,
 }
 
-impl Successor {
+impl Replacement {
     /// Creates a temporary file next to `name`, with that file's mode. The path is made absolute,
     /// so a later change of directory does not affect it.
     ///
     /// # Errors
     /// On an I/O error.
-    pub(in crate::server) fn of(name: &Path) -> io::Result<Successor> {
+    pub(in crate::server) fn of(name: &Path) -> io::Result<Replacement> {
         // Use a unique name, so that a rejected save cannot clobber the file of a running one.
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = std::env::current_dir().unwrap_or_default().join(name);
         let path = name.with_file_name(format!("temp-{}.{number}.rdb", std::process::id()));
         let file = super::create(&path, &name)?;
-        Ok(Successor { file, path })
+        Ok(Replacement { file, path })
     }
 
     /// Renames the file to `name` in the same directory. Fsync it first.
@@ -42,7 +42,7 @@ impl Successor {
     }
 }
 
-impl Drop for Successor {
+impl Drop for Replacement {
     fn drop(&mut self) {
         remove(&self.path);
     }

@@ -11,7 +11,7 @@ use crate::shard::Notes;
 
 /// Why a server cannot start.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::server) enum NotesError {
+pub(in crate::server) enum HardStateError {
     #[error("could not read {path}")]
     Read {
         path: String,
@@ -34,51 +34,51 @@ pub(in crate::server) enum NotesError {
 /// The hard state file and its content. The file exists only once the durability guarantee has been
 /// used.
 #[derive(Debug)]
-pub(in crate::server) struct NotesFile {
+pub(in crate::server) struct HardStateFile {
     path: PathBuf,
     exists: bool,
     pub me: NodeId,
-    pub notes: Notes,
+    pub hard_state: Notes,
     is_failing: bool,
 }
 
-impl NotesFile {
+impl HardStateFile {
     /// Reads the file in the working directory. Its name has the port, so servers can share a
     /// directory.
     ///
     /// # Errors
     /// [`NotesError`]
-    pub(in crate::server) fn open(settings: &Settings) -> Result<NotesFile, NotesError> {
+    pub(in crate::server) fn open(settings: &Settings) -> Result<HardStateFile, HardStateError> {
         let path = PathBuf::from(format!("member-{}.conf", settings.port));
         let shown = || path.display().to_string();
         let read = match fs::read_to_string(&path) {
-            Ok(text) => Some(parse(&text).ok_or_else(|| NotesError::Corrupt(shown()))?),
+            Ok(text) => Some(parse(&text).ok_or_else(|| HardStateError::Corrupt(shown()))?),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(cause) => return Err(NotesError::Read { path: shown(), cause }),
+            Err(cause) => return Err(HardStateError::Read { path: shown(), cause }),
         };
         let exists = read.is_some();
         let new = || (NodeId::random(&mut Rng::from_entropy()), Notes::default());
         let (me, notes) = read.unwrap_or_else(new);
         let path_shown = shown();
-        let mut file = NotesFile { path, exists, me, notes, is_failing: false };
+        let mut file = HardStateFile { path, exists, me, hard_state: notes, is_failing: false };
         if settings.min_replicas_to_ack > 0 {
-            file.settle().map_err(|cause| NotesError::Write { path: path_shown, cause })?;
+            file.ensure_exists().map_err(|cause| HardStateError::Write { path: path_shown, cause })?;
         }
         Ok(file)
     }
 
     /// Recreates the file after the working directory has changed.
     pub(super) fn moved(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.exists) { self.settle() } else { Ok(()) }
+        if std::mem::take(&mut self.exists) { self.ensure_exists() } else { Ok(()) }
     }
 
     /// Creates the file if it does not exist, so that the member's ID survives a restart.
     ///
     /// # Errors
     /// If it cannot be written.
-    pub(super) fn settle(&mut self) -> io::Result<()> {
+    pub(super) fn ensure_exists(&mut self) -> io::Result<()> {
         if !self.exists {
-            write(&self.path, self.me, &self.notes)?;
+            write(&self.path, self.me, &self.hard_state)?;
             self.exists = true;
         }
         Ok(())
@@ -87,7 +87,7 @@ impl NotesFile {
     /// Saves the hard state durably. Returns false on failure, and logs only the first of
     /// consecutive failures.
     pub(super) fn save(&mut self, notes: &Notes) -> bool {
-        if self.notes == *notes {
+        if self.hard_state == *notes {
             return true;
         }
         let written = write(&self.path, self.me, notes);
@@ -99,7 +99,7 @@ impl NotesFile {
         }
         self.is_failing = written.is_err();
         if written.is_ok() {
-            (self.exists, self.notes) = (true, notes.clone());
+            (self.exists, self.hard_state) = (true, notes.clone());
         }
         written.is_ok()
     }

@@ -9,8 +9,8 @@ mod file;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-pub(super) use self::file::{NotesError, NotesFile};
-use super::bus::await_log;
+pub(super) use self::file::{HardStateError, HardStateFile};
+use super::bus::await_aof_sync;
 use super::replication::{Order, Replicator};
 use crate::base::{NodeId, Rng};
 use crate::config::Settings;
@@ -24,39 +24,39 @@ use crate::state::conditions::Condition;
 const OUTBOX_MAX: usize = 512;
 
 /// The shard member's driver: persists its hard state and exchanges its messages through sentinels.
-pub(super) struct Membership {
+pub(super) struct MemberDriver {
     server: Arc<Server>,
     replicator: Replicator,
-    file: NotesFile,
+    file: HardStateFile,
     sentinels: Sentinels,
     /// The latest message to each member, for the next sentinel to collect.
     outbox: BTreeMap<NodeId, Letter>,
 }
 
-impl NotesFile {
+impl HardStateFile {
     /// Restores the member from its hard state.
     pub(super) fn member(&self) -> Member {
-        Member::open(self.me, self.notes.clone(), Rng::from_entropy())
+        Member::open(self.me, self.hard_state.clone(), Rng::from_entropy())
     }
 }
 
-impl Membership {
+impl MemberDriver {
     pub(super) fn new(
         server: &Arc<Server>,
         replicator: &Replicator,
-        file: NotesFile,
-    ) -> Membership {
+        file: HardStateFile,
+    ) -> MemberDriver {
         let (server, replicator) = (Arc::clone(server), replicator.clone());
         let (sentinels, outbox) = (Sentinels::default(), BTreeMap::new());
-        let mut membership = Membership { server, replicator, file, sentinels, outbox };
-        membership.look_at_consent();
+        let mut membership = MemberDriver { server, replicator, file, sentinels, outbox };
+        membership.update_eligibility();
         membership
     }
 
     /// Runs the member's periodic work, if the durability guarantee is in use.
     pub(super) fn tick(&mut self) {
         let wanted = self.server.settings.load().min_replicas_to_ack;
-        if wanted > 0 || self.file.notes.is_bound {
+        if wanted > 0 || self.file.hard_state.is_bound {
             self.step(None);
         }
     }
@@ -65,14 +65,14 @@ impl Membership {
     pub(super) fn reconfigure(&mut self, before: &Settings, after: &Settings) {
         let wants = |settings: &Settings| settings.min_replicas_to_ack > 0;
         let moved = if before.dir == after.dir { Ok(()) } else { self.file.moved() };
-        let settled = if wants(after) { self.file.settle() } else { Ok(()) };
+        let settled = if wants(after) { self.file.ensure_exists() } else { Ok(()) };
         if let Err(error) = moved.and(settled) {
             tracing::error!(%error, "failed to save shard vote state");
         }
         let is_new = wants(after) != wants(before)
             || (before.replica_priority == 0) != (after.replica_priority == 0);
         if is_new && self.server.replication.is_replica() {
-            self.replicator.order(Order::Relink); // its handshake has changed
+            self.replicator.order(Order::Reconnect); // its handshake has changed
         }
     }
 
@@ -80,7 +80,7 @@ impl Membership {
     pub(super) fn serve(&mut self, errand: Errand) -> Value {
         match errand {
             Errand::Visit(visit) => {
-                let is_bound = self.file.notes.is_bound;
+                let is_bound = self.file.hard_state.is_bound;
                 self.sentinels.visited(unix_millis(), visit, is_bound);
                 self.step(None);
             }
@@ -102,7 +102,7 @@ impl Membership {
     /// Persists the final hard state at shutdown.
     pub(super) fn stop(mut self) {
         if self.server.settings.load().appendonly {
-            await_log(&self.server);
+            await_aof_sync(&self.server);
         }
         if let Some(notes) = self.server.with_member(|member, _| member.last_notes()) {
             self.save(&notes);
@@ -120,7 +120,7 @@ impl Membership {
         while let Some(input) = inputs.pop_front() {
             let unsaved = server.with_member(|member, end| {
                 let mut actions = Vec::new();
-                let input = input.unwrap_or_else(|| Input::Tick(self.facts()));
+                let input = input.unwrap_or_else(|| Input::Tick(self.environment()));
                 member.step(now, end, input, &mut actions);
                 for action in actions {
                     match action {
@@ -145,31 +145,31 @@ impl Membership {
             self.outbox.clear(); // no sentinel collects them, and members repeat their requests
         }
         self.outbox.extend(letters);
-        self.replicator_hears(leads, unlinks);
-        self.look_at_consent();
+        self.notify_replicator(leads, unlinks);
+        self.update_eligibility();
     }
 
-    fn replicator_hears(&self, leads: bool, unlinks: bool) {
+    fn notify_replicator(&self, leads: bool, unlinks: bool) {
         if let Some(shard) = self.server.shard.get() {
             shard.tell_noted();
         }
         if unlinks {
-            self.replicator.order(Order::Relink);
+            self.replicator.order(Order::Reconnect);
         }
         if leads {
-            self.replicator.order(Order::Lead { done: None, waiting: None });
+            self.replicator.order(Order::Promote { done: None, waiting: None });
         }
     }
 
     fn save(&mut self, notes: &Notes) -> bool {
-        let begins = notes.is_bound && !self.file.notes.is_bound;
+        let begins = notes.is_bound && !self.file.hard_state.is_bound;
         if begins && !self.server.replication.is_replica() {
             self.sentinels.has_news();
         }
         self.file.save(notes)
     }
 
-    fn facts(&self) -> Facts {
+    fn environment(&self) -> Facts {
         let server = &self.server;
         let is_loading = server.conditions.load().contains(Condition::LOADING);
         let role = server.replication.lock();
@@ -185,18 +185,18 @@ impl Membership {
             peers: self.sentinels.members(now, self.file.me),
             strangers: Vec::new(),
             electable: Vec::new(),
-            arbiters: self.sentinels.arbiters(now, &self.file.notes),
+            arbiters: self.sentinels.arbiters(now, &self.file.hard_state),
         }
     }
 
     /// Updates the condition under which a primary refuses commands, because it may lack
     /// acknowledged writes.
-    fn look_at_consent(&mut self) {
+    fn update_eligibility(&mut self) {
         let server = &self.server;
         let lacks_words = server.with_member(|member, _| {
             member.notes().is_bound && member.consent() == Consent::Missing
         });
-        let has_forgotten = self.sentinels.know_better(&self.file.notes);
+        let has_forgotten = self.sentinels.know_better(&self.file.hard_state);
         let is_missing =
             (has_forgotten || lacks_words == Some(true)) && !server.replication.is_replica();
         if server.conditions.load().contains(Condition::LEADERLESS) != is_missing {

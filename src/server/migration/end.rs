@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::tail::Unfit;
+use super::tail::ChangeStreamError;
 use crate::cluster::migration::ExportEvent;
 
 /// The reason why an export connection ends.
@@ -14,9 +14,9 @@ pub(super) enum End {
     #[error("Unable to connect to target node: {0}")]
     Unreachable(io::Error),
     #[error("Failed to AUTH to target node: {0}")]
-    NotLetIn(String),
+    AuthFailed(String),
     #[error("Received error during handshake to target: {0}")]
-    NotTaken(String),
+    EstablishRejected(String),
     #[error("Received error from target: {0}")]
     Refused(String),
     #[error(
@@ -25,16 +25,16 @@ pub(super) enum End {
     )]
     Broken(#[from] io::Error),
     #[error("Failed to perform snapshot")]
-    NoCopy,
+    SnapshotFailed,
     #[error("The target cannot keep up with the writes to the slots")]
     Behind,
     #[error(transparent)]
-    Unfit(#[from] Unfit),
+    ChangeStream(#[from] ChangeStreamError),
 }
 
 impl End {
     /// The event to report to the state machine, if any.
-    pub(super) fn told(self) -> Option<ExportEvent> {
+    pub(super) fn into_event(self) -> Option<ExportEvent> {
         match self {
             End::Stopped => None,
             End::Refused(_) => Some(ExportEvent::Refused(self.to_string())),

@@ -17,18 +17,18 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, timeout};
 
-use super::Ways;
+use super::ExportContext;
 use super::end::End;
 use super::functions::Functions;
 use super::pace::Pace;
-use super::portion::{Piece, divide, walk};
-use super::tail::Tail;
-use super::words::{Reader, Writer, say, say_granted, word};
+use super::portion::{Piece, divide, spawn_snapshot};
+use super::tail::ChangeStream;
+use super::words::{Reader, Writer, send_control, send_grant, read_control};
 use crate::base::{ConfigEpoch, JobId};
 use crate::cluster::migration::{ExportCommand, Progress, Route, Stage, ExportEvent};
 use crate::replication::LogReader;
 use crate::server::bus::Event;
-use crate::server::walk::give_way;
+use crate::server::walk::yield_core;
 
 /// Bytes read from the replication log at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -44,39 +44,39 @@ const REPORT_EVERY: Duration = Duration::from_millis(250);
 pub(super) struct Link {
     pub(super) job: JobId,
     pub(super) route: Route,
-    pub(super) ways: Ways,
+    pub(super) context: ExportContext,
     /// The state machine's latest commands, which the sending future reads.
-    is_halted: Cell<bool>,
+    is_paused: Cell<bool>,
     drains: Cell<bool>,
     /// Set once the slots are granted: this node's config epoch at the grant.
-    given_in: Cell<Option<ConfigEpoch>>,
+    granted_in: Cell<Option<ConfigEpoch>>,
     /// The target has the snapshot and waits for the remaining changes.
     is_awaited: Cell<bool>,
-    news: Notify,
+    wakeup: Notify,
     /// When the last keepalive was sent to the target.
-    showed_life: Cell<Instant>,
+    keepalive_sent: Cell<Instant>,
     progress: Cell<Progress>,
     /// When progress was last reported, and how many bytes were done then.
     reported: Cell<Option<(Instant, u64)>>,
-    tail: RefCell<Tail>,
+    changes: RefCell<ChangeStream>,
     functions: Functions,
 }
 
 impl Link {
-    pub(super) fn new(job: JobId, route: Route, ways: Ways) -> Link {
+    pub(super) fn new(job: JobId, route: Route, ways: ExportContext) -> Link {
         Link {
             job,
             route,
-            ways,
-            is_halted: Cell::new(false),
+            context: ways,
+            is_paused: Cell::new(false),
             drains: Cell::new(false),
-            given_in: Cell::new(None),
+            granted_in: Cell::new(None),
             is_awaited: Cell::new(false),
-            news: Notify::new(),
-            showed_life: Cell::new(Instant::now()),
+            wakeup: Notify::new(),
+            keepalive_sent: Cell::new(Instant::now()),
             progress: Cell::default(),
             reported: Cell::new(None),
-            tail: RefCell::default(),
+            changes: RefCell::default(),
             functions: Functions::default(),
         }
     }
@@ -91,30 +91,30 @@ impl Link {
             self.log_wanted(true).await;
             let end = tokio::select! {
                 biased;
-                end = self.obey(&mut errands) => end,
-                end = self.bring() => end,
+                end = self.receive_commands(&mut errands) => end,
+                end = self.export() => end,
             };
             self.log_wanted(false).await;
             tracing::debug!(job = %self.job, reason = %end, "slot export connection ended");
             if let Some(told) = end.told() {
-                self.tell(told).await;
+                self.send_event(told).await;
             }
         });
     }
 
-    async fn tell(&self, told: ExportEvent) {
+    async fn send_event(&self, told: ExportEvent) {
         // The receiver is gone only if the process is exiting.
-        drop(self.ways.events.send(Event::Migration { job: self.job, told }).await);
+        drop(self.context.events.send(Event::Migration { job: self.job, told }).await);
     }
 
     pub(super) async fn reach(&self, stage: Stage) {
-        self.tell(ExportEvent::Reached(stage)).await;
+        self.send_event(ExportEvent::Reached(stage)).await;
     }
 
     /// Registers or unregisters this export as a user of the replication log, which records writes
     /// only while it has users.
     async fn log_wanted(&self, on: bool) {
-        let server = std::sync::Arc::clone(&self.ways.server);
+        let server = std::sync::Arc::clone(&self.context.server);
         let change = move || {
             let alone = server.keyspace.keyspace_lock().exclusive();
             match on {
@@ -127,21 +127,21 @@ impl Link {
         drop(tokio::task::spawn_blocking(change).await);
     }
 
-    async fn obey(&self, errands: &mut UnboundedReceiver<ExportCommand>) -> End {
+    async fn receive_commands(&self, errands: &mut UnboundedReceiver<ExportCommand>) -> End {
         loop {
             match errands.recv().await {
-                Some(ExportCommand::Pause(on)) => self.is_halted.set(on),
+                Some(ExportCommand::Pause(on)) => self.is_paused.set(on),
                 Some(ExportCommand::Drain) => self.drains.set(true),
-                Some(ExportCommand::Grant(epoch)) => self.given_in.set(Some(epoch)),
+                Some(ExportCommand::Grant(epoch)) => self.granted_in.set(Some(epoch)),
                 Some(ExportCommand::Begin(_)) => {}
                 Some(ExportCommand::Stop) | None => return End::Stopped,
             }
-            self.news.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
-    async fn bring(&self) -> End {
-        let (mut read, mut write) = match self.shake_hands().await {
+    async fn export(&self) -> End {
+        let (mut read, mut write) = match self.handshake().await {
             Ok(stream) => stream,
             Err(end) => return end,
         };
@@ -165,19 +165,19 @@ impl Link {
 impl Link {
     async fn listen(&self, read: &mut Reader) -> End {
         loop {
-            let word = match word(read).await {
+            let word = match read_control(read).await {
                 Ok(word) => word,
                 Err(end) => return end,
             };
             match word.to_ascii_uppercase().as_str() {
-                "ACK" => self.tell(ExportEvent::Alive).await,
+                "ACK" => self.send_event(ExportEvent::Alive).await,
                 "REQUEST-FUNCTIONS" => self.functions.request(),
                 "REQUEST-PAUSE" => {
-                    self.tell(ExportEvent::WantsPause).await;
+                    self.send_event(ExportEvent::WantsPause).await;
                     self.is_awaited.set(true);
-                    self.news.notify_one();
+                    self.wakeup.notify_one();
                 }
-                "REQUEST-FAILOVER" => self.tell(ExportEvent::WantsSlots).await,
+                "REQUEST-FAILOVER" => self.send_event(ExportEvent::WantsSlots).await,
                 _ => {} // a capability, or a message of a later version
             }
         }
@@ -188,7 +188,7 @@ impl Link {
 impl Link {
     async fn send_all(&self, write: &mut Writer) -> Result<Infallible, End> {
         self.reach(Stage::WaitingToSnapshot).await;
-        let server = &self.ways.server;
+        let server = &self.context.server;
         let portions = divide(server, &self.route.slots);
         let mut progress = Progress {
             keys_total: portions.iter().map(|portion| portion.keys).sum(),
@@ -197,21 +197,21 @@ impl Link {
         };
         let (mut place, mut pace) = (None, Pace::new());
         for portion in portions {
-            while self.is_halted.get() {
+            while self.is_paused.get() {
                 self.wait_a_little(write).await?;
             }
             let before = progress;
-            let mut pieces = walk(server, portion.slots.clone());
+            let mut pieces = spawn_snapshot(server, portion.slots.clone());
             loop {
-                match pieces.recv().await.ok_or(End::NoCopy)? {
+                match pieces.recv().await.ok_or(End::SnapshotFailed)? {
                     Piece::Begin(reader) => {
                         self.reach(Stage::Snapshotting).await;
-                        self.begin_portion(write, &mut place, reader, &portion.slots).await?;
+                        self.begin_batch(write, &mut place, reader, &portion.slots).await?;
                     }
                     Piece::Keys(bytes, keys) => {
-                        self.await_turn(&mut pace, bytes.len()).await;
+                        self.throttle(&mut pace, bytes.len()).await;
                         write.write_all(&bytes).await?;
-                        give_way();
+                        yield_core();
                         progress.keys_done += keys;
                         let sent = progress.bytes_done + bytes.len() as u64;
                         progress.bytes_done = sent.min(before.bytes_done + portion.bytes);
@@ -222,18 +222,18 @@ impl Link {
             }
             progress.bytes_done = before.bytes_done + portion.bytes;
             self.progress.set(progress);
-            say(write, "ACK").await?;
+            send_control(write, "ACK").await?;
         }
-        let place = place.ok_or(End::NoCopy)?;
+        let place = place.ok_or(End::SnapshotFailed)?;
         self.reach(Stage::Replicating).await;
-        say(write, "SNAPSHOT-EOF").await?;
-        self.follow(write, &place).await
+        send_control(write, "SNAPSHOT-EOF").await?;
+        self.stream_changes(write, &place).await
     }
 
     /// Waits until the rate limit allows `bytes` more of the snapshot. A change of the limit ends
     /// the wait.
-    async fn await_turn(&self, pace: &mut Pace, bytes: usize) {
-        let rate = || self.ways.server.settings.load().cluster_migration_max_rate;
+    async fn throttle(&self, pace: &mut Pace, bytes: usize) {
+        let rate = || self.context.server.settings.load().cluster_migration_max_rate;
         let wanted = rate();
         let until = Instant::now() + pace.delay(Instant::now().into_std(), bytes, wanted);
         while Instant::now() < until && rate() == wanted {
@@ -246,7 +246,7 @@ impl Link {
 
     /// Starts a batch whose snapshot was taken at the offset of `reader`. First sends the writes to
     /// earlier batches up to that offset.
-    async fn begin_portion(
+    async fn begin_batch(
         &self,
         write: &mut Writer,
         place: &mut Option<LogReader>,
@@ -256,24 +256,24 @@ impl Link {
         match place {
             Some(place) => self.send_log(write, place, reader.offset()).await?,
             None => {
-                reader.allow(self.room());
+                reader.allow(self.backlog_limit());
                 *place = Some(reader);
             }
         }
-        let mut tail = self.tail.borrow_mut();
+        let mut tail = self.changes.borrow_mut();
         slots.iter().for_each(|slot| tail.slots.insert(slot));
         Ok(())
     }
 
     /// How much of the replication log is retained for a slow target: as much as for a replica.
-    fn room(&self) -> u64 {
-        let limit = self.ways.server.settings.load().client_output_buffer_limit.replica;
+    fn backlog_limit(&self) -> u64 {
+        let limit = self.context.server.settings.load().client_output_buffer_limit.replica;
         if limit.hard == 0 { u64::MAX } else { limit.hard }
     }
 
     /// Sends the writes to the slots from the replication log, up to offset `end`.
     async fn send_log(&self, write: &mut Writer, place: &LogReader, end: u64) -> Result<(), End> {
-        let log = &self.ways.server.log;
+        let log = &self.context.server.log;
         while place.offset() < end {
             let left = usize::try_from(end - place.offset()).unwrap_or(usize::MAX);
             let pieces =
@@ -282,7 +282,7 @@ impl Link {
             for piece in pieces {
                 let left = usize::try_from(end - place.offset()).unwrap_or(usize::MAX);
                 let piece = &piece[..piece.len().min(left)];
-                self.tail.borrow_mut().take(piece, &mut out)?;
+                self.changes.borrow_mut().take(piece, &mut out)?;
                 place.advance_to(place.offset() + piece.len() as u64);
             }
             write.write_all(&out).await?;
@@ -293,21 +293,21 @@ impl Link {
     }
 
     /// After the snapshot: streams the writes to the slots until the slots are granted.
-    async fn follow(&self, write: &mut Writer, place: &LogReader) -> Result<Infallible, End> {
-        let log = &self.ways.server.log;
+    async fn stream_changes(&self, write: &mut Writer, place: &LogReader) -> Result<Infallible, End> {
+        let log = &self.context.server.log;
         let mut offered = None;
         while !self.drains.get() {
-            self.functions.send_changes(&self.ways.server, write).await?;
+            self.functions.send_changes(&self.context.server, write).await?;
             let end = log.end();
             self.send_log(write, place, end).await?;
             let behind = log.end() - place.offset();
             let progress = Progress { bytes_behind: behind, ..self.progress.get() };
             self.report(progress).await;
-            self.show_life(write).await?;
+            self.send_keepalive(write).await?;
             let is_due = offered.is_none_or(|at: Instant| at.elapsed() >= TICK);
             if self.is_awaited.get() && is_due && behind <= self.near() {
                 offered = Some(Instant::now());
-                self.tell(ExportEvent::NearlyCaughtUp).await;
+                self.send_event(ExportEvent::NearlyCaughtUp).await;
             }
             if behind == 0 {
                 self.wait_a_little(write).await?;
@@ -315,28 +315,28 @@ impl Link {
         }
         let end = self.end_of_writes().await;
         self.send_log(write, place, end).await?;
-        self.functions.send_changes(&self.ways.server, write).await?;
-        say(write, "PAUSED").await?;
+        self.functions.send_changes(&self.context.server, write).await?;
+        send_control(write, "PAUSED").await?;
         let epoch = loop {
-            match self.given_in.get() {
+            match self.granted_in.get() {
                 Some(epoch) => break epoch,
                 None => self.wait_a_little(write).await?,
             }
         };
-        say_granted(write, epoch).await?;
+        send_grant(write, epoch).await?;
         // The target reports the outcome, on this connection or on the cluster bus.
         std::future::pending().await
     }
 
     fn near(&self) -> u64 {
-        let wanted = self.ways.server.settings.load().slot_migration_max_failover_repl_bytes;
+        let wanted = self.context.server.settings.load().slot_migration_max_failover_repl_bytes;
         u64::try_from(wanted).map_or(u64::MAX, |wanted| wanted.max(NEAR_BYTES))
     }
 
     /// With writes to the slots paused, waits for running commands and returns the log's end
     /// offset.
     async fn end_of_writes(&self) -> u64 {
-        let server = std::sync::Arc::clone(&self.ways.server);
+        let server = std::sync::Arc::clone(&self.context.server);
         let look = move || {
             let _alone = server.keyspace.keyspace_lock().exclusive();
             server.log.end()
@@ -346,26 +346,26 @@ impl Link {
 
     /// Waits for a command, a message, new log data or the next tick, and sends a keepalive if due.
     async fn wait_a_little(&self, write: &mut Writer) -> io::Result<()> {
-        let log = &self.ways.server.log;
+        let log = &self.context.server.log;
         let end = log.end();
         let more = std::future::poll_fn(|cx| match log.poll_beyond(end, cx.waker()) {
             true => std::task::Poll::Ready(()),
             false => std::task::Poll::Pending,
         });
         tokio::select! {
-            () = self.news.notified() => {}
-            () = more, if !self.is_halted.get() => {}
+            () = self.wakeup.notified() => {}
+            () = more, if !self.is_paused.get() => {}
             () = tokio::time::sleep(TICK) => {}
         }
-        self.show_life(write).await
+        self.send_keepalive(write).await
     }
 
-    async fn show_life(&self, write: &mut Writer) -> io::Result<()> {
-        if self.showed_life.get().elapsed() < ACK_EVERY {
+    async fn send_keepalive(&self, write: &mut Writer) -> io::Result<()> {
+        if self.keepalive_sent.get().elapsed() < ACK_EVERY {
             return Ok(());
         }
-        self.showed_life.set(Instant::now());
-        say(write, "ACK").await
+        self.keepalive_sent.set(Instant::now());
+        send_control(write, "ACK").await
     }
 
     /// Reports progress to the state machine, at most once per `REPORT_EVERY`.
@@ -386,6 +386,6 @@ impl Link {
         }
         self.reported.set(Some((now, progress.bytes_done)));
         self.progress.set(progress);
-        self.tell(ExportEvent::Progress(progress)).await;
+        self.send_event(ExportEvent::Progress(progress)).await;
     }
 }

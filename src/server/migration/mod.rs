@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc::{Sender, UnboundedSender, unbounded_channel};
 
-pub(super) use self::words::ask;
+pub(super) use self::words::request_export;
 use super::bus::Event;
 use super::net::Source;
 use crate::base::JobId;
@@ -29,7 +29,7 @@ use crate::state::Server;
 
 /// The parts of the server that an export connection uses.
 #[derive(Clone)]
-pub(super) struct Ways {
+pub(super) struct ExportContext {
     pub server: Arc<Server>,
     pub source: Source,
     pub events: Sender<Event>,
@@ -41,7 +41,7 @@ pub(super) struct Exports(BTreeMap<JobId, UnboundedSender<ExportCommand>>);
 
 impl Exports {
     /// Sends a command to an export's connection. The first command starts its thread.
-    pub(super) fn order(&mut self, job: JobId, errand: ExportCommand, ways: Ways) {
+    pub(super) fn order(&mut self, job: JobId, errand: ExportCommand, ways: ExportContext) {
         self.0.retain(|_, errands| !errands.is_closed());
         match errand {
             ExportCommand::Begin(route) => {

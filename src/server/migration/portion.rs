@@ -10,16 +10,16 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use crate::base::{Slot, SlotSet};
 use crate::keyspace::LockedSlots;
 use crate::replication::LogReader;
-use crate::server::walk::{Form, Urgency, Wanted, begin_in_turn};
+use crate::server::walk::{Form, Urgency, SnapshotOptions, begin_when_possible};
 use crate::state::{Lane, Server};
 
 /// The most data in one batch, unless a single slot is larger.
-const PORTION_BYTES: u64 = 32 * 1024 * 1024;
+const BATCH_BYTES: u64 = 32 * 1024 * 1024;
 /// The capacity of the channel from the snapshot thread to the connection.
 const PIECES_MAX: usize = 16;
 
 /// A batch of slots that share one snapshot, with their size.
-pub(super) struct Portion {
+pub(super) struct SlotBatch {
     pub slots: SlotSet,
     pub keys: u64,
     pub bytes: u64,
@@ -35,16 +35,16 @@ pub(super) enum Piece {
 }
 
 /// Divides slots into batches.
-pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<Portion> {
-    let mut portions: Vec<Portion> = Vec::new();
+pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<SlotBatch> {
+    let mut portions: Vec<SlotBatch> = Vec::new();
     for slot in slots.iter() {
         let (keys, bytes) = size_of(server, slot);
         match portions.last_mut() {
-            Some(last) if last.bytes + bytes <= PORTION_BYTES => {
+            Some(last) if last.bytes + bytes <= BATCH_BYTES => {
                 last.slots.insert(slot);
                 (last.keys, last.bytes) = (last.keys + keys, last.bytes + bytes);
             }
-            _ => portions.push(Portion { slots: [slot].into_iter().collect(), keys, bytes }),
+            _ => portions.push(SlotBatch { slots: [slot].into_iter().collect(), keys, bytes }),
         }
     }
     portions
@@ -56,17 +56,17 @@ fn size_of(server: &Server, slot: Slot) -> (u64, u64) {
 }
 
 /// Takes a snapshot of the slots on another thread. On failure the channel closes without `End`.
-pub(super) fn walk(server: &Arc<Server>, slots: SlotSet) -> Receiver<Piece> {
+pub(super) fn spawn_snapshot(server: &Arc<Server>, slots: SlotSet) -> Receiver<Piece> {
     let (pieces, received) = channel(PIECES_MAX);
     let server = Arc::clone(server);
-    tokio::task::spawn_blocking(move || hand_over(&server, slots, &pieces));
+    tokio::task::spawn_blocking(move || emit_snapshot(&server, slots, &pieces));
     received
 }
 
-fn hand_over(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {
-    let wanted = Wanted { form: Form::Commands, slots: Some(slots), functions: false };
+fn emit_snapshot(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {
+    let wanted = SnapshotOptions { form: Form::Commands, slots: Some(slots), functions: false };
     let waits = || !pieces.is_closed();
-    let begun = begin_in_turn(server, &wanted, Urgency::Waits, waits, |_| {
+    let begun = begin_when_possible(server, &wanted, Urgency::Waits, waits, |_| {
         server.log.reader(server.log.end()).expect("the log's end is always readable")
     });
     let Some((mut dataset, reader)) = begun else { return };
@@ -74,7 +74,7 @@ fn hand_over(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {
         return;
     }
     let never = AtomicBool::new(false);
-    let given = dataset.hand_over(Some(Lane::Export), &never, |chunk| {
+    let given = dataset.emit(Some(Lane::Export), &never, |chunk| {
         let piece = Piece::Keys(chunk.bytes, chunk.keys);
         pieces.blocking_send(piece).map_err(|_| std::io::Error::other("the export has ended"))
     });

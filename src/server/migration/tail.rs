@@ -10,35 +10,35 @@ const PARSED_MAX: usize = 256;
 
 /// The reason why the change stream cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unfit {
+pub(super) enum ChangeStreamError {
     #[error("Data was flushed")]
     Flushed,
     #[error("A command wrote to both migrating and non-migrating slots")]
     Mixed,
     #[error("The replication log cannot be parsed")]
-    Garbled,
+    Protocol,
 }
 
 /// A parser that extracts the commands for a set of slots from the replication log.
 #[derive(Default)]
-pub(super) struct Tail {
+pub(super) struct ChangeStream {
     /// The slots whose snapshot precedes the next bytes of the log.
     pub slots: SlotSet,
     parser: Parser,
     batch: Batch,
 }
 
-impl Tail {
+impl ChangeStream {
     /// Parses the next bytes of the log, and appends the commands for the slots to `out`. MULTI and
     /// EXEC are left out, because the target hides the keys until the migration is complete.
     ///
     /// # Errors
     /// If a change cannot be expressed by commands for these slots alone.
-    pub(super) fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Unfit> {
+    pub(super) fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ChangeStreamError> {
         self.parser.feed(bytes);
         loop {
             let parsed = self.parser.parse(&Limits::OF_DATASET, PARSED_MAX, &mut self.batch);
-            parsed.map_err(|_| Unfit::Garbled)?;
+            parsed.map_err(|_| ChangeStreamError::Protocol)?;
             let input = self.parser.input();
             for index in 0..self.batch.len() {
                 pick(&self.slots, self.batch.request(input, index), out)?;
@@ -52,12 +52,12 @@ impl Tail {
     }
 }
 
-fn pick(slots: &SlotSet, request: RawRequest<'_>, out: &mut Vec<u8>) -> Result<(), Unfit> {
+fn pick(slots: &SlotSet, request: RawRequest<'_>, out: &mut Vec<u8>) -> Result<(), ChangeStreamError> {
     let Some(command) = Table::get().find_named_in(request) else { return Ok(()) };
     if !command.has_keys {
         let flushes = [&b"flushall"[..], b"flushdb"];
         let is_flush = flushes.iter().any(|word| request.arg(0).eq_ignore_ascii_case(word));
-        return if is_flush { Err(Unfit::Flushed) } else { Ok(()) };
+        return if is_flush { Err(ChangeStreamError::Flushed) } else { Ok(()) };
     }
     let (mut ours, mut others) = (false, false);
     for index in keys::in_order(command, request) {
@@ -66,7 +66,7 @@ fn pick(slots: &SlotSet, request: RawRequest<'_>, out: &mut Vec<u8>) -> Result<(
     }
     match (ours, others) {
         (true, false) => encode(out, request.args()),
-        (true, true) => return Err(Unfit::Mixed),
+        (true, true) => return Err(ChangeStreamError::Mixed),
         (false, _) => {}
     }
     Ok(())
@@ -77,8 +77,8 @@ mod tests {
     use super::*;
     use crate::resp::client::encode_command;
 
-    fn picked(commands: &[&str]) -> Result<String, Unfit> {
-        let mut tail = Tail { slots: [Slot::of(b"a")].into_iter().collect(), ..Tail::default() };
+    fn picked(commands: &[&str]) -> Result<String, ChangeStreamError> {
+        let mut tail = ChangeStream { slots: [Slot::of(b"a")].into_iter().collect(), ..ChangeStream::default() };
         let all: Vec<u8> = commands
             .iter()
             .flat_map(|line| encode_command(&line.split(' ').collect::<Vec<_>>()))
@@ -109,7 +109,7 @@ mod tests {
             .flat_map(|line| encode_command(&line.split(' ').collect::<Vec<_>>()))
             .collect();
         assert_eq!(all, Ok(String::from_utf8(expected).expect("text")));
-        assert_eq!(picked(&["SET a 1", "FLUSHALL"]), Err(Unfit::Flushed));
-        assert_eq!(picked(&["DEL a b"]), Err(Unfit::Mixed));
+        assert_eq!(picked(&["SET a 1", "FLUSHALL"]), Err(ChangeStreamError::Flushed));
+        assert_eq!(picked(&["DEL a b"]), Err(ChangeStreamError::Mixed));
     }
 }

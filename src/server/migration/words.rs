@@ -8,7 +8,7 @@ use tokio::io::{
 };
 use tokio::time::timeout;
 
-use super::Ways;
+use super::ExportContext;
 use super::end::End;
 use super::link::Link;
 use crate::base::{ConfigEpoch, JobId, Slot};
@@ -24,9 +24,9 @@ pub(super) type Reader = BufReader<ReadHalf<Stream>>;
 pub(super) type Writer = WriteHalf<Stream>;
 
 /// Connects to another node's client port and authenticates as a replica would.
-pub(super) async fn open(ways: &Ways, route: &Route) -> Result<(Reader, Writer), End> {
+pub(super) async fn open(ways: &ExportContext, route: &Route) -> Result<(Reader, Writer), End> {
     let settings = ways.server.settings();
-    let patience = patience(ways);
+    let patience = repl_timeout(ways);
     let dialer = Dialer::new(ways.source.clone());
     let opened = dialer.dial(&route.host, route.port, patience).await;
     let (read, mut write) = split(opened.map_err(End::Unreachable)?);
@@ -36,20 +36,20 @@ pub(super) async fn open(ways: &Ways, route: &Route) -> Result<(Reader, Writer),
         let words: Vec<&[u8]> =
             [Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect();
         write.write_all(&encode_command(&words)).await?;
-        let answer = answer(&mut read, patience).await?;
+        let answer = read_reply(&mut read, patience).await?;
         if answer.starts_with('-') {
-            return Err(End::NotLetIn(answer));
+            return Err(End::AuthFailed(answer));
         }
     }
     Ok((read, write))
 }
 
-fn patience(ways: &Ways) -> Duration {
+fn repl_timeout(ways: &ExportContext) -> Duration {
     Duration::from_secs(u64::from(ways.server.settings.load().repl_timeout))
 }
 
 /// Asks the owner of the slots to migrate them to this node.
-pub(in crate::server) async fn ask(ways: Ways, job: JobId, route: Route) {
+pub(in crate::server) async fn request_export(ways: ExportContext, job: JobId, route: Route) {
     let asked = async {
         let (mut read, mut write) = open(&ways, &route).await?;
         let mut words = vec!["CLUSTER".to_owned(), "MIGRATESLOTS".to_owned()];
@@ -60,7 +60,7 @@ pub(in crate::server) async fn ask(ways: Ways, job: JobId, route: Route) {
         words.extend(["NODE".to_owned(), route.me.to_string()]);
         words.extend(["NAME".to_owned(), job.to_string()]);
         write.write_all(&encode_command(&words)).await?;
-        let answer = answer(&mut read, patience(&ways)).await?;
+        let answer = read_reply(&mut read, repl_timeout(&ways)).await?;
         if answer.starts_with('-') { Err(End::Refused(answer)) } else { Ok(()) }
     };
     let told = match asked.await {
@@ -73,8 +73,8 @@ pub(in crate::server) async fn ask(ways: Ways, job: JobId, route: Route) {
 
 /// The handshake.
 impl Link {
-    pub(super) async fn shake_hands(&self) -> Result<(Reader, Writer), End> {
-        let (mut read, mut write) = open(&self.ways, &self.route).await?;
+    pub(super) async fn handshake(&self) -> Result<(Reader, Writer), End> {
+        let (mut read, mut write) = open(&self.context, &self.route).await?;
         self.reach(Stage::SendingEstablish).await;
         let mut words = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned(), "ESTABLISH".to_owned()];
         words.extend(["SOURCE".to_owned(), self.route.me.to_string()]);
@@ -83,16 +83,16 @@ impl Link {
             words.extend([first.to_string(), last.to_string()]);
         }
         write.write_all(&encode_command(&words)).await?;
-        let answer = answer(&mut read, patience(&self.ways)).await?;
+        let answer = read_reply(&mut read, repl_timeout(&self.context)).await?;
         if answer.starts_with('-') {
-            return Err(End::NotTaken(answer));
+            return Err(End::EstablishRejected(answer));
         }
-        say(&mut write, "ACK").await?;
+        send_control(&mut write, "ACK").await?;
         Ok((read, write))
     }
 }
 
-async fn answer(read: &mut Reader, patience: Duration) -> Result<String, End> {
+async fn read_reply(read: &mut Reader, patience: Duration) -> Result<String, End> {
     let line = timeout(patience, line(read)).await;
     line.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(End::Broken)
 }
@@ -106,13 +106,13 @@ async fn line(read: &mut Reader) -> io::Result<String> {
     }
 }
 
-pub(super) async fn say(write: &mut Writer, word: &str) -> io::Result<()> {
+pub(super) async fn send_control(write: &mut Writer, word: &str) -> io::Result<()> {
     write.write_all(&encode_command(&["CLUSTER", "SYNCSLOTS", word])).await
 }
 
 /// Grants the slots, preceded by the epoch that the target's claim must exceed. The epoch is sent
 /// as a capability, which Valkey nodes ignore.
-pub(super) async fn say_granted(write: &mut Writer, epoch: ConfigEpoch) -> io::Result<()> {
+pub(super) async fn send_grant(write: &mut Writer, epoch: ConfigEpoch) -> io::Result<()> {
     let epoch = epoch.to_string();
     let mut words = encode_command(&["CLUSTER", "SYNCSLOTS", "CAPA", "EPOCH", &epoch]);
     words.extend(encode_command(&["CLUSTER", "SYNCSLOTS", "FAILOVER-GRANTED"]));
@@ -120,7 +120,7 @@ pub(super) async fn say_granted(write: &mut Writer, epoch: ConfigEpoch) -> io::R
 }
 
 /// Reads the target's next command and returns its subcommand, the third argument.
-pub(super) async fn word(read: &mut Reader) -> Result<String, End> {
+pub(super) async fn read_control(read: &mut Reader) -> Result<String, End> {
     let head = line(read).await?;
     if head.starts_with('-') {
         return Err(End::Refused(head));
@@ -128,7 +128,7 @@ pub(super) async fn word(read: &mut Reader) -> Result<String, End> {
     let garbled = || End::Broken(io::ErrorKind::InvalidData.into());
     let count: usize = head.strip_prefix('*').and_then(|n| n.parse().ok()).ok_or_else(garbled)?;
     let mut words = Vec::new();
-    for _ in 0..count.min(WORDS_MAX) {
+    for _ in 0..count.min(ARGS_MAX) {
         line(read).await?; // the length; these arguments contain no newline
         words.push(line(read).await?);
     }
@@ -136,4 +136,4 @@ pub(super) async fn word(read: &mut Reader) -> Result<String, End> {
 }
 
 /// The most arguments read from one command of the target.
-const WORDS_MAX: usize = 16;
+const ARGS_MAX: usize = 16;

@@ -127,7 +127,7 @@ impl Dialer {
             let opened = match bound.bind(SocketAddr::new(from, 0)) {
                 Ok(()) => bound.connect(to).await,
                 Err(error) => {
-                    self.tell_of_unusable(from, &error);
+                    self.log_unusable(from, &error);
                     Err(error)
                 }
             };
@@ -143,7 +143,7 @@ impl Dialer {
 
     /// Logs an unusable source address only once, because unreachable peers are dialled ten times a
     /// second.
-    fn tell_of_unusable(&self, from: IpAddr, error: &io::Error) {
+    fn log_unusable(&self, from: IpAddr, error: &io::Error) {
         if self.unusable.replace(Some(from)) != Some(from) {
             tracing::warn!(%from, %error, "this machine has no such address to connect from");
         }

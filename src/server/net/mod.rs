@@ -20,5 +20,5 @@ pub(super) use self::address::Address;
 pub(super) use self::datagrams::Datagrams;
 pub(super) use self::dial::{Dialer, Source};
 pub(super) use self::listener::{Closer, Listener};
-pub(crate) use self::socket::{Socket, look_for_port};
+pub(crate) use self::socket::{Socket, check_port_is_free};
 pub(super) use self::stream::Stream;

@@ -35,7 +35,7 @@ impl Socket {
     ///
     /// # Errors
     /// If the system rejects it, as it does a timeout of zero.
-    pub(crate) fn limit_waits(&self, limit: Option<Duration>) -> io::Result<()> {
+    pub(crate) fn set_timeout(&self, limit: Option<Duration>) -> io::Result<()> {
         let socket = self.options();
         socket.set_read_timeout(limit).and_then(|()| socket.set_write_timeout(limit))
     }
@@ -100,6 +100,6 @@ impl Write for Socket {
 ///
 /// # Errors
 /// If it is in use.
-pub(crate) fn look_for_port(port: u16) -> io::Result<()> {
+pub(crate) fn check_port_is_free(port: u16) -> io::Result<()> {
     TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).map(drop)
 }

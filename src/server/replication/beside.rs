@@ -14,8 +14,8 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::load::{Copied, fill_beside};
-use super::receive::{Cut, SIGN_OF_LIFE, Wire};
+use super::load::{SyncedDataset, fill_temporary};
+use super::receive::{LinkError, KEEPALIVE_INTERVAL, Wire};
 use crate::base::ReplId;
 use crate::config::table::DisklessLoad;
 use crate::engine::unix_millis;
@@ -30,7 +30,7 @@ const PIECES_MAX: usize = 16;
 
 /// What clients are served while a full sync is loading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Meanwhile {
+pub(super) enum WhileLoading {
     /// The old data, which is an earlier state of the same replication ID.
     Data,
     /// Nothing. Any old data has another replication ID, and is kept only in case the sync fails.
@@ -39,13 +39,13 @@ pub(super) enum Meanwhile {
 
 /// Whether a full sync with replication ID `id` is loaded without a file, and if so, what clients
 /// are served meanwhile.
-pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<Meanwhile> {
+pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<WhileLoading> {
     let mode = server.settings.load().repl_diskless_load;
     let is_own = id.is_some_and(|id| server.replication.lock().identity.id == id);
     match mode {
-        DisklessLoad::SwapDb if is_own => Some(Meanwhile::Data),
-        DisklessLoad::SwapDb => Some(Meanwhile::Nothing),
-        DisklessLoad::OnEmptyDb if is_empty(server) => Some(Meanwhile::Nothing),
+        DisklessLoad::SwapDb if is_own => Some(WhileLoading::Data),
+        DisklessLoad::SwapDb => Some(WhileLoading::Nothing),
+        DisklessLoad::OnEmptyDb if is_empty(server) => Some(WhileLoading::Nothing),
         DisklessLoad::OnEmptyDb | DisklessLoad::Disabled => None,
     }
 }
@@ -58,12 +58,12 @@ pub(super) fn is_empty(server: &Server) -> bool {
 /// A completely loaded full sync.
 pub(super) struct Loaded {
     pub keyspace: Keyspace,
-    pub copied: Copied,
+    pub copied: SyncedDataset,
 }
 
 /// A diskless load in progress. While it exists, commands are admitted according to [`Meanwhile`].
-pub(super) struct Beside {
-    shown: Shown,
+pub(super) struct AsyncLoad {
+    shown: LoadingGuard,
     /// The channel to the loader thread, or `None` once that needs no more input.
     pieces: Option<Sender<Bytes>>,
     /// The loader's result, if it finished before the end of the transfer.
@@ -71,10 +71,10 @@ pub(super) struct Beside {
     outcome: oneshot::Receiver<Result<Loaded, RdbError>>,
 }
 
-impl Beside {
+impl AsyncLoad {
     pub(super) fn start(
         server: &Arc<Server>,
-        meanwhile: Meanwhile,
+        meanwhile: WhileLoading,
         total: u64,
     ) -> io::Result<Self> {
         let (pieces, received) = channel(PIECES_MAX);
@@ -83,13 +83,13 @@ impl Beside {
         let work = move || {
             let keyspace = shared.keyspace.new_temporary();
             let source = Pieces { received, current: Bytes::new() };
-            let filled = fill_beside(&shared, &keyspace, source);
+            let filled = fill_temporary(&shared, &keyspace, source);
             // If the link has ended, the keyspace is dropped here.
             drop(ended.send(filled.map(|copied| Loaded { keyspace, copied })));
         };
         std::thread::Builder::new().name("sync-loader".to_owned()).spawn(work)?;
-        let shown = Shown::new(server, meanwhile, total);
-        Ok(Beside { shown, pieces: Some(pieces), early: None, outcome })
+        let shown = LoadingGuard::new(server, meanwhile, total);
+        Ok(AsyncLoad { shown, pieces: Some(pieces), early: None, outcome })
     }
 
     /// Receives and loads the full sync. Also returns the guard that keeps the loading condition
@@ -99,14 +99,14 @@ impl Beside {
         wire: &mut Wire,
         framing: Framing,
         mut told: impl FnMut(&Body),
-    ) -> Result<(Loaded, Shown), Cut> {
+    ) -> Result<(Loaded, LoadingGuard), LinkError> {
         let (mut body, mut content) = (Body::new(framing), Vec::new());
         loop {
             let taken = body.take(&wire.buffer, &mut content);
             wire.buffer.advance(taken.used);
             told(&body);
             if !content.is_empty() {
-                self.hand_over(wire, std::mem::take(&mut content).into()).await?;
+                self.send_chunk(wire, std::mem::take(&mut content).into()).await?;
             }
             if taken.is_complete {
                 break;
@@ -121,12 +121,12 @@ impl Beside {
         Ok((loaded, self.shown))
     }
 
-    async fn hand_over(&mut self, wire: &Wire, piece: Bytes) -> Result<(), Cut> {
+    async fn send_chunk(&mut self, wire: &Wire, piece: Bytes) -> Result<(), LinkError> {
         let Some(pieces) = self.pieces.clone() else { return Ok(()) };
         let room = loop {
-            match timeout(SIGN_OF_LIFE, pieces.reserve()).await {
+            match timeout(KEEPALIVE_INTERVAL, pieces.reserve()).await {
                 Ok(room) => break room.ok(),
-                Err(_) => wire.show_life(),
+                Err(_) => wire.send_keepalive(),
             }
         };
         if let Some(room) = room {
@@ -139,40 +139,40 @@ impl Beside {
         Ok(())
     }
 
-    async fn outcome(&mut self, wire: &Wire) -> Result<Loaded, Cut> {
+    async fn outcome(&mut self, wire: &Wire) -> Result<Loaded, LinkError> {
         loop {
-            match timeout(SIGN_OF_LIFE, &mut self.outcome).await {
+            match timeout(KEEPALIVE_INTERVAL, &mut self.outcome).await {
                 Ok(outcome) => {
                     let gone = |_| io::Error::other("the loading thread is gone");
                     return Ok(outcome.map_err(gone)??);
                 }
-                Err(_) => wire.show_life(),
+                Err(_) => wire.send_keepalive(),
             }
         }
     }
 }
 
 /// A guard that sets the loading condition and INFO's progress for as long as it lives.
-pub(super) struct Shown {
+pub(super) struct LoadingGuard {
     server: Arc<Server>,
     condition: Condition,
 }
 
-impl Shown {
-    pub(super) fn new(server: &Arc<Server>, meanwhile: Meanwhile, total: u64) -> Shown {
+impl LoadingGuard {
+    pub(super) fn new(server: &Arc<Server>, meanwhile: WhileLoading, total: u64) -> LoadingGuard {
         let condition = match meanwhile {
-            Meanwhile::Data => Condition::ASYNC_LOADING,
-            Meanwhile::Nothing => Condition::LOADING,
+            WhileLoading::Data => Condition::ASYNC_LOADING,
+            WhileLoading::Nothing => Condition::LOADING,
         };
         let serves_old_data = condition == Condition::ASYNC_LOADING;
         tracing::info!(serves_old_data, "MASTER <-> REPLICA sync: Loading DB in memory");
         server.loading.begin(unix_millis(), total);
         server.conditions.set(condition, true);
-        Shown { server: Arc::clone(server), condition }
+        LoadingGuard { server: Arc::clone(server), condition }
     }
 }
 
-impl Drop for Shown {
+impl Drop for LoadingGuard {
     fn drop(&mut self) {
         self.server.conditions.set(self.condition, false);
         self.server.loading.end();

@@ -22,9 +22,9 @@ use crate::replication::role::Input;
 use crate::replication::sync::Filter;
 use crate::replication::transfer::{Mark, random_mark};
 use crate::replication::{Announced, LogReader};
-use crate::server::data_file::{Paced, Successor};
+use crate::server::data_file::{Paced, Replacement};
 use crate::server::snapshot;
-use crate::server::walk::{self, Dataset, Urgency, Wanted};
+use crate::server::walk::{self, Dataset, Urgency, SnapshotOptions};
 use crate::state::replication::HistoryPoint;
 use crate::state::{Lane, Server};
 
@@ -43,7 +43,7 @@ pub(super) enum Event {
     Begin {
         line: Bytes,
         reader: LogReader,
-        era: u64,
+        generation: u64,
         mark: Option<Mark>,
     },
     Chunk(Bytes),
@@ -86,14 +86,14 @@ struct State {
 
 /// The scheduler of full syncs: the waiting replicas, and whether a snapshot is running.
 #[derive(Debug)]
-pub(in crate::server) struct Copies {
+pub(in crate::server) struct FullSyncs {
     server: Arc<Server>,
     state: Mutex<State>,
 }
 
-impl Copies {
-    pub(in crate::server) fn new(server: Arc<Server>) -> Arc<Copies> {
-        Arc::new(Copies { server, state: Mutex::default() })
+impl FullSyncs {
+    pub(in crate::server) fn new(server: Arc<Server>) -> Arc<FullSyncs> {
+        Arc::new(FullSyncs { server, state: Mutex::default() })
     }
 
     /// Queues a replica, and starts its full sync at once if that is due.
@@ -142,7 +142,7 @@ impl Copies {
 }
 
 /// The production of one full sync, on its own thread.
-impl Copies {
+impl FullSyncs {
     fn make(&self, waiting: Vec<Waiting>, form: Form, diskless: bool) {
         let mut rng = Rng::from_entropy();
         let mark = diskless.then(|| random_mark(&mut rng));
@@ -183,9 +183,9 @@ impl Copies {
         // A filter can exclude the functions, and always excludes all keys.
         let slots = form.filter.map(|_| SlotSet::empty());
         let functions = form.filter.is_none_or(|filter| filter.functions);
-        let wanted = Wanted { form: walk::Form::Records(form.dialect), slots, functions };
+        let wanted = SnapshotOptions { form: walk::Form::Records(form.dialect), slots, functions };
         let waits = || !events.iter().all(Sender::is_closed);
-        walk::begin_in_turn(&self.server, &wanted, Urgency::Waits, waits, |pass| {
+        walk::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |pass| {
             let name = ReplId::random(rng);
             change_within(server, pass, Input::CreateBacklog { name, end: server.log.end() });
             let (offset, db) = (server.log.end(), server.log.db().unwrap_or(0));
@@ -201,7 +201,7 @@ impl Copies {
             for one in events {
                 let reader = server.log.reader(offset).expect("the end can be read");
                 let era = server.log.restarts();
-                let begin = Event::Begin { line: line.clone(), reader, era, mark };
+                let begin = Event::Begin { line: line.clone(), reader, generation: era, mark };
                 // The channel is empty, so this fails only if the sender has ended.
                 drop(one.try_send(begin));
             }
@@ -222,10 +222,10 @@ impl Copies {
         // may make the version higher than necessary.
         let version = if form.filter.is_none() { dataset.version(Lane::FullCopy) } else { VERSION };
         let header = Header { version, dialect: form.dialect, ..header(&self.server, point) };
-        let fan = Fan { events: events.to_vec(), buffer: Vec::new() };
+        let fan = Fanout { events: events.to_vec(), buffer: Vec::new() };
         let checksum = self.server.settings.load().rdbchecksum;
         let mut file = FileWriter::start(fan, checksum, &header)?;
-        hand_over(&mut dataset, &mut file)?;
+        write_dataset(&mut dataset, &mut file)?;
         file.finish()?.finish(mark)
     }
 
@@ -239,11 +239,11 @@ impl Copies {
     ) -> io::Result<File> {
         let settings = self.server.settings();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));
-        let successor = Successor::of(name)?;
+        let successor = Replacement::of(name)?;
         let paced = Paced::new(successor.file.try_clone()?, false);
         let header = header(&self.server, point);
         let mut file = snapshot::start(paced, settings.rdbchecksum, &header)?;
-        hand_over(&mut dataset, &mut file)?;
+        write_dataset(&mut dataset, &mut file)?;
         let file = snapshot::finish(file, dataset.needs())?;
         if self.server.persistence.flushes.load(Ordering::Relaxed) != flushes {
             return Ok(file);
@@ -264,23 +264,23 @@ fn header(server: &Server, HistoryPoint { id, offset, db }: HistoryPoint) -> Hea
 }
 
 /// Writes the snapshot's functions, key counts and keys.
-fn hand_over<W: Write>(dataset: &mut Dataset, file: &mut FileWriter<W>) -> io::Result<()> {
+fn write_dataset<W: Write>(dataset: &mut Dataset, file: &mut FileWriter<W>) -> io::Result<()> {
     dataset.functions().try_for_each(|source| file.function(source))?;
     for count in dataset.counts() {
         file.counts(count.db, count.keys, count.expires)?;
     }
     let never = AtomicBool::new(false);
-    dataset.hand_over(Some(Lane::FullCopy), &never, |chunk| file.records(chunk.db, &chunk.bytes))
+    dataset.emit(Some(Lane::FullCopy), &never, |chunk| file.records(chunk.db, &chunk.bytes))
 }
 
 /// A writer that fans its output out to all replica senders, at the pace of the slowest. It skips
 /// senders that have ended, and fails when none is left.
-struct Fan {
+struct Fanout {
     events: Vec<Sender<Event>>,
     buffer: Vec<u8>,
 }
 
-impl Fan {
+impl Fanout {
     fn give(&mut self, event: impl Fn() -> Event) -> io::Result<()> {
         self.events.retain(|one| one.blocking_send(event()).is_ok());
         if self.events.is_empty() {
@@ -302,7 +302,7 @@ impl Fan {
     }
 }
 
-impl Write for Fan {
+impl Write for Fanout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() >= CHUNK_BYTES {

@@ -11,12 +11,12 @@ use crate::keyspace::{LockedSlots, Keyspace, KeyspaceGuard};
 use crate::persist::rdb::file::{LoadOptions, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill};
-use crate::server::walk::give_way;
+use crate::server::walk::yield_core;
 use crate::state::Server;
 
 /// Facts about a loaded full sync.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Copied {
+pub(super) struct SyncedDataset {
     /// The database that the replication stream has selected.
     pub db: u8,
     pub keys: u64,
@@ -24,14 +24,14 @@ pub(super) struct Copied {
 
 /// The loader's callbacks for a full sync. Expired keys are loaded too, because the primary
 /// propagates their deletion.
-struct CopyHost<'a> {
+struct FullSyncHost<'a> {
     server: &'a Server,
     db: u8,
     /// The slot imports that the primary has in progress.
     imports: Vec<(JobId, SlotSet)>,
 }
 
-impl Host for CopyHost<'_> {
+impl Host for FullSyncHost<'_> {
     fn aux(&mut self, name: &[u8], value: &[u8]) {
         match name {
             b"repl-stream-db" => self.db = self.server.stream_db(value),
@@ -56,9 +56,9 @@ impl Host for CopyHost<'_> {
 }
 
 /// A sink that validates an RDB and keeps nothing.
-struct Review;
+struct Validator;
 
-impl Sink for Review {
+impl Sink for Validator {
     fn takes_raw(&self) -> bool {
         true
     }
@@ -76,7 +76,7 @@ impl Sink for Review {
     }
 
     fn progress(&mut self, _: u64) -> Result<(), Fault> {
-        give_way();
+        yield_core();
         Ok(())
     }
 }
@@ -85,20 +85,20 @@ impl Sink for Review {
 ///
 /// # Errors
 /// If it is truncated or corrupt, or has unsupported content.
-pub(super) fn review(server: &Server, file: &mut File) -> Result<u64, RdbError> {
+pub(super) fn validate(server: &Server, file: &mut File) -> Result<u64, RdbError> {
     rewind(file)?;
     let settings = server.settings();
     let limits = limits_of(&settings, &server.keyspace);
     let databases = server.keyspace.databases();
     let loading = LoadOptions { limits: &limits, databases, checksum: settings.rdbchecksum };
-    Ok(load(file, loading, &mut Review)?.keys)
+    Ok(load(file, loading, &mut Validator)?.keys)
 }
 
 /// Loads a received RDB into the empty keyspace.
 ///
 /// # Errors
 /// If the file is invalid or unsupported. The keyspace is then partly filled.
-pub(super) fn fill_from(server: &Server, file: &mut File) -> Result<Copied, RdbError> {
+pub(super) fn fill_from(server: &Server, file: &mut File) -> Result<SyncedDataset, RdbError> {
     let size = rewind(file)?;
     let source = Source { input: file, size, target: Target::Shared, merges: false };
     fill_into(server, &server.keyspace, source)
@@ -108,11 +108,11 @@ pub(super) fn fill_from(server: &Server, file: &mut File) -> Result<Copied, RdbE
 ///
 /// # Errors
 /// As [`fill_from`].
-pub(super) fn fill_beside(
+pub(super) fn fill_temporary(
     server: &Server,
     keyspace: &Keyspace,
     input: impl Read,
-) -> Result<Copied, RdbError> {
+) -> Result<SyncedDataset, RdbError> {
     let source = Source { input, size: 0, target: Target::Exclusive, merges: false };
     fill_into(server, keyspace, source)
 }
@@ -121,15 +121,15 @@ fn fill_into<R: Read>(
     server: &Server,
     keyspace: &Keyspace,
     source: Source<R>,
-) -> Result<Copied, RdbError> {
-    let mut host = CopyHost { server, db: 0, imports: Vec::new() };
+) -> Result<SyncedDataset, RdbError> {
+    let mut host = FullSyncHost { server, db: 0, imports: Vec::new() };
     let Filled { outcome, .. } = fill(server, keyspace, source, &mut host)?;
     tracing::info!(keys = outcome.keys, "MASTER <-> REPLICA sync: Finished with success");
     host.imports.into_iter().for_each(|(job, slots)| track_slot_import(server, job, slots));
     let loaded = &server.persistence.loaded;
     loaded.keys_loaded.store(outcome.keys, Ordering::Relaxed);
     loaded.keys_expired.store(0, Ordering::Relaxed);
-    Ok(Copied { db: host.db, keys: outcome.keys })
+    Ok(SyncedDataset { db: host.db, keys: outcome.keys })
 }
 
 /// Rewinds a file and returns its size.

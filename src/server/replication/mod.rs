@@ -24,10 +24,10 @@ use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
-pub(super) use self::copy::Copies;
-pub(super) use self::feeder::feed;
+pub(super) use self::copy::FullSyncs;
+pub(super) use self::feeder::serve_replica;
 pub(super) use self::requests::serve;
-pub(super) use self::role::{follow, restore};
+pub(super) use self::role::{replicate_from, restore};
 pub(super) use self::thread::ReplicationThread;
 use crate::state::control::{HandOver, Waiting};
 
@@ -35,23 +35,23 @@ use crate::state::control::{HandOver, Waiting};
 #[derive(Debug)]
 pub(super) enum Order {
     /// Replicate from this primary.
-    Follow {
+    ReplicateFrom {
         host: String,
         port: u16,
         waiting: Option<Waiting>,
     },
     /// Reconnect to the primary.
-    Relink,
+    Reconnect,
     /// Become a primary, and start a shard term if the member has won one.
-    Lead {
+    Promote {
         done: Option<oneshot::Sender<()>>,
         waiting: Option<Waiting>,
     },
-    HandOver {
+    Failover {
         command: HandOver,
         waiting: Option<Waiting>,
     },
-    RenameHistory {
+    ChangeReplId {
         waiting: Option<Waiting>,
     },
     /// Pause writes and report the final replication offset.
@@ -60,7 +60,7 @@ pub(super) enum Order {
     },
     ResumeWrites,
     /// `min-replicas-to-ack` was changed.
-    FollowSettings {
+    ApplySettings {
         waiting: Option<Waiting>,
     },
     Stop,
@@ -70,7 +70,7 @@ pub(super) enum Order {
 #[derive(Clone)]
 pub(super) struct Replicator {
     orders: UnboundedSender<Order>,
-    copies: Arc<Copies>,
+    full_syncs: Arc<FullSyncs>,
 }
 
 impl Replicator {
@@ -79,14 +79,14 @@ impl Replicator {
         drop(self.orders.send(order));
     }
 
-    pub(super) fn copies(&self) -> &Arc<Copies> {
-        &self.copies
+    pub(super) fn full_syncs(&self) -> &Arc<FullSyncs> {
+        &self.full_syncs
     }
 
     /// Becomes a primary; returns when it is one.
-    pub(super) async fn lead(&self) {
+    pub(super) async fn promote(&self) {
         let (done, ended) = oneshot::channel();
-        self.order(Order::Lead { done: Some(done), waiting: None });
+        self.order(Order::Promote { done: Some(done), waiting: None });
         drop(ended.await);
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::persist::rdb::Fault;
 use crate::replication::handshake::Failure;
 use crate::replication::transfer::{Body, Framing, TransferError};
-use crate::server::data_file::{self, Successor};
+use crate::server::data_file::{self, Replacement};
 use crate::server::net::Stream;
 use crate::shard::Overtaken;
 
@@ -21,13 +21,13 @@ const READ_BYTES: usize = 256 * 1024;
 /// A received RDB is fsynced after each this many bytes, which keeps the final fsync short.
 const SYNC_BYTES: usize = 8 << 20;
 /// The interval of keepalives to the primary during a full sync.
-pub(super) const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A line of the handshake is no longer than this.
 const LINE_MAX: usize = 1023;
 
 /// The reason why the link to the primary ended.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Cut {
+pub(super) enum LinkError {
     #[error("the primary cannot be reached")]
     Unreachable(#[source] io::Error),
     #[error("the connection broke")]
@@ -35,17 +35,17 @@ pub(super) enum Cut {
     #[error("the primary closed the connection")]
     Closed,
     #[error("primary timeout (repl-timeout)")]
-    Silent,
+    Timeout,
     #[error("the primary sent an overlong line")]
     LongLine,
     #[error("the handshake failed")]
     Handshake(#[from] Failure),
     #[error("the shard has elected another primary")]
-    Overtaken(#[from] Overtaken),
+    StaleTerm(#[from] Overtaken),
     #[error("the primary has lost its shard state and may lack acknowledged writes")]
-    Forgetful,
+    PrimaryLostState,
     #[error("failed to save shard vote state")]
-    NotNoted,
+    NotPersisted,
     #[error("the full sync's RDB transfer failed")]
     Transfer(#[from] TransferError),
     #[error("the full sync's RDB cannot be loaded")]
@@ -53,24 +53,24 @@ pub(super) enum Cut {
     #[error("the primary is empty, and replica-refuse-empty-primary is set")]
     EmptyPrimary,
     #[error("protocol error in the replication stream")]
-    Garbled,
+    Protocol,
     #[error("the data would differ from the primary's: {0} cannot be run here")]
     Unrunnable(String),
     #[error("the link was killed")]
     Killed,
 }
 
-impl Cut {
+impl LinkError {
     /// Whether the cause is a shard election, which ends soon.
-    pub(super) fn is_about_leading(&self) -> bool {
-        matches!(self, Cut::Overtaken(_) | Cut::Handshake(Failure::NotLeading))
+    pub(super) fn is_election(&self) -> bool {
+        matches!(self, LinkError::StaleTerm(_) | LinkError::Handshake(Failure::NotLeading))
     }
 
     /// Whether another full sync would most likely fail in the same way.
     pub(super) fn is_lasting(&self) -> bool {
         match self {
-            Cut::Unrunnable(_) => true,
-            Cut::Load(error) => !error.is_io() && !matches!(error.fault, Fault::Truncated),
+            LinkError::Unrunnable(_) => true,
+            LinkError::Load(error) => !error.is_io() && !matches!(error.fault, Fault::Truncated),
             _ => false,
         }
     }
@@ -82,47 +82,47 @@ pub(super) struct Wire {
     /// Bytes received and not yet consumed.
     pub buffer: BytesMut,
     /// The timeout for reads and writes.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Wire {
     pub(super) fn new(stream: Stream, patience: Duration) -> Wire {
-        Wire { stream, buffer: BytesMut::new(), patience }
+        Wire { stream, buffer: BytesMut::new(), timeout: patience }
     }
 
     /// Waits for data, up to the timeout, and returns the number of bytes read.
-    pub(super) async fn read(&mut self) -> Result<usize, Cut> {
+    pub(super) async fn read(&mut self) -> Result<usize, LinkError> {
         self.buffer.reserve(READ_BYTES);
-        match timeout(self.patience, self.stream.read_buf(&mut self.buffer)).await {
-            Err(_) => Err(Cut::Silent),
-            Ok(Ok(0)) => Err(Cut::Closed),
+        match timeout(self.timeout, self.stream.read_buf(&mut self.buffer)).await {
+            Err(_) => Err(LinkError::Timeout),
+            Ok(Ok(0)) => Err(LinkError::Closed),
             Ok(Ok(count)) => Ok(count),
-            Ok(Err(error)) => Err(Cut::Broken(error)),
+            Ok(Err(error)) => Err(LinkError::Broken(error)),
         }
     }
 
     /// Like [`Wire::read`], without a timeout.
-    pub(super) async fn read_some(&mut self) -> Result<usize, Cut> {
+    pub(super) async fn read_some(&mut self) -> Result<usize, LinkError> {
         self.buffer.reserve(READ_BYTES);
         match self.stream.read_buf(&mut self.buffer).await? {
-            0 => Err(Cut::Closed),
+            0 => Err(LinkError::Closed),
             count => Ok(count),
         }
     }
 
     /// Sends a keepalive newline to the primary, unless that would block.
-    pub(super) fn show_life(&self) {
+    pub(super) fn send_keepalive(&self) {
         drop(self.stream.try_write(b"\n"));
     }
 
     /// Runs blocking `work` while a helper thread sends keepalives. Progress callbacks would not
     /// suffice: none occurs while the loader empties databases, fsyncs or reads a huge value.
-    pub(super) fn alive_during<R>(&self, work: impl FnOnce() -> R) -> R {
+    pub(super) fn with_keepalives<R>(&self, work: impl FnOnce() -> R) -> R {
         let (busy, done) = channel::<()>();
         std::thread::scope(|scope| {
             let show_life = move || {
-                while done.recv_timeout(SIGN_OF_LIFE) == Err(RecvTimeoutError::Timeout) {
-                    self.show_life();
+                while done.recv_timeout(KEEPALIVE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    self.send_keepalive();
                 }
             };
             let thread = std::thread::Builder::new().name("keepalive".to_owned());
@@ -135,16 +135,16 @@ impl Wire {
         })
     }
 
-    pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), Cut> {
-        let written = timeout(self.patience, self.stream.write_all(bytes)).await;
-        written.map_err(|_| Cut::Silent)?.map_err(Cut::Broken)
+    pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
+        let written = timeout(self.timeout, self.stream.write_all(bytes)).await;
+        written.map_err(|_| LinkError::Timeout)?.map_err(LinkError::Broken)
     }
 
     /// Takes the next complete line, without its line ending.
-    pub(super) fn take_line(&mut self) -> Result<Option<Vec<u8>>, Cut> {
+    pub(super) fn take_line(&mut self) -> Result<Option<Vec<u8>>, LinkError> {
         let Some(end) = self.buffer.iter().position(|&byte| byte == b'\n') else {
             let endless = self.buffer.len() > LINE_MAX;
-            return if endless { Err(Cut::LongLine) } else { Ok(None) };
+            return if endless { Err(LinkError::LongLine) } else { Ok(None) };
         };
         let line = self.buffer.split_to(end);
         self.buffer.advance(1);
@@ -152,7 +152,7 @@ impl Wire {
     }
 
     /// Reads the line that precedes the RDB, with its length or EOF marker.
-    pub(super) async fn framing(&mut self) -> Result<Framing, Cut> {
+    pub(super) async fn framing(&mut self) -> Result<Framing, LinkError> {
         loop {
             while let Some(line) = self.take_line()? {
                 if let Some(framing) = Framing::parse(&line)? {
@@ -170,8 +170,8 @@ impl Wire {
         framing: Framing,
         model: &Path,
         mut told: impl FnMut(&Body),
-    ) -> Result<Successor, Cut> {
-        let mut received = Successor::of(model)?;
+    ) -> Result<Replacement, LinkError> {
+        let mut received = Replacement::of(model)?;
         let (mut body, mut content) = (Body::new(framing), Vec::new());
         let mut unsynced = 0;
         loop {

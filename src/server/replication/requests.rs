@@ -22,17 +22,17 @@ pub(in crate::server) fn serve(
             }
             note_primary(server, primary.as_ref());
             replicator.order(match primary {
-                Some((host, port)) => Order::Follow { host, port, waiting },
-                None => Order::Lead { done: None, waiting },
+                Some((host, port)) => Order::ReplicateFrom { host, port, waiting },
+                None => Order::Promote { done: None, waiting },
             });
         }
         // In a cluster, the cluster state records the primary.
         ReplicationRequest::Follows(_) if server.cluster.is_some() => {}
         ReplicationRequest::Follows(primary) => note_primary(server, primary.as_ref()),
         ReplicationRequest::HandOver(command) => {
-            replicator.order(Order::HandOver { command, waiting });
+            replicator.order(Order::Failover { command, waiting });
         }
-        ReplicationRequest::RenameHistory => replicator.order(Order::RenameHistory { waiting }),
+        ReplicationRequest::RenameHistory => replicator.order(Order::ChangeReplId { waiting }),
     }
 }
 

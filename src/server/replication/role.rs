@@ -10,7 +10,7 @@ use crate::state::replication::HistoryPoint;
 use crate::state::{Ask, Mail, Request, Server};
 
 /// Takes the exclusive lock. A role change does not wait for a long read-only script, but kills it.
-fn wait_for_all(server: &Server) -> KeyspaceGuard<'_> {
+fn lock_exclusively(server: &Server) -> KeyspaceGuard<'_> {
     let gate = server.keyspace.keyspace_lock();
     gate.exclusive_unless_reserved().unwrap_or_else(|_| {
         server.scripts.end_readers(unix_millis());
@@ -60,8 +60,8 @@ fn perform(server: &Server, action: Action) {
 
 /// Promotes this node to primary. If it has won a shard election, the first entry under the new
 /// replication ID is the membership entry of its term.
-pub(super) fn lead(server: &Server, name: ReplId) {
-    let pass = wait_for_all(server);
+pub(super) fn promote(server: &Server, name: ReplId) {
+    let pass = lock_exclusively(server);
     let was_replica = server.replication.is_replica();
     let end = server.log.end();
     if was_replica {
@@ -89,8 +89,8 @@ pub(super) fn release_writes(server: &Server) {
 }
 
 /// Makes this node a replica of the given primary.
-pub(in crate::server) fn follow(server: &Server, host: String, port: u16) {
-    let pass = wait_for_all(server);
+pub(in crate::server) fn replicate_from(server: &Server, host: String, port: u16) {
+    let pass = lock_exclusively(server);
     change_within(server, &pass, Input::ReplicateFrom { host, port, end: server.log.end() });
 }
 
@@ -110,7 +110,7 @@ pub(in crate::server) fn restore(server: &Server, point: HistoryPoint, new_name:
 }
 
 /// Releases the log retained for replicas that have not reconnected within `repl-timeout`.
-pub(super) fn forget_parted(server: &Server, now: Millis) {
+pub(super) fn forget_disconnected(server: &Server, now: Millis) {
     let patience = Millis::from_secs(u64::from(server.settings.load().repl_timeout));
     server.replication.lock().disconnected.retain(|one| now.since(one.since) <= patience);
 }

@@ -11,13 +11,13 @@ const FORGOTTEN_AFTER: Millis = Millis(15 * 60 * 1000);
 
 /// Exponential backoff after consecutive failures, each of which costs the primary a full sync.
 #[derive(Debug, Default)]
-pub(super) struct Setbacks {
+pub(super) struct ResyncBackoff {
     count: u32,
     /// The end of the latest pause.
     until: Millis,
 }
 
-impl Setbacks {
+impl ResyncBackoff {
     /// Records a failure and returns how long to wait.
     pub(super) fn pause(&mut self, now: Millis) -> Duration {
         if now.since(self.until) > FORGOTTEN_AFTER {
@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn pauses_grow_until_a_link_has_held() {
-        let (mut setbacks, mut now) = (Setbacks::default(), Millis::from_secs(1_000_000));
+        let (mut setbacks, mut now) = (ResyncBackoff::default(), Millis::from_secs(1_000_000));
         let mut pauses = Vec::new();
         for _ in 0..11 {
             let pause = setbacks.pause(now);

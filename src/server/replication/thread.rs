@@ -10,9 +10,9 @@ use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::LocalSet;
 
-use super::copy::Copies;
+use super::copy::FullSyncs;
 use super::link::PrimaryLink;
-use super::role::{change, forget_parted, lead, release_writes};
+use super::role::{change, forget_disconnected, promote, release_writes};
 use super::{Order, Replicator};
 use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
@@ -43,16 +43,16 @@ impl ReplicationThread {
     /// If the thread or its runtime cannot be created.
     pub(in crate::server) fn start(server: Arc<Server>) -> io::Result<ReplicationThread> {
         let (orders, receiver) = unbounded_channel();
-        let copies = Copies::new(Arc::clone(&server));
-        let replicator = Replicator { orders, copies: Arc::clone(&copies) };
+        let copies = FullSyncs::new(Arc::clone(&server));
+        let replicator = Replicator { orders, full_syncs: Arc::clone(&copies) };
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name("replication".to_owned());
         let thread = thread.spawn(move || {
-            let owner = Owner {
+            let owner = ReplicationLoop {
                 link: PrimaryLink::new(Arc::clone(&server)),
                 server,
                 copies,
-                handover: None,
+                failover: None,
                 looked: Millis::ZERO,
                 pinged: Millis::ZERO,
             };
@@ -73,90 +73,90 @@ impl ReplicationThread {
 }
 
 /// The state of the replication thread.
-struct Owner {
+struct ReplicationLoop {
     server: Arc<Server>,
     link: PrimaryLink,
-    copies: Arc<Copies>,
-    handover: Option<CoordinatedFailover>,
+    copies: Arc<FullSyncs>,
+    failover: Option<CoordinatedFailover>,
     looked: Millis,
     pinged: Millis,
 }
 
 /// The next event for the thread's main loop.
-enum Turn {
+enum LoopEvent {
     Order(Order),
     Tick,
     LinkEnded,
 }
 
-impl Owner {
+impl ReplicationLoop {
     async fn run(mut self, mut orders: UnboundedReceiver<Order>) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let server = Arc::clone(&self.server);
         loop {
             let turn = if server.replication.is_replica() {
-                let mut kept = std::pin::pin!(self.link.keep());
+                let mut kept = std::pin::pin!(self.link.maintain());
                 // Handle ticks inside this loop, so that they do not drop the link's future.
                 loop {
                     tokio::select! {
                         biased;
-                        order = next_order(&mut orders) => match perform_aside(&server, order) {
+                        order = next_order(&mut orders) => match perform_without_relink(&server, order) {
                             None => {}
-                            Some(order) => break Turn::Order(order),
+                            Some(order) => break LoopEvent::Order(order),
                         },
                         _ = ticks.tick() => self.copies.start_if_due(unix_millis()),
-                        () = &mut kept => break Turn::LinkEnded,
+                        () = &mut kept => break LoopEvent::LinkEnded,
                     }
                     server.refresh_role(unix_millis());
-                    forget_parted(&server, unix_millis());
+                    forget_disconnected(&server, unix_millis());
                 }
             } else {
                 tokio::select! {
                     biased;
-                    order = next_order(&mut orders) => match perform_aside(&server, order) {
-                        None => Turn::Tick,
-                        Some(order) => Turn::Order(order),
+                    order = next_order(&mut orders) => match perform_without_relink(&server, order) {
+                        None => LoopEvent::Tick,
+                        Some(order) => LoopEvent::Order(order),
                     },
-                    _ = ticks.tick() => Turn::Tick,
+                    _ = ticks.tick() => LoopEvent::Tick,
                 }
             };
             match turn {
-                Turn::Order(Order::Stop) => return,
-                Turn::Order(order) => self.perform(order),
-                Turn::Tick => self.tick(unix_millis()),
-                Turn::LinkEnded => {}
+                LoopEvent::Order(Order::Stop) => return,
+                LoopEvent::Order(order) => self.perform(order),
+                LoopEvent::Tick => self.tick(unix_millis()),
+                LoopEvent::LinkEnded => {}
             }
         }
     }
 
     fn perform(&mut self, order: Order) {
         let waiting = match order {
-            Order::Follow { host, port, waiting } => {
+            Order::ReplicateFrom { host, port, waiting } => {
                 tracing::info!(host, port, "REPLICAOF enabled: replicating from a primary");
                 change(&self.server, |end| Input::ReplicateFrom { host, port, end });
                 waiting
             }
-            Order::Lead { done, waiting } => {
-                lead(&self.server, ReplId::random(self.link.rng()));
+            Order::Promote { done, waiting } => {
+                promote(&self.server, ReplId::random(self.link.rng()));
                 if done.is_some_and(|done| done.send(()).is_err()) {
                     tracing::debug!("the requester of the promotion no longer waits");
                 }
                 waiting
             }
-            Order::HandOver { command, waiting } => {
-                self.hand_over(command);
+            Order::Failover { command, waiting } => {
+                self.on_failover_request(command);
                 waiting
             }
-            Order::RenameHistory { waiting } => {
+            Order::ChangeReplId { waiting } => {
                 let name = ReplId::random(self.link.rng());
                 change(&self.server, |_| Input::ChangeReplId { name });
                 waiting
             }
             Order::PauseWrites { .. }
             | Order::ResumeWrites
-            | Order::FollowSettings { .. }
-            | Order::Relink
+            | Order::ApplySettings { .. }
+            | Order::Reconnect
             | Order::Stop => None,
         };
         if let Some(waiting) = waiting {
@@ -164,17 +164,17 @@ impl Owner {
         }
     }
 
-    fn hand_over(&mut self, command: HandOver) {
+    fn on_failover_request(&mut self, command: HandOver) {
         match command {
             HandOver::Start { target, timeout, force } => {
                 let deadline = timeout.map(|timeout| unix_millis() + timeout);
-                self.handover = Some(CoordinatedFailover { target, deadline, force });
+                self.failover = Some(CoordinatedFailover { target, deadline, force });
                 tracing::info!("FAILOVER requested: writes are paused");
                 change(&self.server, |_| Input::StartFailover);
             }
             HandOver::Abort => {
                 tracing::info!("FAILOVER aborted by the user");
-                self.handover = None;
+                self.failover = None;
                 change(&self.server, |_| Input::AbortFailover);
             }
         }
@@ -183,16 +183,16 @@ impl Owner {
     /// Periodic work on a primary.
     fn tick(&mut self, now: Millis) {
         self.copies.start_if_due(now);
-        match self.look_for_successor(now) {
+        match self.next_failover_step(now) {
             Next::Wait => {}
             Next::Abort => {
                 tracing::warn!("FAILOVER aborted: no replica caught up before the timeout");
-                self.handover = None;
+                self.failover = None;
                 change(&self.server, |_| Input::AbortFailover);
             }
             Next::Promote(host, port) => {
                 tracing::info!(host, port, "FAILOVER: asking the target to become primary");
-                self.handover = None;
+                self.failover = None;
                 change(&self.server, |end| Input::FailOverTo { host, port, end });
                 return;
             }
@@ -200,15 +200,15 @@ impl Owner {
         if now.since(self.looked) >= CRON_EVERY {
             self.looked = now;
             self.server.refresh_role(now);
-            forget_parted(&self.server, now);
+            forget_disconnected(&self.server, now);
             self.ping(now);
             self.forget_backlog(now);
         }
     }
 
     /// Decides the next step of a manual failover, if one is in progress.
-    fn look_for_successor(&self, now: Millis) -> Next {
-        let Some(handover) = &self.handover else { return Next::Wait };
+    fn next_failover_step(&self, now: Millis) -> Next {
+        let Some(handover) = &self.failover else { return Next::Wait };
         // Under the exclusive lock the log's end is final, because later writes are paused.
         let _alone = self.server.keyspace.keyspace_lock().exclusive();
         handover.next(now, &self.server.replication.lock(), self.server.log.end())
@@ -246,7 +246,7 @@ async fn next_order(orders: &mut UnboundedReceiver<Order>) -> Order {
 }
 
 /// Performs an order that affects neither the role nor the link. Returns any other order.
-fn perform_aside(server: &Server, order: Order) -> Option<Order> {
+fn perform_without_relink(server: &Server, order: Order) -> Option<Order> {
     match order {
         Order::PauseWrites { done } => {
             server.conditions.set(Condition::HANDOVER, true);
@@ -257,7 +257,7 @@ fn perform_aside(server: &Server, order: Order) -> Option<Order> {
             }
         }
         Order::ResumeWrites => release_writes(server),
-        Order::FollowSettings { waiting } => {
+        Order::ApplySettings { waiting } => {
             let alone = server.keyspace.keyspace_lock().exclusive();
             server.log_if_wanted();
             drop(alone);

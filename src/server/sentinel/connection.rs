@@ -14,19 +14,19 @@ use crate::server::net::{Dialer, Stream};
 
 /// The connect timeout. When packets are dropped, a new attempt succeeds sooner than the system's
 /// retransmissions with their growing backoff.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of a reply. No INFO reply comes near it.
 const REPLY_MAX: usize = 16 * 1024 * 1024;
 const READ_BYTES: usize = 4 * 1024;
 
 /// A handle to a connection's task. Dropping it closes the connection.
-pub(super) struct Talk {
+pub(super) struct ConnectionHandle {
     /// The state machine limits its pending commands, so this queue stays short.
     commands: UnboundedSender<Vec<u8>>,
     task: JoinHandle<()>,
 }
 
-impl Talk {
+impl ConnectionHandle {
     /// Starts connecting. The outcome and all replies are reported through `events`.
     pub(super) fn begin(
         id: ConnectionId,
@@ -34,10 +34,10 @@ impl Talk {
         port: u16,
         dialer: Dialer,
         events: Sender<Input>,
-    ) -> Talk {
+    ) -> ConnectionHandle {
         let (commands, orders) = unbounded_channel();
         let task = tokio::task::spawn_local(async move {
-            let ended = match dialer.dial(&host, port, PATIENCE).await {
+            let ended = match dialer.dial(&host, port, CONNECT_TIMEOUT).await {
                 Ok(stream) => converse(id, stream, orders, &events).await,
                 Err(error) => Err(error),
             };
@@ -46,7 +46,7 @@ impl Talk {
             }
             drop(events.send(Input::Closed { connection: id }).await);
         });
-        Talk { commands, task }
+        ConnectionHandle { commands, task }
     }
 
     pub(super) fn send(&self, command: &[Vec<u8>]) {
@@ -55,7 +55,7 @@ impl Talk {
     }
 }
 
-impl Drop for Talk {
+impl Drop for ConnectionHandle {
     fn drop(&mut self) {
         self.task.abort();
     }

@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use self::connection::Talk;
+use self::connection::ConnectionHandle;
 pub(super) use self::file::FileError;
 use self::file::StateFile;
 use self::scripts::{Scripts, is_executable};
@@ -39,7 +39,7 @@ const EVENTS_MAX: usize = 128;
 const CRASHED: i32 = 99;
 
 /// The driver of the sentinel state machine.
-pub(super) struct Watch {
+pub(super) struct SentinelDriver {
     server: Option<Arc<Server>>,
     machine: Machine,
     file: StateFile,
@@ -48,14 +48,14 @@ pub(super) struct Watch {
     alarm: Option<Pin<Box<Sleep>>>,
     events: Receiver<Input>,
     sender: Sender<Input>,
-    talks: BTreeMap<ConnectionId, Talk>,
+    connections: BTreeMap<ConnectionId, ConnectionHandle>,
     waiting: BTreeMap<RequesterId, Waiting>,
     last_asker: u64,
     dialer: Dialer,
     scripts: Scripts,
 }
 
-impl Watch {
+impl SentinelDriver {
     /// Builds the state machine from the configuration, and saves its ID there.
     ///
     /// # Errors
@@ -64,7 +64,7 @@ impl Watch {
         settings: &Settings,
         file: Option<&ConfigFile>,
         lines: &[SentinelLine],
-    ) -> Result<Watch, FileError> {
+    ) -> Result<SentinelDriver, FileError> {
         let path = file.map(|file| file.path.clone()).ok_or(FileError::None)?;
         let environment = Environment {
             port: settings.port,
@@ -76,7 +76,7 @@ impl Watch {
         // Test libraries wait for this line.
         tracing::info!("Sentinel ID is {}", machine.id());
         let (sender, events) = channel(EVENTS_MAX);
-        Ok(Watch {
+        Ok(SentinelDriver {
             server: None,
             machine,
             file,
@@ -84,7 +84,7 @@ impl Watch {
             alarm: None,
             events,
             sender,
-            talks: BTreeMap::new(),
+            connections: BTreeMap::new(),
             waiting: BTreeMap::new(),
             last_asker: 0,
             dialer: Dialer::new(Source::new(settings, Vec::new())),
@@ -110,7 +110,7 @@ impl Watch {
     }
 
     /// Passes a client's request to the state machine, which sends the reply.
-    pub(super) fn ask(&mut self, request: Request, waiting: Option<Waiting>) {
+    pub(super) fn request(&mut self, request: Request, waiting: Option<Waiting>) {
         self.last_asker += 1;
         let by = RequesterId(self.last_asker);
         if let Some(waiting) = waiting {
@@ -121,7 +121,7 @@ impl Watch {
 
     pub(super) fn handle(&mut self, input: Input) {
         match &input {
-            Input::Closed { connection } => drop(self.talks.remove(connection)),
+            Input::Closed { connection } => drop(self.connections.remove(connection)),
             Input::Tick => {
                 for ended in self.scripts.ended() {
                     self.step(ended);
@@ -164,12 +164,12 @@ impl Watch {
             Action::Persist { .. } => unreachable!("`step` handles it, because it can fail"),
             Action::Connect { connection, host, port } => {
                 let dialer = self.dialer.clone();
-                let talk = Talk::begin(connection, host, port, dialer, self.sender.clone());
-                self.talks.insert(connection, talk);
+                let talk = ConnectionHandle::begin(connection, host, port, dialer, self.sender.clone());
+                self.connections.insert(connection, talk);
             }
-            Action::Close { connection } => drop(self.talks.remove(&connection)),
+            Action::Close { connection } => drop(self.connections.remove(&connection)),
             Action::Send { connection, command, .. } => {
-                if let Some(talk) = self.talks.get(&connection) {
+                if let Some(talk) = self.connections.get(&connection) {
                     talk.send(&command);
                 }
             }
@@ -186,7 +186,7 @@ impl Watch {
                     });
                 }
             }
-            Action::Event(event) => self.tell(&event),
+            Action::Event(event) => self.publish_event(&event),
             Action::RunScript { job, argv: words } => {
                 for input in self.scripts.run(job, &words) {
                     self.report(input);
@@ -207,7 +207,7 @@ impl Watch {
     }
 
     /// Logs an event and publishes it to subscribers.
-    fn tell(&self, event::Event { level, name, text }: &event::Event) {
+    fn publish_event(&self, event::Event { level, name, text }: &event::Event) {
         match level {
             Level::Debug | Level::Verbose => tracing::debug!("{name} {text}"),
             Level::Notice => tracing::info!("{name} {text}"),

@@ -14,8 +14,8 @@ use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, KeyspaceGuard};
 use crate::persist::rdb::file::{FileWriter, Header, RequiredVersion, ReplicationPoint, put_version};
 use crate::persist::rdb::{Dialect, VERSION};
-use crate::server::data_file::{self, Paced, Successor};
-use crate::server::walk::{self, Dataset, Form, Urgency, Wanted, give_way};
+use crate::server::data_file::{self, Paced, Replacement};
+use crate::server::walk::{self, Dataset, Form, Urgency, SnapshotOptions, yield_core};
 use crate::state::replication::HistoryPoint;
 use crate::state::{Lane, Server};
 
@@ -63,36 +63,36 @@ pub(in crate::server) fn save(
     stop: &AtomicBool,
     urgency: Urgency,
 ) -> Result<Saved, SaveError> {
-    save_with(server, stop, Turn::Takes(urgency))
+    save_with(server, stop, LockMode::Takes(urgency))
 }
 
 /// As [`save`], for a thread that holds the exclusive keyspace lock.
-pub(super) fn save_alone(server: &Arc<Server>, pass: &KeyspaceGuard<'_>) -> Result<Saved, SaveError> {
-    save_with(server, &AtomicBool::new(false), Turn::Has(pass))
+pub(super) fn save_exclusive(server: &Arc<Server>, pass: &KeyspaceGuard<'_>) -> Result<Saved, SaveError> {
+    save_with(server, &AtomicBool::new(false), LockMode::Has(pass))
 }
 
 /// How a save gets the keyspace lock to start its snapshot.
-enum Turn<'a> {
+enum LockMode<'a> {
     /// It takes the lock briefly, once the snapshot can start.
     Takes(Urgency),
     /// The caller holds the exclusive lock.
     Has(&'a KeyspaceGuard<'a>),
 }
 
-fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: Turn<'_>) -> Result<Saved, SaveError> {
+fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: LockMode<'_>) -> Result<Saved, SaveError> {
     let name = path(server);
     let failed = |cause| SaveError::Write { path: name.display().to_string(), cause };
-    let successor = Successor::of(&name).map_err(failed)?;
-    let wanted = Wanted::all(Form::Records(Dialect::Redis));
+    let successor = Replacement::of(&name).map_err(failed)?;
+    let wanted = SnapshotOptions::all(Form::Records(Dialect::Redis));
     let note = || (server.history_point(), server.stats.sum(|worker| &worker.dirty));
     let (lane, (mut dataset, (point, changes))) = match turn {
-        Turn::Has(pass) => {
+        LockMode::Has(pass) => {
             let dataset = walk::begin(server, pass, &wanted).ok_or(SaveError::Busy)?;
             (None, (dataset, note()))
         }
-        Turn::Takes(urgency) => {
+        LockMode::Takes(urgency) => {
             let waits = || !stop.load(Ordering::Relaxed);
-            let begun = walk::begin_in_turn(server, &wanted, urgency, waits, |_| note());
+            let begun = walk::begin_when_possible(server, &wanted, urgency, waits, |_| note());
             (Some(Lane::Saver), begun.ok_or(SaveError::Stopped)?)
         }
     };
@@ -110,7 +110,7 @@ fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: Turn<'_>) -> Result<
 /// Iterates over a snapshot while another thread writes the file. Returns the file's size.
 fn write(
     server: &Server,
-    successor: &Successor,
+    successor: &Replacement,
     point: Option<HistoryPoint>,
     (dataset, lane, stop): (&mut Dataset, Option<Lane>, &AtomicBool),
 ) -> io::Result<u64> {
@@ -136,13 +136,13 @@ fn write(
                 file.counts(db, keys, expires)?;
             }
             file.records(chunk.db, &chunk.bytes)?;
-            give_way();
+            yield_core();
         }
         Ok(file)
     };
     let (handed_over, written) = std::thread::scope(|scope| {
         let writer = scope.spawn(write);
-        let handed_over = dataset.hand_over(lane, stop, |chunk| {
+        let handed_over = dataset.emit(lane, stop, |chunk| {
             sender.send(chunk).map_err(|_| io::Error::other("the file cannot be written"))
         });
         drop(sender);

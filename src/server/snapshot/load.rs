@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::file::{SaveError, path, save_alone};
+use super::file::{SaveError, path, save_exclusive};
 use super::fill::{Done, Host, Source, Target, fill};
 use crate::base::{ReplId, Rng};
 use crate::engine::unix_millis;
@@ -48,7 +48,7 @@ pub(in crate::server) fn load_at_start(server: &Server) -> Result<(), LoadError>
     // On a replica, the primary decides when keys expire. A primary that resumes its replication
     // stream must propagate a deletion for each key that it skips.
     let keeps_expired = server.replication.is_replica();
-    load(server, Manner { resumes: true, keeps_expired, ..Manner::default() })?;
+    load(server, SnapshotLoadOptions { resumes: true, keeps_expired, ..SnapshotLoadOptions::default() })?;
     server.log_if_wanted();
     Ok(())
 }
@@ -59,17 +59,17 @@ pub(in crate::server) fn load_at_start(server: &Server) -> Result<(), LoadError>
 ///
 /// # Errors
 /// As for [`load_at_start`].
-pub(in crate::server) fn load_for_log(
+pub(in crate::server) fn load_for_aof(
     server: &Server,
     quit: &AtomicBool,
 ) -> Result<Option<File>, LoadError> {
     let (resumes, keeps_expired) = (true, true);
-    load(server, Manner { resumes, keeps_expired, quit: Some(quit), ..Manner::default() })
+    load(server, SnapshotLoadOptions { resumes, keeps_expired, quit: Some(quit), ..SnapshotLoadOptions::default() })
 }
 
 /// The options for loading a snapshot.
 #[derive(Clone, Copy, Default)]
-struct Manner<'a> {
+struct SnapshotLoadOptions<'a> {
     /// Restore the replication ID and offset from the file.
     resumes: bool,
     /// Replace existing keys. Otherwise a duplicate key is an error.
@@ -80,7 +80,7 @@ struct Manner<'a> {
 }
 
 /// Loads the snapshot, and returns its file if there is one.
-fn load(server: &Server, manner: Manner<'_>) -> Result<Option<File>, LoadError> {
+fn load(server: &Server, manner: SnapshotLoadOptions<'_>) -> Result<Option<File>, LoadError> {
     let path = path(server);
     match File::open(&path) {
         Ok(file) => load_file(server, &path, &file, manner).map(|()| Some(file)),
@@ -109,7 +109,7 @@ pub(in crate::server) fn reload(
         std::thread::sleep(RETRY);
     };
     if how.save {
-        let saved = save_alone(server, &pass).map_err(|error: SaveError| Box::new(error))?;
+        let saved = save_exclusive(server, &pass).map_err(|error: SaveError| Box::new(error))?;
         server.persistence.note_saved(saved.changes);
     }
     if how.flush {
@@ -120,7 +120,7 @@ pub(in crate::server) fn reload(
         server.garbage.throw(std::mem::take(&mut held.garbage));
     }
     server.conditions.set(Condition::LOADING, true);
-    let manner = Manner { merges: how.merge, keeps_expired: true, ..Manner::default() };
+    let manner = SnapshotLoadOptions { merges: how.merge, keeps_expired: true, ..SnapshotLoadOptions::default() };
     let loaded = load(server, manner);
     server.conditions.set(Condition::LOADING, false);
     Ok(loaded.map(drop)?)
@@ -130,7 +130,7 @@ fn load_file(
     server: &Server,
     path: &Path,
     file: &File,
-    manner: Manner<'_>,
+    manner: SnapshotLoadOptions<'_>,
 ) -> Result<(), LoadError> {
     let name = || path.display().to_string();
     let total = file.metadata().map_err(|cause| LoadError::Read { path: name(), cause })?.len();
@@ -160,13 +160,13 @@ fn fill_from(
     server: &Server,
     file: &File,
     size: u64,
-    manner: Manner<'_>,
+    manner: SnapshotLoadOptions<'_>,
 ) -> Result<file::Outcome, RdbError> {
     let mut host = FileHost {
         server,
         keeps_expired: manner.keeps_expired,
         quit: manner.quit,
-        history: History::default(),
+        history: SavedReplPosition::default(),
     };
     // DEBUG RELOAD, which does not resume, holds the exclusive lock.
     let target = if manner.resumes { Target::Shared } else { Target::Exclusive };
@@ -174,14 +174,14 @@ fn fill_from(
     let filled = fill(server, &server.keyspace, source, &mut host)?;
     host.note(filled.done);
     if manner.resumes {
-        host.resume(filled.lapsed);
+        host.resume(filled.expired_keys);
     }
     Ok(filled.outcome)
 }
 
 /// The replication ID, offset and selected database stored in a file.
 #[derive(Clone, Copy, Debug, Default)]
-struct History {
+struct SavedReplPosition {
     id: Option<ReplId>,
     offset: Option<u64>,
     /// 0 if the file names a database that does not exist.
@@ -193,14 +193,14 @@ struct FileHost<'a> {
     server: &'a Server,
     keeps_expired: bool,
     quit: Option<&'a AtomicBool>,
-    history: History,
+    history: SavedReplPosition,
 }
 
 impl FileHost<'_> {
     /// Restores the replication ID and offset, if the file has them. Replicas that do a partial
     /// resync must receive deletions for the expired keys in `lapsed`.
     fn resume(&self, lapsed: Vec<(u8, Vec<u8>)>) {
-        let History { id: Some(id), offset: Some(offset), db: Some(db) } = self.history else {
+        let SavedReplPosition { id: Some(id), offset: Some(offset), db: Some(db) } = self.history else {
             return;
         };
         let server = self.server;

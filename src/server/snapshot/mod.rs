@@ -12,13 +12,13 @@ mod saver;
 pub(super) use file::save;
 pub(super) use file::{RdbFile, SaveError, Saved, finish, header, path, start};
 pub(super) use fill::{Done, Filled, Host, Source, Target, fill};
-pub(super) use load::{LoadError, load_for_log};
+pub(super) use load::{LoadError, load_for_aof};
 pub(super) use probe::holds_keys;
-pub(super) use saver::{Saver, Then, follow};
+pub(super) use saver::{Saver, AfterSave, update_write_block};
 
 use crate::state::Server;
 
 /// Whether the snapshot file exists.
-pub(super) fn is_there(server: &Server) -> bool {
+pub(super) fn exists(server: &Server) -> bool {
     file::path(server).exists()
 }

@@ -45,8 +45,8 @@ pub(in crate::server) enum Purpose {
 
 /// The effect of a finished save on the process.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::server) enum Then {
-    GoOn,
+pub(in crate::server) enum AfterSave {
+    Continue,
     /// The shutdown can complete.
     End,
     /// The shutdown is cancelled.
@@ -235,32 +235,32 @@ impl Saver {
     }
 
     /// Handles the result of a save.
-    pub(in crate::server) fn settle(
+    pub(in crate::server) fn on_save_ended(
         &mut self,
         server: &Arc<Server>,
         ending: Result<Saved, SaveError>,
-    ) -> Then {
-        let Some(Running { purpose, .. }) = self.running.take() else { return Then::GoOn };
-        note(server, &purpose, &ending);
+    ) -> AfterSave {
+        let Some(Running { purpose, .. }) = self.running.take() else { return AfterSave::Continue };
+        record_result(server, &purpose, &ending);
         self.flushers.drain(..).for_each(|flusher| flusher.answer(Ok(Value::ok())));
         let then = match purpose {
-            Purpose::Background => Then::GoOn,
+            Purpose::Background => AfterSave::Continue,
             Purpose::Client(from) => {
                 // As in Redis, the reply has no details. The server log has them.
                 let result = ending.map(|_| Value::ok()).map_err(|_| CmdError::text("ERR"));
                 answer(from, result);
-                Then::GoOn
+                AfterSave::Continue
             }
             Purpose::Flush(from) => {
                 answer(from, Ok(Value::ok()));
-                Then::GoOn
+                AfterSave::Continue
             }
-            Purpose::Shutdown { force } if ending.is_ok() || force => Then::End,
-            Purpose::Shutdown { .. } => Then::StayUp,
+            Purpose::Shutdown { force } if ending.is_ok() || force => AfterSave::End,
+            Purpose::Shutdown { .. } => AfterSave::StayUp,
         };
         // A scheduled BGSAVE is started by the next tick.
         let is_next = !matches!(self.next, None | Some(Purpose::Background));
-        if is_next && then == Then::GoOn {
+        if is_next && then == AfterSave::Continue {
             self.begin_next(server);
         }
         then
@@ -281,7 +281,7 @@ fn reached(points: &[SavePoint], saves: &Saves, changes: u64, now: Millis) -> Op
 }
 
 /// Records the result of a save for INFO and the admission checks.
-fn note(server: &Server, purpose: &Purpose, ending: &Result<Saved, SaveError>) {
+fn record_result(server: &Server, purpose: &Purpose, ending: &Result<Saved, SaveError>) {
     let mut saves = server.persistence.saves.lock();
     let began = saves.began.take();
     let in_background = matches!(purpose, Purpose::Background);
@@ -312,11 +312,11 @@ fn note(server: &Server, purpose: &Purpose, ending: &Result<Saved, SaveError>) {
         }
     }
     drop(saves);
-    follow(server, &server.settings.load());
+    update_write_block(server, &server.settings.load());
 }
 
 /// Blocks or unblocks writes according to the last save and `stop-writes-on-bgsave-error`.
-pub(in crate::server) fn follow(server: &Server, settings: &Settings) {
+pub(in crate::server) fn update_write_block(server: &Server, settings: &Settings) {
     let failed = server.persistence.saves.lock().last_failed;
     let refuse = failed && settings.stop_writes_on_bgsave_error && !settings.save.is_empty();
     server.conditions.set(Condition::SAVE_FAILED, refuse);

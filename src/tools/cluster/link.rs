@@ -72,7 +72,7 @@ impl Link {
             _ => error,
         });
         let stream = stream.map_err(unreachable)?;
-        stream.limit_waits(Some(limit)).map_err(unreachable)?;
+        stream.set_timeout(Some(limit)).map_err(unreachable)?;
         let (decoder, received) = (ReplyDecoder::new(), BytesMut::new());
         let mut link = Link {
             address: address.clone(),
@@ -93,7 +93,7 @@ impl Link {
     /// # Errors
     /// If the socket rejects the limit.
     pub(super) fn limit_waits(&self, limit: Duration) -> Result<(), ToolError> {
-        self.stream.limit_waits(Some(limit)).map_err(|cause| self.broken(cause))
+        self.stream.set_timeout(Some(limit)).map_err(|cause| self.broken(cause))
     }
 
     /// Sends a command and returns its reply, which may be an error.

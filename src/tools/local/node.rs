@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use super::LocalError;
 use crate::resp::Value;
 use crate::resp::client::{ReplyDecoder, encode_command};
-use crate::server::net::{Socket, look_for_port};
+use crate::server::net::{Socket, check_port_is_free};
 
 /// The timeout of [`Node::wait`].
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -63,7 +63,7 @@ impl Node {
     /// If either port is unavailable.
     pub(super) fn look_for_ports(&self) -> Result<(), LocalError> {
         for port in [self.port(), self.port() + BUS_OFFSET] {
-            look_for_port(port).map_err(|cause| LocalError::PortTaken { port, cause })?;
+            check_port_is_free(port).map_err(|cause| LocalError::PortTaken { port, cause })?;
         }
         Ok(())
     }
@@ -210,7 +210,7 @@ impl Node {
     fn call_within(&self, limit: Option<Duration>, command: &[&str]) -> io::Result<Value> {
         let host = self.address.ip().to_string();
         let mut stream = Socket::dial(&host, self.port(), Duration::from_secs(1))?;
-        stream.limit_waits(limit)?;
+        stream.set_timeout(limit)?;
         stream.write_all(&encode_command(command))?;
         let (mut decoder, mut received) = (ReplyDecoder::new(), BytesMut::new());
         let mut chunk = [0; 4096];

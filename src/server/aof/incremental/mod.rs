@@ -28,7 +28,7 @@ impl LogPoint {
 
 /// Options for one write.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct WriteForm {
+pub(super) struct WriteOptions {
     /// The Unix time for annotations, if they are wanted.
     pub second: Option<u64>,
     /// The number of bytes to preallocate.
@@ -49,7 +49,7 @@ pub(super) struct Incremental {
     /// The position up to which the log and the replica-local writes have been read.
     read: WritePosition,
     /// The offset up to which replica-local writes are in the file.
-    written_aside: u64,
+    written_local: u64,
 }
 
 impl Incremental {
@@ -68,7 +68,7 @@ impl Incremental {
             stream: Stream::default(),
             pending: from.db.map(select).unwrap_or_default(),
             read: from.reach,
-            written_aside: from.reach.local,
+            written_local: from.reach.local,
         };
         // After a restart of the log, the same offsets hold different data.
         if incremental.follows(log) { Ok(incremental) } else { Err(log_restarted()) }
@@ -76,7 +76,7 @@ impl Incremental {
 
     /// The position up to which the file is written.
     pub(super) fn written(&self) -> WritePosition {
-        WritePosition { offset: self.reader.offset(), local: self.written_aside }
+        WritePosition { offset: self.reader.offset(), local: self.written_local }
     }
 
     /// Whether the log has not been restarted since this file was started.
@@ -88,7 +88,7 @@ impl Incremental {
     ///
     /// # Errors
     /// On an I/O error. Nothing is lost, and the call can be repeated.
-    pub(super) fn write(&mut self, log: &Log, end: WritePosition, form: WriteForm) -> io::Result<()> {
+    pub(super) fn write(&mut self, log: &Log, end: WritePosition, form: WriteOptions) -> io::Result<()> {
         loop {
             // After a restart of the log, `end` may be lower than the position already read.
             if !self.follows(log) {
@@ -99,7 +99,7 @@ impl Incremental {
             self.output.put(&mut self.pending, form.ahead)?;
             self.pending.shrink_to(2 * WRITE_BYTES);
             self.reader.advance_to(self.read.offset - self.stream.held() as u64);
-            self.written_aside = self.read.local;
+            self.written_local = self.read.local;
             if is_last {
                 return Ok(());
             }
@@ -125,7 +125,7 @@ impl Incremental {
             if self.read.offset < until {
                 self.fill_from_log(log, until, second)?;
             } else {
-                self.fill_from_aside(log, second)?;
+                self.fill_from_local(log, second)?;
             }
         }
         Ok(())
@@ -146,7 +146,7 @@ impl Incremental {
     }
 
     /// Takes the next chunk of replica-local writes, which belongs at the current log offset.
-    fn fill_from_aside(&mut self, log: &Log, second: Option<u64>) -> io::Result<()> {
+    fn fill_from_local(&mut self, log: &Log, second: Option<u64>) -> io::Result<()> {
         debug_assert_eq!(self.stream.held(), 0, "local writes lie between commands");
         let piece = log.take_local();
         if !self.follows(log) {

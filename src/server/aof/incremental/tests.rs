@@ -15,12 +15,12 @@ fn restarted_log_is_not_written_to_the_old_file() {
     let point = LogPoint::end_of(&log);
     let mut old = Incremental::new(file(), &log, point).expect("it is there");
     log.append_command(0, &[b"B"]);
-    old.write(&log, log.write_position(), WriteForm::default()).expect("it is written");
+    old.write(&log, log.write_position(), WriteOptions::default()).expect("it is written");
     let written = old.written();
     for end in [0, point.reach.offset, written.offset + 100] {
         log.restart(end);
         let end = WritePosition::in_log(end);
-        assert!(old.write(&log, end, WriteForm::default()).is_err(), "from {written:?} to {end:?}");
+        assert!(old.write(&log, end, WriteOptions::default()).is_err(), "from {written:?} to {end:?}");
         assert!(Incremental::new(file(), &log, point).is_err(), "{end:?}");
     }
     assert_eq!(old.written(), written);
@@ -128,17 +128,17 @@ proptest! {
                     log.set_logging(Logging::Local);
                 }
                 Step::Write => {
-                    open.write(&log, log.write_position(), WriteForm::default()).expect("it is written");
+                    open.write(&log, log.write_position(), WriteOptions::default()).expect("it is written");
                 }
                 Step::Switch => {
                     let point = LogPoint::end_of(&log);
-                    open.write(&log, point.reach, WriteForm::default()).expect("it is written");
+                    open.write(&log, point.reach, WriteOptions::default()).expect("it is written");
                     found.extend(content(open.output.file()));
                     open = Incremental::new(file(), &log, point).expect("it is there");
                 }
             }
         }
-        open.write(&log, log.write_position(), WriteForm::default()).expect("it is written");
+        open.write(&log, log.write_position(), WriteOptions::default()).expect("it is written");
         prop_assert_eq!(open.written(), log.write_position());
         found.extend(content(open.output.file()));
         prop_assert_eq!(found, expected);
@@ -155,11 +155,11 @@ fn local_writes_before_the_start_are_not_in_the_file() {
     log.append_command(1, &[b"PUBLISH", b"channel", b"message"]);
     let output = Output::new(tempfile::tempfile().expect("a temporary file"), 0);
     let mut open = Incremental::new(output, &log, point).expect("it is there");
-    open.write(&log, log.write_position(), WriteForm::default()).expect("it is written");
+    open.write(&log, log.write_position(), WriteOptions::default()).expect("it is written");
     assert_eq!(content(open.output.file()), [(1, "after".to_owned())]);
     log.append_command(1, &[b"lost"]);
     log.restart(7);
-    assert!(open.write(&log, log.write_position(), WriteForm::default()).is_err());
+    assert!(open.write(&log, log.write_position(), WriteOptions::default()).is_err());
     assert_eq!(
         (log.first_local_offset(), content(open.output.file()).len()),
         (None, 1),

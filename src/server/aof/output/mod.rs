@@ -53,7 +53,7 @@ pub(super) struct Output<M = File> {
     /// A write into the preallocated space has not been fsynced.
     is_unsynced: Cell<bool>,
     /// An fsync failed, so earlier writes may be lost even if later fsyncs succeed.
-    is_doubtful: Cell<bool>,
+    has_sync_failed: Cell<bool>,
     /// The number of upcoming writes for which preallocation is skipped.
     skip: u32,
 }
@@ -68,7 +68,7 @@ impl<M: Medium> Output<M> {
             size,
             is_sealed: false,
             is_unsynced: Cell::new(false),
-            is_doubtful: Cell::new(false),
+            has_sync_failed: Cell::new(false),
             skip: 0,
         }
     }
@@ -125,18 +125,18 @@ impl<M: Medium> Output<M> {
     /// # Errors
     /// On an I/O error, or if an earlier fsync failed.
     pub(super) fn sync(&self) -> io::Result<()> {
-        if self.is_doubtful.get() {
+        if self.has_sync_failed.get() {
             return Err(io::Error::other("an earlier sync failed"));
         }
         let outcome = self.file.sync_data();
-        self.is_doubtful.set(outcome.is_err());
+        self.has_sync_failed.set(outcome.is_err());
         self.is_unsynced.set(outcome.is_err());
         outcome
     }
 
     /// Forgets an earlier fsync failure. For use when no client was promised durability.
-    pub(super) fn forgive(&self) {
-        self.is_doubtful.set(false);
+    pub(super) fn clear_sync_failure(&self) {
+        self.has_sync_failed.set(false);
     }
 
     /// Releases the unused preallocated space.

@@ -112,7 +112,7 @@ fn a_sync_that_failed_is_not_forgotten() {
     output.file = file;
     assert!(output.put(&mut more, AHEAD).is_err(), "the first write may have been lost");
     assert!(output.sync().is_err() && output.finish().is_err());
-    output.forgive();
+    output.clear_sync_failure();
     output.put(&mut more, AHEAD).expect("it is written");
     output.finish().expect("it is synced");
     assert_eq!(commands(&text(&output)).expect("it is valid").len(), 2);

@@ -8,7 +8,7 @@ use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::sync::mpsc::Receiver;
 use tokio::time::timeout;
 
-use super::{CHUNK_BYTES, End, Feeder, TICK};
+use super::{CHUNK_BYTES, End, ReplicaSender, TICK};
 use crate::engine::unix_millis;
 use crate::replication::LogReader;
 use crate::replication::sync::{SyncRequest, Phase};
@@ -19,7 +19,7 @@ use crate::server::replication::sending::send;
 
 const SORRY: &[u8] = b"-ERR BGSAVE failed, replication can't continue\r\n";
 
-impl Feeder<'_> {
+impl ReplicaSender<'_> {
     /// Sends a full sync. Returns a log reader at its offset, and the log's restart count.
     pub(super) async fn copy(
         &self,
@@ -30,11 +30,11 @@ impl Feeder<'_> {
         let before = self.acks.get();
         self.enter(Phase::WaitStart);
         let (waiting, mut events) = Waiting::new(&self.announced, unix_millis());
-        self.replicator.copies().enroll(waiting);
+        self.replicator.full_syncs().enroll(waiting);
         let begun = self.next_event(write, &mut events, true).await?;
-        let Some(Event::Begin { line, reader, era, mark }) = begun else {
+        let Some(Event::Begin { line, reader, generation: era, mark }) = begun else {
             self.write(write, SORRY).await?;
-            return Err(End::NoCopy);
+            return Err(End::FullSyncFailed);
         };
         if self.ask != SyncRequest::Legacy {
             self.write(write, &line).await?;
@@ -94,7 +94,7 @@ impl Feeder<'_> {
                     return self.send_file(write, &file).await;
                 }
                 Some(Event::End) => return Ok(()),
-                Some(Event::Begin { .. }) | None => return Err(End::NoCopy),
+                Some(Event::Begin { .. }) | None => return Err(End::FullSyncFailed),
             }
         }
     }

@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{End, Feeder, TICK};
+use super::{End, ReplicaSender, TICK};
 use crate::base::Millis;
 use crate::engine::unix_millis;
 use crate::replication::role::DisconnectedReplica;
 use crate::replication::room::Limits;
 
-impl Feeder<'_> {
+impl ReplicaSender<'_> {
     /// Returns when the replica has timed out or lags too far behind.
     pub(super) async fn watch_limits(&self) -> End {
         loop {
@@ -57,7 +57,7 @@ impl Feeder<'_> {
 
     /// After disconnecting a lagging replica, retains its part of the log for a while, so that it
     /// can do a partial resync.
-    pub(super) fn part(&self) {
+    pub(super) fn retain_for_reconnect(&self) {
         let place = self.place.take().filter(|_| self.lag.get().is_streaming());
         if let Some(place) = place {
             place.allow(self.limits().retained_for_disconnected(self.behind()));

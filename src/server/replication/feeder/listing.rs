@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::io::{AsyncReadExt, ReadHalf};
 
-use super::{End, Feeder};
+use super::{End, ReplicaSender};
 use crate::base::number::parse_i64;
 use crate::engine::Session;
 use crate::engine::unix_millis;
@@ -12,27 +12,27 @@ use crate::replication::sync::{SyncRequest, Phase, Replica};
 use crate::resp::RawRequest;
 use crate::server::net::Stream;
 
-impl Feeder<'_> {
+impl ReplicaSender<'_> {
     /// Reads the replica's acknowledgements until the connection ends.
-    pub(super) async fn listen(&self, read: &mut ReadHalf<Stream>, session: &mut Session) -> End {
+    pub(super) async fn read_acks(&self, read: &mut ReadHalf<Stream>, session: &mut Session) -> End {
         loop {
-            if !session.take_requests(|request| self.heed(request)) {
-                return End::Garbled;
+            if !session.take_requests(|request| self.handle_request(request)) {
+                return End::ProtocolError;
             }
             match read.read_buf(&mut session.parser().spare()).await {
                 Ok(0) => return End::Closed,
                 Ok(_) => {
                     self.client.last_active.store(unix_millis().0, Ordering::Relaxed);
-                    self.heard.set(unix_millis());
+                    self.last_received.set(unix_millis());
                     // A replica that is loading its full sync sends only keepalives.
-                    self.note(|replica| replica.last_received = unix_millis());
+                    self.update_entry(|replica| replica.last_received = unix_millis());
                 }
                 Err(error) => return End::Broken(error),
             }
         }
     }
 
-    fn heed(&self, request: RawRequest<'_>) {
+    fn handle_request(&self, request: RawRequest<'_>) {
         let is = |index: usize, word: &[u8]| {
             request.get(index).is_some_and(|arg| arg.eq_ignore_ascii_case(word))
         };
@@ -48,7 +48,7 @@ impl Feeder<'_> {
         };
         let on_disk = if is(3, b"FACK") { number(4) } else { None };
         if let Some(applied) = number(2) {
-            self.has.set(self.has.get().max(applied));
+            self.acknowledged_offset.set(self.acknowledged_offset.get().max(applied));
             self.acknowledge(applied, on_disk);
             self.acks.set(self.acks.get() + 1);
             self.acked.notify_one();
@@ -99,13 +99,13 @@ impl Feeder<'_> {
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
-        self.note(|replica| (replica.phase, replica.last_received) = (phase, unix_millis()));
+        self.update_entry(|replica| (replica.phase, replica.last_received) = (phase, unix_millis()));
         self.server.refresh_role(unix_millis());
     }
 
     /// Records an acknowledgement from the replica.
     fn acknowledge(&self, applied: u64, on_disk: Option<u64>) {
-        let told = self.note(|replica| {
+        let told = self.update_entry(|replica| {
             replica.acknowledge(unix_millis(), applied, on_disk);
             (replica.phase, replica.acknowledged, replica.on_disk)
         });
@@ -118,7 +118,7 @@ impl Feeder<'_> {
     }
 
     /// Updates the replica's entry in the role's list, if it is still there.
-    fn note<R>(&self, write: impl FnOnce(&mut Replica) -> R) -> Option<R> {
+    fn update_entry<R>(&self, write: impl FnOnce(&mut Replica) -> R) -> Option<R> {
         self.server.replication.lock().replicas.get_mut(&self.client.id).map(write)
     }
 }

@@ -49,7 +49,7 @@ enum End {
     #[error("the replica closed the connection")]
     Closed,
     #[error("protocol error from the replica")]
-    Garbled,
+    ProtocolError,
     #[error("the connection was killed")]
     Killed,
     #[error("the replica's ACL user was deleted")]
@@ -61,13 +61,13 @@ enum End {
     #[error("this node's dataset was replaced")]
     Replaced,
     #[error("the full sync failed")]
-    NoCopy,
+    FullSyncFailed,
     #[error("the replica requested only the RDB")]
     Served,
 }
 
 /// The state of the connection to one replica.
-struct Feeder<'a> {
+struct ReplicaSender<'a> {
     server: &'a Server,
     replicator: &'a Replicator,
     client: Arc<ClientShared>,
@@ -76,14 +76,14 @@ struct Feeder<'a> {
     announced: Announced,
     ask: SyncRequest,
     /// When the replica last sent anything.
-    heard: Cell<Millis>,
+    last_received: Cell<Millis>,
     /// The number of acknowledgements received.
     acks: Cell<u64>,
     acked: Notify,
     /// The offset up to which the log has been sent, or `None` before the start offset is known.
     sent: Cell<Option<u64>>,
     /// The highest offset that the replica has acknowledged.
-    has: Cell<u64>,
+    acknowledged_offset: Cell<u64>,
     lag: Cell<Lag>,
     /// Makes the log retain what the replica may still need.
     place: RefCell<Option<LogReader>>,
@@ -92,7 +92,7 @@ struct Feeder<'a> {
 }
 
 /// Serves a connection that sent PSYNC or SYNC, until it ends.
-pub(in crate::server) async fn feed(
+pub(in crate::server) async fn serve_replica(
     stream: Stream,
     mut session: Session,
     server: &Server,
@@ -100,18 +100,18 @@ pub(in crate::server) async fn feed(
 ) {
     let Some(ask) = session.client.sync.take() else { return };
     let client = Arc::clone(&session.client.shared);
-    let feeder = Feeder {
+    let feeder = ReplicaSender {
         server,
         replicator,
         client: Arc::clone(&client),
         user: session.client.user.clone(),
         announced: *session.client.announced.clone(),
         ask,
-        heard: Cell::new(unix_millis()),
+        last_received: Cell::new(unix_millis()),
         acks: Cell::new(0),
         acked: Notify::new(),
         sent: Cell::new(None),
-        has: Cell::new(0),
+        acknowledged_offset: Cell::new(0),
         lag: Cell::default(),
         place: RefCell::default(),
         dataset: server.memory.load().allocated,
@@ -124,17 +124,17 @@ pub(in crate::server) async fn feed(
         biased;
         end = feeder.watch_mail() => end,
         end = feeder.watch_limits() => end,
-        end = feeder.listen(&mut read, &mut session) => end,
-        end = feeder.bring(&mut write) => end,
+        end = feeder.read_acks(&mut read, &mut session) => end,
+        end = feeder.send(&mut write) => end,
     };
     tracing::info!(replica = %feeder.name(), reason = %end, "replica disconnected");
     if matches!(end, End::Behind) {
-        feeder.part();
+        feeder.retain_for_reconnect();
     }
     feeder.leave();
 }
 
-impl Feeder<'_> {
+impl ReplicaSender<'_> {
     async fn watch_mail(&self) -> End {
         poll_fn(|cx| {
             let mut mail = VecDeque::new();
@@ -154,20 +154,20 @@ impl Feeder<'_> {
         self.server.acl.users().get(&own.name).is_none_or(|user| user.id != own.id)
     }
 
-    async fn bring(&self, write: &mut WriteHalf<Stream>) -> End {
-        match self.try_bring(write).await {
+    async fn send(&self, write: &mut WriteHalf<Stream>) -> End {
+        match self.try_send(write).await {
             Ok(never) => match never {},
             Err(end) => end,
         }
     }
 
-    async fn try_bring(&self, write: &mut WriteHalf<Stream>) -> Result<Infallible, End> {
+    async fn try_send(&self, write: &mut WriteHalf<Stream>) -> Result<Infallible, End> {
         if matches!(self.ask, SyncRequest::From { takes_over: true, .. }) {
-            self.replicator.lead().await;
+            self.replicator.promote().await;
         }
         // Read this first, so that any later restart of the log is detected.
         let era = self.server.log.restarts();
-        let (reader, era) = match self.resume() {
+        let (reader, era) = match self.partial_resync() {
             Some(reader) => {
                 let id = self.server.replication.lock().identity.id;
                 let line = match self.announced.psync2 {
@@ -192,7 +192,7 @@ impl Feeder<'_> {
     }
 
     /// A log reader at the replica's offset, if a partial resync is possible.
-    fn resume(&self) -> Option<LogReader> {
+    fn partial_resync(&self) -> Option<LogReader> {
         let stats = &self.server.stats;
         let standing = self.server.standing();
         let reader = match decide(&standing, &self.ask) {
@@ -219,7 +219,7 @@ impl Feeder<'_> {
     /// Writes all of `bytes`. A replica reads nothing while it loads its full sync. It stays
     /// connected as long as it sends keepalives and stays within its output buffer limit.
     async fn write(&self, write: &mut WriteHalf<Stream>, bytes: &[u8]) -> Result<(), End> {
-        let is_alive = |patience| unix_millis().since(self.heard.get()) <= patience;
+        let is_alive = |patience| unix_millis().since(self.last_received.get()) <= patience;
         Ok(send(self.server, write, bytes, is_alive).await?)
     }
 }
@@ -253,7 +253,7 @@ mod tests {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(async {
                 let stream = Socket::Tcp(socket).attach().expect("attached");
-                feed(stream, session, &server, thread.replicator()).await;
+                serve_replica(stream, session, &server, thread.replicator()).await;
             });
             thread.stop();
             assert_eq!(observed.nodelay().expect("an option"), !disables);

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::WriteHalf;
 
-use super::{CHUNK_BYTES, End, Feeder};
+use super::{CHUNK_BYTES, End, ReplicaSender};
 use crate::commands::cluster::propagate_open_slots;
 use crate::replication::LogReader;
 use crate::replication::room::Lag;
@@ -16,7 +16,7 @@ use crate::server::net::Stream;
 /// the buffers at both ends hold up to 36 MiB.
 const UNDER_WAY_MAX: u64 = 40 * 1024 * 1024;
 
-impl Feeder<'_> {
+impl ReplicaSender<'_> {
     /// Sends the replication log as it grows.
     pub(super) async fn stream(
         &self,
@@ -50,7 +50,7 @@ impl Feeder<'_> {
             for piece in pieces {
                 self.write(write, &piece).await?;
                 at += piece.len() as u64;
-                reader.advance_to(self.safe(at).max(reader.offset()));
+                reader.advance_to(self.delivered_offset(at).max(reader.offset()));
                 self.sent.set(Some(at));
                 let mut lag = self.lag.get();
                 lag.record(self.behind());
@@ -61,7 +61,7 @@ impl Feeder<'_> {
 
     /// The offset that the replica has certainly received. Later bytes may be lost with the
     /// connection.
-    fn safe(&self, sent: u64) -> u64 {
-        sent.saturating_sub(UNDER_WAY_MAX).max(self.has.get()).min(sent)
+    fn delivered_offset(&self, sent: u64) -> u64 {
+        sent.saturating_sub(UNDER_WAY_MAX).max(self.acknowledged_offset.get()).min(sent)
     }
 }

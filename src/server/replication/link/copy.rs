@@ -13,10 +13,10 @@ use crate::engine::unix_millis;
 use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Input, LinkStatus, Transfer};
 use crate::replication::transfer::Body;
-use crate::server::data_file::{self, Successor};
-use crate::server::replication::beside::{self, Beside, Loaded, Meanwhile, Shown};
+use crate::server::data_file::{self, Replacement};
+use crate::server::replication::beside::{self, AsyncLoad, Loaded, WhileLoading, LoadingGuard};
 use crate::server::replication::load;
-use crate::server::replication::receive::{Cut, Wire};
+use crate::server::replication::receive::{LinkError, Wire};
 use crate::server::replication::role::{change, change_within};
 use crate::state::Mail;
 
@@ -28,7 +28,7 @@ impl PrimaryLink {
         wire: &mut Wire,
         id: Option<ReplId>,
         offset: u64,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), LinkError> {
         self.set_link(LinkStatus::Sync);
         let framing = wire.framing().await?;
         let server = Arc::clone(&self.server);
@@ -41,7 +41,7 @@ impl PrimaryLink {
             }
         };
         if let Some(meanwhile) = beside::is_wanted(&server, id) {
-            let copy = Beside::start(&server, meanwhile, total.unwrap_or(0))?;
+            let copy = AsyncLoad::start(&server, meanwhile, total.unwrap_or(0))?;
             let (loaded, shown) = copy.receive(wire, framing, told).await?;
             if loaded.copied.keys == 0 {
                 self.refuse_empty_primary()?;
@@ -52,18 +52,18 @@ impl PrimaryLink {
         }
         let name = PathBuf::from(OsStr::from_bytes(&server.settings.load().dbfilename));
         let received = wire.receive(framing, &name, told).await?;
-        wire.alive_during(|| self.take_file(received, id, offset))
+        wire.with_keepalives(|| self.take_file(received, id, offset))
     }
 
     /// Replaces the dataset with a received RDB file, unless that is invalid.
     fn take_file(
         &mut self,
-        mut received: Successor,
+        mut received: Replacement,
         id: Option<ReplId>,
         offset: u64,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), LinkError> {
         let server = Arc::clone(&self.server);
-        if !beside::is_empty(&server) && load::review(&server, &mut received.file)? == 0 {
+        if !beside::is_empty(&server) && load::validate(&server, &mut received.file)? == 0 {
             self.refuse_empty_primary()?;
         }
         self.load(&mut received.file, id, offset)?;
@@ -80,17 +80,17 @@ impl PrimaryLink {
     }
 
     /// `replica-refuse-empty-primary`, when the primary has no keys.
-    fn refuse_empty_primary(&self) -> Result<(), Cut> {
+    fn refuse_empty_primary(&self) -> Result<(), LinkError> {
         let refuses = self.server.settings.load().replica_refuse_empty_primary;
-        if refuses && !beside::is_empty(&self.server) { Err(Cut::EmptyPrimary) } else { Ok(()) }
+        if refuses && !beside::is_empty(&self.server) { Err(LinkError::EmptyPrimary) } else { Ok(()) }
     }
 
     /// Replaces the dataset with a file's content. Blocks until it is loaded.
-    fn load(&mut self, file: &mut File, id: Option<ReplId>, offset: u64) -> Result<(), Cut> {
+    fn load(&mut self, file: &mut File, id: Option<ReplId>, offset: u64) -> Result<(), LinkError> {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
         let total = file.metadata()?.len();
-        let shown = Shown::new(&server, Meanwhile::Nothing, total);
+        let shown = LoadingGuard::new(&server, WhileLoading::Nothing, total);
         server.with_member(|member, _| member.starts_over());
         change(&server, |_| Input::Dropped);
         load::flush(&server);
@@ -100,7 +100,7 @@ impl PrimaryLink {
         }
         let copied = filled?;
         let pass = server.keyspace.keyspace_lock().exclusive();
-        self.take_history(&pass, id, offset, copied.db);
+        self.adopt_position(&pass, id, offset, copied.db);
         drop((pass, shown));
         Ok(())
     }
@@ -112,14 +112,14 @@ impl PrimaryLink {
         let pass = server.keyspace.keyspace_lock().exclusive();
         server.with_member(|member, _| member.starts_over());
         load::replace(&server, &pass, loaded.keyspace);
-        self.take_history(&pass, id, offset, loaded.copied.db);
+        self.adopt_position(&pass, id, offset, loaded.copied.db);
         drop(pass);
         // Blocked clients may find their keys in the new dataset.
         server.clients.all().iter().for_each(|client| client.post(Mail::Recheck));
     }
 
     /// Adopts the primary's replication ID and `offset`. Its stream continues in database `db`.
-    fn take_history(&mut self, pass: &KeyspaceGuard<'_>, id: Option<ReplId>, offset: u64, db: u8) {
+    fn adopt_position(&mut self, pass: &KeyspaceGuard<'_>, id: Option<ReplId>, offset: u64, db: u8) {
         let server = &*self.server;
         server.log.restart(offset);
         server.durability.begin_anew();

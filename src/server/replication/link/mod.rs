@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::receive::{Cut, Wire};
+use super::receive::{LinkError, Wire};
 use super::role::change;
-use super::setbacks::Setbacks;
+use super::setbacks::ResyncBackoff;
 use crate::base::error::with_causes;
 use crate::base::{Millis, ReplId, Rng};
 use crate::engine::{Worker, unix_millis};
@@ -27,14 +27,14 @@ use crate::state::{Lane, Server};
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_FAILOVER: Duration = Duration::from_millis(100);
 /// The minimum interval between log lines about identical failures.
-const TELL_AGAIN: Millis = Millis(10_000);
+const LOG_REPEAT_INTERVAL: Millis = Millis(10_000);
 /// How often the replica sends REPLCONF ACK.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 
 /// The outcome of a handshake: a partial resync or a full sync.
-enum Agreed {
-    Resume(Option<ReplId>),
-    Receive { id: Option<ReplId>, offset: u64, is_legacy: bool },
+enum SyncMode {
+    Partial(Option<ReplId>),
+    Full { id: Option<ReplId>, offset: u64, is_legacy: bool },
 }
 
 /// The replica's link to its primary, and the worker that applies the replication stream.
@@ -42,7 +42,7 @@ pub(super) struct PrimaryLink {
     server: Arc<Server>,
     worker: Worker,
     rng: Rng,
-    setbacks: Setbacks,
+    backoff: ResyncBackoff,
     dialer: Dialer,
 }
 
@@ -50,8 +50,8 @@ impl PrimaryLink {
     pub(super) fn new(server: Arc<Server>) -> PrimaryLink {
         let mut rng = Rng::from_entropy();
         let worker = Worker::new(server.lane(Lane::Replication), Arc::clone(&server), rng.fork());
-        let (setbacks, dialer) = (Setbacks::default(), Dialer::default());
-        PrimaryLink { worker, server, rng, setbacks, dialer }
+        let (setbacks, dialer) = (ResyncBackoff::default(), Dialer::default());
+        PrimaryLink { worker, server, rng, backoff: setbacks, dialer }
     }
 
     pub(super) fn rng(&mut self) -> &mut Rng {
@@ -59,7 +59,7 @@ impl PrimaryLink {
     }
 
     /// Keeps reconnecting to the primary. Returns once this node is no longer a replica.
-    pub(super) async fn keep(&mut self) {
+    pub(super) async fn maintain(&mut self) {
         let mut told = (String::new(), Millis::ZERO);
         loop {
             let Some((host, port)) = self.with_role(|role| {
@@ -77,10 +77,10 @@ impl PrimaryLink {
                     upstream.last_error = Some(printable);
                 }
             });
-            if was_up || reason != told.0 || now.since(told.1) >= TELL_AGAIN {
+            if was_up || reason != told.0 || now.since(told.1) >= LOG_REPEAT_INTERVAL {
                 // A failover closes the link and briefly has no leader, so neither is a warning.
-                let is_closed = was_up && matches!(cut, Cut::Closed);
-                if is_closed || (cut.is_about_leading() && reason != told.0) {
+                let is_closed = was_up && matches!(cut, LinkError::Closed);
+                if is_closed || (cut.is_election() && reason != told.0) {
                     tracing::info!(host, port, reason = %reason, "link to the primary is down");
                 } else {
                     tracing::warn!(host, port, reason = %reason, "link to the primary is down");
@@ -89,7 +89,7 @@ impl PrimaryLink {
             }
             self.set_link(LinkStatus::Connect);
             if cut.is_lasting() {
-                let pause = self.setbacks.pause(unix_millis());
+                let pause = self.backoff.pause(unix_millis());
                 let seconds = pause.as_secs();
                 tracing::error!(
                     seconds,
@@ -99,14 +99,14 @@ impl PrimaryLink {
                 continue;
             }
             let hands_over = self.with_role(|role| role.failover != Failover::None);
-            if hands_over && matches!(cut, Cut::Handshake(Failure::Refused(_))) {
+            if hands_over && matches!(cut, LinkError::Handshake(Failure::Refused(_))) {
                 // The target has refused to take over, so this node stays primary and resumes
                 // writes.
                 change(&self.server, |_| role::Input::AbortFailover);
                 return;
             }
             if !was_up {
-                let is_soon = hands_over || cut.is_about_leading();
+                let is_soon = hands_over || cut.is_election();
                 sleep(if is_soon { RETRY_FAILOVER } else { RETRY }).await;
             }
         }
@@ -121,53 +121,53 @@ impl PrimaryLink {
         self.server.refresh_role(unix_millis());
     }
 
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         Duration::from_secs(u64::from(self.server.settings.load().repl_timeout))
     }
 
-    async fn attempt(&mut self, host: &str, port: u16) -> Result<Infallible, Cut> {
+    async fn attempt(&mut self, host: &str, port: u16) -> Result<Infallible, LinkError> {
         // Wait for the startup load, whose position may allow a partial resync.
         while self.server.conditions.load().contains(Condition::LOADING) {
             sleep(RETRY_FAILOVER).await;
         }
         self.set_link(LinkStatus::Connecting);
         self.dialer.source = Source::new(&self.server.settings.load(), Vec::new());
-        let opened = self.dialer.dial(host, port, self.patience()).await;
-        let stream = opened.map_err(Cut::Unreachable)?;
+        let opened = self.dialer.dial(host, port, self.timeout()).await;
+        let stream = opened.map_err(LinkError::Unreachable)?;
         self.set_link(LinkStatus::Handshake);
-        let mut wire = Wire::new(stream, self.patience());
+        let mut wire = Wire::new(stream, self.timeout());
         let mut is_legacy = false;
-        match self.shake_hands(&mut wire).await? {
-            Agreed::Resume(id) => self.resume(id),
-            Agreed::Receive { id, offset, is_legacy: legacy } => {
+        match self.handshake(&mut wire).await? {
+            SyncMode::Partial(id) => self.resume(id),
+            SyncMode::Full { id, offset, is_legacy: legacy } => {
                 is_legacy = legacy;
                 self.receive(&mut wire, id, offset).await?;
             }
         }
         self.set_link(LinkStatus::Connected);
         tracing::info!(host, port, offset = self.server.log.end(), "link to the primary is up");
-        self.follow(&mut wire, is_legacy).await
+        self.apply_stream(&mut wire, is_legacy).await
     }
 
-    async fn shake_hands(&mut self, wire: &mut Wire) -> Result<Agreed, Cut> {
+    async fn handshake(&mut self, wire: &mut Wire) -> Result<SyncMode, LinkError> {
         let mut actions = Vec::new();
-        let mut machine = Handshake::start(unix_millis(), self.greeting(), &mut actions);
+        let mut machine = Handshake::start(unix_millis(), self.handshake_params(), &mut actions);
         loop {
             for action in std::mem::take(&mut actions) {
                 match action {
                     Action::Send(bytes) => wire.write(&bytes).await?,
-                    Action::Bind(led) => self.bind(led).await?,
+                    Action::Bind(led) => self.accept_term(led).await?,
                     Action::DiscardCachedId => self.with_role(|role| role.can_partial_resync = false),
                     Action::Fail(failure) => return Err(failure.into()),
                     Action::PartialResync { id } => {
                         self.end_failover();
-                        return Ok(Agreed::Resume(id));
+                        return Ok(SyncMode::Partial(id));
                     }
                     Action::FullSync { id, offset, is_legacy } => {
                         self.end_failover();
                         let replid = id.map(tracing::field::display);
                         tracing::info!(replid, offset, "Full resync from primary");
-                        return Ok(Agreed::Receive { id, offset, is_legacy });
+                        return Ok(SyncMode::Full { id, offset, is_legacy });
                     }
                 }
             }
@@ -182,7 +182,7 @@ impl PrimaryLink {
         }
     }
 
-    fn greeting(&self) -> HandshakeParams {
+    fn handshake_params(&self) -> HandshakeParams {
         let settings = self.server.settings.load();
         let end = self.server.log.end();
         let password = settings.masterauth.clone().filter(|password| !password.is_empty());

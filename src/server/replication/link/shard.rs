@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use super::PrimaryLink;
 use crate::base::NodeId;
 use crate::replication::handshake::ShardReply;
-use crate::server::replication::receive::Cut;
+use crate::server::replication::receive::LinkError;
 use crate::shard::{Overtaken, Term};
 use crate::state::{Ask, Request};
 
@@ -31,7 +31,7 @@ impl PrimaryLink {
 
     /// Accepts the primary's term, unless this member has voted in a higher one. Returns once the
     /// hard state is persisted.
-    pub(super) async fn bind(&self, led: ShardReply) -> Result<(), Cut> {
+    pub(super) async fn accept_term(&self, led: ShardReply) -> Result<(), LinkError> {
         let server = &self.server;
         let led = match led {
             ShardReply::Term(term, end) => Some((term, end)),
@@ -40,7 +40,7 @@ impl PrimaryLink {
             ShardReply::GuaranteeOff(word) => {
                 let trusts = server.with_member(|member, _| member.trusts(word));
                 if trusts == Some(false) {
-                    return Err(Cut::Forgetful);
+                    return Err(LinkError::PrimaryLostState);
                 }
                 None
             }
@@ -50,7 +50,7 @@ impl PrimaryLink {
         if !bound.unwrap_or(Ok(true))? {
             server.control.post(Ask { request: Request::KeepNotes, from: None });
         }
-        timeout(self.patience(), shard.wait_until_noted()).await.map_err(|_| Cut::NotNoted)
+        timeout(self.timeout(), shard.wait_until_noted()).await.map_err(|_| LinkError::NotPersisted)
     }
 
     /// Whether this member may acknowledge. After voting in a higher term, it must not.

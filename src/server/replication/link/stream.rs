@@ -15,7 +15,7 @@ use crate::engine::{Progress, Session};
 use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::server::net::Stream;
-use crate::server::replication::receive::{Cut, Wire};
+use crate::server::replication::receive::{LinkError, Wire};
 use crate::state::durability::Need;
 use crate::state::{Client, ClientShared, Mail, Server};
 
@@ -24,12 +24,12 @@ const TICKET: u64 = 0;
 
 impl PrimaryLink {
     /// Runs the stream until the link breaks.
-    pub(super) async fn follow(
+    pub(super) async fn apply_stream(
         &mut self,
         wire: &mut Wire,
         is_legacy: bool,
-    ) -> Result<Infallible, Cut> {
-        let listed = Listed::enter(&self.server, &wire.stream)?;
+    ) -> Result<Infallible, LinkError> {
+        let listed = RegisteredLink::enter(&self.server, &wire.stream)?;
         let mut client = Client::new(Arc::clone(&listed.client), true);
         client.select(self.server.log.db().unwrap_or(0));
         let mut session = Session::of_primary(client);
@@ -67,10 +67,10 @@ impl PrimaryLink {
                     }
                 }
                 _ = ticks.tick() => {
-                    if unix_millis().since(heard).to_duration() > wire.patience {
-                        return Err(Cut::Silent);
+                    if unix_millis().since(heard).to_duration() > wire.timeout {
+                        return Err(LinkError::Timeout);
                     }
-                    wire.patience = self.patience();
+                    wire.timeout = self.timeout();
                     if !is_legacy {
                         self.acknowledge(wire, self.server.log.end()).await?;
                     }
@@ -78,22 +78,22 @@ impl PrimaryLink {
                 read = wire.read_some() => {
                     let count = read?;
                     heard = unix_millis();
-                    self.heard(count, &session, &listed.client);
+                    self.on_received(count, &session, &listed.client);
                 }
             }
         }
     }
 
     /// The reason why the session has ended.
-    fn end_of(&self, session: &Session) -> Cut {
+    fn end_of(&self, session: &Session) -> LinkError {
         if session.is_killed() {
-            return Cut::Killed;
+            return LinkError::Killed;
         }
         let unrunnable = self.with_role(|role| {
             role.can_partial_resync = false;
             role.unrunnable.take()
         });
-        unrunnable.map_or(Cut::Garbled, Cut::Unrunnable)
+        unrunnable.map_or(LinkError::Protocol, LinkError::Unrunnable)
     }
 
     /// Applies the received commands and discards their replies.
@@ -106,7 +106,7 @@ impl PrimaryLink {
     }
 
     /// Records that `count` bytes have arrived.
-    fn heard(&self, count: usize, session: &Session, client: &ClientShared) {
+    fn on_received(&self, count: usize, session: &Session, client: &ClientShared) {
         let stats = &self.server.stats;
         stats.net_repl_in_bytes.fetch_add(count as u64, Ordering::Relaxed);
         client.last_active.store(unix_millis().0, Ordering::Relaxed);
@@ -118,7 +118,7 @@ impl PrimaryLink {
         });
     }
 
-    async fn acknowledge(&self, wire: &mut Wire, offset: u64) -> Result<(), Cut> {
+    async fn acknowledge(&self, wire: &mut Wire, offset: u64) -> Result<(), LinkError> {
         if !self.acknowledges()? {
             return Ok(());
         }
@@ -144,19 +144,19 @@ async fn mail(client: &ClientShared) -> VecDeque<Mail> {
 }
 
 /// A guard that keeps the link in the client registry.
-struct Listed {
+struct RegisteredLink {
     server: Arc<Server>,
     client: Arc<ClientShared>,
     /// Whether the link is registered for a notification of the next fsync.
     awaits_disk: Cell<bool>,
 }
 
-impl Listed {
-    fn enter(server: &Arc<Server>, stream: &Stream) -> Result<Listed, Cut> {
+impl RegisteredLink {
+    fn enter(server: &Arc<Server>, stream: &Stream) -> Result<RegisteredLink, LinkError> {
         let origin = stream.origin(&stream.peer()?);
         let client = Arc::new(ClientShared::new(server.clients.next_id(), origin, unix_millis()));
         server.clients.insert(Arc::clone(&client));
-        Ok(Listed { server: Arc::clone(server), client, awaits_disk: Cell::new(false) })
+        Ok(RegisteredLink { server: Arc::clone(server), client, awaits_disk: Cell::new(false) })
     }
 
     /// After a GETACK, arranges another acknowledgement once `offset` is fsynced. A client on the
@@ -174,7 +174,7 @@ impl Listed {
     }
 }
 
-impl Drop for Listed {
+impl Drop for RegisteredLink {
     fn drop(&mut self) {
         self.server.durability.leave(self.client.id, TICKET);
         self.client.close_mailbox();

@@ -17,7 +17,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use parking_lot::Mutex;
 
-use self::placing::Placing;
+use self::placing::Inserter;
 use crate::base::{Slot, SlotSet};
 use crate::commands::limits_of;
 use crate::commands::scripting::function::install;
@@ -90,7 +90,7 @@ pub(in crate::server) struct Filled {
     pub outcome: Outcome,
     pub done: Done,
     /// The keys that were skipped because they had expired.
-    pub lapsed: Vec<(u8, Vec<u8>)>,
+    pub expired_keys: Vec<(u8, Vec<u8>)>,
 }
 
 /// Loads the whole input. Blocks.
@@ -111,7 +111,7 @@ pub(in crate::server) fn fill<R: Read>(
         databases: keyspace.databases(),
         checksum: settings.rdbchecksum,
     };
-    let mut placing = Placing::new(keyspace, &limits);
+    let mut placing = Inserter::new(keyspace, &limits);
     placing.first_lane = match source.target {
         Target::Shared => Some(server.lane(Lane::Loader(0))),
         Target::Exclusive => None,
@@ -126,7 +126,7 @@ pub(in crate::server) fn fill<R: Read>(
             let (placing, waiting) = (&placing, Arc::clone(&waiting));
             scope.spawn(move || placing.work(number, &waiting));
         }
-        let mut deal = Deal {
+        let mut deal = Distributor {
             placing: &placing,
             host,
             size: source.size,
@@ -137,7 +137,7 @@ pub(in crate::server) fn fill<R: Read>(
         let outcome = load(source.input, loading, &mut deal);
         // The records before an error are decoded too, because one of them may have an earlier
         // error.
-        deal.hand_out();
+        deal.submit_batch();
         (outcome, deal.functions)
     });
     let mut outcome = match placing.fault.lock().take() {
@@ -148,7 +148,7 @@ pub(in crate::server) fn fill<R: Read>(
     let empty = placing.empty.load(Ordering::Relaxed);
     outcome.keys -= empty;
     outcome.empty += empty;
-    Ok(Filled { outcome, done: placing.done(), lapsed: placing.lapsed.into_inner() })
+    Ok(Filled { outcome, done: placing.done(), expired_keys: placing.lapsed.into_inner() })
 }
 
 /// The number of inserting threads, in addition to the reading thread.
@@ -158,8 +158,8 @@ fn threads() -> usize {
 }
 
 /// The sink that distributes records to the inserting threads.
-struct Deal<'a> {
-    placing: &'a Placing<'a>,
+struct Distributor<'a> {
+    placing: &'a Inserter<'a>,
     host: &'a mut dyn Host,
     size: u64,
     /// None: there are no other threads.
@@ -170,9 +170,9 @@ struct Deal<'a> {
     functions: Sources,
 }
 
-impl Deal<'_> {
+impl Distributor<'_> {
     /// Submits the current batch for insertion.
-    fn hand_out(&mut self) {
+    fn submit_batch(&mut self) {
         if self.batch.is_empty() {
             return;
         }
@@ -190,7 +190,7 @@ impl Deal<'_> {
     }
 }
 
-impl Sink for Deal<'_> {
+impl Sink for Distributor<'_> {
     fn takes_raw(&self) -> bool {
         true
     }
@@ -198,7 +198,7 @@ impl Sink for Deal<'_> {
     fn raw(&mut self, record: RawRecord<'_>) -> Result<(), Fault> {
         self.batch.push(record);
         if self.batch.size() >= BATCH_BYTES || self.batch.len() >= BATCH_KEYS {
-            self.hand_out();
+            self.submit_batch();
         }
         Ok(())
     }
@@ -228,7 +228,7 @@ impl Sink for Deal<'_> {
     }
 
     fn database(&mut self, _: u8) {
-        self.hand_out();
+        self.submit_batch();
     }
 
     fn progress(&mut self, bytes: u64) -> Result<(), Fault> {

@@ -12,14 +12,14 @@ use crate::engine::unix_millis;
 use crate::keyspace::{Clock, Entry, Expiry, LockedSlots, Key, Keyspace, Place, LruMode};
 use crate::persist::rdb::file::{RawBatch, RawRecord, Record, Undecoded, Usage};
 use crate::persist::rdb::{Fault, RdbError};
-use crate::server::walk::give_way;
+use crate::server::walk::yield_core;
 use crate::types::Limits;
 
 /// The keys inserted under one set of locks.
 const CHUNK_KEYS: usize = 16;
 
 /// The state that the inserting threads share.
-pub(super) struct Placing<'a> {
+pub(super) struct Inserter<'a> {
     keyspace: &'a Keyspace,
     limits: &'a Limits,
     /// The reading thread's shard of the keyspace lock. The other threads use the following shards.
@@ -38,9 +38,9 @@ pub(super) struct Placing<'a> {
     pub failed: AtomicBool,
 }
 
-impl<'a> Placing<'a> {
-    pub(super) fn new(keyspace: &'a Keyspace, limits: &'a Limits) -> Placing<'a> {
-        Placing {
+impl<'a> Inserter<'a> {
+    pub(super) fn new(keyspace: &'a Keyspace, limits: &'a Limits) -> Inserter<'a> {
+        Inserter {
             keyspace,
             limits,
             first_lane: None,
@@ -81,7 +81,7 @@ impl<'a> Placing<'a> {
                 return;
             }
         }
-        give_way(); // clients may be served meanwhile
+        yield_core(); // clients may be served meanwhile
     }
 
     fn fails(&self, error: RdbError) {
@@ -119,7 +119,7 @@ impl<'a> Placing<'a> {
         let clock = Clock::new(now, keyspace.lru_mode());
         let mut entries: SmallVec<[Option<Entry>; CHUNK_KEYS]> = SmallVec::new();
         for one in &read {
-            entries.push(match one.entry(self.limits, history(&clock, one.note.usage)) {
+            entries.push(match one.entry(self.limits, lru_metadata(&clock, one.note.usage)) {
                 Ok(entry) => Some(entry),
                 Err(RdbError { fault: Fault::Empty, .. }) => None,
                 Err(error) => return Err(error),
@@ -168,7 +168,7 @@ impl<'a> Placing<'a> {
         }
         let (now, keyspace) = (unix_millis(), self.keyspace);
         let clock = Clock::new(now, keyspace.lru_mode());
-        let entry = value.into_entry(&key, expiry, history(&clock, usage));
+        let entry = value.into_entry(&key, expiry, lru_metadata(&clock, usage));
         let mut keys = [Key::new(&key, keyspace.hash(&key), Slot::of(&key))];
         self.loaded.fetch_add(1, Ordering::Relaxed);
         let put = self.put((number, now, db), &mut keys, std::iter::once(Some(entry)));
@@ -187,7 +187,7 @@ impl<'a> Placing<'a> {
 }
 
 /// A key's LRU/LFU metadata, from the file if it has the kind that the eviction policy uses.
-fn history(clock: &Clock, usage: Option<Usage>) -> u32 {
+fn lru_metadata(clock: &Clock, usage: Option<Usage>) -> u32 {
     match (usage, clock.recording()) {
         (Some(Usage::IdleSecs(seconds)), LruMode::LastUse) => clock.from_idle(seconds),
         (Some(Usage::Frequency(count)), LruMode::Frequency { .. }) => clock.from_frequency(count),
