@@ -11,7 +11,7 @@ use super::settings::Settings;
 use super::shard_bridge::MemberOutput;
 use super::view::ClusterView;
 use crate::base::{JobId, Millis, NodeId, SlotSet};
-use crate::shard::{Letter, Notes};
+use crate::shard::{ShardMessage, HardState};
 
 /// An event that the driver passes to the state machine.
 #[derive(Clone, Debug)]
@@ -129,11 +129,11 @@ pub enum Action {
     },
     ResumeWrites,
     /// Notify the shard member that this hard state is now on disk.
-    HardStateSaved(Notes),
+    HardStateSaved(HardState),
     /// Pass a shard message from another member to the local member.
     ShardMessage {
         from: NodeId,
-        letter: Letter,
+        letter: ShardMessage,
     },
     /// Have the shard member campaign: this replica needs shard votes before it can be elected.
     RequestShardVotes {

@@ -60,7 +60,7 @@ use super::settings::Settings;
 use super::shard_bridge::ShardBridge;
 use super::state::Health;
 use crate::base::{Epoch, Millis, NodeId, ReplId, Rng, SlotSet};
-use crate::shard::Notes;
+use crate::shard::HardState;
 
 /// Message counters for CLUSTER INFO.
 #[derive(Clone, Debug, Default)]
@@ -131,7 +131,7 @@ impl Machine {
             table: NodeTable::new(NodeId::random(&mut rng), now),
             current_epoch: Epoch(0),
             last_vote_epoch: Epoch(0),
-            notes: Notes::default(),
+            notes: HardState::default(),
             grants: BTreeMap::new(),
         });
         let ledger = PersistedState::open(&saved);

@@ -14,16 +14,16 @@ use super::io::Action;
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId, SlotSet};
-use crate::shard::{Arbiters, Consent, Facts, Letter, Notes, Peer};
+use crate::shard::{FailoverAuthority, LeaderEligibility, Environment, ShardMessage, HardState, Peer};
 
 /// The output of one step of the local shard member: its state and its outgoing messages.
 #[derive(Clone, Debug, Default)]
 pub struct MemberOutput {
-    pub notes: Notes,
+    pub notes: HardState,
     /// The hard state is already on disk.
     pub is_noted: bool,
-    pub messages: Vec<(NodeId, Letter)>,
-    pub consent: Consent,
+    pub messages: Vec<(NodeId, ShardMessage)>,
+    pub consent: LeaderEligibility,
     /// Another member has asked this node to take over (leadership transfer).
     pub is_called: bool,
     /// A description of the missing voters, if this node owns slots but lacks a quorum.
@@ -35,7 +35,7 @@ pub struct MemberOutput {
 pub(super) struct ShardBridge {
     pub output: MemberOutput,
     /// The latest hard state that was submitted for saving; `None` after a failed save.
-    pub noted: Option<Notes>,
+    pub noted: Option<HardState>,
     pub is_loaded: bool,
     /// Slots that were lost before the dataset was loaded. Their keys are deleted after loading.
     pub lost_before: SlotSet,
@@ -44,9 +44,9 @@ pub(super) struct ShardBridge {
 }
 
 impl ShardBridge {
-    pub fn open(notes: &Notes) -> ShardBridge {
+    pub fn open(notes: &HardState) -> ShardBridge {
         // This holds until the member's first output.
-        let consent = if notes.is_bound { Consent::Missing } else { Consent::Free };
+        let consent = if notes.requires_quorum { LeaderEligibility::Ineligible } else { LeaderEligibility::Unrestricted };
         let output = MemberOutput { notes: notes.clone(), consent, ..MemberOutput::default() };
         ShardBridge {
             output,
@@ -62,7 +62,7 @@ impl Machine {
     /// The cluster facts that the shard member needs. The caller fills in `wanted` from the
     /// settings.
     #[must_use]
-    pub fn shard_facts(&self) -> Facts {
+    pub fn shard_facts(&self) -> Environment {
         let me = self.table.me();
         let primary = self.table.primary_of(me);
         let in_shard = |node: &&Node| {
@@ -78,7 +78,7 @@ impl Machine {
         let has_data_here =
             |node: &&Node| in_shard(node) || node.shard.is_some() && node.shard == me.shard;
         let replicas = self.table.iter().filter(|node| node.is_replica() && !node.is_me());
-        Facts {
+        Environment {
             owns: me.is_voter(),
             is_replica: me.is_replica(),
             has_primary: me.primary.is_some() && !primary.has(NodeFlags::FAIL),
@@ -87,15 +87,15 @@ impl Machine {
             peers: peers
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })
                 .collect(),
-            strangers: strangers.map(|node| node.id).collect(),
+            non_members: strangers.map(|node| node.id).collect(),
             electable: replicas.filter(able).filter(has_data_here).map(|node| node.id).collect(),
-            arbiters: Arbiters::Ask,
+            authority: FailoverAuthority::RequiresVotes,
         }
     }
 
     /// The member's latest hard state. At startup, this is the one loaded from `nodes.conf`.
     #[must_use]
-    pub fn shard_hard_state(&self) -> &Notes {
+    pub fn shard_hard_state(&self) -> &HardState {
         &self.bridge.output.notes
     }
 
@@ -129,17 +129,17 @@ impl Machine {
 
     /// Passes a shard message to the member. Only a node of this shard may ask for a vote or start
     /// a failover. Replies may come from a member that has left the shard meanwhile.
-    pub(super) fn receive_shard_message(&mut self, from: NodeId, letter: Letter) {
+    pub(super) fn receive_shard_message(&mut self, from: NodeId, letter: ShardMessage) {
         let primary = self.table.served_by();
         let is_in_shard = from == primary
             || self.table.get(from).is_some_and(|node| node.primary == Some(primary))
             || self.shares_shard(from, self.my_id());
-        if is_in_shard || matches!(letter, Letter::Word { .. } | Letter::No { .. }) {
+        if is_in_shard || matches!(letter, ShardMessage::VoteGranted { .. } | ShardMessage::VoteRejected { .. }) {
             self.outbox.push(Action::ShardMessage { from, letter });
         }
     }
 
-    fn send_shard_message(&mut self, to: NodeId, letter: Letter) {
+    fn send_shard_message(&mut self, to: NodeId, letter: ShardMessage) {
         let Some(node) = self.table.get(to).filter(|node| node.has(NodeFlags::SHARD_MESSAGES))
         else {
             return;
@@ -159,18 +159,18 @@ impl Machine {
     /// The header flag that advertises support for shard messages. It is set if the durability
     /// guarantee is configured or active.
     pub(super) fn shard_message_flag(&self) -> MessageFlags {
-        let reads = self.settings.replicas_to_ack > 0 || self.bridge.output.notes.is_bound;
+        let reads = self.settings.replicas_to_ack > 0 || self.bridge.output.notes.requires_quorum;
         if reads { MessageFlags::SHARD_MESSAGES } else { MessageFlags::empty() }
     }
 
     /// Whether this node owns slots but may not serve them, because it lacks shard votes.
     pub(super) fn lacks_shard_votes(&self) -> bool {
-        self.table.me().is_voter() && self.bridge.output.consent == Consent::Missing
+        self.table.me().is_voter() && self.bridge.output.consent == LeaderEligibility::Ineligible
     }
 
     /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.
     pub(super) fn ensure_shard_votes(&mut self, is_called: bool) -> bool {
-        let has = self.bridge.output.consent != Consent::Missing;
+        let has = self.bridge.output.consent != LeaderEligibility::Ineligible;
         if !has {
             self.outbox.push(Action::RequestShardVotes { is_called });
         }
@@ -179,7 +179,7 @@ impl Machine {
 
     /// Whether failover votes alone choose this shard's primary, because the guarantee is off.
     pub(super) fn is_guarantee_off(&self) -> bool {
-        self.bridge.output.consent == Consent::Free
+        self.bridge.output.consent == LeaderEligibility::Unrestricted
     }
 
     /// Handles a leadership transfer from a less up-to-date member by starting a forced failover.

@@ -14,7 +14,7 @@ use super::instance::{Instance, InstanceId, Kind};
 use super::links::ReplyKind;
 use crate::base::{Millis, NodeId};
 use crate::resp::Value;
-use crate::shard::{Answer, Errand, Letter, List, Peer, Visit};
+use crate::shard::{MemberStatus, SentinelRequest, ShardMessage, Membership, Peer, SentinelPoll};
 
 /// The poll interval for a server that is waiting for shard votes.
 const URGENT_POLL_PERIOD: Millis = Millis(100);
@@ -26,7 +26,7 @@ const MESSAGES_MAX: usize = 1000;
 /// A server's latest status as a shard member.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
-    pub answer: Answer,
+    pub answer: MemberStatus,
     at: Millis,
     /// Since when the server has been a primary that may not lead.
     pub waits_since: Option<Millis>,
@@ -42,7 +42,7 @@ pub(super) struct Candidate {
 
 /// Parses the reply to `REPLCONF shard-errand`: the member's status, and its shard messages with
 /// their recipients.
-fn parse_reply(reply: &Value) -> Option<(Answer, Vec<(NodeId, Letter)>)> {
+fn parse_reply(reply: &Value) -> Option<(MemberStatus, Vec<(NodeId, ShardMessage)>)> {
     let text = |line: &Value| Some(std::str::from_utf8(line.text()?).ok()?.to_owned());
     let (first, rest) = reply.items()?.split_first()?;
     let letter = |line: &Value| {
@@ -71,12 +71,12 @@ impl Group {
             return;
         }
         let visit = self.poll_contents(cx);
-        if self.send_request(cx, id, &Errand::Visit(visit)) {
+        if self.send_request(cx, id, &SentinelRequest::Poll(visit)) {
             self.get_mut(id).polled_at = Some(cx.now);
         }
     }
 
-    fn poll_contents(&self, cx: &Context) -> Visit {
+    fn poll_contents(&self, cx: &Context) -> SentinelPoll {
         let asks = |other: &Instance| cx.links.get(other.link).requires_shard_votes;
         let others: Vec<Option<bool>> = self.of_kind(Kind::Sentinel).map(asks).collect();
         // Once the guarantee is on, an unreachable sentinel is assumed to still support it.
@@ -85,12 +85,12 @@ impl Group {
             let id = server.member.as_ref()?.answer.me;
             Some(Peer { id, has_failed: server.is_down() })
         });
-        let terms = self.servers().filter_map(|server| server.member.as_ref()?.answer.word);
-        Visit {
+        let terms = self.servers().filter_map(|server| server.member.as_ref()?.answer.voted_term);
+        SentinelPoll {
             sentinel: cx.my_id.to_node_id(),
             sentinels: others.len() + 1,
             all_require_votes: is_known && !others.contains(&Some(false)),
-            word: terms.max().filter(|_| self.needs_shard_votes),
+            term: terms.max().filter(|_| self.needs_shard_votes),
             members: known.collect(),
         }
     }
@@ -99,7 +99,7 @@ impl Group {
         self.members.values().filter(|member| member.kind != Kind::Sentinel)
     }
 
-    fn send_request(&mut self, cx: &mut Context, id: InstanceId, errand: &Errand) -> bool {
+    fn send_request(&mut self, cx: &mut Context, id: InstanceId, errand: &SentinelRequest) -> bool {
         let (link, replconf) = (self.get(id).link, self.options.name_of("REPLCONF"));
         let command =
             [&replconf, &b"shard-errand"[..], errand.to_string().as_bytes()].map(<[u8]>::to_vec);
@@ -116,8 +116,8 @@ impl Group {
         let (me, now) = (answer.me, cx.now);
         let is_primary = id == self.primary && answer.is_primary;
         // A primary that knows of no term has lost its hard state, and so its data.
-        let has_forgotten = self.needs_shard_votes && answer.word.is_none();
-        let waits = is_primary && (has_forgotten || answer.is_bound && !answer.may_lead);
+        let has_forgotten = self.needs_shard_votes && answer.voted_term.is_none();
+        let waits = is_primary && (has_forgotten || answer.requires_quorum && !answer.may_lead);
         let server = self.get_mut(id);
         let before = server.member.as_ref().and_then(|member| member.waits_since);
         let waits_since = waits.then(|| before.unwrap_or(now));
@@ -135,12 +135,12 @@ impl Group {
         let has_reported = |server: &Instance| {
             server.member.is_some() || server.report.at.is_some() && !server.report.has_guarantee
         };
-        let bound = answers().filter(|answer| answer.is_bound).map(|answer| answer.word).max();
+        let bound = answers().filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         let primary = self.primary().member.as_ref().map(|member| &member.answer);
         let needs_words = match bound {
             // A primary that knows the latest term and requires no quorum has turned the guarantee
             // off.
-            Some(word) => !primary.is_some_and(|it| !it.is_bound && it.word >= word),
+            Some(word) => !primary.is_some_and(|it| !it.requires_quorum && it.voted_term >= word),
             None if self.servers().all(has_reported) => false,
             None => self.needs_shard_votes,
         };
@@ -159,7 +159,7 @@ impl Group {
         cx: &mut Context,
         sender: InstanceId,
         (from, to): (NodeId, NodeId),
-        letter: Letter,
+        letter: ShardMessage,
     ) {
         let is_it = |server: &&Instance| {
             server.member.as_ref().is_some_and(|member| member.answer.me == to)
@@ -170,13 +170,13 @@ impl Group {
             Some(candidate) => candidate == sender,
             None => !self.primary().is_down() && self.acts_as_primary(sender),
         };
-        if matches!(letter, Letter::Stand { .. }) && !may_campaign {
+        if matches!(letter, ShardMessage::RequestVote { .. }) && !may_campaign {
             return;
         }
-        if letter == Letter::TakeOver && candidate == Some(sender) {
+        if letter == ShardMessage::TransferLeadership && candidate == Some(sender) {
             self.nominate(cx, receiver);
         }
-        self.send_request(cx, receiver, &Errand::Letter { from, letter });
+        self.send_request(cx, receiver, &SentinelRequest::Message { from, letter });
     }
 
     /// Whether the server acts as the primary. It may be a replica that was promoted by FAILOVER,
@@ -229,7 +229,7 @@ impl Group {
             return Some(candidate.id);
         }
         let is_due = candidate.asked.is_none_or(|asked| now.since(asked) >= URGENT_POLL_PERIOD);
-        if is_due && self.send_request(cx, candidate.id, &Errand::Stand) {
+        if is_due && self.send_request(cx, candidate.id, &SentinelRequest::Campaign) {
             let asked = Some(now);
             self.failover.as_mut()?.candidate = Some(Candidate { asked, ..candidate });
         }
@@ -241,9 +241,9 @@ impl Group {
     /// term.
     fn was_forced_to_lead(&self, id: InstanceId) -> bool {
         let answers = self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
-        let latest = answers.filter(|answer| answer.is_bound).map(|answer| answer.word).max();
+        let latest = answers.filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         self.get(id).member.as_ref().is_some_and(|member| {
-            let Answer { is_primary, is_bound, word, .. } = &member.answer;
+            let MemberStatus { is_primary, requires_quorum: is_bound, voted_term: word, .. } = &member.answer;
             *is_primary && !is_bound && word.is_some() && Some(*word) >= latest
         })
     }
@@ -252,12 +252,12 @@ impl Group {
     /// them are intact and reachable.
     pub fn missing_shard_votes(&self) -> Option<String> {
         let answers = self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
-        let latest = answers.max_by_key(|answer| answer.word).filter(|_| self.needs_shard_votes)?;
-        let List { members, needed } = &latest.list;
+        let latest = answers.max_by_key(|answer| answer.voted_term).filter(|_| self.needs_shard_votes)?;
+        let Membership { members, needed } = &latest.list;
         let wanted = members.len().saturating_sub(*needed);
         let counts = |server: &&Instance| {
             let answer = server.member.as_ref().map(|member| &member.answer);
-            let is_whole = answer.is_some_and(|it| it.is_whole && members.contains(&it.me));
+            let is_whole = answer.is_some_and(|it| it.is_intact && members.contains(&it.me));
             is_whole && !server.is_down() && server.id != self.primary
         };
         let there = self.servers().filter(counts).count();

@@ -242,7 +242,7 @@ impl ControlLoop {
         tracing::info!("Saving the final RDB snapshot before exiting");
         self.pauses.hold_for_shutdown(&server, true);
         let history = server.replication.lock().identity.id;
-        server.with_member(|member, end| member.retire(history, end));
+        server.with_member(|member, end| member.begin_shutdown(history, end));
         self.saver.shut_down(&server, options.force);
         true
     }
@@ -274,7 +274,7 @@ impl ControlLoop {
             AfterSave::Continue => true,
             AfterSave::End => {
                 if is_saved {
-                    self.server.with_member(|member, _| member.has_saved());
+                    self.server.with_member(|member, _| member.on_snapshot_saved());
                     self.server.aof.has_final_snapshot.store(true, Ordering::Release);
                 }
                 false
@@ -292,7 +292,7 @@ impl ControlLoop {
         let server = &self.server;
         server.shutdown_at.store(0, Ordering::Relaxed);
         server.aof.set_flush(Flush::Idle);
-        server.with_member(|member, _| member.stays());
+        server.with_member(|member, _| member.cancel_shutdown());
         self.pauses.hold_for_shutdown(server, false);
         server.conditions.set(Condition::SHUTTING_DOWN, false);
         server.clients.all().iter().for_each(|client| client.post(Mail::Wake));

@@ -3,38 +3,38 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Lists, ParseError, Term};
+use super::{JointMembership, ParseError, Term};
 
 /// A membership entry: the term of the writes that follow it, and the members from this offset on.
 /// It travels in the replication stream as the argument of a PING. Other kinds of replica ignore
 /// the PING but count its bytes. Text form: `redpoll-shard/<term>/<list>`, followed by
 /// `/<next list>` during a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct MembershipEntry {
     pub term: Term,
-    pub lists: Lists,
+    pub lists: JointMembership,
 }
 
 const MARK: &str = "redpoll-shard";
 
-impl Record {
+impl MembershipEntry {
     /// Whether a PING's argument may be a membership entry. This is a cheap check before parsing.
     #[must_use]
-    pub fn is_one(message: &[u8]) -> bool {
+    pub fn has_prefix(message: &[u8]) -> bool {
         message.starts_with(MARK.as_bytes())
     }
 }
 
-impl fmt::Display for Record {
+impl fmt::Display for MembershipEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{MARK}/{}/{}", self.term, self.lists.now)?;
+        write!(f, "{MARK}/{}/{}", self.term, self.lists.current)?;
         self.lists.next.iter().try_for_each(|next| write!(f, "/{next}"))
     }
 }
 
-impl FromStr for Record {
+impl FromStr for MembershipEntry {
     type Err = ParseError;
-    fn from_str(text: &str) -> Result<Record, ParseError> {
+    fn from_str(text: &str) -> Result<MembershipEntry, ParseError> {
         let mut parts = text.split('/');
         if parts.next() != Some(MARK) {
             return Err(ParseError);
@@ -45,6 +45,6 @@ impl FromStr for Record {
         if parts.next().is_some() {
             return Err(ParseError);
         }
-        Ok(Record { term, lists: Lists { now, next } })
+        Ok(MembershipEntry { term, lists: JointMembership { current: now, next } })
     }
 }

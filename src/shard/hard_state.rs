@@ -4,46 +4,46 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
-use super::{ParseError, Record, Term};
+use super::{ParseError, MembershipEntry, Term};
 use crate::base::ReplId;
 
 /// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
 /// `<term>;free`, followed by the [`Sealed`] mark if there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Notes {
+pub struct HardState {
     /// The voted term: the highest term that this node has voted in, led or replicated from.
-    pub word: Option<Term>,
+    pub voted_term: Option<Term>,
     /// The node needs a quorum of shard votes to lead, even if it no longer knows the members.
-    pub is_bound: bool,
+    pub requires_quorum: bool,
     /// The clean-shutdown mark. It is present only while the node is not running.
-    pub sealed: Option<Sealed>,
+    pub clean_shutdown: Option<CleanShutdown>,
 }
 
 /// The mark of a clean shutdown, which identifies saved data that includes everything the node
 /// acknowledged. A node that loads this data is intact. Text form: `<replid>@<offset>;<entry>` or
 /// `-@<offset>;<entry>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sealed {
+pub struct CleanShutdown {
     /// The snapshot's replication ID. `None` if the data is in the append-only file, whatever its
     /// ID.
-    pub history: Option<ReplId>,
+    pub replid: Option<ReplId>,
     pub offset: u64,
-    pub record: Record,
+    pub record: MembershipEntry,
 }
 
-impl fmt::Display for Notes {
+impl fmt::Display for HardState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bound = if self.is_bound { "bound" } else { "free" };
-        write!(f, "{};{bound}", format_optional(self.word))?;
-        let Some(Sealed { history, offset, record }) = &self.sealed else { return Ok(()) };
+        let bound = if self.requires_quorum { "bound" } else { "free" };
+        write!(f, "{};{bound}", format_optional(self.voted_term))?;
+        let Some(CleanShutdown { replid: history, offset, record }) = &self.clean_shutdown else { return Ok(()) };
         let history = history.map_or("-".to_owned(), |history| history.to_string());
         write!(f, ";{history}@{offset};{record}")
     }
 }
 
-impl FromStr for Notes {
+impl FromStr for HardState {
     type Err = ParseError;
-    fn from_str(text: &str) -> Result<Notes, ParseError> {
+    fn from_str(text: &str) -> Result<HardState, ParseError> {
         let parts: Vec<&str> = text.split(';').take(5).collect();
         let (word, bound, sealed) = match parts[..] {
             [word, bound] => (word, bound, None),
@@ -54,7 +54,7 @@ impl FromStr for Notes {
                     history => Some(history.parse().map_err(|_| ParseError)?),
                 };
                 let offset = offset.parse().map_err(|_| ParseError)?;
-                (word, bound, Some(Sealed { history, offset, record: record.parse()? }))
+                (word, bound, Some(CleanShutdown { replid: history, offset, record: record.parse()? }))
             }
             _ => return Err(ParseError),
         };
@@ -63,6 +63,6 @@ impl FromStr for Notes {
             "free" => false,
             _ => return Err(ParseError),
         };
-        Ok(Notes { word: parse_optional(word)?, is_bound, sealed })
+        Ok(HardState { voted_term: parse_optional(word)?, requires_quorum: is_bound, clean_shutdown: sealed })
     }
 }

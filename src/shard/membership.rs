@@ -14,12 +14,12 @@ const MEMBERS_MAX: usize = 1000;
 /// before it is acknowledged (W). An empty list means that the durability guarantee is off: the
 /// node that the cluster elects is the primary. Text form: `1:<node>,<node>`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct List {
+pub struct Membership {
     pub members: BTreeSet<NodeId>,
     pub needed: usize,
 }
 
-impl List {
+impl Membership {
     /// Whether `voters` is an election quorum (n - W members). Such a quorum includes a member that
     /// has every acknowledged write.
     fn has_quorum(&self, voters: &BTreeSet<NodeId>) -> bool {
@@ -42,16 +42,16 @@ impl List {
     }
 }
 
-impl fmt::Display for List {
+impl fmt::Display for Membership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members: Vec<String> = self.members.iter().map(ToString::to_string).collect();
         write!(f, "{}:{}", self.needed, members.join(","))
     }
 }
 
-impl FromStr for List {
+impl FromStr for Membership {
     type Err = ParseError;
-    fn from_str(text: &str) -> Result<List, ParseError> {
+    fn from_str(text: &str) -> Result<Membership, ParseError> {
         let (needed, members) = text.split_once(':').ok_or(ParseError)?;
         let needed = needed.parse().map_err(|_| ParseError)?;
         let names = members.split(',').filter(|name| !name.is_empty()).take(MEMBERS_MAX + 1);
@@ -59,40 +59,40 @@ impl FromStr for List {
             names.map(|name| name.parse().map_err(|_| ParseError)).collect::<Result<_, _>>()?;
         let fits = members.is_empty() && needed == 0
             || members.len() > needed && members.len() <= MEMBERS_MAX;
-        if fits { Ok(List { members, needed }) } else { Err(ParseError) }
+        if fits { Ok(Membership { members, needed }) } else { Err(ParseError) }
     }
 }
 
 /// The member list in force and, during a change, the next one. While there are two, writes and
 /// elections need a quorum in each (joint consensus).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lists {
-    pub now: List,
-    pub next: Option<List>,
+pub struct JointMembership {
+    pub current: Membership,
+    pub next: Option<Membership>,
 }
 
-impl Lists {
+impl JointMembership {
     /// Whether the durability guarantee is off.
     #[must_use]
     pub fn is_off(&self) -> bool {
-        self.now.members.is_empty() && self.next.is_none()
+        self.current.members.is_empty() && self.next.is_none()
     }
 
     /// The first member list, while the guarantee is being turned on. The guarantee does not hold
     /// yet, because some node may not know that it needs shard votes to lead.
     #[must_use]
-    pub fn beginning(&self) -> Option<&List> {
-        self.next.as_ref().filter(|_| self.now.members.is_empty())
+    pub fn starting(&self) -> Option<&Membership> {
+        self.next.as_ref().filter(|_| self.current.members.is_empty())
     }
 
     /// The list in force, or the first list while the guarantee is being turned on.
     #[must_use]
-    pub fn first(&self) -> &List {
-        self.beginning().unwrap_or(&self.now)
+    pub fn first(&self) -> &Membership {
+        self.starting().unwrap_or(&self.current)
     }
 
-    fn all(&self) -> impl Iterator<Item = &List> {
-        std::iter::once(&self.now).chain(&self.next)
+    fn all(&self) -> impl Iterator<Item = &Membership> {
+        std::iter::once(&self.current).chain(&self.next)
     }
 
     #[must_use]

@@ -4,55 +4,55 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
-use super::{ParseError, Rank, Term};
+use super::{ParseError, LogPosition, Term};
 
 /// A message between members. It may be delayed, duplicated or lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Letter {
+pub enum ShardMessage {
     /// Requests a vote for `term` (Raft's `RequestVote`). `is_called` is set if the sender owns the
     /// slots or was asked to take over. Without it, a member that has a live primary rejects the
     /// request.
-    Stand { term: Term, rank: Rank, is_called: bool },
+    RequestVote { term: Term, position: LogPosition, is_called: bool },
     /// Grants the vote. The sender's log is not more up to date than the candidate's, and the
     /// sender no longer acknowledges writes from terms below `term`.
-    Word { term: Term },
+    VoteGranted { term: Term },
     /// Rejects the request for `term`. `word` is the highest term in which the sender has voted.
-    No { term: Term, word: Option<Term>, rank: Rank, is_whole: bool },
+    VoteRejected { term: Term, voted_term: Option<Term>, position: LogPosition, is_intact: bool },
     /// Leadership transfer: the receiver's log is more up to date than the sender's, so the sender
     /// asks the receiver to campaign.
-    TakeOver,
+    TransferLeadership,
 }
 
-impl Letter {
+impl ShardMessage {
     /// The highest term that the message names.
     pub(super) fn highest_term(&self) -> Option<Term> {
         match *self {
-            Letter::Stand { term, rank, .. } => Some(term).max(rank.term),
-            Letter::Word { term } => Some(term),
-            Letter::No { term, word, rank, .. } => Some(term).max(word).max(rank.term),
-            Letter::TakeOver => None,
+            ShardMessage::RequestVote { term, position: rank, .. } => Some(term).max(rank.term),
+            ShardMessage::VoteGranted { term } => Some(term),
+            ShardMessage::VoteRejected { term, voted_term: word, position: rank, .. } => Some(term).max(word).max(rank.term),
+            ShardMessage::TransferLeadership => None,
         }
     }
 }
 
-impl fmt::Display for Letter {
+impl fmt::Display for ShardMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Letter::Stand { term, rank, is_called } => {
+            ShardMessage::RequestVote { term, position: rank, is_called } => {
                 write!(f, "stand {term} {rank} {}", u8::from(*is_called))
             }
-            Letter::Word { term } => write!(f, "word {term}"),
-            Letter::No { term, word, rank, is_whole } => {
+            ShardMessage::VoteGranted { term } => write!(f, "word {term}"),
+            ShardMessage::VoteRejected { term, voted_term: word, position: rank, is_intact: is_whole } => {
                 write!(f, "no {term} {} {rank} {}", format_optional(*word), u8::from(*is_whole))
             }
-            Letter::TakeOver => f.write_str("take-over"),
+            ShardMessage::TransferLeadership => f.write_str("take-over"),
         }
     }
 }
 
-impl FromStr for Letter {
+impl FromStr for ShardMessage {
     type Err = ParseError;
-    fn from_str(text: &str) -> Result<Letter, ParseError> {
+    fn from_str(text: &str) -> Result<ShardMessage, ParseError> {
         let flag = |text: &str| match text {
             "0" => Ok(false),
             "1" => Ok(true),
@@ -61,16 +61,16 @@ impl FromStr for Letter {
         let tokens: Vec<&str> = text.split(' ').take(6).collect();
         Ok(match tokens[..] {
             ["stand", term, rank, called] => {
-                Letter::Stand { term: term.parse()?, rank: rank.parse()?, is_called: flag(called)? }
+                ShardMessage::RequestVote { term: term.parse()?, position: rank.parse()?, is_called: flag(called)? }
             }
-            ["word", term] => Letter::Word { term: term.parse()? },
-            ["no", term, word, rank, whole] => Letter::No {
+            ["word", term] => ShardMessage::VoteGranted { term: term.parse()? },
+            ["no", term, word, rank, whole] => ShardMessage::VoteRejected {
                 term: term.parse()?,
-                word: parse_optional(word)?,
-                rank: rank.parse()?,
-                is_whole: flag(whole)?,
+                voted_term: parse_optional(word)?,
+                position: rank.parse()?,
+                is_intact: flag(whole)?,
             },
-            ["take-over"] => Letter::TakeOver,
+            ["take-over"] => ShardMessage::TransferLeadership,
             _ => return Err(ParseError),
         })
     }

@@ -29,16 +29,16 @@ mod sentinel_request;
 mod sentinels;
 mod term;
 
-pub use entry::Record;
-pub use hard_state::{Notes, Sealed};
+pub use entry::MembershipEntry;
+pub use hard_state::{HardState, CleanShutdown};
 pub use member::{
-    Action, Arbiters, Consent, Facts, Greeting, Input, Member, Overtaken, Peer, Report,
+    Action, FailoverAuthority, LeaderEligibility, Environment, HandshakeReply, Input, Member, StaleTerm, Peer, Report,
 };
-pub use membership::{List, Lists};
-pub use message::Letter;
-pub use sentinel_request::{Answer, Errand, Visit};
+pub use membership::{Membership, JointMembership};
+pub use message::ShardMessage;
+pub use sentinel_request::{MemberStatus, SentinelRequest, SentinelPoll};
 pub use sentinels::Sentinels;
-pub use term::{Rank, Term};
+pub use term::{LogPosition, Term};
 
 /// The error for text that is not a valid shard message, membership entry or saved state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
-use super::{Letter, List, ParseError, Peer, Term};
+use super::{ShardMessage, Membership, ParseError, Peer, Term};
 use crate::base::NodeId;
 
 /// Maximum number of members read from one poll. No real group has this many.
@@ -15,35 +15,35 @@ const NAMES_MAX: usize = 1000;
 
 /// A sentinel's request to a member (`REPLCONF shard-errand`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Errand {
+pub enum SentinelRequest {
     /// The periodic poll, which carries the sentinel's view of the group.
-    Visit(Visit),
+    Poll(SentinelPoll),
     /// Asks the member to campaign for leadership.
-    Stand,
-    Letter {
+    Campaign,
+    Message {
         from: NodeId,
-        letter: Letter,
+        letter: ShardMessage,
     },
 }
 
 /// A sentinel's view of a group, sent with each poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Visit {
+pub struct SentinelPoll {
     pub sentinel: NodeId,
     /// The number of sentinels that monitor the group, including the sender.
     pub sentinels: usize,
     /// Whether all of these sentinels promote a replica only after it has won the shard votes.
     pub all_require_votes: bool,
     /// The highest term that the sentinel has seen, if the durability guarantee is on.
-    pub word: Option<Term>,
+    pub term: Option<Term>,
     /// The members that the sentinel knows.
     pub members: Vec<Peer>,
 }
 
-impl fmt::Display for Errand {
+impl fmt::Display for SentinelRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Errand::Visit(Visit { sentinel, sentinels, all_require_votes, word, members }) => {
+            SentinelRequest::Poll(SentinelPoll { sentinel, sentinels, all_require_votes, term: word, members }) => {
                 let all_require_votes = u8::from(*all_require_votes);
                 write!(
                     f,
@@ -54,21 +54,21 @@ impl fmt::Display for Errand {
                 let names = members.iter().map(|peer| format!("{}{}", peer.id, failed(peer)));
                 f.write_str(&names.collect::<Vec<_>>().join(","))
             }
-            Errand::Stand => f.write_str("stand"),
-            Errand::Letter { from, letter } => write!(f, "letter {from} {letter}"),
+            SentinelRequest::Campaign => f.write_str("stand"),
+            SentinelRequest::Message { from, letter } => write!(f, "letter {from} {letter}"),
         }
     }
 }
 
-impl FromStr for Errand {
+impl FromStr for SentinelRequest {
     type Err = ParseError;
-    fn from_str(text: &str) -> Result<Errand, ParseError> {
+    fn from_str(text: &str) -> Result<SentinelRequest, ParseError> {
         let (kind, rest) = text.split_once(' ').unwrap_or((text, ""));
         match kind {
-            "stand" if rest.is_empty() => Ok(Errand::Stand),
+            "stand" if rest.is_empty() => Ok(SentinelRequest::Campaign),
             "letter" => {
                 let (from, letter) = rest.split_once(' ').ok_or(ParseError)?;
-                Ok(Errand::Letter { from: id(from)?, letter: letter.parse()? })
+                Ok(SentinelRequest::Message { from: id(from)?, letter: letter.parse()? })
             }
             "visit" => {
                 let tokens: Vec<&str> = rest.split(' ').take(6).collect();
@@ -80,11 +80,11 @@ impl FromStr for Errand {
                     let bare = name.strip_suffix('!');
                     Ok(Peer { id: id(bare.unwrap_or(name))?, has_failed: bare.is_some() })
                 };
-                Ok(Errand::Visit(Visit {
+                Ok(SentinelRequest::Poll(SentinelPoll {
                     sentinel: id(sentinel)?,
                     sentinels: sentinels.parse().map_err(|_| ParseError)?,
                     all_require_votes: flag(all_require_votes)?,
-                    word: parse_optional(word)?,
+                    term: parse_optional(word)?,
                     members: names.map(peer).collect::<Result<_, ParseError>>()?,
                 }))
             }
@@ -96,43 +96,43 @@ impl FromStr for Errand {
 /// A member's status, sent in reply to a sentinel request together with its outgoing shard
 /// messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct MemberStatus {
     pub me: NodeId,
     /// Whether the member is a primary.
     pub is_primary: bool,
     /// Whether the member needs a quorum of shard votes to lead.
-    pub is_bound: bool,
+    pub requires_quorum: bool,
     /// Whether the member is the leader or has won its election.
     pub may_lead: bool,
-    pub is_whole: bool,
-    pub word: Option<Term>,
+    pub is_intact: bool,
+    pub voted_term: Option<Term>,
     /// The member list according to the member's log.
-    pub list: List,
+    pub list: Membership,
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for MemberStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let flags = [self.is_primary, self.is_bound, self.may_lead, self.is_whole];
+        let flags = [self.is_primary, self.requires_quorum, self.may_lead, self.is_intact];
         let [primary, bound, leads, whole] = flags.map(u8::from);
-        let (me, word, list) = (self.me, format_optional(self.word), &self.list);
+        let (me, word, list) = (self.me, format_optional(self.voted_term), &self.list);
         write!(f, "{me} {primary} {bound} {leads} {whole} {word} {list}")
     }
 }
 
-impl FromStr for Answer {
+impl FromStr for MemberStatus {
     type Err = ParseError;
-    fn from_str(text: &str) -> Result<Answer, ParseError> {
+    fn from_str(text: &str) -> Result<MemberStatus, ParseError> {
         let tokens: Vec<&str> = text.split(' ').take(8).collect();
         let [me, primary, bound, leads, whole, word, list] = tokens[..] else {
             return Err(ParseError);
         };
-        Ok(Answer {
+        Ok(MemberStatus {
             me: id(me)?,
             is_primary: flag(primary)?,
-            is_bound: flag(bound)?,
+            requires_quorum: flag(bound)?,
             may_lead: flag(leads)?,
-            is_whole: flag(whole)?,
-            word: parse_optional(word)?,
+            is_intact: flag(whole)?,
+            voted_term: parse_optional(word)?,
             list: list.parse()?,
         })
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Arbiters, Notes, Peer, Visit};
+use super::{FailoverAuthority, HardState, Peer, SentinelPoll};
 use crate::base::{Millis, NodeId};
 
 /// How long the contents of a poll stay valid. Sentinels poll every second.
@@ -16,7 +16,7 @@ const POLLS_TO_PERSIST: u32 = 2;
 #[derive(Clone, Debug)]
 struct LastPoll {
     at: Millis,
-    visit: Visit,
+    visit: SentinelPoll,
     /// The number of polls by this sentinel since the guarantee was turned on.
     polls: u32,
 }
@@ -31,12 +31,12 @@ pub struct Sentinels {
 
 impl Sentinels {
     /// Records that the guarantee has just been turned on, which the sentinels do not know yet.
-    pub fn has_news(&mut self) {
+    pub fn on_guarantee_started(&mut self) {
         self.may_be_unaware = true;
         self.seen.values_mut().for_each(|seen| seen.polls = 0);
     }
 
-    pub fn visited(&mut self, now: Millis, visit: Visit, is_bound: bool) {
+    pub fn on_poll(&mut self, now: Millis, visit: SentinelPoll, is_bound: bool) {
         let before = self.seen.remove(&visit.sentinel);
         if self.seen.len() >= SENTINELS_MAX
             && let Some(oldest) = self.seen.iter().min_by_key(|(_, seen)| seen.at)
@@ -65,20 +65,20 @@ impl Sentinels {
     /// Whether a sentinel knows of a guarantee that this hard state does not. The server has then
     /// lost its hard state, and so its data.
     #[must_use]
-    pub fn know_better(&self, notes: &Notes) -> bool {
-        !notes.is_bound && self.seen.values().any(|seen| seen.visit.word > notes.word)
+    pub fn know_of_lost_state(&self, notes: &HardState) -> bool {
+        !notes.requires_quorum && self.seen.values().any(|seen| seen.visit.term > notes.voted_term)
     }
 
     /// How far a server with this hard state can rely on the sentinels. Once on, the guarantee
     /// stays on until a sentinel reports that not all of them will honour it.
     #[must_use]
-    pub fn arbiters(&self, now: Millis, notes: &Notes) -> Arbiters {
+    pub fn authority(&self, now: Millis, notes: &HardState) -> FailoverAuthority {
         let all_require_votes = self.recent(now).all(|seen| seen.visit.all_require_votes);
-        let may_begin = self.have_all_polled(now) && !self.know_better(notes);
-        if !all_require_votes || !notes.is_bound && !may_begin {
-            return Arbiters::Ignore;
+        let may_begin = self.have_all_polled(now) && !self.know_of_lost_state(notes);
+        if !all_require_votes || !notes.requires_quorum && !may_begin {
+            return FailoverAuthority::IgnoresVotes;
         }
-        if self.may_be_unaware { Arbiters::Learn } else { Arbiters::Ask }
+        if self.may_be_unaware { FailoverAuthority::Learning } else { FailoverAuthority::RequiresVotes }
     }
 
     /// The other members. A member counts as failed only if no sentinel reaches it.
@@ -103,55 +103,55 @@ mod tests {
         format!("{number:040x}").parse().expect("an id")
     }
 
-    fn visit(sentinel: u8, all_require_votes: bool, members: &[(u8, bool)]) -> Visit {
+    fn visit(sentinel: u8, all_require_votes: bool, members: &[(u8, bool)]) -> SentinelPoll {
         let peer =
             |(member, has_failed): &(u8, bool)| Peer { id: id(*member), has_failed: *has_failed };
         let members = members.iter().map(peer).collect();
-        Visit { sentinel: id(sentinel), sentinels: 2, all_require_votes, word: None, members }
+        SentinelPoll { sentinel: id(sentinel), sentinels: 2, all_require_votes, term: None, members }
     }
 
     #[test]
     fn guarantee_starts_when_all_sentinels_support_it_and_holds_when_they_know() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
-        let (free, bound) = (Notes::default(), Notes { is_bound: true, ..Notes::default() });
-        sentinels.visited(now, visit(1, true, &[]), false);
-        assert_eq!(sentinels.arbiters(now, &free), Arbiters::Ignore, "one has not polled");
-        sentinels.visited(now, visit(2, true, &[]), false);
-        assert_eq!(sentinels.arbiters(now, &free), Arbiters::Ask);
-        sentinels.has_news();
+        let (free, bound) = (HardState::default(), HardState { requires_quorum: true, ..HardState::default() });
+        sentinels.on_poll(now, visit(1, true, &[]), false);
+        assert_eq!(sentinels.authority(now, &free), FailoverAuthority::IgnoresVotes, "one has not polled");
+        sentinels.on_poll(now, visit(2, true, &[]), false);
+        assert_eq!(sentinels.authority(now, &free), FailoverAuthority::RequiresVotes);
+        sentinels.on_guarantee_started();
         for times in 0..2 {
             for sentinel in [1, 2] {
-                assert_eq!(sentinels.arbiters(now, &bound), Arbiters::Learn, "{times}");
-                sentinels.visited(now, visit(sentinel, true, &[]), true);
+                assert_eq!(sentinels.authority(now, &bound), FailoverAuthority::Learning, "{times}");
+                sentinels.on_poll(now, visit(sentinel, true, &[]), true);
             }
         }
-        assert_eq!(sentinels.arbiters(now, &bound), Arbiters::Ask);
+        assert_eq!(sentinels.authority(now, &bound), FailoverAuthority::RequiresVotes);
         let later = now + POLL_VALID_FOR;
-        assert_eq!(sentinels.arbiters(later, &bound), Arbiters::Ask, "the guarantee stays on");
-        assert_eq!(sentinels.arbiters(later, &free), Arbiters::Ignore);
-        sentinels.visited(later, visit(2, false, &[]), true);
-        assert_eq!(sentinels.arbiters(later, &bound), Arbiters::Ignore);
+        assert_eq!(sentinels.authority(later, &bound), FailoverAuthority::RequiresVotes, "the guarantee stays on");
+        assert_eq!(sentinels.authority(later, &free), FailoverAuthority::IgnoresVotes);
+        sentinels.on_poll(later, visit(2, false, &[]), true);
+        assert_eq!(sentinels.authority(later, &bound), FailoverAuthority::IgnoresVotes);
     }
 
     #[test]
     fn server_that_lost_its_hard_state_does_not_start_the_guarantee() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
         let word = format!("3-{}", id(5)).parse().ok();
-        let told = Visit { sentinels: 1, word, ..visit(1, true, &[]) };
-        sentinels.visited(now, told, false);
-        let free = Notes::default();
-        assert!(sentinels.know_better(&free));
-        assert_eq!(sentinels.arbiters(now, &free), Arbiters::Ignore);
-        let ended = Notes { word, ..free };
-        assert!(!sentinels.know_better(&ended), "the server turned the guarantee off itself");
-        assert_eq!(sentinels.arbiters(now, &ended), Arbiters::Ask);
+        let told = SentinelPoll { sentinels: 1, term: word, ..visit(1, true, &[]) };
+        sentinels.on_poll(now, told, false);
+        let free = HardState::default();
+        assert!(sentinels.know_of_lost_state(&free));
+        assert_eq!(sentinels.authority(now, &free), FailoverAuthority::IgnoresVotes);
+        let ended = HardState { voted_term: word, ..free };
+        assert!(!sentinels.know_of_lost_state(&ended), "the server turned the guarantee off itself");
+        assert_eq!(sentinels.authority(now, &ended), FailoverAuthority::RequiresVotes);
     }
 
     #[test]
     fn member_reached_by_one_sentinel_has_not_failed() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
-        sentinels.visited(now, visit(1, true, &[(7, true), (8, true), (9, false)]), true);
-        sentinels.visited(now, visit(2, true, &[(7, false), (8, true)]), true);
+        sentinels.on_poll(now, visit(1, true, &[(7, true), (8, true), (9, false)]), true);
+        sentinels.on_poll(now, visit(2, true, &[(7, false), (8, true)]), true);
         let failed = |now| {
             let members = sentinels.members(now, id(9));
             members.iter().map(|peer| (peer.id, peer.has_failed)).collect::<Vec<_>>()
@@ -168,7 +168,7 @@ mod tests {
     fn number_of_remembered_sentinels_is_bounded() {
         let mut sentinels = Sentinels::default();
         for number in 0..=SENTINELS_MAX as u8 {
-            sentinels.visited(Millis(number.into()), visit(number, true, &[]), true);
+            sentinels.on_poll(Millis(number.into()), visit(number, true, &[]), true);
         }
         assert_eq!(sentinels.seen.len(), SENTINELS_MAX);
         assert!(!sentinels.seen.contains_key(&id(0)));

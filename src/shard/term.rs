@@ -43,21 +43,21 @@ pub(super) fn format_optional(term: Option<Term>) -> String {
 /// A log position. Positions are compared by the last term in the log, then by offset, because
 /// whatever a deposed leader appended was never acknowledged. Text form: `7-<node>@123`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Rank {
+pub struct LogPosition {
     pub term: Option<Term>,
     pub offset: u64,
 }
 
-impl fmt::Display for Rank {
+impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}", format_optional(self.term), self.offset)
     }
 }
 
-impl FromStr for Rank {
+impl FromStr for LogPosition {
     type Err = ParseError;
-    fn from_str(text: &str) -> Result<Rank, ParseError> {
+    fn from_str(text: &str) -> Result<LogPosition, ParseError> {
         let (term, offset) = text.split_once('@').ok_or(ParseError)?;
-        Ok(Rank { term: parse_optional(term)?, offset: offset.parse().map_err(|_| ParseError)? })
+        Ok(LogPosition { term: parse_optional(term)?, offset: offset.parse().map_err(|_| ParseError)? })
     }
 }

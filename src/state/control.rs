@@ -10,7 +10,7 @@ use crate::base::{Millis, Slot};
 use crate::cluster::{Admin, LocalKeys};
 use crate::config::Caller;
 use crate::resp::Value;
-use crate::shard::Errand;
+use crate::shard::SentinelRequest;
 use crate::spec::CmdError;
 
 /// An operation that only the control plane can perform, grouped by the component that handles it.
@@ -29,7 +29,7 @@ pub enum Request {
     /// Persist the shard member's hard state.
     KeepNotes,
     /// A sentinel's request to this server's shard member.
-    Errand(Errand),
+    Errand(SentinelRequest),
     /// FAILOVER GIVE-UP-DATA: become primary without shard votes, accepting data loss.
     GiveUpData,
     Snapshot(SnapshotRequest),

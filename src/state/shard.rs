@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use super::Server;
 use crate::replication::journal::encode;
-use crate::shard::{Member, Record};
+use crate::shard::{Member, MembershipEntry};
 
 /// The shard member behind a mutex, with a notification for when its hard state is persisted.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl Shard {
     pub async fn wait_until_noted(&self) {
         loop {
             let noted = self.noted.notified();
-            if self.member.lock().is_noted() {
+            if self.member.lock().is_persisted() {
                 return;
             }
             noted.await;
@@ -46,25 +46,25 @@ impl Server {
     pub fn with_member<R>(&self, work: impl FnOnce(&mut Member, u64) -> R) -> Option<R> {
         let mut member = self.shard.get()?.member.lock();
         let result = work(&mut member, self.log.end());
-        if let Some(offset) = member.kept() {
+        if let Some(offset) = member.commit_offset() {
             self.durability.keep(offset);
         }
         Some(result)
     }
 
     /// Appends a membership entry to the replication log. The caller holds the member's mutex.
-    pub fn write_record(&self, member: &mut Member, record: &Record) {
+    pub fn write_record(&self, member: &mut Member, record: &MembershipEntry) {
         let (mut command, text) = (Vec::new(), record.to_string());
         encode(&mut command, [&b"PING"[..], text.as_bytes()].into_iter());
         let end = self.log.append_if_active(&command);
         tracing::info!(%record, end, "shard membership entry appended");
-        member.wrote(end);
+        member.on_entry_appended(end);
     }
 
     /// Appends the current membership entry again, so that a newly connected replica receives it.
     pub fn introduce_shard(&self) {
         self.with_member(|member, _| {
-            if let Some(record) = member.introduction().cloned() {
+            if let Some(record) = member.leader_entry().cloned() {
                 self.write_record(member, &record);
             }
         });

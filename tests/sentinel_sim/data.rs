@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use redpoll::base::{Millis, NodeId, Rng};
 use redpoll::resp::Value;
 use redpoll::shard::{
-    Action, Consent, Errand, Facts, Input, Letter, Member, Notes, Record, Sentinels, Term,
+    Action, LeaderEligibility, SentinelRequest, Environment, Input, ShardMessage, Member, HardState, MembershipEntry, Sentinels, Term,
 };
 
 use crate::server::Place;
@@ -17,7 +17,7 @@ const WANTED: usize = 1;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     Write(u64),
-    Record(Record),
+    Record(MembershipEntry),
     /// An entry that a primary appends without a client's write.
     Ping(u64),
 }
@@ -35,9 +35,9 @@ pub struct Data {
     pub me: NodeId,
     pub member: Member,
     /// The member's hard state as saved on disk.
-    notes: Notes,
+    notes: HardState,
     sentinels: Sentinels,
-    outbox: BTreeMap<NodeId, Letter>,
+    outbox: BTreeMap<NodeId, ShardMessage>,
     pub log: Vec<Entry>,
     pub link: Option<Link>,
     /// Writes that are not acknowledged yet, and the log offset of each.
@@ -51,8 +51,8 @@ impl Data {
         let me = NodeId::random(rng);
         Data {
             me,
-            member: Member::open(me, Notes::default(), rng.fork()),
-            notes: Notes::default(),
+            member: Member::open(me, HardState::default(), rng.fork()),
+            notes: HardState::default(),
             sentinels: Sentinels::default(),
             outbox: BTreeMap::new(),
             log: Vec::new(),
@@ -77,9 +77,9 @@ impl Data {
         self.log.len() as u64
     }
 
-    pub fn append(&mut self, record: Record) {
+    pub fn append(&mut self, record: MembershipEntry) {
         self.log.push(Entry::Record(record));
-        self.member.wrote(self.end());
+        self.member.on_entry_appended(self.end());
     }
 
     /// Ticks the member and passes it `input`, if any, as the server's driver does.
@@ -94,39 +94,39 @@ impl Data {
             let mut leads = false;
             for action in actions {
                 match action {
-                    Action::Tell { to, letter } => letters.push((to, letter)),
+                    Action::Send { to, letter } => letters.push((to, letter)),
                     Action::Write(record) => self.append(record),
                     Action::Lead => leads = true,
                     Action::Unlink => self.link = None,
-                    Action::Seek => {}
+                    Action::StartFailover => {}
                 }
             }
             if leads {
                 self.lead(false);
             }
-            if !self.member.is_noted() {
-                let notes = self.member.notes().clone();
-                if notes.is_bound && !self.notes.is_bound && is_primary {
-                    self.sentinels.has_news();
+            if !self.member.is_persisted() {
+                let notes = self.member.hard_state().clone();
+                if notes.requires_quorum && !self.notes.requires_quorum && is_primary {
+                    self.sentinels.on_guarantee_started();
                 }
                 self.notes = notes.clone();
-                inputs.push_back(Some(Input::Noted(notes)));
+                inputs.push_back(Some(Input::Persisted(notes)));
             }
         }
         self.outbox.extend(letters);
     }
 
-    fn facts(&self, now: Millis, is_primary: bool) -> Facts {
-        Facts {
+    fn facts(&self, now: Millis, is_primary: bool) -> Environment {
+        Environment {
             owns: is_primary,
             is_replica: !is_primary,
             has_primary: self.link.is_some(),
             is_ready: true,
             wanted: WANTED,
             peers: self.sentinels.members(now, self.me),
-            strangers: Vec::new(),
+            non_members: Vec::new(),
             electable: Vec::new(),
-            arbiters: self.sentinels.arbiters(now, &self.notes),
+            authority: self.sentinels.authority(now, &self.notes),
         }
     }
 
@@ -134,15 +134,15 @@ impl Data {
     /// messages.
     pub fn serve(&mut self, now: Millis, is_primary: bool, errand: &str) -> Value {
         let input = match errand.parse().expect("a valid sentinel request") {
-            Errand::Visit(visit) => {
-                self.sentinels.visited(now, visit, self.notes.is_bound);
+            SentinelRequest::Poll(visit) => {
+                self.sentinels.on_poll(now, visit, self.notes.requires_quorum);
                 None
             }
-            Errand::Stand => Some(Input::Stand { is_called: true }),
-            Errand::Letter { from, letter } => Some(Input::Heard { from, letter }),
+            SentinelRequest::Campaign => Some(Input::Campaign { is_called: true }),
+            SentinelRequest::Message { from, letter } => Some(Input::Received { from, letter }),
         };
         self.step(now, is_primary, input);
-        let mut lines = vec![self.member.answer().to_string()];
+        let mut lines = vec![self.member.status().to_string()];
         let letters = std::mem::take(&mut self.outbox);
         lines.extend(letters.into_iter().map(|(to, letter)| format!("{to} {letter}")));
         Value::Array(lines.iter().map(|line| Value::bulk(line.as_bytes())).collect())
@@ -153,18 +153,18 @@ impl Data {
         self.link = None;
         match self.member.lead() {
             Some(record) => self.append(record),
-            None if was_replica => self.member.goes_on_alone(self.end()),
+            None if was_replica => self.member.on_promoted_without_votes(self.end()),
             None => {}
         }
     }
 
     /// Whether this server would serve clients as a primary.
     pub fn serves(&self) -> bool {
-        let lacks_votes = self.notes.is_bound && self.member.consent() == Consent::Missing;
-        !lacks_votes && !self.sentinels.know_better(&self.notes)
+        let lacks_votes = self.notes.requires_quorum && self.member.eligibility() == LeaderEligibility::Ineligible;
+        !lacks_votes && !self.sentinels.know_of_lost_state(&self.notes)
     }
 
     pub fn promise(&self) -> Option<&'static str> {
-        self.member.report().map(|report| report.promise)
+        self.member.report().map(|report| report.guarantee)
     }
 }

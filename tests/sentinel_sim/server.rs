@@ -146,7 +146,7 @@ impl Server {
                 let primary = Some(hosts.place(host).expect("a host of this world"));
                 self.primary_host = Some((*host).to_owned());
                 if let Some(data) = self.data.as_mut().filter(|_| self.follows != primary) {
-                    data.member.is_sent_to_follow();
+                    data.member.on_primary_named();
                     data.link = None;
                     data.waiting.clear();
                 }

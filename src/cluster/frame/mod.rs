@@ -32,7 +32,7 @@ use bytes::Bytes;
 
 use super::flags::{MessageFlags, NodeFlags};
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
-use crate::shard::Letter;
+use crate::shard::ShardMessage;
 
 pub(crate) use decode::is_ip_text;
 pub use decode::{FrameError, SplitError, frame_len, kind_of};
@@ -175,7 +175,7 @@ pub enum Body {
     /// A module's message. Its contents are ignored.
     Module,
     /// A shard message, from one member of a shard to another.
-    ShardMessage(Letter),
+    ShardMessage(ShardMessage),
     /// A frame of unknown type, which is ignored.
     Unknown(u16),
 }

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
     use crate::base::{Epoch, Millis, NodeId, Rng, Slot};
     use crate::cluster::nodes_conf::{Saved, add_hard_state, parse, render};
-    use crate::shard::Notes;
+    use crate::shard::HardState;
 
     const FILE: &str = "\
 aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 127.0.0.1:7000@17000,,tls-port=0 myself,master - 0 0 1 connected 0-99
@@ -196,7 +196,7 @@ vars currentEpoch 2 lastVoteEpoch 1
                 3 if saved.table.owner_id(slot) == Some(other) => {
                     saved.table.importing.insert(slot, other);
                 }
-                4 => saved.notes = Notes { is_bound: !saved.notes.is_bound, ..Notes::default() },
+                4 => saved.notes = HardState { requires_quorum: !saved.notes.requires_quorum, ..HardState::default() },
                 _ => {
                     saved.current_epoch = saved.current_epoch.next();
                     saved.last_vote_epoch = saved.current_epoch;

@@ -26,7 +26,7 @@ use super::migration::arrival::{self, ImportStates};
 use super::node::Node;
 use super::node_table::NodeTable;
 use crate::base::{Epoch, NodeId, Slot, SlotSet};
-use crate::shard::Notes;
+use crate::shard::HardState;
 
 pub use in_place::{BaseFile, Place};
 pub use parse::{BUS_PORT_OFFSET, ConfError, ConfProblem, parse};
@@ -38,7 +38,7 @@ pub struct Saved {
     pub current_epoch: Epoch,
     pub last_vote_epoch: Epoch,
     /// The hard state of this node's shard member.
-    pub notes: Notes,
+    pub notes: HardState,
     /// Slots that this node granted to a migration's target, which has not claimed them yet.
     pub grants: ImportStates,
 }
@@ -56,8 +56,8 @@ pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch, tls_bus: bool
 
 /// Appends the shard member's hard state as one more variable, which Redis and Valkey skip. Appends
 /// nothing if the durability guarantee was never used.
-pub fn add_hard_state(text: &mut String, notes: &Notes) {
-    if *notes != Notes::default() {
+pub fn add_hard_state(text: &mut String, notes: &HardState) {
+    if *notes != HardState::default() {
         text.truncate(text.trim_end().len());
         let _ = writeln!(text, " {HARD_STATE} {notes}");
     }

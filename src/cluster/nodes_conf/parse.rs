@@ -8,7 +8,7 @@ use crate::cluster::frame::is_ip_text;
 use crate::cluster::migration::arrival::{self, ImportStates};
 use crate::cluster::node::{Address, Node};
 use crate::cluster::node_table::NodeTable;
-use crate::shard::Notes;
+use crate::shard::HardState;
 
 /// The default distance from a node's client port to its bus port.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
@@ -154,7 +154,7 @@ fn build(lines: Vec<Line>, now: Millis, count: usize) -> Result<NodeTable, ConfE
 struct Vars {
     current_epoch: Epoch,
     last_vote_epoch: Epoch,
-    notes: Notes,
+    notes: HardState,
     arriving: ImportStates,
     grants: ImportStates,
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::base::{ConfigEpoch, JobId, Millis, ReplId, Rng};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::migration::ImportState;
-use crate::shard::{List, Lists, Record, Sealed, Term};
+use crate::shard::{Membership, JointMembership, MembershipEntry, CleanShutdown, Term};
 
 const NOW: Millis = Millis(5000);
 
@@ -41,12 +41,12 @@ fn moves(rng: &mut Rng, peer: NodeId) -> ImportStates {
     (0..2).map(one).collect()
 }
 
-fn notes(rng: &mut Rng, ids: &[NodeId]) -> Notes {
+fn notes(rng: &mut Rng, ids: &[NodeId]) -> HardState {
     let term = Term { number: counter(rng), leader: ids[0] };
-    let now = List { members: ids.iter().copied().collect(), needed: 1 };
-    let record = Record { term, lists: Lists { next: rng.chance(0.5).then(|| now.clone()), now } };
-    let sealed = Sealed { history: Some(ReplId::random(rng)), offset: counter(rng), record };
-    Notes { word: Some(term), is_bound: rng.chance(0.5), sealed: rng.chance(0.5).then_some(sealed) }
+    let now = Membership { members: ids.iter().copied().collect(), needed: 1 };
+    let record = MembershipEntry { term, lists: JointMembership { next: rng.chance(0.5).then(|| now.clone()), current: now } };
+    let sealed = CleanShutdown { replid: Some(ReplId::random(rng)), offset: counter(rng), record };
+    HardState { voted_term: Some(term), requires_quorum: rng.chance(0.5), clean_shutdown: rng.chance(0.5).then_some(sealed) }
 }
 
 fn members(rng: &mut Rng) -> NodeTable {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::acl::DEFAULT_USER;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Proto;
-use crate::shard::Record;
+use crate::shard::MembershipEntry;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
 use crate::state::ClientFlags;
 
@@ -40,7 +40,7 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Simple("PONG"));
     }
     let message = args.bytes()?;
-    if cx.client.flags.contains(ClientFlags::PRIMARY) && Record::is_one(message) {
+    if cx.client.flags.contains(ClientFlags::PRIMARY) && MembershipEntry::has_prefix(message) {
         apply_membership_entry(cx, message);
     }
     cx.out.bulk(message);
@@ -52,7 +52,7 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 #[cold]
 fn apply_membership_entry(cx: &Ctx<'_>, message: &[u8]) {
     match std::str::from_utf8(message).ok().and_then(|text| text.parse().ok()) {
-        Some(record) => drop(cx.server.with_member(|member, _| member.take(record))),
+        Some(record) => drop(cx.server.with_member(|member, _| member.apply_entry(record))),
         None => tracing::warn!("cannot parse a shard membership entry: written by a later version"),
     }
 }

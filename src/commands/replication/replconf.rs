@@ -6,7 +6,7 @@ use crate::base::words::split;
 use crate::commands::{Args, Command, Ctx, Reply, permission};
 use crate::replication::sync::Filter;
 use crate::resp::RawRequest;
-use crate::shard::Greeting;
+use crate::shard::HandshakeReply;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::{ClientFlags, Request};
 
@@ -114,20 +114,20 @@ fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     let is_trusted = cx.view.is_none() && permission::may_run_one_of(ROLE_COMMANDS, cx.client);
     let greeting = cx.server.with_member(|member, end| {
         let greeting = match is_trusted {
-            true => member.greet(now, (id, word), end),
-            false => member.greet_untrusted(now, (id, word), end),
+            true => member.on_handshake(now, (id, word), end),
+            false => member.on_untrusted_handshake(now, (id, word), end),
         };
-        (greeting, end, member.notes().word)
+        (greeting, end, member.hard_state().voted_term)
     });
     let (term, answer) = match greeting {
-        Some((Greeting::Leads(term), end, _)) => (Some(term), format!("LEADS {term} {end}")),
-        Some((Greeting::Later, ..)) => {
+        Some((HandshakeReply::Leads(term), end, _)) => (Some(term), format!("LEADS {term} {end}")),
+        Some((HandshakeReply::Later, ..)) => {
             return Err(CmdError::text(
                 "NOTLEADING This node is not the elected leader of its shard",
             ));
         }
-        Some((Greeting::Free, _, Some(word))) => (None, format!("FREE {word}")),
-        Some((Greeting::Free, ..)) | None => (None, "FREE".to_owned()),
+        Some((HandshakeReply::GuaranteeOff, _, Some(word))) => (None, format!("FREE {word}")),
+        Some((HandshakeReply::GuaranteeOff, ..)) | None => (None, "FREE".to_owned()),
     };
     cx.client.announced.member = Some((id, term));
     cx.out.simple(&answer);

@@ -20,12 +20,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// At shutdown, retires the member and waits for the AOF to hold every acknowledged write. The node
 /// restarts from the AOF, so it is intact only if that succeeds.
 pub(in crate::server) fn await_aof_sync(server: &Server) {
-    if server.with_member(|member, _| member.notes().is_bound) != Some(true) {
+    if server.with_member(|member, _| member.hard_state().requires_quorum) != Some(true) {
         return;
     }
     let history = server.replication.lock().identity.id;
     let end = server.with_member(|member, end| {
-        member.retire(history, end);
+        member.begin_shutdown(history, end);
         end
     });
     let reach = WritePosition::in_log(end.unwrap_or_default());
@@ -35,7 +35,7 @@ pub(in crate::server) fn await_aof_sync(server: &Server) {
         std::thread::sleep(POLL_INTERVAL);
     }
     if server.durability.is_on_disk(reach) {
-        server.with_member(|member, _| member.has_logged());
+        server.with_member(|member, _| member.on_aof_synced());
     }
 }
 
@@ -58,10 +58,10 @@ impl Bus {
     pub(in crate::server) fn tick_member(&mut self) {
         let Some(server) = &self.server else { return };
         let wanted = server.settings.load().min_replicas_to_ack as usize;
-        if wanted == 0 && !self.machine.shard_hard_state().is_bound {
+        if wanted == 0 && !self.machine.shard_hard_state().requires_quorum {
             return;
         }
-        let facts = shard::Facts { wanted, ..self.machine.shard_facts() };
+        let facts = shard::Environment { wanted, ..self.machine.shard_facts() };
         self.for_member.push_back(shard::Input::Tick(facts));
         self.perform()
     }
@@ -72,7 +72,7 @@ impl Bus {
         if server.settings.load().appendonly {
             await_aof_sync(server);
         }
-        if let Some(notes) = server.with_member(|member, _| member.last_notes()) {
+        if let Some(notes) = server.with_member(|member, _| member.final_hard_state()) {
             let output = MemberOutput { notes, ..MemberOutput::default() };
             self.machine.step(unix_millis(), Input::Member(Box::new(output)), &mut Vec::new());
         }
@@ -82,27 +82,27 @@ impl Bus {
     pub(super) fn step_member(&mut self, input: shard::Input) {
         let Some(server) = self.server.clone() else { return };
         let (now, mut follow_ups) = (unix_millis(), FollowUps::default());
-        let is_noted = matches!(input, shard::Input::Noted(_));
+        let is_noted = matches!(input, shard::Input::Persisted(_));
         let output = server.with_member(|member, end| {
             let (mut actions, mut messages) = (Vec::new(), Vec::new());
             member.step(now, end, input, &mut actions);
             for action in actions {
                 match action {
-                    Action::Tell { to, letter } => messages.push((to, letter)),
+                    Action::Send { to, letter } => messages.push((to, letter)),
                     Action::Write(record) => server.write_record(member, &record),
                     Action::Lead => follow_ups.lead = true,
                     Action::Unlink => follow_ups.unlink = true,
-                    Action::Seek => follow_ups.seek = true,
+                    Action::StartFailover => follow_ups.seek = true,
                 }
             }
-            let lacks = member.report().and_then(|report| report.lacks);
-            let (notes, consent) = (member.notes().clone(), member.consent());
+            let lacks = member.report().and_then(|report| report.waiting_for);
+            let (notes, consent) = (member.hard_state().clone(), member.eligibility());
             MemberOutput {
                 notes,
-                is_noted: member.is_noted(),
+                is_noted: member.is_persisted(),
                 messages,
                 consent,
-                is_called: member.is_called(),
+                is_called: member.has_pending_transfer(),
                 lacks,
             }
         });

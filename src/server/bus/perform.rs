@@ -74,19 +74,19 @@ impl Bus {
                 }
                 Action::ResumeWrites => self.order(Order::ResumeWrites),
                 Action::HardStateSaved(notes) => {
-                    self.for_member.push_back(shard::Input::Noted(notes))
+                    self.for_member.push_back(shard::Input::Persisted(notes))
                 }
                 Action::ShardMessage { from, letter } => {
-                    self.for_member.push_back(shard::Input::Heard { from, letter });
+                    self.for_member.push_back(shard::Input::Received { from, letter });
                 }
                 Action::RequestShardVotes { is_called } => {
-                    self.for_member.push_back(shard::Input::Stand { is_called });
+                    self.for_member.push_back(shard::Input::Campaign { is_called });
                 }
                 Action::LeftShard { me } => {
-                    self.for_member.push_back(shard::Input::Departed { me });
+                    self.for_member.push_back(shard::Input::LeftShard { me });
                 }
                 Action::Migration(order) => self.perform_migration(order),
-                Action::GiveUpData => self.for_member.push_back(shard::Input::GiveUp),
+                Action::GiveUpData => self.for_member.push_back(shard::Input::ForceLead),
             }
         }
     }

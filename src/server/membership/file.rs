@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::base::{NodeId, Rng};
 use crate::config::Settings;
 use crate::server::replace::{New, replace};
-use crate::shard::Notes;
+use crate::shard::HardState;
 
 /// Why a server cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +38,7 @@ pub(in crate::server) struct HardStateFile {
     path: PathBuf,
     exists: bool,
     pub me: NodeId,
-    pub hard_state: Notes,
+    pub hard_state: HardState,
     is_failing: bool,
 }
 
@@ -57,7 +57,7 @@ impl HardStateFile {
             Err(cause) => return Err(HardStateError::Read { path: shown(), cause }),
         };
         let exists = read.is_some();
-        let new = || (NodeId::random(&mut Rng::from_entropy()), Notes::default());
+        let new = || (NodeId::random(&mut Rng::from_entropy()), HardState::default());
         let (me, notes) = read.unwrap_or_else(new);
         let path_shown = shown();
         let mut file = HardStateFile { path, exists, me, hard_state: notes, is_failing: false };
@@ -86,7 +86,7 @@ impl HardStateFile {
 
     /// Saves the hard state durably. Returns false on failure, and logs only the first of
     /// consecutive failures.
-    pub(super) fn save(&mut self, notes: &Notes) -> bool {
+    pub(super) fn save(&mut self, notes: &HardState) -> bool {
         if self.hard_state == *notes {
             return true;
         }
@@ -108,12 +108,12 @@ impl HardStateFile {
 const HEAD: &str =
     "# What this server remembers as a member of its group. It is this server's alone.";
 
-fn write(path: &Path, me: NodeId, notes: &Notes) -> io::Result<()> {
+fn write(path: &Path, me: NodeId, notes: &HardState) -> io::Result<()> {
     let text = format!("{HEAD}\nmember {me}\nnotes {notes}\n");
     replace(path, text.as_bytes(), New::Shared, true)
 }
 
-fn parse(text: &str) -> Option<(NodeId, Notes)> {
+fn parse(text: &str) -> Option<(NodeId, HardState)> {
     let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
     Some((value("member ")?.parse().ok()?, value("notes ")?.parse().ok()?))
 }
@@ -128,7 +128,7 @@ mod tests {
         let path = folder.path().join("member");
         let me = NodeId::random(&mut Rng::from_seed(1));
         let word = format!("7-{me}").parse().ok();
-        let notes = Notes { word, is_bound: true, sealed: None };
+        let notes = HardState { voted_term: word, requires_quorum: true, clean_shutdown: None };
         write(&path, me, &notes).expect("it can be written");
         let text = fs::read_to_string(&path).expect("it can be read");
         assert_eq!(parse(&text), Some((me, notes)));

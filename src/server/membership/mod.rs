@@ -16,7 +16,7 @@ use crate::base::{NodeId, Rng};
 use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::resp::Value;
-use crate::shard::{Action, Consent, Errand, Facts, Input, Letter, Member, Notes, Sentinels};
+use crate::shard::{Action, LeaderEligibility, SentinelRequest, Environment, Input, ShardMessage, Member, HardState, Sentinels};
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -30,7 +30,7 @@ pub(super) struct MemberDriver {
     file: HardStateFile,
     sentinels: Sentinels,
     /// The latest message to each member, for the next sentinel to collect.
-    outbox: BTreeMap<NodeId, Letter>,
+    outbox: BTreeMap<NodeId, ShardMessage>,
 }
 
 impl HardStateFile {
@@ -56,7 +56,7 @@ impl MemberDriver {
     /// Runs the member's periodic work, if the durability guarantee is in use.
     pub(super) fn tick(&mut self) {
         let wanted = self.server.settings.load().min_replicas_to_ack;
-        if wanted > 0 || self.file.hard_state.is_bound {
+        if wanted > 0 || self.file.hard_state.requires_quorum {
             self.step(None);
         }
     }
@@ -77,17 +77,17 @@ impl MemberDriver {
     }
 
     /// Handles a sentinel's request. The reply has the member's status and its pending messages.
-    pub(super) fn serve(&mut self, errand: Errand) -> Value {
+    pub(super) fn serve(&mut self, errand: SentinelRequest) -> Value {
         match errand {
-            Errand::Visit(visit) => {
-                let is_bound = self.file.hard_state.is_bound;
-                self.sentinels.visited(unix_millis(), visit, is_bound);
+            SentinelRequest::Poll(visit) => {
+                let is_bound = self.file.hard_state.requires_quorum;
+                self.sentinels.on_poll(unix_millis(), visit, is_bound);
                 self.step(None);
             }
-            Errand::Stand => self.step(Some(Input::Stand { is_called: true })),
-            Errand::Letter { from, letter } => self.step(Some(Input::Heard { from, letter })),
+            SentinelRequest::Campaign => self.step(Some(Input::Campaign { is_called: true })),
+            SentinelRequest::Message { from, letter } => self.step(Some(Input::Received { from, letter })),
         }
-        let answer = self.server.with_member(|member, _| member.answer());
+        let answer = self.server.with_member(|member, _| member.status());
         let mut lines = vec![answer.expect("it is there").to_string()];
         let letters = std::mem::take(&mut self.outbox);
         lines.extend(letters.into_iter().map(|(to, letter)| format!("{to} {letter}")));
@@ -96,7 +96,7 @@ impl MemberDriver {
 
     /// Forces this server to lead with the data that it has, accepting data loss.
     pub(super) fn give_up_data(&mut self) {
-        self.step(Some(Input::GiveUp));
+        self.step(Some(Input::ForceLead));
     }
 
     /// Persists the final hard state at shutdown.
@@ -104,7 +104,7 @@ impl MemberDriver {
         if self.server.settings.load().appendonly {
             await_aof_sync(&self.server);
         }
-        if let Some(notes) = self.server.with_member(|member, _| member.last_notes()) {
+        if let Some(notes) = self.server.with_member(|member, _| member.final_hard_state()) {
             self.save(&notes);
         }
     }
@@ -124,21 +124,21 @@ impl MemberDriver {
                 member.step(now, end, input, &mut actions);
                 for action in actions {
                     match action {
-                        Action::Tell { to, letter } => letters.push((to, letter)),
+                        Action::Send { to, letter } => letters.push((to, letter)),
                         Action::Write(record) => server.write_record(member, &record),
                         Action::Lead => leads = true,
                         Action::Unlink => unlinks = true,
-                        Action::Seek => {} // the relaying sentinel runs the failover
+                        Action::StartFailover => {} // the relaying sentinel runs the failover
                     }
                 }
-                (!member.is_noted()).then(|| member.notes().clone())
+                (!member.is_persisted()).then(|| member.hard_state().clone())
             });
             if let Some(notes) = unsaved.flatten() {
                 if !self.save(&notes) {
                     letters.clear();
                     break;
                 }
-                inputs.push_back(Some(Input::Noted(notes)));
+                inputs.push_back(Some(Input::Persisted(notes)));
             }
         }
         if self.outbox.len() >= OUTBOX_MAX {
@@ -161,31 +161,31 @@ impl MemberDriver {
         }
     }
 
-    fn save(&mut self, notes: &Notes) -> bool {
-        let begins = notes.is_bound && !self.file.hard_state.is_bound;
+    fn save(&mut self, notes: &HardState) -> bool {
+        let begins = notes.requires_quorum && !self.file.hard_state.requires_quorum;
         if begins && !self.server.replication.is_replica() {
-            self.sentinels.has_news();
+            self.sentinels.on_guarantee_started();
         }
         self.file.save(notes)
     }
 
-    fn environment(&self) -> Facts {
+    fn environment(&self) -> Environment {
         let server = &self.server;
         let is_loading = server.conditions.load().contains(Condition::LOADING);
         let role = server.replication.lock();
         let (is_replica, is_linked) = (role.upstream.is_some(), role.is_linked());
         drop(role);
         let now = unix_millis();
-        Facts {
+        Environment {
             owns: !is_replica,
             is_replica,
             has_primary: is_replica && is_linked,
             is_ready: !is_loading,
             wanted: server.settings.load().min_replicas_to_ack as usize,
             peers: self.sentinels.members(now, self.file.me),
-            strangers: Vec::new(),
+            non_members: Vec::new(),
             electable: Vec::new(),
-            arbiters: self.sentinels.arbiters(now, &self.file.hard_state),
+            authority: self.sentinels.authority(now, &self.file.hard_state),
         }
     }
 
@@ -194,9 +194,9 @@ impl MemberDriver {
     fn update_eligibility(&mut self) {
         let server = &self.server;
         let lacks_words = server.with_member(|member, _| {
-            member.notes().is_bound && member.consent() == Consent::Missing
+            member.hard_state().requires_quorum && member.eligibility() == LeaderEligibility::Ineligible
         });
-        let has_forgotten = self.sentinels.know_better(&self.file.hard_state);
+        let has_forgotten = self.sentinels.know_of_lost_state(&self.file.hard_state);
         let is_missing =
             (has_forgotten || lacks_words == Some(true)) && !server.replication.is_replica();
         if server.conditions.load().contains(Condition::LEADERLESS) != is_missing {

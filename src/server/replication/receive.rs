@@ -14,7 +14,7 @@ use crate::replication::handshake::Failure;
 use crate::replication::transfer::{Body, Framing, TransferError};
 use crate::server::data_file::{self, Replacement};
 use crate::server::net::Stream;
-use crate::shard::Overtaken;
+use crate::shard::StaleTerm;
 
 /// Read at a time.
 const READ_BYTES: usize = 256 * 1024;
@@ -41,7 +41,7 @@ pub(super) enum LinkError {
     #[error("the handshake failed")]
     Handshake(#[from] Failure),
     #[error("the shard has elected another primary")]
-    StaleTerm(#[from] Overtaken),
+    StaleTerm(#[from] StaleTerm),
     #[error("the primary has lost its shard state and may lack acknowledged writes")]
     PrimaryLostState,
     #[error("failed to save shard vote state")]

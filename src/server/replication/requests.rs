@@ -18,7 +18,7 @@ pub(in crate::server) fn serve(
     match request {
         ReplicationRequest::Follow(primary) => {
             if primary.is_some() && primary != followed(server) {
-                server.with_member(|member, _| member.is_sent_to_follow());
+                server.with_member(|member, _| member.on_primary_named());
             }
             note_primary(server, primary.as_ref());
             replicator.order(match primary {

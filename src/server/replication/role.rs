@@ -75,9 +75,9 @@ pub(super) fn promote(server: &Server, name: ReplId) {
             }
             server.durability.begin_term();
             server.write_record(member, &record);
-        } else if was_replica && member.notes().is_bound {
+        } else if was_replica && member.hard_state().requires_quorum {
             server.durability.begin_term();
-            member.goes_on_alone(end);
+            member.on_promoted_without_votes(end);
         }
     });
 }

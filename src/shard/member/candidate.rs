@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Action, Member, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{Letter, List, Lists, Rank, Term};
+use crate::shard::{ShardMessage, Membership, JointMembership, LogPosition, Term};
 
 /// Interval at which the vote request is repeated to members that have not granted it.
 const ASK_AGAIN: Millis = Millis(200);
@@ -24,7 +24,7 @@ pub(super) struct Candidacy {
     pub term: Term,
     /// The member lists for the term's first membership entry. `None` if this node does not know
     /// the members; it then campaigns only to find a more up-to-date node.
-    pub lists: Option<Lists>,
+    pub lists: Option<JointMembership>,
     /// No votes are needed, because the guarantee was off before or the operator has accepted data
     /// loss.
     pub needs_no_votes: bool,
@@ -42,7 +42,7 @@ pub(super) struct Candidacy {
 /// The state of a member that has rejected the vote request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rejection {
-    pub rank: Rank,
+    pub rank: LogPosition,
     pub is_whole: bool,
 }
 
@@ -51,7 +51,7 @@ impl Candidacy {
     /// node that was just removed from the list may have the most up-to-date log, and then no other
     /// node could get its vote.
     pub fn has_enough(&self) -> bool {
-        let by_votes = |lists: &Lists| lists.is_off() || lists.has_quorum(&self.votes);
+        let by_votes = |lists: &JointMembership| lists.is_off() || lists.has_quorum(&self.votes);
         self.lists.as_ref().is_some_and(|lists| self.needs_no_votes || by_votes(lists))
     }
 }
@@ -72,7 +72,7 @@ impl Member {
         out: &mut Vec<Action>,
     ) {
         let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
-        let begins = is_bootstrap && self.kept().is_none();
+        let begins = is_bootstrap && self.commit_offset().is_none();
         match &mut self.state {
             // The first entry is not committed, so possibly no other node has it. No member could
             // then vote for this node in a further term.
@@ -100,7 +100,7 @@ impl Member {
         }
         // If the saved state requires a quorum but the last membership entry in the log turned the
         // guarantee off, this node has missed the entry that turned it on again.
-        let is_past = |lists: &Lists| lists.is_off() && self.notes.is_bound;
+        let is_past = |lists: &JointMembership| lists.is_off() && self.hard_state.requires_quorum;
         let lists = self.record.as_ref().map(|it| it.lists.clone()).filter(|it| !is_past(it));
         self.become_candidate(now, lists, false, out);
         if let State::Candidate(candidacy) = &mut self.state {
@@ -112,7 +112,7 @@ impl Member {
     fn become_candidate(
         &mut self,
         now: Millis,
-        lists: Option<Lists>,
+        lists: Option<JointMembership>,
         needs_no_votes: bool,
         out: &mut Vec<Action>,
     ) {
@@ -122,9 +122,9 @@ impl Member {
         // win, and it must remain able to replicate from an existing leader, so it does not vote
         // for itself.
         if lists.is_some() {
-            self.notes.word = Some(term);
+            self.hard_state.voted_term = Some(term);
         }
-        self.notes.is_bound = true;
+        self.hard_state.requires_quorum = true;
         self.state = State::Candidate(Candidacy {
             term,
             lists,
@@ -141,13 +141,13 @@ impl Member {
 
     /// Turns the durability guarantee on, if enough replicas have caught up.
     pub(super) fn bootstrap(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
-        let list = self.wanted_list(&List::default());
+        let list = self.wanted_list(&Membership::default());
         if list.members.is_empty() {
             return;
         }
         let lists = match self.facts.electable.is_empty() {
-            true => Lists { now: list, next: None },
-            false => Lists { now: List::default(), next: Some(list) },
+            true => JointMembership { current: list, next: None },
+            false => JointMembership { current: Membership::default(), next: Some(list) },
         };
         self.keeps_leading = true;
         self.become_candidate(now, Some(lists), true, out);
@@ -157,9 +157,9 @@ impl Member {
     /// Forced failover with data loss: this node leads with its own data, whatever the other
     /// members have. The guarantee then starts again from an empty member list.
     pub(super) fn give_up(&mut self, now: Millis, out: &mut Vec<Action>) {
-        self.become_candidate(now, Some(Lists::default()), true, out);
+        self.become_candidate(now, Some(JointMembership::default()), true, out);
         if !self.facts.owns {
-            out.push(Action::Seek);
+            out.push(Action::StartFailover);
         }
     }
 
@@ -191,8 +191,8 @@ impl Member {
         let State::Candidate(candidacy) = &mut self.state else { return };
         if candidacy.asked_at.is_none_or(|asked_at| now.since(asked_at) >= ASK_AGAIN) {
             candidacy.asked_at = Some(now);
-            let letter = Letter::Stand { term: candidacy.term, rank: mine, is_called };
-            out.extend(missing.into_iter().map(|to| Action::Tell { to, letter: letter.clone() }));
+            let letter = ShardMessage::RequestVote { term: candidacy.term, position: mine, is_called };
+            out.extend(missing.into_iter().map(|to| Action::Send { to, letter: letter.clone() }));
         }
     }
 
@@ -200,10 +200,10 @@ impl Member {
     /// in flight, so they may be past the offset that it names. But all their data of a term came
     /// from that term's leader. If this node was that leader and is intact, no member has more of
     /// the term, and the request names the maximum offset.
-    fn position_for_votes(&self, end: u64) -> Rank {
-        let rank = self.rank(end);
+    fn position_for_votes(&self, end: u64) -> LogPosition {
+        let rank = self.log_position(end);
         let has_all = self.is_whole && self.led.is_some() && self.led == rank.term;
-        if has_all { Rank { offset: u64::MAX, ..rank } } else { rank }
+        if has_all { LogPosition { offset: u64::MAX, ..rank } } else { rank }
     }
 
     /// The nodes that have not voted for this candidate.
@@ -222,7 +222,7 @@ impl Member {
     fn transfer_leadership(
         &mut self,
         now: Millis,
-        mine: Rank,
+        mine: LogPosition,
         missing: &BTreeSet<NodeId>,
         out: &mut Vec<Action>,
     ) -> bool {
@@ -230,7 +230,7 @@ impl Member {
         let rejections = &candidacy.rejections;
         let best = rejections.iter().max_by_key(|(_, rejection)| rejection.rank);
         // Offsets of logs without a known term cannot be compared.
-        let is_ahead = |rank: Rank| rank > mine && rank.term.is_some();
+        let is_ahead = |rank: LogPosition| rank > mine && rank.term.is_some();
         let best = best.filter(|(_, rejection)| is_ahead(rejection.rank));
         let Some((&to, _)) = best else { return false };
         let has_failed =
@@ -240,7 +240,7 @@ impl Member {
         if !all_answered && now.since(candidacy.started_at) < TRANSFER_AFTER {
             return false;
         }
-        out.push(Action::Tell { to, letter: Letter::TakeOver });
+        out.push(Action::Send { to, letter: ShardMessage::TransferLeadership });
         self.keeps_leading = false;
         self.state = State::Idle;
         self.back_off(now);

@@ -3,25 +3,25 @@
 
 use super::{Member, State};
 use crate::base::NodeId;
-use crate::shard::{Record, Term};
+use crate::shard::{MembershipEntry, Term};
 
 /// The error for a primary whose term is stale (lower than the term that this node has voted in or
 /// replicated from) or implausible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this node has voted in a higher term, or the primary's term is implausible")]
-pub struct Overtaken;
+pub struct StaleTerm;
 
 impl Member {
     /// The node ID and voted term that this replica sends to a primary in the handshake. `None` if
     /// the durability guarantee is neither on nor configured (`is_wanted`).
     #[must_use]
-    pub fn introduces_itself(&self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
-        (is_wanted || self.notes.is_bound).then_some((self.me, self.notes.word))
+    pub fn handshake_identity(&self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
+        (is_wanted || self.hard_state.requires_quorum).then_some((self.me, self.hard_state.voted_term))
     }
 
     /// Records that an operator or a sentinel has named the primary. The member then accepts that
     /// primary even if it offers no guarantee.
-    pub fn is_sent_to_follow(&mut self) {
+    pub fn on_primary_named(&mut self) {
         self.is_primary_named = true;
     }
 
@@ -30,7 +30,7 @@ impl Member {
     /// data with it.
     #[must_use]
     pub fn trusts(&self, word: Option<Term>) -> bool {
-        !self.notes.is_bound || self.is_primary_named || word >= self.notes.word
+        !self.hard_state.requires_quorum || self.is_primary_named || word >= self.hard_state.voted_term
     }
 
     /// Prepares to replicate from a primary. `led` is the primary's term and end offset, or `None`
@@ -38,38 +38,38 @@ impl Member {
     ///
     /// # Errors
     /// [`Overtaken`] if the primary's term is stale or implausible.
-    pub fn follow(&mut self, led: Option<(Term, u64)>) -> Result<(), Overtaken> {
+    pub fn follow(&mut self, led: Option<(Term, u64)>) -> Result<(), StaleTerm> {
         let Some((term, goal)) = led else {
-            self.notes.is_bound = false;
+            self.hard_state.requires_quorum = false;
             (self.record, self.is_whole) = (None, false);
             (self.state, self.has_linked, self.is_primary_named) = (State::Idle, true, false);
             return Ok(());
         };
-        if Some(term) < self.notes.word || !self.is_plausible(term) {
-            return Err(Overtaken);
+        if Some(term) < self.hard_state.voted_term || !self.is_plausible(term) {
+            return Err(StaleTerm);
         }
-        self.notes.word = Some(term);
-        self.notes.is_bound = true;
+        self.hard_state.voted_term = Some(term);
+        self.hard_state.requires_quorum = true;
         self.seen = self.seen.max(term.number);
         self.state = State::Follower { term, goal };
-        (self.has_linked, self.keeps_leading, self.is_called) = (true, false, false);
+        (self.has_linked, self.keeps_leading, self.has_pending_transfer) = (true, false, false);
         self.is_primary_named = false;
         Ok(())
     }
 
     /// Whether the current hard state has been persisted.
     #[must_use]
-    pub fn is_noted(&self) -> bool {
-        self.persisted == self.notes
+    pub fn is_persisted(&self) -> bool {
+        self.persisted == self.hard_state
     }
 
     /// Records a partial resync: the primary's stream continues at the end of this node's log.
-    pub fn resumed(&mut self) {
+    pub fn on_partial_resync(&mut self) {
         self.term_end = None;
     }
 
     /// Records that a full sync is about to replace this node's data.
-    pub fn starts_over(&mut self) {
+    pub fn on_full_sync(&mut self) {
         // The node may have started a campaign during the transfer. Its votes were granted for the
         // old data.
         if matches!(self.state, State::Candidate(_)) {
@@ -80,7 +80,7 @@ impl Member {
     }
 
     /// Applies a membership entry from the primary's stream.
-    pub fn take(&mut self, record: Record) {
+    pub fn apply_entry(&mut self, record: MembershipEntry) {
         if !self.is_plausible(record.term) {
             return;
         }
@@ -89,7 +89,7 @@ impl Member {
         // guarantee off.
         let is_past = matches!(self.state, State::Follower { term, .. } if record.term < term);
         if record.lists.is_off() && !is_past {
-            self.notes.is_bound = false;
+            self.hard_state.requires_quorum = false;
         }
         self.record = Some(record);
     }
@@ -99,17 +99,17 @@ impl Member {
     ///
     /// # Errors
     /// [`Overtaken`] if this node must no longer replicate from that primary.
-    pub fn acknowledges(&mut self, end: u64) -> Result<bool, Overtaken> {
+    pub fn acknowledges(&mut self, end: u64) -> Result<bool, StaleTerm> {
         self.recover(end);
-        if self.may_acknowledge() { Ok(self.shutdown.is_none()) } else { Err(Overtaken) }
+        if self.may_acknowledge() { Ok(self.shutdown.is_none()) } else { Err(StaleTerm) }
     }
 
     fn may_acknowledge(&self) -> bool {
         let State::Follower { term, .. } = self.state else {
             // When the primary turns the guarantee on, the replica must reconnect to learn its
             // term.
-            let is_off = |record: &Record| record.lists.is_off();
-            return !self.notes.is_bound && self.record.as_ref().is_none_or(is_off);
+            let is_off = |record: &MembershipEntry| record.lists.is_off();
+            return !self.hard_state.requires_quorum && self.record.as_ref().is_none_or(is_off);
         };
         // Entries of a later term are acknowledged only on a link that was opened in that term.
         let is_of_term = self.record.as_ref().is_none_or(|record| record.term <= term);

@@ -9,7 +9,7 @@
 use super::leader::Link;
 use super::{Action, Member, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{Letter, Rank, Term};
+use crate::shard::{ShardMessage, LogPosition, Term};
 
 /// Size of the link table at which links of unknown nodes are dropped. No real primary has this
 /// many replicas.
@@ -23,11 +23,11 @@ const REPORTED_TERM_SLACK: u64 = 1 << 20;
 
 /// The primary's reply to a replica's `REPLCONF shard-member`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Greeting {
+pub enum HandshakeReply {
     /// This node leads that term.
     Leads(Term),
     /// The durability guarantee is off here.
-    Free,
+    GuaranteeOff,
     /// It is not known yet whether this node leads.
     Later,
 }
@@ -35,55 +35,55 @@ pub enum Greeting {
 impl Member {
     /// Handles the handshake of a trusted client, which is allowed to change this node's role
     /// anyway. `end` is the log's end offset.
-    pub fn greet(
+    pub fn on_handshake(
         &mut self,
         now: Millis,
         (from, vote): (NodeId, Option<Term>),
         end: u64,
-    ) -> Greeting {
+    ) -> HandshakeReply {
         let credible = self.credible(now, vote);
         if let State::Leader(leadership) = &mut self.state
             && let Some(vote) = credible.filter(|vote| *vote > leadership.term)
         {
             self.seen = self.seen.max(vote.number);
             leadership.stale_since.get_or_insert(now);
-            return Greeting::Later;
+            return HandshakeReply::Later;
         }
-        self.greet_untrusted(now, (from, vote), end)
+        self.on_untrusted_handshake(now, (from, vote), end)
     }
 
     /// Handles the handshake of any client that may replicate. `end` is the log's end offset.
-    pub fn greet_untrusted(
+    pub fn on_untrusted_handshake(
         &mut self,
         now: Millis,
         (from, vote): (NodeId, Option<Term>),
         end: u64,
-    ) -> Greeting {
+    ) -> HandshakeReply {
         let (credible, is_known) = (self.credible(now, vote), self.knows(from));
         let term = match &mut self.state {
             State::Leader(leadership) if vote > Some(leadership.term) => {
                 if is_known || leadership.to_ask.len() < UNKNOWN_MAX {
                     leadership.to_ask.insert(from);
                 }
-                return Greeting::Later;
+                return HandshakeReply::Later;
             }
             State::Leader(leadership) => Some(leadership.term),
             _ => {
                 // Without a leader the report forces nothing: the next term is merely higher.
                 self.seen = self.seen.max(credible.map_or(0, |vote| vote.number));
-                if self.notes.is_bound {
-                    return Greeting::Later;
+                if self.hard_state.requires_quorum {
+                    return HandshakeReply::Later;
                 }
                 // The guarantee was ended here, which holds whichever replica campaigned meanwhile.
                 // A node that has only lost its saved state lacks that entry, and is not trusted.
                 if self.record.as_ref().is_some_and(|record| record.lists.is_off()) {
-                    self.notes.word = self.notes.word.max(credible);
+                    self.hard_state.voted_term = self.hard_state.voted_term.max(credible);
                 }
                 None
             }
         };
         self.link(from, Link::new(term, end));
-        term.map_or(Greeting::Free, Greeting::Leads)
+        term.map_or(HandshakeReply::GuaranteeOff, HandshakeReply::Leads)
     }
 
     /// The reported vote, if elections can have reached its term.
@@ -115,11 +115,11 @@ impl Member {
     /// term.
     pub(super) fn ask_for_reported_votes(&mut self, out: &mut Vec<Action>) {
         let State::Leader(leadership) = &mut self.state else { return };
-        let rank = Rank { term: None, offset: 0 };
-        let letter = Letter::Stand { term: leadership.term, rank, is_called: false };
+        let rank = LogPosition { term: None, offset: 0 };
+        let letter = ShardMessage::RequestVote { term: leadership.term, position: rank, is_called: false };
         for to in std::mem::take(&mut leadership.to_ask) {
             leadership.has_asked = true;
-            out.push(Action::Tell { to, letter: letter.clone() });
+            out.push(Action::Send { to, letter: letter.clone() });
         }
     }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Action, Arbiters, Member, State};
+use super::{Action, FailoverAuthority, Member, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{List, Lists, Record, Term};
+use crate::shard::{Membership, JointMembership, MembershipEntry, Term};
 
 /// How long a leader waits to be replaced, after a replica has voted in a higher term, before it
 /// campaigns again.
@@ -55,12 +55,12 @@ impl Member {
     /// Starts the term that this node has won. Call it when the node owns the slots and no write is
     /// running. The returned entry must be the first under the new replication ID; append it, then
     /// call [`Member::wrote`]. Returns `None` if the node lacks votes or already leads.
-    pub fn lead(&mut self) -> Option<Record> {
+    pub fn lead(&mut self) -> Option<MembershipEntry> {
         if !self.is_elected() {
             return None;
         }
         let State::Candidate(candidacy) = &self.state else { return None };
-        let record = Record { term: candidacy.term, lists: candidacy.lists.clone()? };
+        let record = MembershipEntry { term: candidacy.term, lists: candidacy.lists.clone()? };
         let term = record.term;
         let is_first = candidacy.needs_no_votes;
         self.state = State::Leader(Leadership {
@@ -74,7 +74,7 @@ impl Member {
         });
         (self.is_whole, self.keeps_leading, self.term_end) = (true, true, None);
         self.led = Some(term);
-        self.is_called = false;
+        self.has_pending_transfer = false;
         self.links.clear();
         self.record = Some(record.clone());
         Some(record)
@@ -82,21 +82,21 @@ impl Member {
 
     /// Records that the latest membership entry has been appended. `end` is the offset just after
     /// it.
-    pub fn wrote(&mut self, end: u64) {
+    pub fn on_entry_appended(&mut self, end: u64) {
         let State::Leader(leadership) = &mut self.state else { return };
         leadership.begins.get_or_insert(end);
         leadership.listed = Some(end);
         if self.record.as_ref().is_some_and(|record| record.lists.is_off()) {
             // From now on, the node that the cluster elects needs no shard votes.
-            self.notes.is_bound = false;
+            self.hard_state.requires_quorum = false;
             self.state = State::Idle;
         }
     }
 
     /// Records that the cluster has made this node a primary without shard votes. Whatever is
     /// appended after `end` belongs to no term.
-    pub fn goes_on_alone(&mut self, end: u64) {
-        if self.notes.is_bound && !matches!(self.state, State::Leader(_)) {
+    pub fn on_promoted_without_votes(&mut self, end: u64) {
+        if self.hard_state.requires_quorum && !matches!(self.state, State::Leader(_)) {
             self.term_end.get_or_insert(end);
         }
     }
@@ -112,8 +112,8 @@ impl Member {
     /// The commit offset: writes up to it may be acknowledged. `None` means that the offset does
     /// not advance.
     #[must_use]
-    pub fn kept(&self) -> Option<u64> {
-        if !self.notes.is_bound {
+    pub fn commit_offset(&self) -> Option<u64> {
+        if !self.hard_state.requires_quorum {
             return Some(u64::MAX);
         }
         if self.shutdown.is_some() {
@@ -129,7 +129,7 @@ impl Member {
 
     /// The membership entry to append when a member has connected. `None` unless this node leads.
     #[must_use]
-    pub fn introduction(&self) -> Option<&Record> {
+    pub fn leader_entry(&self) -> Option<&MembershipEntry> {
         self.record.as_ref().filter(|_| matches!(self.state, State::Leader(_)))
     }
 
@@ -141,9 +141,9 @@ impl Member {
         if leadership.stale_since.is_some_and(|since| now.since(since) >= STALE_TERM_GRACE) {
             return self.start_election(now, end, true, out);
         }
-        let Some(Record { term, lists: before }) = &self.record else { return };
-        let is_settled = leadership.listed.is_some_and(|listed| self.kept() >= Some(listed));
-        let (term, begins) = (*term, before.beginning().is_some());
+        let Some(MembershipEntry { term, lists: before }) = &self.record else { return };
+        let is_settled = leadership.listed.is_some_and(|listed| self.commit_offset() >= Some(listed));
+        let (term, begins) = (*term, before.starting().is_some());
         let Some(lists) = self.next_lists(before, is_settled) else { return };
         if let State::Leader(leadership) = &mut self.state {
             leadership.listed = None;
@@ -151,16 +151,16 @@ impl Member {
             // is committed before the entry is.
             leadership.begins.take_if(|_| begins);
         }
-        let record = Record { term, lists };
+        let record = MembershipEntry { term, lists };
         self.record = Some(record.clone());
         out.push(Action::Write(record));
     }
 
     /// The member lists that should follow `lists`, if a change is due. `is_settled` says whether
     /// the entry with `lists` is committed.
-    fn next_lists(&self, lists: &Lists, is_settled: bool) -> Option<Lists> {
-        let alone = |list: &List| Lists { now: list.clone(), next: None };
-        if let Some(first) = lists.beginning() {
+    fn next_lists(&self, lists: &JointMembership, is_settled: bool) -> Option<JointMembership> {
+        let alone = |list: &Membership| JointMembership { current: list.clone(), next: None };
+        if let Some(first) = lists.starting() {
             if is_settled && self.awaited().is_empty() {
                 return Some(alone(first));
             }
@@ -168,7 +168,7 @@ impl Member {
             // starts again with another.
             let wanted = self.wanted_list(first);
             let fits = wanted.needed == first.needed && wanted.members.is_superset(&first.members);
-            return (!fits).then(Lists::default);
+            return (!fits).then(JointMembership::default);
         }
         if !is_settled {
             return None;
@@ -176,8 +176,8 @@ impl Member {
         if let Some(next) = &lists.next {
             return Some(alone(next));
         }
-        let next = self.wanted_list(&lists.now);
-        (next != lists.now).then(|| Lists { now: lists.now.clone(), next: Some(next) })
+        let next = self.wanted_list(&lists.current);
+        (next != lists.current).then(|| JointMembership { current: lists.current.clone(), next: Some(next) })
     }
 
     /// The replicas that must still acknowledge before the guarantee starts. A replica without an
@@ -186,7 +186,7 @@ impl Member {
         let (State::Leader(leadership), Some(record)) = (&self.state, &self.record) else {
             return Vec::new();
         };
-        let Some(begins) = record.lists.beginning().and(leadership.begins) else {
+        let Some(begins) = record.lists.starting().and(leadership.begins) else {
             return Vec::new();
         };
         let knows = |id: &NodeId| self.links.get(id).is_some_and(|it| it.acknowledged >= begins);
@@ -195,10 +195,10 @@ impl Member {
 
     /// The member list that the shard should have: the present members and the replicas that have
     /// caught up. Failed nodes are removed, unless too few members would remain.
-    pub(super) fn wanted_list(&self, present: &List) -> List {
+    pub(super) fn wanted_list(&self, present: &Membership) -> Membership {
         let wanted = self.facts.wanted;
-        if wanted == 0 || self.facts.arbiters == Arbiters::Ignore {
-            return List::default();
+        if wanted == 0 || self.facts.authority == FailoverAuthority::IgnoresVotes {
+            return Membership::default();
         }
         let counts = |id: &NodeId| {
             present.members.contains(id) || self.links.get(id).is_some_and(Link::is_caught_up)
@@ -207,13 +207,13 @@ impl Member {
         let mut members: BTreeSet<NodeId> = here.filter(counts).collect();
         members.insert(self.me);
         if members.len() > wanted {
-            return List { members, needed: wanted };
+            return Membership { members, needed: wanted };
         }
         if present.members.is_empty() {
-            return List::default();
+            return Membership::default();
         }
         members.extend(&present.members);
         let needed = if members.len() > wanted { wanted } else { present.needed };
-        List { members, needed }
+        Membership { members, needed }
     }
 }

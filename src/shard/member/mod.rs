@@ -17,12 +17,12 @@ mod tests;
 use std::collections::BTreeMap;
 
 use self::candidate::{Candidacy, Rejection};
-pub use self::follower::Overtaken;
-pub use self::handshake::Greeting;
+pub use self::follower::StaleTerm;
+pub use self::handshake::HandshakeReply;
 use self::leader::{Leadership, Link};
 pub use self::report::Report;
 use self::shutdown::ShuttingDown;
-use super::{Letter, Notes, Rank, Record, Sealed, Term};
+use super::{ShardMessage, HardState, LogPosition, MembershipEntry, CleanShutdown, Term};
 use crate::base::epoch::ceiling;
 use crate::base::{Millis, NodeId, Rng};
 
@@ -40,19 +40,19 @@ pub struct Peer {
 /// The failover authority (a cluster's primaries or a group's sentinels, which decide where clients
 /// go), by how it treats shard votes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Arbiters {
+pub enum FailoverAuthority {
     /// It promotes a node only after that node has won the shard votes.
     #[default]
-    Ask,
+    RequiresVotes,
     /// It will do so, but some sentinels may not know yet that the guarantee is on.
-    Learn,
+    Learning,
     /// A part of it may promote any replica, so the guarantee cannot hold.
-    Ignore,
+    IgnoresVotes,
 }
 
 /// The member's environment, according to the settings and to the cluster or the sentinels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct Environment {
     /// This node owns the shard's slots.
     pub owns: bool,
     pub is_replica: bool,
@@ -64,66 +64,66 @@ pub struct Facts {
     pub wanted: usize,
     pub peers: Vec<Peer>,
     /// Replicas that cannot be members but that the cluster may still elect.
-    pub strangers: Vec<NodeId>,
+    pub non_members: Vec<NodeId>,
     /// Replicas, including failed ones, that failover votes alone can elect until they learn that
     /// the guarantee is on. Sentinels track the guarantee themselves and never promote such a
     /// replica.
     pub electable: Vec<NodeId>,
-    pub arbiters: Arbiters,
+    pub authority: FailoverAuthority,
 }
 
 /// An event for [`Member::step`].
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The periodic tick, with the current environment.
-    Tick(Facts),
-    Heard {
+    Tick(Environment),
+    Received {
         from: NodeId,
-        letter: Letter,
+        letter: ShardMessage,
     },
     /// The cluster wants this replica to campaign, and repeats the input for as long as it does.
     /// `is_called` is set if the primary has not failed.
-    Stand {
+    Campaign {
         is_called: bool,
     },
     /// An operator forces this node to lead with the data that it has (`GIVE-UP-DATA`).
-    GiveUp,
+    ForceLead,
     /// This node has left its shard. `me` is its node ID from now on.
-    Departed {
+    LeftShard {
         me: NodeId,
     },
     /// This hard state has been persisted.
-    Noted(Notes),
+    Persisted(HardState),
 }
 
 /// An effect that the driver performs, in order. The driver must not send a message before the
 /// current [`Member::notes`] have been persisted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    Tell {
+    Send {
         to: NodeId,
-        letter: Letter,
+        letter: ShardMessage,
     },
     /// Append this entry to the log before releasing the member's lock, then call
     /// [`Member::wrote`].
-    Write(Record),
+    Write(MembershipEntry),
     /// This node owns the slots and has won the election. Call [`Member::lead`] as soon as no write
     /// is running.
     Lead,
     /// Close the link to the primary.
     Unlink,
     /// Start a cluster failover for this replica, even if the primary has not failed.
-    Seek,
+    StartFailover,
 }
 
 /// Whether this node may lead the shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Consent {
+pub enum LeaderEligibility {
     /// The guarantee is off, so the cluster alone decides.
     #[default]
-    Free,
-    Given,
-    Missing,
+    Unrestricted,
+    Eligible,
+    Ineligible,
 }
 
 #[derive(Clone, Debug)]
@@ -145,15 +145,15 @@ enum State {
 pub struct Member {
     me: NodeId,
     rng: Rng,
-    facts: Facts,
-    notes: Notes,
+    facts: Environment,
+    hard_state: HardState,
     /// The hard state that is known to be on disk.
-    persisted: Notes,
+    persisted: HardState,
     /// The clean-shutdown mark, kept here until the data is loaded. Loading may take long, and the
     /// mark is removed from the disk meanwhile because the node is running.
-    sealed: Option<Sealed>,
+    sealed: Option<CleanShutdown>,
     /// The latest membership entry in the log. `None` if the origin of the data is unknown.
-    record: Option<Record>,
+    record: Option<MembershipEntry>,
     /// Whether the node is intact: it has everything that it ever acknowledged.
     is_whole: bool,
     state: State,
@@ -179,7 +179,7 @@ pub struct Member {
     is_primary_named: bool,
     /// Another member has transferred leadership to this node, and this node has not replicated
     /// from any primary since.
-    is_called: bool,
+    has_pending_transfer: bool,
     /// On a primary: the members that replicate from it.
     links: BTreeMap<NodeId, Link>,
     shutdown: Option<ShuttingDown>,
@@ -188,18 +188,18 @@ pub struct Member {
 impl Member {
     /// Creates the member at startup from its persisted hard state.
     #[must_use]
-    pub fn open(me: NodeId, mut notes: Notes, rng: Rng) -> Member {
+    pub fn open(me: NodeId, mut notes: HardState, rng: Rng) -> Member {
         let persisted = notes.clone();
-        let sealed = notes.sealed.take();
-        let term_at_start = notes.word.map_or(0, |word| word.number);
+        let sealed = notes.clean_shutdown.take();
+        let term_at_start = notes.voted_term.map_or(0, |word| word.number);
         Member {
             me,
             rng,
-            facts: Facts::default(),
+            facts: Environment::default(),
             seen: term_at_start,
             term_at_start,
             now: Millis::ZERO,
-            notes,
+            hard_state: notes,
             persisted,
             sealed,
             record: None,
@@ -211,7 +211,7 @@ impl Member {
             keeps_leading: false,
             has_linked: false,
             is_primary_named: false,
-            is_called: false,
+            has_pending_transfer: false,
             links: BTreeMap::new(),
             shutdown: None,
         }
@@ -219,8 +219,8 @@ impl Member {
 
     /// The hard state. It must be persisted before any action that depends on it.
     #[must_use]
-    pub fn notes(&self) -> &Notes {
-        &self.notes
+    pub fn hard_state(&self) -> &HardState {
+        &self.hard_state
     }
 
     /// Handles one input and appends the resulting actions to `out`. `end` is the log's end offset.
@@ -232,11 +232,11 @@ impl Member {
                 self.facts = facts;
                 self.tick(now, end, out);
             }
-            Input::Heard { from, letter } => self.on_message(now, end, (from, letter), out),
-            Input::Stand { is_called } => self.on_campaign_request(now, end, is_called, out),
-            Input::GiveUp => self.give_up(now, out),
-            Input::Departed { me } => self.depart(me, out),
-            Input::Noted(notes) => {
+            Input::Received { from, letter } => self.on_message(now, end, (from, letter), out),
+            Input::Campaign { is_called } => self.on_campaign_request(now, end, is_called, out),
+            Input::ForceLead => self.give_up(now, out),
+            Input::LeftShard { me } => self.depart(me, out),
+            Input::Persisted(notes) => {
                 self.persisted = notes;
                 if matches!(self.state, State::Candidate(_)) {
                     self.campaign(now, end, out);
@@ -252,7 +252,7 @@ impl Member {
             State::Leader(_) => self.tick_leader(now, end, out),
             State::Candidate(_) => self.campaign(now, end, out),
             _ if !owns || !self.facts.is_ready => {}
-            _ if self.notes.is_bound => self.start_election(now, end, true, out),
+            _ if self.hard_state.requires_quorum => self.start_election(now, end, true, out),
             _ => self.bootstrap(now, end, out),
         }
         self.keeps_leading &= owns;
@@ -263,69 +263,69 @@ impl Member {
         &mut self,
         now: Millis,
         end: u64,
-        (from, letter): (NodeId, Letter),
+        (from, letter): (NodeId, ShardMessage),
         out: &mut Vec<Action>,
     ) {
         if letter.highest_term().is_some_and(|term| !self.is_plausible(term)) {
             return;
         }
         match letter {
-            Letter::Stand { term, rank, is_called } if term.leader == from => {
+            ShardMessage::RequestVote { term, position: rank, is_called } if term.leader == from => {
                 self.seen = self.seen.max(term.number);
                 let letter = match self.should_grant_vote(end, term, rank, is_called) {
                     true => {
                         self.grant_vote(now, term, out);
-                        Letter::Word { term }
+                        ShardMessage::VoteGranted { term }
                     }
-                    false => Letter::No {
+                    false => ShardMessage::VoteRejected {
                         term,
-                        word: self.notes.word,
-                        rank: self.rank(end),
-                        is_whole: self.is_whole,
+                        voted_term: self.hard_state.voted_term,
+                        position: self.log_position(end),
+                        is_intact: self.is_whole,
                     },
                 };
-                out.push(Action::Tell { to: from, letter });
+                out.push(Action::Send { to: from, letter });
             }
-            Letter::Stand { .. } => {}
-            Letter::Word { term } => self.on_vote(now, end, (from, term), out),
-            Letter::No { term, word, rank, is_whole } => {
+            ShardMessage::RequestVote { .. } => {}
+            ShardMessage::VoteGranted { term } => self.on_vote(now, end, (from, term), out),
+            ShardMessage::VoteRejected { term, voted_term: word, position: rank, is_intact: is_whole } => {
                 self.seen = self.seen.max(word.map_or(0, |word| word.number));
                 self.confirm_vote(now, term, word);
                 self.on_rejection(now, (from, term), word, Rejection { rank, is_whole });
             }
-            Letter::TakeOver if self.record.is_some() && !self.facts.owns => {
-                (self.backoff_until, self.is_called) = (now, true);
-                out.push(Action::Seek);
+            ShardMessage::TransferLeadership if self.record.is_some() && !self.facts.owns => {
+                (self.backoff_until, self.has_pending_transfer) = (now, true);
+                out.push(Action::StartFailover);
             }
-            Letter::TakeOver => {}
+            ShardMessage::TransferLeadership => {}
         }
     }
 
     /// Whether this member votes for the candidate.
-    fn should_grant_vote(&self, end: u64, term: Term, rank: Rank, is_called: bool) -> bool {
-        if Some(term) <= self.notes.word {
-            return self.notes.word == Some(term); // a repeated request for a granted vote
+    fn should_grant_vote(&self, end: u64, term: Term, rank: LogPosition, is_called: bool) -> bool {
+        if Some(term) <= self.hard_state.voted_term {
+            return self.hard_state.voted_term == Some(term); // a repeated request for a granted vote
         }
         let has_live_primary = self.facts.has_primary || self.facts.owns;
-        self.is_whole && rank >= self.rank(end) && (is_called || !has_live_primary)
+        self.is_whole && rank >= self.log_position(end) && (is_called || !has_live_primary)
     }
 
     /// Votes in `term`. From now on the member does not acknowledge, lead or campaign in a lower
     /// term.
     fn grant_vote(&mut self, now: Millis, term: Term, out: &mut Vec<Action>) {
-        if self.notes.word == Some(term) {
+        if self.hard_state.voted_term == Some(term) {
             return;
         }
-        self.notes.word = Some(term);
+        self.hard_state.voted_term = Some(term);
         self.leave(out);
         self.back_off(now);
     }
 
     fn depart(&mut self, me: NodeId, out: &mut Vec<Action>) {
         self.leave(out);
-        self.starts_over();
+        self.on_full_sync();
         self.links.clear();
-        (self.me, self.notes.is_bound) = (me, false);
+        (self.me, self.hard_state.requires_quorum) = (me, false);
         (self.keeps_leading, self.has_linked) = (false, false);
     }
 
@@ -343,40 +343,40 @@ impl Member {
 
     /// This node's log position. `end` is the log's end offset.
     #[must_use]
-    pub fn rank(&self, end: u64) -> Rank {
+    pub fn log_position(&self, end: u64) -> LogPosition {
         let term = self.record.as_ref().map(|record| record.term);
-        Rank { term, offset: self.term_end.unwrap_or(end) }
+        LogPosition { term, offset: self.term_end.unwrap_or(end) }
     }
 
     #[must_use]
-    pub fn consent(&self) -> Consent {
-        if !self.notes.is_bound {
+    pub fn eligibility(&self) -> LeaderEligibility {
+        if !self.hard_state.requires_quorum {
             // The replica has not yet learned from a primary whether the guarantee is on.
             let is_new = self.facts.wanted > 0 && self.facts.is_replica && !self.has_linked;
-            return if is_new { Consent::Missing } else { Consent::Free };
+            return if is_new { LeaderEligibility::Ineligible } else { LeaderEligibility::Unrestricted };
         }
         let leads = matches!(self.state, State::Leader(_));
         if leads || self.keeps_leading || self.is_elected() {
-            Consent::Given
+            LeaderEligibility::Eligible
         } else {
-            Consent::Missing
+            LeaderEligibility::Ineligible
         }
     }
 
     /// Whether the persisted state has a vote in `term` or higher, and no clean-shutdown mark.
     fn has_persisted(&self, term: Term) -> bool {
-        self.persisted.word >= Some(term) && self.persisted.sealed.is_none()
+        self.persisted.voted_term >= Some(term) && self.persisted.clean_shutdown.is_none()
     }
 
     /// Whether a leadership transfer to this node is pending.
     #[must_use]
-    pub fn is_called(&self) -> bool {
-        self.is_called
+    pub fn has_pending_transfer(&self) -> bool {
+        self.has_pending_transfer
     }
 
     /// A term above every term that this node has seen.
     fn next_term(&self) -> Term {
-        let word = self.notes.word.map_or(0, |word| word.number);
+        let word = self.hard_state.voted_term.map_or(0, |word| word.number);
         Term { number: self.seen.max(word).saturating_add(1), leader: self.me }
     }
 

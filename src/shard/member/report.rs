@@ -1,8 +1,8 @@
 //! A member's status for INFO, the server log and sentinels.
 
-use super::{Arbiters, Consent, Member, State};
+use super::{FailoverAuthority, LeaderEligibility, Member, State};
 use crate::base::NodeId;
-use crate::shard::{Answer, Term};
+use crate::shard::{MemberStatus, Term};
 
 /// The status of a shard as one of its members sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,22 +10,22 @@ pub struct Report {
     /// The highest term that the member has led, replicated from, campaigned in or voted in.
     pub term: Option<Term>,
     /// The state of the durability guarantee: `kept`, `starting`, `acknowledged` or `waiting`.
-    pub promise: &'static str,
-    pub is_whole: bool,
+    pub guarantee: &'static str,
+    pub is_intact: bool,
     pub members: Vec<NodeId>,
     /// The number of replicas that must have a write (W).
     pub needed: usize,
     /// For a primary that may not lead: a text that says what it is waiting for.
-    pub lacks: Option<String>,
+    pub waiting_for: Option<String>,
     /// On a primary: the replicas that must catch up before the guarantee starts.
-    pub awaited: Vec<NodeId>,
+    pub pending_replicas: Vec<NodeId>,
 }
 
 impl Member {
     /// The shard's status. `None` if the guarantee is neither on nor configured.
     #[must_use]
     pub fn report(&self) -> Option<Report> {
-        if !self.notes.is_bound && self.facts.wanted == 0 {
+        if !self.hard_state.requires_quorum && self.facts.wanted == 0 {
             return None;
         }
         let lists = self.record.as_ref().map(|record| &record.lists);
@@ -33,37 +33,37 @@ impl Member {
         let lacks = self.lacks();
         let promise = match (&self.state, lacks.is_some()) {
             (_, true) => "waiting",
-            _ if self.facts.arbiters == Arbiters::Ignore => "acknowledged",
+            _ if self.facts.authority == FailoverAuthority::IgnoresVotes => "acknowledged",
             // One electable non-member is enough, even if the other replicas can be members.
-            _ if !self.facts.strangers.is_empty() => "acknowledged",
-            _ if !self.notes.is_bound => "starting",
-            _ if lists.is_some_and(|lists| lists.now.members.is_empty()) => "starting",
-            (State::Leader(_), _) if self.kept().is_none() => "starting",
-            (State::Leader(_), _) if self.facts.arbiters == Arbiters::Learn => "starting",
+            _ if !self.facts.non_members.is_empty() => "acknowledged",
+            _ if !self.hard_state.requires_quorum => "starting",
+            _ if lists.is_some_and(|lists| lists.current.members.is_empty()) => "starting",
+            (State::Leader(_), _) if self.commit_offset().is_none() => "starting",
+            (State::Leader(_), _) if self.facts.authority == FailoverAuthority::Learning => "starting",
             _ => "kept",
         };
         Some(Report {
-            term: self.notes.word,
-            promise,
-            is_whole: self.is_whole,
+            term: self.hard_state.voted_term,
+            guarantee: promise,
+            is_intact: self.is_whole,
             members: list.members.into_iter().collect(),
             needed: list.needed,
-            lacks,
-            awaited: self.awaited(),
+            waiting_for: lacks,
+            pending_replicas: self.awaited(),
         })
     }
 
     /// The status that is sent to a sentinel.
     #[must_use]
-    pub fn answer(&self) -> Answer {
-        Answer {
+    pub fn status(&self) -> MemberStatus {
+        MemberStatus {
             me: self.me,
             is_primary: self.facts.owns,
-            is_bound: self.notes.is_bound,
-            may_lead: self.consent() == Consent::Given,
-            is_whole: self.is_whole,
-            word: self.notes.word,
-            list: self.record.as_ref().map(|record| record.lists.now.clone()).unwrap_or_default(),
+            requires_quorum: self.hard_state.requires_quorum,
+            may_lead: self.eligibility() == LeaderEligibility::Eligible,
+            is_intact: self.is_whole,
+            voted_term: self.hard_state.voted_term,
+            list: self.record.as_ref().map(|record| record.lists.current.clone()).unwrap_or_default(),
         }
     }
 
@@ -72,7 +72,7 @@ impl Member {
         let needs_none =
             matches!(&self.state, State::Candidate(candidacy) if candidacy.needs_no_votes);
         let leads = matches!(self.state, State::Leader(_)) || self.is_elected() || needs_none;
-        if !self.facts.owns || !self.notes.is_bound || leads {
+        if !self.facts.owns || !self.hard_state.requires_quorum || leads {
             return None;
         }
         let State::Candidate(candidacy) = &self.state else {

@@ -2,59 +2,59 @@
 
 use super::{Member, State};
 use crate::base::ReplId;
-use crate::shard::{Notes, Sealed};
+use crate::shard::{HardState, CleanShutdown};
 
 /// The state of a member that is shutting down and acknowledges nothing more.
 #[derive(Clone, Debug)]
 pub(super) struct ShuttingDown {
     /// The member's position when it stopped acknowledging, if it was intact.
-    sealed: Option<Sealed>,
+    sealed: Option<CleanShutdown>,
     has_saved: bool,
 }
 
 impl Member {
     /// Stops acknowledging, because the node is about to save its data for the last time. The saved
     /// data will have the replication ID `history` and reach at least `end`.
-    pub fn retire(&mut self, history: ReplId, end: u64) {
+    pub fn begin_shutdown(&mut self, history: ReplId, end: u64) {
         self.recover(end);
         let record = self.record.clone().filter(|_| self.is_whole && self.term_end.is_none());
         let history = Some(history);
-        let sealed = record.map(|record| Sealed { history, offset: end, record });
+        let sealed = record.map(|record| CleanShutdown { replid: history, offset: end, record });
         self.shutdown = Some(ShuttingDown { sealed, has_saved: false });
     }
 
     /// Records that the final snapshot has been saved.
-    pub fn has_saved(&mut self) {
+    pub fn on_snapshot_saved(&mut self) {
         if let Some(shutdown) = &mut self.shutdown {
             shutdown.has_saved = true;
         }
     }
 
     /// Records that the append-only file has all the data and will be loaded at the next start.
-    pub fn has_logged(&mut self) {
+    pub fn on_aof_synced(&mut self) {
         if let Some(shutdown) = &mut self.shutdown {
             shutdown.has_saved = true;
-            shutdown.sealed.iter_mut().for_each(|sealed| sealed.history = None);
+            shutdown.sealed.iter_mut().for_each(|sealed| sealed.replid = None);
         }
     }
 
     /// Records that the shutdown was cancelled.
-    pub fn stays(&mut self) {
+    pub fn cancel_shutdown(&mut self) {
         self.shutdown = None;
     }
 
     /// The hard state to persist at exit. It has the clean-shutdown mark if the data was saved.
     #[must_use]
-    pub fn last_notes(&self) -> Notes {
+    pub fn final_hard_state(&self) -> HardState {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_saved);
-        Notes { sealed: shutdown.and_then(|it| it.sealed.clone()), ..self.notes.clone() }
+        HardState { clean_shutdown: shutdown.and_then(|it| it.sealed.clone()), ..self.hard_state.clone() }
     }
 
     /// Records that the data has been loaded, and makes the member intact if the data matches the
     /// clean-shutdown mark. `point` is the snapshot's replication ID and offset, or `None` for the
     /// append-only file.
     pub fn loaded(&mut self, point: Option<(ReplId, u64)>) {
-        let Some(Sealed { history, offset, record }) = self.sealed.take() else { return };
+        let Some(CleanShutdown { replid: history, offset, record }) = self.sealed.take() else { return };
         let (found, end) = point.unzip();
         let end = end.unwrap_or(offset);
         if found == history && end >= offset && matches!(self.state, State::Idle) {

@@ -1,7 +1,7 @@
 //! Client writes and replication, for servers with the durability guarantee.
 
 use redpoll::base::{Millis, NodeId};
-use redpoll::shard::{Greeting, Term};
+use redpoll::shard::{HandshakeReply, Term};
 
 use super::{Event, Kind, World};
 use crate::data::{Data, Entry, Link};
@@ -67,7 +67,7 @@ impl World {
         let at = data.log.len();
         for entry in stream.into_iter().skip(at).take(TAKEN_MAX) {
             if let Entry::Record(record) = &entry {
-                data.member.take(record.clone());
+                data.member.apply_entry(record.clone());
             }
             data.log.push(entry);
         }
@@ -84,27 +84,27 @@ impl World {
     /// Opens a replication link, if both members accept the handshake.
     fn link(&mut self, place: Place, primary: Place) -> Option<Link> {
         let (now, incarnation) = (self.now, self.nodes[primary].incarnation);
-        let introduction = self.data(place)?.member.introduces_itself(true)?;
+        let introduction = self.data(place)?.member.handshake_identity(true)?;
         let there = self.data(primary)?;
         let end = there.log.len() as u64;
-        let greeting = there.member.greet(now, introduction, end);
-        let (word, stream) = (there.member.notes().word, there.log.clone());
+        let greeting = there.member.on_handshake(now, introduction, end);
+        let (word, stream) = (there.member.hard_state().voted_term, there.log.clone());
         let data = self.data(place)?;
         let term = match greeting {
-            Greeting::Leads(term) => Some(term),
-            Greeting::Free if data.member.trusts(word) => None,
-            Greeting::Free | Greeting::Later => return None,
+            HandshakeReply::Leads(term) => Some(term),
+            HandshakeReply::GuaranteeOff if data.member.trusts(word) => None,
+            HandshakeReply::GuaranteeOff | HandshakeReply::Later => return None,
         };
         data.member.follow(term.map(|term| (term, end))).ok()?;
         data.step(now, false, None); // persists the hard state
         if stream.starts_with(&data.log) {
-            data.member.resumed();
+            data.member.on_partial_resync();
         } else {
-            data.member.starts_over();
+            data.member.on_full_sync();
             data.log = stream;
         }
         let there = self.data(primary)?;
-        if let Some(record) = there.member.introduction().cloned() {
+        if let Some(record) = there.member.leader_entry().cloned() {
             there.append(record);
         }
         Some(Link { primary, incarnation, term })
@@ -120,7 +120,7 @@ impl World {
         let Some(data) = self.data(place) else { return };
         data.member.acknowledged(from, term, offset);
         let is_promised = data.promise() == Some("kept");
-        let (Some(record), Some(kept)) = (data.member.introduction(), data.member.kept()) else {
+        let (Some(record), Some(kept)) = (data.member.leader_entry(), data.member.commit_offset()) else {
             return;
         };
         let term = record.term;
@@ -136,7 +136,7 @@ impl World {
     /// Checks, once per term, that a new primary has every write that was acknowledged before.
     pub(super) fn check_leader(&mut self, place: Place) {
         let Some(data) = self.data(place) else { return };
-        let Some(term) = data.member.introduction().map(|record| record.term) else { return };
+        let Some(term) = data.member.leader_entry().map(|record| record.term) else { return };
         if data.seen_in.replace(term) == Some(term) {
             return;
         }
@@ -164,7 +164,7 @@ impl World {
         if let Some(place) = primaries.first() {
             self.checkers.given_up();
             let data = self.data(*place).expect("all have data");
-            data.step(now, true, Some(redpoll::shard::Input::GiveUp));
+            data.step(now, true, Some(redpoll::shard::Input::ForceLead));
         }
     }
 

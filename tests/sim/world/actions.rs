@@ -46,15 +46,15 @@ impl World {
                     let incarnation = self.nodes[node].incarnation;
                     self.schedule(Millis(1), Event::Promoted { node, incarnation });
                 }
-                Action::HardStateSaved(notes) => self.data(node).hear(shard::Input::Noted(notes)),
+                Action::HardStateSaved(notes) => self.data(node).hear(shard::Input::Persisted(notes)),
                 Action::ShardMessage { from, letter } => {
-                    self.data(node).hear(shard::Input::Heard { from, letter });
+                    self.data(node).hear(shard::Input::Received { from, letter });
                 }
                 Action::RequestShardVotes { is_called } => {
-                    self.data(node).hear(shard::Input::Stand { is_called });
+                    self.data(node).hear(shard::Input::Campaign { is_called });
                 }
-                Action::LeftShard { me } => self.data(node).hear(shard::Input::Departed { me }),
-                Action::GiveUpData => self.data(node).hear(shard::Input::GiveUp),
+                Action::LeftShard { me } => self.data(node).hear(shard::Input::LeftShard { me }),
+                Action::GiveUpData => self.data(node).hear(shard::Input::ForceLead),
                 Action::PauseWrites { .. } => {
                     let incarnation = self.nodes[node].incarnation;
                     self.schedule(Millis(1), Event::Paused { node, incarnation });

@@ -10,7 +10,7 @@ use redpoll::base::{Millis, NodeId, ReplId, Rng};
 use redpoll::cluster::shard_bridge::MemberOutput;
 use redpoll::cluster::state::State;
 use redpoll::cluster::{Admin, Input, Machine};
-use redpoll::shard::{self, Action, Facts, Greeting, Member, Record, Term};
+use redpoll::shard::{self, Action, Environment, HandshakeReply, Member, MembershipEntry, Term};
 
 use super::{Event, World};
 
@@ -22,7 +22,7 @@ const TAKEN_MAX: usize = 8;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     Write(u64),
-    Record(Record),
+    Record(MembershipEntry),
     /// An entry that a primary appends without a client's write.
     Ping(u64),
 }
@@ -70,9 +70,9 @@ impl Data {
         self.for_member.push_back(input);
     }
 
-    fn append(&mut self, record: Record) {
+    fn append(&mut self, record: MembershipEntry) {
         self.log.push(Entry::Record(record));
-        self.member.wrote(self.log.len() as u64);
+        self.member.on_entry_appended(self.log.len() as u64);
     }
 }
 
@@ -103,9 +103,9 @@ impl World {
     pub fn shut_down_for(&mut self, node: usize, span: Millis) {
         self.note(format!("node {node} is shut down"));
         let data = self.data(node);
-        data.member.retire(history(), data.log.len() as u64);
-        data.member.has_saved();
-        let notes = data.member.last_notes();
+        data.member.begin_shutdown(history(), data.log.len() as u64);
+        data.member.on_snapshot_saved();
+        let notes = data.member.final_hard_state();
         data.was_shut_down_cleanly = true;
         let now = self.local_now(node);
         let machine = self.nodes[node].machine.as_mut().expect("it runs");
@@ -127,7 +127,7 @@ impl World {
             return;
         }
         let Some(machine) = &self.nodes[node].machine else { return };
-        let facts = Facts { wanted: self.keeps_data, ..machine.shard_facts() };
+        let facts = Environment { wanted: self.keeps_data, ..machine.shard_facts() };
         self.data(node).hear(shard::Input::Tick(facts));
         self.tell_member(node);
     }
@@ -148,7 +148,7 @@ impl World {
             let Some(machine) = &mut self.nodes[node].machine else { return };
             let mut actions = Vec::new();
             machine.step(now, Input::Member(Box::new(output)), &mut actions);
-            if follow_ups.contains(&Action::Seek) {
+            if follow_ups.contains(&Action::StartFailover) {
                 machine.step(now, Input::LeadershipTransfer, &mut actions);
             }
             self.perform(node, actions);
@@ -169,7 +169,7 @@ impl World {
                 self.tally.terms += 1;
                 self.check_data(node);
             }
-            None if was_replica => data.member.goes_on_alone(end),
+            None if was_replica => data.member.on_promoted_without_votes(end),
             None => {}
         }
     }
@@ -189,7 +189,7 @@ impl World {
         else {
             return;
         };
-        let Some(record) = data.member.introduction() else { return };
+        let Some(record) = data.member.leader_entry() else { return };
         let has = |write| data.log.contains(&Entry::Write(write));
         if let Err(lost) = self.checkers.answers.see(shard, record.term, has) {
             self.fail(&format!("node {node}: {lost}"));
@@ -202,7 +202,7 @@ fn step(data: &mut Data, now: Millis, input: shard::Input) -> (MemberOutput, Vec
     let end = data.log.len() as u64;
     data.member.step(now, end, input, &mut actions);
     actions.retain(|action| match action {
-        Action::Tell { to, letter } => {
+        Action::Send { to, letter } => {
             messages.push((*to, letter.clone()));
             false
         }
@@ -212,10 +212,10 @@ fn step(data: &mut Data, now: Millis, input: shard::Input) -> (MemberOutput, Vec
         }
         _ => true,
     });
-    let lacks = data.member.report().and_then(|report| report.lacks);
-    let (notes, consent) = (data.member.notes().clone(), data.member.consent());
-    let is_called = data.member.is_called();
-    let is_noted = data.member.is_noted();
+    let lacks = data.member.report().and_then(|report| report.waiting_for);
+    let (notes, consent) = (data.member.hard_state().clone(), data.member.eligibility());
+    let is_called = data.member.has_pending_transfer();
+    let is_noted = data.member.is_persisted();
     (MemberOutput { notes, is_noted, messages, consent, is_called, lacks }, actions)
 }
 
@@ -277,7 +277,7 @@ impl World {
         let data = self.data(node);
         for entry in news.into_iter().filter(|_| !is_silent) {
             if let Entry::Record(record) = &entry {
-                data.member.take(record.clone());
+                data.member.apply_entry(record.clone());
             }
             data.log.push(entry);
         }
@@ -305,31 +305,31 @@ impl World {
             return None;
         }
         let (incarnation, now) = (there.incarnation, self.local_now(primary));
-        let introduction = self.data(node).member.introduces_itself(true)?;
+        let introduction = self.data(node).member.handshake_identity(true)?;
         let data = self.data(primary);
         let end = data.log.len() as u64;
-        let term = match data.member.greet_untrusted(now, introduction, end) {
-            Greeting::Leads(term) => Some(term),
-            Greeting::Free => None,
-            Greeting::Later => return None,
+        let term = match data.member.on_untrusted_handshake(now, introduction, end) {
+            HandshakeReply::Leads(term) => Some(term),
+            HandshakeReply::GuaranteeOff => None,
+            HandshakeReply::Later => return None,
         };
         self.data(node).member.follow(term.map(|term| (term, end))).ok()?;
         self.tick_member(node); // persists the hard state
-        if self.nodes[node].machine.is_none() || !self.data(node).member.is_noted() {
+        if self.nodes[node].machine.is_none() || !self.data(node).member.is_persisted() {
             return None;
         }
         let stream = self.data(primary).log.clone();
         let data = self.data(node);
         if stream.starts_with(&data.log) {
-            data.member.resumed();
+            data.member.on_partial_resync();
         } else {
-            data.member.starts_over();
+            data.member.on_full_sync();
             data.log = stream;
         }
         let link = Link { primary, incarnation, term };
         data.link = Some(link);
         let data = self.data(primary);
-        if let Some(record) = data.member.introduction().cloned() {
+        if let Some(record) = data.member.leader_entry().cloned() {
             data.append(record);
         }
         Some(link)
@@ -345,11 +345,11 @@ impl World {
         let shard = self.machine(node).table().me().shard;
         let data = self.data(node);
         data.member.acknowledged(from, term, offset);
-        let (Some(record), Some(kept)) = (data.member.introduction(), data.member.kept()) else {
+        let (Some(record), Some(kept)) = (data.member.leader_entry(), data.member.commit_offset()) else {
             return;
         };
         let term = record.term;
-        let is_kept = data.member.report().is_some_and(|report| report.promise == "kept");
+        let is_kept = data.member.report().is_some_and(|report| report.guarantee == "kept");
         let answered: Vec<u64> = data
             .waiting
             .iter()
@@ -371,7 +371,7 @@ impl World {
     pub fn stuck_owners(&self) -> Vec<usize> {
         let is_stuck = |node: &usize| {
             let member = &self.nodes[*node].data.as_ref().expect("it runs").member;
-            member.report().is_some_and(|report| report.lacks.is_some())
+            member.report().is_some_and(|report| report.waiting_for.is_some())
         };
         self.running().into_iter().filter(is_stuck).collect()
     }
@@ -395,7 +395,7 @@ impl World {
             && owners.all(|node| {
                 let data = self.nodes[node].data.as_ref().expect("it runs");
                 let report = data.member.report();
-                data.waiting.len() < 20 && report.is_some_and(|report| report.promise == "kept")
+                data.waiting.len() < 20 && report.is_some_and(|report| report.guarantee == "kept")
             })
     }
 }

@@ -128,13 +128,13 @@ pub(super) const FIGURES: &[Field] = &[
          loses an acknowledged write. `starting`: not active yet. `acknowledged`: writes wait \
          for replicas, but a node that cannot be a member could be promoted. `waiting`: this \
          node has not won its shard's election.",
-        |it| it.replication().shard.as_ref().map(|shard| shard.promise).into(),
+        |it| it.replication().shard.as_ref().map(|shard| shard.guarantee).into(),
     ),
     text("shard_lacks", "What this node is waiting for before it can lead its shard.", |it| {
-        it.replication().shard.as_ref().and_then(|shard| shard.lacks.clone()).into()
+        it.replication().shard.as_ref().and_then(|shard| shard.waiting_for.clone()).into()
     }),
     text("shard_awaits", "Replicas that must catch up before the guarantee starts.", |it| {
-        let awaited = it.replication().shard.as_ref().map(|shard| &shard.awaited);
+        let awaited = it.replication().shard.as_ref().map(|shard| &shard.pending_replicas);
         awaited.filter(|awaited| !awaited.is_empty()).map(|awaited| names(awaited)).into()
     }),
     text("shard_term", "The term that this node leads, replicates or has voted in.", |it| {
@@ -148,7 +148,7 @@ pub(super) const FIGURES: &[Field] = &[
     gauge(
         "shard_whole",
         "1 if this node is intact: it has every write that it acknowledged.",
-        |it| it.replication().shard.as_ref().map(|shard| shard.is_whole).into(),
+        |it| it.replication().shard.as_ref().map(|shard| shard.is_intact).into(),
     ),
     text("shard_members", "The node IDs on the shard's member list.", |it| {
         it.replication().shard.as_ref().map(|shard| names(&shard.members)).into()

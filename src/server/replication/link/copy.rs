@@ -91,7 +91,7 @@ impl PrimaryLink {
         let _replacing = server.replacing.lock();
         let total = file.metadata()?.len();
         let shown = LoadingGuard::new(&server, WhileLoading::Nothing, total);
-        server.with_member(|member, _| member.starts_over());
+        server.with_member(|member, _| member.on_full_sync());
         change(&server, |_| Input::Dropped);
         load::flush(&server);
         let filled = load::fill_from(&server, file);
@@ -110,7 +110,7 @@ impl PrimaryLink {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
         let pass = server.keyspace.keyspace_lock().exclusive();
-        server.with_member(|member, _| member.starts_over());
+        server.with_member(|member, _| member.on_full_sync());
         load::replace(&server, &pass, loaded.keyspace);
         self.adopt_position(&pass, id, offset, loaded.copied.db);
         drop(pass);

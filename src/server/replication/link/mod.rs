@@ -214,7 +214,7 @@ impl PrimaryLink {
     /// Continues the replication stream after a successful partial resync.
     fn resume(&self, id: Option<ReplId>) {
         change(&self.server, |end| role::Input::Resumed { id, end });
-        self.server.with_member(|member, _| member.resumed());
+        self.server.with_member(|member, _| member.on_partial_resync());
         let (replid, offset) = (id.map(tracing::field::display), self.server.log.end());
         tracing::info!(replid, offset, "Successful partial resynchronization with primary");
     }

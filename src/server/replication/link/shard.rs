@@ -7,7 +7,7 @@ use super::PrimaryLink;
 use crate::base::NodeId;
 use crate::replication::handshake::ShardReply;
 use crate::server::replication::receive::LinkError;
-use crate::shard::{Overtaken, Term};
+use crate::shard::{StaleTerm, Term};
 use crate::state::{Ask, Request};
 
 impl PrimaryLink {
@@ -24,7 +24,7 @@ impl PrimaryLink {
                 if is_alone && settings.replica_priority == 0 {
                     return member.follow(None).ok().and(None);
                 }
-                member.introduces_itself(is_wanted)
+                member.handshake_identity(is_wanted)
             })
             .flatten()
     }
@@ -46,7 +46,7 @@ impl PrimaryLink {
             }
         };
         let Some(shard) = server.shard.get() else { return Ok(()) };
-        let bound = server.with_member(|member, _| member.follow(led).map(|()| member.is_noted()));
+        let bound = server.with_member(|member, _| member.follow(led).map(|()| member.is_persisted()));
         if !bound.unwrap_or(Ok(true))? {
             server.control.post(Ask { request: Request::KeepNotes, from: None });
         }
@@ -54,7 +54,7 @@ impl PrimaryLink {
     }
 
     /// Whether this member may acknowledge. After voting in a higher term, it must not.
-    pub(super) fn acknowledges(&self) -> Result<bool, Overtaken> {
+    pub(super) fn acknowledges(&self) -> Result<bool, StaleTerm> {
         self.server.with_member(|member, end| member.acknowledges(end)).unwrap_or(Ok(true))
     }
 }

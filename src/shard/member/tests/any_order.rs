@@ -1,6 +1,6 @@
 //! Randomized tests that interleave all events of the shard protocol.
 
-use super::super::{Consent, Input, Peer};
+use super::super::{LeaderEligibility, Input, Peer};
 use super::world::{Without, World, id};
 use crate::base::{Millis, rng::seeds};
 
@@ -25,7 +25,7 @@ fn random_event(world: &mut World) {
     let (node, other) = (world.rng.index(count), world.rng.index(count));
     match world.rng.below(24) {
         0..4 => {
-            let may = world.nodes[node].member.consent() != Consent::Missing;
+            let may = world.nodes[node].member.eligibility() != LeaderEligibility::Ineligible;
             if world.nodes[node].is_primary && may {
                 world.write(node);
             }
@@ -48,7 +48,7 @@ fn random_event(world: &mut World) {
         }
         16 if world.rng.chance(0.3) => {
             let is_called = world.rng.chance(0.7);
-            world.step(node, Input::Stand { is_called });
+            world.step(node, Input::Campaign { is_called });
         }
         // The cluster promotes the winner of the shard votes, and occasionally any other node.
         17 if world.nodes[node].member.is_elected() || world.rng.chance(0.02) => {

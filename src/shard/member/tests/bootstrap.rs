@@ -2,7 +2,7 @@
 //! that has not learned of it. The primary P (node 0) has turned an earlier guarantee off. A and B
 //! (nodes 1 and 2) are its replicas.
 
-use super::super::{Consent, Input};
+use super::super::{LeaderEligibility, Input};
 use super::world::{Without, World, id};
 
 const ALL: usize = usize::MAX;
@@ -16,7 +16,7 @@ fn shard_without_guarantee() -> World {
         let others = [P, A, B].into_iter().filter(|other| ![node, P].contains(other));
         world.nodes[node].member.facts.electable = others.map(id).collect();
     }
-    world.step(P, Input::GiveUp);
+    world.step(P, Input::ForceLead);
     world
 }
 
@@ -30,7 +30,7 @@ fn follow(world: &mut World, replicas: &[usize]) {
 }
 
 fn promise(world: &World, node: usize) -> &'static str {
-    world.nodes[node].member.report().expect("the guarantee is configured").promise
+    world.nodes[node].member.report().expect("the guarantee is configured").guarantee
 }
 
 #[test]
@@ -38,9 +38,9 @@ fn guarantee_waits_while_a_replica_is_electable_without_shard_votes() {
     let mut world = shard_without_guarantee();
     assert!(world.link(B, P));
     follow(&mut world, &[A]);
-    assert_eq!(world.nodes[B].member.consent(), Consent::Free);
+    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Unrestricted);
     assert_eq!([promise(&world, P), promise(&world, A)], ["starting"; 2]);
-    assert_eq!(world.nodes[P].member.report().expect("the guarantee is on").awaited, [id(B)]);
+    assert_eq!(world.nodes[P].member.report().expect("the guarantee is on").pending_replicas, [id(B)]);
     world.handshake(B, P);
     follow(&mut world, &[A]);
     assert_eq!(promise(&world, P), "starting", "B has nothing of this term");
@@ -91,9 +91,9 @@ fn replica_that_replays_an_old_off_entry_still_needs_a_quorum() {
     while !world.nodes[B].member.record.as_ref().is_some_and(|it| it.lists.is_off()) {
         world.pull(B, 1);
     }
-    assert_eq!(world.nodes[B].member.consent(), Consent::Missing);
+    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
     world.elect(B, &[]);
-    assert_eq!(world.nodes[B].member.consent(), Consent::Missing, "B has no votes");
+    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible, "B has no votes");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn demoted_primary_is_electable_only_after_a_handshake() {
     world.tick(B);
     let facts = &mut world.nodes[B].member.facts;
     (facts.owns, facts.is_replica) = (false, true);
-    assert_eq!(world.nodes[B].member.consent(), Consent::Missing);
+    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
     assert!(world.link(B, P));
-    assert_eq!(world.nodes[B].member.consent(), Consent::Free);
+    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Unrestricted);
 }

@@ -1,9 +1,9 @@
 //! Tests of which terms a member accepts from clients and peers.
 
-use super::super::{Greeting, State};
+use super::super::{HandshakeReply, State};
 use super::world::{Without, World, id, record};
 use crate::base::epoch::ceiling;
-use crate::shard::{Letter, Notes, Rank, Term};
+use crate::shard::{ShardMessage, HardState, LogPosition, Term};
 
 const PRIMARY: usize = 0;
 const REPLICA: usize = 1;
@@ -14,7 +14,7 @@ fn shard() -> World {
 }
 
 fn vote(world: &World, node: usize) -> Option<Term> {
-    world.nodes[node].member.notes().word
+    world.nodes[node].member.hard_state().voted_term
 }
 
 /// Lets the primary act on the reports, and delivers its messages and the replies.
@@ -38,9 +38,9 @@ fn a_false_report_of_a_vote_starts_no_election() {
             let (before, now, end) = (vote(&world, PRIMARY), world.now, world.end(PRIMARY));
             let report = (id(sender), Some(Term { number, leader: id(sender) }));
             let leader = &mut world.nodes[PRIMARY].member;
-            assert_eq!(leader.greet_untrusted(now, report, end), Greeting::Later);
+            assert_eq!(leader.on_untrusted_handshake(now, report, end), HandshakeReply::Later);
             if number > 2 {
-                assert_eq!(leader.greet(now, report, end), Greeting::Later);
+                assert_eq!(leader.on_handshake(now, report, end), HandshakeReply::Later);
             }
             settle(&mut world);
             assert_eq!(vote(&world, PRIMARY), before, "{sender} {number}");
@@ -57,11 +57,11 @@ fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
     for number in [7, (1 << 48) + 1] {
         let mut world = shard();
         let voted = Some(Term { number, leader: id(REPLICA) });
-        let saved = Notes { word: voted, is_bound: true, sealed: None }.to_string();
+        let saved = HardState { voted_term: voted, requires_quorum: true, clean_shutdown: None }.to_string();
         world.nodes[REPLICA].disk = saved.parse().expect("the saved state loads");
         world.restart(REPLICA, 0);
         let (now, end) = (world.now, world.end(PRIMARY));
-        world.nodes[PRIMARY].member.greet_untrusted(now, (id(REPLICA), voted), end);
+        world.nodes[PRIMARY].member.on_untrusted_handshake(now, (id(REPLICA), voted), end);
         settle(&mut world);
         assert!(vote(&world, PRIMARY) > voted && world.leads(PRIMARY), "{number}");
         assert!(world.link(REPLICA, PRIMARY));
@@ -72,15 +72,15 @@ fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
 fn no_message_raises_a_term_above_the_ceiling() {
     let mut world = shard();
     let term = Term { number: ceiling(0, world.now) + 1, leader: id(2) };
-    let rank = Rank { term: Some(term), offset: u64::MAX };
+    let rank = LogPosition { term: Some(term), offset: u64::MAX };
     let (own, before) = (vote(&world, REPLICA), world.nodes[REPLICA].member.next_term());
-    world.arrive(2, REPLICA, Letter::Stand { term, rank, is_called: true });
-    let rejected = Letter::No { term: before, word: Some(term), rank, is_whole: true };
+    world.arrive(2, REPLICA, ShardMessage::RequestVote { term, position: rank, is_called: true });
+    let rejected = ShardMessage::VoteRejected { term: before, voted_term: Some(term), position: rank, is_intact: true };
     world.arrive(2, REPLICA, rejected);
     let member = &mut world.nodes[REPLICA].member;
-    member.take(record(term.number, &[0, 1, 2], None));
+    member.apply_entry(record(term.number, &[0, 1, 2], None));
     assert!(member.follow(Some((term, 0))).is_err());
-    assert_eq!((member.notes().word, member.next_term()), (own, before));
+    assert_eq!((member.hard_state().voted_term, member.next_term()), (own, before));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn unknown_names_cannot_keep_a_member_from_linking() {
     let leader = &mut world.nodes[PRIMARY].member;
     leader.links.clear(); // as after an election
     for unknown in 100..3000 {
-        leader.greet_untrusted(now, (id(unknown), None), end);
+        leader.on_untrusted_handshake(now, (id(unknown), None), end);
     }
     assert!(leader.links.len() <= 1000);
     assert!(world.link(REPLICA, PRIMARY));

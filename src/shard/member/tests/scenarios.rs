@@ -1,9 +1,9 @@
 //! Short scenarios, most of which lose a write if one rule of the protocol is omitted. P (node 0)
 //! is the leader, and A and B (nodes 1 and 2) have caught up. W is 1 unless stated otherwise.
 
-use super::super::{Consent, Facts, Greeting, Input, Peer};
+use super::super::{LeaderEligibility, Environment, HandshakeReply, Input, Peer};
 use super::world::{Without, World, id};
-use crate::shard::Notes;
+use crate::shard::HardState;
 
 const ALL: usize = usize::MAX;
 const P: usize = 0;
@@ -29,7 +29,7 @@ fn shard() -> World {
 fn request_vote(world: &mut World, node: usize, other: usize) {
     world.wait();
     world.messages.clear();
-    world.step(node, Input::Stand { is_called: true });
+    world.step(node, Input::Campaign { is_called: true });
     let is_it = |(from, to, _): &(usize, usize, _)| (*from, *to) == (node, other);
     let at = world.messages.iter().position(is_it).expect("a vote request");
     world.deliver(at);
@@ -54,7 +54,7 @@ fn shard_without_a() -> World {
     let peers = vec![Peer { id: id(A), has_failed: true }, Peer { id: id(B), has_failed: false }];
     for _ in 0..2 {
         [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
-        let facts = Facts { peers: peers.clone(), ..world.nodes[P].member.facts.clone() };
+        let facts = Environment { peers: peers.clone(), ..world.nodes[P].member.facts.clone() };
         world.step(P, Input::Tick(facts));
     }
     world.pull(A, ALL);
@@ -89,9 +89,9 @@ fn full_sync_discards_the_votes_for_the_old_data() {
     let mut world = shard();
     request_vote(&mut world, A, B);
     world.exchange_messages(A, &[B]);
-    assert_eq!(world.nodes[A].member.consent(), Consent::Given);
-    world.nodes[A].member.starts_over();
-    assert_eq!(world.nodes[A].member.consent(), Consent::Missing);
+    assert_eq!(world.nodes[A].member.eligibility(), LeaderEligibility::Eligible);
+    world.nodes[A].member.on_full_sync();
+    assert_eq!(world.nodes[A].member.eligibility(), LeaderEligibility::Ineligible);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn primary_that_restarts_with_less_data_transfers_leadership() {
         world.pull(A, ALL);
         assert!(world.answered.contains_key(&write));
         world.restart(P, kept);
-        assert_eq!(world.nodes[P].member.consent(), Consent::Missing);
+        assert_eq!(world.nodes[P].member.eligibility(), LeaderEligibility::Ineligible);
         world.tick(P);
         world.exchange_messages(P, &[A, B]);
         world.tick(P);
@@ -130,7 +130,7 @@ fn primary_that_restarts_with_less_data_transfers_leadership() {
 fn leader_that_campaigns_again_gets_the_votes_of_its_replicas() {
     let mut world = shard();
     world.wait();
-    world.step(P, Input::Stand { is_called: true });
+    world.step(P, Input::Campaign { is_called: true });
     for _ in 0..3 {
         world.write(P);
         [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
@@ -292,10 +292,10 @@ fn operator_can_force_a_failover_with_data_loss() {
     }
     assert!(
         !world.leads(P)
-            && world.nodes[P].member.report().expect("the guarantee is on").lacks.is_some()
+            && world.nodes[P].member.report().expect("the guarantee is on").waiting_for.is_some()
     );
-    world.step(P, Input::GiveUp);
-    assert_eq!(world.nodes[P].member.consent(), Consent::Free);
+    world.step(P, Input::ForceLead);
+    assert_eq!(world.nodes[P].member.eligibility(), LeaderEligibility::Unrestricted);
     for _ in 0..2 {
         [A, B].into_iter().for_each(|replica| {
             assert!(world.link(replica, P));
@@ -317,18 +317,18 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
     world.tick(P);
     world.elect(B, &[]);
     world.tick(B);
-    world.step(P, Input::GiveUp);
+    world.step(P, Input::ForceLead);
     let trusts = |world: &mut World| {
         let (now, end) = (world.now, world.end(P));
-        let word = world.nodes[B].member.notes.word;
+        let word = world.nodes[B].member.hard_state.voted_term;
         let primary = &mut world.nodes[P].member;
-        assert_eq!(primary.greet(now, (id(B), word), end), Greeting::Free);
-        let known = primary.notes.word;
+        assert_eq!(primary.on_handshake(now, (id(B), word), end), HandshakeReply::GuaranteeOff);
+        let known = primary.hard_state.voted_term;
         world.nodes[B].member.trusts(known)
     };
-    assert!(world.nodes[P].member.notes.word < world.nodes[B].member.notes.word);
+    assert!(world.nodes[P].member.hard_state.voted_term < world.nodes[B].member.hard_state.voted_term);
     assert!(trusts(&mut world));
-    world.nodes[P].disk = Notes::default();
+    world.nodes[P].disk = HardState::default();
     world.restart(P, 0);
     assert!(!trusts(&mut world), "P has lost its hard state and its data");
 }

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Action, Facts, Greeting, Input, Member, Peer, State};
+use super::super::{Action, Environment, HandshakeReply, Input, Member, Peer, State};
 use crate::base::{Millis, NodeId, Rng};
-use crate::shard::{Letter, List, Lists, Notes, Rank, Record, Sealed, Term};
+use crate::shard::{ShardMessage, Membership, JointMembership, HardState, LogPosition, MembershipEntry, CleanShutdown, Term};
 
 /// The rule that a simulation omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Without {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     Write(u32),
-    Record(Record),
+    Record(MembershipEntry),
     /// A PING that a primary appends on its own.
     Ping(u32),
 }
@@ -38,7 +38,7 @@ pub enum Entry {
 pub struct Node {
     pub member: Member,
     pub log: Vec<Entry>,
-    pub disk: Notes,
+    pub disk: HardState,
     pub follows: Option<(usize, Option<Term>)>,
     pub seeks: bool,
     /// Whether the node's log takes its own writes rather than a primary's stream.
@@ -49,7 +49,7 @@ pub struct World {
     pub rng: Rng,
     pub now: Millis,
     pub nodes: Vec<Node>,
-    pub messages: Vec<(usize, usize, Letter)>,
+    pub messages: Vec<(usize, usize, ShardMessage)>,
     pub answered: BTreeMap<u32, Term>,
     pub without: Without,
     pub trace: Vec<String>,
@@ -65,9 +65,9 @@ impl World {
     pub fn new(seed: u64, count: usize, wanted: usize, without: Without) -> World {
         let mut rng = Rng::from_seed(seed);
         let open = |node| Node {
-            member: Member::open(id(node), Notes::default(), rng.fork()),
+            member: Member::open(id(node), HardState::default(), rng.fork()),
             log: Vec::new(),
-            disk: Notes::default(),
+            disk: HardState::default(),
             follows: None,
             seeks: false,
             is_primary: node == 0,
@@ -84,7 +84,7 @@ impl World {
             written: 0,
         };
         for node in 0..count {
-            let facts = Facts { wanted, owns: node == 0, is_ready: true, ..world.facts(node) };
+            let facts = Environment { wanted, owns: node == 0, is_ready: true, ..world.facts(node) };
             world.step(node, Input::Tick(facts));
         }
         // The first round turns the guarantee on. In the second, the replicas reconnect in the new
@@ -97,14 +97,14 @@ impl World {
             world.tick(0);
         }
         (1..count).for_each(|node| world.pull(node, usize::MAX));
-        assert!(world.leads(0) && world.nodes[0].member.kept().is_some());
+        assert!(world.leads(0) && world.nodes[0].member.commit_offset().is_some());
         world
     }
 
-    fn facts(&self, node: usize) -> Facts {
+    fn facts(&self, node: usize) -> Environment {
         let others = (0..self.nodes.len()).filter(|other| *other != node);
         let peers = others.map(|other| Peer { id: id(other), has_failed: false }).collect();
-        Facts { peers, ..self.nodes[node].member.facts.clone() }
+        Environment { peers, ..self.nodes[node].member.facts.clone() }
     }
 
     pub fn end(&self, node: usize) -> u64 {
@@ -112,7 +112,7 @@ impl World {
     }
 
     pub fn leads(&self, node: usize) -> bool {
-        self.nodes[node].member.introduction().is_some()
+        self.nodes[node].member.leader_entry().is_some()
     }
 
     fn note(&mut self, text: String) {
@@ -130,9 +130,9 @@ impl World {
     fn save(&mut self, node: usize) {
         let (now, end, mut out) = (self.now, self.end(node), Vec::new());
         let Node { member, disk, .. } = &mut self.nodes[node];
-        if *disk != *member.notes() {
-            disk.clone_from(member.notes());
-            let persisted = Input::Noted(disk.clone());
+        if *disk != *member.hard_state() {
+            disk.clone_from(member.hard_state());
+            let persisted = Input::Persisted(disk.clone());
             member.step(now, end, persisted, &mut out);
             out.into_iter().for_each(|action| self.perform(node, action));
         }
@@ -140,7 +140,7 @@ impl World {
 
     fn perform(&mut self, node: usize, action: Action) {
         match action {
-            Action::Tell { to, letter } => {
+            Action::Send { to, letter } => {
                 let to = (0..self.nodes.len()).find(|node| id(*node) == to).expect("a node");
                 self.note(format!("{node} to {to}: {letter}"));
                 self.messages.push((node, to, letter));
@@ -149,22 +149,22 @@ impl World {
                 if self.without == Without::JointConsensus
                     && let Some(next) = record.lists.next.take()
                 {
-                    record.lists.now = next;
+                    record.lists.current = next;
                     self.nodes[node].member.record = Some(record.clone());
                 }
                 self.append(node, record);
             }
             Action::Lead => self.lead(node),
             Action::Unlink => self.nodes[node].follows = None,
-            Action::Seek => self.nodes[node].seeks = true,
+            Action::StartFailover => self.nodes[node].seeks = true,
         }
     }
 
-    fn append(&mut self, node: usize, record: Record) {
+    fn append(&mut self, node: usize, record: MembershipEntry) {
         self.note(format!("{node} writes {record}"));
         self.nodes[node].log.push(Entry::Record(record));
         let end = self.end(node);
-        self.nodes[node].member.wrote(end);
+        self.nodes[node].member.on_entry_appended(end);
     }
 
     /// The cluster promotes this node, with or without shard votes.
@@ -174,7 +174,7 @@ impl World {
         let end = self.end(node);
         match self.nodes[node].member.lead() {
             Some(record) => self.append(node, record),
-            None => self.nodes[node].member.goes_on_alone(end),
+            None => self.nodes[node].member.on_promoted_without_votes(end),
         }
     }
 
@@ -204,12 +204,12 @@ impl World {
     /// primary's term if both sides accept the link.
     pub fn handshake(&mut self, node: usize, primary: usize) -> Option<Option<Term>> {
         let (now, end) = (self.now, self.end(primary));
-        let word = self.nodes[node].member.notes.word;
-        let greeting = self.nodes[primary].member.greet(now, (id(node), word), end);
+        let word = self.nodes[node].member.hard_state.voted_term;
+        let greeting = self.nodes[primary].member.on_handshake(now, (id(node), word), end);
         let led = match greeting {
-            Greeting::Later => return None,
-            Greeting::Free => None,
-            Greeting::Leads(term) => Some(term),
+            HandshakeReply::Later => return None,
+            HandshakeReply::GuaranteeOff => None,
+            HandshakeReply::Leads(term) => Some(term),
         };
         let goal = if self.without == Without::IntactAtGoal { 0 } else { end };
         self.nodes[node].member.follow(led.map(|term| (term, goal))).ok()?;
@@ -228,9 +228,9 @@ impl World {
         there.follows = Some((primary, led));
         let is_part = data.starts_with(&there.log);
         if is_part {
-            there.member.resumed();
+            there.member.on_partial_resync();
         } else {
-            there.member.starts_over();
+            there.member.on_full_sync();
             there.log = data;
         }
         if self.without == Without::TermInLog {
@@ -238,7 +238,7 @@ impl World {
             self.nodes[node].member.record = record;
         }
         self.note(format!("{node} links to {primary} in {led:?}, from its end: {is_part}"));
-        if let Some(record) = self.nodes[primary].member.introduction().cloned() {
+        if let Some(record) = self.nodes[primary].member.leader_entry().cloned() {
             self.append(primary, record);
         }
         true
@@ -253,7 +253,7 @@ impl World {
         let stream: Vec<Entry> = if fits { stream[at..].to_vec() } else { Vec::new() };
         for entry in stream.into_iter().take(count) {
             if let Entry::Record(record) = &entry {
-                self.nodes[node].member.take(record.clone());
+                self.nodes[node].member.apply_entry(record.clone());
                 self.save(node);
             }
             self.nodes[node].log.push(entry);
@@ -270,13 +270,13 @@ impl World {
 
     fn answer(&mut self, primary: usize) {
         let Node { member, log, .. } = &self.nodes[primary];
-        let Some(record) = member.introduction() else { return };
+        let Some(record) = member.leader_entry() else { return };
         let kept = match self.without {
             Without::OwnTermFirst => {
                 let has = |id: &NodeId| member.links.get(id).map_or(0, |link| link.acknowledged);
                 Some(record.lists.acknowledged(member.me, has))
             }
-            _ => member.kept(),
+            _ => member.commit_offset(),
         };
         let kept = log.len().min(kept.unwrap_or(0) as usize);
         let term = record.term;
@@ -298,23 +298,23 @@ impl World {
         self.arrive(from, to, letter);
     }
 
-    pub fn arrive(&mut self, from: usize, to: usize, mut letter: Letter) {
+    pub fn arrive(&mut self, from: usize, to: usize, mut letter: ShardMessage) {
         let end = self.end(to);
         let member = &self.nodes[to].member;
-        let before = (member.notes.word, self.nodes[to].follows, member.state.clone());
+        let before = (member.hard_state.voted_term, self.nodes[to].follows, member.state.clone());
         if self.without == Without::TermBeforeOffset
-            && let Letter::Stand { rank, .. } = &mut letter
+            && let ShardMessage::RequestVote { position: rank, .. } = &mut letter
         {
-            rank.term = member.rank(end).term;
+            rank.term = member.log_position(end).term;
         }
-        let is_request = matches!(letter, Letter::Stand { .. });
-        self.step(to, Input::Heard { from: id(from), letter });
+        let is_request = matches!(letter, ShardMessage::RequestVote { .. });
+        self.step(to, Input::Received { from: id(from), letter });
         let (word, follows, state) = before;
         if self.without == Without::VoteFencesLowerTerms && is_request {
             // The member only drops the link to its current primary.
             let member = &mut self.nodes[to].member;
-            if member.notes.word != word && !matches!(state, State::Candidate(_)) {
-                member.notes.word = word;
+            if member.hard_state.voted_term != word && !matches!(state, State::Candidate(_)) {
+                member.hard_state.voted_term = word;
                 self.nodes[to].follows = follows.filter(|_| false);
                 self.save(to);
             }
@@ -323,7 +323,7 @@ impl World {
 
     /// Delivers all messages between `node` and `others`, including the replies.
     pub fn exchange_messages(&mut self, node: usize, others: &[usize]) {
-        let is_heard = |(from, to, _): &(usize, usize, Letter)| {
+        let is_heard = |(from, to, _): &(usize, usize, ShardMessage)| {
             (*from == node && others.contains(to)) || (*to == node && others.contains(from))
         };
         while let Some(at) = self.messages.iter().position(is_heard) {
@@ -337,7 +337,7 @@ impl World {
         self.messages.clear();
         for _ in 0..3 {
             self.wait();
-            self.step(node, Input::Stand { is_called: true });
+            self.step(node, Input::Campaign { is_called: true });
             self.exchange_messages(node, others);
         }
         self.lead(node);
@@ -358,7 +358,7 @@ impl World {
         there.log.truncate(kept);
         (there.follows, there.seeks) = (None, false);
         if self.without == Without::VotePersisted {
-            there.disk.word = last_record(&there.log).map(|record| record.term);
+            there.disk.voted_term = last_record(&there.log).map(|record| record.term);
         }
         there.member = Member::open(id(node), there.disk.clone(), rng);
         there.member.facts = facts;
@@ -373,12 +373,12 @@ impl World {
         let history = format!("{:040x}", 7).parse().expect("an id");
         let offset = self.end(node);
         let member = &mut self.nodes[node].member;
-        member.retire(history, offset);
-        member.has_saved();
-        self.nodes[node].disk = self.nodes[node].member.last_notes();
+        member.begin_shutdown(history, offset);
+        member.on_snapshot_saved();
+        self.nodes[node].disk = self.nodes[node].member.final_hard_state();
         self.restart(node, usize::MAX);
         // Loading takes a while, and the cluster keeps ticking meanwhile.
-        let facts = Facts { is_ready: false, ..self.facts(node) };
+        let facts = Environment { is_ready: false, ..self.facts(node) };
         self.step(node, Input::Tick(facts));
         self.nodes[node].member.loaded(Some((history, offset)));
         self.nodes[node].member.facts.is_ready = true;
@@ -388,7 +388,7 @@ impl World {
     /// is one.
     pub fn lost(&self) -> Option<String> {
         for (at, node) in self.nodes.iter().enumerate() {
-            let Some(record) = node.member.introduction() else { continue };
+            let Some(record) = node.member.leader_entry() else { continue };
             let earlier = self.answered.iter().filter(|(_, term)| **term <= record.term);
             for (write, term) in earlier {
                 if !node.log.contains(&Entry::Write(*write)) {
@@ -401,7 +401,7 @@ impl World {
     }
 }
 
-fn last_record(log: &[Entry]) -> Option<&Record> {
+fn last_record(log: &[Entry]) -> Option<&MembershipEntry> {
     log.iter().rev().find_map(|entry| match entry {
         Entry::Record(record) => Some(record),
         _ => None,
@@ -409,19 +409,19 @@ fn last_record(log: &[Entry]) -> Option<&Record> {
 }
 
 /// A sample entry for the tests of the text forms.
-pub fn record(number: u64, members: &[usize], next: Option<&[usize]>) -> Record {
-    let list = |members: &[usize]| List {
+pub fn record(number: u64, members: &[usize], next: Option<&[usize]>) -> MembershipEntry {
+    let list = |members: &[usize]| Membership {
         members: members.iter().map(|node| id(*node)).collect(),
         needed: usize::from(!members.is_empty()),
     };
-    let lists = Lists { now: list(members), next: next.map(list) };
-    Record { term: Term { number, leader: id(0) }, lists }
+    let lists = JointMembership { current: list(members), next: next.map(list) };
+    MembershipEntry { term: Term { number, leader: id(0) }, lists }
 }
 
-pub fn rank(number: u64, offset: u64) -> Rank {
-    Rank { term: Some(Term { number, leader: id(1) }), offset }
+pub fn rank(number: u64, offset: u64) -> LogPosition {
+    LogPosition { term: Some(Term { number, leader: id(1) }), offset }
 }
 
-pub fn sealed(record: Record) -> Sealed {
-    Sealed { history: format!("{:040x}", 7).parse().ok(), offset: 77, record }
+pub fn sealed(record: MembershipEntry) -> CleanShutdown {
+    CleanShutdown { replid: format!("{:040x}", 7).parse().ok(), offset: 77, record }
 }
