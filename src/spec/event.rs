@@ -85,7 +85,7 @@ impl Event {
     }
 
     /// A change of representation only. It is counted and propagated, but no event is published.
-    pub const UNTOLD: Event = Event { class: EventClass::empty(), name: "" };
+    pub const SILENT: Event = Event { class: EventClass::empty(), name: "" };
     pub const DEL: Event = Event::generic("del");
     pub const EXPIRE: Event = Event::generic("expire");
     /// Fields of a hash have expired.

@@ -55,7 +55,7 @@ fn pfcount(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
     })?;
     if cached.is_none() {
-        cx.changed(&key, Event::UNTOLD);
+        cx.changed(&key, Event::SILENT);
     }
     Ok(Reply::Int(count as i64))
 }

@@ -69,7 +69,7 @@ fn pfdebug(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn make_dense(cx: &mut Ctx<'_>, key: &Key, mut hll: Vec<u8>) -> CmdResult<()> {
     hyperloglog::to_dense(&mut hll).map_err(refuse)?;
     store(cx, key, hll);
-    cx.changed(key, Event::UNTOLD);
+    cx.changed(key, Event::SILENT);
     Ok(())
 }
 
