@@ -12,12 +12,12 @@ use crate::replication::{Journal, WritePosition};
 use crate::resp::{Encoder, Mark, OwnedRequest, Value};
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
-use crate::state::control::Waiting;
+use crate::state::control::ReplyHandle;
 use crate::state::tracking::Changed;
 use crate::state::transaction::Execution;
 use crate::state::waiters::Served;
 use crate::state::watches::Name;
-use crate::state::{Ask, Client, Lane, Request, Server, WorkerStats};
+use crate::state::{ControlRequest, Client, Lane, Request, Server, WorkerStats};
 
 use super::blocking::{ReadyKeys, BlockRequest};
 use super::follow::Followers;
@@ -171,7 +171,7 @@ impl Ctx<'_> {
     /// `find` looks for that reservation. Call this before the command has any effect.
     pub fn waits_for_reservation(&mut self, find: impl FnOnce(&Reservations) -> Option<Reservation>) -> bool {
         // The other threads block on the slot locks instead.
-        let looks = self.lane < Lane::looking(self.server.identity.worker_threads);
+        let looks = self.lane < Lane::checking_reservations(self.server.identity.worker_threads);
         let claims = self.server.keyspace.keyspace_lock().reservations();
         // A reservation that the holder of the exclusive lock sees is still pending.
         if !looks || !claims.any() || self.db.is_exclusive() {
@@ -205,8 +205,8 @@ impl Ctx<'_> {
         *self.tickets += 1;
         let ticket = *self.tickets;
         self.effects.awaiting = Some(ticket);
-        let from = Waiting { client: Arc::clone(&self.client.shared), ticket };
-        self.server.control.post(Ask { request, from: Some(from) });
+        let from = ReplyHandle { client: Arc::clone(&self.client.shared), ticket };
+        self.server.control.post(ControlRequest { request, from: Some(from) });
         Ok(Reply::Deferred)
     }
 }

@@ -7,7 +7,7 @@ use crate::resp::Encoder;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Request;
 use crate::state::conditions::Condition;
-use crate::state::durability::{Durability, Need};
+use crate::state::durability::{Durability, Requirement};
 
 /// WAITAOF's error if `numlocal` is set and the AOF is disabled.
 pub const AOF_DISABLED: CmdError =
@@ -44,7 +44,7 @@ impl Report {
 /// A durability wait that a handler passes to the engine.
 #[derive(Debug)]
 pub struct DurabilityRequest {
-    pub need: Need,
+    pub need: Requirement,
     pub deadline: Option<Millis>,
     pub report: Report,
 }
@@ -57,7 +57,7 @@ impl Ctx<'_> {
     /// blocking is not allowed.
     pub fn wait_durable(
         &mut self,
-        need: Need,
+        need: Requirement,
         deadline: Option<Millis>,
         report: Report,
     ) -> CmdResult<Reply> {
@@ -66,7 +66,7 @@ impl Ctx<'_> {
             if let Report::ControlRequest(request) = report {
                 return self.post_control_request(*request);
             }
-            report.write(self.out, gate, need.reach);
+            report.write(self.out, gate, need.position);
             return Ok(Reply::Written);
         }
         // Nothing may be appended to the replication log during a manual failover. The replicas'

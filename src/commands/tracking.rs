@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Ctx, Followers, Registered};
 use crate::keyspace::Key;
 use crate::spec::Flags;
-use crate::state::tracking::{self, Ids, NOBODY, Notice};
+use crate::state::tracking::{self, Ids, NO_CLIENT, Invalidation};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 impl Ctx<'_> {
@@ -39,7 +39,7 @@ impl Ctx<'_> {
         while let Some((key, readers)) =
             tracking.take_surplus(self.settings.tracking_table_max_keys)
         {
-            self.invalidate_for_readers(&key, readers, NOBODY);
+            self.invalidate_for_readers(&key, readers, NO_CLIENT);
         }
     }
 
@@ -63,7 +63,7 @@ impl Ctx<'_> {
         if readers.is_empty() {
             return;
         }
-        let notice = Notice::of([key].into_iter());
+        let notice = Invalidation::of([key].into_iter());
         for client in tracking::listeners(&self.server.clients, readers) {
             if !tracking::is_own_echo(&client, by) {
                 self.send_invalidation(&client, &notice);
@@ -77,7 +77,7 @@ impl Ctx<'_> {
             return;
         }
         self.server.tracking.clear();
-        let notice = Notice::of_all();
+        let notice = Invalidation::of_all();
         for client in self.server.clients.all() {
             if client.flags().contains(ClientFlags::TRACKING) {
                 self.send_invalidation(&client, &notice);
@@ -94,7 +94,7 @@ impl Ctx<'_> {
 
     /// Sends an invalidation behind the replies that precede the change: that of the running
     /// command, and those of the blocked clients that this batch has served.
-    fn send_invalidation(&mut self, client: &Arc<ClientShared>, notice: &Notice) {
+    fn send_invalidation(&mut self, client: &Arc<ClientShared>, notice: &Invalidation) {
         let Some((target, message)) = notice.address(&self.server.clients, client) else { return };
         if target.id == self.client.shared.id {
             self.effects.pushes.push(message);
@@ -110,12 +110,12 @@ impl Ctx<'_> {
 pub(super) fn invalidate(server: &Server, key: &[u8]) {
     let readers = server.tracking.take_readers(key);
     if !readers.is_empty() {
-        let notice = Notice::of([key].into_iter());
+        let notice = Invalidation::of([key].into_iter());
         let listeners = tracking::listeners(&server.clients, readers);
         listeners.for_each(|client| notice.send(&server.clients, &client));
     }
     if server.tracking.broadcasts() {
-        server.tracking.broadcast(&server.clients, vec![(key.into(), NOBODY)]);
+        server.tracking.broadcast(&server.clients, vec![(key.into(), NO_CLIENT)]);
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
         told(&mut reader, "CLIENT TRACKING ON");
         (0..5000).for_each(|key| drop(told(&mut reader, &format!("GET {key}"))));
         let settings = Settings { tracking_table_max_keys: 10, ..Settings::default() };
-        local.server.put_in_force(settings.into());
+        local.server.apply_settings(settings.into());
         assert_eq!(local.server.tracking.totals().0, 10);
         let told: Vec<String> = reader.collect().iter().map(show).collect();
         let words = told.iter().map(|message| message.matches("\" \"").count() + 1);

@@ -37,7 +37,7 @@ fn close_largest(server: &Server, limit: u64) {
             server.clients.give_up_evictions();
             return;
         };
-        if server.clients.disown(&largest) {
+        if server.clients.stop_counting(&largest) {
             tracing::info!(client = largest.id, bytes = largest.memory(), "evicting client");
             server.stats.evicted_clients.fetch_add(1, Ordering::Relaxed);
             largest.post(Mail::Kill);
@@ -58,7 +58,7 @@ mod tests {
         client.query_capacity.store(bytes, Ordering::Relaxed);
         let client = Arc::new(client);
         server.clients.insert(Arc::clone(&client));
-        server.clients.weigh(&client);
+        server.clients.update_memory(&client);
         client
     }
 
@@ -76,13 +76,13 @@ mod tests {
         assert!(server.clients.memory() < 700_000);
         // An evicted client is no longer counted, even if it reports its size again before it
         // closes.
-        server.clients.weigh(&clients[0]);
+        server.clients.update_memory(&clients[0]);
         assert!(server.clients.memory() < 700_000);
         let protected = client(server, 800_000, ClientFlags::NO_EVICT);
         evict_clients(server, &settings);
         assert_eq!(evicted(), 3, "300,000 and 200,000");
         protected.query_capacity.store(2_000_000, Ordering::Relaxed);
-        server.clients.weigh(&protected);
+        server.clients.update_memory(&protected);
         evict_clients(server, &settings);
         assert!(server.clients.memory() > 2_000_000);
         let without = Settings::default();

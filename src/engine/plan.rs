@@ -100,7 +100,7 @@ impl<'a> Batch<'a> {
     /// helpers would no longer be inlined.
     #[inline(never)]
     pub(super) fn plan(&mut self, scene: PlanContext<'a>, client: &Client, requests: &'a Requests) {
-        let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_let_in();
+        let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_authorized();
         let steps_max = if one_by_one || wants_exact_times(scene.settings) { 1 } else { STEPS_MAX };
         let (mut latest, has_company) = (None, requests.left().len() > 1);
         let mut arguments = 0;

@@ -18,7 +18,7 @@ use crate::commands::{Ctx, Effects, NestedCommand, ReadyKeys, keys, reply_limit}
 use crate::keyspace::{Reservation, Key};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
-use crate::state::waiters::{Call, Place, Served, Waiter};
+use crate::state::waiters::{Call, QueuePosition, Served, Waiter};
 use crate::state::watches::Name;
 use crate::state::{Client, Mail, Server};
 
@@ -35,10 +35,10 @@ enum Attempt {
 
 impl Attempt {
     /// The place behind which other waiters of the key may still be served.
-    fn leaves_off_at(self, server: &Server, name: &Name, place: &Place) -> Place {
+    fn leaves_off_at(self, server: &Server, name: &Name, place: &QueuePosition) -> QueuePosition {
         let skips_line =
             self == Attempt::Nothing && !(place.is_of_group() && server.waiters.has_claimers(name));
-        if skips_line { place.end_of_line() } else { place.clone() }
+        if skips_line { place.end_of_queue() } else { place.clone() }
     }
 }
 

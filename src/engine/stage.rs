@@ -95,7 +95,7 @@ fn reserve<'a>(
     places.sort_unstable();
     places.dedup();
     let extent = if locks.exclusive { ReservationScope::All } else { ReservationScope::Places(places) };
-    let looking = Lane::looking(lent.server.identity.worker_threads);
+    let looking = Lane::checking_reservations(lent.server.identity.worker_threads);
     let now = || lent.clock.time().0;
     let patience = lent.settings.busy_reply_threshold;
     let is_too_long = |since| patience > Millis::ZERO && now() >= since + patience;
@@ -218,7 +218,7 @@ fn close(cx: &mut Ctx<'_>) {
     let garbage = std::mem::take(&mut db.garbage);
     let counters = db.unlock();
     if !garbage.is_empty() {
-        server.garbage.throw(garbage);
+        server.garbage.enqueue(garbage);
     }
     if !effects.broadcast.is_empty() {
         server.tracking.broadcast(&server.clients, std::mem::take(&mut effects.broadcast));

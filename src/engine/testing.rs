@@ -17,7 +17,7 @@ use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::resp::{OutputQueue, Value};
 use crate::state::client::Origin;
 use crate::state::{
-    Asks, Client, ClientFlags, ClientShared, Control, Identity, Lane, Mail, Server, Stats,
+    ControlQueue, Client, ClientFlags, ClientShared, Control, Identity, Lane, Mail, Server, Stats,
 };
 
 /// The maximum number of workers.
@@ -29,7 +29,7 @@ const THREADS: usize = 4;
 pub struct Local {
     pub server: Arc<Server>,
     /// The queue of requests to the control plane.
-    pub control_requests: Arc<Asks>,
+    pub control_requests: Arc<ControlQueue>,
     pub(super) worker: Worker,
     pub(super) session: Session,
     /// Unix time.
@@ -61,7 +61,7 @@ impl Local {
         let keyspace = Keyspace::new(databases, hasher, Lane::count(THREADS));
         let stats = Stats::new(Lane::counted(THREADS), table.all().len());
         let control = Control::default();
-        let asks = Arc::clone(&control.asks);
+        let asks = Arc::clone(&control.requests);
         let server = Arc::new(Server::new(
             identity,
             settings,
@@ -86,7 +86,7 @@ impl Local {
     fn connect(
         server: Arc<Server>,
         table: &'static Table,
-        asks: Arc<Asks>,
+        asks: Arc<ControlQueue>,
         index: usize,
         time: Duration,
     ) -> Local {

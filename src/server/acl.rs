@@ -17,7 +17,7 @@ use crate::config::kind::Lines;
 use crate::resp::Value;
 use crate::spec::CmdError;
 use crate::state::Server;
-use crate::state::control::{AclRequest, Waiting};
+use crate::state::control::{AclRequest, ReplyHandle};
 
 /// Why the users could not be loaded at the start.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +63,7 @@ pub(super) fn load_at_start(server: &Server, settings: &Settings) -> Result<(), 
         let users = server.acl.users().with_lines(&settings.user, new);
         server.put_users(users.map_err(UsersError::Lines)?);
         // Drop the lines, because every change of a setting copies all settings.
-        server.put_in_force(Arc::new(Settings { user: Lines::default(), ..settings.clone() }));
+        server.apply_settings(Arc::new(Settings { user: Lines::default(), ..settings.clone() }));
     }
     warn_about_requirepass(server, settings);
     Ok(())
@@ -115,7 +115,7 @@ pub(super) fn serve(
     server: &Arc<Server>,
     scribe: &FileWriter,
     request: AclRequest,
-    waiting: Option<Waiting>,
+    waiting: Option<ReplyHandle>,
 ) {
     let settings = server.settings();
     let refused = |error: &dyn std::fmt::Display| CmdError::owned(format!("ERR {error}"));
@@ -160,12 +160,12 @@ pub(super) fn serve(
 
 /// Puts `users` in force, and sends `reply` when the connections of removed users are closed. The
 /// requesting connection closes by itself after its reply.
-fn replace_users(server: &Server, users: Users, waiting: Option<Waiting>, reply: Value) {
+fn replace_users(server: &Server, users: Users, waiting: Option<ReplyHandle>, reply: Value) {
     server.put_users(users);
     let (users, own) = (server.acl.users(), waiting.as_ref().map(|waiting| waiting.client.id));
     let victims = server
         .clients
-        .those(|client| Some(client.id) != own && users.get(&client.details.lock().user).is_none());
+        .filter(|client| Some(client.id) != own && users.get(&client.details.lock().user).is_none());
     server.kill(&victims, waiting, reply);
 }
 

@@ -276,8 +276,8 @@ fn build(
     if let Some(bus) = bus {
         drop(server.shard.set(Shard::new(bus.member())));
     }
-    server.memory.ask(resources::allocated);
-    let installed = server.courier.set(Box::new(ConnectionPool::default()));
+    server.memory.set_probe(resources::allocated);
+    let installed = server.migrate_client.set(Box::new(ConnectionPool::default()));
     installed.expect("a new server has no MIGRATE client");
     server
 }

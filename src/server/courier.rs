@@ -14,7 +14,7 @@ use super::net::Socket;
 use crate::base::Millis;
 use crate::engine::unix_time;
 use crate::resp::client::encode_command;
-use crate::state::courier::{self, Address, Failure, Receipt};
+use crate::state::courier::{self, MigrateTarget, Failure, MigrateOutcome};
 
 /// The maximum number of idle connections. Each is kept for `IDLE_MAX`.
 const CONNECTIONS_MAX: usize = 64;
@@ -44,13 +44,13 @@ pub(super) struct ConnectionPool {
 
 /// An interrupted transfer, with the replies received until then.
 struct Broken {
-    receipt: Receipt,
+    receipt: MigrateOutcome,
     /// No reply came and nothing timed out, so the peer may just have closed a pooled connection.
     retry: bool,
 }
 
-impl courier::Courier for ConnectionPool {
-    fn deliver(&self, to: Address<'_>, requests: &[Vec<u8>]) -> Receipt {
+impl courier::MigrateClient for ConnectionPool {
+    fn deliver(&self, to: MigrateTarget<'_>, requests: &[Vec<u8>]) -> MigrateOutcome {
         let name = (to.host.to_vec(), to.port.to_vec());
         let kept = self.take(&name);
         let mut connection = match kept.map_or_else(|| connect(&to), Ok) {
@@ -74,7 +74,7 @@ impl courier::Courier for ConnectionPool {
         }
     }
 
-    fn tidy(&self) {
+    fn close_idle(&self) {
         let now = unix_time();
         self.idle.lock().retain(|_, open| now.saturating_sub(open.used) < IDLE_MAX);
     }
@@ -83,7 +83,7 @@ impl courier::Courier for ConnectionPool {
 impl ConnectionPool {
     /// Takes the pooled connection to this address, if there is one.
     fn take(&self, name: &Name) -> Option<Connection> {
-        courier::Courier::tidy(self);
+        courier::MigrateClient::close_idle(self);
         self.idle.lock().remove(name)
     }
 
@@ -97,11 +97,11 @@ impl ConnectionPool {
     }
 }
 
-fn failed(failure: Failure) -> Receipt {
-    Receipt { done: Vec::new(), failure: Some(failure) }
+fn failed(failure: Failure) -> MigrateOutcome {
+    MigrateOutcome { done: Vec::new(), failure: Some(failure) }
 }
 
-fn connect(to: &Address<'_>) -> Result<Connection, Failure> {
+fn connect(to: &MigrateTarget<'_>) -> Result<Connection, Failure> {
     let host = std::str::from_utf8(to.host).map_err(|_| Failure::Connect)?;
     // An invalid port becomes port 0, to which the connection is refused.
     let port = std::str::from_utf8(to.port).ok().and_then(|port| port.parse::<u16>().ok());
@@ -119,12 +119,12 @@ fn connect(to: &Address<'_>) -> Result<Connection, Failure> {
 /// Sends all requests, then reads all answers.
 fn converse(
     connection: &mut Connection,
-    to: &Address<'_>,
+    to: &MigrateTarget<'_>,
     requests: &[Vec<u8>],
-) -> Result<Receipt, Broken> {
+) -> Result<MigrateOutcome, Broken> {
     if connection.timeout.replace(to.timeout) != Some(to.timeout) {
         let limited = connection.socket.get_ref().set_timeout(Some(to.timeout.to_duration()));
-        limited.map_err(|error| broken(Receipt::default(), Failure::Write, &error))?;
+        limited.map_err(|error| broken(MigrateOutcome::default(), Failure::Write, &error))?;
     }
     let mut preface = Vec::new();
     if let Some((user, password)) = to.auth {
@@ -142,7 +142,7 @@ fn converse(
     let written = parts.try_for_each(|part| out.write_all(part)).and_then(|()| out.flush());
     // Discard the unwritten bytes, or dropping the buffer would try to write them again.
     drop(out.into_parts());
-    written.map_err(|error| broken(Receipt::default(), Failure::Write, &error))?;
+    written.map_err(|error| broken(MigrateOutcome::default(), Failure::Write, &error))?;
     let greetings = usize::from(to.auth.is_some()) + usize::from(select);
     let receipt = collect(connection, to, greetings, requests.len())?;
     connection.db = receipt.failure.is_none().then_some(to.db);
@@ -152,11 +152,11 @@ fn converse(
 /// Reads the replies to AUTH and SELECT (`greetings`) and to the requests.
 fn collect(
     connection: &mut Connection,
-    to: &Address<'_>,
+    to: &MigrateTarget<'_>,
     greetings: usize,
     requests: usize,
-) -> Result<Receipt, Broken> {
-    let (mut receipt, mut welcome) = (Receipt::default(), true);
+) -> Result<MigrateOutcome, Broken> {
+    let (mut receipt, mut welcome) = (MigrateOutcome::default(), true);
     for number in 0..greetings + requests {
         let answer = match read_line(&mut connection.socket, to.timeout.to_duration()) {
             Ok(answer) => answer,
@@ -181,11 +181,11 @@ fn collect(
     Ok(receipt)
 }
 
-fn broken(receipt: Receipt, failure: Failure, error: &io::Error) -> Broken {
+fn broken(receipt: MigrateOutcome, failure: Failure, error: &io::Error) -> Broken {
     let retry = !matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock);
     tracing::debug!(%error, answers = receipt.done.len(), "MIGRATE was interrupted");
     let failure = receipt.failure.or(Some(failure));
-    Broken { receipt: Receipt { done: receipt.done, failure }, retry }
+    Broken { receipt: MigrateOutcome { done: receipt.done, failure }, retry }
 }
 
 /// Reads one reply without its line ending. All commands sent here have one-line replies.

@@ -44,7 +44,7 @@ impl BackgroundThread {
         let stopped = Arc::clone(&stop);
         let thread =
             std::thread::Builder::new().name("background".to_owned()).spawn(move || {
-                let lane = server.lane(Lane::Janitor);
+                let lane = server.lane(Lane::Background);
                 let (mut sweep, mut bailiff) = (ActiveExpiry::new(lane), EvictionDriver::default());
                 let (mut rng, mut is_full) = (Rng::from_entropy(), false);
                 let mut hoard = ThreadCache::default();

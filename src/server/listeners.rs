@@ -46,7 +46,7 @@ impl Listeners {
                 "maxclients has been reduced to {maxclients} to compensate for low ulimit: if you \
                  need more, increase 'ulimit -n'"
             );
-            server.put_in_force(Arc::new(Settings { maxclients, ..Settings::clone(&settings) }));
+            server.apply_settings(Arc::new(Settings { maxclients, ..Settings::clone(&settings) }));
         }
         let mut started = Listeners {
             reception: Admitter { server, workers },

@@ -25,5 +25,5 @@ pub(super) fn start(server: &Arc<Server>) -> io::Result<()> {
 /// threads are not joined, because a single command may also take long.
 pub(super) fn stop(server: &Server) {
     server.long_scripts.serve(false);
-    server.scripts.end_all();
+    server.scripts.kill_all();
 }

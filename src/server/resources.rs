@@ -8,7 +8,7 @@ use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print, thread};
 
 use super::control::answer_to;
 use crate::resp::Value;
-use crate::state::control::{MemoryRequest, Waiting};
+use crate::state::control::{MemoryRequest, ReplyHandle};
 use crate::state::memory::Resources;
 use crate::types::blocks;
 
@@ -70,7 +70,7 @@ pub(super) fn allocated() -> u64 {
 ///
 /// # Errors
 /// If a thread cannot be created.
-pub(super) fn serve(request: MemoryRequest, waiting: Option<Waiting>) -> io::Result<()> {
+pub(super) fn serve(request: MemoryRequest, waiting: Option<ReplyHandle>) -> io::Result<()> {
     match request {
         MemoryRequest::Report => {
             let text = report().into();
@@ -94,7 +94,7 @@ fn report() -> Vec<u8> {
 ///
 /// # Errors
 /// If the thread cannot be created.
-fn purge_for(waiting: Option<Waiting>) -> io::Result<()> {
+fn purge_for(waiting: Option<ReplyHandle>) -> io::Result<()> {
     let work = move || {
         purge();
         answer_to(waiting, Ok(Value::ok()));

@@ -18,7 +18,7 @@ use crate::resp::Value;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
-use crate::state::control::{Shutdown, Waiting};
+use crate::state::control::{Shutdown, ReplyHandle};
 use crate::state::scripts::{Form, Unkillable};
 use crate::state::{Mail, Server};
 
@@ -42,7 +42,7 @@ pub(super) struct PendingShutdown {
     /// ended.
     goal: Arc<AtomicU64>,
     /// The clients that get an error if the process stays up.
-    waiting: Vec<Waiting>,
+    waiting: Vec<ReplyHandle>,
     by_signal: bool,
     began: Millis,
     /// The log says that the shutdown waits for a script that cannot be killed.
@@ -100,7 +100,7 @@ impl ControlLoop {
     /// Starts a shutdown. Returns false if the process must exit now, and true if it first waits
     /// for replicas or a save. A second request joins the first, and can add only FORCE and NOSAVE
     /// to it.
-    fn begin_shutdown(&mut self, options: Shutdown, from: Option<Waiting>) -> bool {
+    fn begin_shutdown(&mut self, options: Shutdown, from: Option<ReplyHandle>) -> bool {
         if let Some(ending) = &mut self.ending {
             ending.waiting.extend(from);
             ending.options.force |= options.force;
@@ -248,7 +248,7 @@ impl ControlLoop {
     }
 
     /// Serves SHUTDOWN; false if the process is to end now.
-    pub(super) fn serve_shutdown(&mut self, options: Shutdown, waiting: Option<Waiting>) -> bool {
+    pub(super) fn serve_shutdown(&mut self, options: Shutdown, waiting: Option<ReplyHandle>) -> bool {
         if options.abort {
             answer_to(waiting, self.abort_shutdown());
             return true;
@@ -297,7 +297,7 @@ impl ControlLoop {
         server.conditions.set(Condition::SHUTTING_DOWN, false);
         server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
         if let Some(ending) = self.ending.take() {
-            ending.waiting.into_iter().for_each(|one| one.answer(Err(SHUTDOWN_FAILED)));
+            ending.waiting.into_iter().for_each(|one| one.reply(Err(SHUTDOWN_FAILED)));
         }
     }
 }

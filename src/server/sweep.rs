@@ -112,7 +112,7 @@ impl ActiveExpiry {
         }
         let garbage = std::mem::take(&mut held.garbage);
         let counters = held.release();
-        server.garbage.throw(garbage);
+        server.garbage.enqueue(garbage);
         server.stats.worker(self.lane).expired_keys.add(counters.expired);
         true
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::control::Waiting;
+use super::control::ReplyHandle;
 use crate::base::Millis;
 use crate::replication::WritePosition;
 
@@ -17,7 +17,7 @@ pub enum Phase {
     Off,
     /// The first base is being written. Writes are collected, but none is durable until it is
     /// complete.
-    Beginning,
+    WritingFirstBase,
     /// Writes are appended to the AOF.
     On,
 }
@@ -46,7 +46,7 @@ pub struct Aof {
     /// The replication log offset up to which the AOF is written.
     pub written: AtomicU64,
     /// The same for replica-local writes: see [`Reach::aside`].
-    pub written_aside: AtomicU64,
+    pub written_local: AtomicU64,
     rewriting: AtomicBool,
     scheduled: AtomicBool,
     /// When the rewrite under way began, in Unix milliseconds.
@@ -69,7 +69,7 @@ pub struct Aof {
     /// The system's error text while the AOF cannot be written.
     failure: Mutex<Option<String>>,
     /// The clients that wait for DEBUG LOADAOF.
-    reloads: Mutex<Vec<Waiting>>,
+    reloads: Mutex<Vec<ReplyHandle>>,
 }
 
 impl Default for Aof {
@@ -79,7 +79,7 @@ impl Default for Aof {
             size: AtomicU64::new(0),
             base_size: AtomicU64::new(0),
             written: AtomicU64::new(0),
-            written_aside: AtomicU64::new(0),
+            written_local: AtomicU64::new(0),
             rewriting: AtomicBool::new(false),
             scheduled: AtomicBool::new(false),
             rewrite_began: AtomicU64::new(0),
@@ -101,7 +101,7 @@ impl Default for Aof {
 
 /// The outcome of a request for an AOF rewrite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum RewriteRequest {
     Started,
     Scheduled,
     /// A rewrite is already in progress.
@@ -111,7 +111,7 @@ pub enum Asked {
 impl Aof {
     #[must_use]
     pub fn phase(&self) -> Phase {
-        [Phase::Off, Phase::Beginning, Phase::On][usize::from(self.phase.load(Ordering::Acquire))]
+        [Phase::Off, Phase::WritingFirstBase, Phase::On][usize::from(self.phase.load(Ordering::Acquire))]
     }
 
     pub fn set_phase(&self, phase: Phase) {
@@ -125,7 +125,7 @@ impl Aof {
             |end: u64, written: &AtomicU64| end.saturating_sub(written.load(Ordering::Relaxed));
         match self.phase() {
             Phase::Off => 0,
-            _ => left(end.offset, &self.written) + left(end.local, &self.written_aside),
+            _ => left(end.offset, &self.written) + left(end.local, &self.written_local),
         }
     }
 
@@ -147,23 +147,23 @@ impl Aof {
     }
 
     /// Requests a rewrite. If `busy`, the rewrite is scheduled for later instead of started.
-    pub fn ask_for_rewrite(&self, busy: bool) -> Asked {
+    pub fn request_rewrite(&self, busy: bool) -> RewriteRequest {
         if !busy {
             if self.rewriting.swap(true, Ordering::AcqRel) {
-                return Asked::Refused;
+                return RewriteRequest::Refused;
             }
             self.scheduled.store(true, Ordering::Release);
-            return Asked::Started;
+            return RewriteRequest::Started;
         }
         if self.is_rewriting() {
-            return Asked::Refused;
+            return RewriteRequest::Refused;
         }
         self.scheduled.store(true, Ordering::Release);
-        Asked::Scheduled
+        RewriteRequest::Scheduled
     }
 
     /// Requests that the dataset be reloaded from the AOF.
-    pub fn ask_for_reload(&self, from: Option<Waiting>) {
+    pub fn request_reload(&self, from: Option<ReplyHandle>) {
         self.reloads.lock().extend(from);
     }
 
@@ -174,7 +174,7 @@ impl Aof {
 
     /// Takes the clients that requested a reload.
     #[must_use]
-    pub fn take_reloads(&self) -> Vec<Waiting> {
+    pub fn take_reloads(&self) -> Vec<ReplyHandle> {
         std::mem::take(&mut *self.reloads.lock())
     }
 
@@ -198,7 +198,7 @@ impl Aof {
     }
 
     /// Reschedules a rewrite that cannot start now.
-    pub fn rewrite_is_put_off(&self) {
+    pub fn reschedule_rewrite(&self) {
         self.scheduled.store(true, Ordering::Release);
         self.rewriting.store(false, Ordering::Release);
     }
@@ -217,7 +217,7 @@ impl Aof {
     }
 
     /// Records a cancelled rewrite. As in Redis, that does not count as a failure.
-    pub fn rewrite_is_given_up(&self) {
+    pub fn on_rewrite_cancelled(&self) {
         self.rewriting.store(false, Ordering::Release);
     }
 

@@ -9,44 +9,44 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use super::Ask;
+use super::ControlRequest;
 use crate::spec::CmdError;
 
 /// The maximum number of queued requests. Each takes about 200 bytes.
 const WAITING_MAX: usize = 100_000;
-const NO_ROOM: CmdError =
+const QUEUE_FULL: CmdError =
     CmdError::text("ERR too many commands wait for the control plane, try again later");
 
 /// A bounded queue of control requests that is fair among connections.
 #[derive(Debug, Default)]
-pub struct Asks(Mutex<Inner>);
+pub struct ControlQueue(Mutex<Inner>);
 
 /// A client ID, or `None` for the server itself.
-type Asker = Option<u64>;
+type Requester = Option<u64>;
 
 #[derive(Debug, Default)]
 struct Inner {
     /// The queue of each requester. Empty queues are removed.
-    lines: BTreeMap<Asker, VecDeque<Ask>>,
+    queues: BTreeMap<Requester, VecDeque<ControlRequest>>,
     /// The round-robin order of the requesters.
-    turns: VecDeque<Asker>,
+    turns: VecDeque<Requester>,
     waiting: usize,
     reader: Option<Waker>,
 }
 
-impl Asks {
+impl ControlQueue {
     /// Enqueues a request. If the queue is full, a client's request gets an error reply instead.
-    pub fn post(&self, ask: Ask) {
+    pub fn post(&self, ask: ControlRequest) {
         let mut inner = self.0.lock();
         if inner.waiting >= WAITING_MAX
             && let Some(from) = ask.from
         {
             drop(inner);
-            return from.answer(Err(NO_ROOM));
+            return from.reply(Err(QUEUE_FULL));
         }
         let asker = ask.from.as_ref().map(|from| from.client.id);
         inner.waiting += 1;
-        let line = inner.lines.entry(asker).or_default();
+        let line = inner.queues.entry(asker).or_default();
         line.push_back(ask);
         if line.len() == 1 {
             inner.turns.push_back(asker);
@@ -59,12 +59,12 @@ impl Asks {
     }
 
     /// The next request, if there is one.
-    pub fn take(&self) -> Option<Ask> {
+    pub fn take(&self) -> Option<ControlRequest> {
         self.0.lock().take()
     }
 
     /// Takes the next request, or registers the waker if there is none.
-    pub fn poll_take(&self, cx: &Context<'_>) -> Poll<Ask> {
+    pub fn poll_take(&self, cx: &Context<'_>) -> Poll<ControlRequest> {
         let mut inner = self.0.lock();
         match inner.take() {
             Some(ask) => Poll::Ready(ask),
@@ -77,12 +77,12 @@ impl Asks {
 }
 
 impl Inner {
-    fn take(&mut self) -> Option<Ask> {
+    fn take(&mut self) -> Option<ControlRequest> {
         let asker = self.turns.pop_front()?;
-        let line = self.lines.get_mut(&asker).expect("each scheduled requester has a queue");
+        let line = self.queues.get_mut(&asker).expect("each scheduled requester has a queue");
         let ask = line.pop_front().expect("empty queues are removed");
         if line.is_empty() {
-            self.lines.remove(&asker);
+            self.queues.remove(&asker);
         } else {
             self.turns.push_back(asker);
         }
@@ -98,22 +98,22 @@ mod tests {
     use super::*;
     use crate::base::Millis;
     use crate::state::client::Origin;
-    use crate::state::control::Waiting;
+    use crate::state::control::ReplyHandle;
     use crate::state::{ClientShared, Mail, Request};
 
-    fn ask(client: &Arc<ClientShared>, ticket: u64) -> Ask {
-        let from = Some(Waiting { client: Arc::clone(client), ticket });
-        Ask { request: Request::KeepNotes, from }
+    fn ask(client: &Arc<ClientShared>, ticket: u64) -> ControlRequest {
+        let from = Some(ReplyHandle { client: Arc::clone(client), ticket });
+        ControlRequest { request: Request::PersistHardState, from }
     }
 
-    fn taken(asks: &Asks) -> Option<(u64, u64)> {
+    fn taken(asks: &ControlQueue) -> Option<(u64, u64)> {
         let from = asks.take()?.from.expect("a connection's");
         Some((from.client.id, from.ticket))
     }
 
     #[test]
     fn busy_client_does_not_delay_other_clients() {
-        let asks = Asks::default();
+        let asks = ControlQueue::default();
         let [busy, other] =
             [1, 2].map(|id| Arc::new(ClientShared::new(id, Origin::here(), Millis(1))));
         (0..1000).for_each(|ticket| asks.post(ask(&busy, ticket)));
@@ -128,16 +128,16 @@ mod tests {
 
     #[test]
     fn full_queue_rejects_client_requests() {
-        let asks = Asks::default();
+        let asks = ControlQueue::default();
         let client = Arc::new(ClientShared::new(1, Origin::here(), Millis(1)));
         (0..=WAITING_MAX as u64).for_each(|ticket| asks.post(ask(&client, ticket)));
         let mut mail = VecDeque::new();
         client.collect(Waker::noop(), &mut mail);
-        let [Mail::Answer { ticket, answer: Err(refusal) }] = mail.make_contiguous() else {
+        let [Mail::Reply { ticket, answer: Err(refusal) }] = mail.make_contiguous() else {
             panic!("{mail:?}")
         };
-        assert_eq!((*ticket, &*refusal), (WAITING_MAX as u64, &NO_ROOM));
-        asks.post(Ask { request: Request::KeepNotes, from: None });
+        assert_eq!((*ticket, &*refusal), (WAITING_MAX as u64, &QUEUE_FULL));
+        asks.post(ControlRequest { request: Request::PersistHardState, from: None });
         assert_eq!(asks.0.lock().waiting, WAITING_MAX + 1, "internal requests are never rejected");
         assert!(asks.take().is_some() && asks.take().is_some());
         asks.post(ask(&client, 7));

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Asks, ClientShared, Mail, Outbox};
+use super::{ControlQueue, ClientShared, Mail, Outbox};
 use crate::base::{Millis, Slot};
 use crate::cluster::{Admin, LocalKeys};
 use crate::config::Caller;
@@ -27,9 +27,9 @@ pub enum Request {
     /// A request to the sentinel state machine.
     Sentinel(crate::sentinel::Request),
     /// Persist the shard member's hard state.
-    KeepNotes,
+    PersistHardState,
     /// A sentinel's request to this server's shard member.
-    Errand(SentinelRequest),
+    SentinelRequest(SentinelRequest),
     /// FAILOVER GIVE-UP-DATA: become primary without shard votes, accepting data loss.
     GiveUpData,
     Snapshot(SnapshotRequest),
@@ -56,13 +56,13 @@ pub enum ConfigRequest {
 #[derive(Debug)]
 pub enum ReplicationRequest {
     /// REPLICAOF: the primary to replicate from, or `None` for NO ONE.
-    Follow(Option<(String, u16)>),
+    ReplicaOf(Option<(String, u16)>),
     /// A notification that this node's primary has changed, for whatever reason.
-    Follows(Option<(String, u16)>),
+    PrimaryChanged(Option<(String, u16)>),
     /// FAILOVER.
-    HandOver(HandOver),
+    Failover(FailoverRequest),
     /// DEBUG CHANGE-REPL-ID.
-    RenameHistory,
+    ChangeReplId,
 }
 
 /// A request to save or reload a snapshot.
@@ -162,7 +162,7 @@ pub struct Reload {
 
 /// The options of FAILOVER.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HandOver {
+pub enum FailoverRequest {
     Start { target: Option<(String, u16)>, timeout: Option<Millis>, force: bool },
     Abort,
 }
@@ -178,28 +178,28 @@ pub struct Shutdown {
 
 /// A control request, and the client that waits for its reply, if any.
 #[derive(Debug)]
-pub struct Ask {
+pub struct ControlRequest {
     pub request: Request,
-    pub from: Option<Waiting>,
+    pub from: Option<ReplyHandle>,
 }
 
 /// A handle for sending a deferred reply to a waiting client.
 #[derive(Debug)]
-pub struct Waiting {
+pub struct ReplyHandle {
     pub client: Arc<ClientShared>,
     pub ticket: u64,
 }
 
-impl Waiting {
-    pub fn answer(self, answer: Result<Value, CmdError>) {
-        self.client.post(Mail::Answer { ticket: self.ticket, answer });
+impl ReplyHandle {
+    pub fn reply(self, answer: Result<Value, CmdError>) {
+        self.client.post(Mail::Reply { ticket: self.ticket, answer });
     }
 }
 
 /// The queues to the control plane.
 #[derive(Clone, Debug, Default)]
 pub struct Control {
-    pub asks: Arc<Asks>,
+    pub requests: Arc<ControlQueue>,
     /// Pub/sub messages for the cluster bus, which need no reply.
     pub outbox: Arc<Outbox>,
 }
@@ -207,7 +207,7 @@ pub struct Control {
 impl Control {
     /// Posts a request. If the control plane has stopped, the process is exiting and no reply
     /// comes.
-    pub fn post(&self, ask: Ask) {
-        self.asks.post(ask);
+    pub fn post(&self, ask: ControlRequest) {
+        self.requests.post(ask);
     }
 }

@@ -4,7 +4,7 @@ use crate::base::Millis;
 
 /// The target of a MIGRATE, with its credentials and timeout.
 #[derive(Clone, Copy, Debug)]
-pub struct Address<'a> {
+pub struct MigrateTarget<'a> {
     pub host: &'a [u8],
     pub port: &'a [u8],
     pub db: i64,
@@ -16,7 +16,7 @@ pub struct Address<'a> {
 
 /// The outcome of sending a MIGRATE's requests.
 #[derive(Debug, Default)]
-pub struct Receipt {
+pub struct MigrateOutcome {
     /// For each request that got a reply: whether the target executed it successfully.
     pub done: Vec<bool>,
     pub failure: Option<Failure>,
@@ -36,10 +36,10 @@ pub enum Failure {
 }
 
 /// A blocking client that sends requests to another node and waits for the replies.
-pub trait Courier: std::fmt::Debug + Send + Sync {
+pub trait MigrateClient: std::fmt::Debug + Send + Sync {
     /// Sends `requests`, which are complete RESP-encoded commands.
-    fn deliver(&self, to: Address<'_>, requests: &[Vec<u8>]) -> Receipt;
+    fn deliver(&self, to: MigrateTarget<'_>, requests: &[Vec<u8>]) -> MigrateOutcome;
 
     /// Closes connections that have been idle for long.
-    fn tidy(&self);
+    fn close_idle(&self);
 }

@@ -5,31 +5,31 @@
 
 use std::sync::Arc;
 
-use super::control::Waiting;
+use super::control::ReplyHandle;
 use super::{ClientShared, Mail, Server};
 use crate::resp::Value;
 
 /// A reply that is sent when it is dropped. Each killed connection holds it until it is closed.
 #[derive(Debug)]
-pub struct DeferredReply(Option<(Waiting, Value)>);
+pub struct DeferredReply(Option<(ReplyHandle, Value)>);
 
 impl Drop for DeferredReply {
     fn drop(&mut self) {
         if let Some((waiting, reply)) = self.0.take() {
-            waiting.answer(Ok(reply));
+            waiting.reply(Ok(reply));
         }
     }
 }
 
 impl Server {
     /// Kills `victims`, and sends `reply` to `waiting` when all of them are closed.
-    pub fn kill(&self, victims: &[Arc<ClientShared>], waiting: Option<Waiting>, reply: Value) {
+    pub fn kill(&self, victims: &[Arc<ClientShared>], waiting: Option<ReplyHandle>, reply: Value) {
         let reply = Arc::new(DeferredReply(waiting.map(|waiting| (waiting, reply))));
         for victim in victims {
             victim.mark_killed();
             self.clients.unlist(victim, &reply);
             // A blocked client must not consume an element that it will never receive.
-            let _ticket = self.waiters.take_out(victim.id);
+            let _ticket = self.waiters.cancel(victim.id);
             victim.post(Mail::Kill);
         }
     }

@@ -10,8 +10,8 @@ pub const SCRIPTS_MAX: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     Replication,
-    Janitor,
-    FullCopy,
+    Background,
+    FullSync,
     /// The AOF thread, and the thread that iterates over the snapshot for a rewrite.
     AppendOnly,
     Saver,
@@ -30,8 +30,8 @@ impl Lane {
         workers
             + match self {
                 Lane::Replication => 0,
-                Lane::Janitor => 1,
-                Lane::FullCopy => 2,
+                Lane::Background => 1,
+                Lane::FullSync => 2,
                 Lane::AppendOnly => 3,
                 Lane::Saver => 4,
                 Lane::Export => 5,
@@ -49,8 +49,8 @@ impl Lane {
     /// The number of leading shards whose threads check for slot reservations before they lock a
     /// slot (see [`crate::keyspace::claims`]).
     #[must_use]
-    pub const fn looking(workers: usize) -> usize {
-        Lane::FullCopy.number(workers)
+    pub const fn checking_reservations(workers: usize) -> usize {
+        Lane::FullSync.number(workers)
     }
 
     /// The number of leading shards whose threads have their own statistics: all but the loaders.
@@ -70,8 +70,8 @@ mod tests {
         numbers.extend(
             [
                 Lane::Replication,
-                Lane::Janitor,
-                Lane::FullCopy,
+                Lane::Background,
+                Lane::FullSync,
                 Lane::AppendOnly,
                 Lane::Saver,
                 Lane::Export,

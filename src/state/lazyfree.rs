@@ -18,7 +18,7 @@ const PORTION_MAX: usize = 64;
 /// bounded by what the keyspace held.
 #[derive(Default)]
 pub struct LazyFree {
-    waiting: Mutex<Chores>,
+    waiting: Mutex<LazyFreeWork>,
     /// Objects as INFO counts them.
     pending: AtomicUsize,
     freed: AtomicU64,
@@ -28,14 +28,14 @@ pub struct LazyFree {
 
 /// Pending work for the background thread.
 #[derive(Default)]
-pub struct Chores {
+pub struct LazyFreeWork {
     /// Removed values, to be dropped.
     pub garbage: Vec<Garbage>,
     /// Slots that went to another node.
     pub lost_slots: Vec<Slot>,
 }
 
-impl Chores {
+impl LazyFreeWork {
     fn is_empty(&self) -> bool {
         self.garbage.is_empty() && self.lost_slots.is_empty()
     }
@@ -52,7 +52,7 @@ fn objects(garbage: &Garbage) -> usize {
 
 impl LazyFree {
     /// Queues values to be freed.
-    pub fn throw(&self, garbage: Vec<Garbage>) {
+    pub fn enqueue(&self, garbage: Vec<Garbage>) {
         let bytes: usize = garbage.iter().map(Garbage::bytes).sum();
         let objects = garbage.iter().map(objects).sum();
         self.pending.fetch_add(objects, Ordering::Relaxed);
@@ -68,7 +68,7 @@ impl LazyFree {
     }
 
     /// Takes a portion of the pending work, waiting up to `patience` if there is none.
-    pub fn collect(&self, patience: Duration) -> Chores {
+    pub fn collect(&self, patience: Duration) -> LazyFreeWork {
         let mut waiting = self.waiting.lock();
         if waiting.is_empty() {
             self.arrived.wait_for(&mut waiting, patience);
@@ -79,7 +79,7 @@ impl LazyFree {
             // Release the capacity that flushing a whole database needed.
             waiting.garbage.shrink_to(PORTION_MAX);
         }
-        Chores { garbage, lost_slots: std::mem::take(&mut waiting.lost_slots) }
+        LazyFreeWork { garbage, lost_slots: std::mem::take(&mut waiting.lost_slots) }
     }
 
     /// Frees one value that was taken from this queue.
@@ -131,7 +131,7 @@ mod tests {
 
     fn thrown(garbage: Vec<Garbage>) -> LazyFree {
         let queue = LazyFree::default();
-        queue.throw(garbage);
+        queue.enqueue(garbage);
         queue
     }
 

@@ -29,7 +29,7 @@ impl Loading {
     }
 
     /// Sets the number of bytes loaded so far.
-    pub fn reach(&self, loaded: u64) {
+    pub fn set_loaded(&self, loaded: u64) {
         self.loaded.store(loaded, Ordering::Relaxed);
     }
 

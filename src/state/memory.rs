@@ -35,7 +35,7 @@ pub struct Resources {
 /// The latest resource sample. The control plane refreshes it on every tick, and other threads do
 /// when they need a newer one.
 #[derive(Debug, Default)]
-pub struct Gauge {
+pub struct MemorySampler {
     latest: Mutex<Resources>,
     /// Queries the allocator for the allocated bytes. Unset if no such query is available.
     probe: OnceLock<fn() -> u64>,
@@ -55,7 +55,7 @@ struct Exceeded {
     before: AtomicU64,
 }
 
-impl Gauge {
+impl MemorySampler {
     #[must_use]
     pub fn load(&self) -> Resources {
         *self.latest.lock()
@@ -98,7 +98,7 @@ impl Gauge {
     }
 
     /// Installs the function that queries the allocator between ticks.
-    pub fn ask(&self, probe: fn() -> u64) {
+    pub fn set_probe(&self, probe: fn() -> u64) {
         self.probe.get_or_init(|| probe);
     }
 
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_time_above_the_limit_adds_up() {
-        let gauge = Gauge::default();
+        let gauge = MemorySampler::default();
         gauge.note_exceeded(true, Millis(100));
         gauge.note_exceeded(true, Millis(150));
         assert_eq!(gauge.exceeded_for(Millis(200)), (Millis(100), Millis(100)));

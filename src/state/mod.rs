@@ -42,10 +42,10 @@ pub mod watches;
 
 pub use acl::Acl;
 pub use aof::Aof;
-pub use asks::Asks;
+pub use asks::ControlQueue;
 pub use client::{Client, ClientFlags, ClientShared, Mail};
 pub use conditions::Conditions;
-pub use control::{Ask, Control, Request};
+pub use control::{ControlRequest, Control, Request};
 pub use durability::Durability;
 pub use functions::Functions;
 pub use histogram::Histogram;

@@ -18,7 +18,7 @@ use crate::resp::Value;
 
 /// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Medium {
+pub enum SubscriptionKind {
     Channel,
     Pattern,
     ShardChannel,
@@ -34,29 +34,29 @@ pub struct Subscriptions {
 
 impl Subscriptions {
     #[must_use]
-    pub fn of(&self, medium: Medium) -> &BTreeSet<Bytes> {
+    pub fn of(&self, medium: SubscriptionKind) -> &BTreeSet<Bytes> {
         match medium {
-            Medium::Channel => &self.channels,
-            Medium::Pattern => &self.patterns,
-            Medium::ShardChannel => &self.shard_channels,
+            SubscriptionKind::Channel => &self.channels,
+            SubscriptionKind::Pattern => &self.patterns,
+            SubscriptionKind::ShardChannel => &self.shard_channels,
         }
     }
 
-    fn of_mut(&mut self, medium: Medium) -> &mut BTreeSet<Bytes> {
+    fn of_mut(&mut self, medium: SubscriptionKind) -> &mut BTreeSet<Bytes> {
         match medium {
-            Medium::Channel => &mut self.channels,
-            Medium::Pattern => &mut self.patterns,
-            Medium::ShardChannel => &mut self.shard_channels,
+            SubscriptionKind::Channel => &mut self.channels,
+            SubscriptionKind::Pattern => &mut self.patterns,
+            SubscriptionKind::ShardChannel => &mut self.shard_channels,
         }
     }
 
     /// The count in a subscribe or unsubscribe reply. Channels and patterns are counted together,
     /// shard channels separately.
     #[must_use]
-    pub fn count(&self, medium: Medium) -> usize {
+    pub fn count(&self, medium: SubscriptionKind) -> usize {
         match medium {
-            Medium::Channel | Medium::Pattern => self.channels.len() + self.patterns.len(),
-            Medium::ShardChannel => self.shard_channels.len(),
+            SubscriptionKind::Channel | SubscriptionKind::Pattern => self.channels.len() + self.patterns.len(),
+            SubscriptionKind::ShardChannel => self.shard_channels.len(),
         }
     }
 
@@ -123,7 +123,7 @@ impl PubSub {
     /// Subscribes a connection; false if it was already.
     pub fn subscribe(
         &self,
-        medium: Medium,
+        medium: SubscriptionKind,
         name: &Bytes,
         own: &mut Subscriptions,
         client: &Arc<ClientShared>,
@@ -135,7 +135,7 @@ impl PubSub {
             Some(table) => table.entry(name.clone()).or_default().add(client),
             None => self.patterns.write().entry(name.clone()).or_default().add(client),
         }
-        if medium == Medium::ShardChannel {
+        if medium == SubscriptionKind::ShardChannel {
             *self.dropped_for.lock() = None;
         }
         true
@@ -144,7 +144,7 @@ impl PubSub {
     /// Ends a subscription; false if there was none.
     pub fn unsubscribe(
         &self,
-        medium: Medium,
+        medium: SubscriptionKind,
         name: &[u8],
         own: &mut Subscriptions,
         client: &ClientShared,
@@ -168,7 +168,7 @@ impl PubSub {
 
     /// Ends all subscriptions of a closing connection.
     pub fn leave(&self, own: &mut Subscriptions, client: &ClientShared) {
-        for medium in [Medium::Channel, Medium::Pattern, Medium::ShardChannel] {
+        for medium in [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel] {
             for name in own.of(medium).clone() {
                 self.unsubscribe(medium, &name, own, client);
             }
@@ -189,11 +189,11 @@ impl PubSub {
 
     /// The hash table for a kind of channel. Patterns have none, because each message is matched
     /// against all of them.
-    fn table(&self, medium: Medium) -> Option<&DashMap<Bytes, Subscribers>> {
+    fn table(&self, medium: SubscriptionKind) -> Option<&DashMap<Bytes, Subscribers>> {
         match medium {
-            Medium::Channel => Some(&self.channels),
-            Medium::ShardChannel => Some(&self.shard_channels),
-            Medium::Pattern => None,
+            SubscriptionKind::Channel => Some(&self.channels),
+            SubscriptionKind::ShardChannel => Some(&self.shard_channels),
+            SubscriptionKind::Pattern => None,
         }
     }
 

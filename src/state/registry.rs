@@ -26,7 +26,7 @@ pub struct Registry {
     memory: AtomicU64,
     evictions: Mutex<()>,
     /// Client eviction found no victim. Cleared on the next tick.
-    in_vain: AtomicBool,
+    evictions_suspended: AtomicBool,
 }
 
 impl Registry {
@@ -41,7 +41,7 @@ impl Registry {
             per_worker: (0..workers).map(|_| AtomicUsize::default()).collect(),
             memory: AtomicU64::default(),
             evictions: Mutex::default(),
-            in_vain: AtomicBool::default(),
+            evictions_suspended: AtomicBool::default(),
         }
     }
 
@@ -108,7 +108,7 @@ impl Registry {
     }
 
     fn forget(&self, client: &ClientShared, uncount: impl FnOnce()) {
-        self.disown(client);
+        self.stop_counting(client);
         let was_killed = self.by_id.remove(&client.id).is_none();
         let closing = was_killed.then(|| self.closing.lock());
         uncount();
@@ -119,22 +119,22 @@ impl Registry {
     /// Updates a connection's share of the total memory usage and returns the growth. Only the
     /// connection's own thread calls this.
     #[inline]
-    pub fn weigh(&self, client: &ClientShared) -> i64 {
+    pub fn update_memory(&self, client: &ClientShared) -> i64 {
         let weight = client.memory();
-        let is_same = client.weight.load(Ordering::Relaxed) == weight;
-        if is_same || client.disowned.load(Ordering::Relaxed) {
+        let is_same = client.counted_memory.load(Ordering::Relaxed) == weight;
+        if is_same || client.is_uncounted.load(Ordering::Relaxed) {
             return 0;
         }
-        let before = client.weight.swap(weight, Ordering::Relaxed);
+        let before = client.counted_memory.swap(weight, Ordering::Relaxed);
         self.memory.fetch_add(weight.wrapping_sub(before), Ordering::Relaxed);
         weight as i64 - before as i64
     }
 
     /// Stops counting the memory of a closing connection. Returns false if that had already
     /// happened.
-    pub fn disown(&self, client: &ClientShared) -> bool {
-        let first = !client.disowned.swap(true, Ordering::Relaxed);
-        let weight = client.weight.swap(0, Ordering::Relaxed);
+    pub fn stop_counting(&self, client: &ClientShared) -> bool {
+        let first = !client.is_uncounted.swap(true, Ordering::Relaxed);
+        let weight = client.counted_memory.swap(0, Ordering::Relaxed);
         self.memory.fetch_sub(weight, Ordering::Relaxed);
         first
     }
@@ -148,18 +148,18 @@ impl Registry {
     /// Takes the client eviction lock, unless another thread holds it or eviction is suspended.
     #[must_use]
     pub fn lock_evictions(&self) -> Option<MutexGuard<'_, ()>> {
-        let useful = !self.in_vain.load(Ordering::Relaxed);
+        let useful = !self.evictions_suspended.load(Ordering::Relaxed);
         useful.then(|| self.evictions.try_lock()).flatten()
     }
 
     /// Suspends client eviction because no evictable client is left.
     pub fn give_up_evictions(&self) {
-        self.in_vain.store(true, Ordering::Relaxed);
+        self.evictions_suspended.store(true, Ordering::Relaxed);
     }
 
     /// Resumes client eviction.
     pub fn retry_evictions(&self) {
-        self.in_vain.store(false, Ordering::Relaxed);
+        self.evictions_suspended.store(false, Ordering::Relaxed);
     }
 
     #[must_use]
@@ -176,12 +176,12 @@ impl Registry {
     /// Every connection, oldest first. O(n log n).
     #[must_use]
     pub fn all(&self) -> Vec<Arc<ClientShared>> {
-        self.those(|_| true)
+        self.filter(|_| true)
     }
 
     /// The connections that match `wanted`, oldest first.
     #[must_use]
-    pub fn those(&self, mut wanted: impl FnMut(&ClientShared) -> bool) -> Vec<Arc<ClientShared>> {
+    pub fn filter(&self, mut wanted: impl FnMut(&ClientShared) -> bool) -> Vec<Arc<ClientShared>> {
         let found = self.by_id.iter().filter(|client| wanted(client));
         let mut found: Vec<_> = found.map(|client| Arc::clone(&client)).collect();
         found.sort_unstable_by_key(|client| client.id);

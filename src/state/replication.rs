@@ -39,7 +39,7 @@ impl Replication {
 
 /// A position in a replication stream: a replication ID and an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryPoint {
+pub struct ReplPosition {
     pub id: ReplId,
     /// The replication offset.
     pub offset: u64,
@@ -61,13 +61,13 @@ impl Server {
     /// The dataset's replication position, to store in a snapshot. `None` if no partial resync
     /// could continue from it. Call it under the exclusive lock.
     #[must_use]
-    pub fn history_point(&self) -> Option<HistoryPoint> {
+    pub fn repl_position(&self) -> Option<ReplPosition> {
         let role = self.replication.lock();
         let is_known = role.backlog_after.is_some() || role.can_partial_resync;
         let id = role.identity.id;
         drop(role);
         let db = self.log.db().unwrap_or(0);
-        is_known.then(|| HistoryPoint { id, offset: self.log.end(), db })
+        is_known.then(|| ReplPosition { id, offset: self.log.end(), db })
     }
 
     /// Parses the stream's selected database from a snapshot's auxiliary field. The primary may
@@ -82,7 +82,7 @@ impl Server {
     /// The number of online redpoll replicas. Only they understand the stream's records about slot
     /// imports.
     #[must_use]
-    pub fn count_kin(&self) -> usize {
+    pub fn count_redpoll_replicas(&self) -> usize {
         let role = self.replication.lock();
         let is_kin = |replica: &&Replica| replica.is_redpoll && replica.phase == Phase::Online;
         role.replicas.values().filter(is_kin).count()
@@ -90,7 +90,7 @@ impl Server {
 
     /// The replication IDs and the backlog's range, for deciding a PSYNC.
     #[must_use]
-    pub fn standing(&self) -> BacklogState {
+    pub fn backlog_state(&self) -> BacklogState {
         let role = self.replication.lock();
         let kept_after = role.backlog_after.map(|after| after.max(self.log.first()));
         BacklogState { identity: role.identity, kept_after, end: self.log.end() }

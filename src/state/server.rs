@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::courier::Courier;
-use super::memory::{Gauge, Resources};
+use super::courier::MigrateClient;
+use super::memory::{MemorySampler, Resources};
 use super::own_expiries::OwnExpiries;
 use super::{
     Acl, Aof, Conditions, Control, Durability, Functions, Lane, LatencyMonitor, LazyFree, Loading,
@@ -80,13 +80,13 @@ pub struct Server {
     pub waiters: Waiters,
     pub watches: Watches,
     /// MIGRATE's client for other nodes. Set once sockets may be opened.
-    pub courier: OnceLock<Box<dyn Courier>>,
-    pub memory: Gauge,
+    pub migrate_client: OnceLock<Box<dyn MigrateClient>>,
+    pub memory: MemorySampler,
     /// What the data plane knows of the cluster; `None` when cluster mode is off.
     pub cluster: Option<Arc<ArcSwap<ClusterView>>>,
     /// The slots paused for an ownership transfer, while
     /// [`Condition::SLOTS_HELD`](super::conditions::Condition) is set.
-    pub held: ArcSwap<PausedSlots>,
+    pub paused_slots: ArcSwap<PausedSlots>,
     /// The number of outgoing slot migrations that read the replication log.
     pub exports: AtomicUsize,
     /// The settings in force; only the control plane replaces them.
@@ -114,7 +114,7 @@ impl Server {
         cluster: Option<ClusterView>,
         catalog: &'static Catalog,
     ) -> Server {
-        follow(&keyspace, &settings);
+        configure_keyspace(&keyspace, &settings);
         let log = Log::default();
         log.set_backlog(settings.repl_backlog_size);
         let scripts = Scripts::new(keyspace.keyspace_lock().threads());
@@ -147,18 +147,18 @@ impl Server {
             tracking: Tracking::default(),
             waiters: Waiters::default(),
             watches: Watches::default(),
-            courier: OnceLock::new(),
-            memory: Gauge::default(),
+            migrate_client: OnceLock::new(),
+            memory: MemorySampler::default(),
             cluster: cluster.map(|view| Arc::new(ArcSwap::from_pointee(view))),
-            held: ArcSwap::default(),
+            paused_slots: ArcSwap::default(),
             exports: AtomicUsize::new(0),
             settings: Arc::new(ArcSwap::from_pointee(settings)),
         }
     }
 
     /// Applies new settings. Only the control plane calls this.
-    pub fn put_in_force(&self, settings: Arc<Settings>) {
-        follow(&self.keyspace, &settings);
+    pub fn apply_settings(&self, settings: Arc<Settings>) {
+        configure_keyspace(&self.keyspace, &settings);
         self.log.set_backlog(settings.repl_backlog_size);
         let keys_tracked = settings.tracking_table_max_keys;
         self.settings.store(settings);
@@ -212,8 +212,8 @@ impl Server {
 }
 
 /// Applies the memory settings to the keyspace.
-fn follow(keyspace: &Keyspace, settings: &Settings) {
-    keyspace.set_lru_mode(recording(settings));
+fn configure_keyspace(keyspace: &Keyspace, settings: &Settings) {
+    keyspace.set_lru_mode(lru_mode(settings));
     keyspace.set_ignores_reads(settings.maxmemory_policy.is_lrm());
     keyspace.meter().set_on(settings.maxmemory > 0);
     let is_queued = settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo;
@@ -221,7 +221,7 @@ fn follow(keyspace: &Keyspace, settings: &Settings) {
 }
 
 /// The LRU/LFU metadata that entries must record for `maxmemory-policy`.
-fn recording(settings: &Settings) -> LruMode {
+fn lru_mode(settings: &Settings) -> LruMode {
     if settings.maxmemory_policy == MaxmemoryPolicy::AllkeysS3fifo {
         LruMode::Uses
     } else if settings.maxmemory_policy.is_lfu() {

@@ -14,24 +14,24 @@ use crate::shard::{Member, MembershipEntry};
 #[derive(Debug)]
 pub struct Shard {
     member: Mutex<Member>,
-    noted: Notify,
+    persisted: Notify,
 }
 
 impl Shard {
     #[must_use]
     pub fn new(member: Member) -> Shard {
-        Shard { member: Mutex::new(member), noted: Notify::new() }
+        Shard { member: Mutex::new(member), persisted: Notify::new() }
     }
 
     /// Wakes the tasks that wait for the member's hard state to be persisted.
-    pub fn tell_noted(&self) {
-        self.noted.notify_waiters();
+    pub fn notify_persisted(&self) {
+        self.persisted.notify_waiters();
     }
 
     /// Waits until the member's hard state is persisted.
-    pub async fn wait_until_noted(&self) {
+    pub async fn wait_until_persisted(&self) {
         loop {
-            let noted = self.noted.notified();
+            let noted = self.persisted.notified();
             if self.member.lock().is_persisted() {
                 return;
             }
@@ -47,13 +47,13 @@ impl Server {
         let mut member = self.shard.get()?.member.lock();
         let result = work(&mut member, self.log.end());
         if let Some(offset) = member.commit_offset() {
-            self.durability.keep(offset);
+            self.durability.commit(offset);
         }
         Some(result)
     }
 
     /// Appends a membership entry to the replication log. The caller holds the member's mutex.
-    pub fn write_record(&self, member: &mut Member, record: &MembershipEntry) {
+    pub fn append_membership_entry(&self, member: &mut Member, record: &MembershipEntry) {
         let (mut command, text) = (Vec::new(), record.to_string());
         encode(&mut command, [&b"PING"[..], text.as_bytes()].into_iter());
         let end = self.log.append_if_active(&command);
@@ -62,10 +62,10 @@ impl Server {
     }
 
     /// Appends the current membership entry again, so that a newly connected replica receives it.
-    pub fn introduce_shard(&self) {
+    pub fn repeat_membership_entry(&self) {
         self.with_member(|member, _| {
             if let Some(record) = member.leader_entry().cloned() {
-                self.write_record(member, &record);
+                self.append_membership_entry(member, &record);
             }
         });
     }

@@ -97,7 +97,7 @@ pub fn before_keys(
     if !spec.arity.accepts(request.len()) {
         return Err(CmdError::WrongArity { command: spec.name });
     }
-    if !client.authenticated && !command.flags.contains(Flags::NO_AUTH) && !client.is_let_in() {
+    if !client.authenticated && !command.flags.contains(Flags::NO_AUTH) && !client.is_authorized() {
         return Err(CmdError::NoAuth);
     }
     if client.flags.intersects(RESTRICTED) { is_allowed(command, request, client) } else { Ok(()) }
@@ -121,7 +121,7 @@ fn is_allowed(
         return Err(CmdError::text("ERR Command not allowed inside a transaction"));
     }
     permission::check(command, request, client)?;
-    if client.only_listens() && !flags.contains(Flags::WHILE_SUBSCRIBED) {
+    if client.is_resp2_subscriber() && !flags.contains(Flags::WHILE_SUBSCRIBED) {
         return Err(CmdError::owned(format!(
             "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
              RESET are allowed in this context"
@@ -194,7 +194,7 @@ fn is_paused(cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
     if cx.client.is_trusted() {
         return false;
     }
-    let held = cx.server.held.load();
+    let held = cx.server.paused_slots.load();
     let writes = flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
     let may_touch_any_key = flags.intersects(Flags::WRITE.union(Flags::NO_MANDATORY_KEYS));
     let is_paused =

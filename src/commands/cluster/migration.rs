@@ -22,8 +22,8 @@ use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Fla
 use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
 use crate::state::control::LocalFacts;
-use crate::state::durability::Need;
-use crate::state::{Ask, ClientFlags, Request};
+use crate::state::durability::Requirement;
+use crate::state::{ControlRequest, ClientFlags, Request};
 
 const FLAGS: Flags = Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING);
 
@@ -236,7 +236,7 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, words: &[&[u8]]) -> CmdResult<Reply> 
     empty_foreign(cx, plan, slots.iter())?;
     cx.client.set(ClientFlags::IMPORTS, true);
     // A source's buffers hold whole values: they do not count for `maxmemory-clients`.
-    cx.server.clients.disown(&cx.client.shared);
+    cx.server.clients.stop_counting(&cx.client.shared);
     let client = cx.client.shared.id;
     cx.post_control_request(request(Wanted::Establish { client, job, source, slots, ranges }))
 }
@@ -265,10 +265,10 @@ fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>
 /// Forwards a control message to the cluster machine once the writes before it are durable enough.
 fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<Reply> {
     let client = cx.client.shared.id;
-    let mut need = Need { reach: cx.client.logged_to, ..Need::default() };
+    let mut need = Requirement { position: cx.client.logged_to, ..Requirement::default() };
     match word {
         SourceMessage::SnapshotEof | SourceMessage::Paused => {
-            need.reach = cx.server.log.write_position();
+            need.position = cx.server.log.write_position();
             // Clients are paused for the last step, so it needs no more durability than a normal
             // write.
             let fsync = cx.settings.appendfsync;
@@ -276,24 +276,24 @@ fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<R
             let is_synced = if is_last { fsync == Fsync::Always } else { fsync != Fsync::No };
             need.on_disk = is_synced && cx.server.aof.phase() == Phase::On;
             need.replicas = cx.settings.min_replicas_to_ack as usize;
-            need.is_kept = need.replicas > 0;
+            need.is_committed = need.replicas > 0;
             if !is_last {
                 // The replicas that must learn of the grant should not lag far behind by then.
-                need.replicas = need.replicas.max(cx.server.count_kin());
+                need.replicas = need.replicas.max(cx.server.count_redpoll_replicas());
             }
         }
         SourceMessage::Granted => {
             let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
             let job = view.importers.iter().find(|(id, _)| *id == client).map(|(_, job)| *job);
-            let kin = cx.server.count_kin();
+            let kin = cx.server.count_redpoll_replicas();
             if let Some(job) = job.filter(|_| kin > 0) {
-                need.reach = propagate_grant(cx, job);
+                need.position = propagate_grant(cx, job);
                 need.replicas = kin;
             }
         }
         SourceMessage::Ack | SourceMessage::Epoch(_) | SourceMessage::Broken(_) => {
             let request = request(Wanted::FromSource { client, message: word });
-            cx.server.control.post(Ask { request, from: None });
+            cx.server.control.post(ControlRequest { request, from: None });
             return Ok(Reply::Written);
         }
     }
@@ -369,7 +369,7 @@ impl Ctx<'_> {
             view.is_exporting || !view.importers.is_empty()
         };
         if self.view.is_some_and(concerned) {
-            self.server.control.post(Ask { request: request(Wanted::Flushed), from: None });
+            self.server.control.post(ControlRequest { request: request(Wanted::Flushed), from: None });
         }
     }
 }
@@ -378,6 +378,6 @@ impl crate::state::Server {
     /// Reports that an import's source connection has closed.
     pub fn source_is_gone(&self, client: u64, reason: &str) {
         let word = SourceMessage::Broken(reason.to_owned());
-        self.control.post(Ask { request: request(Wanted::FromSource { client, message: word }), from: None });
+        self.control.post(ControlRequest { request: request(Wanted::FromSource { client, message: word }), from: None });
     }
 }

@@ -12,7 +12,7 @@ use crate::replication::{Phase, WritePosition};
 use crate::spec::{CmdError, CmdResult};
 use crate::state::conditions::Condition;
 use crate::state::control::LocalFacts;
-use crate::state::{Ask, Request, Server};
+use crate::state::{ControlRequest, Request, Server};
 
 /// The default time that replicas have to acknowledge a SETSLOT.
 const DEFAULT_TIMEOUT: Millis = Millis(2000);
@@ -93,7 +93,7 @@ pub fn apply_slot_states(server: &Server, states: &[u8]) {
     for (slot, action) in read_states(states).filter(|_| known) {
         let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
         let request = Request::Cluster { command: Admin::ReplicatedSetSlot(slot, action), facts };
-        server.control.post(Ask { request, from: None });
+        server.control.post(ControlRequest { request, from: None });
     }
 }
 
@@ -107,7 +107,7 @@ pub fn track_slot_import(server: &Server, job: JobId, slots: SlotSet) {
     let Some(source) = owner.or_else(|| NodeId::from_text(&job.to_text()).ok()) else { return };
     let command = Admin::Migration(Migration::Replicated(ImportEvent::Establish { job, source, slots }));
     let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
-    server.control.post(Ask { request: Request::Cluster { command, facts }, from: None });
+    server.control.post(ControlRequest { request: Request::Cluster { command, facts }, from: None });
 }
 
 fn read_states(states: &[u8]) -> impl Iterator<Item = (Slot, SetSlot)> {

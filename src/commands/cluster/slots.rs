@@ -11,7 +11,7 @@ use crate::cluster::admin::{SetSlotPropagation, validate_set_slot, propagation};
 use crate::commands::{Args, Command, Ctx, Reply, Report};
 use crate::replication::WritePosition;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
-use crate::state::durability::Need;
+use crate::state::durability::Requirement;
 use crate::state::{ClientFlags, Request};
 
 pub const CLUSTER_ADDSLOTS: Command = Command::new(
@@ -178,7 +178,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return cx.post_control_request(request);
     }
     let reach = told.unwrap_or_else(|| WritePosition::in_log(cx.server.log.end()));
-    let need = Need { reach, replicas, is_kept: promised > 0, ..Need::default() };
+    let need = Requirement { position: reach, replicas, is_committed: promised > 0, ..Requirement::default() };
     let deadline = patience.map(|patience| Millis(cx.now.0.saturating_add(patience.0)));
     cx.wait_durable(need, deadline, Report::ControlRequest(Box::new(request)))
 }

@@ -8,7 +8,7 @@ use crate::base::number::parse_i64;
 use crate::commands::{Args, Command, Ctx, Reply, CallContext};
 use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
-use crate::state::control::{Pause, Waiting};
+use crate::state::control::{Pause, ReplyHandle};
 use crate::state::{ClientFlags, ClientShared, Mail, Request, Server};
 
 pub const CLIENT_LIST: Command = Command::new(
@@ -63,7 +63,7 @@ fn client_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         Some(token) => match token.upper() {
             b"TYPE" if args.left() == 1 => {
                 let class = Class::named(args.bytes()?)?;
-                cx.server.clients.those(|client| Class::of(client) == class)
+                cx.server.clients.filter(|client| Class::of(client) == class)
             }
             b"ID" if args.left() > 0 => listed_by_id(cx, args)?,
             _ => return Err(CmdError::Syntax),
@@ -266,7 +266,7 @@ fn find(cx: &Ctx<'_>, filter: &Filter<'_>) -> Vec<Arc<ClientShared>> {
     let matches = |client: &ClientShared| filter.matches(client, me, cx.now);
     match filter.id {
         Some(id) => clients.get(id).into_iter().filter(|client| matches(client)).collect(),
-        None => clients.those(matches),
+        None => clients.filter(matches),
     }
 }
 
@@ -284,7 +284,7 @@ fn kill(cx: &mut Ctx<'_>, mut victims: Vec<Arc<ClientShared>>, reply: Value) -> 
         return Reply::Written;
     }
     *cx.tickets += 1;
-    let waiting = Waiting { client: Arc::clone(&cx.client.shared), ticket: *cx.tickets };
+    let waiting = ReplyHandle { client: Arc::clone(&cx.client.shared), ticket: *cx.tickets };
     cx.effects.awaiting = Some(waiting.ticket);
     cx.server.kill(&victims, Some(waiting), reply);
     // The rest of a transaction runs before the victims are closed.
@@ -396,8 +396,8 @@ fn client_unblock(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// Unblocks a client, unless it has just been served or its wait cannot be interrupted.
 fn unblock(server: &Server, client: &ClientShared, with_error: bool) -> bool {
     let waits_for_report = client.flags().contains(ClientFlags::UNBLOCKABLE);
-    let report = || waits_for_report.then(|| server.durability.take_out(client.id)).flatten();
-    let ticket = server.waiters.take_out(client.id).or_else(report);
+    let report = || waits_for_report.then(|| server.durability.cancel(client.id)).flatten();
+    let ticket = server.waiters.cancel(client.id).or_else(report);
     if let Some(ticket) = ticket {
         client.post(Mail::Unblock { ticket, with_error });
     }

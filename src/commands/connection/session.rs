@@ -30,7 +30,7 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.left() > 1 {
         return Err(args.wrong_arity());
     }
-    if cx.client.only_listens() {
+    if cx.client.is_resp2_subscriber() {
         cx.out.array(2);
         cx.out.bulk(b"pong");
         cx.out.bulk(args.bytes().unwrap_or_default());
@@ -196,7 +196,7 @@ fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if let Some((user, password)) = credentials {
         authenticate(cx, args, user, password)?;
     }
-    if !cx.client.is_let_in() {
+    if !cx.client.is_authorized() {
         return Err(CmdError::text(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
              HELLO AUTH <user> <pass> option can be used to authenticate the client and \
@@ -206,7 +206,7 @@ fn hello(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if let Some(name) = name {
         set_name(cx, name)?;
     }
-    cx.client.speak(proto);
+    cx.client.set_proto(proto);
     cx.out.set_proto(proto);
     greet(cx);
     Ok(Reply::Written)
@@ -313,7 +313,7 @@ fn reset(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     let reset = cx.client.flags.difference(sticky);
     cx.client.set(reset, false);
     cx.client.select(0);
-    cx.client.speak(Proto::Resp2);
+    cx.client.set_proto(Proto::Resp2);
     cx.out.set_proto(Proto::Resp2);
     cx.client.log_out(cx.server.acl.users().default_user());
     cx.client.shared.details.lock().name.clear();

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::ClientFlags;
-use crate::state::tracking::Wish;
+use crate::state::tracking::TrackingOptions;
 
 /// The flags of all tracking subcommands.
 const FLAGS: Flags = Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE);
@@ -35,7 +35,7 @@ pub const CLIENT_TRACKING: Command = Command::new(
 
 fn client_tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let status = args.bytes()?.to_ascii_uppercase();
-    let mut wish = Wish { flags: ClientFlags::empty(), redirect: 0, prefixes: Vec::new() };
+    let mut wish = TrackingOptions { flags: ClientFlags::empty(), redirect: 0, prefixes: Vec::new() };
     while let Some(word) = args.token() {
         match word.upper() {
             b"REDIRECT" if args.left() > 0 => wish.redirect = redirect(cx, args, wish.redirect)?,
@@ -71,7 +71,7 @@ fn redirect(cx: &Ctx<'_>, args: &mut Args<'_>, before: u64) -> CmdResult<u64> {
 }
 
 /// Checks that the options are valid and compatible with the connection's current tracking mode.
-fn check(cx: &Ctx<'_>, wish: &Wish) -> CmdResult<()> {
+fn check(cx: &Ctx<'_>, wish: &TrackingOptions) -> CmdResult<()> {
     let (now, is) = (cx.client.flags, wish.flags);
     let broadcasts = is.contains(ClientFlags::BROADCAST);
     let opts = ClientFlags::OPT_IN.union(ClientFlags::OPT_OUT);
@@ -94,7 +94,7 @@ fn check(cx: &Ctx<'_>, wish: &Wish) -> CmdResult<()> {
     Err(CmdError::text(refusal))
 }
 
-fn check_prefixes(cx: &Ctx<'_>, wish: &Wish) -> CmdResult<()> {
+fn check_prefixes(cx: &Ctx<'_>, wish: &TrackingOptions) -> CmdResult<()> {
     let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
     let refused = |prefix: &[u8], with: &str, other: &[u8]| {
         let (prefix, other) = (String::from_utf8_lossy(prefix), String::from_utf8_lossy(other));

@@ -17,7 +17,7 @@ use crate::resp::OwnedRequest;
 use crate::spec::event::EventClass;
 use crate::spec::{Event, Flags};
 use crate::state::pubsub;
-use crate::state::tracking::NOBODY;
+use crate::state::tracking::NO_CLIENT;
 use crate::state::watches::Name;
 use crate::state::{Mail, Server};
 
@@ -218,7 +218,7 @@ impl Ctx<'_> {
                         let verb = removal_verb(self.settings, Event::EXPIRED);
                         self.effects.journal.add(name.db, [verb, &*name.key].into_iter());
                     }
-                    self.notify_observers(name, Event::EXPIRED, NOBODY);
+                    self.notify_observers(name, Event::EXPIRED, NO_CLIENT);
                 }
                 SideEffectKind::ElementsExpired(fields) => {
                     if self.observers.contains(Followers::LOGGED) {
@@ -227,9 +227,9 @@ impl Ctx<'_> {
                             head.into_iter().chain(fields.iter().map(|field| &**field)).collect();
                         self.effects.journal.add(name.db, args.into_iter());
                     }
-                    self.notify_observers(name, Event::HASH_EXPIRED, NOBODY);
+                    self.notify_observers(name, Event::HASH_EXPIRED, NO_CLIENT);
                 }
-                SideEffectKind::Emptied => self.notify_observers(name, Event::DEL, NOBODY),
+                SideEffectKind::Emptied => self.notify_observers(name, Event::DEL, NO_CLIENT),
                 SideEffectKind::Created => self.notify(name, Event::NEW),
                 SideEffectKind::Missed => self.notify(name, Event::MISSED),
             }

@@ -4,7 +4,7 @@ use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::{Args, Command, Ctx, AOF_DISABLED, Reply, Report};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Group};
-use crate::state::durability::Need;
+use crate::state::durability::Requirement;
 
 pub const WAIT: Command = Command::new(
     CommandSpec {
@@ -33,7 +33,7 @@ fn wait(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let replicas = usize::try_from(args.int()?).unwrap_or(0);
     let deadline = deadline(cx, args)?;
-    let need = Need { reach: cx.client.logged_to, replicas, ..Need::default() };
+    let need = Requirement { position: cx.client.logged_to, replicas, ..Requirement::default() };
     cx.wait_durable(need, deadline, Report::Replicas)
 }
 
@@ -74,7 +74,7 @@ fn waitaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if on_disk && !cx.settings.appendonly {
         return Err(AOF_DISABLED);
     }
-    let need = Need { reach: cx.client.logged_to, on_disk, replica_disks, ..Need::default() };
+    let need = Requirement { position: cx.client.logged_to, on_disk, replica_disks, ..Requirement::default() };
     cx.wait_durable(need, deadline, Report::Disks)
 }
 

@@ -9,7 +9,7 @@ use crate::spec::{
     KeySpec,
 };
 use crate::state::ClientFlags;
-use crate::state::pubsub::{Medium, Subscriptions};
+use crate::state::pubsub::{SubscriptionKind, Subscriptions};
 
 /// The flags of all subscription commands.
 const FLAGS: Flags = Flags::PUBSUB
@@ -33,7 +33,7 @@ pub const SUBSCRIBE: Command = Command::new(
         args: &[Arg::string("channel").multiple()],
         ..CommandSpec::BASE
     },
-    |cx, args| begin(cx, args, Medium::Channel),
+    |cx, args| begin(cx, args, SubscriptionKind::Channel),
 );
 
 pub const UNSUBSCRIBE: Command = Command::new(
@@ -48,7 +48,7 @@ pub const UNSUBSCRIBE: Command = Command::new(
         args: &[Arg::string("channel").optional().multiple()],
         ..CommandSpec::BASE
     },
-    |cx, args| end(cx, args, Medium::Channel),
+    |cx, args| end(cx, args, SubscriptionKind::Channel),
 );
 
 pub const PSUBSCRIBE: Command = Command::new(
@@ -64,7 +64,7 @@ pub const PSUBSCRIBE: Command = Command::new(
         args: &[Arg::block("pattern", &[Arg::new("pattern", ArgKind::Pattern)]).multiple()],
         ..CommandSpec::BASE
     },
-    |cx, args| begin(cx, args, Medium::Pattern),
+    |cx, args| begin(cx, args, SubscriptionKind::Pattern),
 );
 
 pub const PUNSUBSCRIBE: Command = Command::new(
@@ -80,7 +80,7 @@ pub const PUNSUBSCRIBE: Command = Command::new(
         args: &[Arg::new("pattern", ArgKind::Pattern).optional().multiple()],
         ..CommandSpec::BASE
     },
-    |cx, args| end(cx, args, Medium::Pattern),
+    |cx, args| end(cx, args, SubscriptionKind::Pattern),
 );
 
 pub const SSUBSCRIBE: Command = Command::new(
@@ -97,7 +97,7 @@ pub const SSUBSCRIBE: Command = Command::new(
         args: &[Arg::string("shardchannel").multiple()],
         ..CommandSpec::BASE
     },
-    |cx, args| begin(cx, args, Medium::ShardChannel),
+    |cx, args| begin(cx, args, SubscriptionKind::ShardChannel),
 );
 
 pub const SUNSUBSCRIBE: Command = Command::new(
@@ -113,18 +113,18 @@ pub const SUNSUBSCRIBE: Command = Command::new(
         args: &[Arg::string("shardchannel").optional().multiple()],
         ..CommandSpec::BASE
     },
-    |cx, args| end(cx, args, Medium::ShardChannel),
+    |cx, args| end(cx, args, SubscriptionKind::ShardChannel),
 );
 
 /// The first element of a subscription confirmation.
-fn confirmation_kind(medium: Medium, begins: bool) -> &'static [u8] {
+fn confirmation_kind(medium: SubscriptionKind, begins: bool) -> &'static [u8] {
     match (medium, begins) {
-        (Medium::Channel, true) => b"subscribe",
-        (Medium::Channel, false) => b"unsubscribe",
-        (Medium::Pattern, true) => b"psubscribe",
-        (Medium::Pattern, false) => b"punsubscribe",
-        (Medium::ShardChannel, true) => b"ssubscribe",
-        (Medium::ShardChannel, false) => b"sunsubscribe",
+        (SubscriptionKind::Channel, true) => b"subscribe",
+        (SubscriptionKind::Channel, false) => b"unsubscribe",
+        (SubscriptionKind::Pattern, true) => b"psubscribe",
+        (SubscriptionKind::Pattern, false) => b"punsubscribe",
+        (SubscriptionKind::ShardChannel, true) => b"ssubscribe",
+        (SubscriptionKind::ShardChannel, false) => b"sunsubscribe",
     }
 }
 
@@ -132,7 +132,7 @@ fn confirmation_kind(medium: Medium, begins: bool) -> &'static [u8] {
 /// unsubscribe from.
 pub fn write_change(
     out: &mut Encoder,
-    (medium, begins): (Medium, bool),
+    (medium, begins): (SubscriptionKind, bool),
     name: Option<&[u8]>,
     own: &Subscriptions,
 ) {
@@ -145,8 +145,8 @@ pub fn write_change(
     out.int(own.count(medium) as i64);
 }
 
-fn begin(cx: &mut Ctx<'_>, args: &mut Args<'_>, medium: Medium) -> CmdResult<Reply> {
-    if medium == Medium::ShardChannel && !cx.may_block {
+fn begin(cx: &mut Ctx<'_>, args: &mut Args<'_>, medium: SubscriptionKind) -> CmdResult<Reply> {
+    if medium == SubscriptionKind::ShardChannel && !cx.may_block {
         return Err(CmdError::text("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"));
     }
     while args.left() > 0 {
@@ -160,7 +160,7 @@ fn begin(cx: &mut Ctx<'_>, args: &mut Args<'_>, medium: Medium) -> CmdResult<Rep
     Ok(Reply::Written)
 }
 
-fn end(cx: &mut Ctx<'_>, args: &mut Args<'_>, medium: Medium) -> CmdResult<Reply> {
+fn end(cx: &mut Ctx<'_>, args: &mut Args<'_>, medium: SubscriptionKind) -> CmdResult<Reply> {
     let client = &mut *cx.client;
     let names: Vec<Bytes> = if args.left() == 0 {
         client.subscriptions.of(medium).iter().cloned().collect()

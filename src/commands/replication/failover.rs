@@ -7,7 +7,7 @@ use crate::replication::Phase;
 use crate::replication::role::{Failover, Role};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Request;
-use crate::state::control::{HandOver, ReplicationRequest};
+use crate::state::control::{FailoverRequest, ReplicationRequest};
 
 /// The option of FAILOVER and CLUSTER FAILOVER that forces a failover with data loss.
 pub const GIVE_UP_DATA: Arg = Arg::word("give-up-data", "GIVE-UP-DATA").extension(
@@ -66,14 +66,14 @@ fn failover(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::text("ERR No failover in progress."));
         }
         drop(role);
-        return cx.post_control_request(Request::Replication(ReplicationRequest::HandOver(HandOver::Abort)));
+        return cx.post_control_request(Request::Replication(ReplicationRequest::Failover(FailoverRequest::Abort)));
     }
     check(&role, &options)?;
     drop(role);
     let timeout = options.timeout.map(|millis| Millis(millis as u64));
     let (target, force) = (options.target, options.force);
-    let start = HandOver::Start { target, timeout, force };
-    cx.post_control_request(Request::Replication(ReplicationRequest::HandOver(start)))
+    let start = FailoverRequest::Start { target, timeout, force };
+    cx.post_control_request(Request::Replication(ReplicationRequest::Failover(start)))
 }
 
 fn options(args: &mut Args<'_>) -> CmdResult<Options> {

@@ -48,7 +48,7 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
         drop(role);
-        return cx.post_control_request(Request::Replication(ReplicationRequest::Follow(None)));
+        return cx.post_control_request(Request::Replication(ReplicationRequest::ReplicaOf(None)));
     }
     if cx.client.flags.contains(ClientFlags::REPLICA) {
         return Err(CmdError::text("ERR Command is not valid when client is a replica."));
@@ -65,7 +65,7 @@ fn replicaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Simple("OK Already connected to specified master"));
     }
     drop(role);
-    cx.post_control_request(Request::Replication(ReplicationRequest::Follow(Some((host, port)))))
+    cx.post_control_request(Request::Replication(ReplicationRequest::ReplicaOf(Some((host, port)))))
 }
 
 pub const SLAVEOF: Command = Command::new(

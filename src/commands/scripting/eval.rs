@@ -15,7 +15,7 @@ use crate::spec::{
     Plan,
 };
 use crate::state::Server;
-use crate::state::scripts::{Form, KnownScript};
+use crate::state::scripts::{Form, CachedScript};
 
 pub(super) const FLAGS: Flags =
     Flags::NO_SCRIPT.union(Flags::STALE).union(Flags::SKIP_MONITOR).union(Flags::NO_MANDATORY_KEYS);
@@ -183,10 +183,10 @@ pub(super) fn compile_and_cache(
     sha: Sha,
     text: &[u8],
     is_loaded: bool,
-) -> CmdResult<Arc<KnownScript>> {
+) -> CmdResult<Arc<CachedScript>> {
     let (flags, start) = header::read(text)?;
     interpreter.compile(sha, &text[start..])?;
-    let script = KnownScript::new(sha, text, flags, start);
+    let script = CachedScript::new(sha, text, flags, start);
     Ok(cx.server.scripts.keep(script, is_loaded, cx.now))
 }
 
@@ -195,12 +195,12 @@ fn run_script(
     cx: &mut Ctx<'_>,
     args: &Args<'_>,
     interpreter: &mut Interpreter,
-    known: &KnownScript,
+    known: &CachedScript,
     words: &ScriptArgs<'_>,
     only_reads: bool,
 ) -> CmdResult<Reply> {
     let program =
-        Program { form: Form::Script, flags: known.flags, profile: &known.habits, only_reads };
+        Program { form: Form::Script, flags: known.flags, profile: &known.profile, only_reads };
     let script = Script { sha: known.sha, body: known.body(), keys: words.keys, args: words.args };
     run(cx, args, &program, words, |host, out, on_error| {
         interpreter.run(&script, host, out, on_error)

@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
-use crate::state::aof::Asked;
+use crate::state::aof::RewriteRequest;
 
 pub const BGREWRITEAOF: Command = Command::new(
     CommandSpec {
@@ -22,10 +22,10 @@ fn bgrewriteaof(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     let server = cx.server;
     let is_saving = server.persistence.saves.lock().began.is_some();
     let is_busy = is_saving || server.keyspace.has_snapshot() || cx.execution.is_some();
-    match server.aof.ask_for_rewrite(is_busy) {
-        Asked::Started => Ok(Reply::Simple("Background append only file rewriting started")),
-        Asked::Scheduled => Ok(Reply::Simple("Background append only file rewriting scheduled")),
-        Asked::Refused => {
+    match server.aof.request_rewrite(is_busy) {
+        RewriteRequest::Started => Ok(Reply::Simple("Background append only file rewriting started")),
+        RewriteRequest::Scheduled => Ok(Reply::Simple("Background append only file rewriting scheduled")),
+        RewriteRequest::Refused => {
             const UNDER_WAY: CmdError =
                 CmdError::text("ERR Background append only file rewriting already in progress");
             Err(UNDER_WAY)

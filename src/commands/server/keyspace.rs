@@ -9,7 +9,7 @@ use crate::spec::{
 };
 use crate::state::conditions::Condition;
 use crate::state::control::SnapshotRequest;
-use crate::state::{Ask, ClientFlags, Request};
+use crate::state::{ControlRequest, ClientFlags, Request};
 
 pub const DBSIZE: Command = Command::new(
     CommandSpec {
@@ -110,7 +110,7 @@ fn save_emptiness(cx: &mut Ctx<'_>) -> CmdResult<Reply> {
     }
     if cx.client.flags.contains(ClientFlags::PRIMARY) || cx.within == CallContext::Script {
         let request = Request::Snapshot(SnapshotRequest::SaveFlushed);
-        cx.server.control.post(Ask { request, from: None });
+        cx.server.control.post(ControlRequest { request, from: None });
         return Ok(Reply::Ok);
     }
     cx.post_control_request(Request::Snapshot(SnapshotRequest::SaveFlushed))

@@ -77,7 +77,7 @@ mod tests {
             };
             server.put_users(users);
             let ticket = ask.from.expect("a client waits for the reply").ticket;
-            replies = local.deliver(Mail::Answer { ticket, answer: Ok(crate::resp::Value::ok()) });
+            replies = local.deliver(Mail::Reply { ticket, answer: Ok(crate::resp::Value::ok()) });
         }
         show(&replies[0])
     }

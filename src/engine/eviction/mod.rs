@@ -203,7 +203,7 @@ pub(super) fn write_eviction_notices(client: &Client, out: &mut Encoder) {
 /// `lazyfree-lazy-eviction` is set.
 fn dispose(server: &Server, settings: &Settings, garbage: Vec<Garbage>) {
     if settings.lazyfree_lazy_eviction && !garbage.is_empty() {
-        server.garbage.throw(garbage);
+        server.garbage.enqueue(garbage);
     }
 }
 

@@ -79,7 +79,7 @@ fn without_eviction_writes_are_refused_until_there_is_room() {
 fn stale_memory_sample_does_not_cause_oom() {
     for policy in [MaxmemoryPolicy::AllkeysRandom, MaxmemoryPolicy::NoEviction] {
         let mut local = local(policy);
-        local.server.memory.ask(|| 1000);
+        local.server.memory.set_probe(|| 1000);
         let wrong = |_: &Resources| Resources { allocated: 2 * LIMIT, ..Resources::default() };
         let Server { memory, keyspace, garbage, log, .. } = &*local.server;
         let now = unix_millis();
@@ -116,7 +116,7 @@ fn a_policy_can_be_changed_with_keys_present() {
         assert_eq!(overfill(&mut local, &[]), 0);
         let before = Settings::clone(&local.server.settings());
         let after = Settings { maxmemory_policy: policy, ..before };
-        local.server.put_in_force(std::sync::Arc::new(after));
+        local.server.apply_settings(std::sync::Arc::new(after));
     }
     assert_eq!(overfill(&mut local, &[]), 0);
 }

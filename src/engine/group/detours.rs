@@ -43,7 +43,7 @@ fn wait_for_end(session: &mut Session, server: &Server, claim: &Reservation, unt
     session.client.set(ClientFlags::POSTPONED, true);
     session.wait_for(Wait::Reservation(until));
     let client = Arc::clone(&session.client.shared);
-    let word = Box::new(move || client.post(Mail::Free));
+    let word = Box::new(move || client.post(Mail::ReservationEnded));
     if !server.keyspace.keyspace_lock().reservations().notify_on_end(claim, word) {
         session.stop_waiting();
     }
@@ -55,7 +55,7 @@ pub(super) fn offload(session: &mut Session, server: &Server, work: Work) {
     let request = session.requests.first().into();
     session.requests.advance(1);
     session.muted = session.client.is_muted();
-    let client = session.client.send_another();
+    let client = session.client.detach_for_next_command();
     session.tickets += 1;
     let ticket = session.tickets;
     session.wait_for(Wait::Reply(ticket));

@@ -30,7 +30,7 @@ use crate::state::{Client, ClientFlags, Server};
 
 /// Runs the next batch of the session's parsed requests. Returns the number of requests consumed.
 pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
-    if !session.client.is_let_in() && !logins::may_continue(session, worker) {
+    if !session.client.is_authorized() && !logins::may_continue(session, worker) {
         return 0;
     }
     let mut terms = RetryOptions::default();

@@ -16,7 +16,7 @@ use crate::replication::WritePosition;
 use crate::resp::{Mark, RawRequest};
 use crate::spec::{CmdError, Flags, Group as Family, Plan};
 use crate::state::ClientFlags;
-use crate::state::durability::Need;
+use crate::state::durability::Requirement;
 
 /// The outcome of running a batch.
 pub(super) struct BatchOutcome {
@@ -28,7 +28,7 @@ pub(super) struct BatchOutcome {
     /// The wait of a blocking command that found its keys empty.
     pub blocked: Option<KeyWait>,
     /// The durability requirement for the batch's writes.
-    pub need: Option<Need>,
+    pub need: Option<Requirement>,
     /// Reply positions. Recorded only if writes must be durable before they are acknowledged.
     pub replies: Replies,
     pub now: Millis,

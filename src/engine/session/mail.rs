@@ -6,18 +6,18 @@ use crate::commands::pubsub::write_change;
 use crate::engine::wait::{Wakeup, DeferredReplies, Replies, Wait};
 use crate::resp::Value;
 use crate::spec::CmdResult;
-use crate::state::pubsub::Medium;
+use crate::state::pubsub::SubscriptionKind;
 use crate::state::{ClientFlags, Mail, Server};
 
 impl Session {
     /// Takes a message; call [`Session::run`] afterwards.
     pub fn deliver(&mut self, mail: Mail) {
         match mail {
-            Mail::Answer { ticket, answer } if self.awaits_answer(ticket) => {
+            Mail::Reply { ticket, answer } if self.awaits_answer(ticket) => {
                 self.stop_waiting();
                 self.write_answer(answer);
             }
-            Mail::Answer { ticket, answer } => {
+            Mail::Reply { ticket, answer } => {
                 if !self.gaps.keep(ticket, answer) {
                     tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
                 }
@@ -45,7 +45,7 @@ impl Session {
                 tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
             }
             Mail::Push(value) => self.gaps.end(&mut self.out).value(&value),
-            Mail::Free => self.nudge(Wakeup::Free),
+            Mail::ReservationEnded => self.nudge(Wakeup::Free),
             Mail::Wake => {
                 if matches!(self.wait, Some(Wait::Pause)) {
                     self.stop_waiting();
@@ -89,7 +89,7 @@ impl Session {
             self.nudge(Wakeup::Recheck);
         }
         if let Some(view) = &server.cluster
-            && self.client.subscriptions.count(Medium::ShardChannel) > 0
+            && self.client.subscriptions.count(SubscriptionKind::ShardChannel) > 0
         {
             server.pubsub.drop_shard_channels(&view.load());
         }
@@ -111,7 +111,7 @@ impl Session {
         let own = &mut self.client.subscriptions;
         if own.forget_shard_channel(channel) {
             let out = self.gaps.end(&mut self.out);
-            write_change(out, (Medium::ShardChannel, false), Some(channel), own);
+            write_change(out, (SubscriptionKind::ShardChannel, false), Some(channel), own);
             let listens = !own.is_empty();
             self.client.set(ClientFlags::SUBSCRIBED, listens);
             self.client.publish_subscriptions();

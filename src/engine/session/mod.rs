@@ -16,7 +16,7 @@ use super::requests::Requests;
 use super::wait::{Wakeup, Outcome, DeferredReplies, DurabilityWait, Wait};
 use crate::base::Millis;
 use crate::resp::{Encoder, Mark, Parser, BufferPool};
-use crate::state::durability::Need;
+use crate::state::durability::Requirement;
 use crate::state::{Client, ClientFlags, Server};
 
 const SOURCE_GONE: &str = "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the \
@@ -99,7 +99,7 @@ impl Session {
     pub(super) fn wait_for_durability(
         &mut self,
         server: &Server,
-        need: Need,
+        need: Requirement,
         deadline: Option<Millis>,
         outcome: Outcome,
     ) {

@@ -59,11 +59,11 @@ fn run(local: &mut Local, request: &[String]) -> bool {
     for _ in 0..3 {
         while let Some(ask) = local.control_requests.take() {
             if let Some(from) = ask.from {
-                local.deliver(Mail::Answer { ticket: from.ticket, answer: Ok(Value::ok()) });
+                local.deliver(Mail::Reply { ticket: from.ticket, answer: Ok(Value::ok()) });
             }
         }
         let (id, server) = (local.client().shared.id, &local.server);
-        let ticket = server.waiters.take_out(id).or_else(|| server.durability.take_out(id));
+        let ticket = server.waiters.cancel(id).or_else(|| server.durability.cancel(id));
         if let Some(ticket) = ticket {
             local.deliver(Mail::Unblock { ticket, with_error: false });
         }

@@ -99,9 +99,9 @@ fn control_request_blocks_the_following_requests() {
     let ask = local.control_requests.take().expect("posted");
     assert!(matches!(ask.request, Request::Config(ConfigRequest::Set { .. })));
     let ticket = ask.from.expect("somebody waits").ticket;
-    let late = Mail::Answer { ticket: ticket + 1, answer: Ok(Value::Int(0)) };
+    let late = Mail::Reply { ticket: ticket + 1, answer: Ok(Value::Int(0)) };
     assert_eq!(local.deliver(late), []);
-    let answer = Mail::Answer { ticket, answer: Ok(Value::ok()) };
+    let answer = Mail::Reply { ticket, answer: Ok(Value::ok()) };
     assert_eq!(local.deliver(answer), [Value::ok(), Value::bulk(b"1")]);
 }
 

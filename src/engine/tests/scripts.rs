@@ -239,8 +239,8 @@ fn quick_scripts_share_a_batch_until_one_needs_undeclared_keys() {
     let sha = local.run(&["SCRIPT", "LOAD", SCRIPT]).text().map(<[u8]>::to_vec).expect("a digest");
     let digest = <sha1::Sha1 as sha1::Digest>::digest(SCRIPT).into();
     let known = local.server.scripts.find(&digest, Millis(1)).expect("it was loaded");
-    (0..16).for_each(|_| known.habits.record_duration(Duration::ZERO));
-    assert!(known.habits.is_quick());
+    (0..16).for_each(|_| known.profile.record_duration(Duration::ZERO));
+    assert!(known.profile.is_quick());
     let call = |key: &str, what: &str| {
         encode_command(&[&b"EVALSHA"[..], &sha, b"1", key.as_bytes(), what.as_bytes()])
     };
@@ -248,5 +248,5 @@ fn quick_scripts_share_a_batch_until_one_needs_undeclared_keys() {
     let all = [few.clone(), call("a", "roam"), few, encode_command(&["GET", "a"])].concat();
     let replies: Vec<String> = local.feed(&all).iter().map(show).collect();
     assert_eq!(replies, [":1", ":1", ":2", ":1", ":4", ":2", ":5", "\"5\""]);
-    assert!(known.habits.uses_undeclared_keys() && !known.habits.is_quick());
+    assert!(known.profile.uses_undeclared_keys() && !known.profile.is_quick());
 }

@@ -28,7 +28,7 @@ fn answer(local: &mut Local) -> Vec<String> {
     let ask = local.control_requests.take().expect("posted");
     assert!(matches!(ask.request, Request::Config(ConfigRequest::Set { .. })));
     let ticket = ask.from.expect("somebody waits").ticket;
-    shown(&local.deliver(Mail::Answer { ticket, answer: Ok(Value::ok()) }))
+    shown(&local.deliver(Mail::Reply { ticket, answer: Ok(Value::ok()) }))
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn answers_of_a_transaction_may_come_in_any_order() {
             .collect();
         for at in order {
             let answer = Ok(Value::Int(at as i64));
-            told.extend(local.deliver(Mail::Answer { ticket: tickets[at], answer }));
+            told.extend(local.deliver(Mail::Reply { ticket: tickets[at], answer }));
         }
         assert_eq!(shown(&told)[5..], ["[:0 :1 +PONG :2]", "+PONG"], "{order:?}");
     }
@@ -384,7 +384,7 @@ fn relaxing_the_settings_releases_held_replies() {
     local.server.aof.set_phase(crate::state::aof::Phase::On);
     assert!(local.feed(b"SET k v\r\n").is_empty());
     let mut change = |settings: Settings| {
-        local.server.put_in_force(std::sync::Arc::new(settings));
+        local.server.apply_settings(std::sync::Arc::new(settings));
         local.server.durability.recheck();
         shown(&local.collect())
     };
@@ -403,7 +403,7 @@ fn waitaof_fails_when_the_aof_is_turned_off() {
     assert!(local.feed(b"WAITAOF 1 0 0\r\n").is_empty(), "not even the beginning is there");
     local.server.durability.recheck();
     assert!(local.collect().is_empty());
-    local.server.put_in_force(std::sync::Arc::default());
+    local.server.apply_settings(std::sync::Arc::default());
     local.server.durability.recheck();
     let refusal = "-ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
     assert_eq!(shown(&local.collect()), [refusal]);

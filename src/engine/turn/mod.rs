@@ -92,7 +92,7 @@ impl Session {
             Some(user) => self.client.become_user(Arc::clone(user)),
             None => return self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true),
         }
-        if !self.client.may_listen_on() {
+        if !self.client.may_keep_subscriptions() {
             tracing::debug!(
                 client = self.client.shared.id,
                 "client closed: channel access revoked"
@@ -112,7 +112,7 @@ impl Session {
                 max_bulk_len: settings.proto_max_bulk_len as usize,
                 max_query_buffer: settings.client_query_buffer_limit as usize,
                 max_args: settings.proto_max_multibulk_len as usize,
-                authenticated: self.client.is_let_in(),
+                authenticated: self.client.is_authorized(),
                 unauthenticated_args: settings.unauthenticated_max_multibulk_len as usize,
                 unauthenticated_bulk_len: settings.unauthenticated_max_bulk_len as usize,
                 ..Limits::default()

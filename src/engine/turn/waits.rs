@@ -12,9 +12,9 @@ use crate::engine::wait::{
 };
 use crate::engine::worker::Worker;
 use crate::state::conditions::Condition;
-use crate::state::control::Waiting;
-use crate::state::durability::Need;
-use crate::state::{Ask, ClientFlags, Request, Server};
+use crate::state::control::ReplyHandle;
+use crate::state::durability::Requirement;
+use crate::state::{ControlRequest, ClientFlags, Request, Server};
 
 impl Session {
     /// Holds replies until their writes are durable, if the settings require that.
@@ -27,7 +27,7 @@ impl Session {
         let Some(need) = need_of_writes(server.log.wants_propagation(), server, settings) else {
             return;
         };
-        let need = Need { reach: owed.reach, ..need };
+        let need = Requirement { position: owed.reach, ..need };
         if server.durability.is_met(&need) {
             return;
         }
@@ -154,8 +154,8 @@ impl Session {
     fn post_control_request(&mut self, server: &Server, request: Request) {
         self.tickets += 1;
         let ticket = self.tickets;
-        let from = Some(Waiting { client: Arc::clone(&self.client.shared), ticket });
-        server.control.post(Ask { request, from });
+        let from = Some(ReplyHandle { client: Arc::clone(&self.client.shared), ticket });
+        server.control.post(ControlRequest { request, from });
         self.wait_for(Wait::Reply(ticket));
     }
 }

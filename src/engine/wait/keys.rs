@@ -8,7 +8,7 @@ use crate::base::Millis;
 use crate::commands::{Ctx, Registered, Reply, BlockRequest};
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::state::Server;
-use crate::state::waiters::{Call, Line, Retry, Waiter};
+use crate::state::waiters::{Call, WaitQueue, Retry, Waiter};
 use crate::types::Kind;
 
 /// A connection's wait for one of some keys.
@@ -30,9 +30,9 @@ impl KeyWait {
     ) -> KeyWait {
         *cx.tickets += 1;
         let line = match (wanted.kind, wanted.group) {
-            (_, Some(group)) => Line::Group(group),
-            (Kind::Stream, None) => Line::Reader,
-            (kind, None) => Line::Elements(kind),
+            (_, Some(group)) => WaitQueue::Group(group),
+            (Kind::Stream, None) => WaitQueue::Reader,
+            (kind, None) => WaitQueue::Elements(kind),
         };
         let call = Call {
             request: wanted.request.unwrap_or_else(|| OwnedRequest::from(request)),

@@ -17,7 +17,7 @@ use crate::resp::{Encoder, Mark};
 use crate::spec::CmdError;
 use crate::state::Server;
 use crate::state::aof::Phase;
-use crate::state::durability::{Durability, Need};
+use crate::state::durability::{Durability, Requirement};
 
 /// The reply to a write that was not acknowledged in time.
 const NOT_ACKNOWLEDGED: &str =
@@ -31,7 +31,7 @@ const MOVE_NOT_ACKNOWLEDGED: &str =
 pub(in crate::engine) struct DurabilityWait {
     pub ticket: u64,
     pub deadline: Option<Millis>,
-    pub need: Need,
+    pub need: Requirement,
     pub outcome: Outcome,
 }
 
@@ -58,7 +58,7 @@ pub(in crate::engine) enum Next {
     /// The wait continues unchanged.
     Waits,
     /// The wait continues with this new requirement.
-    Needs(Need),
+    Needs(Requirement),
     Ends(End),
 }
 
@@ -110,7 +110,7 @@ impl DurabilityWait {
             Outcome::Release(_) => {
                 need.on_disk &= settings.appendonly && settings.appendfsync == Fsync::Always;
                 need.replicas = need.replicas.min(settings.min_replicas_to_ack as usize);
-                need.is_kept &= need.replicas > 0;
+                need.is_committed &= need.replicas > 0;
             }
         }
         match gate.is_met(&need) {
@@ -124,7 +124,7 @@ impl DurabilityWait {
     pub fn finish(self, end: End, gate: &Durability, out: &mut Encoder) {
         match (self.outcome, end) {
             (Outcome::Report(_), End::Failed(error)) => out.error(error.wire()),
-            (Outcome::Report(report), _) => report.write(out, gate, self.need.reach),
+            (Outcome::Report(report), _) => report.write(out, gate, self.need.position),
             (Outcome::Release(_), End::Met) => {}
             (Outcome::Release(replies), _) => replies.refuse(out),
         }
@@ -209,27 +209,27 @@ pub(in crate::engine) fn need_of_writes(
     is_logged: bool,
     server: &Server,
     settings: &Settings,
-) -> Option<Need> {
-    let need = Need {
+) -> Option<Requirement> {
+    let need = Requirement {
         // No write can be made durable on disk until the first AOF base is complete.
         on_disk: server.aof.phase() == Phase::On && settings.appendfsync == Fsync::Always,
         replicas: settings.min_replicas_to_ack as usize,
-        is_kept: settings.min_replicas_to_ack > 0,
-        ..Need::default()
+        is_committed: settings.min_replicas_to_ack > 0,
+        ..Requirement::default()
     };
-    if !is_logged || need == Need::default() {
+    if !is_logged || need == Requirement::default() {
         return None;
     }
     // Replica-local writes never reach other replicas.
     let replicas = if server.log.is_local() { 0 } else { need.replicas };
-    let need = Need { replicas, is_kept: replicas > 0, ..need };
-    (need != Need::default()).then_some(need)
+    let need = Requirement { replicas, is_committed: replicas > 0, ..need };
+    (need != Requirement::default()).then_some(need)
 }
 
 /// When a write's reply turns into an error.
 pub(in crate::engine) fn deadline_of_writes(
     settings: &Settings,
-    need: &Need,
+    need: &Requirement,
     now: Millis,
 ) -> Option<Millis> {
     let timeout = settings.min_replicas_ack_timeout;
@@ -242,7 +242,7 @@ mod tests {
 
     fn wait(outcome: Outcome) -> DurabilityWait {
         let reach = WritePosition::in_log(10);
-        let need = Need { reach, replicas: 1, on_disk: true, ..Need::default() };
+        let need = Requirement { position: reach, replicas: 1, on_disk: true, ..Requirement::default() };
         DurabilityWait { ticket: 1, deadline: Some(Millis(50)), need, outcome }
     }
 

@@ -256,7 +256,7 @@ impl Loader<'_> {
             }
             if batch.len() >= RUN_BYTES {
                 self.run(&mut batch, path, offset)?;
-                self.server.loading.reach(self.before + offset);
+                self.server.loading.set_loaded(self.before + offset);
             }
         }
     }
@@ -303,7 +303,7 @@ fn shorten(path: &Path, size: u64) -> Result<(), LoadError> {
 /// Expired keys are loaded too, because later commands may depend on them.
 impl Host for Loader<'_> {
     fn progress(&mut self, bytes: u64, _: Done) -> Result<(), Fault> {
-        self.server.loading.reach(self.before + bytes);
+        self.server.loading.set_loaded(self.before + bytes);
         match self.quit.load(Ordering::Acquire) {
             true => Err(Fault::Refused("the server is shutting down".to_owned())),
             false => Ok(()),

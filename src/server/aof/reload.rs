@@ -28,7 +28,7 @@ impl Writer {
         }
         let waiting = server.aof.take_reloads();
         match self.reload(quit) {
-            Ok(()) => waiting.into_iter().for_each(|one| one.answer(Ok(Value::ok()))),
+            Ok(()) => waiting.into_iter().for_each(|one| one.reply(Ok(Value::ok()))),
             Err(LoadError::Stopped) => {}
             Err(error) => give_up(&error),
         }
@@ -84,6 +84,6 @@ fn empty(server: &Server) {
         held.flush(db);
         let garbage = std::mem::take(&mut held.garbage);
         held.release();
-        server.garbage.throw(garbage);
+        server.garbage.enqueue(garbage);
     }
 }

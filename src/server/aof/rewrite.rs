@@ -56,7 +56,7 @@ impl Writer {
     pub(super) fn rewrite_if_wanted(&mut self) {
         let server = Arc::clone(&self.server);
         let has_to_begin = self.open.is_none() && server.settings.load().appendonly;
-        let is_beginning = has_to_begin || server.aof.phase() == Phase::Beginning;
+        let is_beginning = has_to_begin || server.aof.phase() == Phase::WritingFirstBase;
         if self.rewrite.is_some() || is_beginning || self.is_loading() {
             return;
         }
@@ -65,7 +65,7 @@ impl Writer {
             return;
         }
         if server.keyspace.has_snapshot() || server.keyspace.keyspace_lock().reservations().any() {
-            server.aof.rewrite_is_put_off();
+            server.aof.reschedule_rewrite();
             return;
         }
         server.aof.rewrite_begins(unix_millis());
@@ -119,7 +119,7 @@ impl Writer {
         }
         self.folder.create()?;
         let Some(moment) = self.start_snapshot(&settings) else {
-            self.server.aof.rewrite_is_put_off();
+            self.server.aof.reschedule_rewrite();
             return Ok(());
         };
         let first = match &self.open {
@@ -186,7 +186,7 @@ impl Writer {
             return;
         }
         if server.keyspace.has_snapshot() && !self.is_urgent() {
-            server.aof.rewrite_is_put_off();
+            server.aof.reschedule_rewrite();
             return;
         }
         // A rewrite that began while the AOF was off has no incremental file to go with it.
@@ -215,14 +215,14 @@ impl Writer {
         let path = self.folder.temporary("incr");
         let file = self.folder.create_file(&path)?;
         let Some(moment) = self.start_snapshot(&settings) else {
-            self.server.aof.rewrite_is_put_off();
+            self.server.aof.reschedule_rewrite();
             return Ok(());
         };
         let log = &self.server.log;
         let incremental = Incremental::new(Output::new(file, 0), log, moment.point)
             .map_err(AofDirError::io("write the replication log to", &path))?;
         self.open = Some(Open { manifest, incremental, other_bytes: 0, temporary: Some(path) });
-        self.server.aof.set_phase(Phase::Beginning);
+        self.server.aof.set_phase(Phase::WritingFirstBase);
         self.spawn(moment, u64::MAX)
     }
 
@@ -234,7 +234,7 @@ impl Writer {
         let Rewrite { thread, temporary, form, first, .. } = rewrite;
         drop(thread.join());
         let server = Arc::clone(&self.server);
-        let was_beginning = server.aof.phase() == Phase::Beginning;
+        let was_beginning = server.aof.phase() == Phase::WritingFirstBase;
         let taken = match outcome {
             Ok(written) => self.install_base((&temporary, form), &written, first).map_err(|error| {
                 folder::remove(&temporary);
@@ -342,6 +342,6 @@ impl Writer {
         rewrite.stop.store(true, Ordering::Release);
         drop(rewrite.thread.join());
         folder::remove(&rewrite.temporary);
-        self.server.aof.rewrite_is_given_up();
+        self.server.aof.on_rewrite_cancelled();
     }
 }

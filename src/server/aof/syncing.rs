@@ -144,7 +144,7 @@ impl Writer {
         durability.synced(reach);
         // The log may have been restarted meanwhile, which makes this offset meaningless.
         if self.open.as_ref().is_some_and(is_stale) {
-            durability.begin_anew();
+            durability.reset_disk_offset();
         }
     }
 }

@@ -64,10 +64,10 @@ fn a_manifest_names_files_that_are_on_the_disk() {
     });
     for aof_use_rdb_preamble in [true, false] {
         let settings = Settings { aof_use_rdb_preamble, ..settings.clone() };
-        server.put_in_force(Arc::new(settings));
+        server.apply_settings(Arc::new(settings));
         local.check("SET between 2 => +OK");
         while writer.round(&quit) {}
-        server.aof.ask_for_rewrite(false);
+        server.aof.request_rewrite(false);
         eventually("a rewrite", || {
             writer.round(&quit);
             !server.aof.is_rewriting()

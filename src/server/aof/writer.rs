@@ -213,7 +213,7 @@ impl Writer {
             // progress until its own rewrite is scheduled.
             self.close();
             self.abandon_rewrite();
-            server.durability.begin_anew();
+            server.durability.reset_disk_offset();
             server.durability.recheck();
         }
         self.note_newer_snapshot();
@@ -278,7 +278,7 @@ impl Writer {
         aof.size.store(open.other_bytes + open.incremental.output.end(), Ordering::Relaxed);
         let WritePosition { offset, local: aside } = open.incremental.written();
         aof.written.store(offset, Ordering::Relaxed);
-        aof.written_aside.store(aside, Ordering::Relaxed);
+        aof.written_local.store(aside, Ordering::Relaxed);
     }
 
     /// Whether the thread is backing off after a failure.

@@ -7,12 +7,12 @@ use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::server::control::answer_to;
 use crate::spec::CmdError;
-use crate::state::control::{LocalFacts, Waiting};
+use crate::state::control::{LocalFacts, ReplyHandle};
 
 /// A deferred reply that waits for a save of `nodes.conf`.
 pub(super) struct Answer {
     save: u64,
-    waiting: Option<Waiting>,
+    waiting: Option<ReplyHandle>,
     answer: Result<Value, CmdError>,
 }
 
@@ -22,7 +22,7 @@ impl Bus {
         &mut self,
         command: &Admin,
         facts: LocalFacts,
-        waiting: Option<Waiting>,
+        waiting: Option<ReplyHandle>,
     ) {
         let cx = AdminContext { keys: &facts, tls: false };
         let answer = self.machine.admin(unix_millis(), command, cx, &mut self.actions);

@@ -89,7 +89,7 @@ impl Bus {
             for action in actions {
                 match action {
                     Action::Send { to, letter } => messages.push((to, letter)),
-                    Action::Write(record) => server.write_record(member, &record),
+                    Action::Write(record) => server.append_membership_entry(member, &record),
                     Action::Lead => follow_ups.lead = true,
                     Action::Unlink => follow_ups.unlink = true,
                     Action::StartFailover => follow_ups.seek = true,
@@ -107,7 +107,7 @@ impl Bus {
             }
         });
         if is_noted && let Some(shard) = server.shard.get() {
-            shard.tell_noted();
+            shard.notify_persisted();
         }
         let Some(output) = output else { return };
         if follow_ups.unlink {

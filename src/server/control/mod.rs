@@ -34,8 +34,8 @@ use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
-use crate::state::control::Waiting;
-use crate::state::{Ask, Request, Server};
+use crate::state::control::ReplyHandle;
+use crate::state::{ControlRequest, Request, Server};
 
 /// The interval of periodic work.
 const TICK: Duration = Duration::from_millis(100);
@@ -168,7 +168,7 @@ impl ControlLoop {
 
     /// Dispatches a request to the component that handles it. Returns false if the process must
     /// exit.
-    fn serve(&mut self, Ask { request, from: waiting }: Ask) -> Result<bool, ControlError> {
+    fn serve(&mut self, ControlRequest { request, from: waiting }: ControlRequest) -> Result<bool, ControlError> {
         match request {
             Request::Config(request) => self.serve_config(request, waiting)?,
             Request::Acl(request) => acl::serve(&self.server, &self.scribe, request, waiting),
@@ -184,11 +184,11 @@ impl ControlLoop {
             Request::Replication(request) => {
                 replication::serve(&self.server, &self.replicator, request, waiting);
             }
-            Request::KeepNotes => {
+            Request::PersistHardState => {
                 self.bus.iter_mut().for_each(Bus::tick_member);
                 self.membership.iter_mut().for_each(MemberDriver::tick);
             }
-            Request::Errand(errand) => answer_to(
+            Request::SentinelRequest(errand) => answer_to(
                 waiting,
                 match &mut self.membership {
                     Some(membership) => Ok(membership.serve(errand)),
@@ -203,7 +203,7 @@ impl ControlLoop {
             Request::Memory(request) => {
                 resources::serve(request, waiting).map_err(ControlError::Thread)?;
             }
-            Request::LoadAof => self.server.aof.ask_for_reload(waiting),
+            Request::LoadAof => self.server.aof.request_reload(waiting),
             Request::Pause(pause) => {
                 match pause {
                     Some(pause) => self.pauses.extend(&self.server, pause, unix_millis()),
@@ -241,8 +241,8 @@ async fn received(signal: &mut Signal) {
     }
 }
 
-pub(super) fn answer_to(from: Option<Waiting>, answer: Result<Value, CmdError>) {
+pub(super) fn answer_to(from: Option<ReplyHandle>, answer: Result<Value, CmdError>) {
     if let Some(waiting) = from {
-        waiting.answer(answer);
+        waiting.reply(answer);
     }
 }

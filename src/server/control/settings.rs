@@ -9,7 +9,7 @@ use crate::resp::Value;
 use crate::server::replication::Order;
 use crate::server::{acl, aof, dir, snapshot, unsupported};
 use crate::spec::CmdError;
-use crate::state::control::{ConfigRequest, Waiting};
+use crate::state::control::{ConfigRequest, ReplyHandle};
 
 /// A pending change of settings.
 struct Change<'a> {
@@ -18,7 +18,7 @@ struct Change<'a> {
     /// The names and values that CONFIG SET was given.
     pairs: &'a [(&'a [u8], &'a [u8])],
     /// The client that waits for the reply. A hook that takes it must send the reply.
-    waiting: Option<Waiting>,
+    waiting: Option<ReplyHandle>,
 }
 
 /// A component's hook for changed settings. `N` is the control loop, or a test double.
@@ -59,7 +59,7 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
         apply: |node, change| {
             if change.after.appendonly && !change.before.appendonly {
                 // INFO must show the rewrite of the first base right after the reply.
-                node.server.aof.ask_for_rewrite(false);
+                node.server.aof.request_rewrite(false);
             }
             Ok(())
         },
@@ -87,7 +87,7 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
     // From here on, the data plane uses the new settings.
     ConfigHook {
         apply: |node, change| {
-            node.server.put_in_force(Arc::clone(&change.after));
+            node.server.apply_settings(Arc::clone(&change.after));
             node.server.refresh_role(unix_millis());
             Ok(())
         },
@@ -147,7 +147,7 @@ impl ControlLoop {
     pub(super) fn serve_config(
         &mut self,
         request: ConfigRequest,
-        waiting: Option<Waiting>,
+        waiting: Option<ReplyHandle>,
     ) -> Result<(), ControlError> {
         match request {
             ConfigRequest::Set { pairs, caller } => self.config_set(&pairs, caller, waiting),
@@ -162,7 +162,7 @@ impl ControlLoop {
         &mut self,
         pairs: &[(Vec<u8>, Vec<u8>)],
         caller: Caller,
-        waiting: Option<Waiting>,
+        waiting: Option<ReplyHandle>,
     ) -> Result<(), ControlError> {
         let pairs: Vec<(&[u8], &[u8])> =
             pairs.iter().map(|(name, value)| (name.as_slice(), value.as_slice())).collect();
@@ -181,7 +181,7 @@ impl ControlLoop {
         Ok(())
     }
 
-    fn config_rewrite(&self, waiting: Option<Waiting>) {
+    fn config_rewrite(&self, waiting: Option<ReplyHandle>) {
         let Some(file) = self.file.clone() else {
             let error = CmdError::text("ERR The server is running without a config file");
             return answer_to(waiting, Err(error));

@@ -6,14 +6,14 @@ use std::task::{Context, Poll};
 use crate::sentinel::Input;
 use crate::server::bus::{Bus, Event};
 use crate::server::sentinel::SentinelDriver;
-use crate::state::{Ask, Control, Published};
+use crate::state::{ControlRequest, Control, Published};
 
 /// The next work item of the control loop.
 pub(in crate::server) enum Work {
     Event(Event),
     /// An event or a timer of the sentinel.
     Sentinel(Input),
-    Request(Ask),
+    Request(ControlRequest),
     /// Messages for other nodes' subscribers.
     Messages(Vec<Published>),
 }
@@ -44,7 +44,7 @@ impl Scheduler {
                 Some(watch) => watch.poll_event(cx).map(Work::Sentinel),
                 None => Poll::Pending,
             },
-            (1, _) => control.asks.poll_take(cx).map(Work::Request),
+            (1, _) => control.requests.poll_take(cx).map(Work::Request),
             // If the bus has no room, it wakes the loop when it has.
             (2, Some(bus)) if bus.can_publish() => control.outbox.poll_take(cx).map(Work::Messages),
             _ => Poll::Pending,

@@ -125,7 +125,7 @@ impl MemberDriver {
                 for action in actions {
                     match action {
                         Action::Send { to, letter } => letters.push((to, letter)),
-                        Action::Write(record) => server.write_record(member, &record),
+                        Action::Write(record) => server.append_membership_entry(member, &record),
                         Action::Lead => leads = true,
                         Action::Unlink => unlinks = true,
                         Action::StartFailover => {} // the relaying sentinel runs the failover
@@ -151,7 +151,7 @@ impl MemberDriver {
 
     fn notify_replicator(&self, leads: bool, unlinks: bool) {
         if let Some(shard) = self.server.shard.get() {
-            shard.tell_noted();
+            shard.notify_persisted();
         }
         if unlinks {
             self.replicator.order(Order::Reconnect);

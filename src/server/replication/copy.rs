@@ -25,7 +25,7 @@ use crate::replication::{Announced, LogReader};
 use crate::server::data_file::{Paced, Replacement};
 use crate::server::snapshot;
 use crate::server::walk::{self, Dataset, Urgency, SnapshotOptions};
-use crate::state::replication::HistoryPoint;
+use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
 
 /// The size of the chunks that are passed to the replica senders.
@@ -178,7 +178,7 @@ impl FullSyncs {
         mark: Option<Mark>,
         form: Form,
         rng: &mut Rng,
-    ) -> Option<(Dataset, HistoryPoint)> {
+    ) -> Option<(Dataset, ReplPosition)> {
         let server = &*self.server;
         // A filter can exclude the functions, and always excludes all keys.
         let slots = form.filter.map(|_| SlotSet::empty());
@@ -205,7 +205,7 @@ impl FullSyncs {
                 // The channel is empty, so this fails only if the sender has ended.
                 drop(one.try_send(begin));
             }
-            HistoryPoint { id, offset, db }
+            ReplPosition { id, offset, db }
         })
     }
 
@@ -213,14 +213,14 @@ impl FullSyncs {
     fn stream(
         &self,
         mut dataset: Dataset,
-        point: HistoryPoint,
+        point: ReplPosition,
         form: Form,
         (events, mark): (&[Sender<Event>], Mark),
     ) -> io::Result<()> {
         // The header must declare the RDB version before any value that needs it: Redis 7.0 rejects
         // a newer version cleanly, but exits on an unknown value. Writes after the snapshot began
         // may make the version higher than necessary.
-        let version = if form.filter.is_none() { dataset.version(Lane::FullCopy) } else { VERSION };
+        let version = if form.filter.is_none() { dataset.version(Lane::FullSync) } else { VERSION };
         let header = Header { version, dialect: form.dialect, ..header(&self.server, point) };
         let fan = Fanout { events: events.to_vec(), buffer: Vec::new() };
         let checksum = self.server.settings.load().rdbchecksum;
@@ -234,7 +234,7 @@ impl FullSyncs {
     fn write_file(
         &self,
         mut dataset: Dataset,
-        point: HistoryPoint,
+        point: ReplPosition,
         flushes: u64,
     ) -> io::Result<File> {
         let settings = self.server.settings();
@@ -258,7 +258,7 @@ impl FullSyncs {
 }
 
 /// The RDB header of a full sync, with its replication position.
-fn header(server: &Server, HistoryPoint { id, offset, db }: HistoryPoint) -> Header {
+fn header(server: &Server, ReplPosition { id, offset, db }: ReplPosition) -> Header {
     let point = ReplicationPoint { db: i32::from(db), id, offset: offset as i64 };
     Header { replication: Some(point), ..snapshot::header(server) }
 }
@@ -270,7 +270,7 @@ fn write_dataset<W: Write>(dataset: &mut Dataset, file: &mut FileWriter<W>) -> i
         file.counts(count.db, count.keys, count.expires)?;
     }
     let never = AtomicBool::new(false);
-    dataset.emit(Some(Lane::FullCopy), &never, |chunk| file.records(chunk.db, &chunk.bytes))
+    dataset.emit(Some(Lane::FullSync), &never, |chunk| file.records(chunk.db, &chunk.bytes))
 }
 
 /// A writer that fans its output out to all replica senders, at the pace of the slowest. It skips

@@ -50,7 +50,7 @@ impl Host for FullSyncHost<'_> {
     }
 
     fn progress(&mut self, bytes: u64, _: Done) -> Result<(), Fault> {
-        self.server.loading.reach(bytes);
+        self.server.loading.set_loaded(bytes);
         Ok(())
     }
 }
@@ -162,7 +162,7 @@ pub(super) fn flush(server: &Server) {
         let garbage = std::mem::take(&mut held.garbage);
         held.release();
         if lazily {
-            server.garbage.throw(garbage);
+            server.garbage.enqueue(garbage);
         }
     }
 }
@@ -171,5 +171,5 @@ pub(super) fn flush(server: &Server) {
 pub(super) fn replace(server: &Server, pass: &KeyspaceGuard<'_>, copy: Keyspace) {
     announce(server);
     // Always free lazily, whatever the settings, because all clients wait for the exclusive lock.
-    server.garbage.throw(server.keyspace.replace(pass, copy));
+    server.garbage.enqueue(server.keyspace.replace(pass, copy));
 }

@@ -29,7 +29,7 @@ pub(super) use self::feeder::serve_replica;
 pub(super) use self::requests::serve;
 pub(super) use self::role::{replicate_from, restore};
 pub(super) use self::thread::ReplicationThread;
-use crate::state::control::{HandOver, Waiting};
+use crate::state::control::{FailoverRequest, ReplyHandle};
 
 /// An order to the replication thread.
 #[derive(Debug)]
@@ -38,21 +38,21 @@ pub(super) enum Order {
     ReplicateFrom {
         host: String,
         port: u16,
-        waiting: Option<Waiting>,
+        waiting: Option<ReplyHandle>,
     },
     /// Reconnect to the primary.
     Reconnect,
     /// Become a primary, and start a shard term if the member has won one.
     Promote {
         done: Option<oneshot::Sender<()>>,
-        waiting: Option<Waiting>,
+        waiting: Option<ReplyHandle>,
     },
     Failover {
-        command: HandOver,
-        waiting: Option<Waiting>,
+        command: FailoverRequest,
+        waiting: Option<ReplyHandle>,
     },
     ChangeReplId {
-        waiting: Option<Waiting>,
+        waiting: Option<ReplyHandle>,
     },
     /// Pause writes and report the final replication offset.
     PauseWrites {
@@ -61,7 +61,7 @@ pub(super) enum Order {
     ResumeWrites,
     /// `min-replicas-to-ack` was changed.
     ApplySettings {
-        waiting: Option<Waiting>,
+        waiting: Option<ReplyHandle>,
     },
     Stop,
 }

@@ -6,17 +6,17 @@ use super::{Order, Replicator};
 use crate::config::Settings;
 use crate::config::kind::PrimaryAddress;
 use crate::state::Server;
-use crate::state::control::{ReplicationRequest, Waiting};
+use crate::state::control::{ReplicationRequest, ReplyHandle};
 
 /// Serves one request on the control loop. The replication thread sends the reply.
 pub(in crate::server) fn serve(
     server: &Server,
     replicator: &Replicator,
     request: ReplicationRequest,
-    waiting: Option<Waiting>,
+    waiting: Option<ReplyHandle>,
 ) {
     match request {
-        ReplicationRequest::Follow(primary) => {
+        ReplicationRequest::ReplicaOf(primary) => {
             if primary.is_some() && primary != followed(server) {
                 server.with_member(|member, _| member.on_primary_named());
             }
@@ -27,12 +27,12 @@ pub(in crate::server) fn serve(
             });
         }
         // In a cluster, the cluster state records the primary.
-        ReplicationRequest::Follows(_) if server.cluster.is_some() => {}
-        ReplicationRequest::Follows(primary) => note_primary(server, primary.as_ref()),
-        ReplicationRequest::HandOver(command) => {
+        ReplicationRequest::PrimaryChanged(_) if server.cluster.is_some() => {}
+        ReplicationRequest::PrimaryChanged(primary) => note_primary(server, primary.as_ref()),
+        ReplicationRequest::Failover(command) => {
             replicator.order(Order::Failover { command, waiting });
         }
-        ReplicationRequest::RenameHistory => replicator.order(Order::ChangeReplId { waiting }),
+        ReplicationRequest::ChangeReplId => replicator.order(Order::ChangeReplId { waiting }),
     }
 }
 
@@ -46,5 +46,5 @@ fn note_primary(server: &Server, primary: Option<&(String, u16)>) {
     let mut settings = Settings::clone(&server.settings.load());
     settings.replicaof =
         primary.map(|(host, port)| PrimaryAddress { host: host.clone().into_bytes(), port: *port });
-    server.put_in_force(Arc::new(settings));
+    server.apply_settings(Arc::new(settings));
 }

@@ -6,14 +6,14 @@ use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Action, Input};
 use crate::state::conditions::Condition;
 use crate::state::control::ReplicationRequest;
-use crate::state::replication::HistoryPoint;
-use crate::state::{Ask, Mail, Request, Server};
+use crate::state::replication::ReplPosition;
+use crate::state::{ControlRequest, Mail, Request, Server};
 
 /// Takes the exclusive lock. A role change does not wait for a long read-only script, but kills it.
 fn lock_exclusively(server: &Server) -> KeyspaceGuard<'_> {
     let gate = server.keyspace.keyspace_lock();
     gate.exclusive_unless_reserved().unwrap_or_else(|_| {
-        server.scripts.end_readers(unix_millis());
+        server.scripts.kill_read_only(unix_millis());
         gate.exclusive()
     })
 }
@@ -35,8 +35,8 @@ pub(super) fn change_within(server: &Server, _: &KeyspaceGuard<'_>, input: Input
 fn perform(server: &Server, action: Action) {
     match action {
         Action::NamePrimary(primary) => {
-            server.control.post(Ask {
-                request: Request::Replication(ReplicationRequest::Follows(primary)),
+            server.control.post(ControlRequest {
+                request: Request::Replication(ReplicationRequest::PrimaryChanged(primary)),
                 from: None,
             });
         }
@@ -74,7 +74,7 @@ pub(super) fn promote(server: &Server, name: ReplId) {
                 change_within(server, &pass, Input::BeginTerm { name, end });
             }
             server.durability.begin_term();
-            server.write_record(member, &record);
+            server.append_membership_entry(member, &record);
         } else if was_replica && member.hard_state().requires_quorum {
             server.durability.begin_term();
             member.on_promoted_without_votes(end);
@@ -96,8 +96,8 @@ pub(in crate::server) fn replicate_from(server: &Server, host: String, port: u16
 
 /// Restores a snapshot's replication position before clients are served, so that a replica can
 /// request a partial resync. Returns whether this node is a replica.
-pub(in crate::server) fn restore(server: &Server, point: HistoryPoint, new_name: ReplId) -> bool {
-    let HistoryPoint { id, offset, db } = point;
+pub(in crate::server) fn restore(server: &Server, point: ReplPosition, new_name: ReplId) -> bool {
+    let ReplPosition { id, offset, db } = point;
     let pass = server.keyspace.keyspace_lock().exclusive();
     server.log.restart(offset);
     change_within(server, &pass, Input::Restored { id, offset, new_name });

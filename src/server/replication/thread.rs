@@ -21,7 +21,7 @@ use crate::replication::role::Input;
 use crate::resp::Value;
 use crate::state::Server;
 use crate::state::conditions::Condition;
-use crate::state::control::{HandOver, Waiting};
+use crate::state::control::{FailoverRequest, ReplyHandle};
 
 /// The interval of periodic work.
 const TICK: Duration = Duration::from_millis(100);
@@ -160,19 +160,19 @@ impl ReplicationLoop {
             | Order::Stop => None,
         };
         if let Some(waiting) = waiting {
-            Waiting::answer(waiting, Ok(Value::ok()));
+            ReplyHandle::reply(waiting, Ok(Value::ok()));
         }
     }
 
-    fn on_failover_request(&mut self, command: HandOver) {
+    fn on_failover_request(&mut self, command: FailoverRequest) {
         match command {
-            HandOver::Start { target, timeout, force } => {
+            FailoverRequest::Start { target, timeout, force } => {
                 let deadline = timeout.map(|timeout| unix_millis() + timeout);
                 self.failover = Some(CoordinatedFailover { target, deadline, force });
                 tracing::info!("FAILOVER requested: writes are paused");
                 change(&self.server, |_| Input::StartFailover);
             }
-            HandOver::Abort => {
+            FailoverRequest::Abort => {
                 tracing::info!("FAILOVER aborted by the user");
                 self.failover = None;
                 change(&self.server, |_| Input::AbortFailover);
@@ -263,7 +263,7 @@ fn perform_without_relink(server: &Server, order: Order) -> Option<Order> {
             drop(alone);
             server.durability.recheck();
             if let Some(waiting) = waiting {
-                waiting.answer(Ok(Value::ok()));
+                waiting.reply(Ok(Value::ok()));
             }
         }
         other => return Some(other),

@@ -30,7 +30,7 @@ use crate::sentinel::{
     Action, RequesterId, ConnectionId, Environment, Input, Level, Machine, Request, event,
 };
 use crate::spec::CmdError;
-use crate::state::control::Waiting;
+use crate::state::control::ReplyHandle;
 use crate::state::{Server, pubsub};
 
 /// The capacity of the event queue to the control loop. When it is full, connections wait.
@@ -49,7 +49,7 @@ pub(super) struct SentinelDriver {
     events: Receiver<Input>,
     sender: Sender<Input>,
     connections: BTreeMap<ConnectionId, ConnectionHandle>,
-    waiting: BTreeMap<RequesterId, Waiting>,
+    waiting: BTreeMap<RequesterId, ReplyHandle>,
     last_asker: u64,
     dialer: Dialer,
     scripts: Scripts,
@@ -110,7 +110,7 @@ impl SentinelDriver {
     }
 
     /// Passes a client's request to the state machine, which sends the reply.
-    pub(super) fn request(&mut self, request: Request, waiting: Option<Waiting>) {
+    pub(super) fn request(&mut self, request: Request, waiting: Option<ReplyHandle>) {
         self.last_asker += 1;
         let by = RequesterId(self.last_asker);
         if let Some(waiting) = waiting {
@@ -178,7 +178,7 @@ impl SentinelDriver {
             }
             Action::Reply { to, reply, .. } => {
                 if let Some(waiting) = self.waiting.remove(&to) {
-                    waiting.answer(match reply {
+                    waiting.reply(match reply {
                         Value::Error(text) => {
                             Err(CmdError::owned(String::from_utf8_lossy(&text).into_owned()))
                         }

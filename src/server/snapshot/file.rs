@@ -16,7 +16,7 @@ use crate::persist::rdb::file::{FileWriter, Header, RequiredVersion, Replication
 use crate::persist::rdb::{Dialect, VERSION};
 use crate::server::data_file::{self, Paced, Replacement};
 use crate::server::walk::{self, Dataset, Form, Urgency, SnapshotOptions, yield_core};
-use crate::state::replication::HistoryPoint;
+use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
 
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -84,7 +84,7 @@ fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: LockMode<'_>) -> Res
     let failed = |cause| SaveError::Write { path: name.display().to_string(), cause };
     let successor = Replacement::of(&name).map_err(failed)?;
     let wanted = SnapshotOptions::all(Form::Records(Dialect::Redis));
-    let note = || (server.history_point(), server.stats.sum(|worker| &worker.dirty));
+    let note = || (server.repl_position(), server.stats.sum(|worker| &worker.dirty));
     let (lane, (mut dataset, (point, changes))) = match turn {
         LockMode::Has(pass) => {
             let dataset = walk::begin(server, pass, &wanted).ok_or(SaveError::Busy)?;
@@ -111,7 +111,7 @@ fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: LockMode<'_>) -> Res
 fn write(
     server: &Server,
     successor: &Replacement,
-    point: Option<HistoryPoint>,
+    point: Option<ReplPosition>,
     (dataset, lane, stop): (&mut Dataset, Option<Lane>, &AtomicBool),
 ) -> io::Result<u64> {
     let settings = server.settings();

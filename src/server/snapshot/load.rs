@@ -18,7 +18,7 @@ use crate::server::replication;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::control::Reload;
-use crate::state::replication::HistoryPoint;
+use crate::state::replication::ReplPosition;
 
 /// The polling interval while waiting for a running snapshot to end.
 const RETRY: Duration = Duration::from_millis(20);
@@ -117,7 +117,7 @@ pub(in crate::server) fn reload(
         for db in 0..server.keyspace.databases() {
             held.flush(db as u8);
         }
-        server.garbage.throw(std::mem::take(&mut held.garbage));
+        server.garbage.enqueue(std::mem::take(&mut held.garbage));
     }
     server.conditions.set(Condition::LOADING, true);
     let manner = SnapshotLoadOptions { merges: how.merge, keeps_expired: true, ..SnapshotLoadOptions::default() };
@@ -204,7 +204,7 @@ impl FileHost<'_> {
             return;
         };
         let server = self.server;
-        let point = HistoryPoint { id, offset, db };
+        let point = ReplPosition { id, offset, db };
         let new_name = ReplId::random(&mut Rng::from_entropy());
         let as_replica = replication::restore(server, point, new_name);
         if server.log.is_active() {
@@ -245,7 +245,7 @@ impl Host for FileHost<'_> {
     }
 
     fn progress(&mut self, bytes: u64, done: Done) -> Result<(), Fault> {
-        self.server.loading.reach(bytes);
+        self.server.loading.set_loaded(bytes);
         self.note(done);
         match self.quit.is_some_and(|quit| quit.load(Ordering::Acquire)) {
             true => Err(Fault::Refused("the server is shutting down".to_owned())),

@@ -10,7 +10,7 @@ use crate::resp::Value;
 use crate::server::control::{ControlError, ControlLoop, answer_to};
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
-use crate::state::control::{Reload, SnapshotRequest, Waiting};
+use crate::state::control::{Reload, SnapshotRequest, ReplyHandle};
 
 /// The channel that delivers the result of loading.
 type Loading = oneshot::Receiver<Result<(), LoadError>>;
@@ -51,7 +51,7 @@ impl ControlLoop {
     pub(in crate::server) fn serve_snapshots(
         &mut self,
         request: SnapshotRequest,
-        waiting: Option<Waiting>,
+        waiting: Option<ReplyHandle>,
     ) -> Result<(), ControlError> {
         match request {
             SnapshotRequest::Save => self.saver.foreground(&self.server, waiting),
@@ -65,7 +65,7 @@ impl ControlLoop {
     }
 
     /// DEBUG RELOAD, on a thread of its own.
-    fn reload(&self, how: Reload, from: Option<Waiting>) -> Result<(), ControlError> {
+    fn reload(&self, how: Reload, from: Option<ReplyHandle>) -> Result<(), ControlError> {
         let server = Arc::clone(&self.server);
         let work = move || {
             let result = reload(&server, how);
@@ -74,7 +74,7 @@ impl ControlLoop {
                 CmdError::text("ERR Error trying to load the RDB dump, check server logs.")
             });
             if let Some(waiting) = from {
-                waiting.answer(answer);
+                waiting.reply(answer);
             }
         };
         let thread = std::thread::Builder::new().name("reload".to_owned()).spawn(work);

@@ -17,7 +17,7 @@ use crate::server::walk::Urgency;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Server;
 use crate::state::conditions::Condition;
-use crate::state::control::{Start, Waiting};
+use crate::state::control::{Start, ReplyHandle};
 use crate::state::persistence::Saves;
 
 /// After a failure the next attempt is not made earlier than this.
@@ -36,9 +36,9 @@ pub(in crate::server) enum Purpose {
     /// BGSAVE or a save point.
     Background,
     /// SAVE: a client waits.
-    Client(Option<Waiting>),
+    Client(Option<ReplyHandle>),
     /// FLUSHALL with save points: the file must be emptied too. A client may be waiting.
-    Flush(Option<Waiting>),
+    Flush(Option<ReplyHandle>),
     /// The final save of a shutdown. With `force`, the process exits even if the save fails.
     Shutdown { force: bool },
 }
@@ -65,7 +65,7 @@ pub(in crate::server) struct Saver {
     /// The save to start when the running one has ended.
     next: Option<Purpose>,
     /// The clients whose FLUSHALL gets its reply when the running save has ended.
-    flushers: Vec<Waiting>,
+    flushers: Vec<ReplyHandle>,
     ended: UnboundedSender<Result<Saved, SaveError>>,
     endings: UnboundedReceiver<Result<Saved, SaveError>>,
 }
@@ -116,7 +116,7 @@ impl Saver {
     }
 
     /// SAVE. `from` gets its reply when the save is done.
-    pub(in crate::server) fn foreground(&mut self, server: &Arc<Server>, from: Option<Waiting>) {
+    pub(in crate::server) fn foreground(&mut self, server: &Arc<Server>, from: Option<ReplyHandle>) {
         if self.is_busy(server) {
             answer(from, Err(BUSY));
         } else {
@@ -140,7 +140,7 @@ impl Saver {
     /// running save. `from` gets its reply when that is done, or at once if other snapshots must
     /// end first. Without save points nothing is saved, and `from` gets its reply when the running
     /// save has ended, so that no file with the old keys appears after the reply.
-    pub(in crate::server) fn flushed(&mut self, server: &Arc<Server>, from: Option<Waiting>) {
+    pub(in crate::server) fn flushed(&mut self, server: &Arc<Server>, from: Option<ReplyHandle>) {
         let is_last = |purpose: &Purpose| matches!(purpose, Purpose::Shutdown { .. });
         let is_ending = self.next.as_ref().is_some_and(is_last)
             || self.running.as_ref().is_some_and(|running| is_last(&running.purpose));
@@ -242,7 +242,7 @@ impl Saver {
     ) -> AfterSave {
         let Some(Running { purpose, .. }) = self.running.take() else { return AfterSave::Continue };
         record_result(server, &purpose, &ending);
-        self.flushers.drain(..).for_each(|flusher| flusher.answer(Ok(Value::ok())));
+        self.flushers.drain(..).for_each(|flusher| flusher.reply(Ok(Value::ok())));
         let then = match purpose {
             Purpose::Background => AfterSave::Continue,
             Purpose::Client(from) => {
@@ -322,9 +322,9 @@ pub(in crate::server) fn update_write_block(server: &Server, settings: &Settings
     server.conditions.set(Condition::SAVE_FAILED, refuse);
 }
 
-fn answer(from: Option<Waiting>, answer: CmdResult<Value>) {
+fn answer(from: Option<ReplyHandle>, answer: CmdResult<Value>) {
     if let Some(waiting) = from {
-        waiting.answer(answer);
+        waiting.reply(answer);
     }
 }
 

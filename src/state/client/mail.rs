@@ -19,7 +19,7 @@ const MAIL_KEPT: usize = 4;
 #[derive(Debug)]
 pub enum Mail {
     /// A deferred reply. `ticket` distinguishes it from a late reply to an earlier request.
-    Answer { ticket: u64, answer: Result<Value, CmdError> },
+    Reply { ticket: u64, answer: Result<Value, CmdError> },
     /// Out-of-band data: pub/sub messages, invalidations.
     Push(Arc<Value>),
     /// A blocking command was served. `reply` is encoded in the connection's protocol, and
@@ -32,7 +32,7 @@ pub enum Mail {
     /// CLIENT PAUSE has ended.
     Wake,
     /// A slot reservation that the connection waits for has ended.
-    Free,
+    ReservationEnded,
     /// The connection must recheck its wait: its keys may have moved, or the settings changed.
     Recheck,
     /// A shard channel it had subscribed to is no longer served here.

@@ -13,7 +13,7 @@ pub use flags::ClientFlags;
 pub use mail::Mail;
 pub use shared::{ClientDetails, ClientShared, Origin};
 
-use super::pubsub::{Medium, Subscriptions};
+use super::pubsub::{SubscriptionKind, Subscriptions};
 use super::transaction::Transaction;
 use super::watches::Watching;
 use crate::acl::User;
@@ -83,7 +83,7 @@ impl Client {
     /// Creates a stand-in that runs the next command on another thread. The queued transaction, the
     /// watches and the flags that apply to one command move to the stand-in.
     #[must_use]
-    pub fn send_another(&mut self) -> Client {
+    pub fn detach_for_next_command(&mut self) -> Client {
         const REPLIES: ClientFlags = ClientFlags::REPLY_OFF
             .union(ClientFlags::REPLY_SKIP)
             .union(ClientFlags::REPLY_SKIP_NEXT);
@@ -140,23 +140,23 @@ impl Client {
     /// Whether the client may send commands that require authentication. The default user's
     /// password may have been removed since the client connected.
     #[must_use]
-    pub fn is_let_in(&self) -> bool {
+    pub fn is_authorized(&self) -> bool {
         self.authenticated || self.user.as_ref().is_some_and(|user| user.is_open())
     }
 
     /// Whether the client's user still has access to all its subscribed channels and patterns.
     #[must_use]
-    pub fn may_listen_on(&self) -> bool {
+    pub fn may_keep_subscriptions(&self) -> bool {
         let Some(user) = &self.user else { return true };
-        [Medium::Channel, Medium::Pattern, Medium::ShardChannel].into_iter().all(|medium| {
-            let is_pattern = medium == Medium::Pattern;
+        [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel].into_iter().all(|medium| {
+            let is_pattern = medium == SubscriptionKind::Pattern;
             self.subscriptions.of(medium).iter().all(|name| user.allows_channel(name, is_pattern))
         })
     }
 
     /// Whether the client is in RESP2 subscriber mode, where it can only manage subscriptions.
     #[must_use]
-    pub fn only_listens(&self) -> bool {
+    pub fn is_resp2_subscriber(&self) -> bool {
         self.flags.contains(ClientFlags::SUBSCRIBED) && self.proto == Proto::Resp2
     }
 
@@ -197,7 +197,7 @@ impl Client {
     pub fn publish_subscriptions(&self) {
         let count = |medium| self.subscriptions.of(medium).len();
         self.shared.details.lock().subscriptions =
-            [Medium::Channel, Medium::Pattern, Medium::ShardChannel].map(count);
+            [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel].map(count);
     }
 
     /// Switches to database `db`.
@@ -207,7 +207,7 @@ impl Client {
     }
 
     /// Switches the protocol of the replies to come.
-    pub fn speak(&mut self, proto: Proto) {
+    pub fn set_proto(&mut self, proto: Proto) {
         self.proto = proto;
         self.shared.details.lock().proto = proto;
     }

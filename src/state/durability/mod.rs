@@ -22,9 +22,9 @@ use crate::replication::WritePosition;
 
 /// A durability requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Need {
+pub struct Requirement {
     /// The position up to which the requirement applies.
-    pub reach: WritePosition,
+    pub position: WritePosition,
     /// On the disk of this node.
     pub on_disk: bool,
     /// Applied by this many replicas.
@@ -32,7 +32,7 @@ pub struct Need {
     /// On the disks of this many replicas.
     pub replica_disks: usize,
     /// Committed: on enough members of the shard that no failover can lose it.
-    pub is_kept: bool,
+    pub is_committed: bool,
 }
 
 /// The offsets that one replica has acknowledged.
@@ -44,14 +44,14 @@ struct Acknowledged {
 
 #[derive(Debug)]
 struct Pending {
-    need: Need,
+    need: Requirement,
     client: Arc<ClientShared>,
     ticket: u64,
 }
 
 /// One worker's queue of waiting connections.
 #[derive(Debug, Default)]
-struct Line {
+struct WaitQueue {
     pending: Vec<Pending>,
     /// Connections whose requirement is met and that have not been notified yet.
     met: Vec<Pending>,
@@ -68,12 +68,12 @@ pub struct Durability {
     /// The log offset that is fsynced locally, or [`NOTHING`].
     on_disk: AtomicU64,
     /// The same for replica-local writes ([`Reach::aside`]), which are tracked independently.
-    aside_on_disk: AtomicU64,
+    local_on_disk: AtomicU64,
     replicas: Mutex<BTreeMap<u64, Acknowledged>>,
     /// The shard's commit offset, or `u64::MAX` without the durability guarantee.
-    kept: AtomicU64,
+    commit_offset: AtomicU64,
     /// One queue per worker, and a last one for connections without a worker.
-    lines: Vec<Mutex<Line>>,
+    queues: Vec<Mutex<WaitQueue>>,
     /// The number of connections in all queues whose requirement is not met.
     waiting: AtomicUsize,
     /// The number of waiting connections at which the AOF thread's group commit proceeds.
@@ -87,10 +87,10 @@ impl Durability {
     pub fn new(workers: usize) -> Durability {
         Durability {
             on_disk: AtomicU64::new(NOTHING),
-            aside_on_disk: AtomicU64::new(0),
+            local_on_disk: AtomicU64::new(0),
             replicas: Mutex::default(),
-            kept: AtomicU64::new(u64::MAX),
-            lines: (0..=workers).map(|_| Mutex::default()).collect(),
+            commit_offset: AtomicU64::new(u64::MAX),
+            queues: (0..=workers).map(|_| Mutex::default()).collect(),
             waiting: AtomicUsize::new(0),
             wanted: AtomicUsize::new(usize::MAX),
             gathering: Mutex::default(),
@@ -102,18 +102,18 @@ impl Durability {
     /// is started.
     pub fn synced(&self, reach: WritePosition) {
         self.on_disk.store(reach.offset, Ordering::SeqCst);
-        self.aside_on_disk.store(reach.local, Ordering::SeqCst);
+        self.local_on_disk.store(reach.local, Ordering::SeqCst);
         self.settle();
     }
 
     /// Resets the on-disk offset after the replication log was restarted.
-    pub fn begin_anew(&self) {
+    pub fn reset_disk_offset(&self) {
         self.on_disk.store(NOTHING, Ordering::SeqCst);
     }
 
     /// Makes all waiting connections recheck their requirements, after a change of settings.
     pub fn recheck(&self) {
-        for line in &self.lines {
+        for line in &self.queues {
             let waiting: Vec<_> =
                 line.lock().pending.iter().map(|one| Arc::clone(&one.client)).collect();
             waiting.iter().for_each(|client| client.post(Mail::Recheck));
@@ -133,15 +133,15 @@ impl Durability {
     }
 
     /// Advances the commit offset.
-    pub fn keep(&self, offset: u64) {
-        if self.kept.fetch_max(offset, Ordering::SeqCst) < offset {
+    pub fn commit(&self, offset: u64) {
+        if self.commit_offset.fetch_max(offset, Ordering::SeqCst) < offset {
             self.settle();
         }
     }
 
     /// Resets the commit offset for a new term, in which nothing is committed yet.
     pub fn begin_term(&self) {
-        self.kept.store(0, Ordering::SeqCst);
+        self.commit_offset.store(0, Ordering::SeqCst);
     }
 
     /// Removes a disconnected replica's acknowledgements.
@@ -165,7 +165,7 @@ impl Durability {
         let in_log = on_disk != NOTHING && on_disk >= reach.offset;
         // A requirement for replica-local writes only does not depend on the log's offset.
         let is_aside = reach.offset == 0 && reach.local > 0;
-        (in_log || is_aside) && self.aside_on_disk.load(Ordering::SeqCst) >= reach.local
+        (in_log || is_aside) && self.local_on_disk.load(Ordering::SeqCst) >= reach.local
     }
 
     /// Replicas that have applied the log up to `offset`, and those that have it on disk.
@@ -179,23 +179,23 @@ impl Durability {
     }
 
     #[must_use]
-    pub fn is_met(&self, need: &Need) -> bool {
-        if need.on_disk && !self.is_on_disk(need.reach) {
+    pub fn is_met(&self, need: &Requirement) -> bool {
+        if need.on_disk && !self.is_on_disk(need.position) {
             return false;
         }
-        if need.is_kept && self.kept.load(Ordering::SeqCst) < need.reach.offset {
+        if need.is_committed && self.commit_offset.load(Ordering::SeqCst) < need.position.offset {
             return false;
         }
         if need.replicas == 0 && need.replica_disks == 0 {
             return true;
         }
-        let (applied, on_disk) = self.replicas_at(need.reach.offset);
+        let (applied, on_disk) = self.replicas_at(need.position.offset);
         applied >= need.replicas && on_disk >= need.replica_disks
     }
 
     /// Sends the connection [`Mail::Durable`] once `need` is met, perhaps at once.
-    pub fn enter(&self, need: Need, client: &Arc<ClientShared>, ticket: u64) {
-        let mut line = self.lines[client.worker.min(self.lines.len() - 1)].lock();
+    pub fn enter(&self, need: Requirement, client: &Arc<ClientShared>, ticket: u64) {
+        let mut line = self.queues[client.worker.min(self.queues.len() - 1)].lock();
         // Checked under the queue's lock, so any later progress will find this entry.
         if self.is_met(&need) {
             drop(line);
@@ -214,7 +214,7 @@ impl Durability {
     /// Removes a connection that stops waiting before it was notified.
     pub fn leave(&self, client: u64, ticket: u64) {
         let is_it = |one: &Pending| one.client.id == client && one.ticket == ticket;
-        for line in &self.lines {
+        for line in &self.queues {
             let gone = line.lock().pending.extract_if(.., |one| is_it(one)).count();
             self.waiting.fetch_sub(gone, Ordering::SeqCst);
         }
@@ -222,8 +222,8 @@ impl Durability {
 
     /// Cancels a connection's wait and returns its ticket, unless its requirement is already met.
     #[must_use]
-    pub fn take_out(&self, client: u64) -> Option<u64> {
-        self.lines.iter().find_map(|line| {
+    pub fn cancel(&self, client: u64) -> Option<u64> {
+        self.queues.iter().find_map(|line| {
             let pending = &mut line.lock().pending;
             let at = pending.iter().position(|one| one.client.id == client)?;
             self.waiting.fetch_sub(1, Ordering::SeqCst);
@@ -260,18 +260,18 @@ impl Durability {
     /// ones.
     pub fn serve(&self, index: usize, waker: &Waker) {
         let met = {
-            let mut line = self.lines[index].lock();
+            let mut line = self.queues[index].lock();
             line.waker.get_or_insert_with(|| waker.clone()).clone_from(waker);
             std::mem::take(&mut line.met)
         };
-        send_word(met);
+        notify(met);
     }
 
     /// Removes the satisfied connections from the queues and has them notified.
     fn settle(&self) {
-        for line in &self.lines {
+        for line in &self.queues {
             let mut line = line.lock();
-            let Line { pending, met, waker } = &mut *line;
+            let WaitQueue { pending, met, waker } = &mut *line;
             let before = met.len();
             met.extend(pending.extract_if(.., |one| self.is_met(&one.need)));
             let count = met.len() - before;
@@ -287,14 +287,14 @@ impl Durability {
                 None => {
                     let met = std::mem::take(met);
                     drop(line);
-                    send_word(met);
+                    notify(met);
                 }
             }
         }
     }
 }
 
-fn send_word(met: Vec<Pending>) {
+fn notify(met: Vec<Pending>) {
     for Pending { client, ticket, .. } in met {
         client.post(Mail::Durable { ticket });
     }

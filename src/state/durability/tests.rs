@@ -8,7 +8,7 @@ use crate::state::client::Origin;
 fn a_need_is_met_by_disks_and_replicas_together() {
     let gate = Durability::new(0);
     let reach = WritePosition::in_log(10);
-    let need = Need { reach, on_disk: true, replicas: 2, replica_disks: 1, ..Need::default() };
+    let need = Requirement { position: reach, on_disk: true, replicas: 2, replica_disks: 1, ..Requirement::default() };
     gate.synced(WritePosition::in_log(10));
     gate.acknowledged(1, 10, 0);
     gate.acknowledged(2, 9, 0);
@@ -20,7 +20,7 @@ fn a_need_is_met_by_disks_and_replicas_together() {
     gate.forget_replica(1);
     assert!(!gate.is_met(&need));
     assert_eq!(gate.replicas_at(10), (1, 1));
-    assert!(gate.is_met(&Need { reach: WritePosition::in_log(10), ..Need::default() }));
+    assert!(gate.is_met(&Requirement { position: WritePosition::in_log(10), ..Requirement::default() }));
 }
 
 #[test]
@@ -28,12 +28,12 @@ fn replica_local_writes_become_durable_independently() {
     let gate = Durability::new(0);
     let need = |offset, aside| {
         let reach = WritePosition { offset, local: aside };
-        Need { reach, on_disk: true, ..Need::default() }
+        Requirement { position: reach, on_disk: true, ..Requirement::default() }
     };
     gate.synced(WritePosition { offset: 10, local: 20 });
     assert!(gate.is_met(&need(10, 20)) && gate.is_met(&need(0, 20)));
     assert!(!gate.is_met(&need(0, 21)) && !gate.is_met(&need(11, 0)));
-    gate.begin_anew();
+    gate.reset_disk_offset();
     assert!(gate.is_met(&need(0, 20)) && !gate.is_met(&need(1, 0)));
 }
 
@@ -50,7 +50,7 @@ fn client(id: u64, worker: usize) -> Arc<ClientShared> {
 }
 
 /// The tickets of the notifications that a connection has received.
-fn word(client: &ClientShared) -> Vec<u64> {
+fn notified_tickets(client: &ClientShared) -> Vec<u64> {
     let mut mail = VecDeque::new();
     client.collect(Waker::noop(), &mut mail);
     let ticket = |mail| match mail {
@@ -60,8 +60,8 @@ fn word(client: &ClientShared) -> Vec<u64> {
     mail.into_iter().map(ticket).collect()
 }
 
-fn on_disk(offset: u64) -> Need {
-    Need { reach: WritePosition::in_log(offset), on_disk: true, ..Need::default() }
+fn on_disk(offset: u64) -> Requirement {
+    Requirement { position: WritePosition::in_log(offset), on_disk: true, ..Requirement::default() }
 }
 
 #[test]
@@ -84,16 +84,16 @@ fn worker_is_woken_once_and_notifies_its_own_connections() {
     gate.enter(on_disk(10), &stranger, 14);
     gate.synced(WritePosition::in_log(20));
     assert_eq!((woken.0.load(Ordering::SeqCst), gate.waiting()), (1, 1));
-    assert_eq!(word(&stranger), [14], "it belongs to no worker");
-    assert_eq!(word(&first), [0; 0], "only its worker notifies it");
-    assert_eq!(gate.take_out(2), None, "its need is met");
+    assert_eq!(notified_tickets(&stranger), [14], "it belongs to no worker");
+    assert_eq!(notified_tickets(&first), [0; 0], "only its worker notifies it");
+    assert_eq!(gate.cancel(2), None, "its need is met");
     gate.serve(0, &waker);
-    assert_eq!((word(&first), word(&second)), (vec![11], vec![12]));
-    assert_eq!((word(&late), gate.take_out(3)), (vec![], Some(13)));
+    assert_eq!((notified_tickets(&first), notified_tickets(&second)), (vec![11], vec![12]));
+    assert_eq!((notified_tickets(&late), gate.cancel(3)), (vec![], Some(13)));
     gate.synced(WritePosition::in_log(30));
     assert_eq!((woken.0.load(Ordering::SeqCst), gate.waiting()), (1, 0));
     gate.enter(on_disk(30), &late, 15);
-    assert_eq!(word(&late), [15], "it is met already");
+    assert_eq!(notified_tickets(&late), [15], "it is met already");
 }
 
 #[test]

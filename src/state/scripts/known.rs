@@ -8,32 +8,32 @@ use crate::script::{ScriptProfile, Sha};
 
 /// A script in the script cache.
 #[derive(Debug)]
-pub struct KnownScript {
+pub struct CachedScript {
     pub sha: Sha,
     pub text: Box<[u8]>,
     /// The start of the body in `text`, after the `#!` line if there is one.
     pub start: usize,
     pub flags: ScriptFlags,
-    pub habits: ScriptProfile,
+    pub profile: ScriptProfile,
     /// Kept until SCRIPT FLUSH.
     pub(super) is_loaded: AtomicBool,
     /// The script has left the cache, although a thread may still hold a reference.
-    pub(super) is_forgotten: AtomicBool,
+    pub(super) is_evicted: AtomicBool,
     /// When it last ran, in Unix milliseconds.
     pub(super) used: AtomicU64,
 }
 
-impl KnownScript {
+impl CachedScript {
     #[must_use]
-    pub fn new(sha: Sha, text: &[u8], flags: ScriptFlags, start: usize) -> KnownScript {
-        KnownScript {
+    pub fn new(sha: Sha, text: &[u8], flags: ScriptFlags, start: usize) -> CachedScript {
+        CachedScript {
             sha,
             text: text.into(),
             start,
             flags,
-            habits: ScriptProfile::default(),
+            profile: ScriptProfile::default(),
             is_loaded: AtomicBool::new(false),
-            is_forgotten: AtomicBool::new(false),
+            is_evicted: AtomicBool::new(false),
             used: AtomicU64::new(0),
         }
     }
@@ -47,7 +47,7 @@ impl KnownScript {
     #[must_use]
     pub fn may_run_again(&self, now: Millis) -> bool {
         self.note_use(now);
-        !self.is_forgotten.load(Ordering::Relaxed)
+        !self.is_evicted.load(Ordering::Relaxed)
     }
 
     /// Records a use, at most once a second, to avoid contention on the cache line.

@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-pub use self::known::KnownScript;
+pub use self::known::CachedScript;
 use crate::base::Millis;
 use crate::keyspace::Work;
 use crate::script::header::ScriptFlags;
 use crate::script::{Interpreter, Random, Sha};
 
 /// The maximum number of cached scripts that came from EVAL rather than SCRIPT LOAD.
-const UNASKED_MAX: usize = 500;
+const EVAL_SCRIPTS_MAX: usize = 500;
 
 /// One thread's scripting state.
 #[repr(align(128))]
@@ -103,7 +103,7 @@ pub enum Unkillable {
 
 /// The script cache and the scripting state of all threads.
 pub struct Scripts {
-    known: RwLock<BTreeMap<Sha, Arc<KnownScript>>>,
+    known: RwLock<BTreeMap<Sha, Arc<CachedScript>>>,
     /// Bytes of the scripts' texts.
     text_bytes: AtomicUsize,
     lanes: Box<[Lane]>,
@@ -125,7 +125,7 @@ pub struct Lease {
     pub interpreter: Interpreter,
     /// The script last requested by digest, with the digest as the client wrote it. Most clients
     /// repeat the same script, which then touches no memory that other threads write.
-    pub latest: Option<([u8; 40], Arc<KnownScript>)>,
+    pub latest: Option<([u8; 40], Arc<CachedScript>)>,
     flushes: u64,
 }
 
@@ -149,7 +149,7 @@ impl Scripts {
     }
 
     #[must_use]
-    pub fn find(&self, sha: &Sha, now: Millis) -> Option<Arc<KnownScript>> {
+    pub fn find(&self, sha: &Sha, now: Millis) -> Option<Arc<CachedScript>> {
         let known = self.known.read();
         let script = known.get(sha)?;
         script.note_use(now);
@@ -159,7 +159,7 @@ impl Scripts {
     /// Whether a cached script has always been quick.
     #[must_use]
     pub fn is_quick(&self, sha: &Sha) -> bool {
-        self.known.read().get(sha).is_some_and(|script| script.habits.is_quick())
+        self.known.read().get(sha).is_some_and(|script| script.profile.is_quick())
     }
 
     /// The flags of a cached script.
@@ -169,7 +169,7 @@ impl Scripts {
     }
 
     /// Caches a script. With `is_loaded` (SCRIPT LOAD), it stays until SCRIPT FLUSH.
-    pub fn keep(&self, script: KnownScript, is_loaded: bool, now: Millis) -> Arc<KnownScript> {
+    pub fn keep(&self, script: CachedScript, is_loaded: bool, now: Millis) -> Arc<CachedScript> {
         let mut known = self.known.write();
         let sha = script.sha;
         let script = known.entry(sha).or_insert_with(|| {
@@ -186,12 +186,12 @@ impl Scripts {
     }
 
     /// Evicts the least recently used EVAL script if there are too many.
-    fn forget_oldest(&self, known: &mut BTreeMap<Sha, Arc<KnownScript>>, spared: &Sha) {
-        if known.len() <= UNASKED_MAX {
+    fn forget_oldest(&self, known: &mut BTreeMap<Sha, Arc<CachedScript>>, spared: &Sha) {
+        if known.len() <= EVAL_SCRIPTS_MAX {
             return;
         }
         let unasked = || known.values().filter(|it| !it.is_loaded.load(Ordering::Relaxed));
-        if unasked().count() <= UNASKED_MAX {
+        if unasked().count() <= EVAL_SCRIPTS_MAX {
             return;
         }
         let others = unasked().filter(|script| script.sha != *spared);
@@ -199,14 +199,14 @@ impl Scripts {
         if let Some(sha) = oldest.map(|script| script.sha)
             && let Some(script) = known.remove(&sha)
         {
-            script.is_forgotten.store(true, Ordering::Relaxed);
+            script.is_evicted.store(true, Ordering::Relaxed);
             self.text_bytes.fetch_sub(script.text.len(), Ordering::Relaxed);
         }
     }
 
     /// Empties the cache and discards the interpreters. Returns the scripts, so that the caller can
     /// choose where to drop them.
-    pub fn flush(&self) -> Vec<Arc<KnownScript>> {
+    pub fn flush(&self) -> Vec<Arc<CachedScript>> {
         let mut known = self.known.write();
         self.flushes.fetch_add(1, Ordering::Relaxed);
         self.text_bytes.store(0, Ordering::Relaxed);
@@ -299,7 +299,7 @@ impl Scripts {
     }
 
     /// Kills the running scripts and functions that have not written, before a role change.
-    pub fn end_readers(&self, now: Millis) {
+    pub fn kill_read_only(&self, now: Millis) {
         for form in [Form::Script, Form::Function] {
             if self.kill(now, Millis(1), form).is_ok() {
                 tracing::info!("killed read-only scripts for a role change");
@@ -309,7 +309,7 @@ impl Scripts {
 
     /// Kills every running script and every script that starts later, because the process is
     /// exiting.
-    pub fn end_all(&self) {
+    pub fn kill_all(&self) {
         self.is_ending.store(true, Ordering::SeqCst);
         for lane in &self.lanes {
             lane.running.state.fetch_or(KILLED, Ordering::SeqCst);

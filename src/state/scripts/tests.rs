@@ -3,10 +3,10 @@
 use super::*;
 use crate::script::header::ScriptFlags;
 
-fn script(number: u16) -> KnownScript {
+fn script(number: u16) -> CachedScript {
     let mut sha = [0; 20];
     sha[..2].copy_from_slice(&number.to_be_bytes());
-    KnownScript::new(sha, b"return 1", ScriptFlags::UNDECLARED, 0)
+    CachedScript::new(sha, b"return 1", ScriptFlags::UNDECLARED, 0)
 }
 
 #[test]

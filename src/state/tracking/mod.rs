@@ -31,7 +31,7 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 const PUSHED_OUT_AT_ONCE: usize = 1024;
 
 /// The client ID for changes that no client made, such as expiry and eviction.
-pub const NOBODY: u64 = 0;
+pub const NO_CLIENT: u64 = 0;
 
 /// A changed key, and the connection that changed it.
 pub type Changed = (Box<[u8]>, u64);
@@ -52,7 +52,7 @@ pub struct Tracking {
 
 /// The options of CLIENT TRACKING ON.
 #[derive(Debug)]
-pub struct Wish {
+pub struct TrackingOptions {
     /// BCAST, OPTIN, OPTOUT and NOLOOP.
     pub flags: ClientFlags,
     /// The ID of the client that receives the invalidations instead, or 0.
@@ -83,7 +83,7 @@ impl Tracking {
     }
 
     /// Turns tracking on for a connection, or changes how it is done.
-    pub fn start(&self, clients: &Registry, client: &mut Client, wish: Wish) {
+    pub fn start(&self, clients: &Registry, client: &mut Client, wish: TrackingOptions) {
         if !client.flags.contains(ClientFlags::TRACKING) {
             self.clients.fetch_add(1, Ordering::AcqRel);
         }
@@ -132,7 +132,7 @@ impl Tracking {
     fn redirect(&self, client: &Arc<ClientShared>, target: u64) {
         let before = client.redirect.swap(target, Ordering::Relaxed);
         client.redirect_broken.store(false, Ordering::Relaxed);
-        client.redirect_told.store(false, Ordering::Relaxed);
+        client.redirect_notified.store(false, Ordering::Relaxed);
         if before != 0 {
             if let Some(mut those) = self.redirecting.get_mut(&before) {
                 those.remove(&client.id);
@@ -183,7 +183,7 @@ impl Tracking {
                 return;
             }
             for (reader, keys) in by_reader {
-                let notice = Notice::of(keys.iter().map(|key| &**key));
+                let notice = Invalidation::of(keys.iter().map(|key| &**key));
                 listeners(clients, [reader]).for_each(|client| notice.send(clients, &client));
             }
         }
@@ -201,7 +201,7 @@ impl Tracking {
             return;
         }
         self.clear();
-        let notice = Notice::of_all();
+        let notice = Invalidation::of_all();
         for client in clients.all() {
             if client.flags().contains(ClientFlags::TRACKING) {
                 notice.send(clients, &client);
@@ -235,7 +235,7 @@ impl Tracking {
             }
         }
         for (listeners, changes) in by_prefix.into_values() {
-            let notice = Notice::of(changes.iter().map(|(key, _)| &**key));
+            let notice = Invalidation::of(changes.iter().map(|(key, _)| &**key));
             for client in listeners.values() {
                 if !changes.iter().any(|(_, by)| is_own_echo(client, *by)) {
                     notice.send(clients, client);
@@ -244,7 +244,7 @@ impl Tracking {
                 let others = changes.iter().filter(|(_, by)| !is_own_echo(client, *by));
                 let others: Vec<&[u8]> = others.map(|(key, _)| &**key).collect();
                 if !others.is_empty() {
-                    Notice::of(others.into_iter()).send(clients, client);
+                    Invalidation::of(others.into_iter()).send(clients, client);
                 }
             }
         }
@@ -279,26 +279,26 @@ pub fn is_own_echo(client: &ClientShared, by: u64) -> bool {
 
 /// An invalidation message. Its RESP2 and RESP3 forms are each built once for all recipients.
 #[derive(Debug)]
-pub struct Notice {
+pub struct Invalidation {
     keys: Value,
     push: OnceCell<Arc<Value>>,
     message: OnceCell<Arc<Value>>,
 }
 
-impl Notice {
+impl Invalidation {
     #[must_use]
-    pub fn of<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Notice {
-        Notice::saying(Value::Array(keys.map(Value::bulk).collect()))
+    pub fn of<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Invalidation {
+        Invalidation::saying(Value::Array(keys.map(Value::bulk).collect()))
     }
 
     /// The invalidation of all keys.
     #[must_use]
-    pub fn of_all() -> Notice {
-        Notice::saying(Value::Null)
+    pub fn of_all() -> Invalidation {
+        Invalidation::saying(Value::Null)
     }
 
-    fn saying(keys: Value) -> Notice {
-        Notice { keys, push: OnceCell::new(), message: OnceCell::new() }
+    fn saying(keys: Value) -> Invalidation {
+        Invalidation { keys, push: OnceCell::new(), message: OnceCell::new() }
     }
 
     /// Resolves a tracking client's redirect. Returns the recipient and the message in its
@@ -351,7 +351,7 @@ fn target(clients: &Registry, id: u64) -> Option<Arc<ClientShared>> {
 /// Marks a client's redirect to `target` as broken, and notifies it once if it uses RESP3.
 fn redirect_is_broken(client: &ClientShared, target: u64) {
     client.redirect_broken.store(true, Ordering::Relaxed);
-    if speaks_resp3(client) && !client.redirect_told.swap(true, Ordering::Relaxed) {
+    if speaks_resp3(client) && !client.redirect_notified.swap(true, Ordering::Relaxed) {
         let name = Value::Bulk(Bytes::from_static(b"tracking-redir-broken"));
         let message = Value::Push(vec![name, Value::Int(target as i64)]);
         client.post(Mail::Push(Arc::new(message)));

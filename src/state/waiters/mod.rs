@@ -37,7 +37,7 @@ pub struct Waiter {
     /// Its keys, each once.
     pub names: Vec<Name>,
     /// Its position in the queue of each of its keys.
-    pub place: Place,
+    pub place: QueuePosition,
     /// What to run for it; `None` once the wait is over.
     pub call: Mutex<Option<Call>>,
     /// Set if the waiter claims idle entries of a stream.
@@ -78,7 +78,7 @@ impl Retry {
 
 /// A wait queue within a key: the clients that compete for the same data.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Line {
+pub enum WaitQueue {
     /// Elements of a collection of this kind.
     Elements(Kind),
     /// New entries of a stream, for this consumer group.
@@ -89,23 +89,23 @@ pub enum Line {
 
 /// Where a waiter stands in the queue of a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    line: Line,
+pub struct QueuePosition {
+    line: WaitQueue,
     arrival: u64,
 }
 
-impl Place {
+impl QueuePosition {
     /// The position after all clients that can get nothing if this one gets nothing.
     #[must_use]
-    pub fn end_of_line(&self) -> Place {
-        let alone = self.line == Line::Reader;
-        Place { line: self.line.clone(), arrival: if alone { self.arrival } else { u64::MAX } }
+    pub fn end_of_queue(&self) -> QueuePosition {
+        let alone = self.line == WaitQueue::Reader;
+        QueuePosition { line: self.line.clone(), arrival: if alone { self.arrival } else { u64::MAX } }
     }
 
     /// Whether the client waits in a consumer group, and must be notified if the key is deleted.
     #[must_use]
     pub fn is_of_group(&self) -> bool {
-        matches!(self.line, Line::Group(_))
+        matches!(self.line, WaitQueue::Group(_))
     }
 }
 
@@ -142,7 +142,7 @@ pub struct Call {
 }
 
 /// The clients blocked on one key, in the order in which they are served.
-type Queue = BTreeMap<Place, Arc<Waiter>>;
+type Queue = BTreeMap<QueuePosition, Arc<Waiter>>;
 
 /// Every waiter by key, and by connection.
 #[derive(Debug, Default)]
@@ -166,8 +166,8 @@ impl Waiters {
     /// Allocates the last position of a wait queue. Call it, and [`Waiters::enter`], with the slots
     /// of the client's keys locked.
     #[must_use]
-    pub fn place_in(&self, line: Line) -> Place {
-        Place { line, arrival: self.arrivals.fetch_add(1, Ordering::Relaxed) }
+    pub fn place_in(&self, line: WaitQueue) -> QueuePosition {
+        QueuePosition { line, arrival: self.arrivals.fetch_add(1, Ordering::Relaxed) }
     }
 
     /// Registers a blocked client.
@@ -203,7 +203,7 @@ impl Waiters {
 
     /// Cancels a client's wait and returns its ticket, unless it has already been served.
     #[must_use]
-    pub fn take_out(&self, client: u64) -> Option<u64> {
+    pub fn cancel(&self, client: u64) -> Option<u64> {
         let waiter = Arc::clone(self.by_client.get(&client)?.value());
         waiter.call.lock().take()?;
         self.leave(&waiter);
@@ -225,7 +225,7 @@ impl Waiters {
 
     /// The next client blocked on a key after position `last`, or the first one.
     #[must_use]
-    pub fn next(&self, name: &Name, last: Option<&Place>) -> Option<Arc<Waiter>> {
+    pub fn next(&self, name: &Name, last: Option<&QueuePosition>) -> Option<Arc<Waiter>> {
         let queue = self.queues.get(name)?;
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         queue.range((from, Bound::Unbounded)).next().map(|(_, waiter)| Arc::clone(waiter))

@@ -2,7 +2,7 @@ use super::*;
 use crate::base::Millis;
 use crate::state::client::Origin;
 
-fn enter(waiters: &Waiters, id: u64, line: Line, names: &[Name]) -> Arc<Waiter> {
+fn enter(waiters: &Waiters, id: u64, line: WaitQueue, names: &[Name]) -> Arc<Waiter> {
     let call = Call {
         request: OwnedRequest::from_args([b"BLPOP"]),
         command: 0,
@@ -32,13 +32,13 @@ fn queues_are_served_in_arrival_order_and_can_be_skipped_as_a_whole() {
     let waiters = Waiters::default();
     let key = name(b"k");
     let lines = [
-        Line::Elements(Kind::List),
-        Line::Reader,
-        Line::Group(b"g".as_slice().into()),
-        Line::Elements(Kind::List),
-        Line::Reader,
-        Line::Group(b"g".as_slice().into()),
-        Line::Elements(Kind::Zset),
+        WaitQueue::Elements(Kind::List),
+        WaitQueue::Reader,
+        WaitQueue::Group(b"g".as_slice().into()),
+        WaitQueue::Elements(Kind::List),
+        WaitQueue::Reader,
+        WaitQueue::Group(b"g".as_slice().into()),
+        WaitQueue::Elements(Kind::Zset),
     ];
     for (id, line) in (0..).zip(lines) {
         enter(&waiters, id, line, std::slice::from_ref(&key));
@@ -48,7 +48,7 @@ fn queues_are_served_in_arrival_order_and_can_be_skipped_as_a_whole() {
         while let Some(waiter) = waiters.next(&key, last.as_ref()) {
             order.push(waiter.client.id);
             let place = &waiter.place;
-            last = Some(if leave(&waiter) { place.end_of_line() } else { place.clone() });
+            last = Some(if leave(&waiter) { place.end_of_queue() } else { place.clone() });
         }
         order
     };
@@ -63,15 +63,15 @@ fn queues_are_served_in_arrival_order_and_can_be_skipped_as_a_whole() {
 fn a_wait_is_taken_out_once_and_leaves_nothing_behind() {
     let waiters = Waiters::default();
     let names = [name(b"a"), name(b"b")];
-    let one = enter(&waiters, 1, Line::Elements(Kind::List), &names);
-    enter(&waiters, 2, Line::Elements(Kind::List), &names[1..]);
+    let one = enter(&waiters, 1, WaitQueue::Elements(Kind::List), &names);
+    enter(&waiters, 2, WaitQueue::Elements(Kind::List), &names[1..]);
     assert_eq!((waiters.count(), waiters.all().len()), (2, 2));
-    assert_eq!(waiters.take_out(1), Some(101));
-    assert_eq!((waiters.take_out(1), waiters.take_out(3)), (None, None));
+    assert_eq!(waiters.cancel(1), Some(101));
+    assert_eq!((waiters.cancel(1), waiters.cancel(3)), (None, None));
     assert!(!waiters.awaits(&names[0]) && waiters.awaits(&names[1]));
     assert!(one.call.lock().is_none());
     // Another thread is serving this client, so its wait can no longer be cancelled.
     let call = waiters.next(&names[1], None).expect("one is left").call.lock().take();
     assert!(call.is_some());
-    assert_eq!(waiters.take_out(2), None);
+    assert_eq!(waiters.cancel(2), None);
 }

@@ -17,7 +17,7 @@ use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
     Group, KeyFlags, KeySpec,
 };
-use crate::state::courier::{Address, Failure, Receipt};
+use crate::state::courier::{MigrateTarget, Failure, MigrateOutcome};
 
 const KEY_AND_KEYS: CmdError = CmdError::text(
     "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
@@ -171,10 +171,10 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if keys.is_empty() {
         return Ok(Reply::Simple("NOKEY"));
     }
-    let to = Address { host, port, db, auth: options.auth, timeout: timeout.unwrap_or(TIMEOUT) };
-    let receipt = match cx.server.courier.get() {
+    let to = MigrateTarget { host, port, db, auth: options.auth, timeout: timeout.unwrap_or(TIMEOUT) };
+    let receipt = match cx.server.migrate_client.get() {
         Some(client) => client.deliver(to, &requests),
-        None => Receipt { done: Vec::new(), failure: Some(Failure::Connect) },
+        None => MigrateOutcome { done: Vec::new(), failure: Some(Failure::Connect) },
     };
     let mut removal: Vec<&[u8]> = Vec::with_capacity(keys.len() + 1);
     removal.push(b"DEL");

@@ -6,7 +6,7 @@ use super::*;
 use crate::engine::testing::Local;
 use crate::replication::Logging;
 use crate::resp::Value;
-use crate::state::courier::Courier;
+use crate::state::courier::MigrateClient;
 
 /// A mock MIGRATE client that records its requests and returns preset replies.
 #[derive(Debug, Default)]
@@ -16,20 +16,20 @@ struct MockClient {
     failure: Option<Failure>,
 }
 
-impl Courier for Arc<MockClient> {
-    fn deliver(&self, to: Address<'_>, requests: &[Vec<u8>]) -> Receipt {
+impl MigrateClient for Arc<MockClient> {
+    fn deliver(&self, to: MigrateTarget<'_>, requests: &[Vec<u8>]) -> MigrateOutcome {
         let mut carried = self.carried.lock();
         carried.push(format!("{} {} {:?}", to.db, to.timeout.0, to.auth.is_some()));
         carried.extend(requests.iter().map(|request| request.escape_ascii().to_string()));
-        Receipt { done: self.done.clone(), failure: self.failure.clone() }
+        MigrateOutcome { done: self.done.clone(), failure: self.failure.clone() }
     }
 
-    fn tidy(&self) {}
+    fn close_idle(&self) {}
 }
 
 fn with(mock: MockClient) -> (Local, Arc<MockClient>) {
     let (mut local, mock) = (Local::default(), Arc::new(mock));
-    local.server.courier.set(Box::new(Arc::clone(&mock))).expect("none yet");
+    local.server.migrate_client.set(Box::new(Arc::clone(&mock))).expect("none yet");
     assert_eq!(local.run(&["MSET", "a", "1", "b", "2"]), Value::ok());
     (local, mock)
 }

@@ -40,7 +40,7 @@ const ACTIONS: &[(&str, std::ops::RangeInclusive<usize>, Action)] = &[
     ("LISTPACK", 1..=1, inside::listpack),
     ("LOG", 1..=1, log),
     ("CHANGE-REPL-ID", 0..=0, |cx, _| {
-        cx.post_control_request(Request::Replication(ReplicationRequest::RenameHistory))
+        cx.post_control_request(Request::Replication(ReplicationRequest::ChangeReplId))
     }),
     ("PAUSE-CRON", 1..=1, pause_cron),
     ("QUICKLIST", 1..=2, inside::quicklist),

@@ -152,7 +152,7 @@ impl Memory {
         let resources = server.read_memory(reading.now);
         let peak = server.stats.peak_memory_bytes.load(Ordering::Relaxed).max(resources.allocated);
         let clients = server.clients.memory();
-        let has_backlog = server.standing().kept_after.is_some();
+        let has_backlog = server.backlog_state().kept_after.is_some();
         let beyond_backlog = server.log.beyond_backlog();
         let log = if has_backlog { server.log.end().saturating_sub(server.log.first()) } else { 0 };
         Memory { resources, peak, clients, log, beyond_backlog }

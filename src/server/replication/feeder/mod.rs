@@ -194,7 +194,7 @@ impl ReplicaSender<'_> {
     /// A log reader at the replica's offset, if a partial resync is possible.
     fn partial_resync(&self) -> Option<LogReader> {
         let stats = &self.server.stats;
-        let standing = self.server.standing();
+        let standing = self.server.backlog_state();
         let reader = match decide(&standing, &self.ask) {
             Decision::Partial { after } => self.server.log.reader(after).ok(),
             Decision::Full => None,

@@ -30,7 +30,7 @@ impl ReplicaSender<'_> {
         self.place.replace(Some(reader.clone()));
         self.lag.set(Lag::of_stream(self.behind()));
         if self.announced.member.is_some() {
-            self.server.introduce_shard();
+            self.server.repeat_membership_entry();
         }
         if self.announced.is_redpoll || self.announced.version > 0 {
             propagate_open_slots(self.server);

@@ -122,7 +122,7 @@ impl PrimaryLink {
     fn adopt_position(&mut self, pass: &KeyspaceGuard<'_>, id: Option<ReplId>, offset: u64, db: u8) {
         let server = &*self.server;
         server.log.restart(offset);
-        server.durability.begin_anew();
+        server.durability.reset_disk_offset();
         server.log.set_db(Some(db));
         let is_shared = id.is_some();
         let id = id.unwrap_or_else(|| ReplId::random(&mut self.rng));

@@ -8,7 +8,7 @@ use crate::base::NodeId;
 use crate::replication::handshake::ShardReply;
 use crate::server::replication::receive::LinkError;
 use crate::shard::{StaleTerm, Term};
-use crate::state::{Ask, Request};
+use crate::state::{ControlRequest, Request};
 
 impl PrimaryLink {
     /// The member ID and voted term to send in the handshake, if the shard's durability guarantee
@@ -48,9 +48,9 @@ impl PrimaryLink {
         let Some(shard) = server.shard.get() else { return Ok(()) };
         let bound = server.with_member(|member, _| member.follow(led).map(|()| member.is_persisted()));
         if !bound.unwrap_or(Ok(true))? {
-            server.control.post(Ask { request: Request::KeepNotes, from: None });
+            server.control.post(ControlRequest { request: Request::PersistHardState, from: None });
         }
-        timeout(self.timeout(), shard.wait_until_noted()).await.map_err(|_| LinkError::NotPersisted)
+        timeout(self.timeout(), shard.wait_until_persisted()).await.map_err(|_| LinkError::NotPersisted)
     }
 
     /// Whether this member may acknowledge. After voting in a higher term, it must not.

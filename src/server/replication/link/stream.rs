@@ -16,7 +16,7 @@ use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::server::net::Stream;
 use crate::server::replication::receive::{LinkError, Wire};
-use crate::state::durability::Need;
+use crate::state::durability::Requirement;
 use crate::state::{Client, ClientShared, Mail, Server};
 
 /// The ticket of the link's only kind of wait, which is for the AOF's fsync.
@@ -168,7 +168,7 @@ impl RegisteredLink {
         let is_synced = settings.appendonly && settings.appendfsync != Fsync::No;
         let is_coming = is_synced && !server.durability.is_on_disk(reach);
         if is_coming && !self.awaits_disk.replace(true) {
-            let need = Need { reach, on_disk: true, ..Need::default() };
+            let need = Requirement { position: reach, on_disk: true, ..Requirement::default() };
             server.durability.enter(need, &self.client, TICKET);
         }
     }
