@@ -22,13 +22,13 @@ pub(super) struct Name<'a> {
 /// The result of checking a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    Sound,
+    Valid,
     Empty,
     Unsound,
     /// The file was truncated.
-    Cut,
+    Truncated,
     /// The file was truncated to a timestamp.
-    CutTo(u64),
+    TruncatedTo(u64),
 }
 
 /// The offset at which to truncate a file, and the reason.
@@ -46,7 +46,7 @@ impl Checker<'_> {
             Err(error) => {
                 let (path, reason) = (name.path.display(), system_text(&error));
                 writeln!(self.out, "Cannot open file {path}: {reason}, aborting...")?;
-                return Err(Stop::Unsound);
+                return Err(Stop::Invalid);
             }
         };
         let size = file.metadata()?.len();
@@ -75,7 +75,7 @@ impl Checker<'_> {
         let diff = size - end.good;
         if let (Some(time), 0) = (self.mode.until, diff) {
             writeln!(self.out, "Truncate nothing in AOF {} to timestamp {time}", name.shown)?;
-            return Ok(Verdict::Sound);
+            return Ok(Verdict::Valid);
         }
         let (shown, good, line) = (name.shown, end.good, self.lines);
         writeln!(
@@ -84,7 +84,7 @@ impl Checker<'_> {
              ok_up_to_line={line}, diff={diff}"
         )?;
         match (diff, self.mode.fix) {
-            (0, _) => Ok(Verdict::Sound),
+            (0, _) => Ok(Verdict::Valid),
             (_, false) => Ok(Verdict::Unsound),
             (_, true) => self.cut_off(name, &file, size, good),
         }
@@ -101,7 +101,7 @@ impl Checker<'_> {
                 Ok(None) => break,
                 Ok(Some(item)) => item,
                 Err(error) => {
-                    self.tell(name, &error, first_line)?;
+                    self.report_error(name, &error, first_line)?;
                     let is_seal = matches!(error, ScanError::Content { fault: Fault::Seal, .. });
                     let good = if is_seal { sealed } else { safe };
                     return Ok(End { good, is_time: false });
@@ -138,7 +138,7 @@ impl Checker<'_> {
     }
 
     /// Prints the error, unless the file merely ends between two lines.
-    fn tell(&mut self, name: &Name<'_>, error: &ScanError, first_line: u64) -> Result<(), Stop> {
+    fn report_error(&mut self, name: &Name<'_>, error: &ScanError, first_line: u64) -> Result<(), Stop> {
         let path = name.path.display();
         match error {
             ScanError::Content { offset, lines, fault, .. } => {
@@ -167,7 +167,7 @@ impl Checker<'_> {
         if !name.is_last {
             let reason = "because it is not the last file";
             writeln!(self.out, "Failed to truncate AOF {shown} {reason}")?;
-            return Err(Stop::Unsound);
+            return Err(Stop::Invalid);
         }
         writeln!(
             self.out,
@@ -179,10 +179,10 @@ impl Checker<'_> {
         self.input.read_line(&mut answer)?;
         if !answer.to_ascii_lowercase().starts_with('y') {
             writeln!(self.out, "Aborting...")?;
-            return Err(Stop::Unsound);
+            return Err(Stop::Invalid);
         }
         self.shorten(shown, file, good)?;
-        Ok(Verdict::Cut)
+        Ok(Verdict::Truncated)
     }
 
     fn cut_to_time(&mut self, name: &Name<'_>, file: &File, good: u64) -> Result<Verdict, Stop> {
@@ -190,7 +190,7 @@ impl Checker<'_> {
         if good == 0 {
             let what = format!("has nothing before timestamp {time}, aborting...");
             writeln!(self.out, "AOF {path} {what}")?;
-            return Err(Stop::Unsound);
+            return Err(Stop::Invalid);
         }
         if !name.is_last {
             writeln!(
@@ -201,17 +201,17 @@ impl Checker<'_> {
                  manifest file and delete the corresponding records in manifest file manually. \
                  Then re-run redis-check-aof."
             )?;
-            return Err(Stop::Unsound);
+            return Err(Stop::Invalid);
         }
         self.shorten(name.shown, file, good)?;
-        Ok(Verdict::CutTo(time))
+        Ok(Verdict::TruncatedTo(time))
     }
 
     fn shorten(&mut self, shown: &str, file: &File, good: u64) -> Result<(), Stop> {
         if let Err(error) = file.set_len(good).and_then(|()| file.sync_all()) {
             let reason = system_text(&error);
             writeln!(self.out, "Failed to truncate AOF {shown}: {reason}")?;
-            return Err(Stop::Unsound);
+            return Err(Stop::Invalid);
         }
         Ok(())
     }
@@ -260,7 +260,7 @@ impl Checker<'_> {
                 writeln!(out, "--- RDB ERROR DETECTED ---")?;
                 writeln!(out, "[offset {}] {}", error.at, error.fault)?;
                 writeln!(out, "RDB preamble of AOF file is not sane, aborting.")?;
-                Err(Stop::Unsound)
+                Err(Stop::Invalid)
             }
         }
     }

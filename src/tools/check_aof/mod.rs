@@ -32,7 +32,7 @@ struct Mode {
 #[derive(Debug)]
 enum Stop {
     /// The files are invalid.
-    Unsound,
+    Invalid,
     /// An I/O error on a file or on the terminal.
     Output(io::Error),
 }
@@ -49,7 +49,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     let (mut input, mut out) = (io::stdin().lock(), io::stdout().lock());
     match check(arguments, &mut input, &mut out) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Stop::Unsound) => ExitCode::FAILURE,
+        Err(Stop::Invalid) => ExitCode::FAILURE,
         Err(Stop::Output(error)) => {
             eprintln!("redpoll check-aof: {error}");
             ExitCode::FAILURE
@@ -65,7 +65,7 @@ fn check(arguments: &[OsString], input: &mut dyn BufRead, out: &mut dyn Write) -
         Err(error) => {
             let reason = system_text(&error);
             writeln!(out, "Cannot open file {}: {reason}", path.display())?;
-            return Err(Stop::Unsound);
+            return Err(Stop::Invalid);
         }
     };
     let mut checker = Checker { mode, lines: 1, input, out };
@@ -85,13 +85,13 @@ fn read_arguments(arguments: &[OsString], out: &mut dyn Write) -> Result<(Mode, 
             let time = std::str::from_utf8(time).ok().and_then(|time| time.parse().ok());
             let Some(time @ 1..) = time else {
                 writeln!(out, "Invalid timestamp, aborting...")?;
-                return Err(Stop::Unsound);
+                return Err(Stop::Invalid);
             };
             (Mode { fix: false, until: Some(time) }, path)
         }
         _ => {
             writeln!(out, "{USAGE}")?;
-            return Err(Stop::Unsound);
+            return Err(Stop::Invalid);
         }
     };
     Ok((mode, PathBuf::from(OsStr::from_bytes(path))))
@@ -147,7 +147,7 @@ impl Checker<'_> {
                     writeln!(self.out, ">>> '{}'", String::from_utf8_lossy(&error.text))?;
                 }
                 writeln!(self.out, "{}", error.rule)?;
-                return Err(Stop::Unsound);
+                return Err(Stop::Invalid);
             }
         };
         let folder = path.parent().unwrap_or(Path::new(""));
@@ -174,16 +174,16 @@ impl Checker<'_> {
     fn conclude(&mut self, kind: &str, name: &str, verdict: Verdict) -> Result<(), Stop> {
         let out = &mut self.out;
         match verdict {
-            Verdict::Sound => writeln!(out, "{kind}AOF {name} is valid")?,
+            Verdict::Valid => writeln!(out, "{kind}AOF {name} is valid")?,
             Verdict::Empty => writeln!(out, "{kind}AOF {name} is empty")?,
-            Verdict::Cut => writeln!(out, "Successfully truncated AOF {name}")?,
-            Verdict::CutTo(time) => {
+            Verdict::Truncated => writeln!(out, "Successfully truncated AOF {name}")?,
+            Verdict::TruncatedTo(time) => {
                 writeln!(out, "Successfully truncated AOF {name} to timestamp {time}")?;
             }
             Verdict::Unsound => {
                 let advice = "Use the --fix option to try fixing it.";
                 writeln!(out, "AOF {name} is not valid. {advice}")?;
-                return Err(Stop::Unsound);
+                return Err(Stop::Invalid);
             }
         }
         Ok(())

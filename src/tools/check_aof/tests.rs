@@ -8,7 +8,7 @@ const SOUND: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:100\r\n*1\r\n$5\r\nM
 
 /// Runs the tool on `files` in a temporary directory. Returns its output, whether it succeeded, and
 /// the files' contents afterwards.
-fn told(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bool, Vec<Vec<u8>>) {
+fn run_tool(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bool, Vec<Vec<u8>>) {
     let folder = tempfile::tempdir().expect("a folder");
     for (name, bytes) in files {
         fs::write(folder.path().join(name), bytes).expect("a file");
@@ -30,7 +30,7 @@ fn corrupted(tail: &[u8]) -> Vec<u8> {
 
 #[test]
 fn valid_file_is_reported_valid() {
-    let (said, succeeds, _) = told(&[], "", &[("x.aof", SOUND)]);
+    let (said, succeeds, _) = run_tool(&[], "", &[("x.aof", SOUND)]);
     let size = SOUND.len();
     assert!(succeeds);
     assert_eq!(
@@ -40,7 +40,7 @@ fn valid_file_is_reported_valid() {
              ok_up_to={size}, ok_up_to_line=22, diff=0\nAOF x.aof is valid\n"
         )
     );
-    assert!(told(&[], "", &[("x.aof", b"")]).0.ends_with("AOF x.aof is empty\n"));
+    assert!(run_tool(&[], "", &[("x.aof", b"")]).0.ends_with("AOF x.aof is empty\n"));
 }
 
 /// The texts are those of redis-check-aof 7.0.15 for the same bytes.
@@ -62,7 +62,7 @@ fn errors_match_redis_check_aof() {
         (b"*2\r\n$3\r\nfoo\r\n", String::new()),
     ] {
         let bytes = corrupted(tail);
-        let (said, succeeds, left) = told(&[], "", &[("x.aof", &bytes)]);
+        let (said, succeeds, left) = run_tool(&[], "", &[("x.aof", &bytes)]);
         assert!(!succeeds);
         let lines: Vec<&str> = said.lines().filter(|line| !line.starts_with("Start")).collect();
         let [found @ .., analysis, verdict] = lines.as_slice() else { panic!("{said}") };
@@ -71,10 +71,10 @@ fn errors_match_redis_check_aof() {
         assert!(analysis.ends_with(&format!("diff={}", tail.len())), "{analysis}");
         assert!(verdict.ends_with("Use the --fix option to try fixing it."));
         assert_eq!(left[0], bytes);
-        let (said, succeeds, left) = told(&["--fix"], "n\n", &[("x.aof", &bytes)]);
+        let (said, succeeds, left) = run_tool(&["--fix"], "n\n", &[("x.aof", &bytes)]);
         assert!(!succeeds && said.ends_with("Continue? [y/N]: Aborting...\n"), "{said}");
         assert_eq!(left[0], bytes);
-        let (said, succeeds, left) = told(&["--fix"], "Y\n", &[("x.aof", &bytes)]);
+        let (said, succeeds, left) = run_tool(&["--fix"], "Y\n", &[("x.aof", &bytes)]);
         assert!(succeeds && said.ends_with("Successfully truncated AOF x.aof\n"), "{said}");
         assert_eq!(left[0], SOUND);
     }
@@ -82,7 +82,7 @@ fn errors_match_redis_check_aof() {
 
 #[test]
 fn file_is_truncated_to_a_timestamp() {
-    let at = |time: &str| told(&["--truncate-to-timestamp", time], "", &[("x.aof", SOUND)]);
+    let at = |time: &str| run_tool(&["--truncate-to-timestamp", time], "", &[("x.aof", SOUND)]);
     let (said, succeeds, left) = at("100");
     assert!(succeeds);
     assert!(said.ends_with("Successfully truncated AOF x.aof to timestamp 100\n"), "{said}");
@@ -92,7 +92,7 @@ fn file_is_truncated_to_a_timestamp() {
     assert!(said.contains("Truncate nothing in AOF x.aof to timestamp 101\n"), "{said}");
     assert_eq!(at("x").0, "Invalid timestamp, aborting...\n");
     let early = b"#TS:100\r\n*1\r\n$4\r\nPING\r\n";
-    let (said, succeeds, _) = told(&["--truncate-to-timestamp", "99"], "", &[("x.aof", early)]);
+    let (said, succeeds, _) = run_tool(&["--truncate-to-timestamp", "99"], "", &[("x.aof", early)]);
     assert!(!succeeds);
     assert!(said.ends_with("AOF x.aof has nothing before timestamp 99, aborting...\n"), "{said}");
 }
@@ -102,7 +102,7 @@ fn all_files_of_a_manifest_are_checked_and_only_the_last_is_truncated() {
     let manifest: &[u8] = b"file a seq 1 type b\nfile b seq 1 type i\nfile c seq 2 type i\n";
     let base: &[u8] = b"REDIS0010\xff\0\0\0\0\0\0\0\0";
     let files = |b, c| [("m", manifest), ("a", base), ("b", b), ("c", c)];
-    let (said, succeeds, _) = told(&[], "", &files(SOUND, b""));
+    let (said, succeeds, _) = run_tool(&[], "", &files(SOUND, b""));
     assert!(succeeds, "{said}");
     for line in [
         "Start checking Multi Part AOF",
@@ -116,12 +116,12 @@ fn all_files_of_a_manifest_are_checked_and_only_the_last_is_truncated() {
         assert!(said.lines().any(|told| told == line), "{line} is missing in {said}");
     }
     let cut = &SOUND[..SOUND.len() - 1];
-    let (said, succeeds, _) = told(&["--fix"], "y\n", &files(cut, SOUND));
+    let (said, succeeds, _) = run_tool(&["--fix"], "y\n", &files(cut, SOUND));
     assert!(!succeeds);
     assert!(said.ends_with("Failed to truncate AOF b because it is not the last file\n"));
-    let (said, succeeds, left) = told(&["--fix"], "y\n", &files(SOUND, cut));
+    let (said, succeeds, left) = run_tool(&["--fix"], "y\n", &files(SOUND, cut));
     assert!(succeeds && said.ends_with("All AOF files and manifest are valid\n"), "{said}");
     assert_eq!(left[3].len(), SOUND.len() - 21);
-    let broken = told(&[], "", &[("m", b"file a seq 1 type x\n")]);
+    let broken = run_tool(&[], "", &[("m", b"file a seq 1 type x\n")]);
     assert!(!broken.1 && broken.0.ends_with("Unknown AOF file type\n"), "{}", broken.0);
 }

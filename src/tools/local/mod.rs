@@ -64,9 +64,9 @@ enum LocalError {
     #[error("{node} replied to {command} with: {answer}")]
     Refused { node: SocketAddr, command: String, answer: String },
     #[error("timed out after {seconds} seconds waiting for {what}; see {log}")]
-    TooSlow { what: String, seconds: u64, log: String },
+    Timeout { what: String, seconds: u64, log: String },
     #[error("the node on port {port} exited: {why}")]
-    Ended { port: u16, why: String },
+    Exited { port: u16, why: String },
     #[error("port {port} is unavailable, so no node was started; choose other ports with `--port`")]
     PortTaken {
         port: u16,
@@ -96,7 +96,7 @@ pub fn run(action: Action) -> ExitCode {
 fn up(masters: u16, replicas: u16, port: u16, dir: &Path) -> Result<(), LocalError> {
     let nodes = nodes(dir, port, masters * (1 + replicas))?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
-    to_start.iter().try_for_each(|node| node.look_for_ports())?;
+    to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
     let started = to_start.iter().try_for_each(|node| {
         let port = node.port().to_string();
         let place = ["server", "--port", &port, "--bind", "127.0.0.1"];
@@ -105,7 +105,7 @@ fn up(masters: u16, replicas: u16, port: u16, dir: &Path) -> Result<(), LocalErr
     });
     if let Err(error) = started.and_then(|()| form(&nodes, usize::from(masters))) {
         // The nodes that were just started have no unsaved data.
-        stop(&to_start, Data::Forget)?;
+        stop(&to_start, Data::Discard)?;
         return Err(error);
     }
     let replicas = masters * replicas;
@@ -114,7 +114,7 @@ fn up(masters: u16, replicas: u16, port: u16, dir: &Path) -> Result<(), LocalErr
         last(&nodes)
     );
     println!("  connect:  redis-cli -c -p {port}");
-    say_how_to_stop(dir);
+    print_stop_hint(dir);
     Ok(())
 }
 
@@ -126,10 +126,10 @@ fn nodes(dir: &Path, port: u16, count: u16) -> Result<Vec<Node>, LocalError> {
     Ok((0..count).map(|index| Node::new(dir, port + index)).collect())
 }
 
-fn say_how_to_stop(dir: &Path) {
+fn print_stop_hint(dir: &Path) {
     let us = std::env::args().next().unwrap_or_else(|| "redpoll".to_owned());
     println!("  files:    {}", dir.display());
-    println!("  stop:     {us} local down{}", named(dir));
+    println!("  stop:     {us} local down{}", dir_option(dir));
 }
 
 fn last(nodes: &[Node]) -> u16 {
@@ -137,7 +137,7 @@ fn last(nodes: &[Node]) -> u16 {
 }
 
 /// The `--dir` option for `dir`, or an empty string for the default directory.
-fn named(dir: &Path) -> String {
+fn dir_option(dir: &Path) -> String {
     if dir == Path::new(DIR) { String::new() } else { format!(" --dir {}", dir.display()) }
 }
 
@@ -179,7 +179,7 @@ fn join(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
 fn replicate(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     let (primaries, replicas) = nodes.split_at(masters);
     for (replica, primary) in replicas.iter().zip(primaries.iter().cycle()) {
-        let id = primary.asks("CLUSTER", "MYID")?;
+        let id = primary.query("CLUSTER", "MYID")?;
         replica.wait("the replica to accept CLUSTER REPLICATE", |node| {
             let answer = node.call(&["CLUSTER", "REPLICATE", &id]);
             Ok(answer.is_ok_and(|answer| answer == Value::ok()))
@@ -187,7 +187,7 @@ fn replicate(nodes: &[Node], masters: usize) -> Result<(), LocalError> {
     }
     for replica in replicas {
         replica.wait("the replica's link to its primary", |node| {
-            Ok(node.asks("INFO", "replication")?.contains("master_link_status:up"))
+            Ok(node.query("INFO", "replication")?.contains("master_link_status:up"))
         })?;
     }
     Ok(())
@@ -212,7 +212,7 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
     if !wipe && !running.is_empty() {
         println!("saving and stopping {} nodes", running.len());
     }
-    stop(&running, if wipe { Data::Forget } else { Data::Keep })?;
+    stop(&running, if wipe { Data::Discard } else { Data::Save })?;
     running.iter().for_each(|node| println!("port {}: stopped", node.port()));
     if wipe {
         // Delete only the nodes' subdirectories, because `dir` may contain other files.
@@ -231,7 +231,7 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
 /// Stops the nodes concurrently, so that no failover happens in between.
 fn stop(nodes: &[&Node], data: Data) -> Result<(), LocalError> {
     let ended: Vec<_> = std::thread::scope(|scope| {
-        let ends: Vec<_> = nodes.iter().map(|&node| scope.spawn(move || node.end(data))).collect();
+        let ends: Vec<_> = nodes.iter().map(|&node| scope.spawn(move || node.shut_down(data))).collect();
         ends.into_iter().filter_map(|end| end.join().ok()).collect()
     });
     ended.into_iter().collect()

@@ -15,7 +15,7 @@ use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::server::net::{Socket, check_port_is_free};
 
 /// The timeout of [`Node::wait`].
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The distance from a node's client port to its cluster bus port.
 const BUS_OFFSET: u16 = 10_000;
@@ -23,8 +23,8 @@ const BUS_OFFSET: u16 = 10_000;
 /// Whether a node saves its data when it stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Data {
-    Keep,
-    Forget,
+    Save,
+    Discard,
 }
 
 /// A server or sentinel of the local deployment, which may or may not be running.
@@ -61,7 +61,7 @@ impl Node {
     ///
     /// # Errors
     /// If either port is unavailable.
-    pub(super) fn look_for_ports(&self) -> Result<(), LocalError> {
+    pub(super) fn check_ports_are_free(&self) -> Result<(), LocalError> {
         for port in [self.port(), self.port() + BUS_OFFSET] {
             check_port_is_free(port).map_err(|cause| LocalError::PortTaken { port, cause })?;
         }
@@ -95,10 +95,10 @@ impl Node {
     ///
     /// # Errors
     /// If the node refuses SHUTDOWN. It then keeps running.
-    pub(super) fn end(&self, data: Data) -> Result<(), LocalError> {
+    pub(super) fn shut_down(&self, data: Data) -> Result<(), LocalError> {
         let how: &[&str] = match data {
-            Data::Keep => &["SHUTDOWN", "SAVE"],
-            Data::Forget => &["SHUTDOWN", "NOSAVE", "NOW"],
+            Data::Save => &["SHUTDOWN", "SAVE"],
+            Data::Discard => &["SHUTDOWN", "NOSAVE", "NOW"],
         };
         while self.is_running() {
             // A successful SHUTDOWN has no reply.
@@ -120,7 +120,7 @@ impl Node {
     }
 
     /// The last line of the server log, which gives the reason if the node has exited.
-    fn last_words(&self) -> String {
+    fn last_log_line(&self) -> String {
         let log = fs::read(self.log()).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         log.trim_end().lines().last().unwrap_or("nothing was logged").to_owned()
@@ -132,21 +132,21 @@ impl Node {
     /// Waits until the node replies to PING, and then until CLUSTER MYID succeeds.
     pub(super) fn wait_until_loaded(&self) -> Result<(), LocalError> {
         self.wait("a reply to PING", |node| Ok(node.call(&["PING"]).is_ok()))?;
-        self.asks("CLUSTER", "MYID").map(drop)
+        self.query("CLUSTER", "MYID").map(drop)
     }
 
     pub(super) fn is_ok(&self) -> Result<bool, LocalError> {
-        Ok(self.asks("CLUSTER", "INFO")?.contains("cluster_state:ok\r\n"))
+        Ok(self.query("CLUSTER", "INFO")?.contains("cluster_state:ok\r\n"))
     }
 
     /// Whether the node knows of no assigned slot. A restarted cluster node remembers its slots.
     pub(super) fn is_new(&self) -> Result<bool, LocalError> {
-        Ok(self.asks("CLUSTER", "INFO")?.contains("cluster_slots_assigned:0\r\n"))
+        Ok(self.query("CLUSTER", "INFO")?.contains("cluster_slots_assigned:0\r\n"))
     }
 
     /// Sends a command with one argument, and returns the text of its reply. Retries without a
     /// timeout while the node replies LOADING, as it does at startup and during a full sync.
-    pub(super) fn asks(&self, command: &str, what: &str) -> Result<String, LocalError> {
+    pub(super) fn query(&self, command: &str, what: &str) -> Result<String, LocalError> {
         loop {
             let answer = self.call(&[command, what]).map_err(|cause| {
                 failed(format!("could not send {command} {what} to {}", self.address), cause)
@@ -170,17 +170,17 @@ impl Node {
         what: &str,
         done: impl Fn(&Node) -> Result<bool, LocalError>,
     ) -> Result<(), LocalError> {
-        let until = now() + PATIENCE;
+        let until = now() + WAIT_TIMEOUT;
         loop {
             if !self.is_running() {
-                return Err(LocalError::Ended { port: self.port(), why: self.last_words() });
+                return Err(LocalError::Exited { port: self.port(), why: self.last_log_line() });
             }
             if done(self)? {
                 return Ok(());
             }
             if now() > until {
                 let (what, log) = (what.to_owned(), self.log().display().to_string());
-                return Err(LocalError::TooSlow { what, seconds: PATIENCE.as_secs(), log });
+                return Err(LocalError::Timeout { what, seconds: WAIT_TIMEOUT.as_secs(), log });
             }
             std::thread::sleep(POLL_EVERY);
         }

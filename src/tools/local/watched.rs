@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use super::node::{Data, Node, failed};
-use super::{LocalError, nodes, say_how_to_stop, stop};
+use super::{LocalError, nodes, print_stop_hint, stop};
 
 const SERVERS: usize = 3;
 const SENTINELS: usize = 3;
@@ -19,10 +19,10 @@ const GROUP: &str = "mymaster";
 pub(super) fn up(port: u16, dir: &Path) -> Result<(), LocalError> {
     let nodes = nodes(dir, port, (SERVERS + SENTINELS) as u16)?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
-    to_start.iter().try_for_each(|node| node.look_for_ports())?;
+    to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
     let started = to_start.iter().try_for_each(|node| start(node, port));
-    if let Err(error) = started.and_then(|()| wait_until_watched(&nodes)) {
-        stop(&to_start, Data::Forget)?;
+    if let Err(error) = started.and_then(|()| wait_until_monitored(&nodes)) {
+        stop(&to_start, Data::Discard)?;
         return Err(error);
     }
     let (servers, sentinels) = (&nodes[..SERVERS], &nodes[SERVERS..]);
@@ -31,7 +31,7 @@ pub(super) fn up(port: u16, dir: &Path) -> Result<(), LocalError> {
     println!("sentinels watch them as {GROUP}, ports {first} to {last}");
     println!("  primary:  redis-cli -p {first} SENTINEL GET-MASTER-ADDR-BY-NAME {GROUP}");
     println!("  replace:  redis-cli -p {first} SENTINEL FAILOVER {GROUP}");
-    say_how_to_stop(dir);
+    print_stop_hint(dir);
     Ok(())
 }
 
@@ -60,12 +60,12 @@ fn start(node: &Node, first: u16) -> Result<(), LocalError> {
 }
 
 /// Waits until each sentinel has discovered all servers and all sentinels.
-fn wait_until_watched(nodes: &[Node]) -> Result<(), LocalError> {
+fn wait_until_monitored(nodes: &[Node]) -> Result<(), LocalError> {
     let all = format!(",slaves={},sentinels={SENTINELS}\r\n", SERVERS - 1);
     for sentinel in &nodes[SERVERS..] {
         sentinel.wait("the sentinel to discover all nodes", |node| {
             // A sentinel that has just started may not accept connections yet.
-            let Ok(info) = node.asks("INFO", "sentinel") else { return Ok(false) };
+            let Ok(info) = node.query("INFO", "sentinel") else { return Ok(false) };
             Ok(info.contains("status=ok") && info.contains(&all))
         })?;
     }
