@@ -150,7 +150,7 @@ impl ThreadCache {
         let moved = moved_bytes();
         let is_quiet = moved.wrapping_sub(self.seen) < QUIET_BYTES;
         if is_quiet {
-            blocks::hand_in();
+            blocks::flush_thread_cache();
         }
         if is_quiet && moved != self.flushed_at {
             // This fails harmlessly if the environment has disabled the tcache. The pages are not

@@ -70,7 +70,7 @@ impl Trim {
             References::Keep => stream.trim(self.how),
             References::Drop => {
                 let mut gone = Vec::new();
-                let count = stream.trim_telling(self.how, &mut |id| gone.push(id));
+                let count = stream.trim_with(self.how, &mut |id| gone.push(id));
                 gone.into_iter().for_each(|id| losses.forget(stream, id));
                 count
             }

@@ -17,7 +17,7 @@ impl LockedSlots<'_> {
         match self.expiry {
             Expiry::Delete if entry.next_element_expiry().is_over(now) => {}
             // The primary's commands apply to all fields, so the hidden ones are shown again.
-            Expiry::Show if entry.get::<Hash>().is_some_and(Hash::hides) => {
+            Expiry::Show if entry.get::<Hash>().is_some_and(Hash::has_hidden_fields) => {
                 self.change(key).expire_elements(key.hash, spot, Millis(0), 0, &mut |_| ());
                 return false;
             }
@@ -55,11 +55,11 @@ impl LockedSlots<'_> {
     #[cold]
     fn expire_hidden(&mut self, key: &Key<'_>, fields: &[&[u8]]) {
         let Some(spot) = self.live(key) else { return };
-        if !self.store(key).at(key.hash, spot).get::<Hash>().is_some_and(Hash::hides) {
+        if !self.store(key).at(key.hash, spot).get::<Hash>().is_some_and(Hash::has_hidden_fields) {
             return;
         }
         let Ok(mut hash) = self.collection_at::<Hash>(key, spot, false) else { return };
-        let gone = fields.iter().filter(|field| hash.bury(field)).map(|&field| field.into());
+        let gone = fields.iter().filter(|field| hash.remove_if_expired(field)).map(|&field| field.into());
         let gone: Vec<Box<[u8]>> = gone.collect();
         drop(hash);
         if !gone.is_empty() {

@@ -226,7 +226,7 @@ pub unsafe fn give(block: NonNull<u8>, bytes: usize) {
 }
 
 /// Flushes the calling thread's cache to the shared heap.
-pub fn hand_in() {
+pub fn flush_thread_cache() {
     // An exiting thread has already flushed its cache.
     let _ = CACHE.try_with(|cache| cache.borrow_mut().put_all_back());
 }

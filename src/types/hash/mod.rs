@@ -158,7 +158,7 @@ impl Hash {
         let pack = match self.0.shape_mut() {
             ShapeMut::Big(Big::Table(table)) => return table.insert(field, value),
             ShapeMut::Big(Big::Timed(_)) => {
-                self.bury(field);
+                self.remove_if_expired(field);
                 self.set_expiry(field, None);
                 return self.update(field, value, limits);
             }
@@ -183,7 +183,7 @@ impl Hash {
 
     /// As `insert`, but keeps the field's expiry.
     pub fn update(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
-        self.bury(field);
+        self.remove_if_expired(field);
         match self.0.shape_mut() {
             ShapeMut::Big(Big::Timed(timed)) => timed.plain.insert(field, value, limits),
             _ => self.insert(field, value, limits),
@@ -192,12 +192,12 @@ impl Hash {
 
     /// Whether there are hidden fields, which have expired and await removal.
     #[must_use]
-    pub fn hides(&self) -> bool {
+    pub fn has_hidden_fields(&self) -> bool {
         self.times().is_some_and(|times| times.hidden() > 0)
     }
 
     /// Removes the field only if it has expired. Returns whether it did.
-    pub fn bury(&mut self, field: &[u8]) -> bool {
+    pub fn remove_if_expired(&mut self, field: &[u8]) -> bool {
         match self.0.shape_mut() {
             ShapeMut::Big(Big::Timed(timed)) if timed.times.hides(field) => {
                 timed.times.set(field, None);

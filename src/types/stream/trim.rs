@@ -30,7 +30,7 @@ impl Stream {
     }
 
     /// As [`Stream::trim`], and calls `gone` for every removed entry.
-    pub fn trim_telling(&mut self, trim: Trim, gone: &mut dyn FnMut(StreamId)) -> usize {
+    pub fn trim_with(&mut self, trim: Trim, gone: &mut dyn FnMut(StreamId)) -> usize {
         self.0.trim(trim, None, Some(gone))
     }
 

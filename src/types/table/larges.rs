@@ -5,14 +5,14 @@ use crate::types::packed::Shared;
 
 /// A slab of separately allocated strings, addressed by slot number.
 #[derive(Clone, Default)]
-pub(super) struct Larges {
+pub(super) struct OutOfLine {
     slots: Vec<Option<Shared>>,
     free: Vec<u16>,
     /// The size of all blocks, including those shared with other holders.
     block_bytes: usize,
 }
 
-impl Larges {
+impl OutOfLine {
     pub fn add(&mut self, large: Shared) -> u16 {
         self.block_bytes += large.heap_bytes();
         let slot = self.free.pop().unwrap_or_else(|| {

@@ -6,7 +6,7 @@
 //! garbage until there is enough to justify compacting the arena.
 
 use super::element::{self, Element, Part};
-use super::larges::Larges;
+use super::larges::OutOfLine;
 use crate::base::{KeyHasher, same_bytes};
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
@@ -50,7 +50,7 @@ pub(super) struct Segment {
     arena: Vec<u8>,
     /// Bytes of the arena that no chain reaches.
     garbage: usize,
-    larges: Option<Box<Larges>>,
+    larges: Option<Box<OutOfLine>>,
     /// Longer keys live outside the arena.
     key_max: usize,
 }
@@ -89,7 +89,7 @@ impl Segment {
         allocated(COUNTS + size_of::<Segment>())
             + allocated(size_of_val(&*self.heads))
             + allocated(self.arena.capacity())
-            + larges.map_or(0, |larges| allocated(size_of::<Larges>()) + larges.heap_bytes())
+            + larges.map_or(0, |larges| allocated(size_of::<OutOfLine>()) + larges.heap_bytes())
     }
 
     /// The bucket of `hash`: multiply-shift, so that any number of buckets is in hash order.
@@ -378,7 +378,7 @@ impl Segment {
         merged
     }
 
-    fn larges_mut(&mut self) -> &mut Larges {
+    fn larges_mut(&mut self) -> &mut OutOfLine {
         self.larges.get_or_insert_default()
     }
 
@@ -445,7 +445,7 @@ fn is_large(bytes: &[u8], max: usize) -> bool {
 }
 
 #[inline]
-fn resolve<'a>(larges: Option<&'a Larges>, part: Part<'a>) -> &'a [u8] {
+fn resolve<'a>(larges: Option<&'a OutOfLine>, part: Part<'a>) -> &'a [u8] {
     match part {
         Part::Here(bytes) => bytes,
         Part::Outside(slot) => larges.expect("an out-of-line part exists").get(slot).bytes(),
