@@ -12,7 +12,7 @@ use crate::expect_alive;
 
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 /// The read timeout of the mock primary.
-const PATIENCE: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A snapshot with these auxiliary fields and no keys.
 fn snapshot(said: &[(&str, &str)]) -> Vec<u8> {
@@ -47,8 +47,8 @@ fn request(from: &mut impl BufRead) -> Option<Vec<Vec<u8>>> {
 
 /// Performs a valid handshake with one replica and answers its PSYNC with `lie`. Returns when the
 /// link is dropped.
-fn tell(stream: TcpStream, lie: &[u8]) -> Option<()> {
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+fn serve_replica(stream: TcpStream, lie: &[u8]) -> Option<()> {
+    stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
     let (mut to, mut from) = (stream.try_clone().ok()?, BufReader::new(stream));
     loop {
         let words = request(&mut from)?;
@@ -62,13 +62,13 @@ fn tell(stream: TcpStream, lie: &[u8]) -> Option<()> {
 }
 
 /// Starts a replica of a mock primary that sends `lie`. The flag is set when the link is dropped.
-fn told(lie: &[u8], directives: &[&str]) -> (TestServer, Arc<AtomicBool>) {
+fn start_replica_of_mock(lie: &[u8], directives: &[&str]) -> (TestServer, Arc<AtomicBool>) {
     let replica = TestServer::start(directives);
-    let is_dropped = tell_replica(&replica, lie);
+    let is_dropped = connect_to_mock(&replica, lie);
     (replica, is_dropped)
 }
 
-fn tell_replica(replica: &TestServer, lie: &[u8]) -> Arc<AtomicBool> {
+fn connect_to_mock(replica: &TestServer, lie: &[u8]) -> Arc<AtomicBool> {
     let port = free_port();
     let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
     let is_dropped = Arc::new(AtomicBool::new(false));
@@ -76,7 +76,7 @@ fn tell_replica(replica: &TestServer, lie: &[u8]) -> Arc<AtomicBool> {
     // The thread ends with the test process.
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            let _ = tell(stream, &lie);
+            let _ = serve_replica(stream, &lie);
             dropped.store(true, Ordering::SeqCst);
         }
     });
@@ -101,7 +101,7 @@ fn replica_survives_invalid_replication_ids_and_offsets() {
         ] {
             let lie = [answer.as_bytes(), copy, &write].concat();
             scope.spawn(move || {
-                let (replica, _) = told(&lie, &[]);
+                let (replica, _) = start_replica_of_mock(&lie, &[]);
                 let value = || replica.client().run("GET key").to_string();
                 eventually(&format!("{answer:?}: the replica applies the stream"), || {
                     value() == "\"value\""
@@ -132,7 +132,7 @@ fn replica_survives_malformed_snapshots_and_streams() {
             let lie = [&answer[..], lie].concat();
             let mode = ["disabled", "swapdb"][number % 2];
             scope.spawn(move || {
-                let (replica, is_dropped) = told(&lie, &["--repl-diskless-load", mode]);
+                let (replica, is_dropped) = start_replica_of_mock(&lie, &["--repl-diskless-load", mode]);
                 let shown = lie.escape_ascii();
                 eventually(&format!("{shown}: dropped"), || is_dropped.load(Ordering::SeqCst));
                 expect_alive(&replica);
@@ -149,7 +149,7 @@ fn info_reports_a_full_sync_of_any_announced_size() {
         for (size, mode) in [(1 << 63, "disabled"), (u64::MAX, "swapdb")] {
             scope.spawn(move || {
                 let lie = format!("+FULLRESYNC {ID} 7\r\n${size}\r\nREDIS0010");
-                let (replica, _) = told(lie.as_bytes(), &["--repl-diskless-load", mode]);
+                let (replica, _) = start_replica_of_mock(lie.as_bytes(), &["--repl-diskless-load", mode]);
                 let mut client = replica.client();
                 // The estimate of the remaining time multiplies the size by the seconds so far.
                 eventually("the transfer stalls", || {
@@ -178,7 +178,7 @@ fn client_only_commands_in_the_stream_do_not_drop_the_link() {
         &["SET", "key", "value"],
     ];
     let stream: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
-    let (replica, _) = told(&[&answer[..], &sized(&snapshot(&[])), &stream].concat(), &[]);
+    let (replica, _) = start_replica_of_mock(&[&answer[..], &sized(&snapshot(&[])), &stream].concat(), &[]);
     let value = || replica.client().run("GET key").to_string();
     eventually("the last command is applied", || value() == "\"value\"");
 }
@@ -195,7 +195,7 @@ fn replica_does_not_skip_a_write_that_it_cannot_apply() {
     ] {
         let stream = [encode(&["SET", "text", "1"]), encode(command)].concat();
         let lie = [&answer[..], &sized(&snapshot(&[])), &stream].concat();
-        let (replica, is_dropped) = told(&lie, &[]);
+        let (replica, is_dropped) = start_replica_of_mock(&lie, &[]);
         eventually("the link is dropped", || is_dropped.load(Ordering::SeqCst));
         eventually("the replica logs the reason", || {
             replica.log().contains(&format!("differ from the primary's: {name} cannot be run"))
@@ -221,7 +221,7 @@ fn unreadable_full_sync_leaves_the_dataset_unchanged() {
             let copy = [b"REDIS0013", content, b"\xff", &[0; 8]].concat();
             let replica = TestServer::start(&["--repl-diskless-load", mode]);
             assert!(replica.client().run("SET own value").is_ok());
-            let dropped = tell_replica(&replica, &[&answer[..], &sized(&copy)].concat());
+            let dropped = connect_to_mock(&replica, &[&answer[..], &sized(&copy)].concat());
             eventually("the link is dropped", || dropped.load(Ordering::SeqCst));
             eventually("the replica logs the reason", || replica.log().contains(reason));
             eventually("the data is served", || {
