@@ -35,16 +35,16 @@ fn with_replicas() -> (TestCluster, TestCluster) {
 }
 
 /// A client's script as a process.
-pub struct Story {
+pub struct ClientScript {
     pub child: Child,
     output: BufReader<ChildStdout>,
 }
 
-impl Story {
-    pub fn start(command: &mut Command) -> Story {
+impl ClientScript {
+    pub fn start(command: &mut Command) -> ClientScript {
         let mut child = start_script(command);
         let output = BufReader::new(child.stdout.take().expect("piped"));
-        Story { child, output }
+        ClientScript { child, output }
     }
 
     #[track_caller]
@@ -55,7 +55,7 @@ impl Story {
     }
 }
 
-impl Drop for Story {
+impl Drop for ClientScript {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());
@@ -79,7 +79,7 @@ fn cluster_clients_continue_after_a_failover() {
         let program = if program == "node" { program.into() } else { tools.join(program) };
         let mut command = Command::new(program);
         command.env("NODE_PATH", tools.join("node_modules")).arg(script(name));
-        Story::start(command.args(library).args(&ports))
+        ClientScript::start(command.args(library).args(&ports))
     };
     let mut stories = commands.map(start);
     stories.iter_mut().for_each(|story| story.expect("ready"));

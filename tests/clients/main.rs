@@ -21,7 +21,7 @@ use support::{TestCluster, TestServer};
 #[test]
 fn redis_py_uses_the_cluster_over_resp2() {
     let Some(tools) = tools() else { return };
-    run_story(
+    run_on_cluster(
         Command::new(tools.join("venv/bin/python")).arg(script("cluster_client.py")).arg("2"),
     );
 }
@@ -29,7 +29,7 @@ fn redis_py_uses_the_cluster_over_resp2() {
 #[test]
 fn redis_py_uses_the_cluster_over_resp3() {
     let Some(tools) = tools() else { return };
-    run_story(
+    run_on_cluster(
         Command::new(tools.join("venv/bin/python")).arg(script("cluster_client.py")).arg("3"),
     );
 }
@@ -38,7 +38,7 @@ fn redis_py_uses_the_cluster_over_resp3() {
 fn ioredis_uses_the_cluster() {
     let Some(tools) = tools() else { return };
     let modules = tools.join("node_modules");
-    run_story(Command::new("node").env("NODE_PATH", modules).arg(script("cluster_client.js")));
+    run_on_cluster(Command::new("node").env("NODE_PATH", modules).arg(script("cluster_client.js")));
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn start_script(command: &mut Command) -> Child {
 }
 
 /// Starts a cluster, runs a script on it, and restarts the nodes that it asks to have restarted.
-fn run_story(command: &mut Command) {
+fn run_on_cluster(command: &mut Command) {
     let mut cluster = TestCluster::start(3);
     command.args(cluster.ports().iter().map(ToString::to_string));
     let mut child = start_script(command);

@@ -9,10 +9,10 @@ use redis::cluster::ClusterConnection;
 use redis::{Commands, ConnectionLike, ErrorKind, FromRedisValue, RedisResult, cmd};
 use support::{Kind, Stop, TestCluster, redis_cli, run_to_end};
 
-use crate::failover::Story;
+use crate::failover::ClientScript;
 use crate::{cluster_client, script, tools};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Slots that are moved at a time: `REDPOLL_MOVED_SLOTS`.
 const SLOTS: usize = 100;
 const COUNT: &str =
@@ -21,20 +21,20 @@ const COUNT: &str =
 /// The workload of `moving_client.py`, on the `redis` crate.
 struct Application {
     link: ClusterConnection,
-    is_patient: bool,
+    retries: bool,
 }
 
 impl Application {
     #[track_caller]
     fn ask<T>(&mut self, what: impl Fn(&mut ClusterConnection) -> RedisResult<T>) -> T {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
             match what(&mut self.link) {
                 Ok(answer) => return answer,
                 Err(error) => {
                     let is_aborted = error.kind() == ErrorKind::ExecAbortError;
                     let is_refused = error.is_cluster_error() || is_aborted;
-                    let may_ask_again = self.is_patient && is_refused;
+                    let may_ask_again = self.retries && is_refused;
                     assert!(may_ask_again && Instant::now() < deadline, "{error:?}");
                 }
             }
@@ -83,14 +83,14 @@ fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnO
     let start = |name: &str, program: &mut Command| {
         let program = program.env("NODE_PATH", tools.join("node_modules")).arg(script(name));
         let tags = tags(&format!("{mode}{name}"), moved).join(",");
-        Story::start(program.args([mode, &tags]).args(cluster.ports().iter().map(u16::to_string)))
+        ClientScript::start(program.args([mode, &tags]).args(cluster.ports().iter().map(u16::to_string)))
     };
     let mut others = [
         start("moving_client.py", &mut Command::new(tools.join("venv/bin/python"))),
         start("moving_ioredis.js", &mut Command::new("node")),
     ];
     let link = cluster_client(cluster).get_connection().expect("a connection to the cluster");
-    let mut own = Application { link, is_patient: mode == "patient" };
+    let mut own = Application { link, retries: mode == "patient" };
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let end = Stop(&stop);

@@ -12,12 +12,12 @@ use redis::sentinel::{SentinelClient, SentinelServerType};
 use support::network::{HUB, Machine, is_told_inside};
 use support::{Client, Kind, TestSentinel, TestServer, eventually, until};
 
-use crate::failover::Story;
+use crate::failover::ClientScript;
 use crate::{script, tools};
 
 /// The timeout of one client attempt.
 const LIMIT: Duration = Duration::from_secs(2);
-const PATIENCE: Duration = Duration::from_secs(180);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(180);
 
 struct Group {
     machines: Vec<Machine>,
@@ -43,7 +43,7 @@ impl Group {
         let sentinels = (0..3).map(|_| TestSentinel::start(Kind::Redpoll, &lines)).collect();
         let servers = std::iter::once(primary).chain(servers).collect();
         let group = Group { machines, servers, sentinels };
-        group.wait_until_well();
+        group.wait_until_healthy();
         group
     }
 
@@ -58,7 +58,7 @@ impl Group {
     }
 
     /// Waits until the other servers replicate from the primary and all sentinels know them.
-    fn wait_until_well(&self) {
+    fn wait_until_healthy(&self) {
         let is_well = |sentinel: &TestSentinel| {
             let info = sentinel.client().run("INFO sentinel").text();
             info.contains("status=ok") && info.contains("slaves=2,sentinels=3")
@@ -100,7 +100,7 @@ impl Crate {
 
     fn write(&mut self, value: &str) {
         let Crate { runtime, client, link } = self;
-        let written = until(PATIENCE, || {
+        let written = until(FAILOVER_TIMEOUT, || {
             let attempt = async {
                 if link.is_none() {
                     *link = client.get_async_connection().await.ok();
@@ -137,7 +137,7 @@ fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
     let mut stories = programs.map(|(program, name)| {
         let mut command = Command::new(program);
         command.env("NODE_PATH", tools.join("node_modules")).arg(script(name)).args(&ports);
-        Story::start(&mut command)
+        ClientScript::start(&mut command)
     });
     let mut of_crate = Crate::new(&group.sentinels);
     of_crate.write("before");
@@ -163,6 +163,6 @@ fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
             "standing still" => group.servers[at].resume(),
             _ => group.machines[at].join(),
         }
-        group.wait_until_well();
+        group.wait_until_healthy();
     }
 }
