@@ -4,7 +4,7 @@
 use support::Kind::{Redpoll, Valkey91};
 use support::{TestCluster, TestServer, Value, eventually, wait_until_up};
 
-use crate::migration::{await_state, id, migrate, tell};
+use crate::migration::{await_state, id, migrate, expect_ok};
 
 /// Changes to a stream with the entries 1 to 6, of which a group has read the first five.
 const STREAM_CHANGES: &[&[&str]] = &[
@@ -40,8 +40,8 @@ fn describe(node: &TestServer, key: &str) -> String {
 fn streams_with_deleted_pending_entries_move_without_dangerous_commands() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    tell(target, "ACL SETUSER mover on >secret ~* +@write -@dangerous +cluster|syncslots");
-    tell(source, "CONFIG SET masteruser mover masterauth secret");
+    expect_ok(target, "ACL SETUSER mover on >secret ~* +@write -@dangerous +cluster|syncslots");
+    expect_ok(source, "CONFIG SET masteruser mover masterauth secret");
     let mut expected = Vec::new();
     for (number, changes) in STREAM_CHANGES.iter().enumerate() {
         let key = format!("{{b}}{number}");
@@ -70,13 +70,13 @@ fn large_values_migrate_despite_the_client_limits_of_the_target() {
         assert!(!source.client().call(&[write, &[&large]].concat()).is_error());
     }
     for limit in ["proto-max-bulk-len", "client-query-buffer-limit", "maxmemory-clients"] {
-        tell(target, &format!("CONFIG SET {limit} 1mb"));
+        expect_ok(target, &format!("CONFIG SET {limit} 1mb"));
     }
-    tell(source, "CONFIG SET cluster-migration-max-rate 100");
+    expect_ok(source, "CONFIG SET cluster-migration-max-rate 100");
     migrate(source, "3300 3300", target);
     await_state(source, "snapshotting");
     run(source, "APPEND {b}1 more");
-    tell(source, "CONFIG SET cluster-migration-max-rate 0");
+    expect_ok(source, "CONFIG SET cluster-migration-max-rate 0");
     await_state(source, "success");
     await_state(target, "success");
     assert_eq!(run(target, "STRLEN {b}1").int(), (3 << 20) + 4);
@@ -110,9 +110,9 @@ fn import_copies_function_libraries_and_migrateslots_does_not() {
 fn a_replica_that_is_named_as_the_target_keeps_its_keys() {
     let cluster = TestCluster::start(1);
     let (primary, replica) = (&cluster.nodes[0], &crate::loading::replica_of(&cluster, 0, Redpoll));
-    tell(primary, "SET b value");
+    expect_ok(primary, "SET b value");
     eventually("the replica has the key", || run(replica, "DBSIZE").int() == 1);
-    tell(primary, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", id(replica)));
+    expect_ok(primary, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", id(replica)));
     await_state(primary, "failed");
     assert_eq!(run(replica, "DBSIZE").int(), 1);
 }
@@ -124,19 +124,19 @@ fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promot
     }
     let settings = ["--cluster-enabled", "yes", "--enable-debug-command", "yes"];
     let [source, target] = &[(); 2].map(|()| TestServer::start_kind(Valkey91, &settings));
-    tell(source, "CLUSTER ADDSLOTSRANGE 0 8191");
-    tell(target, "CLUSTER ADDSLOTSRANGE 8192 16383");
-    tell(source, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
+    expect_ok(source, "CLUSTER ADDSLOTSRANGE 0 8191");
+    expect_ok(target, "CLUSTER ADDSLOTSRANGE 8192 16383");
+    expect_ok(source, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
     wait_until_up(&[source, target]);
-    tell(source, "SET {b}arriving 1");
-    tell(target, "SET {a}own 1");
-    tell(target, "CONFIG SET repl-diskless-sync-delay 0");
-    tell(source, "DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
+    expect_ok(source, "SET {b}arriving 1");
+    expect_ok(target, "SET {a}own 1");
+    expect_ok(target, "CONFIG SET repl-diskless-sync-delay 0");
+    expect_ok(source, "DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
     migrate(source, "3300 3300", target);
     eventually("the key arrives", || run(target, "CLUSTER COUNTKEYSINSLOT 3300").int() == 1);
     let spare = TestCluster::apart(&[Redpoll]);
     let replica = &spare.nodes[0];
-    tell(replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
+    expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(target));
     eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
     let arrived = || replica.client().run("CLUSTER COUNTKEYSINSLOT 3300");
@@ -146,7 +146,7 @@ fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promot
         saved.is_ok_and(|saved| saved.contains("redpoll-arriving"))
     });
     target.pause();
-    tell(replica, "CLUSTER FAILOVER TAKEOVER");
+    expect_ok(replica, "CLUSTER FAILOVER TAKEOVER");
     eventually("the partial slot is dropped", || arrived() == Value::Int(0));
     assert_eq!(run(replica, "DBSIZE").int(), 1);
     target.resume();

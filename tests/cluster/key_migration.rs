@@ -5,13 +5,13 @@ use support::{
     TestCluster, TestServer, Value, eventually, redis_cli, suspect_after, wait_until_up,
 };
 
-use crate::SOON;
+use crate::SHORT_NODE_TIMEOUT;
 
 /// In slot 3300.
 const KEY: &str = "{b}key";
 
 #[track_caller]
-fn tell(node: &TestServer, command: &str) {
+fn expect_ok(node: &TestServer, command: &str) {
     let reply = node.client().run(command);
     assert!(reply.is_ok(), "{command}: {reply}");
 }
@@ -27,7 +27,7 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
         let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
         let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
         let primary = if source_dies { source } else { target };
-        tell(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
+        expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
         let replicate = format!("CLUSTER REPLICATE {}", id(primary));
         eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
         eventually("the replica is online", || {
@@ -36,15 +36,15 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
         // The replica must know both nodes before it receives the slot's migration state.
         let everyone: Vec<&TestServer> = cluster.nodes.iter().chain([&replica]).collect();
         wait_until_up(&everyone);
-        tell(source, &format!("SET {KEY} value"));
-        tell(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(source)));
-        tell(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
-        tell(source, &format!("MIGRATE 127.0.0.1 {} {KEY} 0 5000", target.port()));
+        expect_ok(source, &format!("SET {KEY} value"));
+        expect_ok(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(source)));
+        expect_ok(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
+        expect_ok(source, &format!("MIGRATE 127.0.0.1 {} {KEY} 0 5000", target.port()));
         let expected = i64::from(!source_dies);
         eventually("the replica has applied the change", || {
             replica.client().run("DBSIZE") == Value::Int(expected)
         });
-        suspect_after(SOON, everyone);
+        suspect_after(SHORT_NODE_TIMEOUT, everyone);
 
         cluster.nodes[usize::from(!source_dies)].kill();
         let (source, target) = match source_dies {
@@ -65,8 +65,8 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
 /// Opens slot 3300 between the first two nodes of a cluster.
 fn open_slot(cluster: &TestCluster) {
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    tell(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(source)));
-    tell(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
+    expect_ok(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(source)));
+    expect_ok(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
 }
 
 /// If the reply to a transfer is lost, both nodes have the key.
@@ -86,7 +86,7 @@ fn redis_cli_fixes_a_migration_whose_replies_were_lost() {
     }
     open_slot(&cluster);
     for (key, _) in &keys[..4] {
-        tell(source, &format!("MIGRATE 127.0.0.1 {} {key} 0 5000 COPY", target.port()));
+        expect_ok(source, &format!("MIGRATE 127.0.0.1 {} {key} 0 5000 COPY", target.port()));
     }
     let address = format!("127.0.0.1:{}", source.port());
     let (is_fixed, output) = redis_cli(&["--cluster", "fix", &address]);
@@ -104,15 +104,15 @@ fn redis_cli_fixes_a_migration_whose_replies_were_lost() {
 fn migrate_fails_if_the_target_has_a_different_value() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    tell(source, "SET {b} one");
+    expect_ok(source, "SET {b} one");
     open_slot(&cluster);
     let migrate = format!("MIGRATE 127.0.0.1 {} {{b}} 0 5000", target.port());
-    tell(source, &format!("{migrate} COPY"));
-    tell(source, "SET {b} two");
+    expect_ok(source, &format!("{migrate} COPY"));
+    expect_ok(source, "SET {b} two");
     let refused = source.client().run(&migrate).text();
     assert!(refused.contains("BUSYKEY"), "{refused}");
-    tell(source, "SET {b} one");
-    tell(source, &migrate);
+    expect_ok(source, "SET {b} one");
+    expect_ok(source, &migrate);
     assert_eq!(source.client().run("DBSIZE"), Value::Int(0));
 }
 
@@ -123,7 +123,7 @@ fn new_replica_learns_migrating_and_importing_slots() {
     open_slot(&cluster);
     let replicas = TestCluster::apart(&[Redpoll; 2]).nodes;
     for replica in &replicas {
-        tell(replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
+        expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
     }
     // The replicas must know both nodes before they receive the slot's migration state.
     wait_until_up(&cluster.nodes.iter().chain(&replicas).collect::<Vec<_>>());
@@ -148,19 +148,19 @@ fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
-    tell(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
+    expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(source));
     eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     eventually("the replica is online", || {
         source.client().run("INFO replication").text().contains("state=online")
     });
-    tell(source, "MSET {b}1 value {b}2 value");
+    expect_ok(source, "MSET {b}1 value {b}2 value");
     open_slot(&cluster);
     let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 5000", target.port());
-    tell(source, &migrate("{b}1"));
+    expect_ok(source, &migrate("{b}1"));
 
     for node in [source, &replica] {
-        tell(node, "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 300");
+        expect_ok(node, "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 300");
     }
     let asks = format!("-ASK 3300 127.0.0.1:{}", target.port());
     eventually("the source replies with ASK", || {
@@ -174,15 +174,15 @@ fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     replica.resume();
     eventually("the replica knows", || source.client().run("GET {b}2").to_string() == asks);
     for node in [source, &replica] {
-        tell(node, "CONFIG SET min-replicas-to-ack 0");
+        expect_ok(node, "CONFIG SET min-replicas-to-ack 0");
     }
 
-    tell(target, "CONFIG SET min-replicas-to-ack 1");
+    expect_ok(target, "CONFIG SET min-replicas-to-ack 1");
     let take = format!("CLUSTER SETSLOT 3300 NODE {}", id(target));
     let refused = target.client().run(&format!("{take} TIMEOUT 100"));
     assert!(refused.is_error_of("NOREPLICAS"), "{refused}");
-    tell(target, "CONFIG SET min-replicas-to-ack 0");
-    tell(target, &take);
+    expect_ok(target, "CONFIG SET min-replicas-to-ack 0");
+    expect_ok(target, &take);
 }
 
 #[test]
@@ -190,12 +190,12 @@ fn migrate_blocks_only_clients_that_need_its_keys() {
     let source = TestServer::start(&["--worker-threads", "1", "--busy-reply-threshold", "1"]);
     let target = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = target.local_addr().expect("an address").port();
-    tell(&source, "SET leaving value");
+    expect_ok(&source, "SET leaving value");
     let (mut mover, mut reader) = (source.client(), source.client());
     mover.send(format!("MIGRATE 127.0.0.1 {port} leaving 0 600000\r\n").as_bytes()).expect("sent");
     let (mut connection, _) = target.accept().expect("it comes");
     reader.send(b"EXISTS leaving\r\n").expect("sent");
-    (0..50).for_each(|_| tell(&source, "SET staying value"));
+    (0..50).for_each(|_| expect_ok(&source, "SET staying value"));
     std::io::Write::write_all(&mut connection, b"+OK\r\n+OK\r\n").expect("SELECT and RESTORE");
     assert!(mover.read().expect("an answer").is_ok());
     assert_eq!(

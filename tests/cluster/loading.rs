@@ -3,12 +3,12 @@
 use support::Kind::Redpoll;
 use support::{Kind, TestCluster, TestServer, eventually, wait_until_up};
 
-use crate::migration::{id, tell};
+use crate::migration::{id, expect_ok};
 
 /// Starts a replica of a primary of the cluster, and waits until it is in sync and known to all.
 pub fn replica_of(cluster: &TestCluster, primary: usize, kind: Kind) -> TestServer {
     let (replica, primary) = (TestCluster::apart(&[kind]).nodes.remove(0), &cluster.nodes[primary]);
-    tell(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
+    expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(primary));
     eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
     eventually("the replica is in sync", || shows(&replica, "master_link_status:up"));
@@ -27,15 +27,15 @@ fn a_replica_that_loads_a_full_sync_describes_the_cluster_and_is_not_offered() {
     let (replica, mut client) = (&replica_of(&cluster, 0, Redpoll), second.client());
     let name = id(replica);
     let is_offered = || second.client().run("CLUSTER SLOTS").to_string().contains(&name);
-    tell(first, "SET b value");
+    expect_ok(first, "SET b value");
     eventually("the replica is offered", is_offered);
 
     // The second primary sends the start of its data, and then stalls.
     let value = "x".repeat(1 << 20);
     (0..50).for_each(|key| assert!(client.call(&["SET", &format!("{{a}}{key}"), &value]).is_ok()));
-    tell(second, "CONFIG SET rdb-key-save-delay 3000000 rdbcompression no");
-    tell(replica, "CONFIG SET repl-diskless-load swapdb");
-    tell(replica, &format!("CLUSTER REPLICATE {}", id(second)));
+    expect_ok(second, "CONFIG SET rdb-key-save-delay 3000000 rdbcompression no");
+    expect_ok(replica, "CONFIG SET repl-diskless-load swapdb");
+    expect_ok(replica, &format!("CLUSTER REPLICATE {}", id(second)));
     eventually("the replica loads", || shows(replica, "loading:1"));
     for question in ["SLOTS", "SHARDS", "NODES", "INFO", "MYID", "MYSHARDID"] {
         let reply = replica.client().run(&format!("CLUSTER {question}"));

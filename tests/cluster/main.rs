@@ -19,10 +19,10 @@ use support::{
 };
 
 /// The node timeout in milliseconds while a test expects a failure to be detected.
-const SOON: u32 = 2000;
+const SHORT_NODE_TIMEOUT: u32 = 2000;
 /// The node timeout while no failure is expected. Set it only after all nodes have recovered: the
 /// FAIL flag is cleared after twice the node timeout.
-const LATE: u32 = 30_000;
+const LONG_NODE_TIMEOUT: u32 = 30_000;
 
 /// A key of each of three equal parts of the slots, with its slot.
 const KEYS: [(&str, usize); 3] = [("b", 3300), ("c", 7365), ("a", 15495)];
@@ -119,7 +119,7 @@ fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
     let mut cluster = TestCluster::start(3);
     expect_one_view(&cluster);
     let before: Vec<NodeView> = nodes_seen_by(&cluster.nodes[0]);
-    suspect_after(SOON, &cluster.nodes);
+    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes);
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
 
@@ -132,7 +132,7 @@ fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
     assert!(reply.is_error_of("CLUSTERDOWN"), "{reply}");
 
     cluster.nodes[1].restart();
-    suspect_after(SOON, &cluster.nodes[1..2]);
+    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes[1..2]);
     eventually("the two live nodes mark the third as FAIL", || {
         cluster.nodes[..2].iter().all(|node| view_of(node, &cluster.nodes[2]).has_flag("fail"))
     });
@@ -141,7 +141,7 @@ fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
 
     cluster.nodes[2].restart();
     cluster.wait_until_up();
-    suspect_after(LATE, &cluster.nodes);
+    suspect_after(LONG_NODE_TIMEOUT, &cluster.nodes);
     eventually("every node has the original view", || {
         cluster.nodes.iter().all(|node| nodes_seen_by(node) == before)
     });
@@ -165,7 +165,7 @@ fn node_keeps_its_identity_across_a_clean_restart() {
 #[test]
 fn paused_node_is_marked_fail_and_rejoins() {
     let cluster = TestCluster::start(3);
-    suspect_after(SOON, &cluster.nodes);
+    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes);
     cluster.nodes[1].pause();
     let condemned =
         || [0, 2].iter().all(|n| view_of(&cluster.nodes[*n], &cluster.nodes[1]).has_flag("fail"));
@@ -178,7 +178,7 @@ fn mixed_cluster_works(kinds: &[Kind]) {
     let mut cluster = TestCluster::of(kinds);
     expect_redirects(&cluster);
     expect_one_view(&cluster);
-    suspect_after(SOON, &cluster.nodes);
+    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes);
     // The last node crashes. Both kinds of node mark it FAIL and accept it back.
     let last = cluster.nodes.len() - 1;
     cluster.nodes[last].kill();
@@ -188,7 +188,7 @@ fn mixed_cluster_works(kinds: &[Kind]) {
     });
     cluster.nodes[last].restart();
     cluster.wait_until_up();
-    suspect_after(LATE, &cluster.nodes);
+    suspect_after(LONG_NODE_TIMEOUT, &cluster.nodes);
     expect_redirects(&cluster);
 }
 

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use support::Kind::{Redis, Redpoll};
 use support::{Client, TestCluster, TestServer, Value, eventually, suspect_after, wait_until_up};
 
-use crate::SOON;
+use crate::SHORT_NODE_TIMEOUT;
 
 #[track_caller]
-pub fn tell(node: &TestServer, command: &str) {
+pub fn expect_ok(node: &TestServer, command: &str) {
     let reply = node.client().run(command);
     assert!(reply.is_ok(), "{command}: {reply}");
 }
@@ -31,7 +31,7 @@ fn job(node: &TestServer, field: &str) -> String {
 
 #[track_caller]
 pub fn migrate(source: &TestServer, slots: &str, target: &TestServer) {
-    tell(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slots} NODE {}", id(target)));
+    expect_ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slots} NODE {}", id(target)));
 }
 
 #[track_caller]
@@ -45,7 +45,7 @@ pub fn await_state(node: &TestServer, state: &str) {
 }
 
 /// Follows MOVED redirects and returns any other reply.
-fn ask(nodes: &[TestServer], at: &mut Client, words: &[&str]) -> Value {
+fn call_following_redirects(nodes: &[TestServer], at: &mut Client, words: &[&str]) -> Value {
     loop {
         let reply = at.call(words);
         if !reply.is_error_of("MOVED") {
@@ -85,9 +85,9 @@ fn all_types_migrate_under_writes_without_client_errors() {
             let (mut client, mut count) = (source.client(), 0);
             while !stop.load(Ordering::Relaxed) {
                 count += 1;
-                let reply = ask(&cluster.nodes, &mut client, &["INCR", "{b}counter"]);
+                let reply = call_following_redirects(&cluster.nodes, &mut client, &["INCR", "{b}counter"]);
                 assert_eq!(reply, Value::Int(count));
-                let reply = ask(&cluster.nodes, &mut client, &["RPUSH", "{b}log", "entry"]);
+                let reply = call_following_redirects(&cluster.nodes, &mut client, &["RPUSH", "{b}log", "entry"]);
                 assert_eq!(reply, Value::Int(count));
             }
             count
@@ -116,12 +116,12 @@ fn all_types_migrate_under_writes_without_client_errors() {
 }
 
 /// Writes keys and starts a migration that is throttled until the test lifts the rate limit.
-fn hold(source: &TestServer, target: &TestServer) {
+fn start_throttled_migration(source: &TestServer, target: &TestServer) {
     let mut client = source.client();
     for at in 0..300 {
         client.call(&["SET", &format!("{{b}}{at}"), &"x".repeat(1000)]);
     }
-    tell(source, "CONFIG SET cluster-migration-max-rate 100");
+    expect_ok(source, "CONFIG SET cluster-migration-max-rate 100");
     migrate(source, "3300 3300", target);
     eventually("the target has received some keys", || {
         // Importing keys are counted here, as in Valkey, whose tools rely on it.
@@ -134,8 +134,8 @@ fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     // The first chunks of the snapshot are sent before the rate limit applies.
-    tell(source, "SET {b}first value");
-    hold(source, target);
+    expect_ok(source, "SET {b}first value");
+    start_throttled_migration(source, target);
     let mut client = target.client();
     assert_eq!(client.run("DBSIZE"), Value::Int(0));
     assert_eq!(client.run("KEYS *").items(), []);
@@ -148,7 +148,7 @@ fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
     assert_eq!(again.text(), "ERR Invalid node name: x");
     assert!(source.client().run("CLUSTER SETSLOT 1 STABLE").is_error_of("ERR"));
 
-    tell(source, "CLUSTER CANCELSLOTMIGRATIONS");
+    expect_ok(source, "CLUSTER CANCELSLOTMIGRATIONS");
     await_state(source, "cancelled");
     await_state(target, "failed");
     let is_empty = || target.client().run("CLUSTER COUNTKEYSINSLOT 3300") == Value::Int(0);
@@ -156,8 +156,8 @@ fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
     assert_eq!(source.client().run("DBSIZE"), Value::Int(301));
 
     for (flushed, other) in [(target, source), (source, target)] {
-        hold(source, target);
-        tell(flushed, "FLUSHALL");
+        start_throttled_migration(source, target);
+        expect_ok(flushed, "FLUSHALL");
         await_state(flushed, "failed");
         assert_eq!(job(flushed, "message"), "Data was flushed");
         await_state(other, "failed");
@@ -171,8 +171,8 @@ fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
 #[test]
 fn killed_target_drops_partially_imported_keys() {
     let mut cluster = TestCluster::start(2);
-    tell(&cluster.nodes[1], "CONFIG SET appendonly yes");
-    hold(&cluster.nodes[0], &cluster.nodes[1]);
+    expect_ok(&cluster.nodes[1], "CONFIG SET appendonly yes");
+    start_throttled_migration(&cluster.nodes[0], &cluster.nodes[1]);
     cluster.nodes[1].kill();
     await_state(&cluster.nodes[0], "failed");
     cluster.nodes[1].restart();
@@ -181,7 +181,7 @@ fn killed_target_drops_partially_imported_keys() {
     eventually("the imported keys are dropped", || {
         target.client().run("CLUSTER COUNTKEYSINSLOT 3300") == Value::Int(0)
     });
-    tell(source, "CONFIG SET cluster-migration-max-rate 0");
+    expect_ok(source, "CONFIG SET cluster-migration-max-rate 0");
     migrate(source, "3300 3300", target);
     await_state(source, "success");
     assert_eq!(target.client().run("DBSIZE"), Value::Int(300));
@@ -202,14 +202,14 @@ fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
     cluster.wait_until_up();
     let rounds = std::env::var("REDPOLL_ROUNDS").map_or(6, |n| n.parse().expect("a number"));
     let (mut source, mut answered) = (0, 1);
-    tell(&cluster.nodes[0], "SET {b}count 1");
+    expect_ok(&cluster.nodes[0], "SET {b}count 1");
     for round in 0..rounds {
         let nodes = &mut cluster.nodes;
         let mut client = nodes[source].client();
         migrate(&nodes[source], "3300 3300", &nodes[1 - source]);
         for _ in 0..round * 60 / rounds {
             answered += 1;
-            assert_eq!(ask(nodes, &mut client, &["INCR", "{b}count"]), Value::Int(answered));
+            assert_eq!(call_following_redirects(nodes, &mut client, &["INCR", "{b}count"]), Value::Int(answered));
         }
         let victim = &mut nodes[(source + round) % 2];
         victim.kill();
@@ -230,14 +230,14 @@ fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
 fn operator_can_pause_and_resume_a_migration() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    hold(source, target);
-    tell(source, "CLUSTER PAUSESLOTMIGRATIONS");
+    start_throttled_migration(source, target);
+    expect_ok(source, "CLUSTER PAUSESLOTMIGRATIONS");
     assert_eq!(job(source, "halted"), "1");
-    tell(source, "CONFIG SET cluster-migration-max-rate 0");
+    expect_ok(source, "CONFIG SET cluster-migration-max-rate 0");
     eventually("all is copied", || job(source, "state") == "waiting-to-pause");
     eventually("the progress is reported", || job(source, "keys_done") == "300");
-    tell(source, "SET {b}late value");
-    tell(source, &format!("CLUSTER RESUMESLOTMIGRATIONS {}", job(source, "name")));
+    expect_ok(source, "SET {b}late value");
+    expect_ok(source, &format!("CLUSTER RESUMESLOTMIGRATIONS {}", job(source, "name")));
     await_state(source, "success");
     assert_eq!(target.client().run("GET {b}late").text(), "value");
 }
@@ -248,7 +248,7 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     let cluster = TestCluster::start(3);
     let mut replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    tell(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
+    expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(target));
     eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     eventually("the replica is online", || {
@@ -257,18 +257,18 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     wait_until_up(&cluster.nodes.iter().chain([&replica]).collect::<Vec<_>>());
     let keys = |node: &TestServer| node.client().run("CLUSTER COUNTKEYSINSLOT 3300");
 
-    hold(source, target);
+    start_throttled_migration(source, target);
     eventually("the replica has received some keys", || keys(&replica) != Value::Int(0));
     assert_eq!(replica.client().run("DBSIZE"), Value::Int(0));
-    tell(&replica, "CLUSTER FAILOVER");
+    expect_ok(&replica, "CLUSTER FAILOVER");
     await_state(source, "failed");
     eventually("both nodes have dropped the keys", || {
         keys(&replica) == Value::Int(0) && keys(target) == Value::Int(0)
     });
     assert_eq!(source.client().run("DBSIZE"), Value::Int(300));
 
-    tell(source, "CONFIG SET cluster-migration-max-rate 0");
-    tell(&replica, "CONFIG SET min-replicas-to-ack 1");
+    expect_ok(source, "CONFIG SET cluster-migration-max-rate 0");
+    expect_ok(&replica, "CONFIG SET min-replicas-to-ack 1");
     eventually("the replica is promoted", || {
         replica.client().run("ROLE").items()[0].text() == "master"
     });
@@ -280,7 +280,7 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     eventually("the replica serves the imported keys", || {
         target.client().run("DBSIZE") == Value::Int(300)
     });
-    suspect_after(SOON, cluster.nodes.iter().chain([&replica]));
+    suspect_after(SHORT_NODE_TIMEOUT, cluster.nodes.iter().chain([&replica]));
     replica.kill();
     eventually("the former target is primary again", || {
         target.client().run("STRLEN {b}1") == Value::Int(1000)
@@ -291,7 +291,7 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
 fn target_imports_slots_with_cluster_migration_import() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    tell(source, "SET {b}key value");
+    expect_ok(source, "SET {b}key value");
     let mut client = target.client();
     let refused = client.run("CLUSTER MIGRATION IMPORT 16000 16001");
     assert_eq!(refused.text(), "ERR this node is already the owner of the slot range");

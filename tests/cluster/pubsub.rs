@@ -11,7 +11,7 @@ fn id_of(node: &TestServer) -> String {
 }
 
 /// Gives the slot, which has no keys, to another node.
-fn hand_over(from: &TestServer, to: &TestServer) {
+fn transfer_slot(from: &TestServer, to: &TestServer) {
     // The importing node takes the slot with a new config epoch, which the old owner cannot
     // contest.
     let import = format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id_of(from));
@@ -57,7 +57,7 @@ fn shard_channels_belong_to_slots() {
     let message = listener.read().expect("the message arrives");
     assert_eq!(message.to_string(), "[\"smessage\", \"a\", \"hi\"]");
 
-    hand_over(owner, other);
+    transfer_slot(owner, other);
     let gone = listener.read().expect("an unsubscribe message");
     assert_eq!(gone.to_string(), "[\"sunsubscribe\", \"a\", (integer) 0]");
     subscribed(&mut other.client(), "SSUBSCRIBE a");
@@ -73,7 +73,7 @@ fn blocked_client_is_redirected_when_its_slot_moves() {
     eventually("the client is blocked", || {
         owner.client().run("INFO clients").text().contains("blocked_clients:1\r\n")
     });
-    hand_over(owner, other);
+    transfer_slot(owner, other);
     let reply = waiting.read().expect("an answer");
     assert_eq!(reply.text(), format!("MOVED {SLOT} 127.0.0.1:{}", other.port()));
 }

@@ -3,7 +3,7 @@
 use support::Kind::Redpoll;
 use support::{TestCluster, TestServer, eventually};
 
-use crate::migration::{id, tell};
+use crate::migration::{id, expect_ok};
 
 /// The config epoch, slots and slot marks on a node's own line of CLUSTER NODES.
 fn own_claims(node: &TestServer) -> String {
@@ -25,14 +25,14 @@ fn stop_with_the_first_release_s_file(node: &mut TestServer) {
 fn scattered_slots_thousands_of_marks_and_the_highest_epoch_survive_restarts() {
     let mut cluster = TestCluster::apart(&[Redpoll; 2]);
     let [node, peer] = &mut cluster.nodes[..] else { unreachable!("two nodes") };
-    tell(peer, &format!("CLUSTER SET-CONFIG-EPOCH {}", 1u64 << 48));
-    tell(node, &format!("CLUSTER MEET 127.0.0.1 {}", peer.port()));
+    expect_ok(peer, &format!("CLUSTER SET-CONFIG-EPOCH {}", 1u64 << 48));
+    expect_ok(node, &format!("CLUSTER MEET 127.0.0.1 {}", peer.port()));
     let other = id(peer);
     eventually("the node has seen the epoch", || {
         node.client().run("CLUSTER INFO").text().contains(&format!("epoch:{}", 1u64 << 48))
     });
     let even: Vec<String> = (0..16384).step_by(2).map(|slot: u16| slot.to_string()).collect();
-    tell(node, &format!("CLUSTER ADDSLOTS {}", even.join(" ")));
+    expect_ok(node, &format!("CLUSTER ADDSLOTS {}", even.join(" ")));
     let mut client = node.client();
     for slot in 0..1500 {
         let mark = ["MIGRATING", "IMPORTING"][slot % 2];
@@ -42,10 +42,10 @@ fn scattered_slots_thousands_of_marks_and_the_highest_epoch_survive_restarts() {
     let expected = own_claims(node);
     assert!(expected.len() > 65_535);
     for end in [TestServer::stop, TestServer::kill, stop_with_the_first_release_s_file] {
-        tell(node, "CLUSTER SAVECONFIG");
+        expect_ok(node, "CLUSTER SAVECONFIG");
         end(node);
         node.restart();
         assert!(own_claims(node) == expected, "the node has lost state");
     }
-    tell(peer, "CLUSTER SAVECONFIG");
+    expect_ok(peer, "CLUSTER SAVECONFIG");
 }

@@ -7,13 +7,13 @@ use support::{TestCluster, TestServer, Value, encode, eventually};
 use crate::KEYS;
 
 #[track_caller]
-fn tell(node: &TestServer, command: &str) {
+fn expect_ok(node: &TestServer, command: &str) {
     let reply = node.client().run(command);
     assert!(reply.is_ok(), "{command}: {reply}");
 }
 
 /// The metrics that SLOT-STATS reports for one slot.
-fn figures(node: &TestServer, slot: usize) -> BTreeMap<String, i64> {
+fn slot_metrics(node: &TestServer, slot: usize) -> BTreeMap<String, i64> {
     let told = node.client().run(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}"));
     let [of_slot] = <[Value; 1]>::try_from(told.items()).expect("one slot");
     let figures = of_slot.items().remove(1).items();
@@ -26,12 +26,12 @@ fn slot_stats_report_the_usage_of_a_slot() {
     let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
     let slot = 12182; // of `foo`
     let third = cluster.first_owner(slot);
-    tell(third, "SET foo bar");
+    expect_ok(third, "SET foo bar");
     let mut client = third.client();
     for line in ["MULTI", "SET foo bar", "EXEC"] {
         assert!(!client.run(line).is_error_of("ERR"), "{line}");
     }
-    let told = figures(third, slot);
+    let told = slot_metrics(third, slot);
     // These are the byte counts that Valkey reports.
     assert_eq!((told["network-bytes-in"], told["network-bytes-out"]), (31 + 60, 5 + 5 + 9 + 9));
     assert!(told["key-count"] == 1 && told["memory-bytes"] > 0);
@@ -44,7 +44,7 @@ fn slot_stats_report_the_usage_of_a_slot() {
     );
 
     for number in 0..5 {
-        tell(first, &format!("SET {{b}}{number} value"));
+        expect_ok(first, &format!("SET {{b}}{number} value"));
     }
     let order = |words: &str| -> Vec<Value> {
         let told = first.client().run(&format!("CLUSTER SLOT-STATS ORDERBY {words}")).items();
@@ -63,10 +63,10 @@ fn slot_stats_report_the_usage_of_a_slot() {
     }
 
     // The new owner counts from zero.
-    tell(second, "CLUSTER SETSLOT 3300 IMPORTING {id}".replace("{id}", &id(first)).as_str());
-    tell(second, "CLUSTER SETSLOT 3300 NODE {id}".replace("{id}", &id(second)).as_str());
-    eventually("the second node owns the slot", || figures(second, 3300)["key-count"] == 0);
-    assert_eq!(figures(second, 3300)["network-bytes-in"], 0);
+    expect_ok(second, "CLUSTER SETSLOT 3300 IMPORTING {id}".replace("{id}", &id(first)).as_str());
+    expect_ok(second, "CLUSTER SETSLOT 3300 NODE {id}".replace("{id}", &id(second)).as_str());
+    eventually("the second node owns the slot", || slot_metrics(second, 3300)["key-count"] == 0);
+    assert_eq!(slot_metrics(second, 3300)["network-bytes-in"], 0);
 }
 
 fn id(node: &TestServer) -> String {
@@ -80,7 +80,7 @@ fn clusterscan_finds_the_keys_of_all_shards() {
     for number in 0..40 {
         for (tag, slot) in KEYS {
             let key = format!("{{{tag}}}{number}");
-            tell(cluster.first_owner(slot), &format!("SET {key} value"));
+            expect_ok(cluster.first_owner(slot), &format!("SET {key} value"));
             expected.push(key);
         }
     }
@@ -115,7 +115,7 @@ fn clusterscan_finds_the_keys_of_all_shards() {
     let other = first.client().call(&["CLUSTERSCAN", &begin, "SLOT", "3301"]);
     assert_eq!(other.text(), "ERR Cursor slot mismatch with SLOT argument");
 
-    tell(first, "CLUSTER FLUSHSLOT 3300 ASYNC");
+    expect_ok(first, "CLUSTER FLUSHSLOT 3300 ASYNC");
     assert_eq!(first.client().run("CLUSTER COUNTKEYSINSLOT 3300"), Value::Int(0));
     assert_eq!(first.client().run("DBSIZE"), Value::Int(0));
     assert_eq!(first.client().run("CLUSTER FLUSHSLOT 3300 SOON").text(), "ERR syntax error");

@@ -10,9 +10,9 @@ use support::{
 };
 
 /// The duration of the stall: more than twice the node timeout.
-const STILL: Duration = Duration::from_secs(10);
+const STALL: Duration = Duration::from_secs(10);
 /// The node timeout in milliseconds.
-const PATIENCE: u32 = 4000;
+const NODE_TIMEOUT: u32 = 4000;
 
 /// A preloaded library whose fsync blocks while the file named by `DISK_STANDS_STILL` exists.
 const SYNCS: &str = r#"
@@ -81,7 +81,7 @@ fn stalled_disk_causes_no_failover_and_blocks_no_other_client() {
     let still = folder.path().join("still");
     let cluster = cluster(folder.path(), &still);
     let nodes = &cluster.nodes;
-    suspect_after(PATIENCE, nodes);
+    suspect_after(NODE_TIMEOUT, nodes);
     let roles = || -> Vec<Vec<String>> {
         nodes_seen_by(&nodes[1]).into_iter().map(|node| node.flags).collect()
     };
@@ -92,7 +92,7 @@ fn stalled_disk_causes_no_failover_and_blocks_no_other_client() {
     waits.send(&encode(&["CLUSTER", "BUMPEPOCH"])).expect("sent");
     let begun = Instant::now();
     let mut asked = 0;
-    while begun.elapsed() < STILL {
+    while begun.elapsed() < STALL {
         for (node, key) in nodes.iter().zip(["{b}", "{c}", "{a}"]) {
             let mut client = node.client();
             assert!(client.run(&format!("SET {key} {asked}")).is_ok());
