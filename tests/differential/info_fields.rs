@@ -7,7 +7,7 @@ use support::{TestServer, eventually};
 use crate::pair::Pair;
 
 /// The lines of INFO: section, name and value.
-fn figures(server: &TestServer) -> Vec<(String, String, String)> {
+fn info_fields(server: &TestServer) -> Vec<(String, String, String)> {
     let text = server.client().run("INFO everything").text();
     let mut section = String::new();
     let mut found = Vec::new();
@@ -22,7 +22,7 @@ fn figures(server: &TestServer) -> Vec<(String, String, String)> {
 }
 
 fn value(server: &TestServer, name: &str) -> String {
-    let found = figures(server).into_iter().find(|(_, known, _)| known == name);
+    let found = info_fields(server).into_iter().find(|(_, known, _)| known == name);
     found.unwrap_or_else(|| panic!("no {name}")).2
 }
 
@@ -33,7 +33,7 @@ const LEFT_OUT: &[&str] = &[];
 fn info_fields_have_the_same_order_as_on_redis() {
     let Some(pair) = Pair::start() else { return };
     let names = |server: &TestServer| -> Vec<String> {
-        let found = figures(server).into_iter();
+        let found = info_fields(server).into_iter();
         found.map(|(section, name, _)| format!("{section} {name}")).collect()
     };
     let (reference, subject) = (names(&pair.reference), names(&pair.subject));
@@ -47,7 +47,7 @@ fn info_fields_have_the_same_order_as_on_redis() {
 /// The names of the fields with a positive numeric value.
 fn raised(server: &TestServer) -> BTreeSet<String> {
     let is_raised = |value: &str| value.parse().is_ok_and(|value: f64| value > 0.0);
-    let found = figures(server).into_iter().filter(|(_, _, value)| is_raised(value));
+    let found = info_fields(server).into_iter().filter(|(_, _, value)| is_raised(value));
     found.map(|(_, name, _)| name).collect()
 }
 

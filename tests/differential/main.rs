@@ -43,7 +43,7 @@ struct Limits {
     /// The run ends after this many differences.
     findings: usize,
     /// The time spent shrinking a failing script.
-    patience: Duration,
+    shrink_time: Duration,
     in_cluster: bool,
 }
 
@@ -51,7 +51,7 @@ impl Limits {
     /// Limits for a run of this duration. More than 15 findings would mostly be repeats.
     fn seconds(seconds: u64) -> Limits {
         let (time, patience) = (Duration::from_secs(seconds), Duration::from_secs(5));
-        Limits { time, scripts: u64::MAX, findings: 15, patience, in_cluster: false }
+        Limits { time, scripts: u64::MAX, findings: 15, shrink_time: patience, in_cluster: false }
     }
 
     /// The duration from the environment, or the default limits.
@@ -114,7 +114,7 @@ fn a_server_that_behaves_differently_is_noticed() {
     let mut pair = Pair::of(reference, subject);
     // As long as a slow machine takes to find one and to shorten it.
     let long = Duration::from_secs(120);
-    let limits = Limits { findings: 1, patience: long, ..Limits::seconds(long.as_secs()) };
+    let limits = Limits { findings: 1, shrink_time: long, ..Limits::seconds(long.as_secs()) };
     let (_, findings) = explore(&mut pair, 1, limits);
     let first = findings.first().expect("a finding");
     assert!(first.shortest.len() < script::STEPS / 10, "{}", report(&findings));
@@ -156,7 +156,7 @@ fn explore(pair: &mut Pair, first: u64, limits: Limits) -> (u64, Vec<Finding>) {
         if let Err(mismatch) = pair.run(&steps, mode) {
             let kind = mismatch.what.split(' ').next().unwrap_or_default().to_ascii_uppercase();
             findings.entry(kind).or_insert_with(|| {
-                let shortest = pair.shorten(&steps, &mismatch, mode, limits.patience);
+                let shortest = pair.shrink(&steps, &mismatch, mode, limits.shrink_time);
                 Finding { seed, mode, mismatch, shortest }
             });
         }

@@ -26,7 +26,7 @@ pub struct Pair {
 const BROKEN: &str = "the connection broke";
 
 /// The time spent shrinking a script that broke the subject.
-const BROKEN_PATIENCE: Duration = Duration::from_secs(240);
+const BROKEN_SHRINK_TIME: Duration = Duration::from_secs(240);
 
 /// How a script is run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +128,7 @@ impl Pair {
 
     /// Shrinks a failing script by removing steps, for the given time, or for at least four minutes
     /// if the subject broke.
-    pub fn shorten(
+    pub fn shrink(
         &mut self,
         steps: &[Step],
         failed: &Mismatch,
@@ -136,7 +136,7 @@ impl Pair {
         patience: Duration,
     ) -> Vec<Step> {
         let is_broken = failed.subject.starts_with(BROKEN);
-        let patience = if is_broken { patience.max(BROKEN_PATIENCE) } else { patience };
+        let patience = if is_broken { patience.max(BROKEN_SHRINK_TIME) } else { patience };
         let deadline = Instant::now() + patience;
         let mut shortest = steps[..steps.len().min(failed.step + 1)].to_vec();
         let mut chunk = shortest.len() / 2;

@@ -20,7 +20,7 @@ pub type Replies = (Value, Value);
 pub type Shown = (String, String);
 
 /// A server that does not reply within this time is considered hung.
-const SILENCE: Duration = Duration::from_secs(120);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time within which an expired key must be deleted.
 const EXPIRY_LIMIT: Duration = Duration::from_secs(120);
 
@@ -54,7 +54,7 @@ impl Both {
     fn connect(pair: &Pair) -> Both {
         let (reference, subject) = (pair.reference.client(), pair.subject.client());
         let mut both = Both { reference, subject, since: Instant::now() };
-        both.subject.set_read_limit(SILENCE);
+        both.subject.set_read_limit(REPLY_TIMEOUT);
         both
     }
 
@@ -102,7 +102,7 @@ impl<'a> Run<'a> {
     }
 
     fn step(&mut self, step: &Step) -> io::Result<Option<Replies>> {
-        if self.hangs_on_chance(step)? {
+        if self.is_unspecified_lex_range(step)? {
             return Ok(None);
         }
         if step.how == How::ByOther {
@@ -143,7 +143,7 @@ impl<'a> Run<'a> {
 
     /// Whether this is a lexicographic range over a skiplist with differing scores. The result is
     /// unspecified, and in Redis it depends on the random skiplist levels.
-    fn hangs_on_chance(&mut self, step: &Step) -> io::Result<bool> {
+    fn is_unspecified_lex_range(&mut self, step: &Step) -> io::Result<bool> {
         let is_lex =
             |word: &Vec<u8>| word.to_ascii_uppercase().windows(3).any(|part| part == b"LEX");
         if !step.words.iter().any(is_lex) {
@@ -226,7 +226,7 @@ impl<'a> Run<'a> {
     fn events(&mut self, step: &Step) -> io::Result<Option<Shown>> {
         let Some(listeners) = &mut self.listeners else { return Ok(None) };
         self.other.run("PUBLISH __key__:end x")?;
-        let mut told = (heard(&mut listeners.reference)?, heard(&mut listeners.subject)?);
+        let mut told = (read_events(&mut listeners.reference)?, read_events(&mut listeners.subject)?);
         if step.how == How::UntilExpired {
             // The expiry time may already be past when it is set; the key is then deleted at once.
             return self.changes();
@@ -335,7 +335,7 @@ fn is_end_of(expired: &BTreeSet<String>, event: &str) -> bool {
 }
 
 /// Reads the events before the end marker, as `channel=message`.
-fn heard(listener: &mut Client) -> io::Result<Vec<String>> {
+fn read_events(listener: &mut Client) -> io::Result<Vec<String>> {
     let mut events = Vec::new();
     loop {
         let items = listener.read()?.items();

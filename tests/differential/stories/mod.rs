@@ -13,7 +13,7 @@ use support::{Client, TestServer, Value, encode, until};
 
 use crate::pair::Pair;
 
-const STORIES: &[(&str, &str)] = &[
+const SCENARIOS: &[(&str, &str)] = &[
     ("transactions", include_str!("transactions.txt")),
     ("messages", include_str!("messages.txt")),
     ("monitor", include_str!("monitor.txt")),
@@ -23,7 +23,7 @@ const STORIES: &[(&str, &str)] = &[
 ];
 
 /// The time allowed for a non-blocking command, for each successive attempt.
-const MOMENTS: [Duration; 6] = [
+const REPLY_TIMEOUTS: [Duration; 6] = [
     Duration::from_millis(25),
     Duration::from_millis(150),
     Duration::from_millis(500),
@@ -36,7 +36,7 @@ const MOMENTS: [Duration; 6] = [
 fn scenarios_have_equal_replies() {
     // Scenarios mostly wait, so they run concurrently, each on its own servers.
     let failures: Vec<String> = thread::scope(|scope| {
-        let all: Vec<_> = STORIES.iter().map(|story| scope.spawn(|| failure(*story))).collect();
+        let all: Vec<_> = SCENARIOS.iter().map(|story| scope.spawn(|| failure(*story))).collect();
         all.into_iter().filter_map(|one| one.join().expect("a story ends")).collect()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -46,7 +46,7 @@ fn scenarios_have_equal_replies() {
 fn failure((name, story): (&str, &str)) -> Option<String> {
     let pair = Pair::start()?;
     let mut found = None;
-    for moment in MOMENTS {
+    for moment in REPLY_TIMEOUTS {
         let (reference, subject) = thread::scope(|scope| {
             let reference = scope.spawn(|| Stage::play(&pair.reference, story, moment));
             let subject = Stage::play(&pair.subject, story, moment);
@@ -61,9 +61,9 @@ fn failure((name, story): (&str, &str)) -> Option<String> {
 }
 
 /// The replies that each connection received, each with the current scenario line.
-type Told = BTreeMap<String, Vec<(String, String)>>;
+type Transcript = BTreeMap<String, Vec<(String, String)>>;
 
-fn difference(reference: &Told, subject: &Told) -> Option<String> {
+fn difference(reference: &Transcript, subject: &Transcript) -> Option<String> {
     let none = Vec::new();
     for (name, theirs) in reference {
         let mine = subject.get(name).unwrap_or(&none);
@@ -81,16 +81,16 @@ struct Stage<'a> {
     server: &'a TestServer,
     moment: Duration,
     clients: BTreeMap<String, (Client, i64)>,
-    told: Told,
+    transcript: Transcript,
 }
 
 impl Stage<'_> {
-    fn play(server: &TestServer, story: &str, moment: Duration) -> Told {
+    fn play(server: &TestServer, story: &str, moment: Duration) -> Transcript {
         let mut director = server.client();
         director.run("FLUSHALL");
         director.call(&["CONFIG", "SET", "notify-keyspace-events", ""]);
-        let (clients, told) = (BTreeMap::new(), Told::new());
-        let mut stage = Stage { server, moment, clients, told };
+        let (clients, told) = (BTreeMap::new(), Transcript::new());
+        let mut stage = Stage { server, moment, clients, transcript: told };
         let lines = story.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match (line.strip_prefix("sleep "), line.split_once(':')) {
@@ -104,7 +104,7 @@ impl Stage<'_> {
             stage.listen(line, Duration::from_millis(1));
         }
         stage.listen("the end", moment);
-        stage.told
+        stage.transcript
     }
 
     fn act(&mut self, name: &str, command: &str, line: &str) {
@@ -124,7 +124,7 @@ impl Stage<'_> {
         }
         client.set_read_limit(self.moment);
         if let Some(what) = read(client) {
-            self.told.entry(name.to_string()).or_default().push((line.to_string(), what));
+            self.transcript.entry(name.to_string()).or_default().push((line.to_string(), what));
         }
     }
 
@@ -139,7 +139,7 @@ impl Stage<'_> {
         for (name, (client, _)) in &mut self.clients {
             client.set_read_limit(limit);
             while let Some(what) = read(client) {
-                let told = self.told.entry(name.clone()).or_default();
+                let told = self.transcript.entry(name.clone()).or_default();
                 let closed = what == CLOSED;
                 if !closed || told.last().is_none_or(|(_, last)| last != CLOSED) {
                     told.push((line.to_string(), what));
