@@ -57,7 +57,7 @@ fn wait(rng: &mut Rng) {
 }
 
 /// Injects one random event that must not lose an acknowledged write.
-fn happen(nodes: &[TestServer], rng: &mut Rng) {
+fn inject_event(nodes: &[TestServer], rng: &mut Rng) {
     let replica = &nodes[rng.usize(1..nodes.len())];
     match rng.u32(..4) {
         0 => drop(nodes[0].client().run("CLIENT KILL TYPE replica")),
@@ -75,14 +75,14 @@ fn happen(nodes: &[TestServer], rng: &mut Rng) {
 /// Runs writers, injects random events, and kills the primary.
 fn crash(nodes: &mut [TestServer], ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> {
     ledger.write_until(nodes[0].port(), WRITERS, rng, |rng| {
-        (0..rng.usize(..4)).for_each(|_| happen(nodes, rng));
+        (0..rng.usize(..4)).for_each(|_| inject_event(nodes, rng));
         wait(rng);
         nodes[0].kill();
     })
 }
 
 /// Promotes the replica with the highest offset.
-fn promote_the_furthest(nodes: &mut [TestServer]) {
+fn promote_most_up_to_date(nodes: &mut [TestServer]) {
     for replica in &nodes[1..] {
         eventually("the replica's link is down", || has(replica, "master_link_status:down"));
     }
@@ -114,7 +114,7 @@ fn most_up_to_date_replica_has_every_kind_of_acknowledged_write() {
     let (mut answered, rounds) = (0, variable("REDPOLL_ROUNDS", ROUNDS));
     for round in 0..rounds {
         let sent = crash(&mut nodes, &ledger, &mut rng);
-        promote_the_furthest(&mut nodes);
+        promote_most_up_to_date(&mut nodes);
         for (db, sent) in (0..).zip(&sent) {
             let settled = ledger.settle(&mut nodes[0].client(), db, sent);
             assert!(settled.is_ok(), "round {round}: {}", settled.unwrap_err());

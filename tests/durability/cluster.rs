@@ -18,7 +18,7 @@ pub fn info(node: &TestServer, field: &str) -> String {
 }
 
 /// The directives of a node that votes.
-pub fn of_cluster() -> Vec<String> {
+pub fn voter_directives() -> Vec<String> {
     let directives = format!(
         "--cluster-enabled yes --cluster-node-timeout {NODE_TIMEOUT} --repl-diskless-sync-delay 0 \
          --cluster-allow-replica-migration no --worker-threads 1"
@@ -27,13 +27,13 @@ pub fn of_cluster() -> Vec<String> {
 }
 
 /// The directives of a node of the shard.
-pub fn of_shard(more: &[&str]) -> Vec<String> {
+pub fn member_directives(more: &[&str]) -> Vec<String> {
     let promise = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "0"];
     let added = promise.iter().chain(more).map(ToString::to_string);
-    of_cluster().into_iter().chain(added).collect()
+    voter_directives().into_iter().chain(added).collect()
 }
 
-fn tell(node: &TestServer, command: &str) {
+fn expect_ok(node: &TestServer, command: &str) {
     let reply = node.client().run(command);
     assert!(reply.is_ok(), "{command}: {reply}");
 }
@@ -43,23 +43,23 @@ impl Cluster {
         let start = |directives: Vec<String>| {
             TestServer::start(&directives.iter().map(String::as_str).collect::<Vec<_>>())
         };
-        let shard = (0..3).map(|_| start(of_shard(more))).collect();
-        Cluster::join(shard, (0..2).map(|_| start(of_cluster())).collect())
+        let shard = (0..3).map(|_| start(member_directives(more))).collect();
+        Cluster::join(shard, (0..2).map(|_| start(voter_directives())).collect())
     }
 
     /// Joins new nodes into a cluster. The shard's first node becomes its primary.
     pub fn join(shard: Vec<TestServer>, voters: Vec<TestServer>) -> Cluster {
         let cluster = Cluster { shard, voters };
         let first = &cluster.shard[0];
-        tell(first, "CLUSTER ADDSLOTSRANGE 0 16381");
-        tell(&cluster.voters[0], "CLUSTER ADDSLOTS 16382");
-        tell(&cluster.voters[1], "CLUSTER ADDSLOTS 16383");
+        expect_ok(first, "CLUSTER ADDSLOTSRANGE 0 16381");
+        expect_ok(&cluster.voters[0], "CLUSTER ADDSLOTS 16382");
+        expect_ok(&cluster.voters[1], "CLUSTER ADDSLOTS 16383");
         for (epoch, node) in (1..).zip(cluster.nodes()) {
-            tell(node, &format!("CLUSTER SET-CONFIG-EPOCH {epoch}"));
+            expect_ok(node, &format!("CLUSTER SET-CONFIG-EPOCH {epoch}"));
         }
         let first = first.address();
         for node in cluster.nodes().skip(1) {
-            tell(node, &format!("CLUSTER MEET {} {}", first.ip(), first.port()));
+            expect_ok(node, &format!("CLUSTER MEET {} {}", first.ip(), first.port()));
         }
         let id = cluster.shard[0].client().run("CLUSTER MYID").text();
         for replica in &cluster.shard[1..] {
@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// Whether the guarantee is active: three intact members, one primary and two linked replicas.
-    pub fn is_kept(&self) -> bool {
+    pub fn is_guaranteed(&self) -> bool {
         let leads = self.primary();
         let members = leads.map(|at| info(&self.shard[at], "shard_members"));
         // An intact member that is not linked yet may be about to replace its data in a full sync.
@@ -97,8 +97,8 @@ impl Cluster {
             && self.shard.iter().all(|node| info(node, "shard_whole") == "1")
     }
 
-    pub fn wait_until_kept(&self) {
-        let is_kept = until(PATIENCE, || self.is_kept());
+    pub fn wait_until_guaranteed(&self) {
+        let is_kept = until(PATIENCE, || self.is_guaranteed());
         assert!(is_kept, "the durability guarantee is not active:\n{}", self.state());
     }
 

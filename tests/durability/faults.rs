@@ -16,7 +16,7 @@ use fastrand::Rng;
 use support::network::{Machine, is_told_inside};
 use support::{Client, Kind, Stop, TestServer, eventually, until};
 
-use super::cluster::{Cluster, NODE_TIMEOUT, ask, info, of_cluster, of_shard};
+use super::cluster::{Cluster, NODE_TIMEOUT, ask, info, voter_directives, member_directives};
 use super::variable;
 
 const MEMBERS: usize = 3;
@@ -28,21 +28,21 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Rounds after which the keys are removed.
 const KEPT_ROUNDS: u64 = 8;
 /// A shard that can recover does so within this time of the last fault, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time to wait for a shard that may be unable to recover.
-const HOPE: Duration = Duration::from_secs(10);
+const UNCERTAIN_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The kind of fault that one node suffers.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Blow {
+enum FaultKind {
     Pause,
     Kill,
     Stop,
 }
 
 #[derive(Clone, Debug)]
-struct Fate {
-    blow: Blow,
+struct Fault {
+    kind: FaultKind,
     /// The node restarts without its AOF and snapshot.
     loses_files: bool,
     after: Duration,
@@ -52,7 +52,7 @@ struct Fate {
 /// The faults of one round, chosen in advance. Index 0 is the primary at the start of the round.
 #[derive(Debug)]
 struct Plan {
-    fates: [Option<Fate>; MEMBERS],
+    faults: [Option<Fault>; MEMBERS],
     /// Pairs of hosts of which the first does not reach the second.
     cuts: Vec<(usize, usize)>,
     cut_after: Duration,
@@ -64,10 +64,10 @@ fn some_time(rng: &mut Rng, timeouts: u64) -> Duration {
     Duration::from_millis(rng.u64(0..=timeouts * NODE_TIMEOUT))
 }
 
-impl Fate {
-    fn draw(rng: &mut Rng) -> Fate {
-        Fate {
-            blow: [Blow::Pause, Blow::Kill, Blow::Stop][rng.usize(..3)],
+impl Fault {
+    fn draw(rng: &mut Rng) -> Fault {
+        Fault {
+            kind: [FaultKind::Pause, FaultKind::Kill, FaultKind::Stop][rng.usize(..3)],
             loses_files: rng.u8(..4) == 0,
             after: some_time(rng, 1),
             span: some_time(rng, 5),
@@ -77,10 +77,10 @@ impl Fate {
     /// Whether the fault leaves the node recovering, so that it must catch up before it votes
     /// again.
     fn costs_data(&self, is_saved: bool) -> bool {
-        match self.blow {
-            Blow::Pause => false,
-            Blow::Kill => true,
-            Blow::Stop => self.loses_files || !is_saved,
+        match self.kind {
+            FaultKind::Pause => false,
+            FaultKind::Kill => true,
+            FaultKind::Stop => self.loses_files || !is_saved,
         }
     }
 }
@@ -91,14 +91,14 @@ impl Plan {
         let least = usize::from(cuts.is_empty());
         let mut fates = [const { None }; MEMBERS];
         for _ in 0..rng.usize(least..3) {
-            fates[rng.usize(..MEMBERS)] = Some(Fate::draw(rng));
+            fates[rng.usize(..MEMBERS)] = Some(Fault::draw(rng));
         }
-        Plan { fates, cuts, cut_after: some_time(rng, 1), cut_for: some_time(rng, 5) }
+        Plan { faults: fates, cuts, cut_after: some_time(rng, 1), cut_for: some_time(rng, 5) }
     }
 
     /// The maximum number of members that are recovering at the same time.
     fn losses(&self, is_saved: bool) -> usize {
-        self.fates.iter().flatten().filter(|fate| fate.costs_data(is_saved)).count()
+        self.faults.iter().flatten().filter(|fate| fate.costs_data(is_saved)).count()
     }
 }
 
@@ -176,14 +176,14 @@ fn set(client: &mut Client, keys: Vec<String>, answered: &mut Vec<String>) -> bo
     })
 }
 
-fn meet(node: &mut TestServer, fate: &Fate) {
+fn inject(node: &mut TestServer, fate: &Fault) {
     until(fate.after, || false);
-    match fate.blow {
-        Blow::Pause => node.pause(),
-        Blow::Kill => node.kill(),
-        Blow::Stop => node.stop(),
+    match fate.kind {
+        FaultKind::Pause => node.pause(),
+        FaultKind::Kill => node.kill(),
+        FaultKind::Stop => node.stop(),
     }
-    if fate.blow == Blow::Pause {
+    if fate.kind == FaultKind::Pause {
         until(fate.span, || false);
         return node.resume();
     }
@@ -196,11 +196,11 @@ fn meet(node: &mut TestServer, fate: &Fate) {
 }
 
 /// Executes a plan while clients write, and returns the acknowledged keys.
-fn carry_out(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) -> Vec<String> {
+fn execute(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) -> Vec<String> {
     let nodes: Vec<SocketAddr> = cluster.shard.iter().map(TestServer::address).collect();
     let stop = AtomicBool::new(false);
     let first = cluster.primary().unwrap_or(0);
-    let fate_of = |node: usize| plan.fates[(node + MEMBERS - first) % MEMBERS].as_ref();
+    let fate_of = |node: usize| plan.faults[(node + MEMBERS - first) % MEMBERS].as_ref();
     let host_of = |at: usize| if at < MEMBERS { (at + first) % MEMBERS } else { at };
     thread::scope(|scope| {
         let start = |writer| {
@@ -214,7 +214,7 @@ fn carry_out(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) 
             .iter_mut()
             .enumerate()
             .filter_map(|(at, node)| Some((node, fate_of(at)?)))
-            .map(|(node, fate)| scope.spawn(move || meet(node, fate)))
+            .map(|(node, fate)| scope.spawn(move || inject(node, fate)))
             .collect();
         if !plan.cuts.is_empty() {
             until(plan.cut_after, || false);
@@ -236,21 +236,21 @@ fn carry_out(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) 
 }
 
 /// Forces a failover to the most up-to-date node. Writes that only other nodes had are lost.
-fn give_up(cluster: &Cluster) {
+fn force_failover(cluster: &Cluster) {
     let rank = |node: &&TestServer| {
         let offset = info(node, "master_repl_offset").parse::<u64>().unwrap_or(0);
         (info(node, "shard_whole") == "1", offset)
     };
     let furthest = cluster.shard.iter().max_by_key(rank).expect("three nodes");
     eventually("the forced failover is accepted", || {
-        cluster.is_kept() || furthest.client().run("CLUSTER FAILOVER GIVE-UP-DATA").is_ok()
+        cluster.is_guaranteed() || furthest.client().run("CLUSTER FAILOVER GIVE-UP-DATA").is_ok()
     });
 }
 
 /// Turns the AOF on or off on the shard's nodes.
 fn save(cluster: &mut Cluster, is_saved: bool) {
     let appendonly = if is_saved { "yes" } else { "no" };
-    let directives = of_shard(&["--appendonly", appendonly]);
+    let directives = member_directives(&["--appendonly", appendonly]);
     let directives: Vec<&str> = directives.iter().map(String::as_str).collect();
     for node in &mut cluster.shard {
         node.set_directives(&directives);
@@ -269,8 +269,8 @@ fn start(hosts: &[Machine]) -> Cluster {
         TestServer::start_on(host, Kind::Redpoll, &directives)
     };
     let (shard, voters) = hosts.split_at(MEMBERS);
-    let shard = shard.iter().map(|host| start(host, of_shard(&[]))).collect();
-    Cluster::join(shard, voters.iter().map(|host| start(host, of_cluster())).collect())
+    let shard = shard.iter().map(|host| start(host, member_directives(&[]))).collect();
+    Cluster::join(shard, voters.iter().map(|host| start(host, voter_directives())).collect())
 }
 
 #[test]
@@ -282,26 +282,26 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
     let (begun, first) = (Instant::now(), variable("REDPOLL_ROUNDS_SEED", 1));
     let hosts: Vec<Machine> = (1..=HOSTS as u8).map(Machine::new).collect();
     let mut cluster = start(&hosts);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     let (mut kept, mut total, mut given_up) = (Vec::new(), 0, 0);
     for seed in first.. {
         let plan = Plan::draw(&mut Rng::with_seed(seed));
         let is_saved = seed % 2 == 0;
         println!("seed {seed}, {total} acknowledged so far, AOF: {is_saved}, {plan:?}");
         save(&mut cluster, is_saved);
-        let answered = carry_out(&mut cluster, &hosts, &plan, &seed.to_string());
+        let answered = execute(&mut cluster, &hosts, &plan, &seed.to_string());
         total += answered.len();
         kept.extend(answered);
         let (healed, may_wait) = (Instant::now(), plan.losses(is_saved) > 1);
-        if until(if may_wait { HOPE } else { PATIENCE }, || cluster.is_kept()) {
+        if until(if may_wait { UNCERTAIN_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT }, || cluster.is_guaranteed()) {
             println!("recovered after {:?}", healed.elapsed());
             cluster.expect_keys(&format!("seed {seed}"), &kept);
         } else {
             // Too few intact members remain. The shard waits for an operator instead of losing
             // data.
             assert!(may_wait, "seed {seed}: the shard does not serve");
-            give_up(&cluster);
-            cluster.wait_until_kept();
+            force_failover(&cluster);
+            cluster.wait_until_guaranteed();
             (given_up, kept) = (given_up + 1, Vec::new());
         }
         if seed % KEPT_ROUNDS == 0 {

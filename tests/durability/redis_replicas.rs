@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use support::{Kind, TestServer, eventually, program_exists, reference, until};
 
-use super::cluster::{Cluster, info, of_cluster, of_shard};
+use super::cluster::{Cluster, info, voter_directives, member_directives};
 
 fn start(kind: Kind, directives: &[String]) -> TestServer {
     let directives: Vec<&str> = directives.iter().map(String::as_str).collect();
@@ -19,17 +19,17 @@ fn shard(kinds: [Kind; 3]) -> Option<Cluster> {
     }
     assert!(program_exists(&reference("server")), "redis-server is missing: run scripts/test");
     let node = |kind: &Kind| match kind {
-        Kind::Redpoll => start(*kind, &of_shard(&[])),
+        Kind::Redpoll => start(*kind, &member_directives(&[])),
         _ => {
-            let ours = of_cluster().iter().position(|word| word == "--worker-threads");
-            start(*kind, &of_cluster()[..ours.expect("the last one")])
+            let ours = voter_directives().iter().position(|word| word == "--worker-threads");
+            start(*kind, &voter_directives()[..ours.expect("the last one")])
         }
     };
-    let voters = (0..2).map(|_| start(Kind::Redpoll, &of_cluster())).collect();
+    let voters = (0..2).map(|_| start(Kind::Redpoll, &voter_directives())).collect();
     Some(Cluster::join(kinds.iter().map(node).collect(), voters))
 }
 
-fn wait_for_promise(node: &TestServer, promise: &str) {
+fn wait_for_guarantee_state(node: &TestServer, promise: &str) {
     eventually(promise, || info(node, "shard_promise") == promise);
 }
 
@@ -38,22 +38,22 @@ fn write(node: &TestServer, key: &str) {
     eventually("a write is acknowledged", || node.client().run(&format!("SET {key} 1")).is_ok());
 }
 
-fn wait_until_in_step(replica: &TestServer) {
+fn wait_until_in_sync(replica: &TestServer) {
     eventually("the replica is in sync", || info(replica, "master_link_status") == "up");
 }
 
 #[test]
 fn promotable_redis_replica_suspends_the_guarantee() {
     let Some(mut cluster) = shard([Kind::Redpoll, Kind::Redpoll, Kind::Redis]) else { return };
-    cluster.shard[1..].iter().for_each(wait_until_in_step);
-    wait_for_promise(&cluster.shard[0], "acknowledged");
+    cluster.shard[1..].iter().for_each(wait_until_in_sync);
+    wait_for_guarantee_state(&cluster.shard[0], "acknowledged");
     write(&cluster.shard[0], "b");
     let stays = cluster.shard[2].client().run("CONFIG SET cluster-replica-no-failover yes");
     assert!(stays.is_ok());
-    wait_for_promise(&cluster.shard[0], "kept");
+    wait_for_guarantee_state(&cluster.shard[0], "kept");
     write(&cluster.shard[0], "{b}2");
     cluster.shard[0].kill();
-    wait_for_promise(&cluster.shard[1], "kept");
+    wait_for_guarantee_state(&cluster.shard[1], "kept");
     eventually("the member is promoted", || info(&cluster.shard[1], "role") == "master");
     eventually("the new primary has both keys", || {
         let found = cluster.shard[1].client().run("EXISTS b {b}2");
@@ -64,19 +64,19 @@ fn promotable_redis_replica_suspends_the_guarantee() {
 #[test]
 fn shard_with_only_redis_replicas_fails_over_like_redis() {
     let Some(mut cluster) = shard([Kind::Redpoll, Kind::Redis, Kind::Redis]) else { return };
-    cluster.shard[1..].iter().for_each(wait_until_in_step);
-    wait_for_promise(&cluster.shard[0], "acknowledged");
+    cluster.shard[1..].iter().for_each(wait_until_in_sync);
+    wait_for_guarantee_state(&cluster.shard[0], "acknowledged");
     write(&cluster.shard[0], "b");
     cluster.shard[0].kill();
     let leads = |node: &TestServer| info(node, "role") == "master";
     eventually("a Redis replica is promoted", || cluster.shard[1..].iter().any(leads));
     cluster.shard[0].restart();
     eventually("the old primary becomes a replica", || info(&cluster.shard[0], "role") == "slave");
-    wait_until_in_step(&cluster.shard[0]);
+    wait_until_in_sync(&cluster.shard[0]);
     eventually("the old primary is promoted again", || {
         cluster.shard[0].client().run("CLUSTER FAILOVER");
         until(Duration::from_secs(6), || leads(&cluster.shard[0]))
     });
-    wait_for_promise(&cluster.shard[0], "acknowledged");
+    wait_for_guarantee_state(&cluster.shard[0], "acknowledged");
     write(&cluster.shard[0], "{b}2");
 }

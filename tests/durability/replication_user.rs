@@ -19,7 +19,7 @@ fn log_in(node: &TestServer, rules: &str) -> Client {
 #[test]
 fn false_votes_and_takeovers_change_neither_the_term_nor_a_role() {
     let cluster = Cluster::start(&["--cluster-node-timeout", "30000"]);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     let (primary, replica) = (&cluster.shard[0], &cluster.shard[1]);
     let term = info(primary, "shard_term");
     let mut client = log_in(primary, REPLICA_RULES);

@@ -60,7 +60,7 @@ fn round(cluster: &mut Cluster, name: &str, happen: impl Fn(&mut TestServer)) ->
             primary.is_some()
         });
         happen(&mut cluster.shard[primary.expect("just seen")]);
-        cluster.wait_until_kept();
+        cluster.wait_until_guaranteed();
         drop(ending);
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer")).collect()
     });
@@ -70,7 +70,7 @@ fn round(cluster: &mut Cluster, name: &str, happen: impl Fn(&mut TestServer)) ->
 
 fn rounds(more: &[&str], happen: impl Fn(&mut TestServer, &mut fastrand::Rng)) {
     let mut cluster = Cluster::start(more);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     let rng = std::cell::RefCell::new(fastrand::Rng::with_seed(variable("REDPOLL_ROUNDS_SEED", 1)));
     let mut answered = 0;
     for number in 0..variable("REDPOLL_ROUNDS", 2) {
@@ -111,18 +111,18 @@ fn set(cluster: &Cluster, key: &str) {
 #[test]
 fn shard_resumes_from_its_files_after_a_clean_shutdown() {
     let mut cluster = Cluster::start(&["--appendonly", "yes"]);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     set(&cluster, "b");
     cluster.shard.iter_mut().for_each(TestServer::stop);
     cluster.shard.iter_mut().for_each(TestServer::restart);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     assert_eq!(ask(&cluster, &["GET", "b"]).text(), "1");
 }
 
 #[test]
 fn replicas_in_a_full_sync_fall_back_to_their_old_dataset() {
     let mut cluster = Cluster::start(&["--enable-debug-command", "yes"]);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     set(&cluster, "b");
     let primary = cluster.primary().expect("it has just answered");
     let mut client = cluster.shard[primary].client();
@@ -136,14 +136,14 @@ fn replicas_in_a_full_sync_fall_back_to_their_old_dataset() {
     });
     cluster.shard[primary].kill();
     cluster.shard[primary].restart();
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     assert_eq!(ask(&cluster, &["GET", "b"]).text(), "1");
 }
 
 #[test]
 fn a_shard_that_has_lost_its_data_waits_for_an_operator() {
     let mut cluster = Cluster::start(&[]);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     set(&cluster, "b");
     cluster.shard.iter_mut().for_each(TestServer::kill);
     cluster.shard.iter_mut().for_each(TestServer::restart);
@@ -152,14 +152,14 @@ fn a_shard_that_has_lost_its_data_waits_for_an_operator() {
     let primary = cluster.shard.iter().find(|node| waits(node)).expect("just seen");
     assert!(primary.client().run("SET b 2").is_error_of("CLUSTERDOWN"));
     assert!(primary.client().run("CLUSTER FAILOVER GIVE-UP-DATA").is_ok());
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     set(&cluster, "b");
 }
 
 #[test]
 fn guarantee_does_not_start_while_a_replica_is_down() {
     let mut cluster = Cluster::start(&[]);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     let primary = cluster.primary().expect("the shard has a primary");
     let away = (primary + 1) % 3;
     let id = cluster.shard[away].client().run("CLUSTER MYID").text();
@@ -176,7 +176,7 @@ fn guarantee_does_not_start_while_a_replica_is_down() {
 #[test]
 fn manual_failover_obtains_the_shard_votes() {
     let cluster = Cluster::start(&[]);
-    cluster.wait_until_kept();
+    cluster.wait_until_guaranteed();
     for (kind, replica) in [("", 1), ("FORCE", 2), ("TAKEOVER", 0)] {
         set(&cluster, "b");
         let command = format!("CLUSTER FAILOVER {kind}");
@@ -184,7 +184,7 @@ fn manual_failover_obtains_the_shard_votes() {
             cluster.shard[replica].client().run(&command);
             until(Duration::from_secs(3), || cluster.primary() == Some(replica))
         });
-        cluster.wait_until_kept();
+        cluster.wait_until_guaranteed();
         assert_eq!(ask(&cluster, &["GET", "b"]).text(), "1");
     }
 }
