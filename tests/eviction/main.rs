@@ -20,7 +20,7 @@ const PIPELINE: u64 = 32;
 /// Sizes of values; every connection mixes them.
 const SIZES: [usize; 5] = [10, 100, 1000, 3000, 30_000];
 
-fn figure(client: &mut Client, section: &str, name: &str) -> u64 {
+fn info_field(client: &mut Client, section: &str, name: &str) -> u64 {
     let info = client.run(&format!("INFO {section}")).to_string();
     let line = info.split("\\r\\n").flat_map(|part| part.split("\r\n"));
     let found = line.filter_map(|line| line.strip_prefix(&format!("{name}:"))).next();
@@ -28,7 +28,7 @@ fn figure(client: &mut Client, section: &str, name: &str) -> u64 {
 }
 
 fn used(client: &mut Client) -> u64 {
-    figure(client, "memory", "used_memory")
+    info_field(client, "memory", "used_memory")
 }
 
 /// Sets keys of mixed sizes in pipelines, and returns the number of rejected writes.
@@ -103,12 +103,12 @@ fn the_limit_holds_while_several_connections_write() {
         }
         let set = client.call(&["CONFIG", "SET", "maxmemory-policy", policy]);
         assert_eq!(set.to_string(), "+OK");
-        let before = figure(&mut client, "stats", "evicted_keys");
+        let before = info_field(&mut client, "stats", "evicted_keys");
         let extra: &[&str] = if policy.starts_with("volatile") { &["EX", "9999"] } else { &[] };
         let (peak, refused) = write_together(&server, extra);
         assert!(peak <= LIMIT + LIMIT / 100, "{policy}: {peak} bytes were used");
         assert!(used(&mut client) > LIMIT - LIMIT / 20, "{policy}: the limit is made use of");
-        let evicted = figure(&mut client, "stats", "evicted_keys") - before;
+        let evicted = info_field(&mut client, "stats", "evicted_keys") - before;
         let evicts = policy != "noeviction";
         assert_eq!((refused == 0, evicted > 0), (evicts, evicts), "{policy}");
         eprintln!("{policy}: peak {:.2} %, {evicted} evicted", peak as f64 / LIMIT as f64 * 100.0);
@@ -152,7 +152,7 @@ fn volatile_policies_refuse_writes_when_nothing_volatile_is_left() {
 }
 
 /// A connection that has sent `bytes` of a slightly longer argument.
-fn hoarder(server: &TestServer, bytes: usize, protected: bool) -> Client {
+fn start_large_request(server: &TestServer, bytes: usize, protected: bool) -> Client {
     let mut client = server.client();
     if protected {
         assert_eq!(client.call(&["CLIENT", "NO-EVICT", "ON"]).to_string(), "+OK");
@@ -170,10 +170,10 @@ fn maxmemory_clients_evicts_the_largest_connections() {
     for server in oracle.iter().chain([&ours]) {
         let mut admin = server.client();
         assert_eq!(admin.call(&["CLIENT", "NO-EVICT", "ON"]).to_string(), "+OK");
-        let evicted = |admin: &mut Client| figure(admin, "stats", "evicted_clients");
-        let mut small = hoarder(server, 1_000_000, false);
-        let mut large = hoarder(server, 4_000_000, false);
-        let mut protected = hoarder(server, 5_000_000, true);
+        let evicted = |admin: &mut Client| info_field(admin, "stats", "evicted_clients");
+        let mut small = start_large_request(server, 1_000_000, false);
+        let mut large = start_large_request(server, 4_000_000, false);
+        let mut protected = start_large_request(server, 5_000_000, true);
         eventually("the largest evictable client is disconnected", || evicted(&mut admin) == 1);
         assert!(large.is_closed_after_draining());
         for client in [&mut small, &mut protected] {
@@ -181,7 +181,7 @@ fn maxmemory_clients_evicts_the_largest_connections() {
             assert!(!client.is_closed_after_draining());
         }
         eventually("the server has read what it was sent", || {
-            figure(&mut admin, "memory", "mem_clients_normal") > 5_000_000
+            info_field(&mut admin, "memory", "mem_clients_normal") > 5_000_000
         });
         // Unread replies also count.
         assert_eq!(admin.call(&["SET", "big", &"v".repeat(1 << 20)]).to_string(), "+OK");
