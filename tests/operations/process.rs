@@ -7,7 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use support::{TestServer, eventually, free_port, program_exists, run_to_end};
 
 /// The datagrams that a supervisor gets from a node that has a snapshot to load.
-fn told(socket: &UnixDatagram, address: &str) -> Vec<String> {
+fn notifications(socket: &UnixDatagram, address: &str) -> Vec<String> {
     let wrapper = ["env", &format!("NOTIFY_SOCKET={address}")];
     let directives = ["--supervised", "systemd", "--enable-debug-command", "yes"];
     let mut server = TestServer::start_under(&wrapper, &directives);
@@ -43,7 +43,7 @@ fn systemd_is_notified_of_readiness_and_shutdown() {
     let hidden = UnixDatagram::bind_addr(&address).expect("a socket");
     let sockets = [(named, path.display().to_string()), (hidden, format!("@{name}"))];
     for (socket, address) in sockets {
-        let told = told(&socket, &address);
+        let told = notifications(&socket, &address);
         assert!(told[0].starts_with("READY=1") && told[1].starts_with("STOPPING=1"), "{told:?}");
     }
 }
