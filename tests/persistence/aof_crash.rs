@@ -24,7 +24,7 @@ struct Acknowledged {
     pushed: i64,
     paired: i64,
     /// The number of unacknowledged commands, by which the counter may be higher.
-    under_way: i64,
+    in_flight: i64,
 }
 
 /// A queue of ascending numbers.
@@ -49,7 +49,7 @@ fn write(
     let mut known = from;
     let Ok(mut client) = Client::try_connect(port) else { return known };
     loop {
-        known.under_way = 1;
+        known.in_flight = 1;
         let done = match rng.u32(0..5) {
             0 | 1 => client.try_call(&["INCR", &format!("{id}:counter")]).map(|reply| {
                 known.counter = reply.int();
@@ -85,11 +85,11 @@ fn pipeline(
 ) -> std::io::Result<()> {
     let count = rng.i64(1..=PIPELINE_MAX);
     let command = encode(&["INCR", &format!("{id}:counter")]);
-    known.under_way = count;
+    known.in_flight = count;
     client.send(&command.repeat(count as usize))?;
     for _ in 0..count {
         known.counter = client.read()?.int();
-        known.under_way -= 1;
+        known.in_flight -= 1;
     }
     Ok(())
 }
@@ -131,18 +131,18 @@ fn number(client: &mut Client, command: &[&str]) -> i64 {
 }
 
 /// Checks the stored values against the acknowledged ones, and returns the stored values.
-fn look(client: &mut Client, id: u64, known: Acknowledged, seed: u64) -> Acknowledged {
+fn verify(client: &mut Client, id: u64, known: Acknowledged, seed: u64) -> Acknowledged {
     let list = format!("{id}:list");
     let mut found = Acknowledged {
         counter: number(client, &["GET", &format!("{id}:counter")]),
         pushed: client.call(&["LLEN", &list]).int(),
         paired: number(client, &["GET", &format!("{id}:left")]),
-        under_way: 0,
+        in_flight: 0,
     };
     let right = number(client, &["GET", &format!("{id}:right")]);
     assert_eq!(found.paired, right, "seed {seed}: half a transaction");
     for (found, known, more) in [
-        (found.counter, known.counter, known.under_way),
+        (found.counter, known.counter, known.in_flight),
         (found.pushed, known.pushed, 1),
         (found.paired, known.paired, 1),
     ] {
@@ -157,7 +157,7 @@ fn look(client: &mut Client, id: u64, known: Acknowledged, seed: u64) -> Acknowl
 }
 
 /// Checks that popped elements are gone and that the other pushed elements are there, in order.
-fn look_at_queue(client: &mut Client, key: &str, known: Queue, seed: u64) {
+fn verify_queue(client: &mut Client, key: &str, known: Queue, seed: u64) {
     let items = client.call(&["LRANGE", key, "0", "-1"]).items();
     let items: Vec<i64> = items.iter().map(|item| item.text().parse().expect("a number")).collect();
     // One pop and one push may have been applied without a reply.
@@ -231,9 +231,9 @@ fn nothing_is_lost(directives: &[&str], end: fn(&mut TestServer)) {
         server.restart();
         let mut client = server.client();
         for (id, known) in known.iter_mut().enumerate() {
-            *known = look(&mut client, id as u64, *known, seed);
+            *known = verify(&mut client, id as u64, *known, seed);
         }
-        look_at_queue(&mut client, &format!("jobs:{seed}"), queue, seed);
+        verify_queue(&mut client, &format!("jobs:{seed}"), queue, seed);
     }
     let written: i64 = known.iter().map(|known| known.counter).sum();
     println!("{written} counted, {popped} popped");

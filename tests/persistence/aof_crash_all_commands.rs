@@ -35,7 +35,7 @@ fn wait(rng: &mut Rng) {
 }
 
 /// Injects one random event that must not lose a write.
-fn happen(client: &mut Client, rng: &mut Rng) {
+fn inject_event(client: &mut Client, rng: &mut Rng) {
     let commands = [
         "BGREWRITEAOF",
         "BGSAVE",
@@ -56,7 +56,7 @@ fn happen(client: &mut Client, rng: &mut Rng) {
 fn crash(server: &mut TestServer, ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> {
     ledger.write_until(server.port(), WRITERS, rng, |rng| {
         let mut client = server.client();
-        (0..rng.usize(..=EVENTS_MAX)).for_each(|_| happen(&mut client, rng));
+        (0..rng.usize(..=EVENTS_MAX)).for_each(|_| inject_event(&mut client, rng));
         wait(rng);
         server.kill();
     })

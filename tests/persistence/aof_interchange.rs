@@ -30,7 +30,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// The operations that an AOF directory goes through before the other server loads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Past {
+enum Scenario {
     /// Nothing but writes.
     Plain,
     /// Rewrites with writes in between.
@@ -41,22 +41,22 @@ enum Past {
     Paused,
 }
 
-impl Past {
-    fn live(self, server: &TestServer) {
+impl Scenario {
+    fn apply(self, server: &TestServer) {
         let mut client = server.client();
         match self {
-            Past::Plain => {}
-            Past::Rewritten => {
+            Scenario::Plain => {}
+            Scenario::Rewritten => {
                 for _ in 0..3 {
                     rewrite(&mut client);
                     add(&mut client);
                 }
             }
-            Past::Split => {
+            Scenario::Split => {
                 rewrite(&mut client);
                 for attempt in 0..3 {
                     add(&mut client);
-                    spoil_a_rewrite(server);
+                    fail_a_rewrite(server);
                     client.run("MULTI");
                     client.run("SELECT 5");
                     client.run(&format!("SET attempt {attempt}"));
@@ -65,7 +65,7 @@ impl Past {
                 }
                 assert_eq!(files(server).len(), 5, "a base and four increments");
             }
-            Past::Paused => {
+            Scenario::Paused => {
                 assert!(client.run("CONFIG SET appendonly no").is_ok());
                 add(&mut client);
                 assert!(client.run("CONFIG SET appendonly yes").is_ok());
@@ -81,7 +81,7 @@ impl Past {
 }
 
 /// Starts a rewrite and makes it fail.
-fn spoil_a_rewrite(server: &TestServer) {
+fn fail_a_rewrite(server: &TestServer) {
     let mut client = server.client();
     let parts = files(server).len();
     let obstacle = server.folder().join("appendonlydir/temp-appendonly.aof.base");
@@ -140,15 +140,15 @@ fn pass_on(from: &mut TestServer, to: &mut TestServer) {
 }
 
 /// Fills one server. The other loads its AOF and appends to it, and the first loads the result.
-fn hand_over(from: Kind, to: Kind, more: &[&str], past: Past) {
+fn round_trip(from: Kind, to: Kind, more: &[&str], past: Scenario) {
     println!("{from:?} to {to:?}, {more:?}, {past:?}");
     let (Some(mut one), Some(mut other)) = (start(from, more), start(to, more)) else { return };
     other.stop();
     fill(&mut one.client());
-    past.live(&one);
+    past.apply(&one);
     pass_on(&mut one, &mut other);
     add(&mut other.client());
-    past.live(&other);
+    past.apply(&other);
     pass_on(&mut other, &mut one);
     add(&mut one.client());
     let after = digest(&mut one.client());
@@ -157,25 +157,25 @@ fn hand_over(from: Kind, to: Kind, more: &[&str], past: Past) {
     assert_eq!(digest(&mut one.client()), after);
 }
 
-fn hand_over_all(from: Kind, to: Kind) {
+fn round_trip_all(from: Kind, to: Kind) {
     let (stamped, plain) = (["--aof-timestamp-enabled", "yes"], ["--aof-use-rdb-preamble", "no"]);
     let both = [stamped, plain].concat();
-    hand_over(from, to, &[], Past::Plain);
-    hand_over(from, to, &stamped, Past::Rewritten);
-    hand_over(from, to, &plain, Past::Rewritten);
-    hand_over(from, to, &[], Past::Split);
-    hand_over(from, to, &both, Past::Split);
-    hand_over(from, to, &both, Past::Paused);
+    round_trip(from, to, &[], Scenario::Plain);
+    round_trip(from, to, &stamped, Scenario::Rewritten);
+    round_trip(from, to, &plain, Scenario::Rewritten);
+    round_trip(from, to, &[], Scenario::Split);
+    round_trip(from, to, &both, Scenario::Split);
+    round_trip(from, to, &both, Scenario::Paused);
 }
 
 #[test]
 fn redpoll_loads_an_aof_from_redis() {
-    hand_over_all(Kind::Redis, Kind::Redpoll);
+    round_trip_all(Kind::Redis, Kind::Redpoll);
 }
 
 #[test]
 fn redis_loads_an_aof_from_redpoll() {
-    hand_over_all(Kind::Redpoll, Kind::Redis);
+    round_trip_all(Kind::Redpoll, Kind::Redis);
 }
 
 /// Versions before 7.0 had one file next to dump.rdb.

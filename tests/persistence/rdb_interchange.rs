@@ -55,7 +55,7 @@ fn times(client: &mut Client) -> String {
 }
 
 /// As [`hand_over`], with fields that expire: to a server that has such.
-fn hand_over_timed(from: Kind, to: Kind) {
+fn transfer_snapshot_with_field_expiry(from: Kind, to: Kind) {
     let (Some(mut one), Some(mut other)) = (start(from, &[]), start(to, &[])) else { return };
     let both = [&one, &other].iter().all(|server| knows(&mut server.client(), "HPEXPIREAT"));
     if !both {
@@ -76,11 +76,11 @@ fn hand_over_timed(from: Kind, to: Kind) {
 
 #[test]
 fn expiring_fields_are_loaded() {
-    hand_over_timed(Kind::Redis, Kind::Redpoll);
-    hand_over_timed(Kind::Redpoll, Kind::Redpoll);
+    transfer_snapshot_with_field_expiry(Kind::Redis, Kind::Redpoll);
+    transfer_snapshot_with_field_expiry(Kind::Redpoll, Kind::Redpoll);
 }
 
-fn hand_over(from: Kind, to: Kind, more: &[&str]) {
+fn transfer_snapshot(from: Kind, to: Kind, more: &[&str]) {
     let (Some(mut one), Some(mut other)) = (start(from, more), start(to, &[])) else { return };
     let mut client = one.client();
     fill(&mut client);
@@ -107,15 +107,15 @@ fn hand_over(from: Kind, to: Kind, more: &[&str]) {
 
 #[test]
 fn redis_loads_a_snapshot_from_redpoll() {
-    hand_over(Kind::Redpoll, Kind::Redis, &[]);
-    hand_over(Kind::Redpoll, Kind::Redis, &["--rdbcompression", "no", "--rdbchecksum", "no"]);
-    hand_over(Kind::Redpoll, Kind::Redis, &["--maxmemory-policy", "allkeys-lfu"]);
+    transfer_snapshot(Kind::Redpoll, Kind::Redis, &[]);
+    transfer_snapshot(Kind::Redpoll, Kind::Redis, &["--rdbcompression", "no", "--rdbchecksum", "no"]);
+    transfer_snapshot(Kind::Redpoll, Kind::Redis, &["--maxmemory-policy", "allkeys-lfu"]);
 }
 
 #[test]
 fn redpoll_loads_a_snapshot_from_redis() {
-    hand_over(Kind::Redis, Kind::Redpoll, &[]);
-    hand_over(Kind::Redis, Kind::Redpoll, &["--maxmemory-policy", "allkeys-lru"]);
+    transfer_snapshot(Kind::Redis, Kind::Redpoll, &[]);
+    transfer_snapshot(Kind::Redis, Kind::Redpoll, &["--maxmemory-policy", "allkeys-lru"]);
 }
 
 #[test]
