@@ -3,7 +3,7 @@
 use support::Kind::Redpoll;
 use support::{TestServer, eventually};
 
-use crate::nodes::{follow, info, settle, start, tell};
+use crate::nodes::{replicate_from, info, wait_until_in_sync, start, expect_ok};
 
 const REFUSAL: &str =
     "NOACK The write was applied here, but not acknowledged by enough replicas in time";
@@ -28,16 +28,16 @@ fn a_write_is_not_acknowledged_before_there_is_a_replica() {
         start(Redpoll, &["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "50"]);
     let mut client = primary.client();
     assert_eq!(client.run("SET k v").text(), REFUSAL);
-    tell(&primary, "CONFIG SET min-replicas-to-ack 0");
+    expect_ok(&primary, "CONFIG SET min-replicas-to-ack 0");
     assert!(client.run("SET k v").is_ok());
-    tell(&primary, "CONFIG SET min-replicas-to-ack 1");
+    expect_ok(&primary, "CONFIG SET min-replicas-to-ack 1");
     assert_eq!(client.run("SET k v").text(), REFUSAL);
-    tell(&primary, "CONFIG SET min-replicas-ack-timeout 0");
+    expect_ok(&primary, "CONFIG SET min-replicas-ack-timeout 0");
     let mut waiting = writer(&primary, b"SET k w\r\n");
     let replica = start(Redpoll, &[]);
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     assert!(waiting.read().expect("an answer").is_ok(), "the full sync includes the write");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
     assert_eq!(replica.client().run("GET k").text(), "w");
 }
 
@@ -46,12 +46,12 @@ fn waiting_writer_is_released_by_a_setting_or_role_change() {
     let primary =
         start(Redpoll, &["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "0"]);
     let mut waiting = writer(&primary, b"SET k v\r\n");
-    tell(&primary, "CONFIG SET min-replicas-to-ack 0");
+    expect_ok(&primary, "CONFIG SET min-replicas-to-ack 0");
     assert!(waiting.read().expect("an answer").is_ok());
-    tell(&primary, "CONFIG SET min-replicas-to-ack 1");
+    expect_ok(&primary, "CONFIG SET min-replicas-to-ack 1");
     let mut waiting = writer(&primary, b"SET k w\r\n");
     let other = start(Redpoll, &[]);
-    follow(&primary, other.port());
+    replicate_from(&primary, other.port());
     assert_eq!(waiting.read().expect("an answer").text(), REFUSAL);
     eventually("the node becomes a replica", || info(&primary, "role") == "slave");
 }
@@ -60,7 +60,7 @@ fn waiting_writer_is_released_by_a_setting_or_role_change() {
 fn waitaof_fails_when_the_aof_is_turned_off() {
     let primary = start(Redpoll, &["--appendonly", "yes"]);
     let mut waiting = writer(&primary, b"WAITAOF 1 1 0\r\n");
-    tell(&primary, "CONFIG SET appendonly no");
+    expect_ok(&primary, "CONFIG SET appendonly no");
     let reply = waiting.read().expect("an answer").text();
     assert_eq!(
         reply,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, eventually, is_usual_reference, until};
 
-use crate::nodes::{follow, info, settle, start, tell, wait_until_linked};
+use crate::nodes::{replicate_from, info, wait_until_in_sync, start, expect_ok, wait_until_linked};
 use crate::proxy::Proxy;
 
 /// The replies of a replica of this kind in each replication state.
@@ -15,7 +15,7 @@ fn answers(kind: Kind) -> Vec<String> {
     let replica = start(kind, &[]);
     let proxy = Proxy::to(primary.port());
     primary.client().run("SET k v");
-    follow(&replica, proxy.port);
+    replicate_from(&replica, proxy.port);
     wait_until_linked(&replica);
     let (mut client, mut said) = (replica.client(), Vec::new());
     let mut ask = |client: &mut Client, lines: &[&str]| {
@@ -59,7 +59,7 @@ fn writes_need_enough_replicas() {
     assert_eq!(client.run("SET k v").text(), refusal);
     assert!(client.run("GET k").is_null());
     let replica = start(Redis, &[]);
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     eventually("writes are taken", || client.run("SET k v").is_ok());
     eventually("the replica is counted as good", || {
         info(&primary, "min_slaves_good_slaves") == "1"
@@ -74,8 +74,8 @@ fn writes_need_enough_replicas() {
 fn wait_counts_replicas_that_acknowledged_the_write() {
     for kind in [Redis, Redpoll] {
         let (primary, replica) = (start(Redpoll, &[]), start(kind, &[]));
-        follow(&replica, primary.port());
-        settle(&primary, &[&replica]);
+        replicate_from(&replica, primary.port());
+        wait_until_in_sync(&primary, &[&replica]);
         let mut client = primary.client();
         client.run("SET k v");
         assert_eq!(client.run("WAIT 1 100000").to_string(), "(integer) 1");
@@ -94,7 +94,7 @@ fn blocked_client_is_disconnected_when_the_node_becomes_a_replica() {
     let mut waiting = replica.client();
     waiting.send(b"BLPOP list 0\r\n").expect("the server reads");
     eventually("the client is blocked", || info(&replica, "blocked_clients") == "1");
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     let reply = waiting.read().expect("an answer");
     assert!(reply.is_error_of("UNBLOCKED force unblock"), "{reply}");
     assert!(waiting.is_closed_after_draining());
@@ -103,18 +103,18 @@ fn blocked_client_is_disconnected_when_the_node_becomes_a_replica() {
 #[test]
 fn links_are_listed_and_can_be_killed() {
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &[]));
-    follow(&replica, primary.port());
-    settle(&primary, &[&replica]);
+    replicate_from(&replica, primary.port());
+    wait_until_in_sync(&primary, &[&replica]);
     let list =
         |client: &mut Client, class: &str| client.run(&format!("CLIENT LIST TYPE {class}")).text();
     assert!(list(&mut primary.client(), "replica").contains("flags=S "));
     assert!(list(&mut replica.client(), "master").contains("flags=M "));
     assert_eq!(primary.client().run("CLIENT KILL TYPE replica").to_string(), "(integer) 1");
     eventually("the replica has resynced", || info(&primary, "sync_partial_ok") == "1");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
     assert_eq!(replica.client().run("CLIENT KILL TYPE master").to_string(), "(integer) 1");
     eventually("the replica has resynced", || info(&primary, "sync_partial_ok") == "2");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
 }
 
 #[test]
@@ -122,10 +122,10 @@ fn replica_authenticates_with_masterauth() {
     for (one, other) in [(Redis, Redpoll), (Redpoll, Redis)] {
         let primary = start(one, &["--requirepass", "secret"]);
         let replica = start(other, &[]);
-        follow(&replica, primary.port());
+        replicate_from(&replica, primary.port());
         let linked = || info(&replica, "master_link_status") == "up";
         assert!(!until(Duration::from_millis(300), linked));
-        tell(&replica, "CONFIG SET masterauth secret");
+        expect_ok(&replica, "CONFIG SET masterauth secret");
         wait_until_linked(&replica);
     }
 }
@@ -134,12 +134,12 @@ fn replica_authenticates_with_masterauth() {
 fn replica_is_disconnected_when_its_user_is_deleted() {
     for kind in [Redis, Redpoll] {
         let (primary, replica) = (start(Redpoll, &[]), start(kind, &[]));
-        tell(&primary, "ACL SETUSER copier on >secret +psync +replconf +ping");
-        tell(&replica, "CONFIG SET masteruser copier masterauth secret");
-        follow(&replica, primary.port());
-        settle(&primary, &[&replica]);
-        tell(&primary, "ACL SETUSER other on");
-        tell(&primary, "ACL SETUSER copier >another");
+        expect_ok(&primary, "ACL SETUSER copier on >secret +psync +replconf +ping");
+        expect_ok(&replica, "CONFIG SET masteruser copier masterauth secret");
+        replicate_from(&replica, primary.port());
+        wait_until_in_sync(&primary, &[&replica]);
+        expect_ok(&primary, "ACL SETUSER other on");
+        expect_ok(&primary, "ACL SETUSER copier >another");
         assert_eq!(info(&primary, "connected_slaves"), "1");
         assert_eq!(primary.client().run("ACL DELUSER copier").int(), 1);
         eventually("the replica's link is down", || info(&replica, "master_link_status") == "down");
@@ -155,9 +155,9 @@ fn full_sync_resets_the_fsynced_offset_of_a_replica() {
     let large = "x".repeat(100_000);
     assert!(replica.client().call(&["SET", "own", &large]).is_ok());
     // From now on the AOF is not fsynced.
-    tell(&replica, "CONFIG SET appendfsync no");
-    follow(&replica, primary.port());
-    settle(&primary, &[&replica]);
+    expect_ok(&replica, "CONFIG SET appendfsync no");
+    replicate_from(&replica, primary.port());
+    wait_until_in_sync(&primary, &[&replica]);
     eventually("the AOF is recreated", || {
         replica.log().contains("AOF rewrite finished successfully")
             && info(&replica, "aof_rewrite_in_progress") == "0"

@@ -8,7 +8,7 @@ use support::{
     nodes_seen_by, suspect_after, wait_until_up,
 };
 
-use crate::nodes::{info, settle};
+use crate::nodes::{info, wait_until_in_sync};
 
 /// A key of the first third of the slots.
 const KEY: &str = "b";
@@ -26,7 +26,7 @@ fn cluster() -> (TestCluster, Vec<TestServer>) {
         let replicate = format!("CLUSTER REPLICATE {id}");
         eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     }
-    settle(first, &replicas.iter().collect::<Vec<_>>());
+    wait_until_in_sync(first, &replicas.iter().collect::<Vec<_>>());
     let everyone = |node: &TestServer| {
         let views = nodes_seen_by(node);
         views.iter().filter(|view| view.has_flag("slave")).count() == 2
@@ -104,7 +104,7 @@ fn manual_failover_loses_no_write() {
         assert_eq!(new.client().call(&["GET", KEY]).text(), last);
         let others: Vec<&TestServer> =
             replicas.iter().chain([old]).filter(|node| !std::ptr::eq(*node, new)).collect();
-        settle(new, &others);
+        wait_until_in_sync(new, &others);
         assert_eq!(info(new, "sync_full"), "0", "{:?} served a full sync", new.kind());
     }
 }
@@ -120,7 +120,7 @@ fn replica_is_promoted_when_its_primary_fails() {
     let (mut cluster, replicas) = cluster();
     assert!(cluster.nodes[0].client().call(&["SET", KEY, "value"]).is_ok());
     let all: Vec<&TestServer> = replicas.iter().collect();
-    settle(&cluster.nodes[0], &all);
+    wait_until_in_sync(&cluster.nodes[0], &all);
     for (replica, kind) in replicas.iter().zip([Redpoll, Redis] as [Kind; 2]) {
         assert_eq!(replica.kind(), kind);
         let mut client = replica.client();
@@ -140,10 +140,10 @@ fn replica_is_promoted_when_its_primary_fails() {
         new.is_some()
     });
     let new = new.expect("just seen");
-    settle(&replicas[new], &[&replicas[1 - new]]);
+    wait_until_in_sync(&replicas[new], &[&replicas[1 - new]]);
     cluster.nodes[0].restart();
     eventually("the old primary becomes a replica", || !is_primary(&cluster.nodes[0]));
-    settle(&replicas[new], &[&cluster.nodes[0], &replicas[1 - new]]);
+    wait_until_in_sync(&replicas[new], &[&cluster.nodes[0], &replicas[1 - new]]);
     let mut client = cluster.nodes[0].client();
     client.run("READONLY");
     assert_eq!(client.call(&["GET", KEY]).text(), "after");

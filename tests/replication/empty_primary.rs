@@ -3,12 +3,12 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestCluster, TestServer, eventually, nodes_seen_by};
 
-use crate::nodes::{info, settle};
+use crate::nodes::{info, wait_until_in_sync};
 
 /// A key of the first half of the slots.
 const KEY: &str = "b";
 /// Timeouts long enough that none expires, however slow the machine is.
-const PATIENCE: [&str; 6] = [
+const LONG_TIMEOUTS: [&str; 6] = [
     "--cluster-enabled",
     "yes",
     "--cluster-node-timeout",
@@ -31,12 +31,12 @@ fn cluster(other: Kind, replica: Kind) -> (TestCluster, TestServer) {
     let replicate = format!("CLUSTER REPLICATE {id}");
     eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     assert!(first.client().call(&["SET", KEY, "value"]).is_ok());
-    settle(first, &[&replica]);
+    wait_until_in_sync(first, &[&replica]);
     let knows = |node: &&TestServer| nodes_seen_by(node).iter().any(|node| node.has_flag("slave"));
     eventually("all know the replica", || {
         cluster.nodes.iter().chain([&replica]).all(|n| knows(&n))
     });
-    cluster.nodes[0].set_directives(&PATIENCE);
+    cluster.nodes[0].set_directives(&LONG_TIMEOUTS);
     (cluster, replica)
 }
 
@@ -58,7 +58,7 @@ fn replica_is_promoted_when_its_primary_restarts_empty() {
         eventually("the promoted replica serves its data", || {
             replica.client().call(&["GET", KEY]).to_string() == "\"value\""
         });
-        settle(&replica, &[old]);
+        wait_until_in_sync(&replica, &[old]);
         let mut client = old.client();
         assert!(client.run("READONLY").is_ok());
         assert_eq!(client.call(&["GET", KEY]).text(), "value");
@@ -75,7 +75,7 @@ fn a_primary_that_comes_back_with_its_data_or_without_replicas_serves() {
         node.client().call(&["GET", KEY]).to_string() == expected
     };
     eventually("the node serves its saved data", || serves(&cluster.nodes[0], "\"value\""));
-    settle(&cluster.nodes[0], &[&replica]);
+    wait_until_in_sync(&cluster.nodes[0], &[&replica]);
     assert_eq!(info(&cluster.nodes[0], "role"), "master");
 
     replica.stop();

@@ -3,16 +3,16 @@
 use support::Kind::{Redis, Redpoll};
 use support::eventually;
 
-use crate::nodes::{follow, info, number, settle, start, tell};
+use crate::nodes::{replicate_from, info, number, wait_until_in_sync, start, expect_ok};
 
 #[test]
 fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {
     for kind in [Redis, Redpoll] {
         let primary = start(Redpoll, &[]);
         let mut replica = start(kind, &["--replica-read-only", "no"]);
-        follow(&replica, primary.port());
-        settle(&primary, &[&replica]);
-        tell(&replica, "SET key string");
+        replicate_from(&replica, primary.port());
+        wait_until_in_sync(&primary, &[&replica]);
+        expect_ok(&replica, "SET key string");
         let push = || {
             assert!(primary.client().run("LPUSH key element").to_string().starts_with("(integer)"))
         };
@@ -22,18 +22,18 @@ fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {
         for line in ["MULTI", "LPUSH key other", "SET after value", "EXEC"] {
             client.run(line);
         }
-        settle(&primary, &[&replica]);
+        wait_until_in_sync(&primary, &[&replica]);
         eventually("the error is counted", || info(&replica, "unexpected_error_replies") == "2");
         assert_eq!(replica.client().run("GET after").text(), "value");
 
         // The replica is writable, so the failure is tolerated.
-        tell(&replica, "CONFIG SET propagation-error-behavior panic");
+        expect_ok(&replica, "CONFIG SET propagation-error-behavior panic");
         push();
         eventually("the error is counted", || info(&replica, "unexpected_error_replies") == "3");
-        tell(&replica, "CONFIG RESETSTAT");
+        expect_ok(&replica, "CONFIG RESETSTAT");
         assert_eq!(number(&replica, "unexpected_error_replies"), 0);
-        tell(&replica, "CONFIG SET propagation-error-behavior panic-on-replicas");
-        tell(&replica, "CONFIG SET replica-read-only yes");
+        expect_ok(&replica, "CONFIG SET propagation-error-behavior panic-on-replicas");
+        expect_ok(&replica, "CONFIG SET replica-read-only yes");
         assert!(!replica.is_gone());
         push();
         eventually("the replica exits", || replica.is_gone());
@@ -43,7 +43,7 @@ fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {
 #[test]
 fn failed_command_from_the_aof_is_counted() {
     let mut server = start(Redpoll, &["--appendonly", "yes"]);
-    tell(&server, "SET key string");
+    expect_ok(&server, "SET key string");
     server.stop();
     let file = server.folder().join("appendonlydir/appendonly.aof.1.incr.aof");
     let mut content = std::fs::read(&file).expect("it was written");
@@ -76,8 +76,8 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
     for kind in [Redis, Redpoll] {
         let primary = start(Redpoll, &[]);
         let mut replica = start(kind, &ON_A_FULL_DISK);
-        follow(&replica, primary.port());
-        settle(&primary, &[&replica]);
+        replicate_from(&replica, primary.port());
+        wait_until_in_sync(&primary, &[&replica]);
         // A snapshot cannot replace a directory.
         let file = replica.folder().join("blocked");
         drop(std::fs::remove_file(&file));
@@ -89,10 +89,10 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
         eventually("the replica replies with MISCONF", || {
             replica.client().run("PING").is_error_of("MISCONF")
         });
-        tell(&primary, "SET key value");
-        settle(&primary, &[&replica]);
-        tell(&replica, "CONFIG SET replica-ignore-disk-write-errors no");
-        tell(&primary, "SET key other");
+        expect_ok(&primary, "SET key value");
+        wait_until_in_sync(&primary, &[&replica]);
+        expect_ok(&replica, "CONFIG SET replica-ignore-disk-write-errors no");
+        expect_ok(&primary, "SET key other");
         eventually("the replica exits", || replica.is_gone());
     }
 }

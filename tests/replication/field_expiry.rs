@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, TestServer, eventually, is_usual_reference, knows};
 
-use crate::nodes::{expect_equal, follow, settle, start};
+use crate::nodes::{expect_equal, replicate_from, wait_until_in_sync, start};
 use crate::{PAIRS, Proxy};
 
 /// Pairs of servers that both know HPEXPIREAT: with redis-server 7.0 only our own.
@@ -51,7 +51,7 @@ fn field_expiry_is_replicated_by_full_sync_and_stream() {
             let proxy = Proxy::to(primary.port());
             let mut client = primary.client();
             fill(&mut client, "copied:");
-            follow(&replica, proxy.port);
+            replicate_from(&replica, proxy.port);
             expect_equal(&primary, &[&replica]);
             assert_eq!(times(&replica, "copied:"), times(&primary, "copied:"));
             proxy.cut();
@@ -61,7 +61,7 @@ fn field_expiry_is_replicated_by_full_sync_and_stream() {
             client.run("HEXPIRE copied:large 0 FIELDS 1 f698");
             expect_equal(&primary, &[&replica]);
             eventually("an expired field goes everywhere", || {
-                settle(&primary, &[&replica]);
+                wait_until_in_sync(&primary, &[&replica]);
                 let len = |node: &TestServer| node.client().run("HLEN copied:small").int();
                 len(&primary) == 19 && len(&replica) == 19
             });
@@ -105,7 +105,7 @@ fn replica_that_cannot_read_the_rdb_version_retries() {
     let mut client = primary.client();
     client.run("HSET h f1 v f2 v");
     client.run("HPEXPIRE h 99999999 FIELDS 1 f1");
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     eventually("the replica rejects the RDB version", || {
         replica.log().contains("Can't handle RDB format version 12")
     });

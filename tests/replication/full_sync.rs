@@ -4,7 +4,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestServer, eventually};
 
-use crate::nodes::{expect_equal, fill, follow, info, number, settle, start, tell};
+use crate::nodes::{expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, expect_ok};
 use crate::proxy::Proxy;
 
 /// The bytes that pass before the proxy stalls: the handshake and the start of the snapshot.
@@ -27,9 +27,9 @@ fn swapping(primary: Kind) -> (TestServer, Proxy, TestServer) {
     let replica = start(Redpoll, &["--repl-diskless-load", "swapdb"]);
     let proxy = Proxy::to(primary.port());
     fill(&primary, "first:");
-    follow(&replica, proxy.port);
+    replicate_from(&replica, proxy.port);
     expect_equal(&primary, &[&replica]);
-    tell(&primary, "CONFIG SET repl-backlog-size 16384");
+    expect_ok(&primary, "CONFIG SET repl-backlog-size 16384");
     (primary, proxy, replica)
 }
 
@@ -57,9 +57,9 @@ fn old_dataset_with_the_same_replid_is_served_during_async_loading() {
             assert!(client.run(refused).is_error_of("LOADING"), "{refused}");
         }
         assert!(client.run("SET k v").is_error_of("READONLY"));
-        tell(&replica, "CONFIG SET replica-serve-stale-data no");
+        expect_ok(&replica, "CONFIG SET replica-serve-stale-data no");
         assert!(client.run("GET first:s").is_error_of("MASTERDOWN"));
-        tell(&replica, "CONFIG SET replica-serve-stale-data yes");
+        expect_ok(&replica, "CONFIG SET replica-serve-stale-data yes");
 
         // A client blocked on a stream gets the entry that the full sync brings.
         let mut waiting = replica.client();
@@ -86,7 +86,7 @@ fn old_dataset_with_the_same_replid_is_served_during_async_loading() {
 fn interrupted_full_sync_leaves_the_dataset_unchanged() {
     let (primary, proxy, replica) = swapping(Redpoll);
     let sub = start(Redpoll, &[]);
-    follow(&sub, replica.port());
+    replicate_from(&sub, replica.port());
     expect_equal(&primary, &[&replica, &sub]);
     for (index, bytes) in [250, 2_000, 9_000].into_iter().enumerate() {
         let old = digest(&replica);
@@ -119,7 +119,7 @@ fn dataset_with_another_replid_is_served_again_after_a_failed_full_sync() {
         let old = digest(&replica);
         let proxy = Proxy::to(primary.port());
         proxy.hold_after(PART);
-        follow(&replica, proxy.port);
+        replicate_from(&replica, proxy.port);
         eventually("the full sync is in progress", || proxy.is_holding());
         if serves {
             assert_eq!(replica.client().run("GET ours:s").text(), "value", "{mode}");
@@ -146,7 +146,7 @@ fn an_empty_replica_loads_from_the_connection() {
             let primary = start(primary, &["--repl-diskless-sync", diskless]);
             let replica = start(Redpoll, &["--repl-diskless-load", mode]);
             fill(&primary, "a:");
-            follow(&replica, primary.port());
+            replicate_from(&replica, primary.port());
             expect_equal(&primary, &[&replica]);
             fill(&primary, "b:");
             expect_equal(&primary, &[&replica]);
@@ -163,10 +163,10 @@ fn aof_is_recreated_after_async_loading() {
     let mut replica = start(Redpoll, &directives);
     fill(&primary, "a:");
     fill(&replica, "gone:");
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     expect_equal(&primary, &[&replica]);
     fill(&primary, "b:");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
     let expected = digest(&primary);
     eventually("there is a new base", || {
         info(&replica, "aof_rewrite_in_progress") == "0" && number(&replica, "aof_rewrites") > 0
@@ -184,16 +184,16 @@ fn expect_files(kind: Kind, (save, remove, kept): (&str, &str, bool)) {
     for node in [&primary, &replica] {
         assert!(node.client().call(&["CONFIG", "SET", "save", save]).is_ok());
         // The full sync's file replaces an existing snapshot.
-        tell(node, "SAVE");
+        expect_ok(node, "SAVE");
         assert!(has_file(node));
     }
     fill(&primary, "a:");
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     expect_equal(&primary, &[&replica]);
     eventually("the files are kept or deleted as configured", || {
         has_file(&primary) == kept && has_file(&replica) == kept
     });
-    tell(&primary, "SAVE");
+    expect_ok(&primary, "SAVE");
     assert!(has_file(&primary));
 }
 
@@ -215,8 +215,8 @@ fn full_sync_sets_rdb_last_load_keys_loaded() {
             let primary = start(Redpoll, &[]);
             let replica = start(kind, &["--repl-diskless-load", mode]);
             assert!(primary.client().run("MSET a 1 b 2 c 3").is_ok());
-            follow(&replica, primary.port());
-            settle(&primary, &[&replica]);
+            replicate_from(&replica, primary.port());
+            wait_until_in_sync(&primary, &[&replica]);
             assert_eq!(info(&replica, "rdb_last_load_keys_loaded"), "3", "{kind:?} {mode}");
         }
     }
@@ -236,7 +236,7 @@ fn functions_are_replicated_by_full_sync_and_stream() {
             let (primary, replica) = (start(one, &[]), start(other, directives));
             primary.client().call(&["FUNCTION", "LOAD", &source("first")]);
             fill(&primary, "a:");
-            follow(&replica, primary.port());
+            replicate_from(&replica, primary.port());
             expect_equal(&primary, &[&replica]);
             assert_eq!(replica.client().run("FCALL_RO first 0").int(), 1);
             primary.client().call(&["FUNCTION", "LOAD", &source("second")]);
@@ -253,7 +253,7 @@ fn rdb_filter_only_omits_the_keys() {
     for kind in [Redis, Redpoll] {
         let primary = start(kind, &["--repl-diskless-sync", "no"]);
         fill(&primary, "a:");
-        tell(&primary, "SAVE");
+        expect_ok(&primary, "SAVE");
         let file = std::fs::read(primary.folder().join("dump.rdb")).expect("a snapshot");
         for filter in ["", "functions"] {
             let mut client = primary.client();

@@ -5,7 +5,7 @@ use support::{Kind, TestServer, eventually, is_usual_reference};
 
 use crate::PAIRS;
 use crate::nodes::{
-    expect_equal, fill, follow, info, number, settle, start, tell, wait_until_linked,
+    expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, expect_ok, wait_until_linked,
 };
 use crate::proxy::Proxy;
 
@@ -13,8 +13,8 @@ use crate::proxy::Proxy;
 fn pair(kinds: (Kind, Kind), of_primary: &[&str], of_replica: &[&str]) -> (TestServer, TestServer) {
     let (primary, replica) = (start(kinds.0, of_primary), start(kinds.1, of_replica));
     fill(&primary, "a:");
-    follow(&replica, primary.port());
-    settle(&primary, &[&replica]);
+    replicate_from(&replica, primary.port());
+    wait_until_in_sync(&primary, &[&replica]);
     (primary, replica)
 }
 
@@ -119,7 +119,7 @@ fn full_sync_is_not_aborted_by_concurrent_writes() {
         for index in 0..80 {
             client.call(&["SETRANGE", &format!("large:{index}"), "1000000", "end"]);
         }
-        follow(&replica, primary.port());
+        replicate_from(&replica, primary.port());
         let is_begun = || info(&primary, "slave0").contains("state=wait_bgsave");
         eventually("the replica waits for its full sync", is_begun);
         replica.pause();
@@ -153,7 +153,7 @@ fn replica_far_beyond_the_limit_gets_a_full_sync() {
 fn replica_times_out_a_silent_primary() {
     for_each_pair(|kinds| {
         let (primary, replica) = pair(kinds, &["--repl-ping-replica-period", "1"], &[]);
-        tell(&replica, "CONFIG SET repl-timeout 3");
+        expect_ok(&replica, "CONFIG SET repl-timeout 3");
         primary.pause();
         eventually("the link is down", || info(&replica, "master_link_status") == "down");
         primary.resume();
@@ -168,7 +168,7 @@ fn replica_times_out_a_silent_primary() {
 fn primary_times_out_a_silent_replica() {
     for_each_pair(|kinds| {
         let (primary, replica) = pair(kinds, &[], &[]);
-        tell(&primary, "CONFIG SET repl-timeout 3");
+        expect_ok(&primary, "CONFIG SET repl-timeout 3");
         replica.pause();
         eventually("the replica is disconnected", || info(&primary, "connected_slaves") == "0");
         fill(&primary, "b:");
@@ -193,7 +193,7 @@ fn unused_backlog_is_freed_and_the_replid_changes() {
         assert_eq!(info(&primary, "repl_backlog_histlen"), "0");
         primary.client().run("SET k v");
         replica.restart();
-        follow(&replica, primary.port());
+        replicate_from(&replica, primary.port());
         expect_equal(&primary, &[&replica]);
         assert_eq!(number(&primary, "sync_full"), 2);
     }
@@ -203,13 +203,13 @@ fn unused_backlog_is_freed_and_the_replid_changes() {
 fn partial_resync_resumes_inside_a_100_mb_value() {
     for_each_pair(|kinds| {
         let (primary, replica) = (start(kinds.0, &[]), start(kinds.1, &[]));
-        tell(&primary, "CONFIG SET repl-backlog-size 256mb");
+        expect_ok(&primary, "CONFIG SET repl-backlog-size 256mb");
         // The transfer may exceed the replica's output buffer limit.
         let unlimited = ["CONFIG", "SET", "client-output-buffer-limit", "replica 0 0 0"];
         assert!(primary.client().call(&unlimited).is_ok());
         let proxy = Proxy::to(primary.port());
-        follow(&replica, proxy.port);
-        settle(&primary, &[&replica]);
+        replicate_from(&replica, proxy.port);
+        wait_until_in_sync(&primary, &[&replica]);
         proxy.cut_after(50_000_000);
         primary.client().call(&["SET", "large", &"x".repeat(100_000_000)]);
         eventually("the link was cut", || !proxy.is_armed());

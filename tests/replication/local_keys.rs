@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::eventually;
 
-use crate::nodes::{follow, info, settle, start, tell};
+use crate::nodes::{replicate_from, info, wait_until_in_sync, start, expect_ok};
 
 #[test]
 fn writable_replica_expires_its_local_keys_itself() {
@@ -11,21 +11,21 @@ fn writable_replica_expires_its_local_keys_itself() {
         let primary = start(Redpoll, &[]);
         let replica = start(kind, &["--replica-read-only", "no"]);
         let below = start(Redpoll, &[]);
-        follow(&replica, primary.port());
-        settle(&primary, &[&replica]);
-        follow(&below, replica.port());
-        tell(&primary, "DEBUG SET-ACTIVE-EXPIRE 0");
+        replicate_from(&replica, primary.port());
+        wait_until_in_sync(&primary, &[&replica]);
+        replicate_from(&below, replica.port());
+        expect_ok(&primary, "DEBUG SET-ACTIVE-EXPIRE 0");
         for line in ["SET theirs value PX 1", "SET kept value", "SET shared value"] {
-            tell(&primary, line);
+            expect_ok(&primary, line);
         }
-        settle(&primary, &[&replica, &below]);
+        wait_until_in_sync(&primary, &[&replica, &below]);
         let size = |expected: &str| replica.client().run("DBSIZE").to_string() == expected;
         assert!(size("(integer) 3"), "only the primary deletes its expired keys");
 
-        tell(&replica, "SET later value EX 1000");
-        tell(&replica, "SET lasting value EX 1000");
+        expect_ok(&replica, "SET later value EX 1000");
+        expect_ok(&replica, "SET lasting value EX 1000");
         assert!(replica.client().run("PERSIST lasting").to_string() == "(integer) 1");
-        tell(&replica, "SET own value PX 1");
+        expect_ok(&replica, "SET own value PX 1");
         replica.client().run("SADD set member");
         replica.client().run("PEXPIRE set 1");
         replica.client().run("PEXPIRE shared 1");
@@ -40,11 +40,11 @@ fn writable_replica_expires_its_local_keys_itself() {
             "(integer) 3",
             "local deletions must not be propagated"
         );
-        settle(&primary, &[&replica, &below]);
+        wait_until_in_sync(&primary, &[&replica, &below]);
 
         // Expired keys are no obstacle to writes.
-        tell(&replica, "DEBUG SET-ACTIVE-EXPIRE 0");
-        tell(&replica, "SET counter 7 PX 1");
+        expect_ok(&replica, "DEBUG SET-ACTIVE-EXPIRE 0");
+        expect_ok(&replica, "SET counter 7 PX 1");
         eventually("the key has expired", || {
             replica.client().run("EXISTS counter").to_string() == "(integer) 0"
         });

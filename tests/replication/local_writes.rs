@@ -7,13 +7,13 @@ use std::time::Duration;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Stop, TestServer, digest, encode, eventually};
 
-use crate::nodes::{expect_equal, follow, info, number, settle, start, tell, wait_until_linked};
+use crate::nodes::{expect_equal, replicate_from, info, number, wait_until_in_sync, start, expect_ok, wait_until_linked};
 
 const OWN: [&str; 6] =
     ["--replica-read-only", "no", "--appendonly", "yes", "--appendfsync", "always"];
 
 /// Waits until the AOF has been recreated after a full sync.
-fn wait_until_kept(replica: &TestServer) {
+fn wait_for_aof_base(replica: &TestServer) {
     eventually("there is a base", || {
         number(replica, "aof_rewrites") > 0 && info(replica, "aof_rewrite_in_progress") == "0"
     });
@@ -22,9 +22,9 @@ fn wait_until_kept(replica: &TestServer) {
 /// A writable replica of `primary` with a complete AOF.
 fn replica_of(primary: &TestServer, directives: &[&str]) -> TestServer {
     let replica = start(Redpoll, &[&OWN[..], directives].concat());
-    follow(&replica, primary.port());
-    settle(primary, &[&replica]);
-    wait_until_kept(&replica);
+    replicate_from(&replica, primary.port());
+    wait_until_in_sync(primary, &[&replica]);
+    wait_for_aof_base(&replica);
     replica
 }
 
@@ -54,16 +54,16 @@ fn is(client: &mut Client, line: &str, expected: &str) {
 fn replica_local_writes_survive_a_crash() {
     for kind in [Redis, Redpoll] {
         let (primary, mut replica) = (start(Redpoll, &[]), start(kind, &OWN));
-        follow(&replica, primary.port());
-        settle(&primary, &[&replica]);
-        wait_until_kept(&replica);
+        replicate_from(&replica, primary.port());
+        wait_until_in_sync(&primary, &[&replica]);
+        wait_for_aof_base(&replica);
         let (mut stream, mut own) = (primary.client(), replica.client());
         stream.run("DEBUG SET-ACTIVE-EXPIRE 0");
         for line in ["SET shared 5", "SET theirs 7 PX 1", "SADD lapsed a b", "SADD lasting c"] {
             stream.run(line);
         }
         stream.run("PEXPIRE lapsed 1");
-        settle(&primary, &[&replica]);
+        wait_until_in_sync(&primary, &[&replica]);
         eventually("the keys have expired", || own.run("EXISTS theirs lapsed").int() == 0);
         own.run("SELECT 3");
         is(&mut own, "SET elsewhere 1", "OK");
@@ -82,7 +82,7 @@ fn replica_local_writes_survive_a_crash() {
         for line in ["MULTI", "INCR shared", "SELECT 5", "RPUSH yours c", "EXEC", "INCR five"] {
             stream.run(line);
         }
-        settle(&primary, &[&replica]);
+        wait_until_in_sync(&primary, &[&replica]);
         is(&mut own, "SADD set 1 2 3 4 5", "(integer) 5");
         own.run("SPOP set");
         // PUBLISH is not written to the AOF.
@@ -118,7 +118,7 @@ fn element_popped_by_a_blocked_client_stays_gone_after_a_crash() {
     let piece: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
     stream.send(&piece).expect("it reads");
     assert_eq!(waiting.read().expect("it is served").to_string(), "[\"queue\", \"a\"]");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
     is(&mut replica.client(), "LRANGE queue 0 -1", "[b]");
     expect_reloaded(&mut replica);
 }
@@ -171,8 +171,8 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
     let primary = start(Redpoll, &[]);
     let mut replica = replica_of(&primary, &["--worker-threads", "3"]);
     let below = start(Redpoll, &[]);
-    follow(&below, replica.port());
-    settle(&primary, &[&replica, &below]);
+    replicate_from(&below, replica.port());
+    wait_until_in_sync(&primary, &[&replica, &below]);
     let stop = AtomicBool::new(false);
     let rewritten = |before: i64| {
         eventually("a rewrite", || number(&replica, "aof_rewrites") > before);
@@ -187,11 +187,11 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
             let before = number(&replica, "aof_rewrites");
             let mut client = replica.client();
             if round == 1 {
-                tell(&replica, "CONFIG SET appendonly no");
+                expect_ok(&replica, "CONFIG SET appendonly no");
                 eventually("the AOF is turned off", || {
                     info(&replica, "aof_current_size").is_empty()
                 });
-                tell(&replica, "CONFIG SET appendonly yes");
+                expect_ok(&replica, "CONFIG SET appendonly yes");
             } else {
                 assert!(!client.run("BGREWRITEAOF").is_error());
             }
@@ -202,7 +202,7 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
             eventually("much is written after that", || size() > base + MUCH);
         }
     });
-    settle(&primary, &[&replica, &below]);
+    wait_until_in_sync(&primary, &[&replica, &below]);
     expect_equal(&primary, &[&below]);
     assert_eq!(number(&replica, "sync_full"), 1, "the sub-replica must need only one full sync");
     expect_reloaded(&mut replica);
@@ -243,9 +243,9 @@ fn acknowledged_local_writes_survive_a_crash() {
             assert!((counted..=counted + 1).contains(&found), "{found} of {counted}");
         }
         // The full sync discards the replica's local keys.
-        follow(&replica, primary.port());
-        settle(&primary, &[&replica]);
-        wait_until_kept(&replica);
+        replicate_from(&replica, primary.port());
+        wait_until_in_sync(&primary, &[&replica]);
+        wait_for_aof_base(&replica);
         is(&mut client, "EXISTS own:0", "(integer) 0");
     }
 }
@@ -258,9 +258,9 @@ fn full_disk_withholds_replies_to_local_writes() {
     let mut directives = [&OWN[..], &["--logfile", "/dev/null"]].concat();
     directives.extend(["--replica-ignore-disk-write-errors", "yes"]);
     let mut replica = TestServer::start_under(&["sh", "-c", LIMIT, "sh"], &directives);
-    follow(&replica, primary.port());
-    settle(&primary, &[&replica]);
-    wait_until_kept(&replica);
+    replicate_from(&replica, primary.port());
+    wait_until_in_sync(&primary, &[&replica]);
+    wait_for_aof_base(&replica);
     let mut client = replica.client();
     client.set_read_limit(Duration::from_millis(200));
     let value = "v".repeat(1000);
@@ -290,22 +290,22 @@ fn full_disk_withholds_replies_to_local_writes() {
 fn local_writes_survive_role_changes() {
     let lazily = [&OWN[..4], &["--appendfsync", "no"]].concat();
     let (first, mut second) = (start(Redpoll, &lazily), start(Redpoll, &lazily));
-    follow(&second, first.port());
-    settle(&first, &[&second]);
-    wait_until_kept(&second);
+    replicate_from(&second, first.port());
+    wait_until_in_sync(&first, &[&second]);
+    wait_for_aof_base(&second);
     let mut client = second.client();
     client.run("SELECT 2");
     is(&mut client, "SET as:replica 1", "OK");
-    tell(&first, "SET shared 1");
-    settle(&first, &[&second]);
+    expect_ok(&first, "SET shared 1");
+    wait_until_in_sync(&first, &[&second]);
     // The replica is promoted while its local writes may not be in the AOF yet.
-    tell(&first, &format!("FAILOVER TO 127.0.0.1 {}", second.port()));
+    expect_ok(&first, &format!("FAILOVER TO 127.0.0.1 {}", second.port()));
     is(&mut client, "INCR as:replica", "(integer) 2");
     wait_until_linked(&first);
     assert_eq!(info(&second, "role"), "master");
     is(&mut client, "APPEND as:primary 1", "(integer) 1");
     assert_eq!(client.run("WAITAOF 1 0 0").items()[0].int(), 1);
-    settle(&second, &[&first]);
+    wait_until_in_sync(&second, &[&first]);
     assert_eq!(
         number(&second, "sync_partial_ok"),
         1,
@@ -316,7 +316,7 @@ fn local_writes_survive_role_changes() {
     below.run("SELECT 2");
     is(&mut below, "APPEND as:primary 2", "(integer) 2");
     is(&mut client, "APPEND as:primary 3", "(integer) 2");
-    settle(&second, &[&first]);
+    wait_until_in_sync(&second, &[&first]);
     is(&mut below, "GET as:primary", "123");
     let mut first = first;
     expect_reloaded(&mut first);
@@ -324,9 +324,9 @@ fn local_writes_survive_role_changes() {
     is(&mut first.client(), "EXISTS below shared", "(integer) 2");
 
     // A full sync replaces the whole dataset.
-    follow(&first, second.port());
-    settle(&second, &[&first]);
-    wait_until_kept(&first);
+    replicate_from(&first, second.port());
+    wait_until_in_sync(&second, &[&first]);
+    wait_for_aof_base(&first);
     is(&mut first.client(), "EXISTS below", "(integer) 0");
     is(&mut first.client(), "SET after 1", "OK");
     expect_reloaded(&mut first);
@@ -345,11 +345,11 @@ fn keys_evicted_on_a_replica_stay_gone_after_a_crash() {
         assert!(client.call(&["SET", &format!("key:{number}"), &value]).is_ok());
     }
     let used = number(&replica, "used_memory");
-    tell(&replica, &format!("CONFIG SET maxmemory {}", used - 1_000_000));
+    expect_ok(&replica, &format!("CONFIG SET maxmemory {}", used - 1_000_000));
     eventually("keys are evicted", || {
         client.call(&["SET", "more", &value]);
         number(&replica, "evicted_keys") > 0
     });
-    tell(&replica, "CONFIG SET maxmemory 0");
+    expect_ok(&replica, "CONFIG SET maxmemory 0");
     expect_reloaded(&mut replica);
 }

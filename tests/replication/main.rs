@@ -22,7 +22,7 @@ mod soak;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nodes::{expect_equal, fill, follow, info, number, settle, start, wait_until_linked};
+use nodes::{expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, wait_until_linked};
 use proxy::Proxy;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, Stop, TestServer, eventually, is_usual_reference};
@@ -38,7 +38,7 @@ fn replica_gets_a_full_sync_and_then_the_stream() {
             let replica = start(replica, &[]);
             fill(&primary, "before:");
             fill(&replica, "gone:");
-            follow(&replica, primary.port());
+            replicate_from(&replica, primary.port());
             expect_equal(&primary, &[&replica]);
             fill(&primary, "after:");
             expect_equal(&primary, &[&replica]);
@@ -55,7 +55,7 @@ fn behind_proxy(primary: Kind, replica: Kind) -> (TestServer, Proxy, TestServer)
     let (primary, replica) = (start(primary, &[]), start(replica, &[]));
     let proxy = Proxy::to(primary.port());
     fill(&primary, "first:");
-    follow(&replica, proxy.port);
+    replicate_from(&replica, proxy.port);
     expect_equal(&primary, &[&replica]);
     (primary, proxy, replica)
 }
@@ -81,7 +81,7 @@ fn a_link_may_break_inside_a_transaction_and_inside_a_value() {
         let mut client = primary.client();
         // A transaction of some hundred bytes, then values of some hundred thousand.
         for (cut, key) in [(70, "t"), (150, "u"), (300, "v"), (5_000, "w"), (120_000, "x")] {
-            settle(&primary, &[&replica]);
+            wait_until_in_sync(&primary, &[&replica]);
             proxy.cut_after(cut);
             client.run("MULTI");
             for index in 0..10 {
@@ -108,7 +108,7 @@ fn replica_recovers_from_a_broken_link_during_a_full_sync() {
             fill(&primary, "data:");
             fill(&replica, "old:");
             proxy.cut_after(3_000);
-            follow(&replica, proxy.port);
+            replicate_from(&replica, proxy.port);
             eventually("the link was cut", || !proxy.is_armed());
             expect_equal(&primary, &[&replica]);
         }
@@ -140,11 +140,11 @@ fn chained_replicas_receive_the_same_stream() {
         let [top, first, second, third] = &nodes;
         fill(top, "a:");
         let (near, far) = (Proxy::to(top.port()), Proxy::to(first.port()));
-        follow(first, near.port);
+        replicate_from(first, near.port);
         wait_until_linked(first);
-        follow(second, far.port);
+        replicate_from(second, far.port);
         wait_until_linked(second);
-        follow(third, second.port());
+        replicate_from(third, second.port());
         expect_equal(top, &[first, second, third]);
         fill(top, "b:");
         expect_equal(top, &[first, second, third]);
@@ -167,7 +167,7 @@ fn several_replicas_share_one_full_sync() {
     // Valkey 9 would get a separate sync in another format.
     let third = if is_usual_reference() { Redis } else { Redpoll };
     let replicas = [third, Redpoll, Redpoll].map(|kind| start(kind, &[]));
-    replicas.iter().for_each(|replica| follow(replica, primary.port()));
+    replicas.iter().for_each(|replica| replicate_from(replica, primary.port()));
     let all: Vec<&TestServer> = replicas.iter().collect();
     expect_equal(&primary, &all);
     fill(&primary, "b:");
@@ -182,13 +182,13 @@ fn several_replicas_share_one_full_sync() {
 fn replica_keeps_expired_keys_until_the_primary_deletes_them() {
     for (primary, replica) in PAIRS {
         let (primary, replica) = (start(primary, &[]), start(replica, &[]));
-        follow(&replica, primary.port());
+        replicate_from(&replica, primary.port());
         wait_until_linked(&replica);
         let mut client = primary.client();
         client.run("DEBUG SET-ACTIVE-EXPIRE 0");
         client.run("SET short 1 PX 300");
         client.run("SET long 1 EX 1000");
-        settle(&primary, &[&replica]);
+        wait_until_in_sync(&primary, &[&replica]);
         let mut reader = replica.client();
         eventually("the replica hides the expired key", || reader.run("GET short").is_null());
         // The replica keeps the key until the primary deletes it.
@@ -205,8 +205,8 @@ fn replica_keeps_expired_keys_until_the_primary_deletes_them() {
 fn replica_reloads_its_dataset_while_replicating() {
     let aof = ["--appendonly", "yes"];
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &aof));
-    follow(&replica, primary.port());
-    settle(&primary, &[&replica]);
+    replicate_from(&replica, primary.port());
+    wait_until_in_sync(&primary, &[&replica]);
     let (port, stop) = (primary.port(), AtomicBool::new(false));
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -235,13 +235,13 @@ fn replica_reloads_its_dataset_while_replicating() {
 #[test]
 fn keys_that_expire_before_a_reload_are_deleted_on_replicas() {
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &[]));
-    follow(&replica, primary.port());
-    settle(&primary, &[&replica]);
+    replicate_from(&replica, primary.port());
+    wait_until_in_sync(&primary, &[&replica]);
     let mut client = primary.client();
     client.run("DEBUG SET-ACTIVE-EXPIRE 0");
     client.run("SET gone 1 PX 1");
     client.run("SET stays 1");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
     assert!(client.run("DEBUG RELOAD").is_ok());
     client.run("DEBUG SET-ACTIVE-EXPIRE 1");
     eventually("the key is deleted on both nodes", || {

@@ -40,13 +40,13 @@ pub fn number(node: &TestServer, field: &str) -> i64 {
 
 /// Expects `OK`.
 #[track_caller]
-pub fn tell(node: &TestServer, command: &str) {
+pub fn expect_ok(node: &TestServer, command: &str) {
     let reply = node.client().run(command);
     assert!(reply.is_ok(), "{command}: {reply}");
 }
 
 #[track_caller]
-pub fn follow(replica: &TestServer, port: u16) {
+pub fn replicate_from(replica: &TestServer, port: u16) {
     let reply = replica.client().run(&format!("REPLICAOF 127.0.0.1 {port}"));
     assert!(reply.text().starts_with("OK"), "{reply}");
 }
@@ -70,7 +70,7 @@ pub fn wait_until_online(primary: &TestServer, count: usize) {
 
 /// Waits until all replicas have the primary's replication ID and offset.
 #[track_caller]
-pub fn settle(primary: &TestServer, replicas: &[&TestServer]) {
+pub fn wait_until_in_sync(primary: &TestServer, replicas: &[&TestServer]) {
     eventually("every replica has everything", || {
         let (offset, id) = (info(primary, "master_repl_offset"), info(primary, "master_replid"));
         replicas.iter().all(|replica| {
@@ -87,11 +87,11 @@ pub fn settle(primary: &TestServer, replicas: &[&TestServer]) {
 pub fn expect_equal(primary: &TestServer, replicas: &[&TestServer]) {
     let digest = |node: &TestServer| support::digest(&mut node.client());
     let are_equal = || {
-        settle(primary, replicas);
+        wait_until_in_sync(primary, replicas);
         let expected = digest(primary);
         replicas.iter().all(|replica| digest(replica) == expected)
     };
-    settle(primary, replicas);
+    wait_until_in_sync(primary, replicas);
     if until(EXPIRY_LIMIT, are_equal) {
         return;
     }

@@ -4,7 +4,7 @@ use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, eventually, nodes_seen_by};
 
 use crate::PAIRS;
-use crate::nodes::{expect_equal, fill, follow, info, number, settle, start};
+use crate::nodes::{expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start};
 
 fn save_and_end(node: &mut TestServer) {
     let save = support::encode(&["SHUTDOWN", "SAVE"]);
@@ -25,7 +25,7 @@ fn restarted_primary_accepts_a_partial_resync() {
         let patient = ["--shutdown-timeout", "100"];
         let (mut primary, replica) = (start(primary, &patient), start(replica, &[]));
         fill(&primary, "a:");
-        follow(&replica, primary.port());
+        replicate_from(&replica, primary.port());
         expect_equal(&primary, &[&replica]);
         primary.client().run("SET short 1 PX 1");
         let former = info(&primary, "master_replid");
@@ -71,14 +71,14 @@ fn restarted_cluster_replica_does_a_partial_resync() {
         let replicate = format!("CLUSTER REPLICATE {id}");
         eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
         assert!(primary.client().run("SET before 1").is_ok());
-        settle(primary, &[&replica]);
+        wait_until_in_sync(primary, &[&replica]);
         let knows_it = || nodes_seen_by(primary).iter().any(|node| node.has_flag("slave"));
         eventually("the primary knows the replica", knows_it);
         let full_syncs = number(primary, "sync_full");
         save_and_end(&mut replica);
         assert!(primary.client().run("SET missed 1").is_ok());
         replica.restart();
-        settle(primary, &[&replica]);
+        wait_until_in_sync(primary, &[&replica]);
         assert_eq!(info(&replica, "role"), "slave");
         assert_eq!(replica.client().run("DBSIZE").to_string(), "(integer) 2");
         assert_eq!(number(primary, "sync_full"), full_syncs, "{:?}", replica.kind());

@@ -4,7 +4,7 @@ use support::Kind::{Redis, Redpoll};
 use support::{TestServer, eventually};
 
 use crate::nodes::{
-    expect_equal, fill, follow, info, number, settle, start, tell, wait_until_linked,
+    expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, expect_ok, wait_until_linked,
     wait_until_online,
 };
 use crate::proxy::Proxy;
@@ -17,19 +17,19 @@ fn promoted_replica_accepts_partial_resyncs() {
         let nodes = kinds.map(|kind| start(kind, &silent));
         let [old, new, other] = &nodes;
         fill(old, "a:");
-        follow(new, old.port());
-        follow(other, old.port());
+        replicate_from(new, old.port());
+        replicate_from(other, old.port());
         expect_equal(old, &[new, other]);
         let (name, end) = (info(old, "master_replid"), number(old, "master_repl_offset"));
 
-        tell(new, "REPLICAOF NO ONE");
+        expect_ok(new, "REPLICAOF NO ONE");
         assert_eq!(info(new, "role"), "master");
         assert_eq!(info(new, "master_replid2"), name);
         assert!(number(new, "second_repl_offset") > end);
         assert_ne!(info(new, "master_replid"), name);
         fill(new, "b:");
-        follow(other, new.port());
-        follow(old, new.port());
+        replicate_from(other, new.port());
+        replicate_from(old, new.port());
         expect_equal(new, &[old, other]);
         assert_eq!(number(new, "sync_full"), 0);
         assert_eq!(number(new, "sync_partial_ok"), 2);
@@ -44,11 +44,11 @@ fn replicas_of_a_promoted_node_learn_the_new_replid() {
         let nodes = kinds.map(|kind| start(kind, &[]));
         let [top, middle, bottom] = &nodes;
         fill(top, "a:");
-        follow(middle, top.port());
+        replicate_from(middle, top.port());
         wait_until_linked(middle);
-        follow(bottom, middle.port());
+        replicate_from(bottom, middle.port());
         expect_equal(top, &[middle, bottom]);
-        tell(middle, "REPLICAOF NO ONE");
+        expect_ok(middle, "REPLICAOF NO ONE");
         fill(middle, "b:");
         expect_equal(middle, &[bottom]);
         assert_eq!(number(middle, "sync_full"), 1, "only the initial full sync");
@@ -61,11 +61,11 @@ fn failover_command_swaps_primary_and_replica() {
         let nodes = kinds.map(|kind| start(kind, &[]));
         let [old, new] = &nodes;
         fill(old, "a:");
-        follow(new, old.port());
+        replicate_from(new, old.port());
         expect_equal(old, &[new]);
         wait_until_online(old, 1);
         let target = format!("FAILOVER TO 127.0.0.1 {} TIMEOUT 100000", new.port());
-        tell(old, &target);
+        expect_ok(old, &target);
         eventually("the roles have changed", || {
             info(new, "role") == "master" && info(old, "role") == "slave"
         });
@@ -81,11 +81,11 @@ fn failover_command_swaps_primary_and_replica() {
         expect_equal(new, &[old]);
         assert_eq!(number(new, "sync_full"), 0);
         wait_until_online(new, 1);
-        tell(new, "FAILOVER");
+        expect_ok(new, "FAILOVER");
         eventually("the roles have changed back", || {
             info(old, "role") == "master" && info(new, "role") == "slave"
         });
-        settle(old, &[new]);
+        wait_until_in_sync(old, &[new]);
     }
 }
 
@@ -102,8 +102,8 @@ fn impossible_failover_is_rejected_or_aborted() {
         assert_eq!(refused(line), "ERR syntax error");
     }
     assert_eq!(refused("REPLCONF rdb-only x"), "ERR value is not an integer or out of range");
-    follow(&replica, primary.port());
-    settle(&primary, &[&replica]);
+    replicate_from(&replica, primary.port());
+    wait_until_in_sync(&primary, &[&replica]);
     wait_until_online(&primary, 1);
     assert_eq!(
         refused("FAILOVER TO 127.0.0.1 1"),
@@ -115,25 +115,25 @@ fn impossible_failover_is_rejected_or_aborted() {
     );
     replica.pause();
     primary.client().run("SET k v");
-    tell(&primary, "FAILOVER TIMEOUT 500000");
+    expect_ok(&primary, "FAILOVER TIMEOUT 500000");
     assert_eq!(info(&primary, "master_failover_state"), "waiting-for-sync");
     let mut writer = primary.client();
     writer.send(b"SET k x\r\n").expect("the server reads");
     eventually("the writer is paused", || {
         primary.client().run("CLIENT LIST").text().contains("flags=b")
     });
-    tell(&primary, "FAILOVER ABORT");
+    expect_ok(&primary, "FAILOVER ABORT");
     assert_eq!(info(&primary, "master_failover_state"), "no-failover");
     assert!(writer.read().expect("a reply").is_ok());
     // Writes are paused, and resume when the failover times out.
-    tell(&primary, "FAILOVER TIMEOUT 500");
+    expect_ok(&primary, "FAILOVER TIMEOUT 500");
     assert!(primary.client().run("SET k w").is_ok());
     eventually("the failover is aborted", || {
         info(&primary, "master_failover_state") == "no-failover"
     });
     assert_eq!(info(&primary, "role"), "master");
     replica.resume();
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
 }
 
 /// The replica is already a primary when the failover request reaches it.
@@ -143,17 +143,17 @@ fn writes_resume_when_the_replica_rejects_a_failover() {
         let (old, new) = (start(kinds[0], &[]), start(kinds[1], &[]));
         let proxy = Proxy::to(new.port());
         proxy.close();
-        tell(&new, &format!("CONFIG SET replica-announce-port {}", proxy.port));
-        follow(&new, old.port());
-        settle(&old, &[&new]);
+        expect_ok(&new, &format!("CONFIG SET replica-announce-port {}", proxy.port));
+        replicate_from(&new, old.port());
+        wait_until_in_sync(&old, &[&new]);
         wait_until_online(&old, 1);
-        tell(&old, &format!("FAILOVER TO 127.0.0.1 {} FORCE TIMEOUT 1", proxy.port));
+        expect_ok(&old, &format!("FAILOVER TO 127.0.0.1 {} FORCE TIMEOUT 1", proxy.port));
         eventually("the failover is in progress", || {
             info(&old, "master_failover_state") == "failover-in-progress"
         });
         let mut writer = old.client();
         writer.send(b"SET k w\r\n").expect("the server reads");
-        tell(&new, "REPLICAOF NO ONE");
+        expect_ok(&new, "REPLICAOF NO ONE");
         proxy.open();
         eventually("the failover has ended", || {
             info(&old, "role") == "master" && info(&old, "master_failover_state") == "no-failover"
@@ -170,7 +170,7 @@ fn data_is_kept_when_the_primary_comes_back_empty() {
     let (mut primary, replica) =
         (start(Redpoll, &[]), start(Redpoll, &["--replica-refuse-empty-primary", "yes"]));
     fill(&primary, "a:");
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     expect_equal(&primary, &[&replica]);
     let keys = replica.client().run("DBSIZE");
     primary.kill();
@@ -189,7 +189,7 @@ fn data_is_kept_when_the_primary_comes_back_empty() {
 fn a_node_that_starts_as_a_replica_takes_no_writes() {
     let mut node = start(Redpoll, &[]);
     fill(&node, "a:");
-    tell(&node, "SAVE");
+    expect_ok(&node, "SAVE");
     node.stop();
     let nobody = support::free_port().to_string();
     node.set_directives(&["--replicaof", "127.0.0.1", &nobody]);
@@ -205,13 +205,13 @@ fn a_node_that_starts_as_a_replica_takes_no_writes() {
 #[test]
 fn pfcount_on_a_replica_does_not_modify_the_value() {
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &[]));
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     primary.client().run("PFADD visitors one two three");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
     assert_eq!(replica.client().run("PFCOUNT visitors").to_string(), "(integer) 3");
     let bytes = |node: &TestServer| node.client().run("GET visitors").to_string();
     assert_eq!(bytes(&replica), bytes(&primary), "the replica must not cache the count");
     assert_eq!(primary.client().run("PFCOUNT visitors").to_string(), "(integer) 3");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
     assert_eq!(bytes(&replica), bytes(&primary), "the primary's cached count is replicated");
 }

@@ -3,15 +3,15 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, TestServer, encode, eventually};
 
-use crate::nodes::{follow, info, settle, start, wait_until_linked};
+use crate::nodes::{replicate_from, info, wait_until_in_sync, start, wait_until_linked};
 
 /// A primary with a paused replica that has missed the last write.
 fn behind(kind: Kind, directives: &[&str]) -> (TestServer, TestServer) {
     let (primary, replica) = (start(kind, directives), start(Redpoll, &[]));
-    follow(&replica, primary.port());
+    replicate_from(&replica, primary.port());
     wait_until_linked(&replica);
     primary.client().run("SET k old");
-    settle(&primary, &[&replica]);
+    wait_until_in_sync(&primary, &[&replica]);
     replica.pause();
     primary.client().run("SET k new");
     (primary, replica)
@@ -28,7 +28,7 @@ fn ends(node: &mut TestServer) {
     eventually("the node exits", || node.is_gone());
 }
 
-const CALLED_OFF: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
+const SHUTDOWN_FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 
 #[test]
 fn shutdown_waits_for_replicas_to_catch_up() {
@@ -48,7 +48,7 @@ fn shutdown_waits_for_replicas_to_catch_up() {
         assert!(primary.client().run("SHUTDOWN ABORT NOW").is_error_of("ERR syntax error"));
         assert!(primary.client().run("SHUTDOWN ABORT").is_ok());
         for client in [&mut first, &mut second] {
-            assert_eq!(client.read().expect("an answer").text(), CALLED_OFF, "{kind:?}");
+            assert_eq!(client.read().expect("an answer").text(), SHUTDOWN_FAILED, "{kind:?}");
         }
         assert!(writer.read().expect("an answer").is_ok());
         let none = primary.client().run("SHUTDOWN ABORT").text();
@@ -116,7 +116,7 @@ fn failed_save_cancels_the_shutdown() {
         std::fs::create_dir_all(server.folder().join("taken/inside")).expect("a folder");
         server.client().run("SET k v");
         let refusal = server.client().run("SHUTDOWN SAVE");
-        assert_eq!(refusal.text(), CALLED_OFF, "{kind:?}");
+        assert_eq!(refusal.text(), SHUTDOWN_FAILED, "{kind:?}");
         assert!(server.client().run("SET k w").is_ok());
         let forced = ask(&server, &["SHUTDOWN", "SAVE", "FORCE"]);
         ends(&mut server);
@@ -157,7 +157,7 @@ fn the_dataset_is_reloaded_while_snapshots_are_made() {
     for round in 0..3 {
         client.run("BGSAVE");
         if round == 1 {
-            follow(&replica, primary.port());
+            replicate_from(&replica, primary.port());
         }
         assert!(client.run("DEBUG RELOAD").is_ok());
         assert_eq!(client.run("DBSIZE").to_string(), "(integer) 30");

@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, Value, eventually};
 
-use crate::nodes::{info, settle};
+use crate::nodes::{info, wait_until_in_sync};
 
 /// The slot of `{b}`, in the first half.
 const SLOT: u16 = 3300;
@@ -15,7 +15,7 @@ fn keys(node: &TestServer) -> Vec<Value> {
 }
 
 #[track_caller]
-fn tell(node: &TestServer, command: &str) {
+fn expect_ok(node: &TestServer, command: &str) {
     let reply = node.client().run(command);
     assert!(reply.is_ok(), "{command}: {reply}");
 }
@@ -27,11 +27,11 @@ fn cluster() -> (TestCluster, Vec<TestServer>) {
     let first = &cluster.nodes[0];
     let id = first.client().run("CLUSTER MYID").text();
     for replica in &replicas {
-        tell(replica, &format!("CLUSTER MEET 127.0.0.1 {}", first.port()));
+        expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", first.port()));
         let replicate = format!("CLUSTER REPLICATE {id}");
         eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
     }
-    tell(first, "CONFIG SET appendonly yes");
+    expect_ok(first, "CONFIG SET appendonly yes");
     eventually("the AOF is created", || {
         info(first, "aof_rewrite_in_progress") == "0" && info(first, "aof_rewrites") == "1"
     });
@@ -44,17 +44,17 @@ fn keys_of_a_lost_slot_are_deleted_on_replicas_and_in_the_aof() {
     let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
     for index in 0..50 {
         for tag in ["b", "c"] {
-            tell(first, &format!("SET {{{tag}}}{index} value"));
+            expect_ok(first, &format!("SET {{{tag}}}{index} value"));
         }
     }
     let all: Vec<&TestServer> = replicas.iter().collect();
-    settle(first, &all);
+    wait_until_in_sync(first, &all);
 
     let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
-    tell(second, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(first)));
-    tell(second, &format!("CLUSTER SETSLOT {SLOT} NODE {}", id(second)));
+    expect_ok(second, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(first)));
+    expect_ok(second, &format!("CLUSTER SETSLOT {SLOT} NODE {}", id(second)));
     eventually("the keys are gone", || keys(first).len() == 50);
-    settle(first, &all);
+    wait_until_in_sync(first, &all);
     for replica in &replicas {
         assert_eq!(keys(replica), keys(first), "{:?}", replica.kind());
     }

@@ -11,10 +11,10 @@ use support::{
 };
 
 use super::world::{Node, World};
-use crate::nodes::{expect_equal, info, settle};
+use crate::nodes::{expect_equal, info, wait_until_in_sync};
 
 /// How long an expired key may remain on one side only.
-const PATIENCE: Duration = Duration::from_secs(120);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 const DATABASES: Range<u8> = 0..16;
 
@@ -25,7 +25,7 @@ const OPEN_IN_COMMANDS: [&str; 5] = ["entries-read", "lag", "pel-count", "pendin
 /// Checks that the key counts in INFO match the actual keys.
 fn expect_counts(node: &TestServer) {
     let mut last = Vec::new();
-    let are_right = until(PATIENCE, || {
+    let are_right = until(CONVERGENCE_TIMEOUT, || {
         last = wrong_counts(&mut node.client());
         last.is_empty()
     });
@@ -58,7 +58,7 @@ fn wrong_counts(client: &mut Client) -> Vec<String> {
 /// Waits until both sides have the same contents.
 fn expect_same(what: &str, mut one: impl FnMut() -> Contents, mut other: impl FnMut() -> Contents) {
     let mut last = Vec::new();
-    let same = until(PATIENCE, || {
+    let same = until(CONVERGENCE_TIMEOUT, || {
         last = differences(&one(), &other());
         last.is_empty()
     });
@@ -72,7 +72,7 @@ pub fn same_everywhere(world: &World) {
     if world.is_of_one_kind() {
         expect_equal(top, &replicas);
     } else {
-        settle(top, &replicas);
+        wait_until_in_sync(top, &replicas);
     }
     for node in world.nodes.iter().map(|node| &node.server) {
         expect_counts(node);
@@ -161,7 +161,7 @@ fn from_log(node: &Node, kind: Kind, loaders: &mut Loaders) {
     let what = format!("{} and {kind:?} with its append-only files", name(&node.server));
     let (mut last, folder) = (Vec::new(), "appendonlydir");
     // A recent write may not be in the file yet.
-    let same = until(PATIENCE, || {
+    let same = until(CONVERGENCE_TIMEOUT, || {
         let loader = loaders.empty(kind);
         copy(&node.server.folder().join(folder), &loader.folder().join(folder));
         loader.set_directives(&["--enable-debug-command", "yes", "--appendonly", "yes"]);

@@ -12,16 +12,16 @@ use super::world::{World, ask, ask_in_words};
 use crate::nodes::info;
 
 /// The time limit of a manual failover.
-const HANDOVER_LIMIT: Duration = Duration::from_secs(120);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The ways to stop a node.
 const ENDINGS: &[&str] = &["KILL", "TERM", "SHUTDOWN SAVE", "SHUTDOWN NOSAVE", "SHUTDOWN"];
 
 /// How long the primary is paused. It is short because the writers wait for it.
-const STANDSTILL: Duration = Duration::from_millis(30);
+const PRIMARY_PAUSE: Duration = Duration::from_millis(30);
 
 impl World {
-    pub fn happen(&mut self, step: u64, rng: &mut Rng, load: &Load) {
+    pub fn inject_events(&mut self, step: u64, rng: &mut Rng, load: &Load) {
         for _ in 0..rng.u32(1..4) {
             let at = rng.usize(..self.nodes.len());
             if !self.nodes[at].is_running || self.nodes[at].is_paused {
@@ -32,16 +32,16 @@ impl World {
                 }
                 continue;
             }
-            println!("{step}: {} {at}", self.happen_to(at, rng, load));
+            println!("{step}: {} {at}", self.inject_event(at, rng, load));
         }
     }
 
     /// Applies one random event to a node and returns its description.
-    fn happen_to(&mut self, at: usize, rng: &mut Rng, load: &Load) -> String {
+    fn inject_event(&mut self, at: usize, rng: &mut Rng, load: &Load) -> String {
         match rng.u32(..42) {
-            0..=8 => self.happen_to_link(at, rng),
-            9..=10 => self.tell(at, "BGSAVE"),
-            11..=13 => self.tell(at, "BGREWRITEAOF"),
+            0..=8 => self.disrupt_link(at, rng),
+            9..=10 => self.send(at, "BGSAVE"),
+            11..=13 => self.send(at, "BGREWRITEAOF"),
             14..=15 => self.reload(at, rng.bool()),
             16..=19 => {
                 let how = ENDINGS[rng.usize(..ENDINGS.len())];
@@ -61,28 +61,28 @@ impl World {
             22..=27 => self.change(at, rng),
             28..=29 => self.pause(at),
             30 => self.rewire(at, rng),
-            31..=32 => self.hand_over(at, rng.u32(..3) == 0),
+            31..=32 => self.manual_failover(at, rng.u32(..3) == 0),
             33..=34 => self.take_over(at),
             35..=36 => self.squeeze(at, rng),
-            37..=38 => self.part(at, rng.u64(..), load),
-            39 => self.tell(
+            37..=38 => self.diverge(at, rng.u64(..), load),
+            39 => self.send(
                 at,
                 ["DEBUG SET-ACTIVE-EXPIRE 0", "DEBUG SET-ACTIVE-EXPIRE 1"][rng.usize(..2)],
             ),
-            _ => self.tell(at, "SAVE"),
+            _ => self.send(at, "SAVE"),
         }
     }
 
     /// Disrupts the proxy in front of a node, or the node's replication connections.
-    fn happen_to_link(&mut self, at: usize, rng: &mut Rng) -> String {
+    fn disrupt_link(&mut self, at: usize, rng: &mut Rng) -> String {
         let proxy = &self.nodes[at].proxy;
         match rng.u32(..9) {
             0..=1 => proxy.cut(),
             2..=4 => proxy.cut_after(rng.i64(..40_000)),
             5 => proxy.close(),
             6 => proxy.hold_after(rng.i64(..40_000)),
-            7 => return self.tell(at, "CLIENT KILL TYPE replica"),
-            _ => return self.tell(at, "CLIENT KILL TYPE master"),
+            7 => return self.send(at, "CLIENT KILL TYPE replica"),
+            _ => return self.send(at, "CLIENT KILL TYPE master"),
         }
         "cut".to_owned()
     }
@@ -93,7 +93,7 @@ impl World {
         let node = &mut self.nodes[at];
         node.server.pause();
         if is_top {
-            until(STANDSTILL, || false);
+            until(PRIMARY_PAUSE, || false);
             node.server.resume();
         }
         node.is_paused = !is_top;
@@ -107,20 +107,20 @@ impl World {
         let policy = eviction_of(node.server.kind(), rng);
         let limit =
             if used == 0 || rng.u32(..3) == 0 { 0 } else { used + rng.i64(-30_000..60_000) };
-        self.tell(at, &format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}"))
+        self.send(at, &format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}"))
     }
 
     /// Promotes a replica, writes data that must later be discarded, and makes it a replica again.
-    fn part(&mut self, at: usize, seed: u64, load: &Load) -> String {
+    fn diverge(&mut self, at: usize, seed: u64, load: &Load) -> String {
         if at == self.top_index() || !ask(&self.nodes[at], "REPLICAOF NO ONE") {
             return "nothing".to_owned();
         }
         load.write(self.nodes[at].server.port(), seed);
-        self.follow_parent(at);
+        self.replicate_from_parent(at);
         "part".to_owned()
     }
 
-    fn tell(&self, at: usize, command: &str) -> String {
+    fn send(&self, at: usize, command: &str) -> String {
         format!("{command}, {}", ask(&self.nodes[at], command))
     }
 
@@ -129,8 +129,8 @@ impl World {
     fn reload(&self, at: usize, from_log: bool) -> String {
         let node = &self.nodes[at];
         match (node.server.kind(), from_log && node.has_aof) {
-            (Redpoll, true) => self.tell(at, "DEBUG LOADAOF"),
-            (Redpoll, false) => self.tell(at, "DEBUG RELOAD"),
+            (Redpoll, true) => self.send(at, "DEBUG LOADAOF"),
+            (Redpoll, false) => self.send(at, "DEBUG RELOAD"),
             _ => "nothing".to_owned(),
         }
     }
@@ -147,14 +147,14 @@ impl World {
         let to = rng.usize(..self.nodes.len());
         if at != self.top_index() && !self.descends(to, at) {
             self.nodes[at].parent = Some(to);
-            self.follow_parent(at);
+            self.replicate_from_parent(at);
             return format!("follow {to}:");
         }
         "nothing".to_owned()
     }
 
     /// Runs FAILOVER to one of the primary's replicas. With `by_force` the replica may be lagging.
-    fn hand_over(&mut self, to: usize, by_force: bool) -> String {
+    fn manual_failover(&mut self, to: usize, by_force: bool) -> String {
         let from = self.top_index();
         if self.nodes[to].parent != Some(from) || !self.nodes[from].is_running {
             return "nothing".to_owned();
@@ -172,7 +172,7 @@ impl World {
             done || info(old, "master_failover_state") == "no-failover"
                 && info(old, "role") == "master"
         });
-        let settled = until(HANDOVER_LIMIT, || info(old, "master_failover_state") == "no-failover");
+        let settled = until(FAILOVER_TIMEOUT, || info(old, "master_failover_state") == "no-failover");
         assert!(settled, "the failover never ended");
         if done {
             self.become_top(to);
@@ -190,7 +190,7 @@ impl World {
             self.end(from, "KILL");
         }
         self.become_top(to);
-        self.follow_parent(to);
+        self.replicate_from_parent(to);
         self.launch(from);
         "take over".to_owned()
     }

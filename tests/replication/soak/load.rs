@@ -17,7 +17,7 @@ const COMMANDS_MAX: usize = 120;
 /// Command templates. `{k}` selects one of a few keys, `{m}` one of a few members, and `{n}` a
 /// number. `{t}` is a time close to now in milliseconds, `{T}` one in seconds, and `{p}` the port
 /// of the MIGRATE target.
-const BY_CHANCE: &[&str] = &[
+const NONDETERMINISTIC: &[&str] = &[
     "SET s{k} {n} PX 30",
     "SET s{k} {n} EX 1000",
     "SET s{k} {n} PXAT {t}",
@@ -91,7 +91,7 @@ const BY_CHANCE: &[&str] = &[
 ];
 
 /// Commands that only redpoll supports.
-const OF_OUR_OWN: &[&str] = &[
+const REDPOLL_ONLY: &[&str] = &[
     "HSET h{k} {m} {n}",
     "HEXPIRE h{k} 1 FIELDS 2 a b",
     "HPEXPIRE h{k} 20 FIELDS 1 {m}",
@@ -123,9 +123,9 @@ impl Load {
     pub fn for_nodes(world: &World) -> Load {
         let reference = TestServer::start_kind(Kind::Redis, &[]);
         let grammars = grammar::all(&mut reference.client());
-        let mut lines = BY_CHANCE.to_vec();
+        let mut lines = NONDETERMINISTIC.to_vec();
         if world.is_of_one_kind() {
-            lines.extend(OF_OUR_OWN);
+            lines.extend(REDPOLL_ONLY);
         }
         Load { generator: Generator::new(&grammars, |_| true), lines, reference }
     }

@@ -54,11 +54,11 @@ fn run(seed: u64, steps: u64, loaders: &mut Loaders) {
                 let load = &load;
                 scope.spawn(move || load.write(top, seed));
             }
-            world.happen(step, &mut rng, &load);
+            world.inject_events(step, &mut rng, &load);
         });
         if step % CHECK_EVERY == CHECK_EVERY - 1 || step + 1 == steps {
             world.heal();
-            world.tell_counts();
+            world.print_counters();
             check::same_everywhere(&world);
             check::same_from_files(&world, loaders);
         }

@@ -59,7 +59,7 @@ const CHANGES: &[(&str, &[&str])] = &[
 ];
 
 /// Only redpoll has it.
-const OF_OUR_OWN: (&str, &[&str]) = ("min-replicas-to-ack", &["0", "1"]);
+const REDPOLL_ONLY: (&str, &[&str]) = ("min-replicas-to-ack", &["0", "1"]);
 
 /// Commands that undo the settings which block writers or keep nodes from converging.
 pub fn healthy(kind: Kind) -> Vec<&'static [&'static str]> {
@@ -79,7 +79,7 @@ pub fn change_of(kind: Kind, rng: &mut Rng) -> (&'static str, &'static str) {
     let own = usize::from(kind == Redpoll);
     let (name, values) = match CHANGES.get(rng.usize(..CHANGES.len() + own)) {
         Some(&change) => change,
-        None => OF_OUR_OWN,
+        None => REDPOLL_ONLY,
     };
     (name, values[rng.usize(..values.len())])
 }

@@ -68,7 +68,7 @@ impl World {
     }
 
     /// Prints each node's counters since its start, to show what a run has exercised.
-    pub fn tell_counts(&self) {
+    pub fn print_counters(&self) {
         let fields =
             ["expired_keys", "evicted_keys", "sync_full", "sync_partial_ok", "aof_rewrites"];
         for node in &self.nodes {
@@ -129,7 +129,7 @@ impl World {
         node.is_running = false;
     }
 
-    pub fn follow_parent(&self, at: usize) {
+    pub fn replicate_from_parent(&self, at: usize) {
         let node = &self.nodes[at];
         let Some(parent) = node.parent else {
             if info(&node.server, "role") == "slave" {
@@ -158,12 +158,12 @@ impl World {
             self.resume(at);
             self.nodes[at].proxy.open();
             self.nodes[at].proxy.release();
-            self.bury(at);
+            self.reap_crashed(at);
             if !self.nodes[at].is_running {
                 self.launch(at);
             }
         }
-        (0..self.nodes.len()).for_each(|at| self.follow_parent(at));
+        (0..self.nodes.len()).for_each(|at| self.replicate_from_parent(at));
         for node in &self.nodes {
             for words in healthy(node.server.kind()) {
                 eventually("the setting is accepted", || ask_in_words(node, words));
@@ -173,7 +173,7 @@ impl World {
 
     /// Redis 7.0 occasionally crashes when a transaction unblocks a client. That must not fail the
     /// test.
-    fn bury(&mut self, at: usize) {
+    fn reap_crashed(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if node.is_running && node.server.kind() == Redis && node.server.is_gone() {
             println!("{at} has crashed");
