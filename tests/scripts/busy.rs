@@ -6,7 +6,7 @@ const KILLED: &str = "-ERR Script killed by user with SCRIPT KILL...";
 const UNKILLABLE: &str = "-UNKILLABLE Sorry the script already executed write commands";
 
 /// Checks the commands that do not need the script's keys.
-fn others_go_on(server: &TestServer) {
+fn assert_others_are_served(server: &TestServer) {
     let mut client = server.client();
     for (line, expected) in [
         ("PING", "+PONG"),
@@ -27,7 +27,7 @@ fn long_script_does_not_block_clients_of_other_keys() {
     for workers in ["1", "2"] {
         let server = start(workers, &[]);
         let mut caller = begin_script(&server, &["EVAL", ENDLESS, "1", "mine"], "mine");
-        others_go_on(&server);
+        assert_others_are_served(&server);
         let mut client = server.client();
         for line in ["SET mine 1", "KEYS *", "SCAN 0", "FLUSHALL", "MGET other mine"] {
             assert_eq!(show(&client.run(line)), BUSY, "{line}");

@@ -37,17 +37,17 @@ fn long_function_blocks_other_functions_but_not_scripts() {
     }
 }
 
-const TOLD: &str = "#!lua name=told
+const DESCRIBED_LIBRARY: &str = "#!lua name=told
     -- long enough to be compressed: long enough to be compressed: long enough to be compressed
     redis.register_function{function_name='one', callback=function() return 1 end,
         flags={'no-writes', 'allow-stale'}, description='says one'}
     redis.register_function('sum', function(keys, args) return args[1] + args[2] end)";
 
 /// Checks that the server has the complete library [`TOLD`].
-fn is_told(client: &mut Client) {
+fn assert_has_library(client: &mut Client) {
     let list = client.run("FUNCTION LIST WITHCODE").items();
     let [library] = &list[..] else { panic!("one library: {list:?}") };
-    assert_eq!(library.field("library_code").expect("a text").text(), TOLD);
+    assert_eq!(library.field("library_code").expect("a text").text(), DESCRIBED_LIBRARY);
     let functions = library.field("functions").expect("functions").items();
     let one = functions.iter().find(|it| it.field("name").expect("a name").text() == "one");
     let one = one.expect("it is there");
@@ -64,7 +64,7 @@ fn payloads_of_functions_are_exchanged_with_redis() {
         let (mut from, mut to) = (from.client(), to.client());
         from.run("FUNCTION FLUSH");
         to.run("FUNCTION FLUSH");
-        from.call(&["FUNCTION", "LOAD", TOLD]);
+        from.call(&["FUNCTION", "LOAD", DESCRIBED_LIBRARY]);
         let Value::Bulk(payload) = from.run("FUNCTION DUMP") else { panic!("a payload") };
         let mut restore = |policy: &str| {
             let words: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()];
@@ -74,7 +74,7 @@ fn payloads_of_functions_are_exchanged_with_redis() {
         assert_eq!(restore("APPEND"), "-ERR Library told already exists");
         assert_eq!(restore("REPLACE"), "+OK");
         assert_eq!(restore("FLUSH"), "+OK");
-        is_told(&mut to);
+        assert_has_library(&mut to);
     }
 }
 
@@ -82,7 +82,7 @@ fn payloads_of_functions_are_exchanged_with_redis() {
 fn redis_cli_saves_only_the_functions() {
     let server = TestServer::start(&[]);
     let mut client = server.client();
-    client.call(&["FUNCTION", "LOAD", TOLD]);
+    client.call(&["FUNCTION", "LOAD", DESCRIBED_LIBRARY]);
     client.run("SET key 1");
     let file = server.folder().join("functions.rdb");
     let port = server.port().to_string();
@@ -97,7 +97,7 @@ fn redis_cli_saves_only_the_functions() {
         fs::copy(&file, other.folder().join("dump.rdb")).expect("a copy");
         other.restart();
         let mut client = other.client();
-        is_told(&mut client);
+        assert_has_library(&mut client);
         assert_eq!(show(&client.run("DBSIZE")), ":0");
     }
 }
