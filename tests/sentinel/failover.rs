@@ -2,7 +2,7 @@
 
 use support::{Client, Kind, TestSentinel, TestServer, eventually};
 
-use crate::group::{Group, follows, has_reference};
+use crate::group::{Group, is_replica_of, has_reference};
 
 #[test]
 fn killed_primary_is_replaced_and_returns_as_a_replica() {
@@ -18,9 +18,9 @@ fn killed_primary_is_replaced_and_returns_as_a_replica() {
         assert_eq!(message[2].text(), format!("m 127.0.0.1 {old} 127.0.0.1 {new}"));
     }
     let other = group.servers[1..].iter().map(TestServer::port).find(|port| *port != new);
-    eventually("the other replica is reconfigured", || follows(other.expect("two"), new));
+    eventually("the other replica is reconfigured", || is_replica_of(other.expect("two"), new));
     group.servers[0].restart();
-    eventually("the old primary becomes a replica", || follows(old, new));
+    eventually("the old primary becomes a replica", || is_replica_of(old, new));
     let promoted = format!("sentinel monitor m 127.0.0.1 {new} 2");
     assert!(group.sentinels.iter().all(|sentinel| sentinel.file().contains(&promoted)));
 }
@@ -45,10 +45,10 @@ fn sentinels_of_both_kinds_lead_and_vote_in_one_quorum() {
             (0..2).for_each(|at| ask(at, "down-after-milliseconds 2000"));
             let old = group.servers[0].port();
             group.servers[0].kill();
-            let new = group.await_another(old);
+            let new = group.wait_for_new_primary(old);
             assert!(group.sentinels[0].log().contains("+elected-leader"), "{sentinels:?}");
             let other = group.servers[1..].iter().map(TestServer::port).find(|port| *port != new);
-            eventually("the other replica is reconfigured", || follows(other.expect("two"), new));
+            eventually("the other replica is reconfigured", || is_replica_of(other.expect("two"), new));
         }
     }
 }
@@ -63,5 +63,5 @@ fn sentinel_failover_command_replaces_the_primary() {
         group.named().is_some_and(|port| port != old)
     });
     let new = group.named().expect("they agree");
-    eventually("the old primary becomes a replica", || follows(old, new));
+    eventually("the old primary becomes a replica", || is_replica_of(old, new));
 }

@@ -46,7 +46,7 @@ impl Group {
         self.sentinels.iter().all(|sentinel| is_so(&mut sentinel.client()))
     }
 
-    pub fn suspect_soon(&self) {
+    pub fn shorten_down_after(&self) {
         for sentinel in &self.sentinels {
             let set = sentinel.client().run("SENTINEL SET m down-after-milliseconds 2000");
             assert!(set.is_ok(), "{set}");
@@ -65,14 +65,14 @@ impl Group {
 
     /// Kills the primary and returns the port of the promoted replica.
     pub fn replace_primary(&mut self) -> u16 {
-        self.suspect_soon();
+        self.shorten_down_after();
         let old = self.servers[0].port();
         self.servers[0].kill();
-        self.await_another(old)
+        self.wait_for_new_primary(old)
     }
 
     /// Waits until a server other than `old` is the primary, and returns its port.
-    pub fn await_another(&self, old: u16) -> u16 {
+    pub fn wait_for_new_primary(&self, old: u16) -> u16 {
         let mut new = old;
         eventually("all sentinels report a new primary", || {
             new = self.named().unwrap_or(old);
@@ -92,7 +92,7 @@ pub fn takes_writes(port: u16) -> bool {
     ask(port, &["SET", "key", "value"]).is_ok_and(|reply| reply.is_ok())
 }
 
-pub fn follows(port: u16, primary: u16) -> bool {
+pub fn is_replica_of(port: u16, primary: u16) -> bool {
     let role = ask(port, &["ROLE"]);
     role.is_ok_and(|role| {
         let role = role.items();

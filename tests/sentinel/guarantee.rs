@@ -9,7 +9,7 @@ use support::{Client, Kind, Stop, TestServer, eventually, until};
 use crate::group::{Group, takes_writes};
 
 const WRITERS: usize = 3;
-const PROMISE: [&str; 6] = [
+const GUARANTEE: [&str; 6] = [
     "--min-replicas-to-ack",
     "1",
     "--min-replicas-ack-timeout",
@@ -26,14 +26,14 @@ pub fn info(server: &TestServer, field: &str) -> String {
     found.unwrap_or_default().trim().to_owned()
 }
 
-fn promising() -> Group {
-    let group = Group::start(Kind::Redpoll, &PROMISE, [Kind::Redpoll; 3]);
-    wait_until_kept(&group);
+fn start_guaranteed() -> Group {
+    let group = Group::start(Kind::Redpoll, &GUARANTEE, [Kind::Redpoll; 3]);
+    wait_until_guaranteed(&group);
     group
 }
 
 /// Waits until the guarantee is active: one primary and three intact members.
-fn wait_until_kept(group: &Group) {
+fn wait_until_guaranteed(group: &Group) {
     eventually("the guarantee is active", || {
         let leads =
             |it: &&TestServer| info(it, "role") == "master" && info(it, "shard_promise") == "kept";
@@ -100,7 +100,7 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
     });
     primary.resume();
     group.servers.push(primary);
-    wait_until_kept(group);
+    wait_until_guaranteed(group);
     let mut client = Client::connect(port_of(group).expect("the group has a primary"));
     for keys in answered.chunks(500) {
         let words: Vec<&str> =
@@ -113,8 +113,8 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
 
 #[test]
 fn failover_loses_no_acknowledged_write() {
-    let mut group = promising();
-    group.suspect_soon();
+    let mut group = start_guaranteed();
+    group.shorten_down_after();
     round(&mut group, "started again without its data", |primary| {
         primary.kill();
         primary.restart();
@@ -129,8 +129,8 @@ fn failover_loses_no_acknowledged_write() {
 
 #[test]
 fn replica_that_may_lack_an_acknowledged_write_is_not_promoted() {
-    let mut group = promising();
-    group.suspect_soon();
+    let mut group = start_guaranteed();
+    group.shorten_down_after();
     assert!(group.servers[0].client().run("SET key value").is_ok());
     let check = |group: &Group| group.sentinels[0].client().run("SENTINEL CKQUORUM m").to_string();
     eventually("the sentinel knows that the replicas have caught up", || {
@@ -160,14 +160,14 @@ fn replica_that_may_lack_an_acknowledged_write_is_not_promoted() {
 
 #[test]
 fn operator_forces_a_failover_after_data_loss() {
-    let mut group = promising();
+    let mut group = start_guaranteed();
     assert!(group.servers[0].client().run("SET key value").is_ok());
     group.servers.iter_mut().for_each(TestServer::kill);
     group.servers.iter_mut().for_each(TestServer::restart);
     eventually("the primary waits", || info(&group.servers[0], "shard_promise") == "waiting");
     assert!(group.servers[0].client().run("GET key").is_error_of("LOADING"));
     assert!(group.servers[0].client().run("FAILOVER GIVE-UP-DATA").is_ok());
-    wait_until_kept(&group);
+    wait_until_guaranteed(&group);
     eventually("the primary accepts writes", || {
         group.servers[0].client().run("SET key value").is_ok()
     });
@@ -180,7 +180,7 @@ fn redis_sentinel_in_the_quorum_suspends_the_guarantee() {
         return;
     }
     let mut group =
-        Group::start(Kind::Redpoll, &PROMISE, [Kind::Redpoll, Kind::Redpoll, Kind::Redis]);
+        Group::start(Kind::Redpoll, &GUARANTEE, [Kind::Redpoll, Kind::Redpoll, Kind::Redis]);
     eventually("INFO shows that the guarantee is off", || {
         info(&group.servers[0], "shard_promise") == "acknowledged"
     });

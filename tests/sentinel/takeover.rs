@@ -11,7 +11,7 @@ use crate::group::{Group, has_reference, takes_writes};
 /// The time from the kill to the first acknowledged write, with redpoll servers.
 fn round(sentinels: Kind) -> Duration {
     let mut group = Group::start(Kind::Redpoll, &[], [sentinels; 3]);
-    group.suspect_soon();
+    group.shorten_down_after();
     let ports: Vec<u16> = group.servers[1..].iter().map(TestServer::port).collect();
     let killed = Instant::now();
     group.servers[0].kill();
