@@ -17,7 +17,7 @@ fn compare(directives: &[&str], stories: &[&str]) {
     let Some(reference) = start_oracle(directives) else { return };
     let subject = TestServer::start(directives);
     for story in stories {
-        let (ours, theirs) = (tell(&subject, story), tell(&reference, story));
+        let (ours, theirs) = (run_scenario(&subject, story), run_scenario(&reference, story));
         assert_eq!(ours.len(), theirs.len());
         let differ: Vec<String> = ours
             .iter()
@@ -30,7 +30,7 @@ fn compare(directives: &[&str], stories: &[&str]) {
 }
 
 /// Runs a scenario and returns what the connections read, line by line.
-fn tell(server: &TestServer, story: &str) -> Vec<String> {
+fn run_scenario(server: &TestServer, story: &str) -> Vec<String> {
     let mut people: BTreeMap<&str, (i64, Client)> = BTreeMap::new();
     let mut told = Vec::new();
     for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {

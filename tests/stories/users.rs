@@ -4,7 +4,7 @@ use std::fs;
 
 use support::{TestServer, start_oracle};
 
-use super::{compare, tell};
+use super::{compare, run_scenario};
 
 const REFUSALS: &[&str] = &[
     "
@@ -299,7 +299,7 @@ fn users_are_kept_in_a_file() {
         let shown = path.display().to_string();
         fs::write(&path, BEFORE).expect("a file");
         let server = start(&["--aclfile", &shown])?;
-        let mut told = tell(
+        let mut told = run_scenario(
             &server,
             "
             root: ACL LIST
@@ -316,12 +316,12 @@ fn users_are_kept_in_a_file() {
         told.push(fs::read_to_string(&path).expect("the saved users"));
         for text in [BAD, "user x\ty on\nfoo bar\n"] {
             fs::write(&path, text).expect("a file");
-            told.extend(tell(&server, "root: ACL LOAD\nroot: ACL LIST"));
+            told.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL LIST"));
         }
         fs::remove_file(&path).expect("the file was there");
-        told.extend(tell(&server, "root: ACL LOAD\nroot: ACL SAVE\nroot: ACL LIST"));
+        told.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL SAVE\nroot: ACL LIST"));
         fs::write(&path, "user default on >p ~* +@all\n").expect("a file");
-        told.extend(tell(&server, "root: ACL LOAD\nroot: ACL LIST\nnew: PING\nnew: AUTH p"));
+        told.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL LIST\nnew: PING\nnew: AUTH p"));
         Some(told.iter().map(|line| line.replace(&shown, "FILE")).collect::<Vec<_>>())
     };
     let Some(theirs) = told("theirs", &|directives| start_oracle(directives)) else { return };
