@@ -26,7 +26,7 @@ struct Run {
 }
 
 impl Run {
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         Instant::now() < self.until && !self.done.load(Ordering::SeqCst)
     }
 
@@ -71,7 +71,7 @@ fn number(value: &Value) -> i64 {
 /// Moves amounts between accounts, and returns the number of transactions.
 fn move_amounts(run: &Run, actor: u64) -> u64 {
     let (mut rng, mut client, mut moved) = (run.rng(actor), run.client(), 0);
-    while moved == 0 || run.goes_on() {
+    while moved == 0 || run.is_running() {
         let (from, to, amount) = (rng.usize(..ACCOUNTS), rng.usize(..ACCOUNTS), rng.i64(0..50));
         let mut lines = vec!["MULTI".to_owned(), format!("DECRBY account:{from} {amount}")];
         if rng.u8(..20) == 0 {
@@ -93,7 +93,7 @@ fn move_amounts(run: &Run, actor: u64) -> u64 {
 fn audit(run: &Run, actor: u64) {
     let (mut rng, mut client) = (run.rng(actor), run.client());
     let names: Vec<String> = (0..ACCOUNTS).map(|index| format!("account:{index}")).collect();
-    while run.goes_on() {
+    while run.is_running() {
         let balances = if rng.bool() {
             client.run(&format!("MGET {}", names.join(" "))).items()
         } else {
@@ -110,7 +110,7 @@ fn audit(run: &Run, actor: u64) {
 /// Increments a counter with WATCH, and returns the number of successes.
 fn count_up(run: &Run, actor: u64) -> u64 {
     let (mut rng, mut client, mut added) = (run.rng(actor), run.client(), 0);
-    while added == 0 || run.goes_on() {
+    while added == 0 || run.is_running() {
         client.run("WATCH counter other");
         let value = number(&client.run("GET counter"));
         if rng.u8(..10) == 0 {

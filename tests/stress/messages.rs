@@ -18,7 +18,7 @@ const BURST: usize = 16;
 fn publish(run: &Run, actor: u64) -> u64 {
     let (mut rng, mut client, mut numbers) = (run.rng(actor), run.client(), [0; CHANNELS]);
     let mut sent = 0;
-    while sent == 0 || run.goes_on() {
+    while sent == 0 || run.is_running() {
         let count = rng.usize(1..BURST);
         let mut message = || {
             let channel = rng.usize(..CHANNELS);
@@ -74,7 +74,7 @@ fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> u64 {
 /// Subscribes and unsubscribes repeatedly. No message may arrive after the unsubscription.
 fn come_and_go(run: &Run, actor: u64) {
     let (mut rng, mut client, mut order) = (run.rng(actor), run.client(), Order::default());
-    while run.goes_on() {
+    while run.is_running() {
         let channel = format!("channel:{}", rng.usize(..CHANNELS));
         let token = rng.u32(..).to_string();
         let (end, last) = match rng.u8(..3) {

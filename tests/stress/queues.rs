@@ -19,7 +19,7 @@ const BACKLOG_MAX: i64 = 200;
 fn produce(run: &Run, producer: u64) -> Vec<String> {
     let (mut rng, mut client, mut pushed) = (run.rng(producer), run.client(), Vec::new());
     let mut numbers = [0; QUEUES.len()];
-    while numbers == [0; QUEUES.len()] || run.goes_on() {
+    while numbers == [0; QUEUES.len()] || run.is_running() {
         let mut push = |queue: usize| {
             numbers[queue] += 1;
             pushed.push(format!("{producer}:{}:{}", QUEUES[queue], numbers[queue]));
@@ -42,7 +42,7 @@ fn produce(run: &Run, producer: u64) -> Vec<String> {
 fn wait_for_consumers(run: &Run, client: &mut Client) {
     let mut backlog =
         || -> i64 { QUEUES.iter().map(|queue| client.run(&format!("LLEN {queue}")).int()).sum() };
-    while run.goes_on() && backlog() > BACKLOG_MAX {
+    while run.is_running() && backlog() > BACKLOG_MAX {
         std::thread::yield_now();
     }
 }
@@ -89,7 +89,7 @@ fn consume(run: &Run, actor: u64) -> Vec<String> {
 /// Ends the waits of consumers, as their timeouts would.
 fn unblock(run: &Run, actor: u64) {
     let (mut rng, mut client) = (run.rng(actor), run.client());
-    while run.goes_on() {
+    while run.is_running() {
         let list = client.run("CLIENT LIST").text();
         let ids = list.lines().filter(|line| line.contains("name=consumer"));
         let ids: Vec<&str> = ids.filter_map(|line| line.split(' ').next()?.get(3..)).collect();
