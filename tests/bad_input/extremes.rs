@@ -88,7 +88,7 @@ fn snapshot_with_extreme_times_and_hints_is_served() {
     }
     file.extend([0xff, 0, 0, 0, 0, 0, 0, 0, 0]);
     let mut server = TestServer::stopped(Kind::Redpoll, &DEBUG);
-    fs::write(server.folder().join("dump.rdb"), file).expect("written");
+    fs::write(server.directory().join("dump.rdb"), file).expect("written");
     server.restart();
     let mut client = server.client();
     exercise(&mut client, &commands.join(", "));
@@ -98,7 +98,7 @@ fn snapshot_with_extreme_times_and_hints_is_served() {
 #[test]
 fn file_that_a_manifest_lists_as_base_and_as_history_is_kept() {
     let mut server = TestServer::stopped(Kind::Redpoll, &["--appendonly", "yes"]);
-    let directory = server.folder().join("appendonlydir");
+    let directory = server.directory().join("appendonlydir");
     fs::create_dir(&directory).expect("a directory");
     let manifest = "file base seq 2 type b\nfile base seq 1 type h\nfile old seq 1 type h\n";
     let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";

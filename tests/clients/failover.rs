@@ -3,14 +3,14 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command};
 
-use support::{Kind, TestCluster, TestServer, eventually, forbid_elections, suspect_after};
+use support::{Kind, TestCluster, TestServer, eventually, forbid_elections, set_node_timeout};
 
 use crate::{script, start_script, tools};
 
 /// Three primaries and a replica of each.
 fn with_replicas() -> (TestCluster, TestCluster) {
     let primaries = TestCluster::start(3);
-    let replicas = TestCluster::apart(&[Kind::Redpoll; 3]);
+    let replicas = TestCluster::unjoined(&[Kind::Redpoll; 3]);
     let meet = format!("CLUSTER MEET 127.0.0.1 {}", primaries.nodes[0].port());
     for replica in &replicas.nodes {
         assert!(replica.client().run(&meet).is_ok());
@@ -85,7 +85,7 @@ fn cluster_clients_continue_after_a_failover() {
     stories.iter_mut().for_each(|story| story.expect("ready"));
     // A brief stall of another primary must not cause a failover, which could lose a write.
     forbid_elections([&replicas.nodes[0], &replicas.nodes[2]]);
-    suspect_after(5_000, primaries.nodes.iter().chain(&replicas.nodes));
+    set_node_timeout(5_000, primaries.nodes.iter().chain(&replicas.nodes));
     // Wait until the replica has every acknowledged write.
     let mut client = primaries.nodes[1].client();
     assert!(client.run("SET {jobs}last 1").is_ok());

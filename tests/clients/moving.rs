@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use redis::cluster::ClusterConnection;
 use redis::{Commands, ConnectionLike, ErrorKind, FromRedisValue, RedisResult, cmd};
-use support::{Kind, Stop, TestCluster, redis_cli, run_to_end};
+use support::{Kind, StopOnDrop, TestCluster, redis_cli, run_to_end};
 
 use crate::failover::ClientScript;
 use crate::{cluster_client, script, tools};
@@ -93,7 +93,7 @@ fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnO
     let mut own = Application { link, retries: mode == "patient" };
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let end = Stop(&stop);
+        let end = StopOnDrop(&stop);
         let own = scope.spawn(|| {
             let tags = tags(&format!("{mode}crate"), moved);
             for n in (1..).take_while(|_| !stop.load(Ordering::Relaxed)) {
@@ -132,7 +132,7 @@ fn applications_keep_working_during_slot_migration() {
         assert!(is_done, "{said}");
     });
     // The node keeps running after its removal, because applications may still be connected to it.
-    let added = TestCluster::apart(&[Kind::Redpoll]);
+    let added = TestCluster::unjoined(&[Kind::Redpoll]);
     let fourth = added.addresses().remove(0);
     work_while(&cluster, "strict", 2 * moved, || {
         manage(&["reshard", first, "--from", first, "--to", third, "--slots", &slots]);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use redis::AsyncCommands;
 use redis::aio::MultiplexedConnection;
 use redis::sentinel::{SentinelClient, SentinelServerType};
-use support::network::{HUB, Machine, is_told_inside};
+use support::network::{HUB, Machine, rerun_in_namespaces};
 use support::{Client, Kind, TestSentinel, TestServer, eventually, until};
 
 use crate::failover::ClientScript;
@@ -121,7 +121,7 @@ impl Crate {
 #[test]
 fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
     let Some(tools) = tools() else { return };
-    if is_told_inside("sentinels::sentinel_clients_survive_a_killed_paused_or_partitioned_primary")
+    if rerun_in_namespaces("sentinels::sentinel_clients_survive_a_killed_paused_or_partitioned_primary")
     {
         return;
     }
@@ -147,7 +147,7 @@ fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
         match trouble {
             "killed" => group.servers[at].kill(),
             "standing still" => group.servers[at].pause(),
-            _ => group.machines[at].cut(),
+            _ => group.machines[at].disconnect(),
         }
         for story in &mut stories {
             writeln!(story.child.stdin.as_mut().expect("piped"), "{trouble}").expect("it waits");
@@ -161,7 +161,7 @@ fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
                 group.machines[at].run(|| server.restart());
             }
             "standing still" => group.servers[at].resume(),
-            _ => group.machines[at].join(),
+            _ => group.machines[at].reconnect(),
         }
         group.wait_until_healthy();
     }

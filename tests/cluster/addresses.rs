@@ -67,7 +67,7 @@ fn node_can_announce_a_host_name() {
 #[test]
 fn node_keeps_running_while_nodes_conf_is_unwritable() {
     let mut node = TestServer::start(&CLUSTER);
-    let volume = node.folder().join("volume");
+    let volume = node.directory().join("volume");
     fs::create_dir(&volume).expect("a folder");
     node.stop();
     node.set_directives(&[&CLUSTER[..], &["--cluster-config-file", "volume/nodes.conf"]].concat());

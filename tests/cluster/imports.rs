@@ -134,7 +134,7 @@ fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promot
     expect_ok(source, "DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
     migrate(source, "3300 3300", target);
     eventually("the key arrives", || run(target, "CLUSTER COUNTKEYSINSLOT 3300").int() == 1);
-    let spare = TestCluster::apart(&[Redpoll]);
+    let spare = TestCluster::unjoined(&[Redpoll]);
     let replica = &spare.nodes[0];
     expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(target));
@@ -142,7 +142,7 @@ fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promot
     let arrived = || replica.client().run("CLUSTER COUNTKEYSINSLOT 3300");
     eventually("the replica has the arriving key", || arrived() == Value::Int(1));
     eventually("the replica has saved the import", || {
-        let saved = std::fs::read_to_string(replica.folder().join("nodes.conf"));
+        let saved = std::fs::read_to_string(replica.directory().join("nodes.conf"));
         saved.is_ok_and(|saved| saved.contains("redpoll-arriving"))
     });
     target.pause();

@@ -2,7 +2,7 @@
 
 use support::Kind::Redpoll;
 use support::{
-    TestCluster, TestServer, Value, eventually, redis_cli, suspect_after, wait_until_up,
+    TestCluster, TestServer, Value, eventually, redis_cli, set_node_timeout, wait_until_up,
 };
 
 use crate::SHORT_NODE_TIMEOUT;
@@ -24,7 +24,7 @@ fn id(node: &TestServer) -> String {
 fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
     for source_dies in [true, false] {
         let mut cluster = TestCluster::start(3);
-        let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
+        let replica = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
         let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
         let primary = if source_dies { source } else { target };
         expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
@@ -44,7 +44,7 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
         eventually("the replica has applied the change", || {
             replica.client().run("DBSIZE") == Value::Int(expected)
         });
-        suspect_after(SHORT_NODE_TIMEOUT, everyone);
+        set_node_timeout(SHORT_NODE_TIMEOUT, everyone);
 
         cluster.nodes[usize::from(!source_dies)].kill();
         let (source, target) = match source_dies {
@@ -121,7 +121,7 @@ fn new_replica_learns_migrating_and_importing_slots() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     open_slot(&cluster);
-    let replicas = TestCluster::apart(&[Redpoll; 2]).nodes;
+    let replicas = TestCluster::unjoined(&[Redpoll; 2]).nodes;
     for replica in &replicas {
         expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
     }
@@ -147,7 +147,7 @@ fn new_replica_learns_migrating_and_importing_slots() {
 fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
+    let replica = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
     expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(source));
     eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());

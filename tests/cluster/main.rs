@@ -15,7 +15,7 @@ mod stalled_disk;
 use support::Kind::{Redis, Redpoll};
 use support::{
     Client, Kind, NodeView, TestCluster, TestServer, Value, eventually, nodes_seen_by,
-    program_exists, redis_cli, suspect_after,
+    program_exists, redis_cli, set_node_timeout,
 };
 
 /// The node timeout in milliseconds while a test expects a failure to be detected.
@@ -55,7 +55,7 @@ fn expect_redirects(cluster: &TestCluster) {
 #[test]
 fn redis_cli_creates_checks_and_queries_a_cluster() {
     assert!(program_exists("redis-cli"), "redis-cli is missing: run scripts/test");
-    let cluster = TestCluster::apart(&[Redpoll; 3]);
+    let cluster = TestCluster::unjoined(&[Redpoll; 3]);
     let addresses = cluster.addresses();
     let mut create: Vec<&str> = vec!["--cluster", "create"];
     create.extend(addresses.iter().map(String::as_str));
@@ -119,7 +119,7 @@ fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
     let mut cluster = TestCluster::start(3);
     expect_one_view(&cluster);
     let before: Vec<NodeView> = nodes_seen_by(&cluster.nodes[0]);
-    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes);
+    set_node_timeout(SHORT_NODE_TIMEOUT, &cluster.nodes);
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
 
@@ -132,7 +132,7 @@ fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
     assert!(reply.is_error_of("CLUSTERDOWN"), "{reply}");
 
     cluster.nodes[1].restart();
-    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes[1..2]);
+    set_node_timeout(SHORT_NODE_TIMEOUT, &cluster.nodes[1..2]);
     eventually("the two live nodes mark the third as FAIL", || {
         cluster.nodes[..2].iter().all(|node| view_of(node, &cluster.nodes[2]).has_flag("fail"))
     });
@@ -141,7 +141,7 @@ fn crashed_nodes_are_marked_pfail_then_fail_and_rejoin() {
 
     cluster.nodes[2].restart();
     cluster.wait_until_up();
-    suspect_after(LONG_NODE_TIMEOUT, &cluster.nodes);
+    set_node_timeout(LONG_NODE_TIMEOUT, &cluster.nodes);
     eventually("every node has the original view", || {
         cluster.nodes.iter().all(|node| nodes_seen_by(node) == before)
     });
@@ -165,7 +165,7 @@ fn node_keeps_its_identity_across_a_clean_restart() {
 #[test]
 fn paused_node_is_marked_fail_and_rejoins() {
     let cluster = TestCluster::start(3);
-    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes);
+    set_node_timeout(SHORT_NODE_TIMEOUT, &cluster.nodes);
     cluster.nodes[1].pause();
     let condemned =
         || [0, 2].iter().all(|n| view_of(&cluster.nodes[*n], &cluster.nodes[1]).has_flag("fail"));
@@ -178,7 +178,7 @@ fn mixed_cluster_works(kinds: &[Kind]) {
     let mut cluster = TestCluster::of(kinds);
     expect_redirects(&cluster);
     expect_one_view(&cluster);
-    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes);
+    set_node_timeout(SHORT_NODE_TIMEOUT, &cluster.nodes);
     // The last node crashes. Both kinds of node mark it FAIL and accept it back.
     let last = cluster.nodes.len() - 1;
     cluster.nodes[last].kill();
@@ -188,7 +188,7 @@ fn mixed_cluster_works(kinds: &[Kind]) {
     });
     cluster.nodes[last].restart();
     cluster.wait_until_up();
-    suspect_after(LONG_NODE_TIMEOUT, &cluster.nodes);
+    set_node_timeout(LONG_NODE_TIMEOUT, &cluster.nodes);
     expect_redirects(&cluster);
 }
 
@@ -206,7 +206,7 @@ fn redis_joins_a_redpoll_cluster() {
 #[test]
 fn a_forgotten_node_is_gone_from_the_tables() {
     let cluster = TestCluster::start(3);
-    let stranger = TestCluster::apart(&[Redpoll]);
+    let stranger = TestCluster::unjoined(&[Redpoll]);
     let port = stranger.nodes[0].port();
     let met = cluster.nodes[0].client().run(&format!("CLUSTER MEET 127.0.0.1 {port}"));
     assert!(met.is_ok(), "{met}");

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, TestCluster, TestServer, Value, eventually, suspect_after, wait_until_up};
+use support::{Client, TestCluster, TestServer, Value, eventually, set_node_timeout, wait_until_up};
 
 use crate::SHORT_NODE_TIMEOUT;
 
@@ -246,7 +246,7 @@ fn operator_can_pause_and_resume_a_migration() {
 #[test]
 fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     let cluster = TestCluster::start(3);
-    let mut replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
+    let mut replica = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(target));
@@ -280,7 +280,7 @@ fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     eventually("the replica serves the imported keys", || {
         target.client().run("DBSIZE") == Value::Int(300)
     });
-    suspect_after(SHORT_NODE_TIMEOUT, cluster.nodes.iter().chain([&replica]));
+    set_node_timeout(SHORT_NODE_TIMEOUT, cluster.nodes.iter().chain([&replica]));
     replica.kill();
     eventually("the former target is primary again", || {
         target.client().run("STRLEN {b}1") == Value::Int(1000)

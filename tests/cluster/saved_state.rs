@@ -15,7 +15,7 @@ fn own_claims(node: &TestServer) -> String {
 /// The first release wrote no lines for in-place updates.
 fn stop_with_the_first_release_s_file(node: &mut TestServer) {
     node.stop();
-    let path = node.folder().join("nodes.conf");
+    let path = node.directory().join("nodes.conf");
     let text = std::fs::read_to_string(&path).expect("the node has saved it");
     let lines = text.split_inclusive('\n').filter(|line| !line.starts_with("vars redpoll-since"));
     std::fs::write(&path, lines.collect::<String>()).expect("it is writable");
@@ -23,7 +23,7 @@ fn stop_with_the_first_release_s_file(node: &mut TestServer) {
 
 #[test]
 fn scattered_slots_thousands_of_marks_and_the_highest_epoch_survive_restarts() {
-    let mut cluster = TestCluster::apart(&[Redpoll; 2]);
+    let mut cluster = TestCluster::unjoined(&[Redpoll; 2]);
     let [node, peer] = &mut cluster.nodes[..] else { unreachable!("two nodes") };
     expect_ok(peer, &format!("CLUSTER SET-CONFIG-EPOCH {}", 1u64 << 48));
     expect_ok(node, &format!("CLUSTER MEET 127.0.0.1 {}", peer.port()));

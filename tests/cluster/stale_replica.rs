@@ -1,7 +1,7 @@
 //! Failover to a replica that missed its primary's latest config epoch, with Redis nodes as voters.
 
 use support::Kind::{Redis, Redpoll};
-use support::{TestCluster, TestServer, eventually, suspect_after};
+use support::{TestCluster, TestServer, eventually, set_node_timeout};
 
 use crate::SHORT_NODE_TIMEOUT;
 use crate::loading::{replica_of, shows};
@@ -28,7 +28,7 @@ fn redis_voters_elect_a_replica_that_missed_an_epoch() {
     });
     assert!(replica.client().run("CLUSTER SAVECONFIG").is_ok());
     replica.kill();
-    suspect_after(SHORT_NODE_TIMEOUT, &cluster.nodes);
+    set_node_timeout(SHORT_NODE_TIMEOUT, &cluster.nodes);
     let bumped = cluster.nodes[0].client().run("CLUSTER BUMPEPOCH").text();
     let bumped = bumped.strip_prefix("BUMPED ").expect("its epoch was the lowest");
     eventually("the voters know the epoch", || {
@@ -36,6 +36,6 @@ fn redis_voters_elect_a_replica_that_missed_an_epoch() {
     });
     cluster.nodes[0].kill();
     replica.restart();
-    suspect_after(SHORT_NODE_TIMEOUT, [&replica]);
+    set_node_timeout(SHORT_NODE_TIMEOUT, [&replica]);
     eventually("the replica is elected", || shows(&replica, "role:master"));
 }

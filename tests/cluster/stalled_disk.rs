@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use support::{
-    TestCluster, TestServer, Value, encode, eventually, nodes_seen_by, run_to_end, suspect_after,
+    TestCluster, TestServer, Value, encode, eventually, nodes_seen_by, run_to_end, set_node_timeout,
     wait_until_up,
 };
 
@@ -81,7 +81,7 @@ fn stalled_disk_causes_no_failover_and_blocks_no_other_client() {
     let still = folder.path().join("still");
     let cluster = cluster(folder.path(), &still);
     let nodes = &cluster.nodes;
-    suspect_after(NODE_TIMEOUT, nodes);
+    set_node_timeout(NODE_TIMEOUT, nodes);
     let roles = || -> Vec<Vec<String>> {
         nodes_seen_by(&nodes[1]).into_iter().map(|node| node.flags).collect()
     };

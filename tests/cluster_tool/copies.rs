@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redis, Redpoll};
-use support::{Kind, Stop, TestCluster, TestServer, Value, eventually};
+use support::{Kind, StopOnDrop, TestCluster, TestServer, Value, eventually};
 
 use crate::application::Application;
 use crate::{done, has_redis, run};
@@ -19,7 +19,7 @@ fn a_backup_is_restored_into_a_cluster_of_another_shape() {
     let saved = done(&["backup", &cluster.addresses()[0], &folder]);
     assert!(saved.contains("200 keys of 3 primaries"), "{saved}");
 
-    let alone = TestCluster::apart(&[Redpoll]);
+    let alone = TestCluster::unjoined(&[Redpoll]);
     let nothing = run(&["backup", &alone.addresses()[0], &format!("{folder}-2")]);
     assert_eq!(nothing.code, 3, "it has no slots: {}", nothing.err);
 
@@ -61,7 +61,7 @@ fn import_live(kind: Kind, options: &[&str]) -> TestServer {
     let from = format!("127.0.0.1:{}", source.port());
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let end = Stop(&stop);
+        let end = StopOnDrop(&stop);
         let writer = scope.spawn(|| {
             let mut application = Application::new("busy", source.port());
             while !stop.load(Ordering::SeqCst) {
@@ -112,7 +112,7 @@ fn another_cluster_is_imported_with_functions_while_it_is_written_to() {
     let node = cluster.addresses().remove(0);
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let end = Stop(&stop);
+        let end = StopOnDrop(&stop);
         scope.spawn(|| Application::new("busy", source.nodes[0].port()).work(&stop));
         let imported = done(&["import", &node, "--from", &source.addresses()[1], "--json"]);
         assert!(imported.contains("\"libraries\":1,\"sources\":3"), "{imported}");

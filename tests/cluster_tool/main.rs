@@ -62,7 +62,7 @@ fn has_redis() -> bool {
 fn a_cluster_is_made_shown_and_checked() {
     let kinds =
         if has_redis() { [Redpoll, Redis, Redpoll, Redpoll, Redis, Redpoll] } else { [Redpoll; 6] };
-    let cluster = TestCluster::apart(&kinds);
+    let cluster = TestCluster::unjoined(&kinds);
     let nodes = cluster.addresses();
     let mut create = vec!["create", "--cluster-replicas", "1"];
     create.extend(nodes.iter().map(String::as_str));

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redis, Redpoll, Valkey91};
-use support::{Stop, TestCluster, TestServer, Value, eventually};
+use support::{StopOnDrop, TestCluster, TestServer, Value, eventually};
 
 use crate::{address, done, has_redis, run};
 
@@ -29,7 +29,7 @@ fn replication(node: &TestServer, field: &str) -> String {
 fn nodes_come_and_go() {
     let other = if has_redis() { Redis } else { Redpoll };
     let cluster = TestCluster::start(3);
-    let new = TestCluster::apart(&[Redpoll, other]);
+    let new = TestCluster::unjoined(&[Redpoll, other]);
     let (nodes, news) = (cluster.addresses(), new.addresses());
     for number in 0..100 {
         let reply = cluster.nodes[0].client().run(&format!("SET {{b}}{number} {number}"));
@@ -66,7 +66,7 @@ fn nodes_come_and_go() {
 #[test]
 fn replicas_take_over_from_dead_primaries() {
     let mut cluster = TestCluster::start(3);
-    let mut replicas = TestCluster::apart(&[Redpoll, Redpoll]);
+    let mut replicas = TestCluster::unjoined(&[Redpoll, Redpoll]);
     let (nodes, spare) = (cluster.addresses(), replicas.addresses());
     assert!(cluster.nodes[0].client().run("SET {b} kept").is_ok());
     for (replica, primary) in spare.iter().zip(&nodes) {
@@ -113,7 +113,7 @@ fn add_node_copies_and_saves_users_without_locking_the_tool_out() {
     // Loading a function is a write, and the new node has no replicas yet.
     let replicas = ["--min-replicas-to-write", "1", "--min-replicas-to-ack", "1"];
     let mut new = TestServer::stopped(Redpoll, &[&options[..], &replicas].concat());
-    std::fs::write(new.folder().join("users.acl"), "").expect("a writable directory");
+    std::fs::write(new.directory().join("users.acl"), "").expect("a writable directory");
     new.restart();
     let name = address(&new);
     let add = ["add-node", &name, entry, "--user", "ops", "-a", "hunter2"];
@@ -169,7 +169,7 @@ fn replace_under_writes(old: &TestServer, new: &TestServer) {
     let stop = AtomicBool::new(false);
     let acknowledged = std::thread::scope(|scope| {
         let writer = scope.spawn(|| count_until(&stop, &[old, new]));
-        let guard = Stop(&stop);
+        let guard = StopOnDrop(&stop);
         done(&["replace-node", &address(old), &address(new), "--yes"]);
         drop(guard);
         writer.join().expect("no write is lost")
@@ -184,7 +184,7 @@ fn replace_under_writes(old: &TestServer, new: &TestServer) {
 fn live_primaries_of_each_product_are_replaced_without_losing_a_write() {
     let kinds = [Redis, Valkey91, Redpoll].map(|it| if it.is_installed() { it } else { Redpoll });
     let cluster = TestCluster::of(&kinds);
-    let mut spare = TestCluster::apart(&[Redpoll; 3]);
+    let mut spare = TestCluster::unjoined(&[Redpoll; 3]);
     let (nodes, news) = (cluster.addresses(), spare.addresses());
     assert_eq!(run(&["replace-node", &nodes[0], &news[0]]).code, 4, "it asks first");
     replace_under_writes(&cluster.nodes[0], &spare.nodes[0]);
@@ -206,7 +206,7 @@ fn live_primaries_of_each_product_are_replaced_without_losing_a_write() {
 #[test]
 fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
     let mut cluster = TestCluster::start(3);
-    let mut spare = TestCluster::apart(&[Redpoll; 5]);
+    let mut spare = TestCluster::unjoined(&[Redpoll; 5]);
     let (nodes, news) = (cluster.addresses(), spare.addresses());
     let port = cluster.nodes[2].port().to_string();
     let replace = |old: &str, new: &str| run(&["replace-node", old, new, "-p", &port, "--yes"]);

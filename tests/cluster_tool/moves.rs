@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 
 use support::Kind::{Redis, Redpoll, Valkey91};
-use support::{Kind, Stop, TestCluster, TestServer, Value, eventually, suspect_after};
+use support::{Kind, StopOnDrop, TestCluster, TestServer, Value, eventually, set_node_timeout};
 
 use crate::application::Application;
 use crate::{address, command, done, has_redis, run};
@@ -38,7 +38,7 @@ fn reshard_under_load(kind: Kind) {
     let reshard = ["reshard", &from, "--from", &from, "--to", &to, "--slots", "300", "--yes"];
     let worked = std::thread::scope(|scope| {
         // The threads end when this is dropped, also if something fails in between.
-        let end = Stop(&stop);
+        let end = StopOnDrop(&stop);
         let application = |number: usize| {
             // Tags in the slots that move first: 0 to 299.
             let tags = (0..).map(|n| format!("t{n}"));
@@ -91,12 +91,12 @@ fn clients_see_no_error_during_a_reshard_of_redis() {
 fn reshard_continues_with_the_promoted_replica() {
     for source_dies in [true, false] {
         let mut cluster = TestCluster::start(3);
-        let replica = TestCluster::apart(&[Redpoll]).nodes.remove(0);
+        let replica = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
         fill(&cluster);
         let nodes = cluster.addresses();
         let dies = usize::from(!source_dies);
         done(&["add-node", &address(&replica), &nodes[2], "--replica-of", &nodes[dies]]);
-        suspect_after(2000, cluster.nodes.iter().chain([&replica]));
+        set_node_timeout(2000, cluster.nodes.iter().chain([&replica]));
         let mut reshard = vec!["reshard", &nodes[2], "--from", &nodes[0], "--to", &nodes[1]];
         reshard.extend(["--slots", "200", "--yes", "--pipeline", "1", "--parallel", "1"]);
         reshard.extend(["--protocol", "classic"]);

@@ -1,7 +1,7 @@
 //! `check` and `info` find problems, and `fix` repairs them without losing a key.
 
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
-use support::{TestCluster, Value, eventually, suspect_after};
+use support::{TestCluster, Value, eventually, set_node_timeout};
 
 use crate::members::{id, ok};
 use crate::{done, run};
@@ -49,7 +49,7 @@ fn fix_completes_an_interrupted_migration() {
 #[test]
 fn fix_gives_up_only_nodes_that_are_lost() {
     let mut cluster = TestCluster::start(4);
-    let replica = TestCluster::apart(&[Redpoll]);
+    let replica = TestCluster::unjoined(&[Redpoll]);
     let (nodes, spare) = (cluster.addresses(), replica.addresses().remove(0));
     assert!(cluster.nodes[0].client().run("SET {b} kept").is_ok());
     done(&["add-node", &spare, &nodes[3], "--replica-of", &nodes[0]]);
@@ -65,7 +65,7 @@ fn fix_gives_up_only_nodes_that_are_lost() {
 
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
-    suspect_after(1000, cluster.nodes[2..].iter().chain(&replica.nodes));
+    set_node_timeout(1000, cluster.nodes[2..].iter().chain(&replica.nodes));
     let plan = done(&[&give_up[..3], &["--dry-run"]].concat());
     assert!(plan.contains("takes the place of") && plan.contains("nobody owns"), "{plan}");
     done(&give_up);
@@ -79,7 +79,7 @@ fn fix_gives_up_only_nodes_that_are_lost() {
 #[test]
 fn a_replica_without_a_copy_is_an_error_and_is_not_promoted_unasked() {
     let cluster = TestCluster::start(3);
-    let spare = TestCluster::apart(&[Redpoll]);
+    let spare = TestCluster::unjoined(&[Redpoll]);
     let (nodes, name, replica) = (cluster.addresses(), &spare.addresses()[0], &spare.nodes[0]);
     ok(&cluster.nodes[0], "SET {b} kept");
     done(&["add-node", name, &nodes[0]]);
@@ -146,7 +146,7 @@ fn check_reports_differences_between_nodes_but_not_between_products() {
 #[test]
 fn a_frozen_node_and_a_replica_of_a_forgotten_primary_are_inspected() {
     let cluster = TestCluster::start(3);
-    let mut spare = TestCluster::apart(&[Redpoll; 2]);
+    let mut spare = TestCluster::unjoined(&[Redpoll; 2]);
     let (entry, names) = (&cluster.addresses()[0], spare.addresses());
     done(&["add-node", &names[0], entry]);
     done(&["add-node", &names[1], entry, "--replica-of", &names[0]]);

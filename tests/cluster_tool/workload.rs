@@ -232,7 +232,7 @@ pub struct Shards {
 impl Shards {
     pub fn start(kind: Kind) -> Shards {
         let mut cluster = TestCluster::of(&[kind; 3]);
-        cluster.nodes.append(&mut TestCluster::apart(&[kind]).nodes);
+        cluster.nodes.append(&mut TestCluster::unjoined(&[kind]).nodes);
         let (primary, replica) = (&cluster.nodes[0], &cluster.nodes[3]);
         for node in &cluster.nodes[..3] {
             ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", node.port()));

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use support::grammar::Grammar;
-use support::{Value, ask_all, encode, eventually};
+use support::{Value, call_pipelined, encode, eventually};
 
 use crate::case::{Case, Request, request};
 use crate::nodes::Nodes;
@@ -126,7 +126,7 @@ fn serve(case: &Case, nodes: &Nodes, id: i64) {
         let line = other.run(&format!("CLIENT LIST ID {id}")).text();
         line.is_empty() || line.contains(" flags=b") || line.contains(" cmd=echo")
     });
-    ask_all(&mut other, &borrowed(&case.wake_up));
+    call_pipelined(&mut other, &borrowed(&case.wake_up));
     // A write of the wrong type, or one before the requested ID, does not serve the client.
     other.run(&format!("CLIENT UNBLOCK {id}"));
 }

@@ -1,7 +1,7 @@
 //! The nodes under test: a primary with an AOF, its replica, and a target for MIGRATE.
 
 use support::{
-    Client, Contents, PATIENCE, TestServer, Value, ask_all, contents_without, differences,
+    Client, Contents, DEFAULT_TIMEOUT, TestServer, Value, call_pipelined, contents_without, differences,
     eventually, until,
 };
 
@@ -69,7 +69,7 @@ impl Nodes {
     /// The DUMP payload of a string.
     pub fn dump_of(&self, value: &[u8]) -> Vec<u8> {
         let requests = [vec![&b"SET"[..], b"dumped", value], vec![b"DUMP", b"dumped"]];
-        match ask_all(&mut self.target.client(), &requests).remove(1) {
+        match call_pipelined(&mut self.target.client(), &requests).remove(1) {
             Value::Bulk(payload) => payload,
             other => panic!("no payload: {other}"),
         }
@@ -82,7 +82,7 @@ impl Nodes {
             assert_eq!(client.call(&["FUNCTION", "LOAD", LIBRARY]).text(), "combinations");
         }
         for case in cases {
-            for reply in ask_all(client, &borrowed(&case.preparation)) {
+            for reply in call_pipelined(client, &borrowed(&case.preparation)) {
                 assert!(!reply.is_error(), "{case}: {reply}");
             }
         }
@@ -91,7 +91,7 @@ impl Nodes {
             expect_ok(client, "SET clock 1 PX 1");
             let began = std::time::Instant::now();
             while client.run("EXISTS clock").int() == 1 {
-                assert!(began.elapsed() < PATIENCE, "keys do not expire");
+                assert!(began.elapsed() < DEFAULT_TIMEOUT, "keys do not expire");
             }
         }
     }
@@ -129,7 +129,7 @@ impl Nodes {
         let (client, mut found) = (&mut self.client, Vec::new());
         let read =
             |client: &mut Client| -> Contents { contents_without(&[], databases.clone(), client) };
-        let is_equal = until(PATIENCE, || {
+        let is_equal = until(DEFAULT_TIMEOUT, || {
             let of_primary = read(client);
             expect_ok(client, "SELECT 0");
             // A read may have deleted expired data, which the replica must apply, too.

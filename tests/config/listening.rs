@@ -63,7 +63,7 @@ fn node_logs_an_error_and_exits_if_its_port_is_in_use() {
     let mut server = TestServer::start(&[]);
     server.kill();
     let taken = TcpListener::bind(("127.0.0.1", server.port())).expect("it is free");
-    let log = server.folder().join("server.log");
+    let log = server.directory().join("server.log");
     std::thread::scope(|scope| {
         scope.spawn(move || {
             eventually("the error is logged", || {

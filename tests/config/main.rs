@@ -127,7 +127,7 @@ impl Pair {
         let said = format!(
             "port {}\nbind 127.0.0.1\nsave ''\nenable-protected-configs yes\ndir '{}'",
             server.port(),
-            server.folder().display()
+            server.directory().display()
         );
         let part = Part { origin: Origin::StandardInput, text: said.into_bytes() };
         let loaded = load(&[part], &mut |_| Ok(Vec::new())).expect("valid directives");
@@ -257,7 +257,7 @@ fn config_set_of_several_settings_fails_as_on_redis() {
 #[test]
 fn the_oracle_reads_rewritten_files() {
     let Some(oracle) = start_oracle(&[]) else { return };
-    let path = oracle.folder().join("rewritten.conf");
+    let path = oracle.directory().join("rewritten.conf");
     let path = path.to_str().expect("a plain path");
     for value in VALUES {
         let mut settings = Settings::default();

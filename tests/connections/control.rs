@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use support::{Client, Stop, TestServer, encode, eventually, start_oracle};
+use support::{Client, StopOnDrop, TestServer, encode, eventually, start_oracle};
 
 const ROUNDS: usize = 30;
 
@@ -40,7 +40,7 @@ fn client_pause_outlasts_other_pauses() {
     let mut operator = server.client();
     eventually("the replica is online", || operator.run("INFO").text().contains("state=online"));
     // The final snapshot cannot take the place of a directory.
-    std::fs::create_dir_all(server.folder().join("dump.rdb/inside")).expect("a directory");
+    std::fs::create_dir_all(server.directory().join("dump.rdb/inside")).expect("a directory");
     // A failover waits for this replica, which misses the next write.
     replica.pause();
     expect_ok(&mut operator, "SET missed 1");
@@ -128,7 +128,7 @@ fn killed_client_runs_no_further_command() {
         let kill = format!("CLIENT KILL ID {}", victim.run("CLIENT ID").int());
         let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            let _stop = Stop(&stop);
+            let _stop = StopOnDrop(&stop);
             scope.spawn(|| {
                 while !stop.load(Ordering::SeqCst) {
                     let Ok(()) = victim.send(&pipeline) else { break };

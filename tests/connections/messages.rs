@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use support::{Stop, TestCluster, TestServer, encode};
+use support::{StopOnDrop, TestCluster, TestServer, encode};
 
 const PUBLISHERS: usize = 4;
 const PIPELINE: usize = 200;
@@ -55,7 +55,7 @@ fn publish_flood_stalls_no_client_and_loses_no_message() {
             }
             counts.to_vec()
         });
-        let told = Stop(stop);
+        let told = StopOnDrop(stop);
         let mut operator = near.client();
         for _ in 0..20 {
             let info = operator.run("CLUSTER INFO").text();

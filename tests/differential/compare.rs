@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use support::Value;
 
-use support::script::{Step, is_open_sort};
+use support::script::{Step, has_unspecified_order};
 
 /// The part of a command's reply that is unspecified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub fn rule(step: &Step, passed: Duration) -> Rule {
         "PTTL" | "PEXPIRETIME" => Rule::Near(2000 + passed.as_millis() as i64),
         // Redis shares small integer objects, and with them their access time.
         "OBJECT" if has("IDLETIME") => Rule::Shape,
-        "SORT" | "SORT_RO" if !is_open_sort(&step.words) => Rule::Exact,
+        "SORT" | "SORT_RO" if !has_unspecified_order(&step.words) => Rule::Exact,
         "SORT" | "SORT_RO" if has("GET") => Rule::Length,
         "SORT" | "SORT_RO" if has("LIMIT") => Rule::Shape,
         "SORT" | "SORT_RO" => Rule::Unordered,
@@ -94,7 +94,7 @@ pub fn equal(rule: Rule, a: &Value, b: &Value, packed: impl FnOnce() -> bool) ->
             (Value::Array(a), Value::Array(b)) => a.len() == b.len(),
             _ => same_shape(a, b),
         },
-        Rule::Times => a.timeless() == b.timeless(),
+        Rule::Times => a.without_times() == b.without_times(),
         Rule::Errors => !a.is_error() && !b.is_error(),
         _ if std::mem::discriminant(a) != std::mem::discriminant(b) => false,
         Rule::Unordered => sorted(a, 1) == sorted(b, 1),

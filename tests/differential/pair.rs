@@ -104,7 +104,7 @@ impl Pair {
     }
 
     fn try_run(&mut self, steps: &[Step], mode: Mode) -> Result<(), Mismatch> {
-        if self.subject.is_gone() || std::mem::take(&mut self.silent) {
+        if self.subject.has_exited() || std::mem::take(&mut self.silent) {
             self.subject.kill();
             self.subject.restart();
         }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use support::{Client, Ledger, Sent, TestServer, eventually, start_oracle, until};
+use support::{Client, WriteVerifier, Sent, TestServer, eventually, start_oracle, until};
 
 use super::variable;
 
@@ -73,7 +73,7 @@ fn inject_event(nodes: &[TestServer], rng: &mut Rng) {
 }
 
 /// Runs writers, injects random events, and kills the primary.
-fn crash(nodes: &mut [TestServer], ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> {
+fn crash(nodes: &mut [TestServer], ledger: &WriteVerifier, rng: &mut Rng) -> Vec<Sent> {
     ledger.write_until(nodes[0].port(), WRITERS, rng, |rng| {
         (0..rng.usize(..4)).for_each(|_| inject_event(nodes, rng));
         wait(rng);
@@ -94,7 +94,7 @@ fn promote_most_up_to_date(nodes: &mut [TestServer]) {
 #[test]
 fn most_up_to_date_replica_has_every_kind_of_acknowledged_write() {
     let Some(reference) = start_oracle(&[]) else { return };
-    let ledger = Ledger::with_grammars_of(&reference);
+    let ledger = WriteVerifier::with_grammars_of(&reference);
     drop(reference);
     let directives = [
         "--min-replicas-to-ack",
@@ -116,12 +116,12 @@ fn most_up_to_date_replica_has_every_kind_of_acknowledged_write() {
         let sent = crash(&mut nodes, &ledger, &mut rng);
         promote_most_up_to_date(&mut nodes);
         for (db, sent) in (0..).zip(&sent) {
-            let settled = ledger.settle(&mut nodes[0].client(), db, sent);
+            let settled = ledger.verify(&mut nodes[0].client(), db, sent);
             assert!(settled.is_ok(), "round {round}: {}", settled.unwrap_err());
-            answered += sent.answered;
+            answered += sent.acknowledged;
         }
         for node in &mut nodes {
-            if node.is_gone() {
+            if node.has_exited() {
                 node.restart();
             }
         }

@@ -1,6 +1,6 @@
 //! A test cluster in which one shard has the durability guarantee.
 
-use support::{PATIENCE, TestServer, Value, eventually, until};
+use support::{DEFAULT_TIMEOUT, TestServer, Value, eventually, until};
 
 pub const NODE_TIMEOUT: u64 = 1000;
 
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     pub fn wait_until_guaranteed(&self) {
-        let is_kept = until(PATIENCE, || self.is_guaranteed());
+        let is_kept = until(DEFAULT_TIMEOUT, || self.is_guaranteed());
         assert!(is_kept, "the durability guarantee is not active:\n{}", self.state());
     }
 

@@ -13,8 +13,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use support::network::{Machine, is_told_inside};
-use support::{Client, Kind, Stop, TestServer, eventually, until};
+use support::network::{Machine, rerun_in_namespaces};
+use support::{Client, Kind, StopOnDrop, TestServer, eventually, until};
 
 use super::cluster::{Cluster, NODE_TIMEOUT, ask, info, voter_directives, member_directives};
 use super::variable;
@@ -188,8 +188,8 @@ fn inject(node: &mut TestServer, fate: &Fault) {
         return node.resume();
     }
     if fate.loses_files {
-        drop(fs::remove_dir_all(node.folder().join("appendonlydir")));
-        drop(fs::remove_file(node.folder().join("dump.rdb")));
+        drop(fs::remove_dir_all(node.directory().join("appendonlydir")));
+        drop(fs::remove_file(node.directory().join("dump.rdb")));
     }
     until(fate.span, || false);
     node.restart();
@@ -208,7 +208,7 @@ fn execute(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) ->
             scope.spawn(move || write(nodes, &name, stop))
         };
         let writers: Vec<_> = (0..WRITERS).map(start).collect();
-        let ending = Stop(&stop);
+        let ending = StopOnDrop(&stop);
         let met: Vec<_> = cluster
             .shard
             .iter_mut()
@@ -220,7 +220,7 @@ fn execute(cluster: &mut Cluster, hosts: &[Machine], plan: &Plan, name: &str) ->
             until(plan.cut_after, || false);
             let cut = |is_cut| {
                 for (from, to) in &plan.cuts {
-                    hosts[host_of(*from)].cut_way_to(&hosts[host_of(*to)], is_cut);
+                    hosts[host_of(*from)].set_blocked_to(&hosts[host_of(*to)], is_cut);
                 }
             };
             cut(true);
@@ -275,7 +275,7 @@ fn start(hosts: &[Machine]) -> Cluster {
 
 #[test]
 fn no_acknowledged_write_is_lost_under_random_faults() {
-    if is_told_inside("faults::no_acknowledged_write_is_lost_under_random_faults") {
+    if rerun_in_namespaces("faults::no_acknowledged_write_is_lost_under_random_faults") {
         return;
     }
     let lasts = Duration::from_secs(variable("REDPOLL_FAULT_SECONDS", 30));

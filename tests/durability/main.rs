@@ -14,7 +14,7 @@ mod shards;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use support::{Client, Stop, TestServer, encode, eventually, until};
+use support::{Client, StopOnDrop, TestServer, encode, eventually, until};
 
 /// Connections that write at the same time.
 const WRITERS: usize = 4;
@@ -140,7 +140,7 @@ fn crash(pair: &mut Pair, rng: &mut fastrand::Rng) -> (usize, usize) {
             })
             .collect();
         let enough = || answers.load(Ordering::Relaxed) >= enough;
-        let ending = Stop(&stop);
+        let ending = StopOnDrop(&stop);
         let was_enough = until(Duration::from_secs(120), enough);
         pair.primary.kill();
         drop(ending);

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use support::{Client, Stop, TestServer, eventually, until};
+use support::{Client, StopOnDrop, TestServer, eventually, until};
 
 use super::cluster::{Cluster, NODE_TIMEOUT, ask, info};
 use super::variable;
@@ -52,7 +52,7 @@ fn round(cluster: &mut Cluster, name: &str, happen: impl Fn(&mut TestServer)) ->
                 scope.spawn(move || write(ports, &format!("{name}:{writer}"), stop))
             })
             .collect();
-        let ending = Stop(&stop);
+        let ending = StopOnDrop(&stop);
         until(Duration::from_millis(300), || false);
         let mut primary = None;
         eventually("the shard has a primary", || {

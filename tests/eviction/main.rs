@@ -6,7 +6,7 @@ mod memory_release;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use support::{Client, Kind, Stop, TestServer, encode, eventually, start_oracle};
+use support::{Client, Kind, StopOnDrop, TestServer, encode, eventually, start_oracle};
 
 const MIB: u64 = 1 << 20;
 /// One percent of this exceeds the pending input of four connections, which also counts as used
@@ -67,7 +67,7 @@ fn write_together(server: &TestServer, extra: &[&str]) -> (u64, u64) {
             }
             peak.max(used(&mut client))
         });
-        let ending = Stop(&done);
+        let ending = StopOnDrop(&done);
         let write = |writer| {
             let count = write(port, writer, WRITTEN / WRITERS, extra);
             refused.fetch_add(count, Ordering::Relaxed);

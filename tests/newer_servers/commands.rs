@@ -58,7 +58,7 @@ fn events(subscriber: &mut Client, publisher: &mut Client) -> Vec<String> {
 /// The commands in a server's append-only file.
 fn logged(server: &TestServer) -> Vec<String> {
     assert!(!server.client().run("SET end end").is_error());
-    let file = server.folder().join("appendonlydir/appendonly.aof.1.incr.aof");
+    let file = server.directory().join("appendonlydir/appendonly.aof.1.incr.aof");
     let mut commands = Vec::new();
     support::eventually("the file has the last command", || {
         let bytes = std::fs::read(&file).expect("the append-only file");

@@ -72,7 +72,7 @@ fn users_files_are_read_and_saved() {
     for peer in PEERS {
         let mut server = TestServer::stopped(Kind::Redpoll, &["--aclfile", "users.acl"]);
         let text = recorded(&format!("{peer}.acl"));
-        fs::write(server.folder().join("users.acl"), text).expect("a writable directory");
+        fs::write(server.directory().join("users.acl"), text).expect("a writable directory");
         server.restart();
         check(&mut server.client(), "ACL SAVE => +OK\nACL LOAD => +OK");
         let mut client = server.client();
@@ -86,7 +86,7 @@ fn nodes_files_are_read() {
     for peer in PEERS {
         let mut server = TestServer::stopped(Kind::Redpoll, &["--cluster-enabled", "yes"]);
         let text = recorded(&format!("{peer}-nodes.conf"));
-        fs::write(server.folder().join("nodes.conf"), &text).expect("a writable directory");
+        fs::write(server.directory().join("nodes.conf"), &text).expect("a writable directory");
         server.restart();
         let mut client = server.client();
         assert_eq!(client.run("CLUSTER MYID").text(), text[..40]);

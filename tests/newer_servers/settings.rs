@@ -99,7 +99,7 @@ fn a_safe_node_ignores_sigterm_while_it_serves_slots() {
     eventually("the node refuses", || server.log().contains("not shutting down"));
     check(&mut client, "CLUSTER DELSLOTS 16383 => +OK");
     server.signal("TERM");
-    eventually("the node exits", || server.is_gone());
+    eventually("the node exits", || server.has_exited());
 }
 
 /// The output of a server that refuses to start.
@@ -131,7 +131,7 @@ fn the_unix_socket_gets_its_group() {
     let name = line.and_then(|line| line.split(':').next()).map(str::to_owned);
     for group in name.into_iter().chain([number.to_string()]) {
         let server = TestServer::start(&["--unixsocket", "socket", "--unixsocketgroup", &group]);
-        let socket = std::fs::metadata(server.folder().join("socket")).expect("the socket");
+        let socket = std::fs::metadata(server.directory().join("socket")).expect("the socket");
         assert_eq!(socket.gid(), number);
     }
 }

@@ -70,7 +70,7 @@ fn the_ready_line_comes_once_and_after_loading() {
         let words = [&words[..], &["--appendonly", appendonly]].concat();
         // With an AOF, the first start converts the snapshot and the second loads the result.
         for _ in 0..if appendonly == "yes" { 2 } else { 1 } {
-            let program = Program::start(server.folder(), &words);
+            let program = Program::start(server.directory(), &words);
             eventually("the ready line is logged", || program.output().contains(READY));
             assert_eq!(server.client().run("DBSIZE").to_string(), "(integer) 100000");
             assert_eq!(program.output().to_lowercase().matches(&READY.to_lowercase()).count(), 1);

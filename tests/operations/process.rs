@@ -51,7 +51,7 @@ fn systemd_is_notified_of_readiness_and_shutdown() {
 #[test]
 fn renamed_log_file_is_reopened() {
     let mut server = TestServer::start(&["--logfile", "node.log"]);
-    let [log, old] = ["node.log", "node.log.1"].map(|name| server.folder().join(name));
+    let [log, old] = ["node.log", "node.log.1"].map(|name| server.directory().join(name));
     fs::rename(&log, &old).expect("it is there");
     let before = fs::read(&old).expect("it is there");
     // A relative log path must keep referring to the same file after an attempt to change `dir`.

@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use support::{Client, Stop, TestServer, encode, until};
+use support::{Client, StopOnDrop, TestServer, encode, until};
 
 const ROUNDS: u64 = 5;
 const WRITERS: u64 = 5;
@@ -206,7 +206,7 @@ fn run(
         // On a busy machine even the first answer may take its time.
         let is_answered = || answers.load(Ordering::Relaxed) > 0;
         let is_tested = until(Duration::from_secs(120), is_answered);
-        let ending = Stop(ended);
+        let ending = StopOnDrop(ended);
         end(server);
         drop(ending);
         assert!(is_tested, "no write was acknowledged");
@@ -250,7 +250,7 @@ fn nothing_acknowledged_is_lost_in_a_clean_shutdown() {
     nothing_is_lost(&["--appendonly", "yes", "--appendfsync", "no"], TestServer::stop);
     nothing_is_lost(&[], |server| {
         drop(server.client().try_call(&["SHUTDOWN", "SAVE"]));
-        assert!(until(Duration::from_secs(120), || server.is_gone()), "it does not end");
+        assert!(until(Duration::from_secs(120), || server.has_exited()), "it does not end");
         server.kill();
     });
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use support::{Client, Ledger, Sent, TestServer, eventually, start_oracle, until};
+use support::{Client, WriteVerifier, Sent, TestServer, eventually, start_oracle, until};
 
 use super::aof_crash::variable;
 
@@ -53,7 +53,7 @@ fn inject_event(client: &mut Client, rng: &mut Rng) {
 }
 
 /// Runs writers, injects random events, and kills the server.
-fn crash(server: &mut TestServer, ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> {
+fn crash(server: &mut TestServer, ledger: &WriteVerifier, rng: &mut Rng) -> Vec<Sent> {
     ledger.write_until(server.port(), WRITERS, rng, |rng| {
         let mut client = server.client();
         (0..rng.usize(..=EVENTS_MAX)).for_each(|_| inject_event(&mut client, rng));
@@ -65,7 +65,7 @@ fn crash(server: &mut TestServer, ledger: &Ledger, rng: &mut Rng) -> Vec<Sent> {
 #[test]
 fn every_kind_of_acknowledged_write_survives_a_crash() {
     let Some(reference) = start_oracle(&[]) else { return };
-    let ledger = Ledger::with_grammars_of(&reference);
+    let ledger = WriteVerifier::with_grammars_of(&reference);
     drop(reference);
     let always = ["--appendonly", "yes", "--appendfsync", "always", "--worker-threads", "3"];
     let more = ["--enable-debug-command", "yes", "--auto-aof-rewrite-min-size", "50kb"];
@@ -77,9 +77,9 @@ fn every_kind_of_acknowledged_write_survives_a_crash() {
         let sent = crash(&mut server, &ledger, &mut Rng::with_seed(seed));
         server.restart();
         for (db, sent) in (0..).zip(&sent) {
-            let settled = ledger.settle(&mut server.client(), db, sent);
+            let settled = ledger.verify(&mut server.client(), db, sent);
             assert!(settled.is_ok(), "seed {seed}: {}", settled.unwrap_err());
-            answered += sent.answered;
+            answered += sent.acknowledged;
         }
     }
     println!("{rounds} crashes, {answered} acknowledged commands");

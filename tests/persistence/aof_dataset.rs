@@ -90,7 +90,7 @@ pub fn rewrite(client: &mut Client) {
 
 /// The files in a server's AOF directory, in manifest order.
 pub fn files(server: &TestServer) -> Vec<String> {
-    let manifest = server.folder().join("appendonlydir/appendonly.aof.manifest");
+    let manifest = server.directory().join("appendonlydir/appendonly.aof.manifest");
     let manifest = std::fs::read_to_string(manifest).expect("a manifest");
     let name = |line: &str| line.split(' ').nth(1).map(str::to_owned);
     manifest.lines().filter_map(name).collect()

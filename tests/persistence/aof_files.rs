@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use support::{Client, Stop, TestServer, eventually, free_port};
+use support::{Client, StopOnDrop, TestServer, eventually, free_port};
 
 use crate::aof_dataset::{add, digest, files, fill, info, rewrite};
 
@@ -47,7 +47,7 @@ fn rewrite_under_load(more: &[&str]) {
             let stop = &stop;
             scope.spawn(move || churn(port, seed, stop));
         }
-        let _ending = Stop(&stop);
+        let _ending = StopOnDrop(&stop);
         for _ in 0..4 {
             rewrite(&mut client);
         }
@@ -95,7 +95,7 @@ fn aof_is_not_created_in_a_deleted_working_directory() {
     let mut server = TestServer::start(&[allowed, quick].concat());
     let mut client = server.client();
     assert!(client.run("DEBUG POPULATE 40 key 1000000").is_ok());
-    let elsewhere = server.folder().join("elsewhere");
+    let elsewhere = server.directory().join("elsewhere");
     fs::create_dir(&elsewhere).expect("our own folder");
     let go_to = |client: &mut Client, path: &std::path::Path| {
         let path = path.to_str().expect("text");
@@ -114,9 +114,9 @@ fn aof_is_not_created_in_a_deleted_working_directory() {
         server.log().contains("could not turn on the append-only file")
     });
     assert!(server.log().contains("could not find ."));
-    assert!(!server.folder().join("appendonlydir").exists());
+    assert!(!server.directory().join("appendonlydir").exists());
     assert_eq!(info(&mut client, "aof_last_bgrewrite_status"), "err");
-    go_to(&mut client, server.folder());
+    go_to(&mut client, server.directory());
     eventually("the AOF is created", || info(&mut client, "aof_rewrites") == "1");
     assert!(client.run("SET logged 1").is_ok());
     assert_eq!(client.run("WAITAOF 1 0 0").items()[0].int(), 1);
@@ -162,14 +162,14 @@ fn debug_loadaof_brings_the_same_dataset_back() {
 /// The last file of a stopped server.
 pub fn last_file(server: &TestServer) -> PathBuf {
     let name = files(server).pop().expect("a file");
-    server.folder().join("appendonlydir").join(name)
+    server.directory().join("appendonlydir").join(name)
 }
 
 /// Starts a server on a directory that it must reject, and returns its output.
 pub fn refusal(server: &TestServer, more: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redpoll"));
     command.args(["server", "--port", &free_port().to_string(), "--bind", "127.0.0.1"]);
-    command.arg("--dir").arg(server.folder()).args(["--save", "", "--appendonly", "yes"]);
+    command.arg("--dir").arg(server.directory()).args(["--save", "", "--appendonly", "yes"]);
     let output = command.args(more).stdin(Stdio::null()).output().expect("it starts");
     assert_eq!(output.status.code(), Some(1));
     let text = [output.stdout, output.stderr].concat();
@@ -229,7 +229,7 @@ fn truncated_aof_is_trimmed_or_rejected() {
     server.restart();
     rewrite(&mut server.client());
     server.stop();
-    let base = server.folder().join("appendonlydir").join(&files(&server)[0]);
+    let base = server.directory().join("appendonlydir").join(&files(&server)[0]);
     let bytes = fs::read(&base).expect("the base");
     fs::write(&base, &bytes[..bytes.len() - 9]).expect("the base");
     assert!(refusal(&server, &[]).contains("RDB"));
@@ -251,7 +251,7 @@ fn corrupt_aof_files_are_rejected() {
         let said = refusal(&server, &[]);
         assert!(said.contains(expected), "{said}");
     }
-    let manifest = server.folder().join("appendonlydir/appendonly.aof.manifest");
+    let manifest = server.directory().join("appendonlydir/appendonly.aof.manifest");
     fs::write(&path, &whole).expect("the file");
     let sound = fs::read(&manifest).expect("the manifest");
     fs::write(&manifest, "").expect("the manifest");

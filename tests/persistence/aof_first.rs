@@ -22,7 +22,7 @@ fn with_snapshot() -> (TestServer, String) {
 }
 
 fn snapshot(server: &TestServer) -> PathBuf {
-    server.folder().join("dump.rdb")
+    server.directory().join("dump.rdb")
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn first_aof_is_created_from_the_snapshot() {
 #[test]
 fn empty_aof_overrides_the_snapshot_but_an_empty_directory_does_not() {
     let (mut server, before) = with_snapshot();
-    fs::create_dir(server.folder().join("appendonlydir")).expect("our own folder");
+    fs::create_dir(server.directory().join("appendonlydir")).expect("our own folder");
     server.restart();
     let mut client = server.client();
     assert_eq!(digest(&mut client), before);
@@ -80,7 +80,7 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
     add(&mut server.client());
     let before = digest(&mut server.client());
     server.kill();
-    let folder = server.folder().join("appendonlydir");
+    let folder = server.directory().join("appendonlydir");
     let (manifest, temporary) =
         (folder.join("appendonly.aof.manifest"), folder.join("temp-appendonly.aof.manifest"));
     let whole = fs::read(&manifest).expect("the manifest");

@@ -128,7 +128,7 @@ fn snapshot_on_a_full_disk_keeps_the_old_file_and_stops_writes() {
     eventually("the save fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
     assert!(client.run("SET a 1").is_error_of("MISCONF Redis is configured to save RDB snapshots"));
     assert!(client.run("SAVE").is_error());
-    assert_eq!(leftovers(server.folder()), Vec::<PathBuf>::new());
+    assert_eq!(leftovers(server.directory()), Vec::<PathBuf>::new());
     server.kill();
     server.restart();
     let mut client = server.client();
@@ -169,7 +169,7 @@ fn rewrite_on_a_full_disk_keeps_the_old_files() {
         set(&mut client, &format!("attempt {attempt}:"), 20);
         assert_eq!(files(&server).len(), 2 + attempt, "a base and what came after it");
     }
-    assert_eq!(leftovers(server.folder()), Vec::<PathBuf>::new());
+    assert_eq!(leftovers(server.directory()), Vec::<PathBuf>::new());
     let before = digest(&mut client);
     server.kill();
     server.restart();

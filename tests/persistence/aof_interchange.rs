@@ -84,7 +84,7 @@ impl Scenario {
 fn fail_a_rewrite(server: &TestServer) {
     let mut client = server.client();
     let parts = files(server).len();
-    let obstacle = server.folder().join("appendonlydir/temp-appendonly.aof.base");
+    let obstacle = server.directory().join("appendonlydir/temp-appendonly.aof.base");
     if server.kind() == Kind::Redpoll {
         fs::create_dir(&obstacle).expect("a folder where the base is to be written");
     } else {
@@ -119,7 +119,7 @@ fn pass_on(from: &mut TestServer, to: &mut TestServer) {
     let before = digest(&mut client);
     let expiry = client.run("PEXPIRETIME later").int();
     from.stop();
-    let manifest = from.folder().join("appendonlydir/appendonly.aof.manifest");
+    let manifest = from.directory().join("appendonlydir/appendonly.aof.manifest");
     let manifest = manifest.to_str().expect("a path");
     // Valkey 9's checker rejects its own files.
     if is_usual_reference() {
@@ -128,7 +128,7 @@ fn pass_on(from: &mut TestServer, to: &mut TestServer) {
     }
     let (sound, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-aof", manifest]);
     assert!(sound, "{told}");
-    let folder = |server: &TestServer| server.folder().join("appendonlydir");
+    let folder = |server: &TestServer| server.directory().join("appendonlydir");
     copy(&folder(from), &folder(to));
     to.restart();
     let mut client = to.client();
@@ -186,9 +186,9 @@ fn single_file_aof_of_older_redis_is_upgraded() {
     fill(&mut client);
     let before = digest(&mut client);
     server.stop();
-    let folder = server.folder().join("appendonlydir");
+    let folder = server.directory().join("appendonlydir");
     let only = files(&server).pop().expect("an incremental file");
-    fs::rename(folder.join(only), server.folder().join("appendonly.aof")).expect("a file");
+    fs::rename(folder.join(only), server.directory().join("appendonly.aof")).expect("a file");
     fs::remove_dir_all(&folder).expect("a folder of ours");
     server.restart();
     assert_eq!(digest(&mut server.client()), before);
@@ -242,7 +242,7 @@ fn functions_in_the_aof_are_loaded() {
         let mut theirs = theirs;
         theirs.stop();
         let mut ours = TestServer::stopped(Kind::Redpoll, &DEBUG);
-        copy(&theirs.folder().join("appendonlydir"), &ours.folder().join("appendonlydir"));
+        copy(&theirs.directory().join("appendonlydir"), &ours.directory().join("appendonlydir"));
         ours.restart();
         eventually("the AOF is loaded", || ours.client().run("PING").text() == "PONG");
         let mut client = ours.client();

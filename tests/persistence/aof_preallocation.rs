@@ -10,7 +10,7 @@ use crate::aof_files::{ALWAYS, last_file, refusal};
 
 /// The total size of the files, and the written size that INFO reports.
 fn sizes(server: &TestServer) -> (u64, u64) {
-    let folder = server.folder().join("appendonlydir");
+    let folder = server.directory().join("appendonlydir");
     let size = |name: &String| fs::metadata(folder.join(name)).expect("a file").len();
     let written = info(&mut server.client(), "aof_current_size").parse().expect("a number");
     (files(server).iter().map(size).sum(), written)
@@ -69,7 +69,7 @@ fn redis_loads_a_preallocated_aof_after_a_crash() {
     fill(&mut server.client());
     let before = digest(&mut server.client());
     server.kill();
-    let manifest = server.folder().join("appendonlydir/appendonly.aof.manifest");
+    let manifest = server.directory().join("appendonlydir/appendonly.aof.manifest");
     for (program, more) in
         [("redis-check-aof", None), (env!("CARGO_BIN_EXE_redpoll"), Some("check-aof"))]
     {
@@ -80,16 +80,16 @@ fn redis_loads_a_preallocated_aof_after_a_crash() {
     }
     let Some(mut other) = start_oracle(&ALWAYS) else { return };
     other.stop();
-    let folder = other.folder().join("appendonlydir");
+    let folder = other.directory().join("appendonlydir");
     fs::remove_dir_all(&folder).expect("a folder of ours");
-    fs::rename(server.folder().join("appendonlydir"), &folder).expect("a folder of ours");
+    fs::rename(server.directory().join("appendonlydir"), &folder).expect("a folder of ours");
     other.restart();
     assert_eq!(digest(&mut other.client()), before);
     // Redis appends after the preallocated space, and redpoll loads the result.
     add(&mut other.client());
     let before = digest(&mut other.client());
     other.kill();
-    fs::rename(&folder, server.folder().join("appendonlydir")).expect("a folder of ours");
+    fs::rename(&folder, server.directory().join("appendonlydir")).expect("a folder of ours");
     server.restart();
     assert_eq!(digest(&mut server.client()), before);
     add(&mut server.client());
@@ -115,7 +115,7 @@ fn torn_write_is_discarded() {
         client.call(&["SET", "value", &format!("{number}").repeat(4000)]);
     }
     let (_, written) = sizes(&server);
-    let base = fs::metadata(server.folder().join("appendonlydir").join(&files(&server)[0]));
+    let base = fs::metadata(server.directory().join("appendonlydir").join(&files(&server)[0]));
     let sealed = written - base.expect("the base").len();
     client.call(&["SET", "value", &"x".repeat(4000)]);
     server.kill();
@@ -123,7 +123,7 @@ fn torn_write_is_discarded() {
     tear(&path, &[b'x'; 600]);
     let said = refusal(&server, &["--aof-load-truncated", "no"]);
     assert!(said.contains("torn"), "{said}");
-    let spare = server.folder().join("spare.aof");
+    let spare = server.directory().join("spare.aof");
     fs::copy(&path, &spare).expect("a copy");
     let checker = env!("CARGO_BIN_EXE_redpoll");
     let (sound, told) = run_to_end(checker, &["check-aof", spare.to_str().expect("a path")]);

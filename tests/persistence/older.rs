@@ -25,7 +25,7 @@ fn text(name: &str) -> String {
 fn start_with(directives: &[&str], fill: impl Fn(&Path)) -> TestServer {
     let directives = [&["--enable-debug-command", "yes"], directives].concat();
     let mut server = TestServer::stopped(Kind::Redpoll, &directives);
-    fill(server.folder());
+    fill(server.directory());
     server.restart();
     server
 }

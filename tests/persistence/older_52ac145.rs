@@ -70,7 +70,7 @@ const BEYOND_DIGEST: &[(&str, &str)] = &[
 
 #[test]
 fn old_snapshot_is_loaded_with_functions() {
-    let server = start_with(&[], |server| copy("dump.rdb", server.folder().join("dump.rdb")));
+    let server = start_with(&[], |server| copy("dump.rdb", server.directory().join("dump.rdb")));
     assert_replies(&mut server.client(), &[&[("DEBUG DIGEST", SAVED)], BEYOND_DIGEST].concat());
 }
 
@@ -79,7 +79,7 @@ fn old_aof_is_loaded_and_continued() {
     let mut server = start_with(&["--appendonly", "yes", "--appendfsync", "always"], |server| {
         for part in ["manifest", "2.base.rdb", "2.incr.aof"] {
             let name = format!("appendonlydir/appendonly.aof.{part}");
-            copy(&name, server.folder().join(&name));
+            copy(&name, server.directory().join(&name));
         }
     });
     assert_replies(&mut server.client(), &[("DEBUG DIGEST", APPENDED), ("APPEND text !", "12")]);
@@ -92,9 +92,9 @@ fn old_aof_is_loaded_and_continued() {
 #[test]
 fn old_shard_member_is_intact_after_a_clean_shutdown() {
     let server = start_with(&["--min-replicas-to-ack", "1"], |server| {
-        copy("member/dump.rdb", server.folder().join("dump.rdb"));
+        copy("member/dump.rdb", server.directory().join("dump.rdb"));
         let name = format!("member-{}.conf", server.port());
-        copy("member/member-21312.conf", server.folder().join(name));
+        copy("member/member-21312.conf", server.directory().join(name));
     });
     let mut client = server.client();
     eventually("the member is intact", || {
@@ -113,7 +113,7 @@ fn old_nodes_conf_keeps_in_place_updates_and_shard_state() {
     let server =
         start_with(&["--cluster-enabled", "yes", "--min-replicas-to-ack", "1"], |server| {
             let text = with_own_ports("nodes.conf", &ports);
-            fs::write(server.folder().join("nodes.conf"), text).expect("a copy");
+            fs::write(server.directory().join("nodes.conf"), text).expect("a copy");
         });
     assert_eq!(nodes_seen_by(&server).len(), 6);
     let replies = [
@@ -124,7 +124,7 @@ fn old_nodes_conf_keeps_in_place_updates_and_shard_state() {
         ("CLUSTER SAVECONFIG", "OK"),
     ];
     assert_replies(&mut server.client(), &replies);
-    let saved = fs::read_to_string(server.folder().join("nodes.conf")).expect("saved");
+    let saved = fs::read_to_string(server.directory().join("nodes.conf")).expect("saved");
     assert!(saved.contains(&format!("redpoll-shard 1-{};bound", PRIMARIES[0])), "{saved}");
 }
 
@@ -169,7 +169,7 @@ fn old_backup_is_restored_and_old_plan_is_resumed() {
         let has_it = |reply: support::Value| match (&reply, expected.parse::<i64>()) {
             // The tool sends a key's remaining lifetime, so the time in transit is added to it.
             (support::Value::Int(at), Ok(saved)) if command.starts_with("PEXPIRETIME") => {
-                at.abs_diff(saved) < support::PATIENCE.as_millis() as u64
+                at.abs_diff(saved) < support::DEFAULT_TIMEOUT.as_millis() as u64
             }
             _ => !reply.is_error() && reply.to_string().contains(expected),
         };
@@ -179,7 +179,7 @@ fn old_backup_is_restored_and_old_plan_is_resumed() {
     let ids = owners.map(|owner| owner.client().run("CLUSTER MYID").text());
     let renamed = PRIMARIES.iter().zip(&ids);
     let plan = renamed.fold(text("plan.json"), |plan, (old, new)| plan.replace(old, new));
-    let path = owners[0].folder().join("plan.json");
+    let path = owners[0].directory().join("plan.json");
     fs::write(&path, plan).expect("a copy");
     tool(&["rebalance", node, "--plan", &path.display().to_string()]);
     assert_replies(&mut owners[0].client(), &[("CLUSTER NODES", " 10905-10923 16367-16383")]);

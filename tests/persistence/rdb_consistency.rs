@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use support::{Client, Stop, TestServer, eventually};
+use support::{Client, StopOnDrop, TestServer, eventually};
 
 use crate::aof_dataset::info;
 
@@ -37,7 +37,7 @@ fn snapshots_never_contain_part_of_a_transaction() {
             let done = &done;
             scope.spawn(move || write(port, writer, done));
         }
-        let _ending = Stop(&done);
+        let _ending = StopOnDrop(&done);
         let mut client = server.client();
         for _ in 0..SNAPSHOTS {
             let saves = info(&mut client, "rdb_saves");
@@ -47,8 +47,8 @@ fn snapshots_never_contain_part_of_a_transaction() {
                     && info(&mut client, "rdb_bgsave_in_progress") == "0"
             });
             copy.stop();
-            let file = server.folder().join("dump.rdb");
-            fs::copy(file, copy.folder().join("dump.rdb")).expect("a copy");
+            let file = server.directory().join("dump.rdb");
+            fs::copy(file, copy.directory().join("dump.rdb")).expect("a copy");
             copy.restart();
             let mut copied = copy.client();
             for pair in 0..PAIRS {

@@ -19,7 +19,7 @@ fn a_crash_during_a_save_leaves_the_old_file() {
         }
         assert!(client.run("SAVE").is_ok());
         kept = client.run("DBSIZE").int();
-        let file = server.folder().join("dump.rdb");
+        let file = server.directory().join("dump.rdb");
         let saved = fs::read(&file).expect("a snapshot");
         // A new key, so that a whole snapshot with it has one key more.
         client.call(&["SET", &format!("more:{round}"), "not saved"]);

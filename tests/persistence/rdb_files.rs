@@ -23,7 +23,7 @@ fn node_with_save_points_saves_on_shutdown() {
     assert_eq!(info(&mut client, "rdb_changes_since_last_save"), "0");
     client.run("SET lost value");
     drop(client.try_call(&["SHUTDOWN", "NOSAVE"]));
-    eventually("the node ends", || server.is_gone());
+    eventually("the node ends", || server.has_exited());
     server.stop();
     server.restart();
     assert!(server.client().run("GET lost").is_null());
@@ -35,7 +35,7 @@ fn reaching_a_save_point_starts_a_save() {
     let mut client = server.client();
     client.run("MSET a 1 b 2 c 3");
     eventually("the snapshot is saved", || info(&mut client, "rdb_changes_since_last_save") == "0");
-    assert!(server.folder().join("dump.rdb").exists());
+    assert!(server.directory().join("dump.rdb").exists());
     assert!(client.run("LASTSAVE").int() > 1_700_000_000);
     eventually("the save ends", || info(&mut client, "rdb_bgsave_in_progress") == "0");
     assert_eq!(info(&mut client, "rdb_last_bgsave_status"), "ok");
@@ -59,7 +59,7 @@ fn saves_requested_in_a_transaction_run_after_it() {
     assert_eq!(replies, ["OK", rewriting, saving, saving]);
     eventually("the snapshot is saved", || info(&mut client, "rdb_changes_since_last_save") == "0");
     eventually("the AOF is rewritten", || info(&mut client, "aof_rewrites") == "1");
-    assert!(server.folder().join("dump.rdb").exists());
+    assert!(server.directory().join("dump.rdb").exists());
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn writes_are_refused_after_a_background_save_failed() {
     let mut client = server.client();
     client.run("SET a 1");
     // A file cannot replace a non-empty directory.
-    fs::create_dir_all(server.folder().join("taken/inside")).expect("a folder");
+    fs::create_dir_all(server.directory().join("taken/inside")).expect("a folder");
     client.run("BGSAVE");
     eventually("the save fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
     let refusal = client.run("SET a 2").to_string();
@@ -81,7 +81,7 @@ fn writes_are_refused_after_a_background_save_failed() {
     assert!(client.run("SET a 2").is_ok());
     client.run("CONFIG SET stop-writes-on-bgsave-error yes");
     assert!(client.run("SET a 3").is_error_of("MISCONF"));
-    fs::remove_dir_all(server.folder().join("taken")).expect("a folder");
+    fs::remove_dir_all(server.directory().join("taken")).expect("a folder");
     client.run("BGSAVE");
     eventually("the save succeeds", || info(&mut client, "rdb_last_bgsave_status") == "ok");
     assert!(client.run("SET a 3").is_ok());
@@ -135,7 +135,7 @@ fn a_file_has_the_version_that_its_values_need() {
     let mut client = server.client();
     client.run("SET k v");
     let head = |path: &str| {
-        let name = server.folder().join(path);
+        let name = server.directory().join(path);
         let (sound, told) = run_to_end(
             env!("CARGO_BIN_EXE_redpoll"),
             &["check-rdb", name.to_str().expect("a path")],
@@ -170,7 +170,7 @@ fn files_are_written_where_dir_says() {
     for kind in [Kind::Redis, Kind::Redpoll] {
         let server = TestServer::start_kind(kind, &["--enable-protected-configs", "yes"]);
         let mut client = server.client();
-        let here = server.folder().canonicalize().expect("its folder");
+        let here = server.directory().canonicalize().expect("its folder");
         let there = here.join("there");
         fs::create_dir(&there).expect("a folder of ours");
         let (here, there) = (here.to_str().expect("a path"), there.to_str().expect("a path"));
@@ -184,15 +184,15 @@ fn files_are_written_where_dir_says() {
         assert_eq!(set(there), "OK");
         assert_eq!(asked(), there);
         assert!(client.run("SAVE").is_ok());
-        assert!(server.folder().join("there/dump.rdb").exists());
-        assert!(!server.folder().join("dump.rdb").exists());
+        assert!(server.directory().join("there/dump.rdb").exists());
+        assert!(!server.directory().join("dump.rdb").exists());
         assert!(client.run("CONFIG SET appendonly yes").is_ok());
-        eventually("the files are there", || server.folder().join("there/appendonlydir").exists());
+        eventually("the files are there", || server.directory().join("there/appendonlydir").exists());
         // Redis does not end before its first base is complete.
         eventually("the first base is complete", || {
             info(&mut client, "aof_rewrite_in_progress") == "0"
         });
-        assert!(!server.folder().join("appendonlydir").exists());
+        assert!(!server.directory().join("appendonlydir").exists());
     }
     // All or nothing.
     let server = TestServer::start(&["--enable-protected-configs", "yes"]);
@@ -200,5 +200,5 @@ fn files_are_written_where_dir_says() {
     let refused = client.run("CONFIG SET dir / bind 203.0.113.1");
     assert!(refused.is_error(), "{refused}");
     assert!(client.run("SAVE").is_ok());
-    assert!(server.folder().join("dump.rdb").exists());
+    assert!(server.directory().join("dump.rdb").exists());
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use support::{Client, Kind, TestServer, eventually, knows, reference, run_to_end, start_oracle};
+use support::{Client, Kind, TestServer, eventually, has_command, reference, run_to_end, start_oracle};
 
 use crate::aof_dataset::{digest, fill};
 
@@ -33,7 +33,7 @@ fn add_large(client: &mut Client) {
 
 /// A small and a large hash of which some fields expire, where the server has such.
 fn add_timed(client: &mut Client) {
-    if !knows(client, "HPEXPIREAT") {
+    if !has_command(client, "HPEXPIREAT") {
         return;
     }
     client.run("HSET timed a 1 b 2 c 3");
@@ -57,7 +57,7 @@ fn times(client: &mut Client) -> String {
 /// As [`hand_over`], with fields that expire: to a server that has such.
 fn transfer_snapshot_with_field_expiry(from: Kind, to: Kind) {
     let (Some(mut one), Some(mut other)) = (start(from, &[]), start(to, &[])) else { return };
-    let both = [&one, &other].iter().all(|server| knows(&mut server.client(), "HPEXPIREAT"));
+    let both = [&one, &other].iter().all(|server| has_command(&mut server.client(), "HPEXPIREAT"));
     if !both {
         return;
     }
@@ -67,7 +67,7 @@ fn transfer_snapshot_with_field_expiry(from: Kind, to: Kind) {
     assert!(client.run("SAVE").is_ok());
     one.stop();
     other.stop();
-    let (from, to) = (one.folder().join("dump.rdb"), other.folder().join("dump.rdb"));
+    let (from, to) = (one.directory().join("dump.rdb"), other.directory().join("dump.rdb"));
     fs::copy(from, to).expect("a copy");
     other.restart();
     let mut client = other.client();
@@ -90,13 +90,13 @@ fn transfer_snapshot(from: Kind, to: Kind, more: &[&str]) {
     assert!(client.run("SAVE").is_ok());
     one.stop();
     other.stop();
-    let file = one.folder().join("dump.rdb");
+    let file = one.directory().join("dump.rdb");
     let name = file.to_str().expect("a path");
     let (sound, told) = run_to_end(&reference("check-rdb"), &[name]);
     assert!(sound && told.contains("RDB looks OK"), "{told}");
     let (sound, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
     assert!(sound && told.contains("RDB looks OK"), "{told}");
-    fs::copy(&file, other.folder().join("dump.rdb")).expect("a copy");
+    fs::copy(&file, other.directory().join("dump.rdb")).expect("a copy");
     other.restart();
     let mut client = other.client();
     assert_eq!(digest(&mut client), before);
@@ -132,7 +132,7 @@ fn libraries_of_functions_are_loaded() {
         told.contains("aof_rewrites:1") && told.contains("aof_rewrite_in_progress:0")
     });
     one.stop();
-    let file = one.folder().join("dump.rdb");
+    let file = one.directory().join("dump.rdb");
     let name = file.to_str().expect("a path");
     let (sound, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
     assert!(sound && told.contains("1 function libraries"), "{told}");
@@ -140,11 +140,11 @@ fn libraries_of_functions_are_loaded() {
         let mut other = TestServer::start(&["--appendonly", appendonly]);
         other.stop();
         if appendonly == "yes" {
-            let (from, to) = (one.folder(), other.folder());
+            let (from, to) = (one.directory(), other.directory());
             fs::remove_dir_all(to.join("appendonlydir")).expect("a folder");
             fs::rename(from.join("appendonlydir"), to.join("appendonlydir")).expect("a folder");
         } else {
-            fs::copy(&file, other.folder().join("dump.rdb")).expect("a copy");
+            fs::copy(&file, other.directory().join("dump.rdb")).expect("a copy");
         }
         other.restart();
         eventually("the dataset is loaded", || other.client().run("GET k").to_string() == "\"v\"");

@@ -38,7 +38,7 @@ fn request_shutdown(server: &TestServer, how: &str) -> Client {
 }
 
 fn keys_after_restart(server: &mut TestServer) -> i64 {
-    eventually("the server exits", || server.is_gone());
+    eventually("the server exits", || server.has_exited());
     server.stop();
     server.set_directives(&["--appendonly", "yes"]);
     server.restart();
@@ -93,7 +93,7 @@ fn waiting_for_the_first_base_can_be_aborted_or_forced() {
     server.signal("TERM");
     eventually("the shutdown waits again", || waits() == 2);
     let _waiting = request_shutdown(&server, "SHUTDOWN FORCE");
-    eventually("the server exits", || server.is_gone());
+    eventually("the server exits", || server.has_exited());
     assert!(server.log().contains("data was lost"));
 }
 
@@ -155,7 +155,7 @@ fn flushall_cancels_a_running_bgsave() {
         run_all(&mut client, flush);
         assert_eq!(info(&mut client, "rdb_bgsave_in_progress"), "0");
         assert_eq!(info(&mut client, "rdb_last_bgsave_status"), "ok");
-        let files = fs::read_dir(server.folder()).expect("a directory").flatten();
+        let files = fs::read_dir(server.directory()).expect("a directory").flatten();
         let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
         let snapshots: Vec<String> = names.filter(|name| name.ends_with(".rdb")).collect();
         assert_eq!(snapshots, ["dump.rdb"][..usize::from(!save_points.is_empty())]);
@@ -172,9 +172,9 @@ fn full_sync_through_a_file_does_not_bring_flushed_keys_back() {
     replica.send(b"SYNC\r\n").expect("sent");
     eventually("the full sync begins", || primary.log().contains("Starting BGSAVE for SYNC"));
     run_all(&mut client, &["FLUSHALL"]);
-    let was_complete = primary.folder().join("dump.rdb").exists();
+    let was_complete = primary.directory().join("dump.rdb").exists();
     eventually("the file is complete", || primary.log().contains("full resync finished"));
-    assert_eq!(primary.folder().join("dump.rdb").exists(), was_complete);
+    assert_eq!(primary.directory().join("dump.rdb").exists(), was_complete);
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn flushed_keys_do_not_return_when_a_shutdown_overtakes_the_empty_snapshot() {
     eventually("the rewrite runs", || server.log().contains("rewriting started"));
     run_all(&mut client, &["FLUSHALL"]);
     request_shutdown(&server, "SHUTDOWN NOSAVE");
-    eventually("the server exits", || server.is_gone());
+    eventually("the server exits", || server.has_exited());
     server.stop();
     server.restart();
     assert_eq!(server.client().run("DBSIZE").int(), 0);

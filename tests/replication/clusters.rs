@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use support::Kind::{Redis, Redpoll};
 use support::{
-    Client, Kind, Stop, TestCluster, TestServer, Value, eventually, forbid_elections,
-    nodes_seen_by, suspect_after, wait_until_up,
+    Client, Kind, StopOnDrop, TestCluster, TestServer, Value, eventually, forbid_elections,
+    nodes_seen_by, set_node_timeout, wait_until_up,
 };
 
 use crate::nodes::{info, wait_until_in_sync};
@@ -16,7 +16,7 @@ const KEY: &str = "b";
 /// Three redpoll primaries, and a replica of each kind for the first.
 fn cluster() -> (TestCluster, Vec<TestServer>) {
     let cluster = TestCluster::start(3);
-    let more = TestCluster::apart(&[Redpoll, Redis]);
+    let more = TestCluster::unjoined(&[Redpoll, Redis]);
     let first = &cluster.nodes[0];
     let id = first.client().run("CLUSTER MYID").text();
     let replicas = more.nodes;
@@ -73,7 +73,7 @@ fn manual_failover_loses_no_write() {
     // A primary votes for a replica of the same primary once per two node timeouts, and Redis
     // retries only after four. The Redis replica therefore goes first, so that the second failover
     // need not wait for minutes.
-    suspect_after(5_000, everyone());
+    set_node_timeout(5_000, everyone());
     // No automatic failover may interfere.
     forbid_elections(everyone());
     let counted = AtomicI64::new(0);
@@ -82,7 +82,7 @@ fn manual_failover_loses_no_write() {
         let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| count(&ports, &stop, &counted));
-            let ending = Stop(&stop);
+            let ending = StopOnDrop(&stop);
             eventually_counts(&counted);
             eventually("the replica is promoted", || {
                 is_primary(new) || {
@@ -129,10 +129,10 @@ fn replica_is_promoted_when_its_primary_fails() {
         assert_eq!(client.call(&["GET", KEY]).text(), "value");
         assert!(client.call(&["SET", KEY, "other"]).is_error_of("MOVED"));
     }
-    suspect_after(2_000, cluster.nodes.iter().chain(&replicas));
+    set_node_timeout(2_000, cluster.nodes.iter().chain(&replicas));
     cluster.nodes[0].kill();
     eventually("a replica is promoted", || replicas.iter().any(is_primary));
-    suspect_after(30_000, cluster.nodes.iter().chain(&replicas));
+    set_node_timeout(30_000, cluster.nodes.iter().chain(&replicas));
     let takes_writes = |node: &TestServer| node.client().call(&["SET", KEY, "after"]).is_ok();
     let mut new = None;
     eventually("the new primary accepts writes", || {

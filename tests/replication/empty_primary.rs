@@ -20,7 +20,7 @@ const LONG_TIMEOUTS: [&str; 6] = [
 /// Two primaries of which the first, redpoll, has a replica and the key.
 fn cluster(other: Kind, replica: Kind) -> (TestCluster, TestServer) {
     let mut cluster = TestCluster::of(&[Redpoll, other]);
-    let replica = TestCluster::apart(&[replica]).nodes.remove(0);
+    let replica = TestCluster::unjoined(&[replica]).nodes.remove(0);
     let first = &cluster.nodes[0];
     for node in [first, &cluster.nodes[1], &replica] {
         let set = node.client().run("CONFIG SET cluster-node-timeout 300000");
@@ -85,7 +85,7 @@ fn a_primary_that_comes_back_with_its_data_or_without_replicas_serves() {
     assert!(other.run(&forget).is_ok());
     cluster.nodes[0].client().run(&forget);
     cluster.nodes[0].kill();
-    std::fs::remove_file(cluster.nodes[0].folder().join("dump.rdb")).expect("it was saved");
+    std::fs::remove_file(cluster.nodes[0].directory().join("dump.rdb")).expect("it was saved");
     cluster.nodes[0].restart();
     eventually("the node serves an empty dataset", || serves(&cluster.nodes[0], "(null bulk)"));
 }

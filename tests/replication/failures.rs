@@ -34,9 +34,9 @@ fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {
         assert_eq!(number(&replica, "unexpected_error_replies"), 0);
         expect_ok(&replica, "CONFIG SET propagation-error-behavior panic-on-replicas");
         expect_ok(&replica, "CONFIG SET replica-read-only yes");
-        assert!(!replica.is_gone());
+        assert!(!replica.has_exited());
         push();
-        eventually("the replica exits", || replica.is_gone());
+        eventually("the replica exits", || replica.has_exited());
     }
 }
 
@@ -45,7 +45,7 @@ fn failed_command_from_the_aof_is_counted() {
     let mut server = start(Redpoll, &["--appendonly", "yes"]);
     expect_ok(&server, "SET key string");
     server.stop();
-    let file = server.folder().join("appendonlydir/appendonly.aof.1.incr.aof");
+    let file = server.directory().join("appendonlydir/appendonly.aof.1.incr.aof");
     let mut content = std::fs::read(&file).expect("it was written");
     content.extend(b"*3\r\n$5\r\nLPUSH\r\n$3\r\nkey\r\n$1\r\nx\r\n");
     std::fs::write(&file, content).expect("our own folder");
@@ -59,7 +59,7 @@ fn failed_command_from_the_aof_is_counted() {
 fn propagated_cluster_setslot_is_not_an_error() {
     let mut server = start(Redpoll, &["--appendonly", "yes", "--cluster-enabled", "yes"]);
     server.stop();
-    let file = server.folder().join("appendonlydir/appendonly.aof.1.incr.aof");
+    let file = server.directory().join("appendonlydir/appendonly.aof.1.incr.aof");
     let told = b"*4\r\n$7\r\nCLUSTER\r\n$7\r\nSETSLOT\r\n$1\r\n5\r\n$6\r\nSTABLE\r\n";
     std::fs::write(&file, told).expect("our own folder");
     server.restart();
@@ -79,7 +79,7 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
         replicate_from(&replica, primary.port());
         wait_until_in_sync(&primary, &[&replica]);
         // A snapshot cannot replace a directory.
-        let file = replica.folder().join("blocked");
+        let file = replica.directory().join("blocked");
         drop(std::fs::remove_file(&file));
         std::fs::create_dir(&file).expect("our own folder");
         let set = replica.client().call(&["CONFIG", "SET", "save", "900 1"]);
@@ -93,6 +93,6 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
         wait_until_in_sync(&primary, &[&replica]);
         expect_ok(&replica, "CONFIG SET replica-ignore-disk-write-errors no");
         expect_ok(&primary, "SET key other");
-        eventually("the replica exits", || replica.is_gone());
+        eventually("the replica exits", || replica.has_exited());
     }
 }

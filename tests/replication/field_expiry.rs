@@ -1,14 +1,14 @@
 //! Replication of hash field expiry, between servers that support it.
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, Kind, TestServer, eventually, is_usual_reference, knows};
+use support::{Client, Kind, TestServer, eventually, is_usual_reference, has_command};
 
 use crate::nodes::{expect_equal, replicate_from, wait_until_in_sync, start};
 use crate::{PAIRS, Proxy};
 
 /// Pairs of servers that both know HPEXPIREAT: with redis-server 7.0 only our own.
 fn pairs() -> Vec<(Kind, Kind)> {
-    let knows_it = |kind| knows(&mut start(kind, &[]).client(), "HPEXPIREAT");
+    let knows_it = |kind| has_command(&mut start(kind, &[]).client(), "HPEXPIREAT");
     let redis = knows_it(Kind::Redis);
     let is_known = |kind| kind == Kind::Redpoll || redis;
     PAIRS.into_iter().filter(|pair| is_known(pair.0) && is_known(pair.1)).collect()

@@ -150,7 +150,7 @@ fn an_empty_replica_loads_from_the_connection() {
             expect_equal(&primary, &[&replica]);
             fill(&primary, "b:");
             expect_equal(&primary, &[&replica]);
-            assert!(!replica.folder().join("dump.rdb").exists(), "no file was needed");
+            assert!(!replica.directory().join("dump.rdb").exists(), "no file was needed");
             assert_eq!(number(&primary, "sync_full"), 1);
         }
     }
@@ -178,7 +178,7 @@ fn aof_is_recreated_after_async_loading() {
 
 /// Checks whether a primary and its replica keep the RDB files of a full sync.
 fn expect_files(kind: Kind, (save, remove, kept): (&str, &str, bool)) {
-    let has_file = |node: &TestServer| node.folder().join("dump.rdb").exists();
+    let has_file = |node: &TestServer| node.directory().join("dump.rdb").exists();
     let directives = ["--repl-diskless-sync", "no", "--rdb-del-sync-files", remove];
     let (primary, replica) = (start(kind, &directives), start(kind, &directives));
     for node in [&primary, &replica] {
@@ -254,7 +254,7 @@ fn rdb_filter_only_omits_the_keys() {
         let primary = start(kind, &["--repl-diskless-sync", "no"]);
         fill(&primary, "a:");
         expect_ok(&primary, "SAVE");
-        let file = std::fs::read(primary.folder().join("dump.rdb")).expect("a snapshot");
+        let file = std::fs::read(primary.directory().join("dump.rdb")).expect("a snapshot");
         for filter in ["", "functions"] {
             let mut client = primary.client();
             let filter = ["REPLCONF", "capa", "eof", "rdb-only", "1", "rdb-filter-only", filter];
@@ -265,7 +265,7 @@ fn rdb_filter_only_omits_the_keys() {
             assert!(text.contains("$EOF:") && text.contains("REDIS00"), "{text:?}");
             assert!(!text.contains("a:s"), "{kind:?}");
         }
-        let after = std::fs::read(primary.folder().join("dump.rdb")).expect("a snapshot");
+        let after = std::fs::read(primary.directory().join("dump.rdb")).expect("a snapshot");
         assert_eq!(after, file, "dump.rdb must not be overwritten");
         let refused =
             |client: &str| primary.client().call(&["REPLCONF", "rdb-filter-only", client]);

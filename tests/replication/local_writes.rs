@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, Stop, TestServer, digest, encode, eventually};
+use support::{Client, StopOnDrop, TestServer, digest, encode, eventually};
 
 use crate::nodes::{expect_equal, replicate_from, info, number, wait_until_in_sync, start, expect_ok, wait_until_linked};
 
@@ -182,7 +182,7 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
         for id in 0..5 {
             scope.spawn(move || write(ports[usize::from(id > 1)], id, stop));
         }
-        let _ending = Stop(stop);
+        let _ending = StopOnDrop(stop);
         for round in 0..3 {
             let before = number(&replica, "aof_rewrites");
             let mut client = replica.client();
@@ -220,7 +220,7 @@ fn acknowledged_local_writes_survive_a_crash() {
         let counted = std::thread::scope(|scope| {
             let stop = &stop;
             scope.spawn(move || write(from, round as u64, stop));
-            let _ending = Stop(stop);
+            let _ending = StopOnDrop(stop);
             let count = move |id: usize| {
                 let mut client = Client::connect(port);
                 let key = format!("own:{id}");

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use nodes::{expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, wait_until_linked};
 use proxy::Proxy;
 use support::Kind::{Redis, Redpoll};
-use support::{Client, Kind, Stop, TestServer, eventually, is_usual_reference};
+use support::{Client, Kind, StopOnDrop, TestServer, eventually, is_usual_reference};
 
 /// The tested combinations of primary and replica.
 const PAIRS: [(Kind, Kind); 3] = [(Redis, Redpoll), (Redpoll, Redis), (Redpoll, Redpoll)];
@@ -219,7 +219,7 @@ fn replica_reloads_its_dataset_while_replicating() {
                 }
             }
         });
-        let _ending = Stop(&stop);
+        let _ending = StopOnDrop(&stop);
         for command in ["DEBUG LOADAOF", "DEBUG RELOAD"].repeat(6) {
             let is_quiet = || info(&replica, "aof_rewrite_in_progress") == "0";
             eventually("the file is complete", is_quiet);

@@ -9,7 +9,7 @@ use crate::nodes::{expect_equal, fill, replicate_from, info, number, wait_until_
 fn save_and_end(node: &mut TestServer) {
     let save = support::encode(&["SHUTDOWN", "SAVE"]);
     node.client().send(&save).expect("the server reads");
-    eventually("the node exits", || node.is_gone());
+    eventually("the node exits", || node.has_exited());
     node.stop();
 }
 
@@ -63,7 +63,7 @@ fn restarted_replica_does_a_partial_resync() {
 fn restarted_cluster_replica_does_a_partial_resync() {
     for (primary, replica) in PAIRS {
         let cluster = TestCluster::of(&[primary]);
-        let mut replica = TestCluster::apart(&[replica]).nodes.remove(0);
+        let mut replica = TestCluster::unjoined(&[replica]).nodes.remove(0);
         let primary = &cluster.nodes[0];
         let id = primary.client().run("CLUSTER MYID").text();
         let meet = format!("CLUSTER MEET 127.0.0.1 {}", primary.port());

@@ -25,7 +25,7 @@ fn ask(node: &TestServer, words: &[&str]) -> Client {
 }
 
 fn ends(node: &mut TestServer) {
-    eventually("the node exits", || node.is_gone());
+    eventually("the node exits", || node.has_exited());
 }
 
 const SHUTDOWN_FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
@@ -90,7 +90,7 @@ fn shutdown_on_a_signal_obeys_the_settings() {
         let (mut primary, replica) = behind(kind, &now);
         primary.signal("TERM");
         ends(&mut primary);
-        assert!(primary.folder().join("dump.rdb").exists());
+        assert!(primary.directory().join("dump.rdb").exists());
         replica.resume();
 
         let (mut primary, replica) = behind(kind, &["--shutdown-timeout", "1000"]);
@@ -113,7 +113,7 @@ fn shutdown_on_a_signal_obeys_the_settings() {
 fn failed_save_cancels_the_shutdown() {
     for kind in [Redis, Redpoll] {
         let mut server = start(kind, &["--dbfilename", "taken"]);
-        std::fs::create_dir_all(server.folder().join("taken/inside")).expect("a folder");
+        std::fs::create_dir_all(server.directory().join("taken/inside")).expect("a folder");
         server.client().run("SET k v");
         let refusal = server.client().run("SHUTDOWN SAVE");
         assert_eq!(refusal.text(), SHUTDOWN_FAILED, "{kind:?}");

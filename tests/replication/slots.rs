@@ -23,7 +23,7 @@ fn expect_ok(node: &TestServer, command: &str) {
 /// Two primaries, the first with an append-only file and a replica of each kind.
 fn cluster() -> (TestCluster, Vec<TestServer>) {
     let cluster = TestCluster::start(2);
-    let replicas = TestCluster::apart(&[Redpoll, Redis]).nodes;
+    let replicas = TestCluster::unjoined(&[Redpoll, Redis]).nodes;
     let first = &cluster.nodes[0];
     let id = first.client().run("CLUSTER MYID").text();
     for replica in &replicas {

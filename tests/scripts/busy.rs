@@ -80,7 +80,7 @@ fn script_that_has_written_ends_only_by_shutdown() {
         let _caller = begin_script(&server, &["EVAL", script, "1", "mine"], "mine");
         assert!(show(&client.run("SCRIPT KILL")).starts_with(UNKILLABLE), "{script}");
         client.send(&encode(&["SHUTDOWN", "NOSAVE"])).expect("sent");
-        eventually("the server ends", || server.is_gone());
+        eventually("the server ends", || server.has_exited());
         server.kill();
         server.restart();
         let mut client = server.client();

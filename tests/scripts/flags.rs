@@ -129,7 +129,7 @@ fn state_of_the_node_refuses_scripts_by_their_flags() {
 #[test]
 fn cluster_replica_redirects_scripts_that_declare_writes() {
     for kind in kinds() {
-        let cluster = TestCluster::apart(&[kind; 2]);
+        let cluster = TestCluster::unjoined(&[kind; 2]);
         let [primary, replica] = &cluster.nodes[..] else { panic!("two nodes") };
         let mut client = primary.client();
         assert!(client.run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());

@@ -84,7 +84,7 @@ fn redis_cli_saves_only_the_functions() {
     let mut client = server.client();
     client.call(&["FUNCTION", "LOAD", DESCRIBED_LIBRARY]);
     client.run("SET key 1");
-    let file = server.folder().join("functions.rdb");
+    let file = server.directory().join("functions.rdb");
     let port = server.port().to_string();
     let cli = Command::new("redis-cli").args(["-p", &port, "--functions-rdb"]).arg(&file).output();
     let output = cli.expect("redis-cli is installed");
@@ -94,7 +94,7 @@ fn redis_cli_saves_only_the_functions() {
             continue;
         }
         let mut other = TestServer::stopped(kind, &[]);
-        fs::copy(&file, other.folder().join("dump.rdb")).expect("a copy");
+        fs::copy(&file, other.directory().join("dump.rdb")).expect("a copy");
         other.restart();
         let mut client = other.client();
         assert_has_library(&mut client);

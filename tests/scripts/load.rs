@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use support::{Client, Stop, TestServer, Value};
+use support::{Client, StopOnDrop, TestServer, Value};
 
 use crate::show;
 
@@ -70,7 +70,7 @@ fn run(workers: &str, seed: u64) {
     }
     let (stop, until) = (AtomicBool::new(false), Instant::now() + Duration::from_secs(3));
     let added = std::thread::scope(|scope| {
-        let _stop = Stop(&stop);
+        let _stop = StopOnDrop(&stop);
         let movers: Vec<_> = (0..4)
             .map(|actor| {
                 let (mut client, mut rng) = (server.client(), Rng::with_seed(seed + actor));

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use support::{Client, Kind, Stop, TestServer, eventually, until};
+use support::{Client, Kind, StopOnDrop, TestServer, eventually, until};
 
 use crate::group::{Group, takes_writes};
 
@@ -88,7 +88,7 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
         let (group, stop) = (&*group, &stop);
         let write = |writer| move || write(group, &format!("{name}:{writer}"), stop);
         let writers: Vec<_> = (0..WRITERS).map(|writer| scope.spawn(write(writer))).collect();
-        let ending = Stop(stop);
+        let ending = StopOnDrop(stop);
         until(Duration::from_millis(300), || false);
         happen(&mut primary);
         eventually("a new primary accepts writes", || {

@@ -3,12 +3,12 @@
 use std::fs;
 use std::process::Command;
 
-use support::network::is_told_inside;
+use support::network::rerun_in_namespaces;
 use support::{Kind, TestSentinel, TestServer, eventually};
 
 #[test]
 fn a_primary_that_moves_is_found_by_its_name() {
-    if is_told_inside("names::a_primary_that_moves_is_found_by_its_name") {
+    if rerun_in_namespaces("names::a_primary_that_moves_is_found_by_its_name") {
         return;
     }
     let mount = |words: &[&str]| {

@@ -79,7 +79,7 @@ fn return_with_own_data(primary: &mut TestServer, replica: &TestServer, sentinel
     eventually("the replica is promoted", || sentinel.log().contains("+switch-master"));
     let other = TestServer::start(&[]);
     assert!(other.client().run("SET old data").is_ok() && other.client().run("SAVE").is_ok());
-    let file = |server: &TestServer| server.folder().join("dump.rdb");
+    let file = |server: &TestServer| server.directory().join("dump.rdb");
     std::fs::copy(file(&other), file(primary)).expect("a snapshot");
     primary.restart();
 }

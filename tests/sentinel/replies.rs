@@ -125,7 +125,7 @@ fn sentinel_authenticates_and_runs_notification_scripts() {
         let run_id = client.run("SENTINEL MASTER m").field("runid");
         run_id.is_some_and(|id| id.text().len() == 40)
     });
-    let (script, told) = (sentinel.folder().join("script"), sentinel.folder().join("told"));
+    let (script, told) = (sentinel.directory().join("script"), sentinel.directory().join("told"));
     fs::write(&script, format!("#!/bin/sh\necho \"$1 $2\" >> {}\n", told.display())).expect("ours");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("ours");
     let set = format!("SENTINEL SET m notification-script {}", script.display());

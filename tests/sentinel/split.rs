@@ -7,8 +7,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use support::network::{HUB, Machine, is_told_inside};
-use support::{Client, Kind, Stop, TestSentinel, TestServer, eventually, until};
+use support::network::{HUB, Machine, rerun_in_namespaces};
+use support::{Client, Kind, StopOnDrop, TestSentinel, TestServer, eventually, until};
 
 /// The fate of one client's acknowledged writes.
 struct Outcome {
@@ -92,15 +92,15 @@ fn split(number: u8, kind: Kind, settings: &[&str], apart: Duration) -> Outcome 
     let stop = AtomicBool::new(false);
     let answered = std::thread::scope(|scope| {
         let client = scope.spawn(|| machine.run(|| write(primary.port(), &stop)));
-        let ending = Stop(&stop);
+        let ending = StopOnDrop(&stop);
         until(Duration::from_secs(1), || false);
-        machine.cut();
+        machine.disconnect();
         eventually("a replica is promoted", || named() != primary.port());
         until(apart, || false);
         drop(ending);
         client.join().expect("a client")
     });
-    machine.join();
+    machine.reconnect();
     let new = named();
     eventually("the old primary becomes a replica", || {
         machine.run(|| info(&primary)).contains("master_link_status:up")
@@ -120,7 +120,7 @@ fn split(number: u8, kind: Kind, settings: &[&str], apart: Duration) -> Outcome 
 
 #[test]
 fn partitioned_primary_loses_no_acknowledged_write() {
-    if is_told_inside("split::partitioned_primary_loses_no_acknowledged_write") {
+    if rerun_in_namespaces("split::partitioned_primary_loses_no_acknowledged_write") {
         return;
     }
     let promise = ["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "200"];

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use support::{Client, Stop};
+use support::{Client, StopOnDrop};
 
 use crate::{Run, pipeline, run};
 
@@ -115,7 +115,7 @@ fn every_element_is_popped_once_and_in_order() {
     run(|run| {
         let (mut pushed, mut popped) = (Vec::new(), Vec::new());
         std::thread::scope(|scope| {
-            let ending = Stop(&run.done);
+            let ending = StopOnDrop(&run.done);
             let spawn = |actor| scope.spawn(move || consume(run, actor));
             let consumers: Vec<_> = (10..10 + CONSUMERS).map(spawn).collect();
             for actor in 20..20 + MOVERS {

@@ -33,7 +33,7 @@ fn a_backup_with_any_file_damaged_fails_verification_and_restores_nothing() {
     on_all(&cluster, &["FLUSHALL"]);
     let other = TestServer::start(&[]);
     assert!(other.client().run("SAVE").is_ok());
-    let other = fs::read(other.folder().join("dump.rdb")).expect("a snapshot");
+    let other = fs::read(other.directory().join("dump.rdb")).expect("a snapshot");
     for file in files_in(directory.path()) {
         assert_eq!(fs::metadata(&file).expect("a file").permissions().mode() & 0o777, 0o600);
         let intact = fs::read(&file).expect("a file");
@@ -87,7 +87,7 @@ fn one_database_of_a_snapshot_is_restored() {
     }
     let cluster = TestCluster::start(2);
     let node = cluster.addresses().remove(0);
-    done(&["restore", &node, text(&source.folder().join("dump.rdb")), "--database", "3"]);
+    done(&["restore", &node, text(&source.directory().join("dump.rdb")), "--database", "3"]);
     let listed = done(&["call", &node, "KEYS", "*"]);
     assert!(listed.contains("three") && !listed.contains("zero"), "{listed}");
 }
@@ -169,7 +169,7 @@ fn old_backup(cluster: &TestCluster) -> TempDir {
     let snapshot = |(node, slots): (&TestServer, &str)| {
         ok(node, "SAVE");
         let file = format!("{}.rdb", node.port());
-        let bytes = fs::copy(node.folder().join("dump.rdb"), directory.path().join(&file));
+        let bytes = fs::copy(node.directory().join("dump.rdb"), directory.path().join(&file));
         json!({
             "file": file, "node": "", "id": "", "slots": slots,
             "keys": node.client().run("DBSIZE").int(), "bytes": bytes.expect("a snapshot"),

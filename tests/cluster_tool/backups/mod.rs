@@ -9,7 +9,7 @@ mod values;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
-use support::{Kind, TestCluster, TestServer, ask_all};
+use support::{Kind, TestCluster, TestServer, call_pipelined};
 use tempfile::TempDir;
 
 use crate::{Run, address, command, done, has_redis};
@@ -38,7 +38,7 @@ fn fill(node: &TestServer, prefix: &str, count: usize, value: &str) {
     let names: Vec<String> = (0..count).map(|number| format!("{prefix}{number}")).collect();
     let commands: Vec<_> =
         names.iter().map(|it| vec![b"SET", it.as_bytes(), value.as_bytes()]).collect();
-    assert!(ask_all(&mut node.client(), &commands).iter().all(support::Value::is_ok));
+    assert!(call_pipelined(&mut node.client(), &commands).iter().all(support::Value::is_ok));
 }
 
 /// Backs up the cluster of `node`.

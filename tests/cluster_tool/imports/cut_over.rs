@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use support::{Kind, Stop, TestCluster, TestServer, Value, encode, eventually};
+use support::{Kind, StopOnDrop, TestCluster, TestServer, Value, encode, eventually};
 
 use super::{Import, ask, run_all, setup, source_kind};
 
@@ -30,7 +30,7 @@ fn paused_writes_fail_and_acknowledged_writes_arrive() {
         let source = TestServer::start_kind(kind, &["--repl-diskless-sync-delay", "0"]);
         let (cluster, stop) = (TestCluster::start(2), AtomicBool::new(false));
         std::thread::scope(|scope| {
-            let _end = Stop(&stop);
+            let _end = StopOnDrop(&stop);
             let writer = scope.spawn(|| count(&source, &stop));
             let mut import = Import::start(&cluster.nodes[0], &source, &["--cut-over", mode]);
             if mode == "--live" {
@@ -65,7 +65,7 @@ fn a_source_that_cannot_be_paused_is_followed_until_it_is_quiet() {
     let (source, cluster) = setup(&["ACL SETUSER mover on >pw ~* &* +@all -@admin"]);
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let end = Stop(&stop);
+        let end = StopOnDrop(&stop);
         let writer = scope.spawn(|| count(&source, &stop));
         let options = [&LOGIN[..], &["--cut-over"]].concat();
         let mut import = Import::start(&cluster.nodes[0], &source, &options);
@@ -83,7 +83,7 @@ fn a_source_that_cannot_be_paused_is_followed_until_it_is_quiet() {
 fn without_a_cut_over_a_busy_source_gets_a_warning_and_no_ok() {
     let ((source, cluster), stop) = (setup(&[]), AtomicBool::new(false));
     std::thread::scope(|scope| {
-        let _end = Stop(&stop);
+        let _end = StopOnDrop(&stop);
         scope.spawn(|| count(&source, &stop));
         let said = Import::live(&cluster.nodes[0], &source, &[]).interrupt(0);
         assert!(said.contains("still being written to") && !said.contains("[OK]"), "{said}");

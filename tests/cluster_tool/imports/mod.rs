@@ -136,7 +136,7 @@ impl Drop for Import {
 
 /// Starts a replica of a cluster's primary, and waits until it is online.
 fn add_replica(primary: &TestServer) -> TestServer {
-    let replica = TestCluster::apart(&[primary.kind()]).nodes.remove(0);
+    let replica = TestCluster::unjoined(&[primary.kind()]).nodes.remove(0);
     let id = primary.client().run("CLUSTER MYID").text();
     run_all(&replica, &[&format!("CLUSTER MEET 127.0.0.1 {}", primary.port())]);
     let replicate = format!("CLUSTER REPLICATE {id}");

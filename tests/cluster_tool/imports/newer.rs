@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redis88, Valkey91};
-use support::{Contents, Kind, Stop, TestCluster, TestServer, Value};
+use support::{Contents, Kind, StopOnDrop, TestCluster, TestServer, Value};
 use support::{differences, eventually};
 
 use super::{Import, ask, call, run_all};
@@ -101,7 +101,7 @@ fn moves_in_as_documented(kind: Kind) {
     shell.env("OLD", address(&source.nodes[1])).env("NEW", address(&cluster.nodes[0]));
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let _end = Stop(&stop);
+        let _end = StopOnDrop(&stop);
         let writer = scope.spawn(|| {
             (1..)
                 .find(|round| stop.load(Ordering::SeqCst) || !write_round(&source.nodes[0], *round))

@@ -97,7 +97,7 @@ fn commands_called_from_scripts_have_equal_replies() {
         subject.run("FLUSHALL");
         let began = Instant::now();
         for (index, step) in generator.script(seed).into_iter().enumerate() {
-            let is_random = step.how != How::Once || step.hangs_on_chance();
+            let is_random = step.how != How::Once || step.is_lex_range();
             if is_random || pair.known.covers(&step) || needs_newer_scripts(&step.words) {
                 continue;
             }

@@ -18,14 +18,14 @@ fn read(name: &str) -> Vec<u8> {
 
 fn with_snapshot(name: &str) -> TestServer {
     let server = TestServer::stopped(Kind::Redpoll, &[]);
-    fs::write(server.folder().join("dump.rdb"), read(name)).expect("a writable directory");
+    fs::write(server.directory().join("dump.rdb"), read(name)).expect("a writable directory");
     server
 }
 
 /// A stopped server whose AOF consists of this base file.
 fn with_aof(content: &[u8]) -> TestServer {
     let server = TestServer::stopped(Kind::Redpoll, &["--appendonly", "yes"]);
-    let directory = server.folder().join("appendonlydir");
+    let directory = server.directory().join("appendonlydir");
     fs::create_dir(&directory).expect("a writable directory");
     fs::write(directory.join("base"), content).expect("a writable directory");
     let manifest = "file base seq 1 type b\n";
@@ -63,7 +63,7 @@ fn snapshot_and_aof_of_redis_8_8_load_with_their_stream_state() {
         let claimed = client.run("XREADGROUP GROUP g d COUNT 2 CLAIM 1000000000000 STREAMS s >");
         assert_eq!(ids_of(&claimed), ["3-0", "1-0"]);
         assert!(client.run("DEL s hash").int() == 2 && client.run("SAVE").is_ok());
-        let saved = fs::read(server.folder().join("dump.rdb")).expect("a snapshot");
+        let saved = fs::read(server.directory().join("dump.rdb")).expect("a snapshot");
         assert!(saved.starts_with(b"REDIS0010"), "a plain stream needs no newer version");
     }
 }
@@ -86,7 +86,7 @@ fn files_with_unsupported_types_are_refused_by_key_and_left_unchanged() {
     let server = with_snapshot("redis88/unsupported.rdb");
     let log = refusal(&server, &["--appendonly", "no"]);
     assert!(log.contains(array) || log.contains(vectors), "{log}");
-    let path = server.folder().join("dump.rdb");
+    let path = server.directory().join("dump.rdb");
     assert_eq!(fs::read(&path).expect("the snapshot"), snapshot);
     let arguments = ["check-rdb", path.to_str().expect("a path")];
     let (is_ok, report) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &arguments);
@@ -100,7 +100,7 @@ fn files_with_unsupported_types_are_refused_by_key_and_left_unchanged() {
         let server = with_aof(&content);
         let log = refusal(&server, &[]);
         assert!(log.contains(reason), "{log}");
-        assert_eq!(fs::read(server.folder().join("appendonlydir/base")).expect("the AOF"), content);
+        assert_eq!(fs::read(server.directory().join("appendonlydir/base")).expect("the AOF"), content);
     }
 }
 

@@ -82,7 +82,7 @@ fn ids_of(reply: &Value) -> Vec<String> {
 
 /// Replaces the AOF of the stopped server `target` by a copy of the AOF of `source`.
 fn copy_aof(source: &TestServer, target: &TestServer) {
-    let [from, to] = [source, target].map(|server| server.folder().join("appendonlydir"));
+    let [from, to] = [source, target].map(|server| server.directory().join("appendonlydir"));
     if to.exists() {
         fs::remove_dir_all(&to).expect("a writable directory");
     }

@@ -62,7 +62,7 @@ fn stream_state_survives_snapshots_restore_migrate_and_copy() {
         let expected = built(&source);
         run_all(&mut source.client(), "SAVE");
         target.stop();
-        fs::copy(source.folder().join("dump.rdb"), target.folder().join("dump.rdb"))
+        fs::copy(source.directory().join("dump.rdb"), target.directory().join("dump.rdb"))
             .expect("a copy");
         target.restart();
         assert_copy(&target, &expected);
@@ -90,7 +90,7 @@ fn stream_state_survives_the_aof_and_its_rewrites() {
             eventually("the rewrite has ended", || {
                 ["rdb", "aof"]
                     .iter()
-                    .any(|extension| source.folder().join(base(extension)).exists())
+                    .any(|extension| source.directory().join(base(extension)).exists())
                     && info(&source, "aof_rewrite_in_progress") == "0"
             });
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use support::{Client, Kind, TestServer, Value, ask_all, differences};
+use support::{Client, Kind, TestServer, Value, call_pipelined, differences};
 
 use super::{
     LOCAL_FIELDS, await_sync, copy_aof, info, redpoll, replicate, run_all, start, without,
@@ -160,7 +160,7 @@ fn dataset(server: &TestServer) -> BTreeMap<String, String> {
         run_all(&mut client, &format!("SELECT {db}"));
         for key in client.run("KEYS *").items().iter().map(Value::text) {
             let questions = [&b"TYPE"[..], b"PEXPIRETIME"].map(|name| vec![name, key.as_bytes()]);
-            let answers = ask_all(&mut client, &questions);
+            let answers = call_pipelined(&mut client, &questions);
             let value = describe(&mut client, &key, &answers[0].text());
             found.insert(format!("{db} {key}"), format!("{value} until {}", answers[1]));
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use support::{
-    Client, Contents, Kind, TestServer, Value, ask_all, contents, contents_without, differences,
+    Client, Contents, Kind, TestServer, Value, call_pipelined, contents, contents_without, differences,
     eventually, reference, run_to_end, until,
 };
 
@@ -43,7 +43,7 @@ fn wrong_counts(client: &mut Client) -> Vec<String> {
             Value::Bulk(key) => Some(vec![&b"PEXPIRETIME"[..], key.as_slice()]),
             _ => None,
         });
-        let times = ask_all(client, &questions.collect::<Vec<_>>());
+        let times = call_pipelined(client, &questions.collect::<Vec<_>>());
         let expiring = times.iter().filter(|time| **time != Value::Int(-1)).count();
         let seen = format!("db{db}:keys={},expires={expiring},", keys.len());
         let line = told.lines().find(|line| line.starts_with(&format!("db{db}:")));
@@ -107,7 +107,7 @@ impl Loaders {
         });
         let server = &mut self.servers[at];
         server.kill();
-        for entry in fs::read_dir(server.folder()).expect("a folder of ours").flatten() {
+        for entry in fs::read_dir(server.directory()).expect("a folder of ours").flatten() {
             let path = entry.path();
             let gone = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
             gone.expect("a file of ours");
@@ -133,8 +133,8 @@ pub fn same_from_files(world: &World, loaders: &mut Loaders) {
 
 fn from_snapshot(node: &TestServer, kind: Kind, loaders: &mut Loaders) {
     let loader = loaders.empty(kind);
-    let file = loader.folder().join("dump.rdb");
-    fs::copy(node.folder().join("dump.rdb"), &file).expect("a snapshot");
+    let file = loader.directory().join("dump.rdb");
+    fs::copy(node.directory().join("dump.rdb"), &file).expect("a snapshot");
     // Redis 7.0 does not know hashes whose fields expire.
     if !fs::read(&file).expect("a snapshot").starts_with(b"REDIS0012") {
         let (sound, told) = run_to_end(&reference("check-rdb"), &[file.to_str().expect("a path")]);
@@ -163,11 +163,11 @@ fn from_log(node: &Node, kind: Kind, loaders: &mut Loaders) {
     // A recent write may not be in the file yet.
     let same = until(CONVERGENCE_TIMEOUT, || {
         let loader = loaders.empty(kind);
-        copy(&node.server.folder().join(folder), &loader.folder().join(folder));
+        copy(&node.server.directory().join(folder), &loader.directory().join(folder));
         loader.set_directives(&["--enable-debug-command", "yes", "--appendonly", "yes"]);
         loader.restart();
         let is_by_redis = node.server.kind() == Kind::Redis;
-        let is_partial = is_by_redis && has_base_of_commands(&loader.folder().join(folder));
+        let is_partial = is_by_redis && has_base_of_commands(&loader.directory().join(folder));
         let look = |client: &mut Client| match is_partial {
             true => contents_without(&OPEN_IN_COMMANDS, DATABASES, client),
             false => contents(DATABASES, client),

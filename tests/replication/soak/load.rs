@@ -135,7 +135,7 @@ impl Load {
         let Ok(mut client) = Client::try_connect(port) else { return };
         let mut rng = Rng::with_seed(seed);
         let script = self.generator.script(rng.u64(..));
-        let mut script = script.into_iter().filter(|step| !step.hangs_on_chance());
+        let mut script = script.into_iter().filter(|step| !step.is_lex_range());
         let mut left = rng.usize(0..COMMANDS_MAX);
         while left > 0 {
             let count = rng.usize(1..=left.min(PIPELINE_MAX));

@@ -122,7 +122,7 @@ impl World {
                 } else {
                     drop(node.server.client().try_call(&command.split(' ').collect::<Vec<_>>()));
                 }
-                until(ENDING_LIMIT, || node.server.is_gone());
+                until(ENDING_LIMIT, || node.server.has_exited());
                 node.server.kill();
             }
         }
@@ -175,7 +175,7 @@ impl World {
     /// test.
     fn reap_crashed(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if node.is_running && node.server.kind() == Redis && node.server.is_gone() {
+        if node.is_running && node.server.kind() == Redis && node.server.has_exited() {
             println!("{at} has crashed");
             node.server.kill();
             node.is_running = false;

@@ -30,7 +30,7 @@ impl TestCluster {
     #[must_use]
     #[track_caller]
     pub fn of(kinds: &[Kind]) -> TestCluster {
-        let cluster = TestCluster::apart(kinds);
+        let cluster = TestCluster::unjoined(kinds);
         let first = cluster.nodes[0].port().to_string();
         for (index, node) in cluster.nodes.iter().enumerate() {
             let (low, high) = slot_range(index, kinds.len());
@@ -52,7 +52,7 @@ impl TestCluster {
     /// If one does not start.
     #[must_use]
     #[track_caller]
-    pub fn apart(kinds: &[Kind]) -> TestCluster {
+    pub fn unjoined(kinds: &[Kind]) -> TestCluster {
         let start = |kind: &Kind| {
             let directives = [
                 "--cluster-enabled",
@@ -114,7 +114,7 @@ pub fn wait_until_up(nodes: &[&TestServer]) {
             let views = views(&ask(node, &["CLUSTER", "NODES"]));
             info.contains("cluster_state:ok\r")
                 && views.len() == nodes.len()
-                && views.iter().all(|view| view.connected && !view.is_in_doubt())
+                && views.iter().all(|view| view.connected && !view.is_unhealthy())
         })
     });
 }
@@ -148,7 +148,7 @@ impl NodeView {
         self.flags.iter().any(|known| known == flag)
     }
 
-    fn is_in_doubt(&self) -> bool {
+    fn is_unhealthy(&self) -> bool {
         ["handshake", "fail?", "fail", "noaddr"].iter().any(|flag| self.has_flag(flag))
     }
 }
@@ -157,7 +157,7 @@ impl NodeView {
 ///
 /// # Panics
 /// If one refuses.
-pub fn suspect_after<'a>(millis: u32, nodes: impl IntoIterator<Item = &'a TestServer>) {
+pub fn set_node_timeout<'a>(millis: u32, nodes: impl IntoIterator<Item = &'a TestServer>) {
     let set = format!("CONFIG SET cluster-node-timeout {millis}");
     for node in nodes {
         if let Ok(mut client) = Client::try_connect(node.port()) {

@@ -9,7 +9,7 @@ use crate::{Client, Value, encode};
 pub type Contents = BTreeMap<String, String>;
 
 /// Consumer group fields that Redis 7.0 does not replicate.
-const OPEN: [&str; 2] = ["entries-read", "lag"];
+const UNREPLICATED_FIELDS: [&str; 2] = ["entries-read", "lag"];
 
 /// [`contents_without`] the fields that Redis does not replicate.
 ///
@@ -18,7 +18,7 @@ const OPEN: [&str; 2] = ["entries-read", "lag"];
 #[must_use]
 #[track_caller]
 pub fn contents(databases: Range<u8>, client: &mut Client) -> Contents {
-    contents_without(&OPEN, databases, client)
+    contents_without(&UNREPLICATED_FIELDS, databases, client)
 }
 
 /// Describes each key by its DEBUG DIGEST-VALUE, its expiry time and its XINFO STREAM FULL reply.
@@ -32,7 +32,7 @@ pub fn contents_without(open: &[&str], databases: Range<u8>, client: &mut Client
     let mut found = Contents::new();
     for db in databases.map(|db| db.to_string()) {
         let select = vec![&b"SELECT"[..], db.as_bytes()];
-        let keys = ask_all(client, &[select, vec![b"KEYS", b"*"]]).remove(1).items();
+        let keys = call_pipelined(client, &[select, vec![b"KEYS", b"*"]]).remove(1).items();
         let keys = keys.iter().filter_map(|key| match key {
             Value::Bulk(key) => Some(key.as_slice()),
             _ => None,
@@ -48,10 +48,10 @@ pub fn contents_without(open: &[&str], databases: Range<u8>, client: &mut Client
                 vec![&b"HKEYS"[..], key],
             ]
         });
-        let answers = ask_all(client, &questions.collect::<Vec<_>>());
+        let answers = call_pipelined(client, &questions.collect::<Vec<_>>());
         for (key, answers) in keys.iter().zip(answers.chunks(5)) {
             let [digest, until, stream, head, fields] = answers else { unreachable!("as asked") };
-            let stream = without(open, &stream.timeless());
+            let stream = without(open, &stream.without_times());
             let value = match head {
                 Value::Bulk(head) if head == b"HYLL" => registers(client, key),
                 _ => digest.items()[0].text(),
@@ -107,7 +107,7 @@ fn without(names: &[&str], value: &Value) -> Value {
 /// # Panics
 /// If the server does not answer all.
 #[track_caller]
-pub fn ask_all(client: &mut Client, commands: &[Vec<&[u8]>]) -> Vec<Value> {
+pub fn call_pipelined(client: &mut Client, commands: &[Vec<&[u8]>]) -> Vec<Value> {
     let bytes: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
     client.send(&bytes).expect("the request is sent");
     commands.iter().map(|_| client.read().expect("the server answers")).collect()

@@ -73,6 +73,6 @@ fn bytes(value: &Value) -> Vec<u8> {
 /// If it does not answer.
 #[must_use]
 #[track_caller]
-pub fn knows(client: &mut Client, command: &str) -> bool {
+pub fn has_command(client: &mut Client, command: &str) -> bool {
     !client.call(&["COMMAND", "INFO", command]).items()[0].is_null()
 }

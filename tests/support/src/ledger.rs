@@ -23,32 +23,32 @@ const LEFT_OUT: &[&str] =
     &["FLUSHALL", "MOVE", "SELECT", "SPOP", "SWAPDB", "XAUTOCLAIM", "XCLAIM", "XSETID"];
 
 /// Stream fields that may differ on a node that was loaded from commands.
-const OPEN: [&str; 4] = ["entries-read", "lag", "radix-tree-keys", "radix-tree-nodes"];
+const IGNORED_FIELDS: [&str; 4] = ["entries-read", "lag", "radix-tree-keys", "radix-tree-nodes"];
 
 /// The commands that one connection has sent, and how many were acknowledged.
 #[derive(Default)]
 pub struct Sent {
     commands: Vec<Vec<u8>>,
-    pub answered: usize,
+    pub acknowledged: usize,
 }
 
 /// The command generator and the twin server.
-pub struct Ledger {
+pub struct WriteVerifier {
     generator: Generator,
     twin: TestServer,
 }
 
-impl Ledger {
+impl WriteVerifier {
     /// Reads the command grammars from the reference server.
     ///
     /// # Panics
     /// If a server does not start.
     #[must_use]
     #[track_caller]
-    pub fn with_grammars_of(reference: &TestServer) -> Ledger {
+    pub fn with_grammars_of(reference: &TestServer) -> WriteVerifier {
         let grammars = grammar::all(&mut reference.client());
         let twin = TestServer::start(&["--enable-debug-command", "yes"]);
-        Ledger { generator: Generator::new(&grammars, |_| true), twin }
+        WriteVerifier { generator: Generator::new(&grammars, |_| true), twin }
     }
 
     /// Runs writers, each in its own database, and returns what each has sent. `end` is called
@@ -88,7 +88,7 @@ impl Ledger {
         }
         loop {
             let script = self.generator.script(rng.u64(..));
-            let mut commands = script.iter().filter(|step| is_certain(step)).peekable();
+            let mut commands = script.iter().filter(|step| is_deterministic(step)).peekable();
             while commands.peek().is_some() {
                 let count = rng.usize(1..=PIPELINE_MAX);
                 let next: Vec<Vec<u8>> =
@@ -103,7 +103,7 @@ impl Ledger {
                     if client.read().is_err() {
                         return sent;
                     }
-                    sent.answered += 1;
+                    sent.acknowledged += 1;
                     answers.fetch_add(1, Ordering::Relaxed);
                 }
             }
@@ -116,11 +116,11 @@ impl Ledger {
     /// # Errors
     /// If no prefix matches. The text lists the differences after the acknowledged commands and
     /// after all commands.
-    pub fn settle(&self, subject: &mut Client, db: u8, sent: &Sent) -> Result<(), String> {
+    pub fn verify(&self, subject: &mut Client, db: u8, sent: &Sent) -> Result<(), String> {
         let found = everything(subject, db);
         let (mut writer, mut reader) = (self.twin.client(), self.twin.client());
         writer.run(&format!("SELECT {db}"));
-        let (answered, more) = sent.commands.split_at(sent.answered);
+        let (answered, more) = sent.commands.split_at(sent.acknowledged);
         for command in answered.chunks(PIPELINE_MAX) {
             run_all(&mut writer, command);
         }
@@ -157,12 +157,12 @@ fn everything(client: &mut Client, db: u8) -> Contents {
         }
         _ => text,
     };
-    let found = contents_without(&OPEN, db..db + 1, client);
+    let found = contents_without(&IGNORED_FIELDS, db..db + 1, client);
     found.into_iter().map(|(key, text)| (key, timeless(text))).collect()
 }
 
 /// Whether a step is deterministic.
-fn is_certain(step: &Step) -> bool {
+fn is_deterministic(step: &Step) -> bool {
     let has = |word: &[u8]| step.words.iter().any(|own| own.eq_ignore_ascii_case(word));
     let name = step.words[0].to_ascii_uppercase();
     let is_left_out = LEFT_OUT.iter().any(|known| known.as_bytes() == name);
@@ -171,5 +171,5 @@ fn is_certain(step: &Step) -> bool {
         && !leaves
         && !has(b"~")
         && step.how != How::UntilExpired
-        && !step.hangs_on_chance()
+        && !step.is_lex_range()
 }

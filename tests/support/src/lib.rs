@@ -25,15 +25,15 @@ mod words;
 
 pub use client::{Client, encode};
 pub use cluster::{
-    NodeView, TestCluster, forbid_elections, nodes_seen_by, suspect_after, wait_until_up,
+    NodeView, TestCluster, forbid_elections, nodes_seen_by, set_node_timeout, wait_until_up,
 };
-pub use contents::{Contents, ask_all, contents, contents_without, differences};
-pub use dataset::{digest, knows};
-pub use ledger::{Ledger, Sent};
+pub use contents::{Contents, call_pipelined, contents, contents_without, differences};
+pub use dataset::{digest, has_command};
+pub use ledger::{WriteVerifier, Sent};
 pub use ports::free_port;
 pub use process::{program_exists, redis_cli, run_to_end};
 pub use program::{Program, binary, may_unshare};
 pub use sentinel::TestSentinel;
 pub use server::{Kind, TestServer, is_usual_reference, reference, start_oracle};
 pub use value::Value;
-pub use wait::{PATIENCE, Stop, eventually, eventually_within, until};
+pub use wait::{DEFAULT_TIMEOUT, StopOnDrop, eventually, eventually_within, until};

@@ -27,7 +27,7 @@ pub const HUB: &str = "10.9.0.1";
 /// If the re-run fails.
 #[must_use]
 #[track_caller]
-pub fn is_told_inside(test: &str) -> bool {
+pub fn rerun_in_namespaces(test: &str) -> bool {
     if std::env::var(INSIDE).is_ok_and(|inside| inside == test) {
         shell("ip link set lo up && ip address add 10.9.0.1/32 dev lo");
         shell("echo 1 > /proc/sys/net/ipv4/ip_forward");
@@ -90,7 +90,7 @@ impl Machine {
         machine.run(|| {
             shell(&format!("ip link set lo up\nip address add {}/24 dev {far}", machine.ip()))
         });
-        machine.join();
+        machine.reconnect();
         machine
     }
 
@@ -108,7 +108,7 @@ impl Machine {
 
     /// Drops, or stops dropping, packets from this host to `other`. The opposite direction is
     /// unaffected.
-    pub fn cut_way_to(&self, other: &Machine, is_cut: bool) {
+    pub fn set_blocked_to(&self, other: &Machine, is_cut: bool) {
         let what = if is_cut { "add" } else { "del" };
         shell(&format!("ip rule {what} from {} to {} blackhole", self.ip(), other.ip()));
     }
@@ -131,12 +131,12 @@ impl Machine {
     }
 
     /// Takes the host's link down, which partitions it from all others.
-    pub fn cut(&self) {
+    pub fn disconnect(&self) {
         self.run(|| shell(&format!("ip link set far{} down", self.number)));
     }
 
     /// Brings the host's link up.
-    pub fn join(&self) {
+    pub fn reconnect(&self) {
         let number = self.number;
         self.run(|| {
             shell(&format!(

@@ -36,7 +36,7 @@ impl Step {
     /// Whether this is a lexicographic range command. Its result is unspecified if the scores
     /// differ.
     #[must_use]
-    pub fn hangs_on_chance(&self) -> bool {
+    pub fn is_lex_range(&self) -> bool {
         let is_lex =
             |word: &Vec<u8>| word.to_ascii_uppercase().windows(3).any(|part| part == b"LEX");
         self.words.iter().any(is_lex)
@@ -244,9 +244,9 @@ impl Generator {
         }
         let mut command = grammar.generate(rng, now, serial);
         if words::chance(rng, 6) {
-            spoil(rng, grammar, &mut command);
+            corrupt(rng, grammar, &mut command);
         }
-        if grammar.name == "sort" && has_word(&command, b"STORE") && is_open_sort(&command) {
+        if grammar.name == "sort" && has_word(&command, b"STORE") && has_unspecified_order(&command) {
             return; // A list in an order that is up to the server.
         }
         if self.in_cluster && has_word(&command, b"STORE") && has_word(&command, b"STOREDIST") {
@@ -269,7 +269,7 @@ fn has_word(command: &[Vec<u8>], word: &[u8]) -> bool {
 
 /// Whether the order of a SORT is unspecified: it does not sort, or sorts by strings that may be
 /// equal.
-pub fn is_open_sort(command: &[Vec<u8>]) -> bool {
+pub fn has_unspecified_order(command: &[Vec<u8>]) -> bool {
     let by = command.iter().rposition(|word| word.eq_ignore_ascii_case(b"BY"));
     let pattern = by.and_then(|by| command.get(by + 1));
     pattern.is_some_and(|by| !by.contains(&b'*') || has_word(command, b"ALPHA"))
@@ -296,7 +296,7 @@ fn is_whole_scan(command: &[Vec<u8>]) -> bool {
 const NEWER: &[&str] = &["zrank", "zrevrank"];
 
 /// Breaks a command in one place: arity, syntax or type.
-fn spoil(rng: &mut Rng, grammar: &Grammar, command: &mut Vec<Vec<u8>>) {
+fn corrupt(rng: &mut Rng, grammar: &Grammar, command: &mut Vec<Vec<u8>>) {
     let fixed = grammar.name.split('|').count();
     let at = if command.len() > fixed { rng.usize(fixed..command.len()) } else { fixed };
     match rng.u32(..4) {

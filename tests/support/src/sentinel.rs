@@ -18,7 +18,7 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 pub struct TestSentinel {
     kind: Kind,
     port: u16,
-    folder: TempDir,
+    directory: TempDir,
     child: Option<Child>,
 }
 
@@ -36,7 +36,7 @@ impl TestSentinel {
         let dir = folder.path().display();
         let text = format!("port {port}\nbind 127.0.0.1\ndir {dir}\n{lines}\n");
         fs::write(folder.path().join("sentinel.conf"), text).expect("a file");
-        let mut sentinel = TestSentinel { kind, port, folder, child: None };
+        let mut sentinel = TestSentinel { kind, port, directory: folder, child: None };
         sentinel.restart();
         sentinel
     }
@@ -47,9 +47,9 @@ impl TestSentinel {
     pub fn restart(&mut self) {
         let mut words = command_of(self.kind).into_iter();
         let mut command = Command::new(words.next().expect("a program"));
-        let log = File::options().create(true).append(true).open(self.folder.path().join("log"));
+        let log = File::options().create(true).append(true).open(self.directory.path().join("log"));
         let log = log.expect("a log file");
-        command.args(words).arg(self.folder.path().join("sentinel.conf")).arg("--sentinel");
+        command.args(words).arg(self.directory.path().join("sentinel.conf")).arg("--sentinel");
         command.stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a log file")).stderr(log);
         self.child = Some(command.spawn().expect("the program can be run"));
@@ -85,19 +85,19 @@ impl TestSentinel {
     /// If it cannot be read.
     #[must_use]
     pub fn file(&self) -> String {
-        fs::read_to_string(self.folder.path().join("sentinel.conf")).expect("its file")
+        fs::read_to_string(self.directory.path().join("sentinel.conf")).expect("its file")
     }
 
     /// Everything that it has logged so far.
     #[must_use]
     pub fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
 
     /// The sentinel's directory.
     #[must_use]
-    pub fn folder(&self) -> &std::path::Path {
-        self.folder.path()
+    pub fn directory(&self) -> &std::path::Path {
+        self.directory.path()
     }
 }
 

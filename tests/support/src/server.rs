@@ -79,7 +79,7 @@ pub struct TestServer {
     ip: Ipv4Addr,
     port: u16,
     directives: Vec<String>,
-    folder: TempDir,
+    directory: TempDir,
     child: Option<Child>,
 }
 
@@ -162,7 +162,7 @@ impl TestServer {
             ip: Ipv4Addr::LOCALHOST,
             port: free_port(),
             directives: directives.iter().map(ToString::to_string).collect(),
-            folder: folder.expect("a temporary folder"),
+            directory: folder.expect("a temporary folder"),
             child: None,
         }
     }
@@ -179,8 +179,8 @@ impl TestServer {
 
     /// The server's working directory.
     #[must_use]
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// A new connection.
@@ -226,7 +226,7 @@ impl TestServer {
     }
 
     /// Whether the process has exited.
-    pub fn is_gone(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         let ended = |child: &mut Child| matches!(child.try_wait(), Ok(Some(_)));
         self.child.as_mut().is_none_or(ended)
     }
@@ -313,7 +313,7 @@ impl TestServer {
     }
 
     fn log_path(&self) -> PathBuf {
-        self.folder.path().join("server.log")
+        self.directory.path().join("server.log")
     }
 
     fn launch(&mut self) -> Result<(), Failure> {
@@ -327,7 +327,7 @@ impl TestServer {
         if !self.ip.is_loopback() {
             command.args(["--protected-mode", "no"]);
         }
-        command.arg("--dir").arg(self.folder.path()).args(&self.directives);
+        command.arg("--dir").arg(self.directory.path()).args(&self.directives);
         command.stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a log file")).stderr(log);
         let logged_before = self.log().len();
@@ -343,7 +343,7 @@ impl TestServer {
         let mut is_up = false;
         until(START_LIMIT, || {
             is_up = answers(self);
-            ended = self.is_gone();
+            ended = self.has_exited();
             ended || is_up
         });
         if is_up && !ended {

@@ -131,7 +131,7 @@ impl Value {
 
     /// The reply without points in time, durations and the layout of streams.
     #[must_use]
-    pub fn timeless(&self) -> Value {
+    pub fn without_times(&self) -> Value {
         const NAMES: [&str; 4] = ["seen-time", "idle", "radix-tree-keys", "radix-tree-nodes"];
         /// Fields that only newer versions have.
         const NEWER: [&str; 9] = [
@@ -166,7 +166,7 @@ impl Value {
                     [Value::Bulk(_), Value::Bulk(_), Value::Int(_), Value::Int(_)]
                 ) =>
             {
-                Value::Array(vec![items[0].clone(), items[1].clone(), items[3].timeless()])
+                Value::Array(vec![items[0].clone(), items[1].clone(), items[3].without_times()])
             }
             Value::Array(items) => {
                 let after_open = |at: usize| at % 2 == 1 && is_open(&items[at - 1]);
@@ -174,13 +174,13 @@ impl Value {
                 let each = |(at, item): (usize, &Value)| match at {
                     _ if is_newer(item) || after_newer(at) => None,
                     _ if after_open(at) => Some(Value::Null),
-                    _ => Some(item.timeless()),
+                    _ => Some(item.without_times()),
                 };
                 Value::Array(items.iter().enumerate().filter_map(each).collect())
             }
             Value::Map(pairs) => {
                 let each = |(name, value): &(Value, Value)| {
-                    (name.clone(), if is_open(name) { Value::Null } else { value.timeless() })
+                    (name.clone(), if is_open(name) { Value::Null } else { value.without_times() })
                 };
                 let known = pairs.iter().filter(|(name, _)| !is_newer(name));
                 Value::Map(known.map(each).collect())

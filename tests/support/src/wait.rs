@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The default timeout. It is long so that a stalled machine does not fail a test.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Polls `condition` until it holds.
@@ -13,7 +13,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// After two minutes, naming `what` was waited for.
 #[track_caller]
 pub fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    eventually_within(PATIENCE, what, condition);
+    eventually_within(DEFAULT_TIMEOUT, what, condition);
 }
 
 /// [`eventually`] with another limit.
@@ -41,9 +41,9 @@ pub fn until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
 
 /// A guard that sets a stop flag when dropped. Scoped threads that poll the flag then end even if
 /// the test panics, so the scope does not hang.
-pub struct Stop<'a>(pub &'a AtomicBool);
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 
-impl Drop for Stop<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }
