@@ -153,24 +153,24 @@ impl Selector {
 
     /// # Errors
     /// The reason why this selector denies the request.
-    pub fn check(&self, asked: &RequiredPermissions<'_>) -> Result<(), Denied> {
-        self.databases.check(&asked.databases)?;
-        if !self.allows_command(asked) {
+    pub fn check(&self, required: &RequiredPermissions<'_>) -> Result<(), Denied> {
+        self.databases.check(&required.databases)?;
+        if !self.allows_command(required) {
             return Err(Denied::Command);
         }
-        let mut keys = asked.keys.iter();
+        let mut keys = required.keys.iter();
         if let Some(key) = keys.position(|&(key, access)| !self.allows_key(key, access)) {
             return Err(Denied::Key(key));
         }
-        let allows = |channel: &[u8]| self.allows_channel(channel, asked.are_patterns);
-        match asked.channels.iter().position(|channel| !allows(channel)) {
+        let allows = |channel: &[u8]| self.allows_channel(channel, required.are_patterns);
+        match required.channels.iter().position(|channel| !allows(channel)) {
             Some(channel) => Err(Denied::Channel(channel)),
             None => Ok(()),
         }
     }
 
-    fn allows_command(&self, asked: &RequiredPermissions<'_>) -> bool {
-        asked.command.is_none_or(|index| self.commands.allow(index, asked.first_arg))
+    fn allows_command(&self, required: &RequiredPermissions<'_>) -> bool {
+        required.command.is_none_or(|index| self.commands.allow(index, required.first_arg))
     }
 
     fn allows_key(&self, key: &[u8], access: Access) -> bool {

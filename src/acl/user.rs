@@ -140,10 +140,10 @@ impl User {
 
     /// # Errors
     /// The greatest reason for a denial, if no selector allows the request.
-    pub fn check(&self, asked: &RequiredPermissions<'_>) -> Result<(), Denied> {
+    pub fn check(&self, required: &RequiredPermissions<'_>) -> Result<(), Denied> {
         let mut denied = Denied::Database(None);
         for selector in self.all_selectors() {
-            match selector.check(asked) {
+            match selector.check(required) {
                 Ok(()) => return Ok(()),
                 Err(why) => denied = denied.max(why),
             }
@@ -153,9 +153,9 @@ impl User {
 
     /// Whether one selector both allows the request and allows reading all keys.
     #[must_use]
-    pub fn allows_reading_all(&self, asked: &RequiredPermissions<'_>) -> bool {
+    pub fn allows_reading_all(&self, required: &RequiredPermissions<'_>) -> bool {
         let mut selectors = self.all_selectors();
-        selectors.any(|selector| selector.may_read_all_keys() && selector.check(asked).is_ok())
+        selectors.any(|selector| selector.may_read_all_keys() && selector.check(required).is_ok())
     }
 
     /// Whether the user may subscribe to a channel or channel pattern.
@@ -228,9 +228,9 @@ impl User {
             Some((b'(', rules)) => {
                 let rules = rules.strip_suffix(b")").ok_or(RuleError::Syntax)?;
                 let mut selector = Selector::nothing(catalog, all_channels);
-                let mut words =
+                let mut tokens =
                     rules.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-                words.try_for_each(|word| selector.apply(catalog, word))?;
+                tokens.try_for_each(|word| selector.apply(catalog, word))?;
                 if !is_readable(&selector.describe(catalog)) {
                     return Err(RuleError::Parenthesis);
                 }
@@ -278,17 +278,17 @@ impl User {
     /// The user as a line of a file, without its line break.
     #[must_use]
     pub fn line(&self, catalog: &Catalog) -> Vec<u8> {
-        let mut words = vec![b"user".to_vec(), self.name.to_vec()];
-        words.extend(self.describe(catalog));
-        words.join(&b' ')
+        let mut tokens = vec![b"user".to_vec(), self.name.to_vec()];
+        tokens.extend(self.describe(catalog));
+        tokens.join(&b' ')
     }
 }
 
 /// Whether the end of a selector is unambiguous in a file: only its last token may end with a
 /// parenthesis.
 fn is_readable(rules: &[u8]) -> bool {
-    let mut words = rules.rsplit(|&byte| byte == b' ').skip(1);
-    !words.any(|word| word.ends_with(b")"))
+    let mut tokens = rules.rsplit(|&byte| byte == b' ').skip(1);
+    !tokens.any(|word| word.ends_with(b")"))
 }
 
 /// Joins the selectors in parentheses that were split at spaces.
