@@ -80,8 +80,8 @@ impl ImportEvent {
     /// The command that propagates the event.
     #[must_use]
     pub fn to_args(&self, message: &str) -> Vec<String> {
-        let mut words = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned()];
-        let mut add = |more: &[&str]| words.extend(more.iter().map(|word| (*word).to_owned()));
+        let mut args = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned()];
+        let mut add = |more: &[&str]| args.extend(more.iter().map(|arg| (*arg).to_owned()));
         match self {
             ImportEvent::Establish { job, source, slots } => {
                 add(&["ESTABLISH", "SOURCE", &source.to_string(), "NAME", &job.to_string()]);
@@ -98,7 +98,7 @@ impl ImportEvent {
                 add(&["FINISH", "STATE", state, "NAME", &job.to_string(), "MESSAGE", message]);
             }
         }
-        words
+        args
     }
 }
 
@@ -117,11 +117,11 @@ impl Fields {
     ///
     /// # Errors
     /// If the arguments have another form.
-    pub fn read(words: &[&[u8]]) -> Result<Fields, AdminError> {
+    pub fn read(args: &[&[u8]]) -> Result<Fields, AdminError> {
         let (mut job, mut source, mut state) = (None, None, None);
         let (mut found, mut at) = (Vec::new(), 0);
-        while let Some(name) = words.get(at) {
-            let value = words.get(at + 1);
+        while let Some(name) = args.get(at) {
+            let value = args.get(at + 1);
             at += 2;
             match name.to_ascii_lowercase().as_slice() {
                 b"source" if source.is_none() => {
@@ -141,7 +141,7 @@ impl Fields {
                 }
                 b"message" => {}
                 b"slotsrange" if found.is_empty() => {
-                    let (read, used) = read_ranges(&words[at - 1..])?;
+                    let (read, used) = read_ranges(&args[at - 1..])?;
                     (found, at) = (read, at - 1 + used);
                 }
                 _ => return Err(AdminError::Syntax),
@@ -153,15 +153,15 @@ impl Fields {
 }
 
 /// Reads slot pairs up to the first non-numeric argument, and counts the arguments used.
-fn read_ranges(words: &[&[u8]]) -> Result<(Vec<(Slot, Slot)>, usize), AdminError> {
-    let numbers = words.iter().take_while(|word| parse_i64(word).is_some()).count();
-    let slot = |word: &[u8]| {
-        let number = parse_i64(word).and_then(|number| u16::try_from(number).ok());
+fn read_ranges(args: &[&[u8]]) -> Result<(Vec<(Slot, Slot)>, usize), AdminError> {
+    let numbers = args.iter().take_while(|arg| parse_i64(arg).is_some()).count();
+    let slot = |arg: &[u8]| {
+        let number = parse_i64(arg).and_then(|number| u16::try_from(number).ok());
         number.and_then(Slot::new).ok_or(AdminError::InvalidSlot)
     };
     let mut found: Vec<(Slot, Slot)> = Vec::new();
     let mut seen = SlotSet::empty();
-    for pair in words[..numbers].chunks(2) {
+    for pair in args[..numbers].chunks(2) {
         let [first, last] = pair else { return Err(JobError::NoEnd.into()) };
         let (first, last) = (slot(first)?, slot(last)?);
         if first > last {
@@ -191,12 +191,12 @@ impl Command {
     ///
     /// # Errors
     /// If the arguments have another form.
-    pub fn parse_migration(words: &[&[u8]]) -> Result<Command, AdminError> {
-        let [verb, rest @ ..] = words else { return Err(AdminError::Syntax) };
+    pub fn parse_migration(args: &[&[u8]]) -> Result<Command, AdminError> {
+        let [verb, rest @ ..] = args else { return Err(AdminError::Syntax) };
         if verb.eq_ignore_ascii_case(b"import") {
             let (ranges, used) = read_ranges(rest)?;
-            let is_whole = used == rest.len() && used > 0;
-            return if is_whole {
+            let is_complete = used == rest.len() && used > 0;
+            return if is_complete {
                 Ok(Command::Import(all_of(&ranges)))
             } else {
                 Err(AdminError::InvalidSlot)
@@ -204,7 +204,7 @@ impl Command {
         }
         let which = match rest {
             [all] if all.eq_ignore_ascii_case(b"all") => None,
-            [word, id] if word.eq_ignore_ascii_case(b"id") => {
+            [arg, id] if arg.eq_ignore_ascii_case(b"id") => {
                 Some(String::from_utf8_lossy(id).into_owned())
             }
             _ => return Err(AdminError::Syntax),
@@ -220,8 +220,8 @@ impl Command {
     ///
     /// # Errors
     /// If the arguments have another form.
-    pub fn migrate(words: &[&[u8]]) -> Result<Command, AdminError> {
-        let (mut blocks, mut rest) = (Vec::new(), words);
+    pub fn migrate(args: &[&[u8]]) -> Result<Command, AdminError> {
+        let (mut blocks, mut rest) = (Vec::new(), args);
         while let Some((first, more)) = rest.split_first() {
             // valkey-cli 9.1 sends this keyword with its terminating zero byte.
             if !first.strip_suffix(b"\0").unwrap_or(first).eq_ignore_ascii_case(b"slotsrange") {
@@ -239,7 +239,7 @@ impl Command {
             }
             let target = String::from_utf8_lossy(target).into_owned();
             let (name, others) = match others {
-                [word, name, others @ ..] if word.eq_ignore_ascii_case(b"name") => {
+                [arg, name, others @ ..] if arg.eq_ignore_ascii_case(b"name") => {
                     (Some(JobId::from_text(name).map_err(|_| AdminError::Syntax)?), others)
                 }
                 others => (None, others),

@@ -25,8 +25,8 @@ pub type ImportStates = BTreeMap<JobId, ImportState>;
 
 /// All slots that are being imported.
 #[must_use]
-pub fn slots_of(arrivals: &ImportStates) -> SlotSet {
-    arrivals.values().flat_map(|arrival| arrival.slots.iter()).collect()
+pub fn slots_of(imports: &ImportStates) -> SlotSet {
+    imports.values().flat_map(|import| import.slots.iter()).collect()
 }
 
 /// Import states in the form stored in `nodes.conf`: a single token without spaces.
@@ -40,14 +40,14 @@ pub struct InvalidImportState;
 
 impl fmt::Display for Text {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (job, arrival)) in self.0.iter().enumerate() {
+        for (at, (job, import)) in self.0.iter().enumerate() {
             let separator = if at == 0 { "" } else { ";" };
-            write!(f, "{separator}{job}:{}:", arrival.peer)?;
-            match arrival.granted {
+            write!(f, "{separator}{job}:{}:", import.peer)?;
+            match import.granted {
                 Some(epoch) => write!(f, "{epoch}")?,
                 None => f.write_str("-")?,
             }
-            for (at, (first, last)) in ranges(&arrival.slots).into_iter().enumerate() {
+            for (at, (first, last)) in ranges(&import.slots).into_iter().enumerate() {
                 write!(f, "{}{first}-{last}", if at == 0 { ":" } else { "," })?;
             }
         }

@@ -82,18 +82,18 @@ impl Machine {
     }
 
     /// Handles an event from the connection of an export.
-    pub(in crate::cluster) fn on_export_event(&mut self, id: JobId, told: ExportEvent) {
+    pub(in crate::cluster) fn on_export_event(&mut self, id: JobId, event: ExportEvent) {
         let now = self.now;
-        if self.on_task_event(id, &told) {
+        if self.on_task_event(id, &event) {
             return;
         }
         let Some(job) = self.jobs.get_mut(id) else { return };
         let stage = job.stage;
-        let is_sign_of_life = !matches!(told, ExportEvent::Progress(_) | ExportEvent::Lost(_));
-        if is_sign_of_life && !stage.is_granted() {
+        let is_from_target = !matches!(event, ExportEvent::Progress(_) | ExportEvent::Lost(_));
+        if is_from_target && !stage.is_granted() {
             job.last_received = now;
         }
-        match told {
+        match event {
             ExportEvent::Alive => {}
             ExportEvent::Progress(progress) => job.progress = progress,
             ExportEvent::Reached(reached) => self.enter_stage(id, reached),
@@ -161,7 +161,7 @@ impl Machine {
 
     pub(super) fn tick_export(&mut self, id: JobId) {
         let (now, settings) = (self.now, &self.settings);
-        let (patience, pause_max) = (settings.job_timeout, settings.job_pause_max);
+        let (timeout, pause_max) = (settings.job_timeout, settings.job_pause_max);
         let Some(job) = self.jobs.get_mut(id) else { return };
         let (waited, silent) = (now.since(job.since), now.since(job.last_received));
         match job.stage {
@@ -170,7 +170,7 @@ impl Machine {
             Stage::Paused if waited > pause_max => {
                 self.end_job(id, Stage::Failed, "Unpaused before failover completed");
             }
-            _ if silent > patience => {
+            _ if silent > timeout => {
                 let message = "Timed out after too long with no interaction";
                 self.end_job(id, Stage::Failed, message);
             }

@@ -38,8 +38,8 @@ impl Machine {
 
     /// Fails the exports whose grants are among these actions, which are dropped because
     /// `nodes.conf` could not be saved. The slots stay with this node.
-    pub(in crate::cluster) fn withdraw_grants(&mut self, unsaid: &[Action]) {
-        for action in unsaid {
+    pub(in crate::cluster) fn withdraw_grants(&mut self, dropped: &[Action]) {
+        for action in dropped {
             if let Action::Migration(Order::Export(id, ExportCommand::Grant(_))) = action {
                 self.end_job(*id, Stage::Failed, "Error saving the cluster node config");
             }
@@ -97,23 +97,23 @@ impl Machine {
     fn claimant(&self, target: NodeId) -> Option<&Node> {
         let node = self.table.get(target)?;
         let is_gone = node.has(NodeFlags::FAIL) && node.slot_count == 0;
-        let is_heir = |other: &&Node| other.is_voter() && self.shares_shard(other.id, target);
-        let heir = is_gone.then(|| self.table.iter().find(is_heir)).flatten();
-        Some(heir.unwrap_or(self.table.primary_of(node)))
+        let is_replacement = |other: &&Node| other.is_voter() && self.shares_shard(other.id, target);
+        let replacement = is_gone.then(|| self.table.iter().find(is_replacement)).flatten();
+        Some(replacement.unwrap_or(self.table.primary_of(node)))
     }
 
     /// Periodic check of an export whose granted slots no node has claimed yet.
     pub(super) fn tick_grant(&mut self, id: JobId) {
         let now = self.now;
         let is_in_touch = !self.is_lease_expired() && now < self.lease();
-        let patience = self.settings.job_pause_max.max(self.settings.twice_timeout());
+        let timeout = self.settings.job_pause_max.max(self.settings.twice_timeout());
         let Some(job) = self.jobs.get_mut(id) else { return };
         // While this node was paused or partitioned it may have missed the claim, so the wait
         // restarts.
         if !is_in_touch {
             job.last_received = now;
         }
-        let (target, stage, claimed_by) = (job.target, job.stage, job.last_received + patience);
+        let (target, stage, claimed_by) = (job.target, job.stage, job.last_received + timeout);
         if now <= claimed_by {
             return;
         }

@@ -78,8 +78,8 @@ impl Machine {
     }
 
     fn on_source_epoch(&mut self, id: JobId, epoch: ConfigEpoch) {
-        let is_believed = self.is_plausible_epoch(epoch.0);
-        if let Some(job) = self.jobs.get_mut(id).filter(|_| is_believed) {
+        let is_plausible = self.is_plausible_epoch(epoch.0);
+        if let Some(job) = self.jobs.get_mut(id).filter(|_| is_plausible) {
             job.granted_in = epoch;
         }
     }
@@ -150,9 +150,9 @@ impl Machine {
     }
 
     pub(super) fn tick_import(&mut self, id: JobId) {
-        let (now, patience) = (self.now, self.settings.job_timeout);
+        let (now, timeout) = (self.now, self.settings.job_timeout);
         let Some(job) = self.jobs.get_mut(id) else { return };
-        if !job.stage.is_granted() && now.since(job.last_received) > patience {
+        if !job.stage.is_granted() && now.since(job.last_received) > timeout {
             self.end_job(id, Stage::Failed, "Timed out after too long with no interaction");
         }
     }
@@ -212,11 +212,11 @@ impl Machine {
                 }
             }
             ImportEvent::Granted { job } => {
-                let Some(arrival) = self.table.arriving.get_mut(&job) else { return };
-                let source = arrival.peer;
+                let Some(import) = self.table.arriving.get_mut(&job) else { return };
+                let source = import.peer;
                 let epoch = self.table.get(source).map(|node| node.config_epoch);
-                if let Some(arrival) = self.table.arriving.get_mut(&job) {
-                    arrival.granted = epoch;
+                if let Some(import) = self.table.arriving.get_mut(&job) {
+                    import.granted = epoch;
                 }
                 self.save();
             }
@@ -232,19 +232,19 @@ impl Machine {
     /// Removes and returns the imported slots that this replica claims on promotion, in addition to
     /// its primary's: those that the source has granted and not taken back.
     pub(in crate::cluster) fn take_granted_imports(&mut self) -> Vec<Slot> {
-        let is_granted = |arrival: &ImportState| {
-            let source = self.table.get(arrival.peer);
-            arrival.granted.is_some() && source.map(|node| node.config_epoch) <= arrival.granted
+        let is_granted = |import: &ImportState| {
+            let source = self.table.get(import.peer);
+            import.granted.is_some() && source.map(|node| node.config_epoch) <= import.granted
         };
         let granted: Vec<JobId> = self
             .table
             .arriving
             .iter()
-            .filter(|(_, arrival)| is_granted(arrival))
+            .filter(|(_, import)| is_granted(import))
             .map(|(id, _)| *id)
             .collect();
         let taken = granted.iter().filter_map(|id| self.table.arriving.remove(id));
-        taken.flat_map(|arrival| arrival.slots.iter().collect::<Vec<_>>()).collect()
+        taken.flat_map(|import| import.slots.iter().collect::<Vec<_>>()).collect()
     }
 
     /// Drops the keys of imports that have no running job: the job has ended, or this node knows it
@@ -260,9 +260,9 @@ impl Machine {
         let orphans: Vec<JobId> =
             self.table.arriving.keys().copied().filter(|id| !self.jobs.is_running(*id)).collect();
         for id in orphans {
-            let Some(arrival) = self.table.arriving.remove(&id) else { continue };
+            let Some(import) = self.table.arriving.remove(&id) else { continue };
             let me = self.my_id();
-            let others = arrival.slots.iter().filter(|slot| self.table.owner_id(*slot) != Some(me));
+            let others = import.slots.iter().filter(|slot| self.table.owner_id(*slot) != Some(me));
             let others: Vec<Slot> = others.collect();
             if !others.is_empty() {
                 info!(job = %id, "deleting the keys imported by a failed slot migration");

@@ -236,17 +236,17 @@ impl Jobs {
 
     /// The slots that must be paused in the jobs' current stages.
     fn slots_to_pause(&self) -> PausedSlots {
-        let mut held = PausedSlots::default();
+        let mut paused = PausedSlots::default();
         for job in self.running() {
             match job.stage {
-                Stage::Paused => job.slots.iter().for_each(|slot| held.writes.insert(slot)),
+                Stage::Paused => job.slots.iter().for_each(|slot| paused.writes.insert(slot)),
                 Stage::Granted | Stage::TakingBack => {
-                    job.slots.iter().for_each(|slot| held.all.insert(slot))
+                    job.slots.iter().for_each(|slot| paused.all.insert(slot))
                 }
                 _ => {}
             }
         }
-        held
+        paused
     }
 }
 
@@ -336,18 +336,18 @@ impl Machine {
         if self.jobs.running().next().is_none() && self.jobs.paused.is_empty() {
             return;
         }
-        let held = self.jobs.slots_to_pause();
-        if held == self.jobs.paused {
+        let paused = self.jobs.slots_to_pause();
+        if paused == self.jobs.paused {
             return;
         }
-        let both = held.union(&self.jobs.paused);
+        let both = paused.union(&self.jobs.paused);
         if both != self.jobs.paused {
             out.push(Action::Migration(Order::PauseSlots(both.clone())));
         }
-        if both != held {
-            self.order(Order::PauseSlots(held.clone()));
+        if both != paused {
+            self.order(Order::PauseSlots(paused.clone()));
         }
-        self.jobs.paused = held;
+        self.jobs.paused = paused;
     }
 
     /// Periodic work: timeouts, retries and keepalives.

@@ -134,11 +134,11 @@ impl Machine {
     }
 
     /// Handles the outcome of a request to the owner. Returns whether such a task is running.
-    pub(super) fn on_task_event(&mut self, id: JobId, told: &ExportEvent) -> bool {
+    pub(super) fn on_task_event(&mut self, id: JobId, event: &ExportEvent) -> bool {
         let now = self.now;
         let is_it = |task: &&mut Task| task.id == id && task.ended.is_none();
         let Some(task) = self.jobs.tasks.iter_mut().find(is_it) else { return false };
-        if let ExportEvent::Refused(reason) | ExportEvent::Lost(reason) = told {
+        if let ExportEvent::Refused(reason) | ExportEvent::Lost(reason) = event {
             task.fail(now, reason.clone());
         }
         true
@@ -204,7 +204,7 @@ impl Task {
         };
         let created = Some(self.created);
         let times = [created, self.is_asked.then_some(self.asks_at).or(created), self.ended];
-        let facts = TaskStatus {
+        let status = TaskStatus {
             id: self.id,
             slots: &self.slots,
             nodes: [self.source, me],
@@ -215,7 +215,7 @@ impl Task {
             times,
             write_pause: Millis::ZERO,
         };
-        facts.value()
+        status.value()
     }
 }
 
@@ -232,7 +232,7 @@ fn describe_export(job: &Job) -> Value {
         _ => "wait-rdbchannel",
     };
     let ended = job.stage.is_over().then_some(job.since);
-    let facts = TaskStatus {
+    let status = TaskStatus {
         id: job.id,
         slots: &job.slots,
         nodes: [job.source, job.target],
@@ -243,7 +243,7 @@ fn describe_export(job: &Job) -> Value {
         times: [Some(job.created), Some(job.created), ended],
         write_pause: job.write_pause,
     };
-    facts.value()
+    status.value()
 }
 
 /// The fields that STATUS reports for a task.
