@@ -138,7 +138,7 @@ pub(super) fn parse_sha(text: &[u8]) -> Option<Sha> {
 
 fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let text = args.bytes()?;
-    let words = ScriptArgs::read(args, CmdError::NotInteger)?;
+    let script_args = ScriptArgs::read(args, CmdError::NotInteger)?;
     let sha = digest(text);
     let (server, lane) = (cx.server, cx.lane);
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
@@ -147,7 +147,7 @@ fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResul
         None => compile_and_cache(cx, &mut lease.interpreter, sha, text, false),
     };
     let result = known
-        .and_then(|known| run_script(cx, args, &mut lease.interpreter, &known, &words, only_reads));
+        .and_then(|known| run_script(cx, args, &mut lease.interpreter, &known, &script_args, only_reads));
     server.scripts.take_back(lane, lease);
     result
 }
@@ -160,7 +160,7 @@ pub fn is_quick(server: &Server, request: RawRequest<'_>) -> bool {
 
 fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let Ok(text) = <&[u8; SHA_DIGITS]>::try_from(args.bytes()?) else { return Err(UNKNOWN) };
-    let words = ScriptArgs::read(args, CmdError::NotInteger)?;
+    let script_args = ScriptArgs::read(args, CmdError::NotInteger)?;
     let (server, lane) = (cx.server, cx.lane);
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
     let latest = lease.latest.as_ref();
@@ -169,7 +169,7 @@ fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResu
         lease.latest = known.map(|known| (*text, known));
     }
     let result = match &lease.latest {
-        Some((_, known)) => run_script(cx, args, &mut lease.interpreter, known, &words, only_reads),
+        Some((_, known)) => run_script(cx, args, &mut lease.interpreter, known, &script_args, only_reads),
         None => Err(UNKNOWN),
     };
     server.scripts.take_back(lane, lease);
@@ -196,13 +196,13 @@ fn run_script(
     args: &Args<'_>,
     interpreter: &mut Interpreter,
     known: &CachedScript,
-    words: &ScriptArgs<'_>,
+    script_args: &ScriptArgs<'_>,
     only_reads: bool,
 ) -> CmdResult<Reply> {
     let program =
         Program { form: Form::Script, flags: known.flags, profile: &known.profile, only_reads };
-    let script = Script { sha: known.sha, body: known.body(), keys: words.keys, args: words.args };
-    run(cx, args, &program, words, |host, out, on_error| {
+    let script = Script { sha: known.sha, body: known.body(), keys: script_args.keys, args: script_args.args };
+    run(cx, args, &program, script_args, |host, out, on_error| {
         interpreter.run(&script, host, out, on_error)
     })
 }

@@ -269,7 +269,7 @@ impl<'r, 'a> Run<'r, 'a> {
         if has_room && is_revocable(inner.command) && self.is_in_undo_log(inner) {
             return Ok(());
         }
-        if !is_whole {
+        if !is_exclusive {
             return Err(self.abort_for_retry(Retry::Exclusive));
         }
         if !self.profile.is_short() {

@@ -91,12 +91,12 @@ pub(super) fn run(
     if program.profile.uses_undeclared_keys() && cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
-    if let Some(anew) = preparation(cx, program) {
-        cx.effects.retry = Some(anew);
+    if let Some(retry) = preparation(cx, program) {
+        cx.effects.retry = Some(retry);
         return Ok(Reply::Written);
     }
-    let may_start_anew = cx.may_offload || !cx.db.is_exclusive();
-    cx.effects.deferred_messages = may_start_anew.then(DeferredMessages::default);
+    let may_retry = cx.may_offload || !cx.db.is_exclusive();
+    cx.effects.deferred_messages = may_retry.then(DeferredMessages::default);
     cx.show_first(args.command(), args.request());
     let (server, stats, lane) = (cx.server, cx.stats, cx.lane);
     let running = server.scripts.begin(lane, cx.now, program.form, cx.client.is_trusted());
@@ -110,7 +110,7 @@ pub(super) fn run(
     // Keep the client's replies separate from the replies to the script's commands.
     let mut out = std::mem::take(cx.out);
     let mark = out.mark();
-    let (result, anew) = cx.run_nested(CallContext::Script, |cx| {
+    let (result, retry) = cx.run_nested(CallContext::Script, |cx| {
         let mut host = Run::new(cx, args, running, (flags, program.profile), words.keys);
         let result = work(&mut host, &mut out, on_error);
         (result, host.finish())
@@ -124,14 +124,14 @@ pub(super) fn run(
     if cx.db.is_exclusive() {
         cx.db.select(db);
     }
-    if let Some(anew) = anew {
-        match anew {
+    if let Some(retry) = retry {
+        match retry {
             Retry::Exclusive => program.profile.record_undeclared_key(),
             Retry::Offload { .. } => program.profile.record_long(),
             Retry::After(_) => {}
         }
         cx.out.rewind(mark);
-        cx.effects.retry = Some(anew);
+        cx.effects.retry = Some(retry);
         return Ok(Reply::Written);
     }
     match result {
