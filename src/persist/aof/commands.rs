@@ -40,8 +40,8 @@ impl CommandEncoder {
         self
     }
 
-    fn words(&mut self, words: &[&[u8]]) -> &mut CommandEncoder {
-        for word in words {
+    fn words(&mut self, args: &[&[u8]]) -> &mut CommandEncoder {
+        for word in args {
             self.word(word);
         }
         self
@@ -126,8 +126,8 @@ impl CommandEncoder {
         placeholders.for_each(|id| self.placeholder(key, id, pause));
         if stream.is_empty() && deleted.is_empty() {
             // An empty stream is created by adding an entry and trimming it.
-            let words: [&[u8]; 7] = [b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"];
-            self.words(&words).end(pause);
+            let args: [&[u8]; 7] = [b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"];
+            self.words(&args).end(pause);
         }
         let ids = stream.ids();
         self.words(&[b"XSETID", key]).id(ids.last);
