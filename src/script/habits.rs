@@ -80,29 +80,29 @@ mod tests {
 
     #[test]
     fn script_is_short_after_consecutive_short_runs() {
-        let habits = ScriptProfile::default();
-        assert!(!habits.is_long() && !habits.is_short());
-        habits.record_long();
-        (1..SHORT_RUNS).for_each(|_| habits.record_short());
-        assert!(habits.is_long() && !habits.is_short());
-        habits.record_short();
-        assert!(!habits.is_long() && habits.is_short());
-        habits.record_long();
-        assert!(habits.is_long() && !habits.is_short());
+        let profile = ScriptProfile::default();
+        assert!(!profile.is_long() && !profile.is_short());
+        profile.record_long();
+        (1..SHORT_RUNS).for_each(|_| profile.record_short());
+        assert!(profile.is_long() && !profile.is_short());
+        profile.record_short();
+        assert!(!profile.is_long() && profile.is_short());
+        profile.record_long();
+        assert!(profile.is_long() && !profile.is_short());
     }
 
     #[test]
     fn one_slow_run_ends_quick_status() {
-        let habits = ScriptProfile::default();
-        let run = |count| (0..count).for_each(|_| habits.record_duration(QUICK));
+        let profile = ScriptProfile::default();
+        let run = |count| (0..count).for_each(|_| profile.record_duration(QUICK));
         run(SHORT_RUNS - 1);
-        assert!(!habits.is_quick());
+        assert!(!profile.is_quick());
         run(1);
-        assert!(habits.is_quick());
-        habits.record_duration(2 * QUICK);
-        assert!(!habits.is_quick());
+        assert!(profile.is_quick());
+        profile.record_duration(2 * QUICK);
+        assert!(!profile.is_quick());
         run(SHORT_RUNS);
-        habits.record_undeclared_key();
-        assert!(!habits.is_quick());
+        profile.record_undeclared_key();
+        assert!(!profile.is_quick());
     }
 }

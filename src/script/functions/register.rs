@@ -35,11 +35,11 @@ fn run(
     globals: Chunk,
 ) -> Result<CmdResult<Vec<Function>>, Raise> {
     // Stack indexes: the library, its registered functions, its environment, the error handler.
-    let (library, list, scene, errors) = (1, 2, 3, 4);
+    let (library, list, environment, errors) = (1, 2, 3, 4);
     frame.push_table(0, 0)?;
     push_load_environment(frame, list)?;
     frame.push_chunk(handler)?;
-    frame.show_globals(scene)?;
+    frame.show_globals(environment)?;
     frame.push_copy(library)?;
     let has_failed = frame.call(0, 0, errors).is_err();
     let error = frame.top();
@@ -60,7 +60,7 @@ fn run(
 /// functions, which are added to the table at `list`.
 fn push_load_environment(frame: &mut Frame<'_>, list: usize) -> Pushed {
     frame.push_table(0, 1)?;
-    let scene = frame.top();
+    let environment = frame.top();
     frame.push_nil()?;
     redis::push_basic(frame)?;
     let library = frame.top();
@@ -70,9 +70,9 @@ fn push_load_environment(frame: &mut Frame<'_>, list: usize) -> Pushed {
     frame.set_field(library, "register_function")?;
     sandbox::refuse_others(frame, library)?;
     frame.protect()?;
-    frame.set_field(scene, "redis")?;
-    sandbox::add_server_alias(frame, scene)?;
-    sandbox::refuse_others(frame, scene)
+    frame.set_field(environment, "redis")?;
+    sandbox::add_server_alias(frame, environment)?;
+    sandbox::refuse_others(frame, environment)
 }
 
 /// Takes the functions out of the table in which they were registered.

@@ -40,10 +40,10 @@ impl ArgTable {
 
     /// Fills the table with the arguments, and pushes it.
     #[inline]
-    pub fn fill(&self, frame: &mut Frame<'_>, words: RawRequest<'_>) -> Pushed {
+    pub fn fill(&self, frame: &mut Frame<'_>, args: RawRequest<'_>) -> Pushed {
         frame.push_chunk(self.table)?;
-        for (index, word) in (1..).zip(words.args()) {
-            frame.push_bytes(word)?;
+        for (index, arg) in (1..).zip(args.args()) {
+            frame.push_bytes(arg)?;
             // SAFETY: the table is just below the argument, and raw access calls no metamethod.
             unsafe { ffi::lua_rawseti_(frame.state, -2, index) };
         }
