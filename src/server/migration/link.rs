@@ -82,7 +82,7 @@ impl Link {
     }
 
     /// Runs the export to its end. Called on a dedicated thread.
-    pub(super) fn run(self, mut errands: UnboundedReceiver<ExportCommand>) {
+    pub(super) fn run(self, mut commands: UnboundedReceiver<ExportCommand>) {
         let runtime = match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => return tracing::error!(%error, "slot export could not start"),
@@ -91,20 +91,20 @@ impl Link {
             self.log_wanted(true).await;
             let end = tokio::select! {
                 biased;
-                end = self.receive_commands(&mut errands) => end,
+                end = self.receive_commands(&mut commands) => end,
                 end = self.export() => end,
             };
             self.log_wanted(false).await;
             tracing::debug!(job = %self.job, reason = %end, "slot export connection ended");
-            if let Some(told) = end.told() {
-                self.send_event(told).await;
+            if let Some(event) = end.told() {
+                self.send_event(event).await;
             }
         });
     }
 
-    async fn send_event(&self, told: ExportEvent) {
+    async fn send_event(&self, event: ExportEvent) {
         // The receiver is gone only if the process is exiting.
-        drop(self.context.events.send(Event::Migration { job: self.job, told }).await);
+        drop(self.context.events.send(Event::Migration { job: self.job, told: event }).await);
     }
 
     pub(super) async fn reach(&self, stage: Stage) {
@@ -127,9 +127,9 @@ impl Link {
         drop(tokio::task::spawn_blocking(change).await);
     }
 
-    async fn receive_commands(&self, errands: &mut UnboundedReceiver<ExportCommand>) -> End {
+    async fn receive_commands(&self, commands: &mut UnboundedReceiver<ExportCommand>) -> End {
         loop {
-            match errands.recv().await {
+            match commands.recv().await {
                 Some(ExportCommand::Pause(on)) => self.is_paused.set(on),
                 Some(ExportCommand::Drain) => self.drains.set(true),
                 Some(ExportCommand::Grant(epoch)) => self.granted_in.set(Some(epoch)),
@@ -151,8 +151,8 @@ impl Link {
             sent = self.send_all(&mut write) => match sent {
                 // The target may have sent the reason before it closed the connection.
                 Err(End::Broken(error)) => {
-                    let heard = timeout(TICK, self.listen(&mut read)).await;
-                    heard.unwrap_or(End::Broken(error))
+                    let reason = timeout(TICK, self.listen(&mut read)).await;
+                    reason.unwrap_or(End::Broken(error))
                 }
                 Err(end) => end,
                 Ok(never) => match never {},
@@ -165,11 +165,11 @@ impl Link {
 impl Link {
     async fn listen(&self, read: &mut Reader) -> End {
         loop {
-            let word = match read_control(read).await {
-                Ok(word) => word,
+            let message = match read_control(read).await {
+                Ok(message) => message,
                 Err(end) => return end,
             };
-            match word.to_ascii_uppercase().as_str() {
+            match message.to_ascii_uppercase().as_str() {
                 "ACK" => self.send_event(ExportEvent::Alive).await,
                 "REQUEST-FUNCTIONS" => self.functions.request(),
                 "REQUEST-PAUSE" => {
@@ -189,24 +189,24 @@ impl Link {
     async fn send_all(&self, write: &mut Writer) -> Result<Infallible, End> {
         self.reach(Stage::WaitingToSnapshot).await;
         let server = &self.context.server;
-        let portions = divide(server, &self.route.slots);
+        let batches = divide(server, &self.route.slots);
         let mut progress = Progress {
-            keys_total: portions.iter().map(|portion| portion.keys).sum(),
-            bytes_total: portions.iter().map(|portion| portion.bytes).sum(),
+            keys_total: batches.iter().map(|batch| batch.keys).sum(),
+            bytes_total: batches.iter().map(|batch| batch.bytes).sum(),
             ..Progress::default()
         };
-        let (mut place, mut pace) = (None, Pace::new());
-        for portion in portions {
+        let (mut cursor, mut pace) = (None, Pace::new());
+        for batch in batches {
             while self.is_paused.get() {
                 self.wait_a_little(write).await?;
             }
             let before = progress;
-            let mut pieces = spawn_snapshot(server, portion.slots.clone());
+            let mut pieces = spawn_snapshot(server, batch.slots.clone());
             loop {
                 match pieces.recv().await.ok_or(End::SnapshotFailed)? {
                     Piece::Begin(reader) => {
                         self.reach(Stage::Snapshotting).await;
-                        self.begin_batch(write, &mut place, reader, &portion.slots).await?;
+                        self.begin_batch(write, &mut cursor, reader, &batch.slots).await?;
                     }
                     Piece::Keys(bytes, keys) => {
                         self.throttle(&mut pace, bytes.len()).await;
@@ -214,20 +214,20 @@ impl Link {
                         yield_core();
                         progress.keys_done += keys;
                         let sent = progress.bytes_done + bytes.len() as u64;
-                        progress.bytes_done = sent.min(before.bytes_done + portion.bytes);
+                        progress.bytes_done = sent.min(before.bytes_done + batch.bytes);
                         self.report(progress).await;
                     }
                     Piece::End => break,
                 }
             }
-            progress.bytes_done = before.bytes_done + portion.bytes;
+            progress.bytes_done = before.bytes_done + batch.bytes;
             self.progress.set(progress);
             send_control(write, "ACK").await?;
         }
-        let place = place.ok_or(End::SnapshotFailed)?;
+        let cursor = cursor.ok_or(End::SnapshotFailed)?;
         self.reach(Stage::Replicating).await;
         send_control(write, "SNAPSHOT-EOF").await?;
-        self.stream_changes(write, &place).await
+        self.stream_changes(write, &cursor).await
     }
 
     /// Waits until the rate limit allows `bytes` more of the snapshot. A change of the limit ends
@@ -249,19 +249,19 @@ impl Link {
     async fn begin_batch(
         &self,
         write: &mut Writer,
-        place: &mut Option<LogReader>,
+        cursor: &mut Option<LogReader>,
         reader: LogReader,
         slots: &crate::base::SlotSet,
     ) -> Result<(), End> {
-        match place {
-            Some(place) => self.send_log(write, place, reader.offset()).await?,
+        match cursor {
+            Some(cursor) => self.send_log(write, cursor, reader.offset()).await?,
             None => {
                 reader.allow(self.backlog_limit());
-                *place = Some(reader);
+                *cursor = Some(reader);
             }
         }
-        let mut tail = self.changes.borrow_mut();
-        slots.iter().for_each(|slot| tail.slots.insert(slot));
+        let mut changes = self.changes.borrow_mut();
+        slots.iter().for_each(|slot| changes.slots.insert(slot));
         Ok(())
     }
 
@@ -272,18 +272,18 @@ impl Link {
     }
 
     /// Sends the writes to the slots from the replication log, up to offset `end`.
-    async fn send_log(&self, write: &mut Writer, place: &LogReader, end: u64) -> Result<(), End> {
+    async fn send_log(&self, write: &mut Writer, cursor: &LogReader, end: u64) -> Result<(), End> {
         let log = &self.context.server.log;
-        while place.offset() < end {
-            let left = usize::try_from(end - place.offset()).unwrap_or(usize::MAX);
+        while cursor.offset() < end {
+            let left = usize::try_from(end - cursor.offset()).unwrap_or(usize::MAX);
             let pieces =
-                log.read(place.offset(), CHUNK_BYTES.min(left)).map_err(|_| End::Behind)?;
+                log.read(cursor.offset(), CHUNK_BYTES.min(left)).map_err(|_| End::Behind)?;
             let mut out = Vec::new();
             for piece in pieces {
-                let left = usize::try_from(end - place.offset()).unwrap_or(usize::MAX);
+                let left = usize::try_from(end - cursor.offset()).unwrap_or(usize::MAX);
                 let piece = &piece[..piece.len().min(left)];
                 self.changes.borrow_mut().take(piece, &mut out)?;
-                place.advance_to(place.offset() + piece.len() as u64);
+                cursor.advance_to(cursor.offset() + piece.len() as u64);
             }
             write.write_all(&out).await?;
             // An empty write does not yield, which would starve the other two futures.
@@ -293,14 +293,14 @@ impl Link {
     }
 
     /// After the snapshot: streams the writes to the slots until the slots are granted.
-    async fn stream_changes(&self, write: &mut Writer, place: &LogReader) -> Result<Infallible, End> {
+    async fn stream_changes(&self, write: &mut Writer, cursor: &LogReader) -> Result<Infallible, End> {
         let log = &self.context.server.log;
         let mut offered = None;
         while !self.drains.get() {
             self.functions.send_changes(&self.context.server, write).await?;
             let end = log.end();
-            self.send_log(write, place, end).await?;
-            let behind = log.end() - place.offset();
+            self.send_log(write, cursor, end).await?;
+            let behind = log.end() - cursor.offset();
             let progress = Progress { bytes_behind: behind, ..self.progress.get() };
             self.report(progress).await;
             self.send_keepalive(write).await?;
@@ -314,7 +314,7 @@ impl Link {
             }
         }
         let end = self.end_of_writes().await;
-        self.send_log(write, place, end).await?;
+        self.send_log(write, cursor, end).await?;
         self.functions.send_changes(&self.context.server, write).await?;
         send_control(write, "PAUSED").await?;
         let epoch = loop {

@@ -41,27 +41,27 @@ pub(super) struct Exports(BTreeMap<JobId, UnboundedSender<ExportCommand>>);
 
 impl Exports {
     /// Sends a command to an export's connection. The first command starts its thread.
-    pub(super) fn order(&mut self, job: JobId, errand: ExportCommand, ways: ExportContext) {
-        self.0.retain(|_, errands| !errands.is_closed());
-        match errand {
+    pub(super) fn order(&mut self, job: JobId, command: ExportCommand, context: ExportContext) {
+        self.0.retain(|_, commands| !commands.is_closed());
+        match command {
             ExportCommand::Begin(route) => {
-                let (errands, received) = unbounded_channel();
-                let link = link::Link::new(job, *route, ways.clone());
+                let (commands, received) = unbounded_channel();
+                let link = link::Link::new(job, *route, context.clone());
                 let thread = std::thread::Builder::new().name("slot-export".to_owned());
                 match thread.spawn(move || link.run(received)) {
-                    Ok(_) => drop(self.0.insert(job, errands)),
+                    Ok(_) => drop(self.0.insert(job, commands)),
                     Err(error) => {
-                        let told = ExportEvent::Lost(format!("Failed to start snapshot: {error}"));
-                        let events = ways.events;
+                        let event = ExportEvent::Lost(format!("Failed to start snapshot: {error}"));
+                        let events = context.events;
                         tokio::task::spawn_local(async move {
-                            drop(events.send(Event::Migration { job, told }).await);
+                            drop(events.send(Event::Migration { job, told: event }).await);
                         });
                     }
                 }
             }
-            errand => {
+            command => {
                 // A connection that has ended has reported that, or is about to.
-                let _ended = self.0.get(&job).map(|errands| errands.send(errand));
+                let _ended = self.0.get(&job).map(|commands| commands.send(command));
             }
         }
     }

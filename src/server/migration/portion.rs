@@ -36,18 +36,18 @@ pub(super) enum Piece {
 
 /// Divides slots into batches.
 pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<SlotBatch> {
-    let mut portions: Vec<SlotBatch> = Vec::new();
+    let mut batches: Vec<SlotBatch> = Vec::new();
     for slot in slots.iter() {
         let (keys, bytes) = size_of(server, slot);
-        match portions.last_mut() {
+        match batches.last_mut() {
             Some(last) if last.bytes + bytes <= BATCH_BYTES => {
                 last.slots.insert(slot);
                 (last.keys, last.bytes) = (last.keys + keys, last.bytes + bytes);
             }
-            _ => portions.push(SlotBatch { slots: [slot].into_iter().collect(), keys, bytes }),
+            _ => batches.push(SlotBatch { slots: [slot].into_iter().collect(), keys, bytes }),
         }
     }
-    portions
+    batches
 }
 
 fn size_of(server: &Server, slot: Slot) -> (u64, u64) {

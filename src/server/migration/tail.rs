@@ -56,7 +56,7 @@ fn pick(slots: &SlotSet, request: RawRequest<'_>, out: &mut Vec<u8>) -> Result<(
     let Some(command) = Table::get().find_named_in(request) else { return Ok(()) };
     if !command.has_keys {
         let flushes = [&b"flushall"[..], b"flushdb"];
-        let is_flush = flushes.iter().any(|word| request.arg(0).eq_ignore_ascii_case(word));
+        let is_flush = flushes.iter().any(|name| request.arg(0).eq_ignore_ascii_case(name));
         return if is_flush { Err(ChangeStreamError::Flushed) } else { Ok(()) };
     }
     let (mut ours, mut others) = (false, false);

@@ -24,51 +24,51 @@ pub(super) type Reader = BufReader<ReadHalf<Stream>>;
 pub(super) type Writer = WriteHalf<Stream>;
 
 /// Connects to another node's client port and authenticates as a replica would.
-pub(super) async fn open(ways: &ExportContext, route: &Route) -> Result<(Reader, Writer), End> {
-    let settings = ways.server.settings();
-    let patience = repl_timeout(ways);
-    let dialer = Dialer::new(ways.source.clone());
-    let opened = dialer.dial(&route.host, route.port, patience).await;
+pub(super) async fn open(context: &ExportContext, route: &Route) -> Result<(Reader, Writer), End> {
+    let settings = context.server.settings();
+    let time_limit = repl_timeout(context);
+    let dialer = Dialer::new(context.source.clone());
+    let opened = dialer.dial(&route.host, route.port, time_limit).await;
     let (read, mut write) = split(opened.map_err(End::Unreachable)?);
     let mut read = BufReader::new(read);
-    if let Some(password) = settings.masterauth.as_deref().filter(|word| !word.is_empty()) {
-        let user = settings.masteruser.as_deref().filter(|word| !word.is_empty());
-        let words: Vec<&[u8]> =
+    if let Some(password) = settings.masterauth.as_deref().filter(|arg| !arg.is_empty()) {
+        let user = settings.masteruser.as_deref().filter(|arg| !arg.is_empty());
+        let args: Vec<&[u8]> =
             [Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect();
-        write.write_all(&encode_command(&words)).await?;
-        let answer = read_reply(&mut read, patience).await?;
-        if answer.starts_with('-') {
-            return Err(End::AuthFailed(answer));
+        write.write_all(&encode_command(&args)).await?;
+        let reply = read_reply(&mut read, time_limit).await?;
+        if reply.starts_with('-') {
+            return Err(End::AuthFailed(reply));
         }
     }
     Ok((read, write))
 }
 
-fn repl_timeout(ways: &ExportContext) -> Duration {
-    Duration::from_secs(u64::from(ways.server.settings.load().repl_timeout))
+fn repl_timeout(context: &ExportContext) -> Duration {
+    Duration::from_secs(u64::from(context.server.settings.load().repl_timeout))
 }
 
 /// Asks the owner of the slots to migrate them to this node.
-pub(in crate::server) async fn request_export(ways: ExportContext, job: JobId, route: Route) {
+pub(in crate::server) async fn request_export(context: ExportContext, job: JobId, route: Route) {
     let asked = async {
-        let (mut read, mut write) = open(&ways, &route).await?;
-        let mut words = vec!["CLUSTER".to_owned(), "MIGRATESLOTS".to_owned()];
-        words.push("SLOTSRANGE".to_owned());
-        words.extend(
+        let (mut read, mut write) = open(&context, &route).await?;
+        let mut args = vec!["CLUSTER".to_owned(), "MIGRATESLOTS".to_owned()];
+        args.push("SLOTSRANGE".to_owned());
+        args.extend(
             route.ranges.iter().flat_map(|(first, last)| [first, last]).map(Slot::to_string),
         );
-        words.extend(["NODE".to_owned(), route.me.to_string()]);
-        words.extend(["NAME".to_owned(), job.to_string()]);
-        write.write_all(&encode_command(&words)).await?;
-        let answer = read_reply(&mut read, repl_timeout(&ways)).await?;
-        if answer.starts_with('-') { Err(End::Refused(answer)) } else { Ok(()) }
+        args.extend(["NODE".to_owned(), route.me.to_string()]);
+        args.extend(["NAME".to_owned(), job.to_string()]);
+        write.write_all(&encode_command(&args)).await?;
+        let reply = read_reply(&mut read, repl_timeout(&context)).await?;
+        if reply.starts_with('-') { Err(End::Refused(reply)) } else { Ok(()) }
     };
-    let told = match asked.await {
+    let event = match asked.await {
         Ok(()) => ExportEvent::Alive,
         Err(end) => ExportEvent::Lost(end.to_string()),
     };
     // The receiver is gone only if the process is exiting.
-    drop(ways.events.send(Event::Migration { job, told }).await);
+    drop(context.events.send(Event::Migration { job, told: event }).await);
 }
 
 /// The handshake.
@@ -76,24 +76,24 @@ impl Link {
     pub(super) async fn handshake(&self) -> Result<(Reader, Writer), End> {
         let (mut read, mut write) = open(&self.context, &self.route).await?;
         self.reach(Stage::SendingEstablish).await;
-        let mut words = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned(), "ESTABLISH".to_owned()];
-        words.extend(["SOURCE".to_owned(), self.route.me.to_string()]);
-        words.extend(["NAME".to_owned(), self.job.to_string(), "SLOTSRANGE".to_owned()]);
+        let mut args = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned(), "ESTABLISH".to_owned()];
+        args.extend(["SOURCE".to_owned(), self.route.me.to_string()]);
+        args.extend(["NAME".to_owned(), self.job.to_string(), "SLOTSRANGE".to_owned()]);
         for (first, last) in &self.route.ranges {
-            words.extend([first.to_string(), last.to_string()]);
+            args.extend([first.to_string(), last.to_string()]);
         }
-        write.write_all(&encode_command(&words)).await?;
-        let answer = read_reply(&mut read, repl_timeout(&self.context)).await?;
-        if answer.starts_with('-') {
-            return Err(End::EstablishRejected(answer));
+        write.write_all(&encode_command(&args)).await?;
+        let reply = read_reply(&mut read, repl_timeout(&self.context)).await?;
+        if reply.starts_with('-') {
+            return Err(End::EstablishRejected(reply));
         }
         send_control(&mut write, "ACK").await?;
         Ok((read, write))
     }
 }
 
-async fn read_reply(read: &mut Reader, patience: Duration) -> Result<String, End> {
-    let line = timeout(patience, line(read)).await;
+async fn read_reply(read: &mut Reader, time_limit: Duration) -> Result<String, End> {
+    let line = timeout(time_limit, line(read)).await;
     line.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(End::Broken)
 }
 
@@ -106,17 +106,17 @@ async fn line(read: &mut Reader) -> io::Result<String> {
     }
 }
 
-pub(super) async fn send_control(write: &mut Writer, word: &str) -> io::Result<()> {
-    write.write_all(&encode_command(&["CLUSTER", "SYNCSLOTS", word])).await
+pub(super) async fn send_control(write: &mut Writer, arg: &str) -> io::Result<()> {
+    write.write_all(&encode_command(&["CLUSTER", "SYNCSLOTS", arg])).await
 }
 
 /// Grants the slots, preceded by the epoch that the target's claim must exceed. The epoch is sent
 /// as a capability, which Valkey nodes ignore.
 pub(super) async fn send_grant(write: &mut Writer, epoch: ConfigEpoch) -> io::Result<()> {
     let epoch = epoch.to_string();
-    let mut words = encode_command(&["CLUSTER", "SYNCSLOTS", "CAPA", "EPOCH", &epoch]);
-    words.extend(encode_command(&["CLUSTER", "SYNCSLOTS", "FAILOVER-GRANTED"]));
-    write.write_all(&words).await
+    let mut args = encode_command(&["CLUSTER", "SYNCSLOTS", "CAPA", "EPOCH", &epoch]);
+    args.extend(encode_command(&["CLUSTER", "SYNCSLOTS", "FAILOVER-GRANTED"]));
+    write.write_all(&args).await
 }
 
 /// Reads the target's next command and returns its subcommand, the third argument.
@@ -125,14 +125,14 @@ pub(super) async fn read_control(read: &mut Reader) -> Result<String, End> {
     if head.starts_with('-') {
         return Err(End::Refused(head));
     }
-    let garbled = || End::Broken(io::ErrorKind::InvalidData.into());
-    let count: usize = head.strip_prefix('*').and_then(|n| n.parse().ok()).ok_or_else(garbled)?;
-    let mut words = Vec::new();
+    let malformed = || End::Broken(io::ErrorKind::InvalidData.into());
+    let count: usize = head.strip_prefix('*').and_then(|n| n.parse().ok()).ok_or_else(malformed)?;
+    let mut args = Vec::new();
     for _ in 0..count.min(ARGS_MAX) {
         line(read).await?; // the length; these arguments contain no newline
-        words.push(line(read).await?);
+        args.push(line(read).await?);
     }
-    words.into_iter().nth(2).ok_or_else(garbled)
+    args.into_iter().nth(2).ok_or_else(malformed)
 }
 
 /// The most arguments read from one command of the target.

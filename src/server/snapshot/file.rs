@@ -140,17 +140,17 @@ fn write(
         }
         Ok(file)
     };
-    let (handed_over, written) = std::thread::scope(|scope| {
+    let (emitted, written) = std::thread::scope(|scope| {
         let writer = scope.spawn(write);
-        let handed_over = dataset.emit(lane, stop, |chunk| {
+        let emitted = dataset.emit(lane, stop, |chunk| {
             sender.send(chunk).map_err(|_| io::Error::other("the file cannot be written"))
         });
         drop(sender);
-        (handed_over, writer.join().expect("the writer thread does not panic"))
+        (emitted, writer.join().expect("the writer thread does not panic"))
     });
     // Report the file error first, because the other error may only be its consequence.
     let file = written?;
-    handed_over?;
+    emitted?;
     Ok(finish(file, dataset.needs())?.metadata()?.len())
 }
 
