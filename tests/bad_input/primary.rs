@@ -15,13 +15,13 @@ const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A snapshot with these auxiliary fields and no keys.
-fn snapshot(said: &[(&str, &str)]) -> Vec<u8> {
+fn snapshot(output_text: &[(&str, &str)]) -> Vec<u8> {
     let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
-    let said: Vec<u8> = said
+    let output_text: Vec<u8> = output_text
         .iter()
         .flat_map(|(name, value)| [vec![0xfa], text(name), text(value)].concat())
         .collect();
-    [b"REDIS0010", &said[..], b"\xff", &[0; 8]].concat()
+    [b"REDIS0010", &output_text[..], b"\xff", &[0; 8]].concat()
 }
 
 fn sized(copy: &[u8]) -> Vec<u8> {
