@@ -201,15 +201,15 @@ fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
     }
     cluster.wait_until_up();
     let rounds = std::env::var("REDPOLL_ROUNDS").map_or(6, |n| n.parse().expect("a number"));
-    let (mut source, mut answered) = (0, 1);
+    let (mut source, mut acknowledged) = (0, 1);
     expect_ok(&cluster.nodes[0], "SET {b}count 1");
     for round in 0..rounds {
         let nodes = &mut cluster.nodes;
         let mut client = nodes[source].client();
         migrate(&nodes[source], "3300 3300", &nodes[1 - source]);
         for _ in 0..round * 60 / rounds {
-            answered += 1;
-            assert_eq!(call_following_redirects(nodes, &mut client, &["INCR", "{b}count"]), Value::Int(answered));
+            acknowledged += 1;
+            assert_eq!(call_following_redirects(nodes, &mut client, &["INCR", "{b}count"]), Value::Int(acknowledged));
         }
         let victim = &mut nodes[(source + round) % 2];
         victim.kill();
@@ -220,7 +220,7 @@ fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
             let is_over = |node| ["", "success", "failed"].contains(&&*job(node, "state"));
             source = usize::from(ask(0, "GET {b}count").is_error());
             cluster.nodes.iter().all(is_over)
-                && ask(source, "GET {b}count") == Value::Bulk(answered.to_string().into())
+                && ask(source, "GET {b}count") == Value::Bulk(acknowledged.to_string().into())
                 && ask(1 - source, "CLUSTER COUNTKEYSINSLOT 3300") == Value::Int(0)
         });
     }

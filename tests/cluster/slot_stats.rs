@@ -14,8 +14,8 @@ fn expect_ok(node: &TestServer, command: &str) {
 
 /// The metrics that SLOT-STATS reports for one slot.
 fn slot_metrics(node: &TestServer, slot: usize) -> BTreeMap<String, i64> {
-    let told = node.client().run(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}"));
-    let [of_slot] = <[Value; 1]>::try_from(told.items()).expect("one slot");
+    let reported = node.client().run(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}"));
+    let [of_slot] = <[Value; 1]>::try_from(reported.items()).expect("one slot");
     let figures = of_slot.items().remove(1).items();
     figures.chunks(2).map(|pair| (pair[0].text(), pair[1].int())).collect()
 }
@@ -31,10 +31,10 @@ fn slot_stats_report_the_usage_of_a_slot() {
     for line in ["MULTI", "SET foo bar", "EXEC"] {
         assert!(!client.run(line).is_error_of("ERR"), "{line}");
     }
-    let told = slot_metrics(third, slot);
+    let reported = slot_metrics(third, slot);
     // These are the byte counts that Valkey reports.
-    assert_eq!((told["network-bytes-in"], told["network-bytes-out"]), (31 + 60, 5 + 5 + 9 + 9));
-    assert!(told["key-count"] == 1 && told["memory-bytes"] > 0);
+    assert_eq!((reported["network-bytes-in"], reported["network-bytes-out"]), (31 + 60, 5 + 5 + 9 + 9));
+    assert!(reported["key-count"] == 1 && reported["memory-bytes"] > 0);
     assert!(
         first
             .client()
@@ -47,8 +47,8 @@ fn slot_stats_report_the_usage_of_a_slot() {
         expect_ok(first, &format!("SET {{b}}{number} value"));
     }
     let order = |words: &str| -> Vec<Value> {
-        let told = first.client().run(&format!("CLUSTER SLOT-STATS ORDERBY {words}")).items();
-        told.into_iter().map(|of_slot| of_slot.items().remove(0)).collect()
+        let reported = first.client().run(&format!("CLUSTER SLOT-STATS ORDERBY {words}")).items();
+        reported.into_iter().map(|of_slot| of_slot.items().remove(0)).collect()
     };
     assert_eq!(order("key-count LIMIT 2"), [Value::Int(3300), Value::Int(0)]);
     assert_eq!(order("network-bytes-in LIMIT 1"), [Value::Int(3300)]);

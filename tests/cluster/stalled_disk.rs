@@ -28,8 +28,8 @@ int fsync(int fd) { stand_still(); return syscall(SYS_fsync, fd); }
 int fdatasync(int fd) { stand_still(); return syscall(SYS_fdatasync, fd); }
 "#;
 
-fn build(folder: &Path) -> String {
-    let (source, library) = (folder.join("syncs.c"), folder.join("syncs.so"));
+fn build(directory: &Path) -> String {
+    let (source, library) = (directory.join("syncs.c"), directory.join("syncs.so"));
     fs::write(&source, SYNCS).expect("writable");
     let [source, library] = [source, library].map(|path| path.display().to_string());
     let (built, told) = run_to_end("cc", &["-shared", "-fPIC", "-o", &library, &source]);
@@ -38,8 +38,8 @@ fn build(folder: &Path) -> String {
 }
 
 /// Three primaries and a replica of the first, on one disk.
-fn cluster(folder: &Path, still: &Path) -> TestCluster {
-    let preload = format!("LD_PRELOAD={}", build(folder));
+fn cluster(directory: &Path, still: &Path) -> TestCluster {
+    let preload = format!("LD_PRELOAD={}", build(directory));
     let names = format!("DISK_STANDS_STILL={}", still.display());
     let directives = [
         "--cluster-enabled",
@@ -77,9 +77,9 @@ fn cluster(folder: &Path, still: &Path) -> TestCluster {
 
 #[test]
 fn stalled_disk_causes_no_failover_and_blocks_no_other_client() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let still = folder.path().join("still");
-    let cluster = cluster(folder.path(), &still);
+    let directory = tempfile::tempdir().expect("a folder");
+    let still = directory.path().join("still");
+    let cluster = cluster(directory.path(), &still);
     let nodes = &cluster.nodes;
     set_node_timeout(NODE_TIMEOUT, nodes);
     let roles = || -> Vec<Vec<String>> {
