@@ -124,12 +124,12 @@ struct Pair {
 impl Pair {
     fn start() -> Option<Pair> {
         let server = start_oracle(&["--enable-protected-configs", "yes"])?;
-        let said = format!(
+        let output_text = format!(
             "port {}\nbind 127.0.0.1\nsave ''\nenable-protected-configs yes\ndir '{}'",
             server.port(),
             server.directory().display()
         );
-        let part = Part { origin: Origin::StandardInput, text: said.into_bytes() };
+        let part = Part { origin: Origin::StandardInput, text: output_text.into_bytes() };
         let loaded = load(&[part], &mut |_| Ok(Vec::new())).expect("valid directives");
         Some(Pair { client: server.client(), ours: loaded.settings, server })
     }

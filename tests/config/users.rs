@@ -15,8 +15,8 @@ fn start_with(file: &Path, directives: &[&str]) -> TestServer {
 
 #[test]
 fn rewritten_config_is_reloaded_and_keeps_its_permissions() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("redis.conf");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("redis.conf");
     fs::write(&file, "\u{feff}# ours\r\nhz 20 # it's fast\r\n").expect("writable");
     fs::set_permissions(&file, Permissions::from_mode(0o640)).expect("ours");
     let mut server = start_with(&file, &[]);
@@ -31,18 +31,18 @@ fn rewritten_config_is_reloaded_and_keeps_its_permissions() {
         let reply = client.call(command);
         assert!(reply.is_ok(), "{command:?}: {reply}");
     }
-    let told = |server: &TestServer| {
+    let reported = |server: &TestServer| {
         let mut client = server.client();
         ["ACL LIST", "CONFIG GET masterauth", "CONFIG GET hz"].map(|line| client.run(line))
     };
-    let before = told(&server).map(|reply| reply.to_string());
+    let before = reported(&server).map(|reply| reply.to_string());
     server.stop();
     let written = fs::read_to_string(&file).expect("text");
     assert!(written.starts_with("# ours\r\nhz 20 # it's fast\r\n"), "{written}");
     let mode = fs::metadata(&file).expect("it is there").permissions().mode();
     assert_eq!(mode & 0o777, 0o640);
     server.restart();
-    assert_eq!(told(&server).map(|reply| reply.to_string()), before);
+    assert_eq!(reported(&server).map(|reply| reply.to_string()), before);
 }
 
 #[test]
