@@ -55,7 +55,7 @@ fn publish_flood_stalls_no_client_and_loses_no_message() {
             }
             counts.to_vec()
         });
-        let told = StopOnDrop(stop);
+        let reported = StopOnDrop(stop);
         let mut operator = near.client();
         for _ in 0..20 {
             let info = operator.run("CLUSTER INFO").text();
@@ -64,7 +64,7 @@ fn publish_flood_stalls_no_client_and_loses_no_message() {
         }
         let growth = near.resident_bytes().saturating_sub(before);
         assert!(growth < 128 * MEGABYTE, "grew by {} MB", growth / MEGABYTE);
-        drop(told);
+        drop(reported);
         let sent: Vec<_> = publishers.into_iter().map(|it| it.join().expect("published")).collect();
         assert_eq!(received.join().expect("listened"), sent);
     });
