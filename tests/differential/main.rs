@@ -50,8 +50,8 @@ struct Limits {
 impl Limits {
     /// Limits for a run of this duration. More than 15 findings would mostly be repeats.
     fn seconds(seconds: u64) -> Limits {
-        let (time, patience) = (Duration::from_secs(seconds), Duration::from_secs(5));
-        Limits { time, scripts: u64::MAX, findings: 15, shrink_time: patience, in_cluster: false }
+        let (time, time_limit) = (Duration::from_secs(seconds), Duration::from_secs(5));
+        Limits { time, scripts: u64::MAX, findings: 15, shrink_time: time_limit, in_cluster: false }
     }
 
     /// The duration from the environment, or the default limits.

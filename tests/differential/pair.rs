@@ -133,11 +133,11 @@ impl Pair {
         steps: &[Step],
         failed: &Mismatch,
         mode: Mode,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Vec<Step> {
         let is_broken = failed.subject.starts_with(BROKEN);
-        let patience = if is_broken { patience.max(BROKEN_SHRINK_TIME) } else { patience };
-        let deadline = Instant::now() + patience;
+        let time_limit = if is_broken { time_limit.max(BROKEN_SHRINK_TIME) } else { time_limit };
+        let deadline = Instant::now() + time_limit;
         let mut shortest = steps[..steps.len().min(failed.step + 1)].to_vec();
         let mut chunk = shortest.len() / 2;
         while chunk > 0 {

@@ -226,7 +226,7 @@ impl<'a> Run<'a> {
     fn events(&mut self, step: &Step) -> io::Result<Option<Shown>> {
         let Some(listeners) = &mut self.listeners else { return Ok(None) };
         self.other.run("PUBLISH __key__:end x")?;
-        let mut told = (read_events(&mut listeners.reference)?, read_events(&mut listeners.subject)?);
+        let mut reported = (read_events(&mut listeners.reference)?, read_events(&mut listeners.subject)?);
         if step.how == How::UntilExpired {
             // The expiry time may already be past when it is set; the key is then deleted at once.
             return self.changes();
@@ -235,20 +235,20 @@ impl<'a> Run<'a> {
         if command.starts_with(b"SORT") || command == b"EXEC" {
             // The order in which SORT looks up its weights may be unspecified.
             let missed = |event: &String| event.contains("keymiss");
-            told.0.retain(|event| !missed(event));
-            told.1.retain(|event| !missed(event));
+            reported.0.retain(|event| !missed(event));
+            reported.1.retain(|event| !missed(event));
         }
         // An expiry is notified when the server notices it, which may be at any time.
         let gone = &mut self.expired;
-        gone.extend(told.0.iter().chain(&told.1).filter_map(|event| expired_key(event)));
-        let lens = (told.0.len(), told.1.len());
-        told.0.retain(|event| !is_end_of(gone, event));
-        told.1.retain(|event| !is_end_of(gone, event));
-        let ends_differ = lens.0 - told.0.len() != lens.1 - told.1.len();
+        gone.extend(reported.0.iter().chain(&reported.1).filter_map(|event| expired_key(event)));
+        let lens = (reported.0.len(), reported.1.len());
+        reported.0.retain(|event| !is_end_of(gone, event));
+        reported.1.retain(|event| !is_end_of(gone, event));
+        let ends_differ = lens.0 - reported.0.len() != lens.1 - reported.1.len();
         let is_scan = matches!(step.how, How::WholeScan);
         let shown = |events: Vec<String>| format!("events {}", events.join(" "));
-        if told.0 != told.1 && !is_scan {
-            return Ok(Some((shown(told.0), shown(told.1))));
+        if reported.0 != reported.1 && !is_scan {
+            return Ok(Some((shown(reported.0), shown(reported.1))));
         }
         let grown = self.changes()?;
         // A deletion counts as a change, but an expiry does not.

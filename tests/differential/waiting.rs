@@ -72,24 +72,24 @@ fn play(server: &TestServer, protocol: u8, (waits, acts): &Scenario) -> Vec<Stri
         });
         waiters.push((id, waiter));
     }
-    let mut told: Vec<String> = acts.iter().map(|line| actor.run(line).to_string()).collect();
+    let mut reported: Vec<String> = acts.iter().map(|line| actor.run(line).to_string()).collect();
     for (line, (id, waiter)) in waits.iter().zip(&mut waiters) {
         if line.contains("0.01") {
-            told.push(waiter.read().expect("a reply when its time is over").to_string());
+            reported.push(waiter.read().expect("a reply when its time is over").to_string());
             continue;
         }
         // Unblock the clients that were not served, so that each gets one reply.
-        told.push(actor.run(&format!("CLIENT UNBLOCK {id}")).to_string());
-        told.push(waiter.read().expect("a reply").to_string());
+        reported.push(actor.run(&format!("CLIENT UNBLOCK {id}")).to_string());
+        reported.push(waiter.read().expect("a reply").to_string());
     }
-    told.extend(["k", "l", "m"].map(|key| actor.run(&format!("SORT {key} ALPHA")).to_string()));
+    reported.extend(["k", "l", "m"].map(|key| actor.run(&format!("SORT {key} ALPHA")).to_string()));
     actor.run("PUBLISH __keyevent@end: x");
     loop {
         let event = listener.read().expect("events up to the last").to_string();
         if event.contains("@end:") {
-            return told;
+            return reported;
         }
-        told.push(event);
+        reported.push(event);
     }
 }
 

@@ -89,8 +89,8 @@ impl Stage<'_> {
         let mut director = server.client();
         director.run("FLUSHALL");
         director.call(&["CONFIG", "SET", "notify-keyspace-events", ""]);
-        let (clients, told) = (BTreeMap::new(), Transcript::new());
-        let mut stage = Stage { server, moment, clients, transcript: told };
+        let (clients, reported) = (BTreeMap::new(), Transcript::new());
+        let mut stage = Stage { server, moment, clients, transcript: reported };
         let lines = story.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match (line.strip_prefix("sleep "), line.split_once(':')) {
@@ -139,10 +139,10 @@ impl Stage<'_> {
         for (name, (client, _)) in &mut self.clients {
             client.set_read_limit(limit);
             while let Some(what) = read(client) {
-                let told = self.transcript.entry(name.clone()).or_default();
+                let reported = self.transcript.entry(name.clone()).or_default();
                 let closed = what == CLOSED;
-                if !closed || told.last().is_none_or(|(_, last)| last != CLOSED) {
-                    told.push((line.to_string(), what));
+                if !closed || reported.last().is_none_or(|(_, last)| last != CLOSED) {
+                    reported.push((line.to_string(), what));
                 }
                 if closed {
                     break;
