@@ -14,16 +14,16 @@ const WRITERS: u8 = 3;
 fn replication(node: &TestServer) -> String {
     let asked = Client::try_connect(node.port())
         .and_then(|mut client| client.try_call(&["INFO", "replication"]));
-    asked.map(|told| told.text()).unwrap_or_default()
+    asked.map(|reported| reported.text()).unwrap_or_default()
 }
 
 fn has(node: &TestServer, line: &str) -> bool {
-    replication(node).lines().any(|told| told == line)
+    replication(node).lines().any(|reported| reported == line)
 }
 
 fn offset(node: &TestServer) -> u64 {
-    let told = replication(node);
-    let found = told.lines().find_map(|line| line.strip_prefix("slave_repl_offset:"));
+    let reported = replication(node);
+    let found = reported.lines().find_map(|line| line.strip_prefix("slave_repl_offset:"));
     found.and_then(|number| number.parse().ok()).expect("an offset")
 }
 
@@ -36,8 +36,8 @@ fn link(nodes: &[TestServer]) {
     }
     for (index, _) in replicas.iter().enumerate() {
         let online = || {
-            let told = replication(primary);
-            let line = told.lines().find(|line| line.starts_with(&format!("slave{index}:")));
+            let reported = replication(primary);
+            let line = reported.lines().find(|line| line.starts_with(&format!("slave{index}:")));
             line.is_some_and(|line| line.contains("state=online"))
         };
         eventually("a replica is online", online);

@@ -108,8 +108,8 @@ impl Cluster {
         let fields =
             [fields, ["shard_promise", "shard_term", "shard_whole", "shard_lacks"]].concat();
         let line = |node: &TestServer| {
-            let said = fields.iter().map(|field| format!(" {field}:{}", info(node, field)));
-            format!("{}{}\n", node.port(), said.collect::<String>())
+            let output_text = fields.iter().map(|field| format!(" {field}:{}", info(node, field)));
+            format!("{}{}\n", node.port(), output_text.collect::<String>())
         };
         self.shard.iter().map(line).collect()
     }

@@ -140,7 +140,7 @@ fn cuts(rng: &mut Rng) -> Vec<(usize, usize)> {
 
 /// Writes unique keys to whichever node accepts them, and returns the acknowledged ones.
 fn write(nodes: &[SocketAddr], name: &str, stop: &AtomicBool) -> Vec<String> {
-    let (mut answered, mut at, mut client) = (Vec::new(), 0, None);
+    let (mut acknowledged, mut at, mut client) = (Vec::new(), 0, None);
     for burst in 0.. {
         if stop.load(Ordering::Relaxed) {
             break;
@@ -152,17 +152,17 @@ fn write(nodes: &[SocketAddr], name: &str, stop: &AtomicBool) -> Vec<String> {
                 client.set_read_limit(Duration::from_millis(NODE_TIMEOUT));
             });
         }
-        let is_done = client.as_mut().is_some_and(|client| set(client, keys, &mut answered));
+        let is_done = client.as_mut().is_some_and(|client| set(client, keys, &mut acknowledged));
         if !is_done {
             (client, at) = (None, (at + 1) % nodes.len());
         }
         until(PAUSE, || false);
     }
-    answered
+    acknowledged
 }
 
 /// Sets the keys in one pipeline. Returns whether all were acknowledged.
-fn set(client: &mut Client, keys: Vec<String>, answered: &mut Vec<String>) -> bool {
+fn set(client: &mut Client, keys: Vec<String>, acknowledged: &mut Vec<String>) -> bool {
     let commands = keys.iter().flat_map(|key| support::encode(&["SET", key, "1"]));
     if client.send(&commands.collect::<Vec<u8>>()).is_err() {
         return false;
@@ -170,7 +170,7 @@ fn set(client: &mut Client, keys: Vec<String>, answered: &mut Vec<String>) -> bo
     let is_set = |client: &mut Client| client.read().is_ok_and(|reply| reply.is_ok());
     keys.into_iter().all(|key| {
         is_set(client) && {
-            answered.push(key);
+            acknowledged.push(key);
             true
         }
     })
@@ -256,9 +256,9 @@ fn save(cluster: &mut Cluster, is_saved: bool) {
         node.set_directives(&directives);
         assert!(node.client().run(&format!("CONFIG SET appendonly {appendonly}")).is_ok());
         eventually("the AOF is complete", || {
-            let told = node.client().run("INFO persistence").text();
+            let reported = node.client().run("INFO persistence").text();
             let lines = ["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
-            lines.iter().all(|line| told.contains(line))
+            lines.iter().all(|line| reported.contains(line))
         });
     }
 }
@@ -289,9 +289,9 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
         let is_saved = seed % 2 == 0;
         println!("seed {seed}, {total} acknowledged so far, AOF: {is_saved}, {plan:?}");
         save(&mut cluster, is_saved);
-        let answered = execute(&mut cluster, &hosts, &plan, &seed.to_string());
-        total += answered.len();
-        kept.extend(answered);
+        let acknowledged = execute(&mut cluster, &hosts, &plan, &seed.to_string());
+        total += acknowledged.len();
+        kept.extend(acknowledged);
         let (healed, may_wait) = (Instant::now(), plan.losses(is_saved) > 1);
         if until(if may_wait { UNCERTAIN_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT }, || cluster.is_guaranteed()) {
             println!("recovered after {:?}", healed.elapsed());
