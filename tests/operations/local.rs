@@ -44,8 +44,8 @@ impl Drop for Local<'_> {
 
 #[test]
 fn a_local_cluster_keeps_its_data_until_it_is_wiped() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let dir = folder.path().join("nodes");
+    let directory = tempfile::tempdir().expect("a folder");
+    let dir = directory.path().join("nodes");
     let local = Local { dir: &dir, port: two_ports() };
     let port = local.port.to_string();
     assert!(local.up().0);
@@ -71,8 +71,8 @@ fn a_local_cluster_keeps_its_data_until_it_is_wiped() {
 
 #[test]
 fn up_reports_a_port_in_use_and_starts_nothing() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let local = Local { dir: folder.path(), port: two_ports() };
+    let directory = tempfile::tempdir().expect("a folder");
+    let local = Local { dir: directory.path(), port: two_ports() };
     let taken = local.port + 1;
     let _other = TcpListener::bind(("127.0.0.1", taken)).expect("a free port");
     let (ok, said) = local.up();
@@ -83,20 +83,20 @@ fn up_reports_a_port_in_use_and_starts_nothing() {
 /// An unrelated process that now has the port must not be shut down.
 #[test]
 fn down_stops_only_the_nodes_that_up_started() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let stranger = support::TestServer::start(&[]);
-    let of_node = folder.path().join(stranger.port().to_string());
+    let of_node = directory.path().join(stranger.port().to_string());
     std::fs::create_dir(&of_node).expect("a folder");
     std::fs::write(of_node.join("pid"), stranger.pid().to_string()).expect("a file");
-    let (ok, said) = Local { dir: folder.path(), port: stranger.port() }.run(&["down"]);
+    let (ok, said) = Local { dir: directory.path(), port: stranger.port() }.run(&["down"]);
     assert!(ok && said.contains("nothing is running"), "{said}");
     assert_eq!(Client::connect(stranger.port()).run("PING").text(), "PONG");
 }
 
 #[test]
 fn tool_does_not_panic_on_a_closed_stdout() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("dump.rdb");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("dump.rdb");
     std::fs::write(&file, b"REDIS0011\xff\0\0\0\0\0\0\0\0").expect("a file");
     let mut tool = Command::new(REDPOLL);
     tool.arg("check-rdb").arg(&file).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -108,14 +108,14 @@ fn tool_does_not_panic_on_a_closed_stdout() {
 
 #[test]
 fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let first = loop {
         let first = free_port();
         if (1..6).all(|next| free_port() == first + next) {
             break first;
         }
     };
-    let local = Local { dir: folder.path(), port: first };
+    let local = Local { dir: directory.path(), port: first };
     let up = || local.run(&["up", "--sentinel", "--port", &first.to_string()]);
     let (ok, said) = up();
     assert!(ok, "{said}");

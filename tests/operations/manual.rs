@@ -47,15 +47,15 @@ fn recipes(manual: &str) -> BTreeMap<&str, String> {
 
 /// Runs a recipe. On failure, the error holds its output.
 fn run(recipe: &str) -> Result<(), String> {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let ours = Path::new(env!("CARGO_BIN_EXE_redpoll")).parent().expect("a folder");
     let path = format!("{}:{}", ours.display(), env::var("PATH").unwrap_or_default());
     let mut shell = Command::new("timeout");
     shell.args(["300", "unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"]);
     shell.args(["--mount-proc", "bash", "-c", &format!("{PRELUDE}{recipe}")]);
-    shell.current_dir(folder.path()).env("PATH", path).stdin(Stdio::null());
+    shell.current_dir(directory.path()).env("PATH", path).stdin(Stdio::null());
     // Use files, not pipes: background processes would keep a pipe open.
-    let log = folder.path().join("printed");
+    let log = directory.path().join("printed");
     let printed = fs::File::create(&log).expect("a file");
     shell.stdout(printed.try_clone().expect("a file")).stderr(printed);
     let ended = shell.status().expect("a shell");

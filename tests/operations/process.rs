@@ -35,8 +35,8 @@ fn notifications(socket: &UnixDatagram, address: &str) -> Vec<String> {
 
 #[test]
 fn systemd_is_notified_of_readiness_and_shutdown() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("notify");
+    let directory = tempfile::tempdir().expect("a folder");
+    let path = directory.path().join("notify");
     let named = UnixDatagram::bind(&path).expect("a socket");
     let name = format!("redpoll-test-{}", free_port());
     let address = SocketAddr::from_abstract_name(&name).expect("a name");
@@ -83,13 +83,13 @@ fn systemd_accepts_the_unit_files() {
     if !program_exists("systemd-analyze") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     for unit in ["redpoll.service", "redpoll-sentinel.service"] {
         let text = fs::read_to_string(format!("{}/configs/{unit}", env!("CARGO_MANIFEST_DIR")));
         // The program has to be there.
         let text =
             text.expect("a unit").replace("/usr/local/bin/redpoll", env!("CARGO_BIN_EXE_redpoll"));
-        let path = folder.path().join(unit);
+        let path = directory.path().join(unit);
         fs::write(&path, text).expect("a file");
         let (is_fine, said) =
             run_to_end("systemd-analyze", &["verify", &path.display().to_string()]);
