@@ -253,12 +253,12 @@ fn corrupt_aof_files_are_rejected() {
     }
     let manifest = server.directory().join("appendonlydir/appendonly.aof.manifest");
     fs::write(&path, &whole).expect("the file");
-    let sound = fs::read(&manifest).expect("the manifest");
+    let is_valid = fs::read(&manifest).expect("the manifest");
     fs::write(&manifest, "").expect("the manifest");
     assert!(refusal(&server, &[]).contains("Found an empty AOF manifest"));
     fs::write(&manifest, "file gone seq 1 type b\n").expect("the manifest");
     assert!(refusal(&server, &[]).contains("gone"));
-    fs::write(&manifest, sound).expect("the manifest");
+    fs::write(&manifest, is_valid).expect("the manifest");
     server.restart();
     assert_eq!(server.client().run("GET a").text(), "1");
 }

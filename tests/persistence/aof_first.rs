@@ -80,9 +80,9 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
     add(&mut server.client());
     let before = digest(&mut server.client());
     server.kill();
-    let folder = server.directory().join("appendonlydir");
+    let directory = server.directory().join("appendonlydir");
     let (manifest, temporary) =
-        (folder.join("appendonly.aof.manifest"), folder.join("temp-appendonly.aof.manifest"));
+        (directory.join("appendonly.aof.manifest"), directory.join("temp-appendonly.aof.manifest"));
     let whole = fs::read(&manifest).expect("the manifest");
     fs::remove_file(&manifest).expect("our own file");
     let said = refusal(&server, &[]);
@@ -92,7 +92,7 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
     assert_eq!(digest(&mut server.client()), before);
     server.kill();
     // The creation of the AOF was interrupted before its last step.
-    let incremental = folder.join(files(&server).pop().expect("a file"));
+    let incremental = directory.join(files(&server).pop().expect("a file"));
     fs::remove_file(incremental).expect("our own file");
     fs::remove_file(snapshot(&server)).expect("it is still there");
     fs::remove_file(&manifest).expect("our own file");

@@ -100,9 +100,9 @@ fn full_disk_loses_no_acknowledged_write() {
 }
 
 /// The temporary files in a directory and in its AOF directory.
-fn leftovers(folder: &Path) -> Vec<PathBuf> {
-    let files = |folder: &Path| fs::read_dir(folder).map(Iterator::collect).unwrap_or_default();
-    let all: [Vec<_>; 2] = [files(folder), files(&folder.join("appendonlydir"))];
+fn leftovers(directory: &Path) -> Vec<PathBuf> {
+    let files = |directory: &Path| fs::read_dir(directory).map(Iterator::collect).unwrap_or_default();
+    let all: [Vec<_>; 2] = [files(directory), files(&directory.join("appendonlydir"))];
     let paths = all.into_iter().flatten().flatten().map(|entry: fs::DirEntry| entry.path());
     paths.filter(|path| path.to_string_lossy().contains("temp-")).collect()
 }
@@ -189,13 +189,13 @@ struct SmallDisk(TempDir);
 impl SmallDisk {
     /// `None` where mounting is not allowed.
     fn mount() -> Option<SmallDisk> {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let path = folder.path().to_str().expect("a path");
+        let directory = tempfile::tempdir().expect("a temporary folder");
+        let path = directory.path().to_str().expect("a path");
         let (mounted, told) = run_to_end("mount", &["-t", "tmpfs", "-o", "size=2m", "tmpfs", path]);
         if !mounted {
             println!("skipped: {told}");
         }
-        mounted.then_some(SmallDisk(folder))
+        mounted.then_some(SmallDisk(directory))
     }
 
     /// Uses up all free space.

@@ -123,13 +123,13 @@ fn pass_on(from: &mut TestServer, to: &mut TestServer) {
     let manifest = manifest.to_str().expect("a path");
     // Valkey 9's checker rejects its own files.
     if is_usual_reference() {
-        let (sound, told) = run_to_end("redis-check-aof", &[manifest]);
-        assert!(sound, "{told}");
+        let (is_valid, told) = run_to_end("redis-check-aof", &[manifest]);
+        assert!(is_valid, "{told}");
     }
-    let (sound, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-aof", manifest]);
-    assert!(sound, "{told}");
-    let folder = |server: &TestServer| server.directory().join("appendonlydir");
-    copy(&folder(from), &folder(to));
+    let (is_valid, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-aof", manifest]);
+    assert!(is_valid, "{told}");
+    let directory = |server: &TestServer| server.directory().join("appendonlydir");
+    copy(&directory(from), &directory(to));
     to.restart();
     let mut client = to.client();
     assert_eq!(client.run("PEXPIRETIME later").int(), expiry);
@@ -186,10 +186,10 @@ fn single_file_aof_of_older_redis_is_upgraded() {
     fill(&mut client);
     let before = digest(&mut client);
     server.stop();
-    let folder = server.directory().join("appendonlydir");
+    let directory = server.directory().join("appendonlydir");
     let only = files(&server).pop().expect("an incremental file");
-    fs::rename(folder.join(only), server.directory().join("appendonly.aof")).expect("a file");
-    fs::remove_dir_all(&folder).expect("a folder of ours");
+    fs::rename(directory.join(only), server.directory().join("appendonly.aof")).expect("a file");
+    fs::remove_dir_all(&directory).expect("a folder of ours");
     server.restart();
     assert_eq!(digest(&mut server.client()), before);
     assert_eq!(files(&server), ["appendonly.aof", "appendonly.aof.1.incr.aof"]);

@@ -10,8 +10,8 @@ use crate::aof_files::{ALWAYS, last_file, refusal};
 
 /// The total size of the files, and the written size that INFO reports.
 fn sizes(server: &TestServer) -> (u64, u64) {
-    let folder = server.directory().join("appendonlydir");
-    let size = |name: &String| fs::metadata(folder.join(name)).expect("a file").len();
+    let directory = server.directory().join("appendonlydir");
+    let size = |name: &String| fs::metadata(directory.join(name)).expect("a file").len();
     let written = info(&mut server.client(), "aof_current_size").parse().expect("a number");
     (files(server).iter().map(size).sum(), written)
 }
@@ -75,21 +75,21 @@ fn redis_loads_a_preallocated_aof_after_a_crash() {
     {
         let arguments: Vec<&str> =
             more.into_iter().chain([manifest.to_str().expect("a path")]).collect();
-        let (sound, told) = run_to_end(program, &arguments);
-        assert!(sound, "{told}");
+        let (is_valid, told) = run_to_end(program, &arguments);
+        assert!(is_valid, "{told}");
     }
     let Some(mut other) = start_oracle(&ALWAYS) else { return };
     other.stop();
-    let folder = other.directory().join("appendonlydir");
-    fs::remove_dir_all(&folder).expect("a folder of ours");
-    fs::rename(server.directory().join("appendonlydir"), &folder).expect("a folder of ours");
+    let directory = other.directory().join("appendonlydir");
+    fs::remove_dir_all(&directory).expect("a folder of ours");
+    fs::rename(server.directory().join("appendonlydir"), &directory).expect("a folder of ours");
     other.restart();
     assert_eq!(digest(&mut other.client()), before);
     // Redis appends after the preallocated space, and redpoll loads the result.
     add(&mut other.client());
     let before = digest(&mut other.client());
     other.kill();
-    fs::rename(&folder, server.directory().join("appendonlydir")).expect("a folder of ours");
+    fs::rename(&directory, server.directory().join("appendonlydir")).expect("a folder of ours");
     server.restart();
     assert_eq!(digest(&mut server.client()), before);
     add(&mut server.client());
@@ -126,8 +126,8 @@ fn torn_write_is_discarded() {
     let spare = server.directory().join("spare.aof");
     fs::copy(&path, &spare).expect("a copy");
     let checker = env!("CARGO_BIN_EXE_redpoll");
-    let (sound, told) = run_to_end(checker, &["check-aof", spare.to_str().expect("a path")]);
-    assert!(!sound && told.contains(&format!("ok_up_to={sealed}, ")), "{sealed}: {told}");
+    let (is_valid, told) = run_to_end(checker, &["check-aof", spare.to_str().expect("a path")]);
+    assert!(!is_valid && told.contains(&format!("ok_up_to={sealed}, ")), "{sealed}: {told}");
     server.restart();
     assert_eq!(server.client().run("GET value").text(), "9".repeat(4000));
     let (file, after) = sizes(&server);

@@ -89,8 +89,8 @@ fn writes_are_refused_after_a_background_save_failed() {
 
 #[test]
 fn corrupt_snapshot_prevents_startup() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("dump.rdb");
+    let directory = tempfile::tempdir().expect("a folder");
+    let path = directory.path().join("dump.rdb");
     let good = b"REDIS0010\xfe\x00\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";
     for (bytes, reason) in [
         (&good[..14], "the data ends too early"),
@@ -101,7 +101,7 @@ fn corrupt_snapshot_prevents_startup() {
         let port = free_port().to_string();
         let output = Command::new(env!("CARGO_BIN_EXE_redpoll"))
             .args(["server", "--port", &port, "--dir"])
-            .arg(folder.path())
+            .arg(directory.path())
             .output()
             .expect("the program runs");
         let told = String::from_utf8_lossy(&output.stderr);
@@ -109,8 +109,8 @@ fn corrupt_snapshot_prevents_startup() {
         assert!(told.contains(reason), "{told}");
         assert_eq!(fs::read(&path).expect("the file"), bytes, "it is left as it is");
         let name = path.to_str().expect("a path");
-        let (sound, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
-        assert!(!sound && told.contains("RDB ERROR DETECTED"), "{told}");
+        let (is_valid, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
+        assert!(!is_valid && told.contains("RDB ERROR DETECTED"), "{told}");
     }
 }
 
@@ -136,11 +136,11 @@ fn a_file_has_the_version_that_its_values_need() {
     client.run("SET k v");
     let head = |path: &str| {
         let name = server.directory().join(path);
-        let (sound, told) = run_to_end(
+        let (is_valid, told) = run_to_end(
             env!("CARGO_BIN_EXE_redpoll"),
             &["check-rdb", name.to_str().expect("a path")],
         );
-        assert!(sound && told.contains("Checksum OK"), "{told}");
+        assert!(is_valid && told.contains("Checksum OK"), "{told}");
         String::from_utf8_lossy(&fs::read(name).expect("a snapshot")[..9]).into_owned()
     };
     let bases =

@@ -92,10 +92,10 @@ fn transfer_snapshot(from: Kind, to: Kind, more: &[&str]) {
     other.stop();
     let file = one.directory().join("dump.rdb");
     let name = file.to_str().expect("a path");
-    let (sound, told) = run_to_end(&reference("check-rdb"), &[name]);
-    assert!(sound && told.contains("RDB looks OK"), "{told}");
-    let (sound, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
-    assert!(sound && told.contains("RDB looks OK"), "{told}");
+    let (is_valid, told) = run_to_end(&reference("check-rdb"), &[name]);
+    assert!(is_valid && told.contains("RDB looks OK"), "{told}");
+    let (is_valid, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
+    assert!(is_valid && told.contains("RDB looks OK"), "{told}");
     fs::copy(&file, other.directory().join("dump.rdb")).expect("a copy");
     other.restart();
     let mut client = other.client();
@@ -134,8 +134,8 @@ fn libraries_of_functions_are_loaded() {
     one.stop();
     let file = one.directory().join("dump.rdb");
     let name = file.to_str().expect("a path");
-    let (sound, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
-    assert!(sound && told.contains("1 function libraries"), "{told}");
+    let (is_valid, told) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &["check-rdb", name]);
+    assert!(is_valid && told.contains("1 function libraries"), "{told}");
     for appendonly in ["no", "yes"] {
         let mut other = TestServer::start(&["--appendonly", appendonly]);
         other.stop();
