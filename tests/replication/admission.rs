@@ -17,10 +17,10 @@ fn answers(kind: Kind) -> Vec<String> {
     primary.client().run("SET k v");
     replicate_from(&replica, proxy.port);
     wait_until_linked(&replica);
-    let (mut client, mut said) = (replica.client(), Vec::new());
+    let (mut client, mut output_text) = (replica.client(), Vec::new());
     let mut ask = |client: &mut Client, lines: &[&str]| {
         for line in lines {
-            said.push(format!("{line} => {}", client.run(line)));
+            output_text.push(format!("{line} => {}", client.run(line)));
         }
     };
     ask(&mut client, &["SET k w", "GET k", "DEL nothing", "WAIT 0 0", "PING", "BLPOP l 1"]);
@@ -37,7 +37,7 @@ fn answers(kind: Kind) -> Vec<String> {
     assert!(client.run("CONFIG SET replica-read-only no").is_ok());
     ask(&mut client, &["SET k w", "GET k", "REPLICAOF NO ONE", "REPLICAOF NO ONE", "SET k x"]);
     ask(&mut client, &["PSYNC ? -1 FAILOVER", "FAILOVER"]);
-    said
+    output_text
 }
 
 #[test]

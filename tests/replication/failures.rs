@@ -60,8 +60,8 @@ fn propagated_cluster_setslot_is_not_an_error() {
     let mut server = start(Redpoll, &["--appendonly", "yes", "--cluster-enabled", "yes"]);
     server.stop();
     let file = server.directory().join("appendonlydir/appendonly.aof.1.incr.aof");
-    let told = b"*4\r\n$7\r\nCLUSTER\r\n$7\r\nSETSLOT\r\n$1\r\n5\r\n$6\r\nSTABLE\r\n";
-    std::fs::write(&file, told).expect("our own folder");
+    let reported = b"*4\r\n$7\r\nCLUSTER\r\n$7\r\nSETSLOT\r\n$1\r\n5\r\n$6\r\nSTABLE\r\n";
+    std::fs::write(&file, reported).expect("our own folder");
     server.restart();
     eventually("the AOF is loaded", || info(&server, "loading") == "0");
     assert_eq!(number(&server, "unexpected_error_replies"), 0);

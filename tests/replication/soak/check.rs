@@ -137,8 +137,8 @@ fn from_snapshot(node: &TestServer, kind: Kind, loaders: &mut Loaders) {
     fs::copy(node.directory().join("dump.rdb"), &file).expect("a snapshot");
     // Redis 7.0 does not know hashes whose fields expire.
     if !fs::read(&file).expect("a snapshot").starts_with(b"REDIS0012") {
-        let (sound, told) = run_to_end(&reference("check-rdb"), &[file.to_str().expect("a path")]);
-        assert!(sound, "{told}");
+        let (is_valid, told) = run_to_end(&reference("check-rdb"), &[file.to_str().expect("a path")]);
+        assert!(is_valid, "{told}");
     }
     loader.set_directives(&["--enable-debug-command", "yes"]);
     loader.restart();
@@ -159,15 +159,15 @@ fn from_log(node: &Node, kind: Kind, loaders: &mut Loaders) {
     };
     eventually("no rewrite is under way", is_quiet);
     let what = format!("{} and {kind:?} with its append-only files", name(&node.server));
-    let (mut last, folder) = (Vec::new(), "appendonlydir");
+    let (mut last, directory) = (Vec::new(), "appendonlydir");
     // A recent write may not be in the file yet.
     let same = until(CONVERGENCE_TIMEOUT, || {
         let loader = loaders.empty(kind);
-        copy(&node.server.directory().join(folder), &loader.directory().join(folder));
+        copy(&node.server.directory().join(directory), &loader.directory().join(directory));
         loader.set_directives(&["--enable-debug-command", "yes", "--appendonly", "yes"]);
         loader.restart();
         let is_by_redis = node.server.kind() == Kind::Redis;
-        let is_partial = is_by_redis && has_base_of_commands(&loader.directory().join(folder));
+        let is_partial = is_by_redis && has_base_of_commands(&loader.directory().join(directory));
         let look = |client: &mut Client| match is_partial {
             true => contents_without(&OPEN_IN_COMMANDS, DATABASES, client),
             false => contents(DATABASES, client),
@@ -180,8 +180,8 @@ fn from_log(node: &Node, kind: Kind, loaders: &mut Loaders) {
 }
 
 /// Whether the base of these append-only files was written with `aof-use-rdb-preamble no`.
-fn has_base_of_commands(folder: &Path) -> bool {
-    let names = fs::read_dir(folder).expect("a folder of ours").flatten();
+fn has_base_of_commands(directory: &Path) -> bool {
+    let names = fs::read_dir(directory).expect("a folder of ours").flatten();
     names.map(|entry| entry.file_name()).any(|name| {
         let name = name.to_string_lossy();
         name.ends_with(".base.aof")

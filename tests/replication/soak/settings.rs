@@ -63,15 +63,15 @@ const REDPOLL_ONLY: (&str, &[&str]) = ("min-replicas-to-ack", &["0", "1"]);
 
 /// Commands that undo the settings which block writers or keep nodes from converging.
 pub fn healthy(kind: Kind) -> Vec<&'static [&'static str]> {
-    let mut told: Vec<&[&str]> = vec![
+    let mut reported: Vec<&[&str]> = vec![
         &["CONFIG", "SET", "maxmemory", "0"],
         &["CONFIG", "SET", "client-output-buffer-limit", "replica 256mb 64mb 60"],
         &["DEBUG", "SET-ACTIVE-EXPIRE", "1"],
     ];
     if kind == Redpoll {
-        told.push(&["CONFIG", "SET", "min-replicas-to-ack", "0"]);
+        reported.push(&["CONFIG", "SET", "min-replicas-to-ack", "0"]);
     }
-    told
+    reported
 }
 
 /// A setting with its new value.
