@@ -56,7 +56,7 @@ fn port_of(group: &Group) -> Option<u16> {
 /// Writes unique keys to the primary that the sentinels name until `stop` is set. Returns the
 /// acknowledged ones.
 fn write(group: &Group, name: &str, stop: &AtomicBool) -> Vec<String> {
-    let mut answered = Vec::new();
+    let mut acknowledged = Vec::new();
     let connect = || {
         let mut client = Client::try_connect(port_of(group)?).ok()?;
         client.set_read_limit(Duration::from_millis(500));
@@ -70,11 +70,11 @@ fn write(group: &Group, name: &str, stop: &AtomicBool) -> Vec<String> {
         let key = format!("{name}:{n}");
         let reply = client.as_mut().and_then(|client| client.try_call(&["SET", &key, "1"]).ok());
         match reply {
-            Some(reply) if reply.is_ok() => answered.push(key),
+            Some(reply) if reply.is_ok() => acknowledged.push(key),
             _ => client = connect(),
         }
     }
-    answered
+    acknowledged
 }
 
 /// Applies `happen` to the primary while clients write, waits for recovery, and checks the
@@ -84,7 +84,7 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
     let old = port_of(group).expect("the group has a primary");
     let at = group.servers.iter().position(|server| server.port() == old).expect("one of ours");
     let mut primary = group.servers.remove(at);
-    let answered: Vec<String> = std::thread::scope(|scope| {
+    let acknowledged: Vec<String> = std::thread::scope(|scope| {
         let (group, stop) = (&*group, &stop);
         let write = |writer| move || write(group, &format!("{name}:{writer}"), stop);
         let writers: Vec<_> = (0..WRITERS).map(|writer| scope.spawn(write(writer))).collect();
@@ -102,13 +102,13 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
     group.servers.push(primary);
     wait_until_guaranteed(group);
     let mut client = Client::connect(port_of(group).expect("the group has a primary"));
-    for keys in answered.chunks(500) {
+    for keys in acknowledged.chunks(500) {
         let words: Vec<&str> =
             std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)).collect();
         let found = client.call(&words).int();
-        assert_eq!(found, keys.len() as i64, "{name}: of {} acknowledged writes", answered.len());
+        assert_eq!(found, keys.len() as i64, "{name}: of {} acknowledged writes", acknowledged.len());
     }
-    assert!(!answered.is_empty());
+    assert!(!acknowledged.is_empty());
 }
 
 #[test]

@@ -125,26 +125,26 @@ fn sentinel_authenticates_and_runs_notification_scripts() {
         let run_id = client.run("SENTINEL MASTER m").field("runid");
         run_id.is_some_and(|id| id.text().len() == 40)
     });
-    let (script, told) = (sentinel.directory().join("script"), sentinel.directory().join("told"));
-    fs::write(&script, format!("#!/bin/sh\necho \"$1 $2\" >> {}\n", told.display())).expect("ours");
+    let (script, reported) = (sentinel.directory().join("script"), sentinel.directory().join("told"));
+    fs::write(&script, format!("#!/bin/sh\necho \"$1 $2\" >> {}\n", reported.display())).expect("ours");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("ours");
     let set = format!("SENTINEL SET m notification-script {}", script.display());
     assert!(client.run(&set).is_ok());
     assert!(client.run("SENTINEL SET m quorum 2").is_ok());
     let event = format!("+set master m 127.0.0.1 {} quorum 2", server.port());
     eventually("the script has received the event", || {
-        fs::read_to_string(&told).unwrap_or_default().lines().any(|line| line == event)
+        fs::read_to_string(&reported).unwrap_or_default().lines().any(|line| line == event)
     });
 }
 
 #[test]
 fn program_name_selects_sentinel_mode() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let [program, file] =
-        ["redpoll-sentinel", "sentinel.conf"].map(|name| folder.path().join(name));
+        ["redpoll-sentinel", "sentinel.conf"].map(|name| directory.path().join(name));
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_redpoll"), &program).expect("a link");
     let port = support::free_port();
-    fs::write(&file, format!("port {port}\ndir {}\n", folder.path().display())).expect("a file");
+    fs::write(&file, format!("port {port}\ndir {}\n", directory.path().display())).expect("a file");
     let mut child = std::process::Command::new(program).arg(&file).spawn().expect("it runs");
     eventually("the process reports the sentinel role", || {
         let role = Client::try_connect(port).and_then(|mut client| client.try_call(&["ROLE"]));

@@ -74,9 +74,9 @@ fn split(number: u8, kind: Kind, settings: &[&str], apart: Duration) -> Outcome 
     };
     // A server disconnects its clients when its role changes.
     let info = |server: &TestServer| {
-        let told = Client::try_connect(server.port())
+        let reported = Client::try_connect(server.port())
             .and_then(|mut client| client.try_call(&["INFO", "replication"]));
-        told.map(|told| told.text()).unwrap_or_default()
+        reported.map(|reported| reported.text()).unwrap_or_default()
     };
     eventually("all know each other", || {
         let knows = |sentinel: &TestSentinel| {
