@@ -32,7 +32,7 @@ fn compare(directives: &[&str], stories: &[&str]) {
 /// Runs a scenario and returns what the connections read, line by line.
 fn run_scenario(server: &TestServer, story: &str) -> Vec<String> {
     let mut people: BTreeMap<&str, (i64, Client)> = BTreeMap::new();
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let end = line.find([':', '?', '!']).expect("a name and what happens");
         let (name, what) = (&line[..end], &line[end..]);
@@ -53,9 +53,9 @@ fn run_scenario(server: &TestServer, story: &str) -> Vec<String> {
             "?" => pending(client),
             _ => format!("closed {}", client.is_closed_after_draining()),
         };
-        told.push(format!("{line} => {}", without_ids(read, &people)));
+        reported.push(format!("{line} => {}", without_ids(read, &people)));
     }
-    told
+    reported
 }
 
 /// Masks client ids and HELLO replies, which differ between servers.

@@ -293,13 +293,13 @@ fn users_are_kept_in_a_file() {
     const BEFORE: &str = "\n  user b on nopass ~* +@all\r\nuser a on >p ~k*   +get (+set ~a)\n";
     const BAD: &str = "user q on\nuser q off\nuser r foo\nuser\nbogus\nuser s +nosuch ~a ~*\n\
         user t (+get\nuser u (foo)\n";
-    let folder = tempfile::tempdir().expect("a folder");
-    let told = |name: &str, start: &dyn Fn(&[&str]) -> Option<TestServer>| {
-        let path = folder.path().join(name);
+    let directory = tempfile::tempdir().expect("a folder");
+    let reported = |name: &str, start: &dyn Fn(&[&str]) -> Option<TestServer>| {
+        let path = directory.path().join(name);
         let shown = path.display().to_string();
         fs::write(&path, BEFORE).expect("a file");
         let server = start(&["--aclfile", &shown])?;
-        let mut told = run_scenario(
+        let mut reported = run_scenario(
             &server,
             "
             root: ACL LIST
@@ -313,19 +313,19 @@ fn users_are_kept_in_a_file() {
             root: ACL LIST
             ",
         );
-        told.push(fs::read_to_string(&path).expect("the saved users"));
+        reported.push(fs::read_to_string(&path).expect("the saved users"));
         for text in [BAD, "user x\ty on\nfoo bar\n"] {
             fs::write(&path, text).expect("a file");
-            told.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL LIST"));
+            reported.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL LIST"));
         }
         fs::remove_file(&path).expect("the file was there");
-        told.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL SAVE\nroot: ACL LIST"));
+        reported.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL SAVE\nroot: ACL LIST"));
         fs::write(&path, "user default on >p ~* +@all\n").expect("a file");
-        told.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL LIST\nnew: PING\nnew: AUTH p"));
-        Some(told.iter().map(|line| line.replace(&shown, "FILE")).collect::<Vec<_>>())
+        reported.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL LIST\nnew: PING\nnew: AUTH p"));
+        Some(reported.iter().map(|line| line.replace(&shown, "FILE")).collect::<Vec<_>>())
     };
-    let Some(theirs) = told("theirs", &|directives| start_oracle(directives)) else { return };
-    let ours = told("ours", &|directives| Some(TestServer::start(directives)));
+    let Some(theirs) = reported("theirs", &|directives| start_oracle(directives)) else { return };
+    let ours = reported("ours", &|directives| Some(TestServer::start(directives)));
     for (ours, theirs) in ours.expect("the scenario ran").iter().zip(&theirs) {
         assert_eq!(ours, theirs);
     }
