@@ -350,8 +350,8 @@ impl TestServer {
             return Ok(());
         }
         let log = self.log();
-        let said = log.get(logged_before..).unwrap_or_default();
-        if ended && said.contains("ddress already in use") {
+        let output_text = log.get(logged_before..).unwrap_or_default();
+        if ended && output_text.contains("ddress already in use") {
             self.child = None;
             return Err(Failure::PortTaken);
         }
