@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::flags::NodeFlags;
-use super::migration::arrival::ImportStates;
+use super::migration::import_state::ImportStates;
 use super::node::Node;
 use super::sorted_nodes::SortedNodes;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Rng, Slot, SlotSet};

@@ -9,7 +9,7 @@
 
 use tracing::warn;
 
-use super::arrival::ImportStates;
+use super::import_state::ImportStates;
 use super::{ImportState, ExportCommand, Job, Order, Side, Stage};
 use crate::base::{ConfigEpoch, Epoch, JobId, NodeId, Slot, SlotSet};
 use crate::cluster::Action;

@@ -34,7 +34,7 @@ impl Machine {
         if slots.iter().any(|slot| self.table.owner_id(slot) != Some(source)) {
             return Err(JobError::OtherOwner.into());
         }
-        let arriving = super::arrival::slots_of(&self.table.arriving);
+        let arriving = super::import_state::slots_of(&self.table.arriving);
         let is_named = self.jobs.is_running(id);
         if is_named || slots.iter().any(|slot| arriving.contains(slot)) {
             return Err(JobError::AlreadyImporting.into());
@@ -177,7 +177,7 @@ impl Machine {
     /// keys.
     pub(in crate::cluster) fn hidden_slots(&self) -> SlotSet {
         let served_by = self.table.served_by();
-        let arriving = super::arrival::slots_of(&self.table.arriving);
+        let arriving = super::import_state::slots_of(&self.table.arriving);
         arriving.iter().filter(|slot| self.table.owner_id(*slot) != Some(served_by)).collect()
     }
 

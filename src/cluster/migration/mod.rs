@@ -16,7 +16,7 @@
 //! The control messages between the nodes are those of Valkey 9.
 
 mod admin;
-pub mod arrival;
+pub mod import_state;
 mod error;
 mod export;
 mod grant;
@@ -30,7 +30,7 @@ mod tests;
 use std::collections::VecDeque;
 
 pub use admin::{Block, Command, Fields, SourceMessage, ImportEvent, all_of};
-pub use arrival::ImportState;
+pub use import_state::ImportState;
 pub use error::JobError;
 pub use order::{ExportCommand, PausedSlots, Order, Route, ExportEvent, TargetMessage};
 

@@ -1,4 +1,4 @@
-use super::arrival::{ImportState, ImportStates, Text};
+use super::import_state::{ImportState, ImportStates, Text};
 use super::*;
 use crate::base::{ConfigEpoch, Rng};
 use crate::cluster::admin::{AdminContext, AdminError};

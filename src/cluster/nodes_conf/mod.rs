@@ -22,7 +22,7 @@ mod tests;
 
 use std::fmt::Write as _;
 
-use super::migration::arrival::{self, ImportStates};
+use super::migration::import_state::{self, ImportStates};
 use super::node::Node;
 use super::node_table::NodeTable;
 use crate::base::{Epoch, NodeId, Slot, SlotSet};
@@ -71,7 +71,7 @@ pub fn add_moves(text: &mut String, arrivals: &ImportStates, grants: &ImportStat
     for (name, moves) in [(ARRIVALS, arrivals), (GRANTS, grants)] {
         if !moves.is_empty() {
             text.truncate(text.trim_end().len());
-            let _ = writeln!(text, " {name} {}", arrival::Text(moves.clone()));
+            let _ = writeln!(text, " {name} {}", import_state::Text(moves.clone()));
         }
     }
 }

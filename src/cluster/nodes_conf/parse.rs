@@ -5,7 +5,7 @@ use super::{ARRIVALS, GRANTS, HARD_STATE, Saved};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::frame::is_ip_text;
-use crate::cluster::migration::arrival::{self, ImportStates};
+use crate::cluster::migration::import_state::{self, ImportStates};
 use crate::cluster::node::{Address, Node};
 use crate::cluster::node_table::NodeTable;
 use crate::shard::HardState;
@@ -182,7 +182,7 @@ impl Vars {
 }
 
 fn moves(text: &str) -> Result<ImportStates, ConfProblem> {
-    text.parse().map(|arrival::Text(moves)| moves).map_err(|_| ConfProblem::Vars)
+    text.parse().map(|import_state::Text(moves)| moves).map_err(|_| ConfProblem::Vars)
 }
 
 fn parse_line(

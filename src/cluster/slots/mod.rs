@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use super::flags::NodeFlags;
 use super::frame::{Body, Header};
 use super::machine::Machine;
-use super::migration::arrival::slots_of;
+use super::migration::import_state::slots_of;
 use super::node::Node;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 
