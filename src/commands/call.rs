@@ -30,7 +30,7 @@ use std::time::Instant;
 use bitflags::bitflags;
 use smallvec::SmallVec;
 
-use super::admission::{gates, routing};
+use super::admission::{node_state, routing};
 use super::{Args, Ctx, Followers, Registered, Reply, keys, permission};
 use crate::keyspace::Key;
 use crate::resp::{Encoder, Proto, RawRequest};
@@ -232,7 +232,7 @@ impl<'a> NestedCommand<'a> {
         }
         let flags = self.command.flags;
         if gates.contains(Gates::STATE) {
-            gates::check_nested(cx, flags)?;
+            node_state::check_nested(cx, flags)?;
         }
         if gates.contains(Gates::SLOTS) {
             routing::check(cx, flags, &self.keys)?;

@@ -20,7 +20,7 @@ use crate::state::watches::Name;
 use crate::state::{ControlRequest, Client, Lane, Request, Server, WorkerStats};
 
 use super::blocking::{ReadyKeys, BlockRequest};
-use super::follow::Followers;
+use super::observers::Followers;
 use super::{DeferredMessages, Table, DurabilityRequest, CallContext};
 
 /// A handler's reply. Small replies are values; large ones are streamed into [`Ctx::out`].

@@ -5,7 +5,7 @@
 //! reports its changes through [`Ctx::changed`], which drives propagation and all change
 //! notifications.
 
-mod account;
+mod recorder;
 pub mod acl;
 pub mod admission;
 mod args;
@@ -17,13 +17,13 @@ pub mod connection;
 mod context;
 mod durable;
 pub mod expiry;
-pub mod follow;
+pub mod observers;
 pub mod generic;
 pub mod geo;
 pub mod hash;
 pub mod help;
 pub mod hyperloglog;
-mod kept_back;
+mod deferred_messages;
 pub mod keys;
 mod limits;
 pub mod list;
@@ -46,14 +46,14 @@ mod tracking;
 pub mod transactions;
 pub mod zset;
 
-pub use account::CommandRecorder;
+pub use recorder::CommandRecorder;
 pub use args::{Args, Once, Token};
 pub use blocking::{Blocking, ReadyKeys, BlockRequest};
 pub use call::{Gates, NestedCommand, CallContext};
 pub use context::{Retry, Ctx, Effects, DeferredPosition, Reply};
 pub use durable::{GETACK, AOF_DISABLED, Report, DurabilityRequest};
-pub use follow::Followers;
-pub use kept_back::DeferredMessages;
+pub use observers::Followers;
+pub use deferred_messages::DeferredMessages;
 pub use limits::limits_of;
 pub use table::{FAMILIES, Family, Registered, Table};
 

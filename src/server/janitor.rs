@@ -15,7 +15,7 @@ use super::walk::yield_core;
 use crate::base::{Rng, Slot};
 use crate::cluster::ClusterView;
 use crate::commands::Followers;
-use crate::commands::follow;
+use crate::commands::observers;
 use crate::engine::{EvictionDriver, EvictionContext};
 use crate::keyspace::{LockedSlots, Table};
 use crate::state::{Lane, Server};
@@ -105,7 +105,7 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
         for &slot in lost.by_ref() {
             if is_lost(&view, slot) {
                 LockedSlots::in_background(&server.keyspace, 0, |all| {
-                    told += KEYS_PER_SLOT + follow::report_slot_deleted(server, followers, all, slot);
+                    told += KEYS_PER_SLOT + observers::report_slot_deleted(server, followers, all, slot);
                     tables.push(all.flush_slot(slot));
                 });
                 server.stats.reset_slot(slot);

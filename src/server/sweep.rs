@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::{Millis, Slot};
-use crate::commands::follow;
+use crate::commands::observers;
 use crate::engine::Clock;
 use crate::keyspace::sweep::{Removed, Sweeper};
 use crate::keyspace::{Expiry, LockedSlots, Key, Place};
@@ -72,11 +72,11 @@ impl ActiveExpiry {
                 return;
             }
             let lapsed = |place: Place, removed: Removed<'_>| match removed {
-                Removed::Key(key) => follow::removed(server, place, key, Event::EXPIRED),
+                Removed::Key(key) => observers::removed(server, place, key, Event::EXPIRED),
                 Removed::Elements { key, elements } => {
-                    follow::elements_expired(server, place, key, elements);
+                    observers::elements_expired(server, place, key, elements);
                 }
-                Removed::Emptied(key) => follow::emptied(server, place, key),
+                Removed::Emptied(key) => observers::emptied(server, place, key),
             };
             let swept = self.sweeper.run(&server.keyspace, now, VISITS, &mut garbage, lapsed);
             drop(pass);
@@ -107,7 +107,7 @@ impl ActiveExpiry {
             Some(at) if !at.is_over(now) => server.own_expiries.note(Name::new(db, &name), at),
             Some(_) => {
                 held.exists(&key);
-                follow::removed(server, held.place(&key), &name, Event::EXPIRED);
+                observers::removed(server, held.place(&key), &name, Event::EXPIRED);
             }
         }
         let garbage = std::mem::take(&mut held.garbage);

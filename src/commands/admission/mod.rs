@@ -5,7 +5,7 @@
 //! serves the slots ([`routing`]), which is only stable under those locks, and whether the node's
 //! state allows the command ([`gates`]).
 
-pub(super) mod gates;
+pub(super) mod node_state;
 pub mod routing;
 
 use smallvec::SmallVec;
@@ -157,7 +157,7 @@ pub struct AdmissionRequest<'a> {
 /// holding their locks.
 #[inline]
 pub fn under_locks(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
-    if gates::can_skip_checks(cx, asked.flags) && routing::is_simply_served(cx, keys) {
+    if node_state::can_skip_checks(cx, asked.flags) && routing::is_simply_served(cx, keys) {
         return Ok(());
     }
     examine(cx, asked, keys)
@@ -168,7 +168,7 @@ fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> R
     let runs_scripts = asked.flags.contains(Flags::NO_MANDATORY_KEYS);
     let flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
     routing::check(cx, flags, keys).map_err(Refusal::Redirect)?;
-    gates::check(cx, asked.command, flags)?;
+    node_state::check(cx, asked.command, flags)?;
     if cx.conditions.contains(Condition::SLOTS_HELD) && is_paused(cx, flags, keys) {
         return Err(Refusal::Paused);
     }

@@ -13,7 +13,7 @@ use crate::base::{ConfigEpoch, JobId, Slot};
 use crate::cluster::Admin;
 use crate::cluster::admin::AdminError;
 use crate::cluster::migration::{Command as Wanted, Fields, SourceMessage, ImportEvent, Stage, all_of};
-use crate::commands::{Args, Command, Ctx, Followers, Reply, Report, follow};
+use crate::commands::{Args, Command, Ctx, Followers, Reply, Report, observers};
 use crate::config::table::Fsync;
 use crate::replication::WritePosition;
 use crate::replication::journal::encode;
@@ -255,7 +255,7 @@ fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>
     let mut all = cx.db.all_slots(plan)?;
     for slot in slots.filter(is_foreign) {
         if all.slot_len(slot) > 0 {
-            follow::report_slot_deleted(cx.server, followers, &all, slot);
+            observers::report_slot_deleted(cx.server, followers, &all, slot);
             drop(all.flush_slot(slot));
         }
     }

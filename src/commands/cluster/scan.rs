@@ -11,7 +11,7 @@ use crate::base::Slot;
 use crate::cluster::ClusterView;
 use crate::commands::admission::routing;
 use crate::commands::scan::{Extra, Options, Page};
-use crate::commands::{Args, Command, Ctx, Reply, follow};
+use crate::commands::{Args, Command, Ctx, Reply, observers};
 use crate::keyspace::{Reservations, EntryRef};
 use crate::spec::{
     Arg, ArgKind, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group,
@@ -79,7 +79,7 @@ fn clusterscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             page.push(entry.key());
         }
     };
-    let expired = |place, key: &[u8]| follow::removed(server, place, key, Event::EXPIRED);
+    let expired = |place, key: &[u8]| observers::removed(server, place, key, Event::EXPIRED);
     let next = cx.db.all_slots(args.plan())?.scan_slots(
         (slot, position),
         last,

@@ -5,28 +5,28 @@ mod expire;
 mod migrate;
 mod object;
 mod pattern;
-mod place;
+mod rename;
 mod presence;
 mod sort;
 mod ttl;
 mod wait;
-mod walk;
+mod scan;
 
-pub use place::database;
+pub use rename::database;
 
 use super::Command;
 
 pub const COMMANDS: &[&Command] = &[
-    &place::COPY,
+    &rename::COPY,
     &presence::DEL,
     &dump::DUMP,
     &presence::EXISTS,
     &expire::EXPIRE,
     &expire::EXPIREAT,
     &ttl::EXPIRETIME,
-    &walk::KEYS,
+    &scan::KEYS,
     &migrate::MIGRATE,
-    &place::MOVE,
+    &rename::MOVE,
     &object::OBJECT,
     &object::OBJECT_ENCODING,
     &object::OBJECT_FREQ,
@@ -38,12 +38,12 @@ pub const COMMANDS: &[&Command] = &[
     &expire::PEXPIREAT,
     &ttl::PEXPIRETIME,
     &ttl::PTTL,
-    &walk::RANDOMKEY,
-    &place::RENAME,
-    &place::RENAMENX,
+    &scan::RANDOMKEY,
+    &rename::RENAME,
+    &rename::RENAMENX,
     &dump::RESTORE,
     &dump::RESTORE_ASKING,
-    &walk::SCAN,
+    &scan::SCAN,
     &sort::SORT,
     &sort::SORT_RO,
     &presence::TOUCH,

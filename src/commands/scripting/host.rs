@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::images::UndoLog;
+use super::undo_log::UndoLog;
 use crate::base::{Millis, Slot};
 use crate::commands::{Retry, Args, Ctx, Followers, Gates, NestedCommand, Registered, keys, permission};
 use crate::resp::{Encoder, OwnedRequest, RawRequest};
@@ -245,7 +245,7 @@ impl<'r, 'a> Run<'r, 'a> {
                 flags.contains(Flags::DENY_OOM)
                     && !self.flags.intersects(ScriptFlags::ALLOW_OOM | ScriptFlags::NO_WRITES),
             );
-            crate::commands::admission::gates::check_nested(self.cx, flags)?;
+            crate::commands::admission::node_state::check_nested(self.cx, flags)?;
         }
         inner.admit(self.cx, Gates::SLOTS).map_err(|refused| {
             let is_down = refused.to_string().starts_with("CLUSTERDOWN The cluster is down");

@@ -8,7 +8,7 @@ mod fcall;
 pub mod flags;
 pub mod function;
 mod host;
-mod images;
+mod undo_log;
 mod run;
 mod script;
 

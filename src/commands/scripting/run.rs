@@ -2,7 +2,7 @@
 
 use super::flags::apply;
 use super::host::Run;
-use crate::commands::admission::gates;
+use crate::commands::admission::node_state;
 use crate::commands::{Retry, Args, Ctx, DeferredMessages, Reply, CallContext};
 use crate::keyspace::Reservations;
 use crate::replication::Journal;
@@ -50,14 +50,14 @@ fn check_flags(cx: &Ctx<'_>, flags: ScriptFlags, only_reads: bool) -> CmdResult<
     if flags.contains(ScriptFlags::UNDECLARED) {
         // Such a script cannot have the flag `allow-stale`.
         let is_stale = cx.conditions.contains(Condition::STALE);
-        return if is_stale { gates::check_declared(cx, Flags::LOADING) } else { Ok(()) };
+        return if is_stale { node_state::check_declared(cx, Flags::LOADING) } else { Ok(()) };
     }
     if cx.view.is_some() && flags.contains(ScriptFlags::NO_CLUSTER) {
         let text = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
         return Err(CmdError::text(text));
     }
     let wanted = apply(flags, Flags::LOADING);
-    gates::check_declared(cx, wanted)?;
+    node_state::check_declared(cx, wanted)?;
     if wanted.contains(Flags::WRITE) && only_reads {
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Err(CmdError::text(text));

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::Clock;
 use crate::base::{Millis, Rng};
-use crate::commands::follow;
+use crate::commands::observers;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::keyspace::{Criteria, Eviction, Evictor, Garbage, Order};
@@ -168,7 +168,7 @@ impl EvictionDriver {
             if fits() {
                 break RoundOutcome::Sufficed;
             }
-            let evicted = |place, key: &[u8]| follow::removed(server, place, key, Event::EVICTED);
+            let evicted = |place, key: &[u8]| observers::removed(server, place, key, Event::EVICTED);
             match self.evictor.evict(&server.keyspace, criteria, now, turn.rng, evicted) {
                 Eviction::Done(heavy) => {
                     count += 1;

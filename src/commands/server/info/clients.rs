@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::figure::{Field, gauge};
+use super::field::{Field, gauge};
 use super::reading::Reading;
 use crate::state::ClientFlags;
 

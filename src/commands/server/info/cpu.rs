@@ -1,6 +1,6 @@
 //! INFO's CPU section.
 
-use super::figure::{Field, Value, always, gauge};
+use super::field::{Field, Value, always, gauge};
 
 pub(super) const FIGURES: &[Field] = &[
     gauge("used_cpu_sys", "System CPU seconds of the process.", |it| {

@@ -1,7 +1,7 @@
 //! INFO's Commandstats, Errorstats, Latencystats, Cluster and Keyspace sections.
 
 use super::super::latency::counts_of;
-use super::figure::{Field, Lines, each, gauge};
+use super::field::{Field, Lines, each, gauge};
 use super::reading::Reading;
 use crate::state::CommandStats;
 use crate::state::histogram::percentile;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::figure::{Field, Value, always, bytes, counter, gauge, human, text};
+use super::field::{Field, Value, always, bytes, counter, gauge, human, text};
 use super::reading::Reading;
 use crate::config::kind::Choices;
 use crate::state::memory::Resources;

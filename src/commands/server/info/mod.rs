@@ -5,7 +5,7 @@
 
 mod clients;
 mod cpu;
-mod figure;
+mod field;
 mod groups;
 mod memory;
 pub mod page;
@@ -18,7 +18,7 @@ mod stats;
 mod tests;
 mod threads;
 
-use self::figure::{Field, Lines, Source};
+use self::field::{Field, Lines, Source};
 use self::reading::Reading;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, Categories, CmdResult, CommandSpec, Flags, Group};

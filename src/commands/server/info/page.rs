@@ -1,7 +1,7 @@
 //! The generator of `docs/info.md`, the INFO reference.
 
 use super::SECTIONS;
-use super::figure::{Field, Source};
+use super::field::{Field, Source};
 
 const HEAD: &str = "\
 # INFO

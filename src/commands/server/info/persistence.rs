@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::figure::{Field, Source, Value, always, counter, gauge, text};
+use super::field::{Field, Source, Value, always, counter, gauge, text};
 use super::reading::Reading;
 use crate::base::Millis;
 use crate::state::Aof;

@@ -1,6 +1,6 @@
 //! INFO's Replication section. Sentinels parse it, so its names and order are those of Redis.
 
-use super::figure::{Field, Lines, each, gauge, text};
+use super::field::{Field, Lines, each, gauge, text};
 use super::reading::Reading;
 use crate::base::{Millis, NodeId};
 use crate::replication::role::{Failover, LinkStatus, Transfer, Upstream};

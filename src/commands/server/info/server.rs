@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::figure::{Field, always, gauge, text};
+use super::field::{Field, always, gauge, text};
 use crate::config::kind::Choices;
 
 pub(super) const FIGURES: &[Field] = &[

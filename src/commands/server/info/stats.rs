@@ -1,6 +1,6 @@
 //! INFO's Stats section: counters since the start or the last CONFIG RESETSTAT, and their rates.
 
-use super::figure::{Field, Source, always, by_workers, counter, gauge};
+use super::field::{Field, Source, always, by_workers, counter, gauge};
 
 pub(super) const FIGURES: &[Field] = &[
     counter("total_connections_received", "Connections that clients have opened.", |it| {

@@ -1,7 +1,7 @@
 use std::sync::atomic::Ordering;
 
 use super::SECTIONS;
-use super::figure::Source;
+use super::field::Source;
 use crate::base::Millis;
 use crate::config::Settings;
 use crate::engine::testing::Local;

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 
 use crate::base::{Millis, Slot};
-use crate::commands::follow;
+use crate::commands::observers;
 use crate::engine::testing::{Local, show};
 use crate::keyspace::Place;
 use crate::replication::Logging;
@@ -147,6 +147,6 @@ fn tracking_client_is_notified_of_an_expired_key() {
 
     reader.check("SET k v => +OK\nGET k => \"v\"");
     let place = Place { db: 0, slot: Slot::of(b"k") };
-    follow::removed(&reader.server, place, b"k", Event::EXPIRED);
+    observers::removed(&reader.server, place, b"k", Event::EXPIRED);
     assert_eq!(told(&mut reader), ["[\"invalidate\" [\"k\"]]"]);
 }

@@ -2,7 +2,7 @@
 
 use crate::base::glob;
 use crate::commands::scan::{Extra, Options, Page, read_cursor};
-use crate::commands::{Args, Command, Ctx, Reply, follow};
+use crate::commands::{Args, Command, Ctx, Reply, observers};
 use crate::keyspace::Reservations;
 use crate::keyspace::EntryRef;
 use crate::spec::{
@@ -85,7 +85,7 @@ fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             page.push(entry.key());
         }
     };
-    let expired = |place, key: &[u8]| follow::removed(server, place, key, Event::EXPIRED);
+    let expired = |place, key: &[u8]| observers::removed(server, place, key, Event::EXPIRED);
     let next = cx.db.all_slots(args.plan())?.scan(cursor, options.count, show, expired);
     page.finish(next, cx.out);
     Ok(Reply::Written)
@@ -112,7 +112,7 @@ fn randomkey(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written);
     }
     let server = cx.server;
-    let expired = |place, key: &[u8]| follow::removed(server, place, key, Event::EXPIRED);
+    let expired = |place, key: &[u8]| observers::removed(server, place, key, Event::EXPIRED);
     let Some(key) = cx.db.all_slots(args.plan())?.random_key(cx.rng, expired) else {
         return Ok(Reply::Nil);
     };

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::Ctx;
-use super::follow::notify;
+use super::observers::notify;
 use super::pubsub::publish::deliver;
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::spec::Event;
