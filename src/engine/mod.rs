@@ -2,11 +2,11 @@
 //! session takes bytes and returns bytes, so tests can run the whole engine in-process.
 
 mod account;
-mod apart;
+mod long_scripts;
 mod clients;
 mod clock;
 mod eviction;
-mod group;
+mod batch;
 mod plan;
 mod replay;
 mod requests;
@@ -20,7 +20,7 @@ mod turn;
 mod wait;
 pub mod worker;
 
-pub use apart::run_long_scripts;
+pub use long_scripts::run_long_scripts;
 pub use clients::evict_clients;
 pub use clock::{Clock, unix_millis, unix_time};
 pub use eviction::{EvictionDriver, EvictionContext};

@@ -6,7 +6,7 @@ mod waits;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::group;
+use super::batch;
 use super::session::Session;
 use super::wait::Wait;
 use super::worker::Worker;
@@ -74,7 +74,7 @@ impl Session {
             if turn >= TURN_MAX || (imports && turn > 0) {
                 return Progress::Yielded;
             }
-            turn += group::run(self, worker);
+            turn += batch::run(self, worker);
         }
     }
 

@@ -1,11 +1,11 @@
 //! The kinds of wait that block a connection's next request.
 
 mod keys;
-mod safety;
+mod durability;
 
 pub(super) use keys::KeyWait;
-pub(super) use safety::{End, Next, Outcome, DeferredReplies, Replies, DurabilityWait};
-pub(super) use safety::{deadline_of_writes, need_of_writes};
+pub(super) use durability::{End, Next, Outcome, DeferredReplies, Replies, DurabilityWait};
+pub(super) use durability::{deadline_of_writes, need_of_writes};
 
 use crate::base::Millis;
 use crate::spec::CmdError;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group;
+use super::batch;
 use super::session::Session;
 use super::stage::LockDuration;
 use super::worker::Worker;
@@ -35,7 +35,7 @@ fn run(worker: &mut Worker, call: LongCall) {
     encode(&mut bytes, request.as_raw().args());
     session.feed(&bytes);
     session.requests.parse(&Limits::OF_DATASET, 1).expect("it was parsed before");
-    while group::run(&mut session, worker) == 0 {
+    while batch::run(&mut session, worker) == 0 {
         if !server.long_scripts.are_served() || shared.is_killed() {
             return; // the process or the connection ends
         }
