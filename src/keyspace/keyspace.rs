@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 
 use super::access::Expiry;
 use super::database::Database;
-use super::gate::KeyspaceLock;
+use super::lock::KeyspaceLock;
 use super::hidden::HiddenSlots;
-use super::history::LruMode;
-use super::meter::MemoryAccounting;
+use super::lru::LruMode;
+use super::accounting::MemoryAccounting;
 use super::queues::Queues;
 use super::slot_store::SlotStore;
 use super::snapshot::Snapshots;

@@ -6,18 +6,18 @@
 //! garbage) are collected for the caller.
 
 pub mod access;
-pub mod claims;
+pub mod reservations;
 mod database;
 mod elements;
 pub mod entry;
 pub mod evict;
 mod fifo;
-pub mod gate;
+pub mod lock;
 mod hidden;
-pub mod history;
+pub mod lru;
 #[expect(clippy::module_inception, reason = "the type the directory is named after")]
 pub mod keyspace;
-mod meter;
+mod accounting;
 mod occupancy;
 mod queues;
 mod replace;
@@ -34,13 +34,13 @@ pub use access::{
     CollectionMut, Counters, Expiry, Garbage, LockedSlots, SideEffect, SideEffectKind, Key, Lifetime,
     WrongType,
 };
-pub use claims::{Reservation, Reservations, ReservationScope, ReservationRequest, Work};
+pub use reservations::{Reservation, Reservations, ReservationScope, ReservationRequest, Work};
 pub use entry::{Entry, EntryMut, EntryRef};
 pub use evict::{Criteria, Eviction, Evictor, Order};
-pub use gate::{KeyspaceLock, KeyspaceGuard};
-pub use history::{Clock, LruMode};
+pub use lock::{KeyspaceLock, KeyspaceGuard};
+pub use lru::{Clock, LruMode};
 pub use keyspace::{Keyspace, Place};
-pub use meter::MemoryAccounting;
+pub use accounting::MemoryAccounting;
 pub use scan::AllSlots;
 pub use slot_store::SlotStore;
 pub use snapshot::{Chunk, Encode, Preempted, SnapshotIter};

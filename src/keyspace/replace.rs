@@ -1,7 +1,7 @@
 //! Atomic replacement of the dataset with one that was loaded into a temporary keyspace.
 
 use super::access::Garbage;
-use super::gate::KeyspaceGuard;
+use super::lock::KeyspaceGuard;
 use super::keyspace::{Keyspace, Place};
 use crate::base::Slot;
 

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::{Counters, Expiry, Garbage, SideEffect};
 use crate::base::{Millis, Slot, same_bytes};
 use crate::keyspace::entry::EntryRef;
-use crate::keyspace::history::{Clock, LruMode};
+use crate::keyspace::lru::{Clock, LruMode};
 use crate::keyspace::keyspace::{Keyspace, Place};
 use crate::keyspace::queues::Queues;
 use crate::keyspace::slot_store::SlotStore;

@@ -14,7 +14,7 @@ use oversized::OversizedSlots;
 
 use super::access::Garbage;
 use super::entry::EntryRef;
-use super::history::Clock;
+use super::lru::Clock;
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;
 use super::table::POSITION_BITS;

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::access::Garbage;
 use super::evict::Eviction;
 use super::fifo::{Item, Queue, S3Fifo, Verdict};
-use super::history::Tally;
+use super::lru::Tally;
 use super::keyspace::{Keyspace, Place};
 use super::occupancy::Occupancy;
 use super::slot_store::SlotStore;

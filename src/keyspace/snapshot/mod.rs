@@ -41,7 +41,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::entry::{Entry, EntryRef};
-use super::gate::KeyspaceGuard;
+use super::lock::KeyspaceGuard;
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;
 use super::string::StrRef;

@@ -11,7 +11,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::claims::{Reservation, Reservations, ReservationScope, ReservationRequest};
+use super::reservations::{Reservation, Reservations, ReservationScope, ReservationRequest};
 
 /// One thread's shard of the lock. It takes two cache lines, because the adjacent-line prefetcher
 /// would otherwise cause false sharing.
