@@ -12,20 +12,20 @@
 //! - [`handshake`]: the replica's side of the handshake.
 //! - [`transfer`]: the framing of a full sync's snapshot.
 
-mod aside;
-pub mod handover;
+mod local_writes;
+pub mod failover;
 pub mod handshake;
-pub mod identity;
+pub mod replid;
 pub mod journal;
 pub mod log;
 pub mod role;
-pub mod room;
+pub mod lag_limits;
 pub mod sync;
 pub mod transfer;
 
-pub use aside::{LocalChunk, WritePosition};
+pub use local_writes::{LocalChunk, WritePosition};
 pub use handshake::Handshake;
-pub use identity::ReplicationIds;
+pub use replid::ReplicationIds;
 pub use journal::Journal;
 pub use log::{Gap, Log, LogReader, Logging};
 pub use role::Role;

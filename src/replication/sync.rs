@@ -1,7 +1,7 @@
 //! The primary's side of SYNC and PSYNC: the choice between partial and full sync, and its record
 //! of each replica.
 
-use super::identity::ReplicationIds;
+use super::replid::ReplicationIds;
 use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::Term;
 

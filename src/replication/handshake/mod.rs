@@ -8,7 +8,7 @@
 //! is complete after [`Action::Resume`] or [`Action::Receive`]. After [`Action::Fail`] the driver
 //! closes the connection and retries.
 
-use super::identity::is_offset;
+use super::replid::is_offset;
 use super::journal::encode;
 use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::Term;

@@ -25,7 +25,7 @@ use parking_lot::{Condvar, Mutex};
 
 pub use self::readers::{Gap, LogReader};
 use self::retained::Retained;
-use super::aside::{LocalChunk, WritePosition};
+use super::local_writes::{LocalChunk, WritePosition};
 use super::journal::{Commands, Journal, SHARED_MIN, encode};
 
 /// Nominal size of a block. One append is never split, so a block may be larger.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::BLOCK_BYTES;
 use super::readers::{Gap, ReaderPosition};
-use crate::replication::aside::Aside;
+use crate::replication::local_writes::Aside;
 use crate::replication::journal::put_select;
 
 /// Extra capacity of a block, so that an append of typical size to an almost full block does not

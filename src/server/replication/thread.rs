@@ -16,7 +16,7 @@ use super::role::{change, forget_disconnected, promote, release_writes};
 use super::{Order, Replicator};
 use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
-use crate::replication::handover::{CoordinatedFailover, Next};
+use crate::replication::failover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
 use crate::resp::Value;
 use crate::state::Server;

@@ -13,7 +13,7 @@ use crate::base::{ReplId, Rng};
 use crate::engine::unix_millis;
 use crate::keyspace::LockedSlots;
 use crate::persist::rdb::{Fault, RdbError, file};
-use crate::replication::identity::is_offset;
+use crate::replication::replid::is_offset;
 use crate::server::replication;
 use crate::state::Server;
 use crate::state::conditions::Condition;

@@ -6,7 +6,7 @@ use super::{End, ReplicaSender, TICK};
 use crate::base::Millis;
 use crate::engine::unix_millis;
 use crate::replication::role::DisconnectedReplica;
-use crate::replication::room::Limits;
+use crate::replication::lag_limits::Limits;
 
 impl ReplicaSender<'_> {
     /// Returns when the replica has timed out or lags too far behind.

@@ -28,7 +28,7 @@ use super::sending::{Unsent, send};
 use crate::acl::User;
 use crate::base::Millis;
 use crate::engine::{Session, unix_millis};
-use crate::replication::room::Lag;
+use crate::replication::lag_limits::Lag;
 use crate::replication::sync::{SyncRequest, Decision, Phase, decide};
 use crate::replication::{Announced, LogReader};
 use crate::server::net::Stream;

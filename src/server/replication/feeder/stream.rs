@@ -9,7 +9,7 @@ use tokio::io::WriteHalf;
 use super::{CHUNK_BYTES, End, ReplicaSender};
 use crate::commands::cluster::propagate_open_slots;
 use crate::replication::LogReader;
-use crate::replication::room::Lag;
+use crate::replication::lag_limits::Lag;
 use crate::server::net::Stream;
 
 /// The most bytes that may be written but still in socket buffers. With Linux's default settings,
