@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::limits::BIG_ARG;
-use super::spares::BufferPool;
+use super::buffer_pool::BufferPool;
 
 /// The position of an argument's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

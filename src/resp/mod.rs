@@ -9,7 +9,7 @@ pub mod error;
 pub mod limits;
 pub mod output;
 pub mod request;
-pub mod spares;
+pub mod buffer_pool;
 pub mod value;
 mod whole;
 
@@ -20,5 +20,5 @@ pub use error::ProtocolError;
 pub use limits::{BIG_ARG, Limits};
 pub use output::OutputQueue;
 pub use request::Parser;
-pub use spares::BufferPool;
+pub use buffer_pool::BufferPool;
 pub use value::Value;

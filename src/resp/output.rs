@@ -6,7 +6,7 @@ use std::io::IoSlice;
 use bytes::Bytes;
 
 use super::encoder::{Encoder, SHARED_MIN};
-use super::spares::{BUFFER_KEPT_MAX, BufferPool};
+use super::buffer_pool::{BUFFER_KEPT_MAX, BufferPool};
 
 #[derive(Debug)]
 enum Chunk {

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-use super::spares::BufferPool;
+use super::buffer_pool::BufferPool;
 use super::value::Value;
 use crate::base::number::{format_double, format_plain_double};
 
