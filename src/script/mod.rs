@@ -8,7 +8,7 @@
 mod arguments;
 mod convert;
 mod functions;
-mod habits;
+mod profile;
 pub mod header;
 mod interpreter;
 mod libraries;
@@ -17,7 +17,7 @@ mod random;
 mod sandbox;
 
 pub use functions::{Arguments, Change, Function, Libraries, Library, Origin, Policy};
-pub use habits::ScriptProfile;
+pub use profile::ScriptProfile;
 pub use interpreter::{Interpreter, Script, ScriptError, Sha};
 pub use random::Random;
 

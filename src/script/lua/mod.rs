@@ -23,8 +23,8 @@ mod native;
 mod numbers;
 mod shared;
 mod state;
-mod words;
-mod world;
+mod arg_table;
+mod runtime;
 
 pub use builder::Builder;
 pub use frame::{Frame, Kind, Pushed, SETTINGS, Settings};
@@ -33,4 +33,4 @@ pub use memory::Buffer;
 pub use native::{Outcome, Raise};
 pub use shared::Buffers;
 pub use state::{BOTTOM_HAS_ROOM, Chunk, Lua};
-pub use words::ArgTable;
+pub use arg_table::ArgTable;
