@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::control::answer_to;
 use super::replace::{New, replace};
-use super::scribe::FileWriter;
+use super::file_writer::FileWriter;
 use crate::acl::{Catalog, DEFAULT_USER, FileError, Users};
 use crate::base::text;
 use crate::config::Settings;

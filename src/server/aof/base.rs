@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::folder;
+use super::dir;
 use crate::config::Settings;
 use crate::engine::unix_time;
 use crate::keyspace::Chunk;
@@ -16,7 +16,7 @@ use crate::persist::rdb::file::{Header, RequiredVersion};
 use crate::resp::encode_command;
 use crate::server::data_file::{self, Paced};
 use crate::server::snapshot::{self, RdbFile};
-use crate::server::walk::{Dataset, Form};
+use crate::server::snapshot_iter::{Dataset, Form};
 use crate::state::{Lane, Server};
 
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -50,7 +50,7 @@ impl Job {
     pub(super) fn run(mut self) -> io::Result<Written> {
         let outcome = self.write();
         if outcome.is_err() {
-            folder::remove(&self.path);
+            dir::remove(&self.path);
         }
         outcome
     }

@@ -18,7 +18,7 @@ use std::io::{self, Read, Seek};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::base;
-use super::folder::{AofDir, AofDirError};
+use super::dir::{AofDir, AofDirError};
 use super::load::LoadError;
 use crate::persist::aof::Manifest;
 use crate::persist::rdb::Fault;
@@ -58,7 +58,7 @@ pub(super) fn begin(
         }
     };
     if let Err(cause) = write() {
-        super::folder::remove(&temporary);
+        super::dir::remove(&temporary);
         if quit.load(Ordering::Acquire) {
             return Err(LoadError::Stopped);
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::first;
-use super::folder::{AofDir, AofDirError};
+use super::dir::{AofDir, AofDirError};
 use super::output::Output;
 use crate::base::Millis;
 use crate::engine::{Replay, ReplayError, unix_time};

@@ -6,7 +6,7 @@
 mod base;
 mod first;
 mod flush;
-mod folder;
+mod dir;
 mod growth;
 mod incremental;
 mod load;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use self::folder::{AofDir, AofDirError};
+use self::dir::{AofDir, AofDirError};
 use self::load::{LoadError, Loader};
 use self::writer::Writer;
 use crate::base::error::with_causes;

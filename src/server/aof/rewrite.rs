@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use super::base::{self, Job, Written};
-use super::folder::{self, AofDir, AofDirError};
+use super::dir::{self, AofDir, AofDirError};
 use super::growth::Growth;
 use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::output::Output;
@@ -27,7 +27,7 @@ use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::persist::aof::{Manifest, Part};
-use crate::server::walk::{self, Dataset, Form, SnapshotOptions};
+use crate::server::snapshot_iter::{self, Dataset, Form, SnapshotOptions};
 use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
 
@@ -107,7 +107,7 @@ impl Writer {
         if self.open.is_none() && self.is_urgent() {
             server.keyspace.preempt_snapshot(&alone);
         }
-        let dataset = walk::begin(server, &alone, &SnapshotOptions::all(form))?;
+        let dataset = snapshot_iter::begin(server, &alone, &SnapshotOptions::all(form))?;
         server.log_if_wanted();
         Some(RewriteStart { dataset, form, point: LogPoint::end_of(&server.log) })
     }
@@ -237,7 +237,7 @@ impl Writer {
         let was_beginning = server.aof.phase() == Phase::WritingFirstBase;
         let taken = match outcome {
             Ok(written) => self.install_base((&temporary, form), &written, first).map_err(|error| {
-                folder::remove(&temporary);
+                dir::remove(&temporary);
                 with_causes(&error)
             }),
             Err(error) => Err(error.to_string()),
@@ -341,7 +341,7 @@ impl Writer {
         let Some(rewrite) = self.rewrite.take() else { return };
         rewrite.stop.store(true, Ordering::Release);
         drop(rewrite.thread.join());
-        folder::remove(&rewrite.temporary);
+        dir::remove(&rewrite.temporary);
         self.server.aof.on_rewrite_cancelled();
     }
 }

@@ -9,7 +9,7 @@ use crate::config::table::Fsync;
 use crate::engine::testing::Local;
 use crate::persist::aof::Manifest;
 use crate::server::data_file::tests::disk;
-use crate::server::walk::Urgency;
+use crate::server::snapshot_iter::Urgency;
 use crate::state::aof::Phase;
 
 /// Settings with all files in `folder`, and without periodic fsyncs.

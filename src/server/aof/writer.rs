@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use super::base::Written;
 use super::flush::Incomplete;
-use super::folder::{self, AofDir, AofDirError};
+use super::dir::{self, AofDir, AofDirError};
 use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::output::Output;
 use super::rewrite::Rewrite;
@@ -348,7 +348,7 @@ impl Writer {
     /// Closes the files. An incremental file without a base is deleted.
     fn drop_open(&mut self) {
         if let Some(Open { temporary: Some(path), .. }) = self.open.take() {
-            folder::remove(&path);
+            dir::remove(&path);
         }
         self.server.aof.set_phase(Phase::Off);
         self.server.conditions.set(Condition::AOF_FAILS, false);

@@ -2,7 +2,7 @@
 
 mod limit;
 mod output;
-pub(super) mod tending;
+pub(super) mod clients_cron;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -281,7 +281,7 @@ impl Connection {
             return self.note_activity();
         }
         let (now, _) = self.context.worker.borrow().clock.time();
-        if tending::is_idle(&self.session.client.shared, now) {
+        if clients_cron::is_idle(&self.session.client.shared, now) {
             self.session.parser().shrink();
         }
     }

@@ -7,14 +7,14 @@
 //! directory. All fsyncs and renames of data files go through this module, so tests can check their
 //! order.
 
-mod successor;
+mod replacement;
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-pub(super) use successor::Replacement;
+pub(super) use replacement::Replacement;
 
 /// Read and write permission for the server's user only.
 const OWNER_ONLY: u32 = 0o600;

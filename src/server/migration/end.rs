@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::tail::ChangeStreamError;
+use super::change_stream::ChangeStreamError;
 use crate::cluster::migration::ExportEvent;
 
 /// The reason why an export connection ends.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::io::AsyncWriteExt;
 
-use super::words::Writer;
+use super::control::Writer;
 use crate::persist::rdb::functions;
 use crate::resp::client::encode_command;
 use crate::state::Server;

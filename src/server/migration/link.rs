@@ -21,14 +21,14 @@ use super::ExportContext;
 use super::end::End;
 use super::functions::Functions;
 use super::pace::Pace;
-use super::portion::{Piece, divide, spawn_snapshot};
-use super::tail::ChangeStream;
-use super::words::{Reader, Writer, send_control, send_grant, read_control};
+use super::slot_batch::{Piece, divide, spawn_snapshot};
+use super::change_stream::ChangeStream;
+use super::control::{Reader, Writer, send_control, send_grant, read_control};
 use crate::base::{ConfigEpoch, JobId};
 use crate::cluster::migration::{ExportCommand, Progress, Route, Stage, ExportEvent};
 use crate::replication::LogReader;
 use crate::server::bus::Event;
-use crate::server::walk::yield_core;
+use crate::server::snapshot_iter::yield_core;
 
 /// Bytes read from the replication log at a time.
 const CHUNK_BYTES: usize = 256 * 1024;

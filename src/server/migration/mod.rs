@@ -11,16 +11,16 @@ mod end;
 mod functions;
 mod link;
 mod pace;
-mod portion;
-mod tail;
-mod words;
+mod slot_batch;
+mod change_stream;
+mod control;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::mpsc::{Sender, UnboundedSender, unbounded_channel};
 
-pub(super) use self::words::request_export;
+pub(super) use self::control::request_export;
 use super::bus::Event;
 use super::net::Source;
 use crate::base::JobId;

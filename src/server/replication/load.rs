@@ -11,7 +11,7 @@ use crate::keyspace::{LockedSlots, Keyspace, KeyspaceGuard};
 use crate::persist::rdb::file::{LoadOptions, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill};
-use crate::server::walk::yield_core;
+use crate::server::snapshot_iter::yield_core;
 use crate::state::Server;
 
 /// Facts about a loaded full sync.

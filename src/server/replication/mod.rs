@@ -7,16 +7,16 @@
 //!
 //! Roles change under the exclusive lock, so each batch runs entirely on a primary or on a replica.
 
-mod beside;
-mod copy;
-mod feeder;
+mod async_load;
+mod full_sync;
+mod sender;
 mod link;
 mod load;
 mod receive;
 mod requests;
 mod role;
 mod sending;
-mod setbacks;
+mod backoff;
 mod thread;
 
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
-pub(super) use self::copy::FullSyncs;
-pub(super) use self::feeder::serve_replica;
+pub(super) use self::full_sync::FullSyncs;
+pub(super) use self::sender::serve_replica;
 pub(super) use self::requests::serve;
 pub(super) use self::role::{replicate_from, restore};
 pub(super) use self::thread::ReplicationThread;

@@ -10,7 +10,7 @@ use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::LocalSet;
 
-use super::copy::FullSyncs;
+use super::full_sync::FullSyncs;
 use super::link::PrimaryLink;
 use super::role::{change, forget_disconnected, promote, release_writes};
 use super::{Order, Replicator};

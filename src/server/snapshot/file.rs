@@ -15,7 +15,7 @@ use crate::keyspace::{Chunk, KeyspaceGuard};
 use crate::persist::rdb::file::{FileWriter, Header, RequiredVersion, ReplicationPoint, put_version};
 use crate::persist::rdb::{Dialect, VERSION};
 use crate::server::data_file::{self, Paced, Replacement};
-use crate::server::walk::{self, Dataset, Form, Urgency, SnapshotOptions, yield_core};
+use crate::server::snapshot_iter::{self, Dataset, Form, Urgency, SnapshotOptions, yield_core};
 use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
 
@@ -87,12 +87,12 @@ fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: LockMode<'_>) -> Res
     let note = || (server.repl_position(), server.stats.sum(|worker| &worker.dirty));
     let (lane, (mut dataset, (point, changes))) = match turn {
         LockMode::Has(pass) => {
-            let dataset = walk::begin(server, pass, &wanted).ok_or(SaveError::Busy)?;
+            let dataset = snapshot_iter::begin(server, pass, &wanted).ok_or(SaveError::Busy)?;
             (None, (dataset, note()))
         }
         LockMode::Takes(urgency) => {
             let waits = || !stop.load(Ordering::Relaxed);
-            let begun = walk::begin_when_possible(server, &wanted, urgency, waits, |_| note());
+            let begun = snapshot_iter::begin_when_possible(server, &wanted, urgency, waits, |_| note());
             (Some(Lane::Saver), begun.ok_or(SaveError::Stopped)?)
         }
     };

@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::config::kind::SavePoint;
 use crate::engine::unix_millis;
 use crate::resp::Value;
-use crate::server::walk::Urgency;
+use crate::server::snapshot_iter::Urgency;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Server;
 use crate::state::conditions::Condition;

@@ -14,7 +14,7 @@ use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Input, LinkStatus, Transfer};
 use crate::replication::transfer::Body;
 use crate::server::data_file::{self, Replacement};
-use crate::server::replication::beside::{self, AsyncLoad, Loaded, WhileLoading, LoadingGuard};
+use crate::server::replication::async_load::{self, AsyncLoad, Loaded, WhileLoading, LoadingGuard};
 use crate::server::replication::load;
 use crate::server::replication::receive::{LinkError, Wire};
 use crate::server::replication::role::{change, change_within};
@@ -40,7 +40,7 @@ impl PrimaryLink {
                 upstream.transfer = Some(Transfer { total, received, last_received: unix_millis() });
             }
         };
-        if let Some(meanwhile) = beside::is_wanted(&server, id) {
+        if let Some(meanwhile) = async_load::is_wanted(&server, id) {
             let copy = AsyncLoad::start(&server, meanwhile, total.unwrap_or(0))?;
             let (loaded, shown) = copy.receive(wire, framing, told).await?;
             if loaded.copied.keys == 0 {
@@ -63,7 +63,7 @@ impl PrimaryLink {
         offset: u64,
     ) -> Result<(), LinkError> {
         let server = Arc::clone(&self.server);
-        if !beside::is_empty(&server) && load::validate(&server, &mut received.file)? == 0 {
+        if !async_load::is_empty(&server) && load::validate(&server, &mut received.file)? == 0 {
             self.refuse_empty_primary()?;
         }
         self.load(&mut received.file, id, offset)?;
@@ -82,7 +82,7 @@ impl PrimaryLink {
     /// `replica-refuse-empty-primary`, when the primary has no keys.
     fn refuse_empty_primary(&self) -> Result<(), LinkError> {
         let refuses = self.server.settings.load().replica_refuse_empty_primary;
-        if refuses && !beside::is_empty(&self.server) { Err(LinkError::EmptyPrimary) } else { Ok(()) }
+        if refuses && !async_load::is_empty(&self.server) { Err(LinkError::EmptyPrimary) } else { Ok(()) }
     }
 
     /// Replaces the dataset with a file's content. Blocks until it is loaded.

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::receive::{LinkError, Wire};
 use super::role::change;
-use super::setbacks::ResyncBackoff;
+use super::backoff::ResyncBackoff;
 use crate::base::error::with_causes;
 use crate::base::{Millis, ReplId, Rng};
 use crate::engine::{Worker, unix_millis};

@@ -8,7 +8,7 @@
 //!
 //! The queue of batches is bounded. Of several errors, the first in file order is reported.
 
-mod placing;
+mod insert;
 
 use std::io::Read;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use parking_lot::Mutex;
 
-use self::placing::Inserter;
+use self::insert::Inserter;
 use crate::base::{Slot, SlotSet};
 use crate::commands::limits_of;
 use crate::commands::scripting::function::install;

@@ -14,7 +14,7 @@ use crate::replication::LogReader;
 use crate::replication::sync::{SyncRequest, Phase};
 use crate::replication::transfer::Framing;
 use crate::server::net::Stream;
-use crate::server::replication::copy::{Event, Waiting};
+use crate::server::replication::full_sync::{Event, Waiting};
 use crate::server::replication::sending::send;
 
 const SORRY: &[u8] = b"-ERR BGSAVE failed, replication can't continue\r\n";

@@ -10,8 +10,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::resources::ThreadCache;
-use super::sweep::ActiveExpiry;
-use super::walk::yield_core;
+use super::active_expiry::ActiveExpiry;
+use super::snapshot_iter::yield_core;
 use crate::base::{Rng, Slot};
 use crate::cluster::ClusterView;
 use crate::commands::Followers;
