@@ -14,7 +14,7 @@ use super::net::Socket;
 use crate::base::Millis;
 use crate::engine::unix_time;
 use crate::resp::client::encode_command;
-use crate::state::courier::{self, MigrateTarget, Failure, MigrateOutcome};
+use crate::state::migrate_client::{self, MigrateTarget, Failure, MigrateOutcome};
 
 /// The maximum number of idle connections. Each is kept for `IDLE_MAX`.
 const CONNECTIONS_MAX: usize = 64;
@@ -49,7 +49,7 @@ struct Broken {
     retry: bool,
 }
 
-impl courier::MigrateClient for ConnectionPool {
+impl migrate_client::MigrateClient for ConnectionPool {
     fn deliver(&self, to: MigrateTarget<'_>, requests: &[Vec<u8>]) -> MigrateOutcome {
         let name = (to.host.to_vec(), to.port.to_vec());
         let kept = self.take(&name);
@@ -83,7 +83,7 @@ impl courier::MigrateClient for ConnectionPool {
 impl ConnectionPool {
     /// Takes the pooled connection to this address, if there is one.
     fn take(&self, name: &Name) -> Option<Connection> {
-        courier::MigrateClient::close_idle(self);
+        migrate_client::MigrateClient::close_idle(self);
         self.idle.lock().remove(name)
     }
 

@@ -6,11 +6,11 @@
 
 pub mod acl;
 pub mod aof;
-pub mod asks;
+pub mod control_queue;
 pub mod client;
 pub mod conditions;
 pub mod control;
-pub mod courier;
+pub mod migrate_client;
 pub mod durability;
 pub mod functions;
 pub mod histogram;
@@ -42,7 +42,7 @@ pub mod watches;
 
 pub use acl::Acl;
 pub use aof::Aof;
-pub use asks::ControlQueue;
+pub use control_queue::ControlQueue;
 pub use client::{Client, ClientFlags, ClientShared, Mail};
 pub use conditions::Conditions;
 pub use control::{ControlRequest, Control, Request};

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::courier::MigrateClient;
+use super::migrate_client::MigrateClient;
 use super::memory::{MemorySampler, Resources};
 use super::own_expiries::OwnExpiries;
 use super::{

@@ -17,7 +17,7 @@ use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
     Group, KeyFlags, KeySpec,
 };
-use crate::state::courier::{MigrateTarget, Failure, MigrateOutcome};
+use crate::state::migrate_client::{MigrateTarget, Failure, MigrateOutcome};
 
 const KEY_AND_KEYS: CmdError = CmdError::text(
     "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
