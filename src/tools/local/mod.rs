@@ -2,7 +2,7 @@
 //! or a primary with replicas and sentinels. The nodes' files are in `./.redpoll/` by default.
 
 mod node;
-mod watched;
+mod sentinel;
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -80,7 +80,7 @@ enum LocalError {
 /// Runs the subcommand.
 pub fn run(action: Action) -> ExitCode {
     let result = match action {
-        Action::Up { sentinel: true, port, dir, .. } => watched::up(port, &dir),
+        Action::Up { sentinel: true, port, dir, .. } => sentinel::up(port, &dir),
         Action::Up { masters, replicas, port, dir, .. } => up(masters, replicas, port, &dir),
         Action::Down { dir, wipe } => down(&dir, wipe),
     };
