@@ -8,7 +8,7 @@
 
 use redpoll::base::{KeyHasher, Millis, Rng, Slot};
 use redpoll::keyspace::{
-    Criteria, Eviction, Evictor, LockedSlots, Key, Keyspace, Lifetime, NewStr, Order, LruMode,
+    Criteria, Eviction, Evictor, Key, Keyspace, Lifetime, LockedSlots, LruMode, NewStr, Order,
 };
 
 const START_MICROS: u64 = 1_700_000_000_000_000;

@@ -7,7 +7,7 @@
 use std::hint::black_box;
 
 use redpoll::base::{KeyHasher, Millis, Rng, Slot};
-use redpoll::keyspace::{LockedSlots, Key, Keyspace, Lifetime, NewStr, Place};
+use redpoll::keyspace::{Key, Keyspace, Lifetime, LockedSlots, NewStr, Place};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -26,6 +26,6 @@ pub use catalog::{Catalog, Entry};
 pub use databases::DatabaseAccess;
 pub use error::{RuleError, SetUserError};
 pub use file::FileError;
-pub use selector::{Access, RequiredPermissions, Denied, Selector};
+pub use selector::{Access, Denied, RequiredPermissions, Selector};
 pub use user::{Digest, User};
 pub use users::{DEFAULT_USER, NewUsers, Users};

@@ -138,7 +138,11 @@ fn one_selector_has_to_allow_all_of_a_request() {
     assert_eq!(user.check(&required(0, &[(b"a", read)])), Ok(()));
     assert_eq!(user.check(&required(0, &[(b"b", read)])), Ok(()));
     let both: [(&[u8], Access); 2] = [(b"a", read), (b"b", read)];
-    assert_eq!(user.check(&required(0, &both)), Err(Denied::Key(1)), "the greatest refusal is told");
+    assert_eq!(
+        user.check(&required(0, &both)),
+        Err(Denied::Key(1)),
+        "the greatest refusal is told"
+    );
     assert_eq!(user.check(&required(2, &[])), Err(Denied::Command));
     assert!(user.allows_channel(b"c", false) && !user.allows_channel(b"d", false));
     assert!(!user.allows_channel(b"*", true));

@@ -3,7 +3,7 @@
 use sha2::{Digest as _, Sha256};
 
 use super::error::shown;
-use super::{RequiredPermissions, Catalog, Denied, RuleError, Selector, SetUserError};
+use super::{Catalog, Denied, RequiredPermissions, RuleError, Selector, SetUserError};
 
 /// The SHA-256 of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::settings::Settings;
 use super::shard_bridge::MemberOutput;
 use super::view::ClusterView;
 use crate::base::{JobId, Millis, NodeId, SlotSet};
-use crate::shard::{ShardMessage, HardState};
+use crate::shard::{HardState, ShardMessage};
 
 /// An event that the driver passes to the state machine.
 #[derive(Clone, Debug)]

@@ -197,7 +197,8 @@ impl Machine {
     /// The latest time such that `wanted` other voters granted a lease for a request sent at or
     /// after it.
     fn lease_granted_at(&self, wanted: usize) -> Millis {
-        let mut times: Vec<Millis> = self.other_voters().map(|node| node.lease_granted_at).collect();
+        let mut times: Vec<Millis> =
+            self.other_voters().map(|node| node.lease_granted_at).collect();
         if times.len() < wanted {
             return Millis::ZERO;
         }
@@ -230,7 +231,9 @@ impl Machine {
         let knows = |node: &&Node| (node.is_voter() && !node.is_me()) || node.primary == Some(me);
         let is_asked = |node: &Node| {
             let is_enough = node.unanswered.len() == UNANSWERED_MAX;
-            is_enough || node.lease_granted_at >= since || node.unanswered.iter().any(|at| *at >= since)
+            is_enough
+                || node.lease_granted_at >= since
+                || node.unanswered.iter().any(|at| *at >= since)
         };
         let nodes = self.table.iter().filter(knows).filter(|node| !is_asked(node));
         for id in nodes.map(|node| node.id).collect::<Vec<NodeId>>() {

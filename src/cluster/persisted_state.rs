@@ -241,7 +241,8 @@ impl Machine {
 
     /// Handles the end of a save. If it failed, the actions that depend on it are dropped.
     pub(super) fn saved(&mut self, number: u64, is_done: bool) {
-        let Some(save) = self.persisted.in_progress.take_if(|_| self.persisted.latest == number) else {
+        let Some(save) = self.persisted.in_progress.take_if(|_| self.persisted.latest == number)
+        else {
             return;
         };
         if !is_done {

@@ -14,7 +14,9 @@ use super::io::Action;
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId, SlotSet};
-use crate::shard::{FailoverAuthority, LeaderEligibility, Environment, ShardMessage, HardState, Peer};
+use crate::shard::{
+    Environment, FailoverAuthority, HardState, LeaderEligibility, Peer, ShardMessage,
+};
 
 /// The output of one step of the local shard member: its state and its outgoing messages.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +48,11 @@ pub(super) struct ShardBridge {
 impl ShardBridge {
     pub fn open(notes: &HardState) -> ShardBridge {
         // This holds until the member's first output.
-        let consent = if notes.requires_quorum { LeaderEligibility::Ineligible } else { LeaderEligibility::Unrestricted };
+        let consent = if notes.requires_quorum {
+            LeaderEligibility::Ineligible
+        } else {
+            LeaderEligibility::Unrestricted
+        };
         let output = MemberOutput { notes: notes.clone(), consent, ..MemberOutput::default() };
         ShardBridge {
             output,
@@ -134,7 +140,12 @@ impl Machine {
         let is_in_shard = from == primary
             || self.table.get(from).is_some_and(|node| node.primary == Some(primary))
             || self.shares_shard(from, self.my_id());
-        if is_in_shard || matches!(letter, ShardMessage::VoteGranted { .. } | ShardMessage::VoteRejected { .. }) {
+        if is_in_shard
+            || matches!(
+                letter,
+                ShardMessage::VoteGranted { .. } | ShardMessage::VoteRejected { .. }
+            )
+        {
             self.outbox.push(Action::ShardMessage { from, letter });
         }
     }

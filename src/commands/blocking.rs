@@ -120,10 +120,27 @@ impl Ctx<'_> {
         let mut seen = BTreeSet::new();
         let new = what.keys.iter().filter(|key| seen.insert(key.bytes));
         let names = new.map(|key| self.name_of(key)).collect();
-        let Blocking { kind, deadline, timeout_reply: otherwise, request, group, if_gone, retry_at, .. } = what;
+        let Blocking {
+            kind,
+            deadline,
+            timeout_reply: otherwise,
+            request,
+            group,
+            if_gone,
+            retry_at,
+            ..
+        } = what;
         let group = group.map(Box::from);
-        self.effects.block_request =
-            Some(BlockRequest { kind, names, deadline, timeout_reply: otherwise, request, group, if_gone, retry_at });
+        self.effects.block_request = Some(BlockRequest {
+            kind,
+            names,
+            deadline,
+            timeout_reply: otherwise,
+            request,
+            group,
+            if_gone,
+            retry_at,
+        });
         Ok(Reply::Deferred)
     }
 

@@ -13,9 +13,9 @@
 //! 1. [`Inner::bind`] finds its keys. It returns `None` if the request needs locks that are not
 //!    held, for example for a key that a script has not declared. The request has had no effect at
 //!    that point. A handler with the exclusive lock (`Plan::Exclusive`) can run anything.
-//! 2. [`Inner::admit`] runs the admission checks. EXEC passes only [`Gates::PERMISSION`], because
+//! 2. [`Inner::admit`] runs the admission checks. EXEC passes only [`AdmissionChecks::PERMISSION`], because
 //!    the other checks ran for the whole queue before EXEC started. A script passes all of them,
-//!    but omits [`Gates::STATE`] after its first write, so that it is not stopped halfway.
+//!    but omits [`AdmissionChecks::STATE`] after its first write, so that it is not stopped halfway.
 //! 3. [`Inner::call`] runs the command and records its statistics. It returns an error as a value.
 //!    The handler either sends it with [`Ctx::write_error`], or consumes it and counts it with
 //!    [`Ctx::count_error`].
@@ -31,7 +31,7 @@ use bitflags::bitflags;
 use smallvec::SmallVec;
 
 use super::admission::{node_state, routing};
-use super::{Args, Ctx, Followers, Registered, Reply, keys, permission};
+use super::{Args, Ctx, Observers, Registered, Reply, keys, permission};
 use crate::keyspace::Key;
 use crate::resp::{Encoder, Proto, RawRequest};
 use crate::spec::{CmdError, CmdResult, Flags, Group};
@@ -57,7 +57,7 @@ impl Ctx<'_> {
         if !self.db.side_effects.is_empty() {
             self.report_side_effects();
         }
-        if self.observers.contains(Followers::LOGGED) {
+        if self.observers.contains(Observers::LOGGED) {
             let changed = self.effects.changes != before;
             self.journalize(request, changed);
         }
@@ -106,7 +106,7 @@ impl Ctx<'_> {
     /// those before it.
     #[inline]
     pub fn end_unit(&mut self) {
-        if self.observers.contains(Followers::LOGGED) {
+        if self.observers.contains(Observers::LOGGED) {
             self.effects.journal.end_unit();
         }
     }
@@ -181,7 +181,7 @@ impl Registered {
 bitflags! {
     /// The admission checks to run for a nested command.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub struct Gates: u8 {
+    pub struct AdmissionChecks: u8 {
         /// The connection's user has the ACL permissions.
         const PERMISSION = 1 << 0;
         /// The node's state allows the command: memory, disk, replicas and role.
@@ -226,15 +226,15 @@ impl<'a> NestedCommand<'a> {
     ///
     /// # Errors
     /// The error that a client would get. It has not been sent or counted.
-    pub fn admit(&self, cx: &mut Ctx<'_>, gates: Gates) -> CmdResult<()> {
-        if gates.contains(Gates::PERMISSION) {
+    pub fn admit(&self, cx: &mut Ctx<'_>, gates: AdmissionChecks) -> CmdResult<()> {
+        if gates.contains(AdmissionChecks::PERMISSION) {
             permission::check(self.command, self.request, cx.client)?;
         }
         let flags = self.command.flags;
-        if gates.contains(Gates::STATE) {
+        if gates.contains(AdmissionChecks::STATE) {
             node_state::check_nested(cx, flags)?;
         }
-        if gates.contains(Gates::SLOTS) {
+        if gates.contains(AdmissionChecks::SLOTS) {
             routing::check(cx, flags, &self.keys)?;
         }
         Ok(())

@@ -7,7 +7,7 @@ use crate::acl::Users;
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
-use crate::keyspace::{Reservation, Reservations, LockedSlots, Work};
+use crate::keyspace::{LockedSlots, Reservation, Reservations, Work};
 use crate::replication::{Journal, WritePosition};
 use crate::resp::{Encoder, Mark, OwnedRequest, Value};
 use crate::spec::CmdError;
@@ -17,11 +17,11 @@ use crate::state::tracking::Changed;
 use crate::state::transaction::Execution;
 use crate::state::waiters::Served;
 use crate::state::watches::Name;
-use crate::state::{ControlRequest, Client, Lane, Request, Server, WorkerStats};
+use crate::state::{Client, ControlRequest, Lane, Request, Server, WorkerStats};
 
-use super::blocking::{ReadyKeys, BlockRequest};
-use super::observers::Followers;
-use super::{DeferredMessages, Table, DurabilityRequest, CallContext};
+use super::blocking::{BlockRequest, ReadyKeys};
+use super::observers::Observers;
+use super::{CallContext, DeferredMessages, DurabilityRequest, Table};
 
 /// A handler's reply. Small replies are values; large ones are streamed into [`Ctx::out`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,7 +150,7 @@ pub struct Ctx<'a> {
     /// Owned by the caller that took the locks, which acts on them after the batch.
     pub effects: &'a mut Effects,
     /// The kinds of observers to notify of changes. Read under the locks, so that none is missed.
-    pub observers: Followers,
+    pub observers: Observers,
     /// The transaction that EXEC runs.
     pub execution: Option<&'a Execution>,
     /// Whether commands may block the connection. False for nested commands.
@@ -169,7 +169,10 @@ pub struct Ctx<'a> {
 impl Ctx<'_> {
     /// Whether the command must wait for a slot reservation that covers data other than its keys.
     /// `find` looks for that reservation. Call this before the command has any effect.
-    pub fn waits_for_reservation(&mut self, find: impl FnOnce(&Reservations) -> Option<Reservation>) -> bool {
+    pub fn waits_for_reservation(
+        &mut self,
+        find: impl FnOnce(&Reservations) -> Option<Reservation>,
+    ) -> bool {
         // The other threads block on the slot locks instead.
         let looks = self.lane < Lane::checking_reservations(self.server.identity.worker_threads);
         let claims = self.server.keyspace.keyspace_lock().reservations();
@@ -199,7 +202,9 @@ impl Ctx<'_> {
     pub fn post_control_request(&mut self, request: Request) -> Result<Reply, CmdError> {
         match (&request, self.within) {
             (_, CallContext::Script) => return Err(CmdError::NotFromScript),
-            (Request::Acl(change), CallContext::Transaction) => self.apply_pending_acl_change(change),
+            (Request::Acl(change), CallContext::Transaction) => {
+                self.apply_pending_acl_change(change)
+            }
             _ => {}
         }
         *self.tickets += 1;

@@ -5,7 +5,6 @@
 //! reports its changes through [`Ctx::changed`], which drives propagation and all change
 //! notifications.
 
-mod recorder;
 pub mod acl;
 pub mod admission;
 mod args;
@@ -15,22 +14,23 @@ mod call;
 pub mod cluster;
 pub mod connection;
 mod context;
+mod deferred_messages;
 mod durable;
 pub mod expiry;
-pub mod observers;
 pub mod generic;
 pub mod geo;
 pub mod hash;
 pub mod help;
 pub mod hyperloglog;
-mod deferred_messages;
 pub mod keys;
 mod limits;
 pub mod list;
 mod monitor;
+pub mod observers;
 pub mod permission;
 mod propagation_error;
 pub mod pubsub;
+mod recorder;
 pub mod reference;
 pub mod replication;
 pub mod reply_limit;
@@ -46,15 +46,15 @@ mod tracking;
 pub mod transactions;
 pub mod zset;
 
-pub use recorder::CommandRecorder;
 pub use args::{Args, Once, Token};
-pub use blocking::{Blocking, ReadyKeys, BlockRequest};
-pub use call::{Gates, NestedCommand, CallContext};
-pub use context::{Retry, Ctx, Effects, DeferredPosition, Reply};
-pub use durable::{GETACK, AOF_DISABLED, Report, DurabilityRequest};
-pub use observers::Followers;
+pub use blocking::{BlockRequest, Blocking, ReadyKeys};
+pub use call::{AdmissionChecks, CallContext, NestedCommand};
+pub use context::{Ctx, DeferredPosition, Effects, Reply, Retry};
 pub use deferred_messages::DeferredMessages;
+pub use durable::{AOF_DISABLED, DurabilityRequest, GETACK, Report};
 pub use limits::limits_of;
+pub use observers::Observers;
+pub use recorder::CommandRecorder;
 pub use table::{FAMILIES, Family, Registered, Table};
 
 use crate::resp::{Encoder, RawRequest};

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use smallvec::SmallVec;
 
 use super::connection::describe;
-use super::{Args, Ctx, NestedCommand, Registered, Table, CallContext, keys};
-use crate::acl::{Access, RequiredPermissions, DatabaseAccess, Denied, User};
+use super::{Args, CallContext, Ctx, NestedCommand, Registered, Table, keys};
+use crate::acl::{Access, DatabaseAccess, Denied, RequiredPermissions, User};
 use crate::base::number::parse_i64;
 use crate::resp::RawRequest;
 use crate::spec::{Categories, Channels, CmdError, CmdResult, DatabaseUse, Flags, KeyFlags};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Ctx, Followers, Registered};
+use super::{Ctx, Observers, Registered};
 use crate::keyspace::Key;
 use crate::spec::Flags;
-use crate::state::tracking::{self, Ids, NO_CLIENT, Invalidation};
+use crate::state::tracking::{self, Ids, Invalidation, NO_CLIENT};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 impl Ctx<'_> {
@@ -73,7 +73,7 @@ impl Ctx<'_> {
 
     /// Tells all tracking clients to flush their caches.
     pub fn invalidate_all(&mut self) {
-        if !self.observers.contains(Followers::TRACKED) {
+        if !self.observers.contains(Observers::TRACKED) {
             return;
         }
         self.server.tracking.clear();

@@ -51,7 +51,8 @@ fn run(worker: &mut Worker, call: LongCall) {
     if session.killed {
         return shared.post(Mail::Kill);
     }
-    let logged_to = Some(session.client.logged_to).filter(|reach| *reach != WritePosition::default());
+    let logged_to =
+        Some(session.client.logged_to).filter(|reach| *reach != WritePosition::default());
     let reply = std::mem::take(&mut session.out).into_bytes().into();
     shared.post(Mail::Served { ticket, reply, logged_to });
 }

@@ -2,11 +2,11 @@
 //! session takes bytes and returns bytes, so tests can run the whole engine in-process.
 
 mod account;
-mod long_scripts;
+mod batch;
 mod clients;
 mod clock;
 mod eviction;
-mod batch;
+mod long_scripts;
 mod plan;
 mod replay;
 mod requests;
@@ -20,10 +20,10 @@ mod turn;
 mod wait;
 pub mod worker;
 
-pub use long_scripts::run_long_scripts;
 pub use clients::evict_clients;
 pub use clock::{Clock, unix_millis, unix_time};
-pub use eviction::{EvictionDriver, EvictionContext};
+pub use eviction::{EvictionContext, EvictionDriver};
+pub use long_scripts::run_long_scripts;
 pub use replay::{Replay, ReplayError};
 pub use session::Session;
 pub use turn::Progress;

@@ -5,14 +5,14 @@
 
 use smallvec::SmallVec;
 
-use super::eviction::{EvictionDriver, Headroom, EvictionContext, write_eviction_notices};
+use super::eviction::{EvictionContext, EvictionDriver, Headroom, write_eviction_notices};
 use super::requests::Requests;
-use super::stage::{WorkerRefs, LockDuration};
+use super::stage::{LockDuration, WorkerRefs};
 use crate::base::{Millis, Slot, same_bytes};
 use crate::commands::admission::{self, Latest};
 use crate::commands::{Registered, Table, scripting};
 use crate::config::Settings;
-use crate::keyspace::{LockedSlots, Key};
+use crate::keyspace::{Key, LockedSlots};
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult, Flags, Plan};
 use crate::state::conditions::Condition;
@@ -199,7 +199,12 @@ impl<'a> Batch<'a> {
     }
 
     /// Adds the keys of the queued commands, then the watched keys. Returns the end of the former.
-    fn add_transaction(&mut self, scene: PlanContext<'a>, db: u8, execution: &'a Execution) -> usize {
+    fn add_transaction(
+        &mut self,
+        scene: PlanContext<'a>,
+        db: u8,
+        execution: &'a Execution,
+    ) -> usize {
         let keyspace = &scene.server.keyspace;
         self.transaction_bytes = execution.transaction.heap_bytes();
         for queued in &execution.transaction.queued {

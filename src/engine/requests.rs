@@ -1,6 +1,6 @@
 //! A connection's request queue: requests are received, parsed and then run in order.
 
-use crate::resp::{Batch, Limits, Parser, ProtocolError, RawRequest, BufferPool};
+use crate::resp::{Batch, BufferPool, Limits, Parser, ProtocolError, RawRequest};
 
 /// The input of a connection that has not run yet.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use super::worker::Worker;
 use crate::base::Slot;
 use crate::commands::admission::routing;
 use crate::commands::{Ctx, Effects, NestedCommand, ReadyKeys, keys, reply_limit};
-use crate::keyspace::{Reservation, Key};
+use crate::keyspace::{Key, Reservation};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
 use crate::state::waiters::{Call, QueuePosition, Served, Waiter};

@@ -8,9 +8,12 @@ use arc_swap::{ArcSwap, Cache};
 use super::clock::{self, Clock};
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
-use crate::commands::{Ctx, Effects, Followers, Table, CallContext};
+use crate::commands::{CallContext, Ctx, Effects, Observers, Table};
 use crate::config::Settings;
-use crate::keyspace::{Reservation, Counters, Expiry, ReservationScope, LockedSlots, Key, KeyspaceGuard, Place, ReservationRequest, Work};
+use crate::keyspace::{
+    Counters, Expiry, Key, KeyspaceGuard, LockedSlots, Place, Reservation, ReservationRequest,
+    ReservationScope, Work,
+};
 use crate::resp::Encoder;
 use crate::state::conditions::Condition;
 use crate::state::transaction::Execution;
@@ -63,7 +66,11 @@ pub(super) struct Locks<'k, 'a> {
 
 /// Takes the keyspace lock. Fails with the conflicting reservation if a needed slot is reserved.
 #[inline]
-fn lock_keyspace<'a>(lent: &WorkerRefs<'a>, db: u8, locks: &Locks<'_, '_>) -> Result<KeyspaceGuard<'a>, Reservation> {
+fn lock_keyspace<'a>(
+    lent: &WorkerRefs<'a>,
+    db: u8,
+    locks: &Locks<'_, '_>,
+) -> Result<KeyspaceGuard<'a>, Reservation> {
     let gate = lent.server.keyspace.keyspace_lock();
     if let LockDuration::Long { work } = lent.stay {
         return reserve(lent, db, locks, work);
@@ -94,7 +101,8 @@ fn reserve<'a>(
         locks.keys.iter().map(|key| Place { db, slot: key.slot }).collect();
     places.sort_unstable();
     places.dedup();
-    let extent = if locks.exclusive { ReservationScope::All } else { ReservationScope::Places(places) };
+    let extent =
+        if locks.exclusive { ReservationScope::All } else { ReservationScope::Places(places) };
     let looking = Lane::checking_reservations(lent.server.identity.worker_threads);
     let now = || lent.clock.time().0;
     let patience = lent.settings.busy_reply_threshold;
@@ -146,7 +154,7 @@ pub(super) fn enter<'a, 'b, R>(
         stats: server.stats.worker(lane),
         rng,
         effects,
-        observers: Followers::empty(),
+        observers: Observers::empty(),
         execution,
         may_block: !is_trusted,
         may_offload: !is_trusted && stay == LockDuration::Short && server.long_scripts.are_served(),
@@ -172,13 +180,13 @@ fn observers(
     settings: &Settings,
     is_trusted: bool,
     conditions: Condition,
-) -> Followers {
-    let mut followers = Followers::of(server, settings);
+) -> Observers {
+    let mut followers = Observers::of(server, settings);
     if is_trusted {
         // These commands are already in the replication log or the AOF, verbatim.
-        followers.remove(Followers::LOGGED);
+        followers.remove(Observers::LOGGED);
     } else if !settings.replica_read_only {
-        followers.set(Followers::OWN_EXPIRY, conditions.contains(Condition::REPLICA));
+        followers.set(Observers::OWN_EXPIRY, conditions.contains(Condition::REPLICA));
     }
     followers
 }
@@ -188,7 +196,7 @@ fn observers(
 fn expiry(usual: Expiry, shows_all: bool, conditions: Condition) -> Expiry {
     match usual {
         _ if shows_all => Expiry::Show,
-        Expiry::Delete if conditions.intersects(Condition::STANDSTILL) => Expiry::Hide,
+        Expiry::Delete if conditions.intersects(Condition::FROZEN) => Expiry::Hide,
         usual => usual,
     }
 }

@@ -17,7 +17,7 @@ use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::resp::{OutputQueue, Value};
 use crate::state::client::Origin;
 use crate::state::{
-    ControlQueue, Client, ClientFlags, ClientShared, Control, Identity, Lane, Mail, Server, Stats,
+    Client, ClientFlags, ClientShared, Control, ControlQueue, Identity, Lane, Mail, Server, Stats,
 };
 
 /// The maximum number of workers.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Cache};
 
-use super::stage::{WorkerRefs, LockDuration, View};
-use super::{EvictionDriver, Clock, evict_clients};
+use super::stage::{LockDuration, View, WorkerRefs};
+use super::{Clock, EvictionDriver, evict_clients};
 use crate::base::Rng;
 use crate::cluster::ClusterView;
 use crate::commands::{CommandRecorder, Table};

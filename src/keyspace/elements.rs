@@ -65,7 +65,7 @@ fn search_buckets(store: &SlotStore, mut position: u64) -> (bool, Option<u64>) {
 mod tests {
     use super::*;
     use crate::base::{KeyHasher, Rng};
-    use crate::keyspace::{Encode, EntryRef, LockedSlots, Key, SnapshotIter};
+    use crate::keyspace::{Encode, EntryRef, Key, LockedSlots, SnapshotIter};
     use crate::types::{Hash, Limits};
 
     const NOW: Millis = Millis(1000);

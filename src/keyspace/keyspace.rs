@@ -14,11 +14,11 @@ use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::Mutex;
 
 use super::access::Expiry;
-use super::database::Database;
-use super::lock::KeyspaceLock;
-use super::hidden::HiddenSlots;
-use super::lru::LruMode;
 use super::accounting::MemoryAccounting;
+use super::database::Database;
+use super::hidden::HiddenSlots;
+use super::lock::KeyspaceLock;
+use super::lru::LruMode;
 use super::queues::Queues;
 use super::slot_store::SlotStore;
 use super::snapshot::Snapshots;
@@ -346,10 +346,7 @@ impl Keyspace {
         if packed == USES {
             return LruMode::Uses;
         }
-        LruMode::Frequency {
-            log_factor: (packed >> 32) as u32 >> 1,
-            decay_minutes: packed as u32,
-        }
+        LruMode::Frequency { log_factor: (packed >> 32) as u32 >> 1, decay_minutes: packed as u32 }
     }
 
     /// Sets the mode from `maxmemory-policy` and the `lfu-*` settings. The log factor is capped at

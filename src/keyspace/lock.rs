@@ -11,7 +11,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::reservations::{Reservation, Reservations, ReservationScope, ReservationRequest};
+use super::reservations::{Reservation, ReservationRequest, ReservationScope, Reservations};
 
 /// One thread's shard of the lock. It takes two cache lines, because the adjacent-line prefetcher
 /// would otherwise cause false sharing.
@@ -74,7 +74,11 @@ impl KeyspaceLock {
     /// exclusive lock. With `exclusive`, takes the exclusive lock instead.
     #[inline]
     pub fn enter(&self, thread: usize, exclusive: bool) -> KeyspaceGuard<'_> {
-        if exclusive { self.exclusive() } else { KeyspaceGuard::Shared(self.lanes[thread].0.lock()) }
+        if exclusive {
+            self.exclusive()
+        } else {
+            KeyspaceGuard::Shared(self.lanes[thread].0.lock())
+        }
     }
 
     /// Takes the exclusive lock, after all reservations have ended. A thread without its own shard

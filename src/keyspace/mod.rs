@@ -6,21 +6,21 @@
 //! garbage) are collected for the caller.
 
 pub mod access;
-pub mod reservations;
+mod accounting;
 mod database;
 mod elements;
 pub mod entry;
 pub mod evict;
 mod fifo;
-pub mod lock;
 mod hidden;
-pub mod lru;
 #[expect(clippy::module_inception, reason = "the type the directory is named after")]
 pub mod keyspace;
-mod accounting;
+pub mod lock;
+pub mod lru;
 mod occupancy;
 mod queues;
 mod replace;
+pub mod reservations;
 pub mod scan;
 mod schedule;
 mod shape;
@@ -31,16 +31,16 @@ pub mod sweep;
 pub mod table;
 
 pub use access::{
-    CollectionMut, Counters, Expiry, Garbage, LockedSlots, SideEffect, SideEffectKind, Key, Lifetime,
-    WrongType,
+    CollectionMut, Counters, Expiry, Garbage, Key, Lifetime, LockedSlots, SideEffect,
+    SideEffectKind, WrongType,
 };
-pub use reservations::{Reservation, Reservations, ReservationScope, ReservationRequest, Work};
+pub use accounting::MemoryAccounting;
 pub use entry::{Entry, EntryMut, EntryRef};
 pub use evict::{Criteria, Eviction, Evictor, Order};
-pub use lock::{KeyspaceLock, KeyspaceGuard};
-pub use lru::{Clock, LruMode};
 pub use keyspace::{Keyspace, Place};
-pub use accounting::MemoryAccounting;
+pub use lock::{KeyspaceGuard, KeyspaceLock};
+pub use lru::{Clock, LruMode};
+pub use reservations::{Reservation, ReservationRequest, ReservationScope, Reservations, Work};
 pub use scan::AllSlots;
 pub use slot_store::SlotStore;
 pub use snapshot::{Chunk, Encode, Preempted, SnapshotIter};

@@ -1,8 +1,8 @@
 //! Atomic replacement of the dataset with one that was loaded into a temporary keyspace.
 
 use super::access::Garbage;
-use super::lock::KeyspaceGuard;
 use super::keyspace::{Keyspace, Place};
+use super::lock::KeyspaceGuard;
 use crate::base::Slot;
 
 impl Keyspace {
@@ -22,7 +22,10 @@ impl Keyspace {
     /// Unless `pass` is exclusive.
     #[must_use]
     pub fn replace(&self, pass: &KeyspaceGuard<'_>, other: Keyspace) -> Vec<Garbage> {
-        assert!(matches!(pass, KeyspaceGuard::Exclusive(_)), "the exclusive keyspace lock is required");
+        assert!(
+            matches!(pass, KeyspaceGuard::Exclusive(_)),
+            "the exclusive keyspace lock is required"
+        );
         let mut garbage = Vec::new();
         for db in 0..=(self.databases() - 1) as u8 {
             if !self.is_allocated(db) && !other.is_allocated(db) {
@@ -53,7 +56,7 @@ impl Keyspace {
 mod tests {
     use super::*;
     use crate::base::{KeyHasher, Millis, Rng};
-    use crate::keyspace::{Entry, LockedSlots, Key, NewStr};
+    use crate::keyspace::{Entry, Key, LockedSlots, NewStr};
 
     fn put(keyspace: &Keyspace, db: u8, name: &str, value: &str) {
         let bytes = name.as_bytes();

@@ -44,7 +44,9 @@ impl ReservationScope {
 
     fn overlaps(&self, other: &ReservationScope) -> bool {
         match (self, other) {
-            (ReservationScope::Places(places), other) => places.iter().any(|&place| other.has(place)),
+            (ReservationScope::Places(places), other) => {
+                places.iter().any(|&place| other.has(place))
+            }
             (ReservationScope::All, ReservationScope::Places(places)) => !places.is_empty(),
             (ReservationScope::All, ReservationScope::All) => true,
         }
@@ -144,7 +146,10 @@ impl Reservations {
         self.find(|claim, extent| claim.work == Work::Functions || *extent == ReservationScope::All)
     }
 
-    fn find(&self, wanted: impl Fn(&Reservation, &ReservationScope) -> bool) -> Option<Reservation> {
+    fn find(
+        &self,
+        wanted: impl Fn(&Reservation, &ReservationScope) -> bool,
+    ) -> Option<Reservation> {
         if !self.any() {
             return None;
         }

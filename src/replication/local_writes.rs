@@ -99,7 +99,8 @@ impl Aside {
         let is_open = std::mem::replace(&mut self.is_open, true);
         if self.pieces.back_mut().filter(fits).is_none_or(|_| !is_open) {
             self.end += size_of::<LocalChunk>() as u64;
-            let piece = LocalChunk { at, end: self.end, stream_db, db: stream_db, bytes: Vec::new() };
+            let piece =
+                LocalChunk { at, end: self.end, stream_db, db: stream_db, bytes: Vec::new() };
             self.pieces.push_back(piece);
         }
         let piece = self.pieces.back_mut().expect("the queue has a piece");

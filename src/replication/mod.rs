@@ -12,21 +12,21 @@
 //! - [`handshake`]: the replica's side of the handshake.
 //! - [`transfer`]: the framing of a full sync's snapshot.
 
-mod local_writes;
 pub mod failover;
 pub mod handshake;
-pub mod replid;
 pub mod journal;
-pub mod log;
-pub mod role;
 pub mod lag_limits;
+mod local_writes;
+pub mod log;
+pub mod replid;
+pub mod role;
 pub mod sync;
 pub mod transfer;
 
-pub use local_writes::{LocalChunk, WritePosition};
 pub use handshake::Handshake;
-pub use replid::ReplicationIds;
 pub use journal::Journal;
+pub use local_writes::{LocalChunk, WritePosition};
 pub use log::{Gap, Log, LogReader, Logging};
+pub use replid::ReplicationIds;
 pub use role::Role;
-pub use sync::{Announced, SyncRequest, Decision, Phase, Replica, BacklogState};
+pub use sync::{Announced, BacklogState, Decision, Phase, Replica, SyncRequest};

@@ -75,7 +75,8 @@ pub enum Decision {
 /// Chooses between a partial and a full sync.
 #[must_use]
 pub fn decide(standing: &BacklogState, ask: &SyncRequest) -> Decision {
-    let (SyncRequest::From { id: Some(id), next, .. }, Some(kept_after)) = (ask, standing.kept_after)
+    let (SyncRequest::From { id: Some(id), next, .. }, Some(kept_after)) =
+        (ask, standing.kept_after)
     else {
         return Decision::Full;
     };
@@ -180,10 +181,14 @@ mod tests {
     fn partial_resync_needs_an_offset_within_the_backlog() {
         let mut rng = Rng::from_seed(3);
         let (id, other) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
-        let standing =
-            BacklogState { identity: ReplicationIds::of_primary(id), kept_after: Some(100), end: 200 };
-        let ask =
-            |id, next| decide(&standing, &SyncRequest::From { id: Some(id), next, takes_over: false });
+        let standing = BacklogState {
+            identity: ReplicationIds::of_primary(id),
+            kept_after: Some(100),
+            end: 200,
+        };
+        let ask = |id, next| {
+            decide(&standing, &SyncRequest::From { id: Some(id), next, takes_over: false })
+        };
         let resume = |after| Decision::Partial { after };
         assert_eq!(ask(id, 101), resume(100));
         assert_eq!(ask(id, 201), resume(200), "nothing is missing");
@@ -204,7 +209,8 @@ mod tests {
         let mut identity = ReplicationIds::of_primary(old);
         identity.shift(new, 150);
         let standing = BacklogState { identity, kept_after: Some(100), end: 200 };
-        let ask = |next| decide(&standing, &SyncRequest::From { id: Some(old), next, takes_over: false });
+        let ask =
+            |next| decide(&standing, &SyncRequest::From { id: Some(old), next, takes_over: false });
         assert_eq!(ask(151), Decision::Partial { after: 150 });
         assert_eq!(ask(152), Decision::Full);
     }

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use super::limits::BIG_ARG;
 use super::buffer_pool::BufferPool;
+use super::limits::BIG_ARG;
 
 /// The position of an argument's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::io::IoSlice;
 
 use bytes::Bytes;
 
-use super::encoder::{Encoder, SHARED_MIN};
 use super::buffer_pool::{BUFFER_KEPT_MAX, BufferPool};
+use super::encoder::{Encoder, SHARED_MIN};
 
 #[derive(Debug)]
 enum Chunk {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::convert::write_result;
-use super::lua::{BOTTOM_HAS_ROOM, Chunk, Frame, Kind, Lua, Pushed, Raise, ArgTable};
+use super::lua::{ArgTable, BOTTOM_HAS_ROOM, Chunk, Frame, Kind, Lua, Pushed, Raise};
 use super::{Host, Random, sandbox};
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};

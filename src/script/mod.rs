@@ -8,17 +8,17 @@
 mod arguments;
 mod convert;
 mod functions;
-mod profile;
 pub mod header;
 mod interpreter;
 mod libraries;
 mod lua;
+mod profile;
 mod random;
 mod sandbox;
 
 pub use functions::{Arguments, Change, Function, Libraries, Library, Origin, Policy};
-pub use profile::ScriptProfile;
 pub use interpreter::{Interpreter, Script, ScriptError, Sha};
+pub use profile::ScriptProfile;
 pub use random::Random;
 
 use std::time::Duration;

@@ -47,7 +47,9 @@ impl ScriptProfile {
     /// keys.
     #[must_use]
     pub fn is_quick(&self) -> bool {
-        self.quick_runs.load(Ordering::Relaxed) >= SHORT_RUNS && !self.uses_undeclared_keys() && !self.is_long()
+        self.quick_runs.load(Ordering::Relaxed) >= SHORT_RUNS
+            && !self.uses_undeclared_keys()
+            && !self.is_long()
     }
 
     /// Records the duration of a run. The caller need not time every run of a quick script.

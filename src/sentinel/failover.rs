@@ -228,7 +228,8 @@ impl Group {
         if failover.needed_shard_votes && !failover.is_forced && is_back {
             return self.abort(cx, "-failover-abort-no-good-slave");
         }
-        let found = if self.needs_shard_votes { self.find_elected(cx) } else { self.select_replica(cx) };
+        let found =
+            if self.needs_shard_votes { self.find_elected(cx) } else { self.select_replica(cx) };
         let Some(chosen) = found.filter(|found| *found != self.primary) else {
             return self.on_no_replica(cx, found.is_some());
         };

@@ -33,7 +33,7 @@ use super::conf::SentinelId;
 use super::context::{Context, hello_of};
 use super::down::is_valid_ping_reply;
 use super::event::Level;
-use super::exchange::{Action, RequesterId, ConnectionId, Input, Request};
+use super::exchange::{Action, ConnectionId, Input, Request, RequesterId};
 use super::group::Group;
 use super::links::{Channel, LinkId, Owner, ReplyKind};
 use crate::base::{Epoch, Millis};

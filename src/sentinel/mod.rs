@@ -39,5 +39,5 @@ mod timing;
 
 pub use context::Environment;
 pub use event::{Event, Level};
-pub use exchange::{Action, RequesterId, ConnectionId, Input, Request};
+pub use exchange::{Action, ConnectionId, Input, Request, RequesterId};
 pub use machine::Machine;

@@ -14,7 +14,7 @@ use super::instance::{Instance, InstanceId, Kind};
 use super::links::ReplyKind;
 use crate::base::{Millis, NodeId};
 use crate::resp::Value;
-use crate::shard::{MemberStatus, SentinelRequest, ShardMessage, Membership, Peer, SentinelPoll};
+use crate::shard::{MemberStatus, Membership, Peer, SentinelPoll, SentinelRequest, ShardMessage};
 
 /// The poll interval for a server that is waiting for shard votes.
 const URGENT_POLL_PERIOD: Millis = Millis(100);
@@ -135,7 +135,8 @@ impl Group {
         let has_reported = |server: &Instance| {
             server.member.is_some() || server.report.at.is_some() && !server.report.has_guarantee
         };
-        let bound = answers().filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
+        let bound =
+            answers().filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         let primary = self.primary().member.as_ref().map(|member| &member.answer);
         let needs_words = match bound {
             // A primary that knows the latest term and requires no quorum has turned the guarantee
@@ -241,9 +242,11 @@ impl Group {
     /// term.
     fn was_forced_to_lead(&self, id: InstanceId) -> bool {
         let answers = self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
-        let latest = answers.filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
+        let latest =
+            answers.filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         self.get(id).member.as_ref().is_some_and(|member| {
-            let MemberStatus { is_primary, requires_quorum: is_bound, voted_term: word, .. } = &member.answer;
+            let MemberStatus { is_primary, requires_quorum: is_bound, voted_term: word, .. } =
+                &member.answer;
             *is_primary && !is_bound && word.is_some() && Some(*word) >= latest
         })
     }
@@ -252,7 +255,8 @@ impl Group {
     /// them are intact and reachable.
     pub fn missing_shard_votes(&self) -> Option<String> {
         let answers = self.servers().filter_map(|server| Some(&server.member.as_ref()?.answer));
-        let latest = answers.max_by_key(|answer| answer.voted_term).filter(|_| self.needs_shard_votes)?;
+        let latest =
+            answers.max_by_key(|answer| answer.voted_term).filter(|_| self.needs_shard_votes)?;
         let Membership { members, needed } = &latest.list;
         let wanted = members.len().saturating_sub(*needed);
         let counts = |server: &&Instance| {

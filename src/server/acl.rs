@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::control::answer_to;
-use super::replace::{New, replace};
 use super::file_writer::FileWriter;
+use super::replace::{New, replace};
 use crate::acl::{Catalog, DEFAULT_USER, FileError, Users};
 use crate::base::text;
 use crate::config::Settings;
@@ -163,9 +163,9 @@ pub(super) fn serve(
 fn replace_users(server: &Server, users: Users, waiting: Option<ReplyHandle>, reply: Value) {
     server.put_users(users);
     let (users, own) = (server.acl.users(), waiting.as_ref().map(|waiting| waiting.client.id));
-    let victims = server
-        .clients
-        .filter(|client| Some(client.id) != own && users.get(&client.details.lock().user).is_none());
+    let victims = server.clients.filter(|client| {
+        Some(client.id) != own && users.get(&client.details.lock().user).is_none()
+    });
     server.kill(&victims, waiting, reply);
 }
 

@@ -6,7 +6,7 @@ use crate::base::{Millis, Slot};
 use crate::commands::observers;
 use crate::engine::Clock;
 use crate::keyspace::sweep::{Removed, Sweeper};
-use crate::keyspace::{Expiry, LockedSlots, Key, Place};
+use crate::keyspace::{Expiry, Key, LockedSlots, Place};
 use crate::spec::Event;
 use crate::state::Server;
 use crate::state::conditions::Condition;
@@ -68,7 +68,7 @@ impl ActiveExpiry {
             }
             // Check again under the lock: a load or a pause may have begun since this cycle
             // started.
-            if conditions.intersects(Condition::STANDSTILL.union(Condition::LOADING)) {
+            if conditions.intersects(Condition::FROZEN.union(Condition::LOADING)) {
                 return;
             }
             let lapsed = |place: Place, removed: Removed<'_>| match removed {
@@ -131,7 +131,9 @@ mod tests {
         let begun = unix_time();
         while unix_time() < begun + Duration::from_millis(5) {}
         let (mut sweep, long) = (ActiveExpiry::new(3), Duration::from_secs(60));
-        for condition in [Condition::HANDOVER, Condition::SHUTTING_DOWN, Condition::PAUSE_ALL] {
+        for condition in
+            [Condition::MANUAL_FAILOVER, Condition::SHUTTING_DOWN, Condition::PAUSE_ALL]
+        {
             local.server.conditions.set(condition, true);
             sweep.cycle(&local.server, long);
             local.server.conditions.set(condition, false);

@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::resources::ThreadCache;
 use super::active_expiry::ActiveExpiry;
+use super::resources::ThreadCache;
 use super::snapshot_iter::yield_core;
 use crate::base::{Rng, Slot};
 use crate::cluster::ClusterView;
-use crate::commands::Followers;
+use crate::commands::Observers;
 use crate::commands::observers;
-use crate::engine::{EvictionDriver, EvictionContext};
+use crate::engine::{EvictionContext, EvictionDriver};
 use crate::keyspace::{LockedSlots, Table};
 use crate::state::{Lane, Server};
 
@@ -100,12 +100,13 @@ fn empty(server: &Server, lost: &[Slot]) -> Vec<Table> {
         // ended.
         let _alone = server.keyspace.keyspace_lock().exclusive();
         let view = published.load();
-        let followers = Followers::of(server, &server.settings.load());
+        let followers = Observers::of(server, &server.settings.load());
         let mut told = 0;
         for &slot in lost.by_ref() {
             if is_lost(&view, slot) {
                 LockedSlots::in_background(&server.keyspace, 0, |all| {
-                    told += KEYS_PER_SLOT + observers::report_slot_deleted(server, followers, all, slot);
+                    told += KEYS_PER_SLOT
+                        + observers::report_slot_deleted(server, followers, all, slot);
                     tables.push(all.flush_slot(slot));
                 });
                 server.stats.reset_slot(slot);

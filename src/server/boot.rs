@@ -12,19 +12,19 @@ use tokio::runtime::Builder;
 
 use super::acl::{self, UsersError};
 use super::aof::{AppendOnly, Incomplete};
+use super::background::BackgroundThread;
 use super::bus::{Bus, BusError};
 use super::config_file::{self, ConfigFile, Loaded};
 use super::connection::clients_cron::ClientsCron;
 use super::control::turns::Scheduler;
 use super::control::{ControlError, ControlLoop};
-use super::migrate_client::ConnectionPool;
 use super::cron::Cron;
-use super::background::BackgroundThread;
+use super::file_writer::FileWriter;
 use super::listeners::Listeners;
-use super::membership::{MemberDriver, HardStateError, HardStateFile};
+use super::membership::{HardStateError, HardStateFile, MemberDriver};
+use super::migrate_client::ConnectionPool;
 use super::net::listen::{self, ListenError};
 use super::replication::{self, ReplicationThread, Replicator};
-use super::file_writer::FileWriter;
 use super::sentinel::{FileError, SentinelDriver};
 use super::snapshot::{self, Saver};
 use super::supervisor::Supervisor;
@@ -123,7 +123,8 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let listeners = listen::open_all(&settings)?;
     let where_to = listen::describe(&listeners);
     unsupported::log_ineffective(&settings);
-    let watch = watched.map(|lines| SentinelDriver::open(&settings, file.as_ref(), &lines)).transpose()?;
+    let watch =
+        watched.map(|lines| SentinelDriver::open(&settings, file.as_ref(), &lines)).transpose()?;
     detach(&settings, mode)?;
     let bus = settings.cluster_enabled.then(|| Bus::open(&settings)).transpose()?;
     let notes = open_hard_state(&settings, is_sentinel)?;
@@ -186,7 +187,10 @@ fn detach(settings: &Settings, mode: Mode) -> Result<(), StartError> {
 
 /// Opens the hard state file of a standalone server's shard member. In a cluster, `nodes.conf`
 /// holds that state.
-fn open_hard_state(settings: &Settings, is_sentinel: bool) -> Result<Option<HardStateFile>, HardStateError> {
+fn open_hard_state(
+    settings: &Settings,
+    is_sentinel: bool,
+) -> Result<Option<HardStateFile>, HardStateError> {
     let is_alone = !settings.cluster_enabled && !is_sentinel;
     is_alone.then(|| HardStateFile::open(settings)).transpose()
 }

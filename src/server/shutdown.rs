@@ -9,7 +9,7 @@ use tokio::signal::unix::SignalKind;
 
 use super::aof;
 use super::control::{ControlLoop, answer_to};
-use super::snapshot::{SaveError, Saved, AfterSave};
+use super::snapshot::{AfterSave, SaveError, Saved};
 use crate::base::{Millis, Slot};
 use crate::commands::GETACK;
 use crate::config::kind::ShutdownOn;
@@ -18,7 +18,7 @@ use crate::resp::Value;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
-use crate::state::control::{Shutdown, ReplyHandle};
+use crate::state::control::{ReplyHandle, Shutdown};
 use crate::state::scripts::{Form, Unkillable};
 use crate::state::{Mail, Server};
 
@@ -248,7 +248,11 @@ impl ControlLoop {
     }
 
     /// Serves SHUTDOWN; false if the process is to end now.
-    pub(super) fn serve_shutdown(&mut self, options: Shutdown, waiting: Option<ReplyHandle>) -> bool {
+    pub(super) fn serve_shutdown(
+        &mut self,
+        options: Shutdown,
+        waiting: Option<ReplyHandle>,
+    ) -> bool {
         if options.abort {
             answer_to(waiting, self.abort_shutdown());
             return true;
@@ -322,7 +326,7 @@ fn set_goal(server: &Arc<Server>, goal: &Arc<AtomicU64>) {
         // Under the exclusive lock the log's end is final, because later writes are paused.
         let _alone = shared.keyspace.keyspace_lock().exclusive();
         known.store(shared.log.end(), Ordering::Relaxed);
-        if !shared.conditions.load().contains(Condition::HANDOVER) {
+        if !shared.conditions.load().contains(Condition::MANUAL_FAILOVER) {
             shared.log.append_if_active(GETACK);
         }
     };

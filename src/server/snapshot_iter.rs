@@ -18,7 +18,7 @@ use crate::engine::{unix_millis, unix_time};
 use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, Clock, Encode, KeyspaceGuard, SnapshotIter};
 use crate::persist::aof::CommandEncoder;
-use crate::persist::rdb::file::{Hints, RequiredVersion, RecordEncoder};
+use crate::persist::rdb::file::{Hints, RecordEncoder, RequiredVersion};
 use crate::persist::rdb::{Dialect, VERSION, VERSION_EXTENDED_STREAM, VERSION_TIMED};
 use crate::state::conditions::Condition;
 use crate::state::functions::Sources;
@@ -74,7 +74,11 @@ pub(super) struct Dataset {
 }
 
 /// Starts a snapshot. Returns `None` if another is running, or the dataset is only partly loaded.
-pub(super) fn begin(server: &Arc<Server>, pass: &KeyspaceGuard<'_>, wanted: &SnapshotOptions) -> Option<Dataset> {
+pub(super) fn begin(
+    server: &Arc<Server>,
+    pass: &KeyspaceGuard<'_>,
+    wanted: &SnapshotOptions,
+) -> Option<Dataset> {
     if is_loading(server) {
         return None;
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
-use super::{ParseError, MembershipEntry, Term};
+use super::{MembershipEntry, ParseError, Term};
 use crate::base::ReplId;
 
 /// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
@@ -35,7 +35,9 @@ impl fmt::Display for HardState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bound = if self.requires_quorum { "bound" } else { "free" };
         write!(f, "{};{bound}", format_optional(self.voted_term))?;
-        let Some(CleanShutdown { replid: history, offset, record }) = &self.clean_shutdown else { return Ok(()) };
+        let Some(CleanShutdown { replid: history, offset, record }) = &self.clean_shutdown else {
+            return Ok(());
+        };
         let history = history.map_or("-".to_owned(), |history| history.to_string());
         write!(f, ";{history}@{offset};{record}")
     }
@@ -54,7 +56,11 @@ impl FromStr for HardState {
                     history => Some(history.parse().map_err(|_| ParseError)?),
                 };
                 let offset = offset.parse().map_err(|_| ParseError)?;
-                (word, bound, Some(CleanShutdown { replid: history, offset, record: record.parse()? }))
+                (
+                    word,
+                    bound,
+                    Some(CleanShutdown { replid: history, offset, record: record.parse()? }),
+                )
             }
             _ => return Err(ParseError),
         };
@@ -63,6 +69,10 @@ impl FromStr for HardState {
             "free" => false,
             _ => return Err(ParseError),
         };
-        Ok(HardState { voted_term: parse_optional(word)?, requires_quorum: is_bound, clean_shutdown: sealed })
+        Ok(HardState {
+            voted_term: parse_optional(word)?,
+            requires_quorum: is_bound,
+            clean_shutdown: sealed,
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
-use super::{ParseError, LogPosition, Term};
+use super::{LogPosition, ParseError, Term};
 
 /// A message between members. It may be delayed, duplicated or lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,9 @@ impl ShardMessage {
         match *self {
             ShardMessage::RequestVote { term, position: rank, .. } => Some(term).max(rank.term),
             ShardMessage::VoteGranted { term } => Some(term),
-            ShardMessage::VoteRejected { term, voted_term: word, position: rank, .. } => Some(term).max(word).max(rank.term),
+            ShardMessage::VoteRejected { term, voted_term: word, position: rank, .. } => {
+                Some(term).max(word).max(rank.term)
+            }
             ShardMessage::TransferLeadership => None,
         }
     }
@@ -42,7 +44,12 @@ impl fmt::Display for ShardMessage {
                 write!(f, "stand {term} {rank} {}", u8::from(*is_called))
             }
             ShardMessage::VoteGranted { term } => write!(f, "word {term}"),
-            ShardMessage::VoteRejected { term, voted_term: word, position: rank, is_intact: is_whole } => {
+            ShardMessage::VoteRejected {
+                term,
+                voted_term: word,
+                position: rank,
+                is_intact: is_whole,
+            } => {
                 write!(f, "no {term} {} {rank} {}", format_optional(*word), u8::from(*is_whole))
             }
             ShardMessage::TransferLeadership => f.write_str("take-over"),
@@ -60,9 +67,11 @@ impl FromStr for ShardMessage {
         };
         let tokens: Vec<&str> = text.split(' ').take(6).collect();
         Ok(match tokens[..] {
-            ["stand", term, rank, called] => {
-                ShardMessage::RequestVote { term: term.parse()?, position: rank.parse()?, is_called: flag(called)? }
-            }
+            ["stand", term, rank, called] => ShardMessage::RequestVote {
+                term: term.parse()?,
+                position: rank.parse()?,
+                is_called: flag(called)?,
+            },
             ["word", term] => ShardMessage::VoteGranted { term: term.parse()? },
             ["no", term, word, rank, whole] => ShardMessage::VoteRejected {
                 term: term.parse()?,

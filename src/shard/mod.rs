@@ -30,13 +30,14 @@ mod sentinels;
 mod term;
 
 pub use entry::MembershipEntry;
-pub use hard_state::{HardState, CleanShutdown};
+pub use hard_state::{CleanShutdown, HardState};
 pub use member::{
-    Action, FailoverAuthority, LeaderEligibility, Environment, HandshakeReply, Input, Member, StaleTerm, Peer, Report,
+    Action, Environment, FailoverAuthority, HandshakeReply, Input, LeaderEligibility, Member, Peer,
+    Report, StaleTerm,
 };
-pub use membership::{Membership, JointMembership};
+pub use membership::{JointMembership, Membership};
 pub use message::ShardMessage;
-pub use sentinel_request::{MemberStatus, SentinelRequest, SentinelPoll};
+pub use sentinel_request::{MemberStatus, SentinelPoll, SentinelRequest};
 pub use sentinels::Sentinels;
 pub use term::{LogPosition, Term};
 

@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
-use super::{ShardMessage, Membership, ParseError, Peer, Term};
+use super::{Membership, ParseError, Peer, ShardMessage, Term};
 use crate::base::NodeId;
 
 /// Maximum number of members read from one poll. No real group has this many.
@@ -43,7 +43,13 @@ pub struct SentinelPoll {
 impl fmt::Display for SentinelRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SentinelRequest::Poll(SentinelPoll { sentinel, sentinels, all_require_votes, term: word, members }) => {
+            SentinelRequest::Poll(SentinelPoll {
+                sentinel,
+                sentinels,
+                all_require_votes,
+                term: word,
+                members,
+            }) => {
                 let all_require_votes = u8::from(*all_require_votes);
                 write!(
                     f,

@@ -78,7 +78,11 @@ impl Sentinels {
         if !all_require_votes || !notes.requires_quorum && !may_begin {
             return FailoverAuthority::IgnoresVotes;
         }
-        if self.may_be_unaware { FailoverAuthority::Learning } else { FailoverAuthority::RequiresVotes }
+        if self.may_be_unaware {
+            FailoverAuthority::Learning
+        } else {
+            FailoverAuthority::RequiresVotes
+        }
     }
 
     /// The other members. A member counts as failed only if no sentinel reaches it.
@@ -107,27 +111,46 @@ mod tests {
         let peer =
             |(member, has_failed): &(u8, bool)| Peer { id: id(*member), has_failed: *has_failed };
         let members = members.iter().map(peer).collect();
-        SentinelPoll { sentinel: id(sentinel), sentinels: 2, all_require_votes, term: None, members }
+        SentinelPoll {
+            sentinel: id(sentinel),
+            sentinels: 2,
+            all_require_votes,
+            term: None,
+            members,
+        }
     }
 
     #[test]
     fn guarantee_starts_when_all_sentinels_support_it_and_holds_when_they_know() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
-        let (free, bound) = (HardState::default(), HardState { requires_quorum: true, ..HardState::default() });
+        let (free, bound) =
+            (HardState::default(), HardState { requires_quorum: true, ..HardState::default() });
         sentinels.on_poll(now, visit(1, true, &[]), false);
-        assert_eq!(sentinels.authority(now, &free), FailoverAuthority::IgnoresVotes, "one has not polled");
+        assert_eq!(
+            sentinels.authority(now, &free),
+            FailoverAuthority::IgnoresVotes,
+            "one has not polled"
+        );
         sentinels.on_poll(now, visit(2, true, &[]), false);
         assert_eq!(sentinels.authority(now, &free), FailoverAuthority::RequiresVotes);
         sentinels.on_guarantee_started();
         for times in 0..2 {
             for sentinel in [1, 2] {
-                assert_eq!(sentinels.authority(now, &bound), FailoverAuthority::Learning, "{times}");
+                assert_eq!(
+                    sentinels.authority(now, &bound),
+                    FailoverAuthority::Learning,
+                    "{times}"
+                );
                 sentinels.on_poll(now, visit(sentinel, true, &[]), true);
             }
         }
         assert_eq!(sentinels.authority(now, &bound), FailoverAuthority::RequiresVotes);
         let later = now + POLL_VALID_FOR;
-        assert_eq!(sentinels.authority(later, &bound), FailoverAuthority::RequiresVotes, "the guarantee stays on");
+        assert_eq!(
+            sentinels.authority(later, &bound),
+            FailoverAuthority::RequiresVotes,
+            "the guarantee stays on"
+        );
         assert_eq!(sentinels.authority(later, &free), FailoverAuthority::IgnoresVotes);
         sentinels.on_poll(later, visit(2, false, &[]), true);
         assert_eq!(sentinels.authority(later, &bound), FailoverAuthority::IgnoresVotes);
@@ -143,7 +166,10 @@ mod tests {
         assert!(sentinels.know_of_lost_state(&free));
         assert_eq!(sentinels.authority(now, &free), FailoverAuthority::IgnoresVotes);
         let ended = HardState { voted_term: word, ..free };
-        assert!(!sentinels.know_of_lost_state(&ended), "the server turned the guarantee off itself");
+        assert!(
+            !sentinels.know_of_lost_state(&ended),
+            "the server turned the guarantee off itself"
+        );
         assert_eq!(sentinels.authority(now, &ended), FailoverAuthority::RequiresVotes);
     }
 

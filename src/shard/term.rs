@@ -58,6 +58,9 @@ impl FromStr for LogPosition {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<LogPosition, ParseError> {
         let (term, offset) = text.split_once('@').ok_or(ParseError)?;
-        Ok(LogPosition { term: parse_optional(term)?, offset: offset.parse().map_err(|_| ParseError)? })
+        Ok(LogPosition {
+            term: parse_optional(term)?,
+            offset: offset.parse().map_err(|_| ParseError)?,
+        })
     }
 }

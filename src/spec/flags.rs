@@ -39,7 +39,7 @@ bitflags! {
         /// It may switch the connection to another database.
         const SELECTS = 1 << 26;
         /// Clients use it as a health check, so it fails while disk writes fail.
-        const TELLS_HEALTH = 1 << 27;
+        const HEALTH_CHECK = 1 << 27;
         /// It moves keys to another node, and runs locally even in a migrating or importing slot.
         const MIGRATES = 1 << 24;
         /// Internal: documented as such, not meant for applications.

@@ -111,7 +111,8 @@ pub enum RewriteRequest {
 impl Aof {
     #[must_use]
     pub fn phase(&self) -> Phase {
-        [Phase::Off, Phase::WritingFirstBase, Phase::On][usize::from(self.phase.load(Ordering::Acquire))]
+        [Phase::Off, Phase::WritingFirstBase, Phase::On]
+            [usize::from(self.phase.load(Ordering::Acquire))]
     }
 
     pub fn set_phase(&self, phase: Phase) {

@@ -47,18 +47,18 @@ bitflags! {
         /// Fewer replicas are up to date than `min-replicas-to-write` requires.
         const FEW_REPLICAS = 1 << 11;
         /// A manual failover is in progress, so writes are paused.
-        const HANDOVER = 1 << 12;
+        const MANUAL_FAILOVER = 1 << 12;
         /// This cluster primary's lease has expired, so a replica may have replaced it. Writes wait
         /// until a majority responds or the cluster is down.
-        const UNSURE = 1 << 18;
+        const LEASE_EXPIRED = 1 << 18;
         /// This primary has not won its shard's election, so other members may have newer data.
         const LEADERLESS = 1 << 19;
         /// Some slots are paused for an ownership transfer: see [`Server::held`](super::Server).
-        const SLOTS_HELD = 1 << 20;
+        const SLOTS_PAUSED = 1 << 20;
         /// The replication log must not grow. These are checked again under the keyspace lock.
-        const WRITES_WAIT = Self::HANDOVER.bits() | Self::SHUTTING_DOWN.bits();
+        const WRITES_WAIT = Self::MANUAL_FAILOVER.bits() | Self::SHUTTING_DOWN.bits();
         /// Any of these freezes the dataset: no key is removed by expiry or eviction.
-        const STANDSTILL =
+        const FROZEN =
             Self::WRITES_WAIT.bits() | Self::PAUSE_WRITES.bits() | Self::PAUSE_ALL.bits();
     }
 }
@@ -67,7 +67,7 @@ bitflags! {
 #[derive(Debug)]
 pub struct Conditions {
     bits: AtomicU32,
-    /// The lease's expiry in Unix milliseconds, from which [`Condition::UNSURE`] applies. After the
+    /// The lease's expiry in Unix milliseconds, from which [`Condition::LEASE_EXPIRED`] applies. After the
     /// process has been suspended, any thread detects the expiry by itself.
     lease: AtomicU64,
 }
@@ -96,8 +96,8 @@ impl Conditions {
     /// clients when it renews the lease.
     #[cold]
     fn lapse(&self) -> Condition {
-        self.set(Condition::UNSURE, true);
-        Condition::UNSURE
+        self.set(Condition::LEASE_EXPIRED, true);
+        Condition::LEASE_EXPIRED
     }
 
     /// Sets the time until which writes are accepted. Only the control plane calls this.

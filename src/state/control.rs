@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{ControlQueue, ClientShared, Mail, Outbox};
+use super::{ClientShared, ControlQueue, Mail, Outbox};
 use crate::base::{Millis, Slot};
 use crate::cluster::{Admin, LocalKeys};
 use crate::config::Caller;

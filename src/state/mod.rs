@@ -6,11 +6,10 @@
 
 pub mod acl;
 pub mod aof;
-pub mod control_queue;
 pub mod client;
 pub mod conditions;
 pub mod control;
-pub mod migrate_client;
+pub mod control_queue;
 pub mod durability;
 pub mod functions;
 pub mod histogram;
@@ -21,6 +20,7 @@ pub mod lazyfree;
 pub mod loading;
 pub mod long_scripts;
 pub mod memory;
+pub mod migrate_client;
 pub mod monitors;
 pub mod outbox;
 pub mod own_expiries;
@@ -42,10 +42,10 @@ pub mod watches;
 
 pub use acl::Acl;
 pub use aof::Aof;
-pub use control_queue::ControlQueue;
 pub use client::{Client, ClientFlags, ClientShared, Mail};
 pub use conditions::Conditions;
-pub use control::{ControlRequest, Control, Request};
+pub use control::{Control, ControlRequest, Request};
+pub use control_queue::ControlQueue;
 pub use durability::Durability;
 pub use functions::Functions;
 pub use histogram::Histogram;

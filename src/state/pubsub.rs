@@ -55,7 +55,9 @@ impl Subscriptions {
     #[must_use]
     pub fn count(&self, medium: SubscriptionKind) -> usize {
         match medium {
-            SubscriptionKind::Channel | SubscriptionKind::Pattern => self.channels.len() + self.patterns.len(),
+            SubscriptionKind::Channel | SubscriptionKind::Pattern => {
+                self.channels.len() + self.patterns.len()
+            }
             SubscriptionKind::ShardChannel => self.shard_channels.len(),
         }
     }
@@ -168,7 +170,9 @@ impl PubSub {
 
     /// Ends all subscriptions of a closing connection.
     pub fn leave(&self, own: &mut Subscriptions, client: &ClientShared) {
-        for medium in [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel] {
+        for medium in
+            [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel]
+        {
             for name in own.of(medium).clone() {
                 self.unsubscribe(medium, &name, own, client);
             }

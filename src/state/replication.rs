@@ -12,7 +12,7 @@ use super::Server;
 use super::conditions::Condition;
 use crate::base::number::parse_i64;
 use crate::base::{Millis, ReplId};
-use crate::replication::{Phase, Replica, Role, BacklogState};
+use crate::replication::{BacklogState, Phase, Replica, Role};
 
 /// The replication role, shared by all threads.
 #[derive(Debug)]

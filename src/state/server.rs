@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::migrate_client::MigrateClient;
 use super::memory::{MemorySampler, Resources};
+use super::migrate_client::MigrateClient;
 use super::own_expiries::OwnExpiries;
 use super::{
     Acl, Aof, Conditions, Control, Durability, Functions, Lane, LatencyMonitor, LazyFree, Loading,
@@ -85,7 +85,7 @@ pub struct Server {
     /// What the data plane knows of the cluster; `None` when cluster mode is off.
     pub cluster: Option<Arc<ArcSwap<ClusterView>>>,
     /// The slots paused for an ownership transfer, while
-    /// [`Condition::SLOTS_HELD`](super::conditions::Condition) is set.
+    /// [`Condition::SLOTS_PAUSED`](super::conditions::Condition) is set.
     pub paused_slots: ArcSwap<PausedSlots>,
     /// The number of outgoing slot migrations that read the replication log.
     pub exports: AtomicUsize,

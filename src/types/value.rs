@@ -46,10 +46,6 @@ impl<'a> ValueRef<'a> {
         self.text(&mut itoa::Buffer::new()).to_vec()
     }
 
-    pub fn append_to(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(self.text(&mut itoa::Buffer::new()));
-    }
-
     /// Whether the value has exactly this text.
     #[inline]
     #[must_use]

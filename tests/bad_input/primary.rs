@@ -132,7 +132,8 @@ fn replica_survives_malformed_snapshots_and_streams() {
             let lie = [&answer[..], lie].concat();
             let mode = ["disabled", "swapdb"][number % 2];
             scope.spawn(move || {
-                let (replica, is_dropped) = start_replica_of_mock(&lie, &["--repl-diskless-load", mode]);
+                let (replica, is_dropped) =
+                    start_replica_of_mock(&lie, &["--repl-diskless-load", mode]);
                 let shown = lie.escape_ascii();
                 eventually(&format!("{shown}: dropped"), || is_dropped.load(Ordering::SeqCst));
                 expect_alive(&replica);
@@ -149,7 +150,8 @@ fn info_reports_a_full_sync_of_any_announced_size() {
         for (size, mode) in [(1 << 63, "disabled"), (u64::MAX, "swapdb")] {
             scope.spawn(move || {
                 let lie = format!("+FULLRESYNC {ID} 7\r\n${size}\r\nREDIS0010");
-                let (replica, _) = start_replica_of_mock(lie.as_bytes(), &["--repl-diskless-load", mode]);
+                let (replica, _) =
+                    start_replica_of_mock(lie.as_bytes(), &["--repl-diskless-load", mode]);
                 let mut client = replica.client();
                 // The estimate of the remaining time multiplies the size by the seconds so far.
                 eventually("the transfer stalls", || {
@@ -178,7 +180,8 @@ fn client_only_commands_in_the_stream_do_not_drop_the_link() {
         &["SET", "key", "value"],
     ];
     let stream: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
-    let (replica, _) = start_replica_of_mock(&[&answer[..], &sized(&snapshot(&[])), &stream].concat(), &[]);
+    let (replica, _) =
+        start_replica_of_mock(&[&answer[..], &sized(&snapshot(&[])), &stream].concat(), &[]);
     let value = || replica.client().run("GET key").to_string();
     eventually("the last command is applied", || value() == "\"value\"");
 }

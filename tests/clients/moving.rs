@@ -83,7 +83,9 @@ fn work_while(cluster: &TestCluster, mode: &str, moved: usize, happens: impl FnO
     let start = |name: &str, program: &mut Command| {
         let program = program.env("NODE_PATH", tools.join("node_modules")).arg(script(name));
         let tags = tags(&format!("{mode}{name}"), moved).join(",");
-        ClientScript::start(program.args([mode, &tags]).args(cluster.ports().iter().map(u16::to_string)))
+        ClientScript::start(
+            program.args([mode, &tags]).args(cluster.ports().iter().map(u16::to_string)),
+        )
     };
     let mut others = [
         start("moving_client.py", &mut Command::new(tools.join("venv/bin/python"))),

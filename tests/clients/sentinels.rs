@@ -121,8 +121,9 @@ impl Crate {
 #[test]
 fn sentinel_clients_survive_a_killed_paused_or_partitioned_primary() {
     let Some(tools) = tools() else { return };
-    if rerun_in_namespaces("sentinels::sentinel_clients_survive_a_killed_paused_or_partitioned_primary")
-    {
+    if rerun_in_namespaces(
+        "sentinels::sentinel_clients_survive_a_killed_paused_or_partitioned_primary",
+    ) {
         return;
     }
     let mut group = Group::start();

@@ -4,7 +4,7 @@
 use support::Kind::{Redpoll, Valkey91};
 use support::{TestCluster, TestServer, Value, eventually, wait_until_up};
 
-use crate::migration::{await_state, id, migrate, expect_ok};
+use crate::migration::{await_state, expect_ok, id, migrate};
 
 /// Changes to a stream with the entries 1 to 6, of which a group has read the first five.
 const STREAM_CHANGES: &[&[&str]] = &[

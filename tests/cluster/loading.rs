@@ -3,11 +3,12 @@
 use support::Kind::Redpoll;
 use support::{Kind, TestCluster, TestServer, eventually, wait_until_up};
 
-use crate::migration::{id, expect_ok};
+use crate::migration::{expect_ok, id};
 
 /// Starts a replica of a primary of the cluster, and waits until it is in sync and known to all.
 pub fn replica_of(cluster: &TestCluster, primary: usize, kind: Kind) -> TestServer {
-    let (replica, primary) = (TestCluster::unjoined(&[kind]).nodes.remove(0), &cluster.nodes[primary]);
+    let (replica, primary) =
+        (TestCluster::unjoined(&[kind]).nodes.remove(0), &cluster.nodes[primary]);
     expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
     let replicate = format!("CLUSTER REPLICATE {}", id(primary));
     eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());

@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, TestCluster, TestServer, Value, eventually, set_node_timeout, wait_until_up};
+use support::{
+    Client, TestCluster, TestServer, Value, eventually, set_node_timeout, wait_until_up,
+};
 
 use crate::SHORT_NODE_TIMEOUT;
 
@@ -85,9 +87,14 @@ fn all_types_migrate_under_writes_without_client_errors() {
             let (mut client, mut count) = (source.client(), 0);
             while !stop.load(Ordering::Relaxed) {
                 count += 1;
-                let reply = call_following_redirects(&cluster.nodes, &mut client, &["INCR", "{b}counter"]);
+                let reply =
+                    call_following_redirects(&cluster.nodes, &mut client, &["INCR", "{b}counter"]);
                 assert_eq!(reply, Value::Int(count));
-                let reply = call_following_redirects(&cluster.nodes, &mut client, &["RPUSH", "{b}log", "entry"]);
+                let reply = call_following_redirects(
+                    &cluster.nodes,
+                    &mut client,
+                    &["RPUSH", "{b}log", "entry"],
+                );
                 assert_eq!(reply, Value::Int(count));
             }
             count
@@ -209,7 +216,10 @@ fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
         migrate(&nodes[source], "3300 3300", &nodes[1 - source]);
         for _ in 0..round * 60 / rounds {
             acknowledged += 1;
-            assert_eq!(call_following_redirects(nodes, &mut client, &["INCR", "{b}count"]), Value::Int(acknowledged));
+            assert_eq!(
+                call_following_redirects(nodes, &mut client, &["INCR", "{b}count"]),
+                Value::Int(acknowledged)
+            );
         }
         let victim = &mut nodes[(source + round) % 2];
         victim.kill();

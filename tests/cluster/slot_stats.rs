@@ -33,7 +33,10 @@ fn slot_stats_report_the_usage_of_a_slot() {
     }
     let reported = slot_metrics(third, slot);
     // These are the byte counts that Valkey reports.
-    assert_eq!((reported["network-bytes-in"], reported["network-bytes-out"]), (31 + 60, 5 + 5 + 9 + 9));
+    assert_eq!(
+        (reported["network-bytes-in"], reported["network-bytes-out"]),
+        (31 + 60, 5 + 5 + 9 + 9)
+    );
     assert!(reported["key-count"] == 1 && reported["memory-bytes"] > 0);
     assert!(
         first

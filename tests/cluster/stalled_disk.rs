@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use support::{
-    TestCluster, TestServer, Value, encode, eventually, nodes_seen_by, run_to_end, set_node_timeout,
-    wait_until_up,
+    TestCluster, TestServer, Value, encode, eventually, nodes_seen_by, run_to_end,
+    set_node_timeout, wait_until_up,
 };
 
 /// The duration of the stall: more than twice the node timeout.

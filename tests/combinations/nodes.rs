@@ -1,8 +1,8 @@
 //! The nodes under test: a primary with an AOF, its replica, and a target for MIGRATE.
 
 use support::{
-    Client, Contents, DEFAULT_TIMEOUT, TestServer, Value, call_pipelined, contents_without, differences,
-    eventually, until,
+    Client, Contents, DEFAULT_TIMEOUT, TestServer, Value, call_pipelined, contents_without,
+    differences, eventually, until,
 };
 
 use crate::case::Case;

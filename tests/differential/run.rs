@@ -226,7 +226,8 @@ impl<'a> Run<'a> {
     fn events(&mut self, step: &Step) -> io::Result<Option<Shown>> {
         let Some(listeners) = &mut self.listeners else { return Ok(None) };
         self.other.run("PUBLISH __key__:end x")?;
-        let mut reported = (read_events(&mut listeners.reference)?, read_events(&mut listeners.subject)?);
+        let mut reported =
+            (read_events(&mut listeners.reference)?, read_events(&mut listeners.subject)?);
         if step.how == How::UntilExpired {
             // The expiry time may already be past when it is set; the key is then deleted at once.
             return self.changes();

@@ -16,7 +16,7 @@ use fastrand::Rng;
 use support::network::{Machine, rerun_in_namespaces};
 use support::{Client, Kind, StopOnDrop, TestServer, eventually, until};
 
-use super::cluster::{Cluster, NODE_TIMEOUT, ask, info, voter_directives, member_directives};
+use super::cluster::{Cluster, NODE_TIMEOUT, ask, info, member_directives, voter_directives};
 use super::variable;
 
 const MEMBERS: usize = 3;
@@ -293,7 +293,9 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
         total += acknowledged.len();
         kept.extend(acknowledged);
         let (healed, may_wait) = (Instant::now(), plan.losses(is_saved) > 1);
-        if until(if may_wait { UNCERTAIN_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT }, || cluster.is_guaranteed()) {
+        if until(if may_wait { UNCERTAIN_RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT }, || {
+            cluster.is_guaranteed()
+        }) {
             println!("recovered after {:?}", healed.elapsed());
             cluster.expect_keys(&format!("seed {seed}"), &kept);
         } else {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use support::{Kind, TestServer, eventually, program_exists, reference, until};
 
-use super::cluster::{Cluster, info, voter_directives, member_directives};
+use super::cluster::{Cluster, info, member_directives, voter_directives};
 
 fn start(kind: Kind, directives: &[String]) -> TestServer {
     let directives: Vec<&str> = directives.iter().map(String::as_str).collect();

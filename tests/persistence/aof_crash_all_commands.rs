@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use support::{Client, WriteVerifier, Sent, TestServer, eventually, start_oracle, until};
+use support::{Client, Sent, TestServer, WriteVerifier, eventually, start_oracle, until};
 
 use super::aof_crash::variable;
 

@@ -101,7 +101,8 @@ fn full_disk_loses_no_acknowledged_write() {
 
 /// The temporary files in a directory and in its AOF directory.
 fn leftovers(directory: &Path) -> Vec<PathBuf> {
-    let files = |directory: &Path| fs::read_dir(directory).map(Iterator::collect).unwrap_or_default();
+    let files =
+        |directory: &Path| fs::read_dir(directory).map(Iterator::collect).unwrap_or_default();
     let all: [Vec<_>; 2] = [files(directory), files(&directory.join("appendonlydir"))];
     let paths = all.into_iter().flatten().flatten().map(|entry: fs::DirEntry| entry.path());
     paths.filter(|path| path.to_string_lossy().contains("temp-")).collect()

@@ -187,7 +187,9 @@ fn files_are_written_where_dir_says() {
         assert!(server.directory().join("there/dump.rdb").exists());
         assert!(!server.directory().join("dump.rdb").exists());
         assert!(client.run("CONFIG SET appendonly yes").is_ok());
-        eventually("the files are there", || server.directory().join("there/appendonlydir").exists());
+        eventually("the files are there", || {
+            server.directory().join("there/appendonlydir").exists()
+        });
         // Redis does not end before its first base is complete.
         eventually("the first base is complete", || {
             info(&mut client, "aof_rewrite_in_progress") == "0"

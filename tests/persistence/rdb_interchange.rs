@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use support::{Client, Kind, TestServer, eventually, has_command, reference, run_to_end, start_oracle};
+use support::{
+    Client, Kind, TestServer, eventually, has_command, reference, run_to_end, start_oracle,
+};
 
 use crate::aof_dataset::{digest, fill};
 
@@ -108,7 +110,11 @@ fn transfer_snapshot(from: Kind, to: Kind, more: &[&str]) {
 #[test]
 fn redis_loads_a_snapshot_from_redpoll() {
     transfer_snapshot(Kind::Redpoll, Kind::Redis, &[]);
-    transfer_snapshot(Kind::Redpoll, Kind::Redis, &["--rdbcompression", "no", "--rdbchecksum", "no"]);
+    transfer_snapshot(
+        Kind::Redpoll,
+        Kind::Redis,
+        &["--rdbcompression", "no", "--rdbchecksum", "no"],
+    );
     transfer_snapshot(Kind::Redpoll, Kind::Redis, &["--maxmemory-policy", "allkeys-lfu"]);
 }
 

@@ -3,7 +3,7 @@
 use support::Kind::Redpoll;
 use support::{TestServer, eventually};
 
-use crate::nodes::{replicate_from, info, wait_until_in_sync, start, expect_ok};
+use crate::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
 
 const REFUSAL: &str =
     "NOACK The write was applied here, but not acknowledged by enough replicas in time";

@@ -6,7 +6,7 @@ use std::time::Duration;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, eventually, is_usual_reference, until};
 
-use crate::nodes::{replicate_from, info, wait_until_in_sync, start, expect_ok, wait_until_linked};
+use crate::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync, wait_until_linked};
 use crate::proxy::Proxy;
 
 /// The replies of a replica of this kind in each replication state.

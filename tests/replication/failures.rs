@@ -3,7 +3,7 @@
 use support::Kind::{Redis, Redpoll};
 use support::eventually;
 
-use crate::nodes::{replicate_from, info, number, wait_until_in_sync, start, expect_ok};
+use crate::nodes::{expect_ok, info, number, replicate_from, start, wait_until_in_sync};
 
 #[test]
 fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {

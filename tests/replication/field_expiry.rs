@@ -1,9 +1,9 @@
 //! Replication of hash field expiry, between servers that support it.
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, Kind, TestServer, eventually, is_usual_reference, has_command};
+use support::{Client, Kind, TestServer, eventually, has_command, is_usual_reference};
 
-use crate::nodes::{expect_equal, replicate_from, wait_until_in_sync, start};
+use crate::nodes::{expect_equal, replicate_from, start, wait_until_in_sync};
 use crate::{PAIRS, Proxy};
 
 /// Pairs of servers that both know HPEXPIREAT: with redis-server 7.0 only our own.

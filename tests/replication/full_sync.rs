@@ -4,7 +4,9 @@
 use support::Kind::{Redis, Redpoll};
 use support::{Kind, TestServer, eventually};
 
-use crate::nodes::{expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, expect_ok};
+use crate::nodes::{
+    expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
+};
 use crate::proxy::Proxy;
 
 /// The bytes that pass before the proxy stalls: the handshake and the start of the snapshot.

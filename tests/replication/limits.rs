@@ -5,7 +5,8 @@ use support::{Kind, TestServer, eventually, is_usual_reference};
 
 use crate::PAIRS;
 use crate::nodes::{
-    expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, expect_ok, wait_until_linked,
+    expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
+    wait_until_linked,
 };
 use crate::proxy::Proxy;
 

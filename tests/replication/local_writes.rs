@@ -7,7 +7,10 @@ use std::time::Duration;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, StopOnDrop, TestServer, digest, encode, eventually};
 
-use crate::nodes::{expect_equal, replicate_from, info, number, wait_until_in_sync, start, expect_ok, wait_until_linked};
+use crate::nodes::{
+    expect_equal, expect_ok, info, number, replicate_from, start, wait_until_in_sync,
+    wait_until_linked,
+};
 
 const OWN: [&str; 6] =
     ["--replica-read-only", "no", "--appendonly", "yes", "--appendfsync", "always"];

@@ -22,7 +22,9 @@ mod soak;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nodes::{expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, wait_until_linked};
+use nodes::{
+    expect_equal, fill, info, number, replicate_from, start, wait_until_in_sync, wait_until_linked,
+};
 use proxy::Proxy;
 use support::Kind::{Redis, Redpoll};
 use support::{Client, Kind, StopOnDrop, TestServer, eventually, is_usual_reference};

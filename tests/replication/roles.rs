@@ -4,8 +4,8 @@ use support::Kind::{Redis, Redpoll};
 use support::{TestServer, eventually};
 
 use crate::nodes::{
-    expect_equal, fill, replicate_from, info, number, wait_until_in_sync, start, expect_ok, wait_until_linked,
-    wait_until_online,
+    expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
+    wait_until_linked, wait_until_online,
 };
 use crate::proxy::Proxy;
 

@@ -2,7 +2,7 @@
 
 use support::{Client, Kind, TestSentinel, TestServer, eventually};
 
-use crate::group::{Group, is_replica_of, has_reference};
+use crate::group::{Group, has_reference, is_replica_of};
 
 #[test]
 fn killed_primary_is_replaced_and_returns_as_a_replica() {
@@ -48,7 +48,9 @@ fn sentinels_of_both_kinds_lead_and_vote_in_one_quorum() {
             let new = group.wait_for_new_primary(old);
             assert!(group.sentinels[0].log().contains("+elected-leader"), "{sentinels:?}");
             let other = group.servers[1..].iter().map(TestServer::port).find(|port| *port != new);
-            eventually("the other replica is reconfigured", || is_replica_of(other.expect("two"), new));
+            eventually("the other replica is reconfigured", || {
+                is_replica_of(other.expect("two"), new)
+            });
         }
     }
 }

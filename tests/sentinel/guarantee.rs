@@ -106,7 +106,12 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
         let words: Vec<&str> =
             std::iter::once("EXISTS").chain(keys.iter().map(String::as_str)).collect();
         let found = client.call(&words).int();
-        assert_eq!(found, keys.len() as i64, "{name}: of {} acknowledged writes", acknowledged.len());
+        assert_eq!(
+            found,
+            keys.len() as i64,
+            "{name}: of {} acknowledged writes",
+            acknowledged.len()
+        );
     }
     assert!(!acknowledged.is_empty());
 }

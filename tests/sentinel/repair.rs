@@ -30,7 +30,9 @@ fn replica_of_a_host_name_is_redirected_whether_or_not_names_are_resolved() {
         let (primary, replica, _sentinel) =
             start(&format!("sentinel resolve-hostnames {resolves}"));
         assert!(replica.client().run(&format!("REPLICAOF localhost {}", free_port())).is_ok());
-        eventually("the replica points to the primary", || is_replica_of(replica.port(), primary.port()));
+        eventually("the replica points to the primary", || {
+            is_replica_of(replica.port(), primary.port())
+        });
     }
 }
 
@@ -44,7 +46,9 @@ fn server_with_data_is_not_made_a_replica_of_an_empty_primary() {
     eventually("the sentinel refuses", || sentinel.log().contains("-slave-reconf-refused"));
     assert_eq!(replica.client().run("GET only").text(), "copy");
     assert!(primary.client().run("SET new data").is_ok());
-    eventually("the replica points to the primary", || is_replica_of(replica.port(), primary.port()));
+    eventually("the replica points to the primary", || {
+        is_replica_of(replica.port(), primary.port())
+    });
 }
 
 #[test]
@@ -108,7 +112,9 @@ fn former_primary_is_demoted_although_a_sentinel_announces_it_under_another_name
     // The former primary's return is then noticed only after the other sentinel has announced it.
     assert!(sentinel.client().run("SENTINEL DEBUG publish-period 1000").is_ok());
     return_with_own_data(&mut primary, &replica, &sentinel);
-    eventually("the old primary points to the new one", || is_replica_of(primary.port(), replica.port()));
+    eventually("the old primary points to the new one", || {
+        is_replica_of(primary.port(), replica.port())
+    });
 }
 
 #[test]

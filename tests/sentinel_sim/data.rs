@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use redpoll::base::{Millis, NodeId, Rng};
 use redpoll::resp::Value;
 use redpoll::shard::{
-    Action, LeaderEligibility, SentinelRequest, Environment, Input, ShardMessage, Member, HardState, MembershipEntry, Sentinels, Term,
+    Action, Environment, HardState, Input, LeaderEligibility, Member, MembershipEntry,
+    SentinelRequest, Sentinels, ShardMessage, Term,
 };
 
 use crate::server::Place;
@@ -160,7 +161,8 @@ impl Data {
 
     /// Whether this server would serve clients as a primary.
     pub fn serves(&self) -> bool {
-        let lacks_votes = self.notes.requires_quorum && self.member.eligibility() == LeaderEligibility::Ineligible;
+        let lacks_votes = self.notes.requires_quorum
+            && self.member.eligibility() == LeaderEligibility::Ineligible;
         !lacks_votes && !self.sentinels.know_of_lost_state(&self.notes)
     }
 

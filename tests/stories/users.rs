@@ -321,7 +321,10 @@ fn users_are_kept_in_a_file() {
         fs::remove_file(&path).expect("the file was there");
         reported.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL SAVE\nroot: ACL LIST"));
         fs::write(&path, "user default on >p ~* +@all\n").expect("a file");
-        reported.extend(run_scenario(&server, "root: ACL LOAD\nroot: ACL LIST\nnew: PING\nnew: AUTH p"));
+        reported.extend(run_scenario(
+            &server,
+            "root: ACL LOAD\nroot: ACL LIST\nnew: PING\nnew: AUTH p",
+        ));
         Some(reported.iter().map(|line| line.replace(&shown, "FILE")).collect::<Vec<_>>())
     };
     let Some(theirs) = reported("theirs", &|directives| start_oracle(directives)) else { return };

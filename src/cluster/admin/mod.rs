@@ -13,7 +13,7 @@ mod tests;
 use super::io::Action;
 use super::machine::Machine;
 use super::migration::{self, JobError};
-pub use super::slots::moves::{SetSlotPropagation, validate_set_slot, propagation};
+pub use super::slots::moves::{SetSlotPropagation, propagation, validate_set_slot};
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Value;
 

@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use super::{Block, ExportCommand, Job, JobError, Order, Route, Side, Stage, ExportEvent};
+use super::{Block, ExportCommand, ExportEvent, Job, JobError, Order, Route, Side, Stage};
 use crate::base::{JobId, NodeId, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;

@@ -10,7 +10,7 @@
 use tracing::warn;
 
 use super::import_state::ImportStates;
-use super::{ImportState, ExportCommand, Job, Order, Side, Stage};
+use super::{ExportCommand, ImportState, Job, Order, Side, Stage};
 use crate::base::{ConfigEpoch, Epoch, JobId, NodeId, Slot, SlotSet};
 use crate::cluster::Action;
 use crate::cluster::flags::NodeFlags;
@@ -97,7 +97,8 @@ impl Machine {
     fn claimant(&self, target: NodeId) -> Option<&Node> {
         let node = self.table.get(target)?;
         let is_gone = node.has(NodeFlags::FAIL) && node.slot_count == 0;
-        let is_replacement = |other: &&Node| other.is_voter() && self.shares_shard(other.id, target);
+        let is_replacement =
+            |other: &&Node| other.is_voter() && self.shares_shard(other.id, target);
         let replacement = is_gone.then(|| self.table.iter().find(is_replacement)).flatten();
         Some(replacement.unwrap_or(self.table.primary_of(node)))
     }

@@ -2,7 +2,9 @@
 
 use tracing::{info, warn};
 
-use super::{ImportState, SourceMessage, Job, JobError, Order, ImportEvent, Side, Stage, TargetMessage};
+use super::{
+    ImportEvent, ImportState, Job, JobError, Order, Side, SourceMessage, Stage, TargetMessage,
+};
 use crate::base::{ConfigEpoch, Epoch, JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;
@@ -56,14 +58,19 @@ impl Machine {
             job.last_received = now;
         }
         match (word, stage) {
-            (SourceMessage::Ack, Stage::WaitingForAck) => self.enter_stage(id, Stage::ReceivingSnapshot),
+            (SourceMessage::Ack, Stage::WaitingForAck) => {
+                self.enter_stage(id, Stage::ReceivingSnapshot)
+            }
             _ if stage.is_granted() => {} // the outcome no longer depends on the source
             (SourceMessage::Epoch(epoch), _) => self.on_source_epoch(id, epoch),
             (SourceMessage::Ack, _) => {}
             (SourceMessage::SnapshotEof, Stage::WaitingForAck | Stage::ReceivingSnapshot) => {
                 self.enter_stage(id, Stage::WaitingForPaused);
                 if self.jobs.is_task(id) {
-                    self.order(Order::SendToSource { client, message: TargetMessage::RequestFunctions });
+                    self.order(Order::SendToSource {
+                        client,
+                        message: TargetMessage::RequestFunctions,
+                    });
                 }
                 self.order(Order::SendToSource { client, message: TargetMessage::RequestPause });
             }
@@ -193,7 +200,8 @@ impl Machine {
             if let Side::Import { client } = job.side {
                 self.order(Order::SendToSource { client, message: TargetMessage::Ack });
             }
-            let record = ImportEvent::Establish { job: job.id, source: job.source, slots: job.slots };
+            let record =
+                ImportEvent::Establish { job: job.id, source: job.source, slots: job.slots };
             self.propagate_import_event(&record, "");
         }
     }
@@ -207,7 +215,9 @@ impl Machine {
                 // Imports do not overlap, so there cannot be more of them than slots.
                 let is_possible = !slots.is_empty() && self.table.arriving.len() < Slot::COUNT;
                 if is_news && is_possible && source != primary {
-                    self.table.arriving.insert(job, ImportState { peer: source, slots, granted: None });
+                    self.table
+                        .arriving
+                        .insert(job, ImportState { peer: source, slots, granted: None });
                     self.save();
                 }
             }

@@ -59,7 +59,10 @@ impl FromStr for Text {
     type Err = InvalidImportState;
 
     fn from_str(text: &str) -> Result<Text, InvalidImportState> {
-        text.split(';').map(|one| parse(one).ok_or(InvalidImportState)).collect::<Result<_, _>>().map(Text)
+        text.split(';')
+            .map(|one| parse(one).ok_or(InvalidImportState))
+            .collect::<Result<_, _>>()
+            .map(Text)
     }
 }
 

@@ -16,11 +16,11 @@
 //! The control messages between the nodes are those of Valkey 9.
 
 mod admin;
-pub mod import_state;
 mod error;
 mod export;
 mod grant;
 mod import;
+pub mod import_state;
 mod order;
 mod report;
 mod task;
@@ -29,10 +29,10 @@ mod tests;
 
 use std::collections::VecDeque;
 
-pub use admin::{Block, Command, Fields, SourceMessage, ImportEvent, all_of};
-pub use import_state::ImportState;
+pub use admin::{Block, Command, Fields, ImportEvent, SourceMessage, all_of};
 pub use error::JobError;
-pub use order::{ExportCommand, PausedSlots, Order, Route, ExportEvent, TargetMessage};
+pub use import_state::ImportState;
+pub use order::{ExportCommand, ExportEvent, Order, PausedSlots, Route, TargetMessage};
 
 use super::Action;
 use super::machine::Machine;

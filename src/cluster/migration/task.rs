@@ -4,7 +4,7 @@
 //! The target asks the slots' owner to export them, with the task's ID as the job name. It retries
 //! a failed attempt, with the new owner if the slots have moved since.
 
-use super::{Job, JobError, Jobs, Order, Route, Side, Stage, ExportEvent};
+use super::{ExportEvent, Job, JobError, Jobs, Order, Route, Side, Stage};
 use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::admin::AdminError;
 use crate::cluster::machine::Machine;

@@ -159,7 +159,11 @@ fn source_pauses_grants_and_takes_back_slots() {
     assert_eq!(tell(2, ExportEvent::WantsPause), (None, Stage::WaitingToPause));
     assert_eq!(tell(3, ExportEvent::NearlyCaughtUp), (Some((10, 0)), Stage::Paused));
     assert_eq!(tell(4, ExportEvent::WantsSlots), (Some((0, 10)), Stage::Granted));
-    assert_eq!(tell(5, ExportEvent::Lost(String::new())), (None, Stage::Granted), "they may be taken");
+    assert_eq!(
+        tell(5, ExportEvent::Lost(String::new())),
+        (None, Stage::Granted),
+        "they may be taken"
+    );
     let epoch = source.table().me().config_epoch;
     let mut actions = Vec::new();
     let saved = nodes_conf::parse(&source.saved_text(), NOW, false).expect("its own file");

@@ -196,7 +196,12 @@ vars currentEpoch 2 lastVoteEpoch 1
                 3 if saved.table.owner_id(slot) == Some(other) => {
                     saved.table.importing.insert(slot, other);
                 }
-                4 => saved.notes = HardState { requires_quorum: !saved.notes.requires_quorum, ..HardState::default() },
+                4 => {
+                    saved.notes = HardState {
+                        requires_quorum: !saved.notes.requires_quorum,
+                        ..HardState::default()
+                    }
+                }
                 _ => {
                     saved.current_epoch = saved.current_epoch.next();
                     saved.last_vote_epoch = saved.current_epoch;

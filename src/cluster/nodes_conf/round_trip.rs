@@ -6,7 +6,7 @@ use super::*;
 use crate::base::{ConfigEpoch, JobId, Millis, ReplId, Rng};
 use crate::cluster::flags::NodeFlags;
 use crate::cluster::migration::ImportState;
-use crate::shard::{Membership, JointMembership, MembershipEntry, CleanShutdown, Term};
+use crate::shard::{CleanShutdown, JointMembership, Membership, MembershipEntry, Term};
 
 const NOW: Millis = Millis(5000);
 
@@ -44,9 +44,16 @@ fn moves(rng: &mut Rng, peer: NodeId) -> ImportStates {
 fn notes(rng: &mut Rng, ids: &[NodeId]) -> HardState {
     let term = Term { number: counter(rng), leader: ids[0] };
     let now = Membership { members: ids.iter().copied().collect(), needed: 1 };
-    let record = MembershipEntry { term, lists: JointMembership { next: rng.chance(0.5).then(|| now.clone()), current: now } };
+    let record = MembershipEntry {
+        term,
+        lists: JointMembership { next: rng.chance(0.5).then(|| now.clone()), current: now },
+    };
     let sealed = CleanShutdown { replid: Some(ReplId::random(rng)), offset: counter(rng), record };
-    HardState { voted_term: Some(term), requires_quorum: rng.chance(0.5), clean_shutdown: rng.chance(0.5).then_some(sealed) }
+    HardState {
+        voted_term: Some(term),
+        requires_quorum: rng.chance(0.5),
+        clean_shutdown: rng.chance(0.5).then_some(sealed),
+    }
 }
 
 fn members(rng: &mut Rng) -> NodeTable {

@@ -80,21 +80,6 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl Refusal {
-    /// The error that a script gets when a command that it calls is refused.
-    #[must_use]
-    pub fn in_script(&self) -> &'static str {
-        match self {
-            Refusal::DownForWrites => {
-                "ERR Script attempted to execute a write command while the cluster is down and \
-                 readonly"
-            }
-            Refusal::Down => "ERR Script attempted to execute a command while the cluster is down",
-            _ => "ERR Script attempted to access a non local key in a cluster node",
-        }
-    }
-}
-
 /// Routes a command whose keys, in order, hash to `slots`. `keys` is called at most once, and only
 /// if the slot is MIGRATING or IMPORTING.
 ///
@@ -143,30 +128,6 @@ pub fn decide(
     }
     let may_read_here = (client.readonly || shard) && !writes && view.my_primary == Some(owner);
     if may_read_here || owner == view.me {
-        return Ok(());
-    }
-    Err(moved(view, slot, owner, client))
-}
-
-/// Checks whether a client that is blocked on a key of `slot` may keep waiting on this node.
-///
-/// # Errors
-/// The redirect or error that unblocks the client.
-pub fn stay_blocked(
-    view: &ClusterView,
-    slot: Slot,
-    writes: bool,
-    client: ClientFacts,
-) -> Result<(), Refusal> {
-    if view.state != State::Ok {
-        return Err(Refusal::Down);
-    }
-    let is_imported = view.my_primary.is_none() && view.importing_from(slot).is_some();
-    if view.is_mine(slot) || is_imported {
-        return Ok(());
-    }
-    let Some(owner) = view.owner(slot) else { return Err(Refusal::NotServed) };
-    if client.readonly && !writes && view.my_primary == Some(owner) {
         return Ok(());
     }
     Err(moved(view, slot, owner, client))

@@ -178,36 +178,3 @@ fn endpoints_follow_the_preference_and_ports_the_client() {
     // A redirect to a node without a TLS port names its plain port.
     assert_eq!(reply(&of(EndpointType::Ip), &[300], READ, tls, none), "MOVED 300 10.0.0.4:6382");
 }
-
-#[test]
-fn blocked_clients_are_unblocked_when_the_slot_moves_or_the_cluster_is_down() {
-    let slot = |number| Slot::new(number).expect("a slot");
-    let reply = |view: &ClusterView, number, writes, client| {
-        stay_blocked(view, slot(number), writes, client).map_err(|refusal| refusal.to_string())
-    };
-    assert_eq!(reply(&primary(), 1, true, PLAIN), Ok(()));
-    assert_eq!(reply(&primary(), 105, true, PLAIN), Ok(()));
-    assert_eq!(reply(&primary(), 100, true, PLAIN), Err("MOVED 100 10.0.0.2:6380".to_owned()));
-    let unserved = "CLUSTERDOWN Hash slot not served".to_owned();
-    assert_eq!(reply(&primary(), 200, true, PLAIN), Err(unserved));
-    let is_down = "CLUSTERDOWN The cluster is down".to_owned();
-    assert_eq!(reply(&down(primary()), 1, true, PLAIN), Err(is_down));
-    assert_eq!(reply(&replica(), 100, false, READONLY), Ok(()));
-    assert!(reply(&replica(), 100, true, READONLY).is_err());
-}
-
-#[test]
-fn scripts_get_their_own_error_texts() {
-    assert_eq!(
-        Refusal::DownForWrites.in_script(),
-        "ERR Script attempted to execute a write command while the cluster is down and readonly"
-    );
-    assert_eq!(
-        Refusal::Down.in_script(),
-        "ERR Script attempted to execute a command while the cluster is down"
-    );
-    assert_eq!(
-        Refusal::TryAgain.in_script(),
-        "ERR Script attempted to access a non local key in a cluster node"
-    );
-}

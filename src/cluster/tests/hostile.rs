@@ -263,12 +263,15 @@ fn a_peer_cannot_grow_the_list_of_forgotten_nodes_beyond_a_frame() {
 
 #[test]
 fn only_a_node_of_the_shard_may_ask_for_a_shard_vote() {
-    use crate::shard::{ShardMessage, LogPosition, Term};
+    use crate::shard::{LogPosition, ShardMessage, Term};
     let text = NODES.replace("slave {b}", "slave {a}");
     for (sender, is_passed_on) in [('e', true), ('c', false)] {
         let term = Term { number: 9, leader: id(sender) };
         let rank = LogPosition { term: Some(term), offset: 0 };
-        for letter in [ShardMessage::RequestVote { term, position: rank, is_called: true }, ShardMessage::TransferLeadership] {
+        for letter in [
+            ShardMessage::RequestVote { term, position: rank, is_called: true },
+            ShardMessage::TransferLeadership,
+        ] {
             let mut fixture = Fixture::with(&text, Settings::default());
             fixture.receive(fixture.header_of(sender), Body::ShardMessage(letter));
             let is_message = |action: &Action| matches!(action, Action::ShardMessage { .. });

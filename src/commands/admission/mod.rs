@@ -156,7 +156,11 @@ pub struct AdmissionRequest<'a> {
 /// Checks whether a command may run on this node now. `keys` determine its routing. Call this while
 /// holding their locks.
 #[inline]
-pub fn under_locks(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> Result<(), Refusal> {
+pub fn under_locks(
+    cx: &mut Ctx<'_>,
+    asked: AdmissionRequest<'_>,
+    keys: &[Key<'_>],
+) -> Result<(), Refusal> {
     if node_state::can_skip_checks(cx, asked.flags) && routing::is_simply_served(cx, keys) {
         return Ok(());
     }
@@ -169,7 +173,7 @@ fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> R
     let flags = if runs_scripts { flags_with_scripts(cx, asked) } else { asked.flags };
     routing::check(cx, flags, keys).map_err(Refusal::Redirect)?;
     node_state::check(cx, asked.command, flags)?;
-    if cx.conditions.contains(Condition::SLOTS_HELD) && is_paused(cx, flags, keys) {
+    if cx.conditions.contains(Condition::SLOTS_PAUSED) && is_paused(cx, flags, keys) {
         return Err(Refusal::Paused);
     }
     Ok(())

@@ -27,7 +27,7 @@ const CHECKS: &[Check] = &[
 
 /// Conditions under which some commands wait.
 const PAUSES: Condition =
-    Condition::STANDSTILL.union(Condition::UNSURE).union(Condition::SLOTS_HELD);
+    Condition::FROZEN.union(Condition::LEASE_EXPIRED).union(Condition::SLOTS_PAUSED);
 
 /// All conditions that activate a check or a pause.
 const CHECKED_CONDITIONS: Condition = {
@@ -84,14 +84,14 @@ pub(in crate::commands) fn check_nested(cx: &Ctx<'_>, flags: Flags) -> CmdResult
 /// Whether a command with these flags has to wait.
 fn is_paused(flags: Flags, conditions: Condition) -> bool {
     let pauses = Flags::WRITE.union(Flags::MAY_REPLICATE);
-    let is_lease_expired =
-        conditions.contains(Condition::UNSURE) && !conditions.contains(Condition::CLUSTER_DOWN);
+    let is_lease_expired = conditions.contains(Condition::LEASE_EXPIRED)
+        && !conditions.contains(Condition::CLUSTER_DOWN);
     // A script without declared flags may write too.
     let may_write = flags.contains(Flags::WRITE)
         || flags.contains(Flags::MAY_REPLICATE.union(Flags::NO_MANDATORY_KEYS));
     conditions.contains(Condition::PAUSE_ALL)
         || (is_lease_expired && may_write)
-        || (conditions.intersects(Condition::STANDSTILL) && flags.intersects(pauses))
+        || (conditions.intersects(Condition::FROZEN) && flags.intersects(pauses))
 }
 
 /// Exits if this replica cannot persist its primary's writes, as Redis does, unless
@@ -130,14 +130,14 @@ fn refuse(flags: Flags, any_of: Flags, error: CmdError) -> CmdResult<()> {
 
 fn check_memory(cx: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     // Eviction is suspended while writes are paused. It may free enough memory afterwards.
-    if cx.conditions.intersects(Condition::STANDSTILL) {
+    if cx.conditions.intersects(Condition::FROZEN) {
         return Ok(());
     }
     refuse(flags, Flags::DENY_OOM, CmdError::OutOfMemory)
 }
 
 /// The flags of the commands that are refused while disk writes fail.
-const WRITTEN: Flags = Flags::WRITE.union(Flags::TELLS_HEALTH);
+const WRITTEN: Flags = Flags::WRITE.union(Flags::HEALTH_CHECK);
 
 fn check_last_save(_: &Ctx<'_>, flags: Flags) -> CmdResult<()> {
     refuse(flags, WRITTEN, SAVE_FAILED)

@@ -12,8 +12,10 @@ use crate::base::number::parse_i64;
 use crate::base::{ConfigEpoch, JobId, Slot};
 use crate::cluster::Admin;
 use crate::cluster::admin::AdminError;
-use crate::cluster::migration::{Command as Wanted, Fields, SourceMessage, ImportEvent, Stage, all_of};
-use crate::commands::{Args, Command, Ctx, Followers, Reply, Report, observers};
+use crate::cluster::migration::{
+    Command as Wanted, Fields, ImportEvent, SourceMessage, Stage, all_of,
+};
+use crate::commands::{Args, Command, Ctx, Observers, Reply, Report, observers};
 use crate::config::table::Fsync;
 use crate::replication::WritePosition;
 use crate::replication::journal::encode;
@@ -23,7 +25,7 @@ use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
 use crate::state::control::LocalFacts;
 use crate::state::durability::Requirement;
-use crate::state::{ControlRequest, ClientFlags, Request};
+use crate::state::{ClientFlags, ControlRequest, Request};
 
 const FLAGS: Flags = Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING);
 
@@ -200,7 +202,9 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     let heard = match word.to_ascii_lowercase().as_slice() {
         b"establish" => return establish(cx, args.plan(), more),
         b"capa" => match epoch_in(more) {
-            Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => SourceMessage::Epoch(epoch),
+            Some(epoch) if cx.client.flags.contains(ClientFlags::IMPORTS) => {
+                SourceMessage::Epoch(epoch)
+            }
             _ => return Ok(Reply::Written), // No capability affects the import.
         },
         b"ack" => SourceMessage::Ack,
@@ -246,7 +250,7 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, words: &[&[u8]]) -> CmdResult<Reply> 
 /// all its keys, and any node keeps those of slots without an owner.
 fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>) -> CmdResult<()> {
     let Some(view) = cx.view.filter(|view| !view.node(view.me).is_replica) else { return Ok(()) };
-    let followers = Followers::of(cx.server, cx.settings);
+    let followers = Observers::of(cx.server, cx.settings);
     let is_foreign = |slot: &Slot| {
         view.owner(*slot).is_some_and(|owner| owner != view.me)
             && view.importing_from(*slot).is_none()
@@ -297,7 +301,8 @@ fn forward_control_message(cx: &mut Ctx<'_>, word: SourceMessage) -> CmdResult<R
             return Ok(Reply::Written);
         }
     }
-    let report = Report::ControlRequest(Box::new(request(Wanted::FromSource { client, message: word })));
+    let report =
+        Report::ControlRequest(Box::new(request(Wanted::FromSource { client, message: word })));
     cx.wait_durable(need, None, report)
 }
 
@@ -359,7 +364,7 @@ impl Ctx<'_> {
             self.effects.pushes.push(Arc::new(Value::Error(line.into())));
         }
         self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
-        self.server.source_is_gone(self.client.shared.id, reason);
+        self.server.on_import_source_closed(self.client.shared.id, reason);
     }
 
     /// Notifies the running migrations that all keys are being flushed, including the migrating
@@ -369,15 +374,20 @@ impl Ctx<'_> {
             view.is_exporting || !view.importers.is_empty()
         };
         if self.view.is_some_and(concerned) {
-            self.server.control.post(ControlRequest { request: request(Wanted::Flushed), from: None });
+            self.server
+                .control
+                .post(ControlRequest { request: request(Wanted::Flushed), from: None });
         }
     }
 }
 
 impl crate::state::Server {
     /// Reports that an import's source connection has closed.
-    pub fn source_is_gone(&self, client: u64, reason: &str) {
+    pub fn on_import_source_closed(&self, client: u64, reason: &str) {
         let word = SourceMessage::Broken(reason.to_owned());
-        self.control.post(ControlRequest { request: request(Wanted::FromSource { client, message: word }), from: None });
+        self.control.post(ControlRequest {
+            request: request(Wanted::FromSource { client, message: word }),
+            from: None,
+        });
     }
 }

@@ -60,8 +60,12 @@ pub(super) fn setslot_replicas(server: &Server, view: &ClusterView) -> usize {
 
 /// Propagates a SETSLOT to the replicas before it is applied. Returns its position in the
 /// replication log.
-pub(super) fn propagate_set_slot(cx: &Ctx<'_>, slot: Slot, action: &SetSlot) -> CmdResult<WritePosition> {
-    if cx.server.conditions.load().contains(Condition::HANDOVER) {
+pub(super) fn propagate_set_slot(
+    cx: &Ctx<'_>,
+    slot: Slot,
+    action: &SetSlot,
+) -> CmdResult<WritePosition> {
+    if cx.server.conditions.load().contains(Condition::MANUAL_FAILOVER) {
         return Err(CmdError::text("TRYAGAIN A manual failover to a replica is in progress"));
     }
     Ok(append(cx.server, slot, action))
@@ -78,7 +82,7 @@ fn append(server: &Server, slot: Slot, action: &SetSlot) -> WritePosition {
 pub fn propagate_open_slots(server: &Server) {
     let Some(view) = server.cluster.as_ref().map(|view| view.load_full()) else { return };
     let is_replica = view.my_primary.is_some() || server.replication.lock().upstream.is_some();
-    if is_replica || server.conditions.load().contains(Condition::HANDOVER) {
+    if is_replica || server.conditions.load().contains(Condition::MANUAL_FAILOVER) {
         return;
     }
     for (slot, action) in view.open_slots() {
@@ -105,9 +109,12 @@ pub fn track_slot_import(server: &Server, job: JobId, slots: SlotSet) {
     // stands in for it: it is the ID of no node.
     let owner = slots.iter().find_map(|slot| view.owner(slot)).map(|owner| view.node(owner).id);
     let Some(source) = owner.or_else(|| NodeId::from_text(&job.to_text()).ok()) else { return };
-    let command = Admin::Migration(Migration::Replicated(ImportEvent::Establish { job, source, slots }));
+    let command =
+        Admin::Migration(Migration::Replicated(ImportEvent::Establish { job, source, slots }));
     let facts = LocalFacts { keys_in_slot: 0, is_empty: false };
-    server.control.post(ControlRequest { request: Request::Cluster { command, facts }, from: None });
+    server
+        .control
+        .post(ControlRequest { request: Request::Cluster { command, facts }, from: None });
 }
 
 fn read_states(states: &[u8]) -> impl Iterator<Item = (Slot, SetSlot)> {

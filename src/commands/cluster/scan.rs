@@ -12,7 +12,7 @@ use crate::cluster::ClusterView;
 use crate::commands::admission::routing;
 use crate::commands::scan::{Extra, Options, Page};
 use crate::commands::{Args, Command, Ctx, Reply, observers};
-use crate::keyspace::{Reservations, EntryRef};
+use crate::keyspace::{EntryRef, Reservations};
 use crate::spec::{
     Arg, ArgKind, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group,
     KeyFlags, KeySpec, Plan,

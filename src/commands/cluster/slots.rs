@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::keys::waits_for_reservation;
-use super::moves::{on_replicated_set_slot, setslot_replicas, take_timeout, propagate_set_slot};
+use super::moves::{on_replicated_set_slot, propagate_set_slot, setslot_replicas, take_timeout};
 use super::{enabled, forward, local_facts, refused, rest};
 use crate::base::Millis;
 use crate::cluster::Admin;
-use crate::cluster::admin::{SetSlotPropagation, validate_set_slot, propagation};
+use crate::cluster::admin::{SetSlotPropagation, propagation, validate_set_slot};
 use crate::commands::{Args, Command, Ctx, Reply, Report};
 use crate::replication::WritePosition;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
@@ -166,7 +166,8 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let keys = cx.db.all_slots(args.plan())?.slot_len(slot) as u64;
     let change = validate_set_slot(&*view, slot, &action, || keys).map_err(refused)?;
     let notice = propagation(&view, slot, change);
-    let listeners = if notice == SetSlotPropagation::None { 0 } else { setslot_replicas(cx.server, &view) };
+    let listeners =
+        if notice == SetSlotPropagation::None { 0 } else { setslot_replicas(cx.server, &view) };
     let told = if listeners > 0 { Some(propagate_set_slot(cx, slot, &action)?) } else { None };
     let command = Admin::SetSlot(slot, action);
     let facts = local_facts(cx, keys);
@@ -178,7 +179,12 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return cx.post_control_request(request);
     }
     let reach = told.unwrap_or_else(|| WritePosition::in_log(cx.server.log.end()));
-    let need = Requirement { position: reach, replicas, is_committed: promised > 0, ..Requirement::default() };
+    let need = Requirement {
+        position: reach,
+        replicas,
+        is_committed: promised > 0,
+        ..Requirement::default()
+    };
     let deadline = patience.map(|patience| Millis(cx.now.0.saturating_add(patience.0)));
     cx.wait_durable(need, deadline, Report::ControlRequest(Box::new(request)))
 }

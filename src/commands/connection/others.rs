@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::describe::describe;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
-use crate::commands::{Args, Command, Ctx, Reply, CallContext};
+use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::control::{Pause, ReplyHandle};

@@ -35,7 +35,8 @@ pub const CLIENT_TRACKING: Command = Command::new(
 
 fn client_tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let status = args.bytes()?.to_ascii_uppercase();
-    let mut wish = TrackingOptions { flags: ClientFlags::empty(), redirect: 0, prefixes: Vec::new() };
+    let mut wish =
+        TrackingOptions { flags: ClientFlags::empty(), redirect: 0, prefixes: Vec::new() };
     while let Some(word) = args.token() {
         match word.upper() {
             b"REDIRECT" if args.left() > 0 => wish.redirect = redirect(cx, args, wish.redirect)?,

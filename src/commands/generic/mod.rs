@@ -5,12 +5,12 @@ mod expire;
 mod migrate;
 mod object;
 mod pattern;
-mod rename;
 mod presence;
+mod rename;
+mod scan;
 mod sort;
 mod ttl;
 mod wait;
-mod scan;
 
 pub use rename::database;
 

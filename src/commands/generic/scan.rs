@@ -3,8 +3,8 @@
 use crate::base::glob;
 use crate::commands::scan::{Extra, Options, Page, read_cursor};
 use crate::commands::{Args, Command, Ctx, Reply, observers};
-use crate::keyspace::Reservations;
 use crate::keyspace::EntryRef;
+use crate::keyspace::Reservations;
 use crate::spec::{
     Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Event, Flags, Group, Plan,
 };

@@ -2,7 +2,7 @@
 
 use crate::base::Millis;
 use crate::base::number::parse_i64;
-use crate::commands::{Args, Command, Ctx, AOF_DISABLED, Reply, Report};
+use crate::commands::{AOF_DISABLED, Args, Command, Ctx, Reply, Report};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Group};
 use crate::state::durability::Requirement;
 
@@ -74,7 +74,12 @@ fn waitaof(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if on_disk && !cx.settings.appendonly {
         return Err(AOF_DISABLED);
     }
-    let need = Requirement { position: cx.client.logged_to, on_disk, replica_disks, ..Requirement::default() };
+    let need = Requirement {
+        position: cx.client.logged_to,
+        on_disk,
+        replica_disks,
+        ..Requirement::default()
+    };
     cx.wait_durable(need, deadline, Report::Disks)
 }
 

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::request::read_point;
 use crate::base::number::{DoubleText, format_double};
 use crate::commands::zset::add::{Changes, Condition, add};
-use crate::commands::{Args, Command, Ctx, Followers, Reply};
+use crate::commands::{Args, Command, Ctx, Observers, Reply};
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
@@ -72,7 +72,7 @@ fn geoadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let all = elements.iter().copied().map(Ok);
     let Changes { added, changed } = add(cx, &key, condition, all)?;
-    if changed > 0 && cx.observers.contains(Followers::LOGGED) {
+    if changed > 0 && cx.observers.contains(Observers::LOGGED) {
         propagate(cx, args, options, &elements)?;
     }
     Ok(Reply::Int(if count_changes { changed as i64 } else { added }))

@@ -4,7 +4,7 @@ mod secrets;
 
 pub use secrets::Secrets;
 
-use super::{Args, Command, Ctx, Followers, Registered, Reply, CallContext};
+use super::{Args, CallContext, Command, Ctx, Observers, Registered, Reply};
 use crate::base::words::quote;
 use crate::resp::RawRequest;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
@@ -44,14 +44,14 @@ impl Ctx<'_> {
     /// Sends an executed command to MONITOR clients.
     #[inline]
     pub fn show(&mut self, command: &'static Registered, request: RawRequest<'_>) {
-        if self.observers.contains(Followers::MONITORED) && !command.flags.intersects(UNSEEN) {
+        if self.observers.contains(Observers::MONITORED) && !command.flags.intersects(UNSEEN) {
             self.show_line(self.line(request, &command.secrets_in(request)));
         }
     }
 
     /// Sends a command to MONITOR clients before the nested commands that it runs.
     pub fn show_first(&mut self, command: &'static Registered, request: RawRequest<'_>) {
-        if self.observers.contains(Followers::MONITORED) {
+        if self.observers.contains(Observers::MONITORED) {
             self.show_line(self.line(request, &command.secrets_in(request)));
         }
     }

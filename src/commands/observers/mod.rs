@@ -12,7 +12,7 @@ use super::{Ctx, tracking};
 use crate::base::Millis;
 use crate::base::Slot;
 use crate::config::Settings;
-use crate::keyspace::{AllSlots, LockedSlots, SideEffectKind, Key, Place};
+use crate::keyspace::{AllSlots, Key, LockedSlots, Place, SideEffectKind};
 use crate::resp::OwnedRequest;
 use crate::spec::event::EventClass;
 use crate::spec::{Event, Flags};
@@ -24,7 +24,7 @@ use crate::state::{Mail, Server};
 bitflags! {
     /// The kinds of observers that must be notified of changes.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct Followers: u8 {
+    pub struct Observers: u8 {
         /// A client watches a key.
         const WATCHED = 1 << 0;
         /// A client is blocked on a key.
@@ -42,28 +42,28 @@ bitflags! {
     }
 }
 
-impl Followers {
+impl Observers {
     /// The observers that are notified per changed key. Propagation happens per command instead.
-    const BY_KEY: Followers = Followers::all().difference(Followers::LOGGED);
+    const BY_KEY: Observers = Observers::all().difference(Observers::LOGGED);
 
     /// The current observers. Call this while holding the locks of the keys that may change.
     #[inline]
     #[must_use]
-    pub fn of(server: &Server, settings: &Settings) -> Followers {
-        let mut followers = Followers::empty();
-        followers.set(Followers::WATCHED, !server.watches.is_empty());
-        followers.set(Followers::AWAITED, server.waiters.count() > 0);
-        followers.set(Followers::TRACKED, server.tracking.clients() > 0);
-        followers.set(Followers::LOGGED, server.log.wants_propagation());
-        followers.set(Followers::MONITORED, server.monitors.count() > 0);
-        followers.set(Followers::NOTIFIED, !settings.notify_keyspace_events.is_empty());
+    pub fn of(server: &Server, settings: &Settings) -> Observers {
+        let mut followers = Observers::empty();
+        followers.set(Observers::WATCHED, !server.watches.is_empty());
+        followers.set(Observers::AWAITED, server.waiters.count() > 0);
+        followers.set(Observers::TRACKED, server.tracking.clients() > 0);
+        followers.set(Observers::LOGGED, server.log.wants_propagation());
+        followers.set(Observers::MONITORED, server.monitors.count() > 0);
+        followers.set(Observers::NOTIFIED, !settings.notify_keyspace_events.is_empty());
         followers
     }
 
     /// Makes the keyspace report key creations and misses if those events are enabled.
     #[inline]
     pub fn enable_side_effects(self, db: &mut LockedSlots<'_>, settings: &Settings) {
-        if self.contains(Followers::NOTIFIED) {
+        if self.contains(Observers::NOTIFIED) {
             db.report_created = settings.notify_keyspace_events.contains(EventClass::NEW);
             db.report_missed = settings.notify_keyspace_events.contains(EventClass::KEY_MISS);
         }
@@ -73,13 +73,13 @@ impl Followers {
     /// blocked on the key.
     #[must_use]
     pub fn notify(self, server: &Server, settings: &Settings, name: &Name, event: Event) -> bool {
-        if self.contains(Followers::WATCHED) {
+        if self.contains(Observers::WATCHED) {
             server.watches.touch(name.db, &name.key);
         }
-        if self.contains(Followers::NOTIFIED) {
+        if self.contains(Observers::NOTIFIED) {
             notify(server, settings, name, event);
         }
-        self.contains(Followers::AWAITED) && server.waiters.awaits(name)
+        self.contains(Observers::AWAITED) && server.waiters.awaits(name)
     }
 }
 
@@ -96,7 +96,7 @@ impl Ctx<'_> {
     #[inline]
     pub fn changed_by(&mut self, key: &Key<'_>, event: Event, count: usize) {
         self.effects.changes += count as u64;
-        if self.observers.intersects(Followers::BY_KEY) {
+        if self.observers.intersects(Observers::BY_KEY) {
             self.report_change(key, event);
         }
     }
@@ -112,7 +112,7 @@ impl Ctx<'_> {
     #[inline]
     pub fn metadata_changed_by(&mut self, key: &Key<'_>, event: Option<Event>, count: usize) {
         self.effects.changes += count as u64;
-        if self.observers.contains(Followers::NOTIFIED)
+        if self.observers.contains(Observers::NOTIFIED)
             && let Some(event) = event
         {
             self.report_side_effects();
@@ -124,7 +124,7 @@ impl Ctx<'_> {
     /// Marks a key as ready, so that the clients blocked on it check it again.
     pub fn wake(&mut self, key: &Key<'_>) {
         let name = self.name_of(key);
-        if self.observers.contains(Followers::AWAITED) && self.server.waiters.awaits(&name) {
+        if self.observers.contains(Observers::AWAITED) && self.server.waiters.awaits(&name) {
             self.effects.ready.add(name);
         }
     }
@@ -133,7 +133,7 @@ impl Ctx<'_> {
     /// adds one command.
     #[inline]
     pub fn propagate(&mut self, args: &[&[u8]]) {
-        if self.observers.contains(Followers::LOGGED) {
+        if self.observers.contains(Observers::LOGGED) {
             self.effects.rewritten.get_or_insert_default().push(OwnedRequest::from_args(args));
         }
     }
@@ -159,7 +159,7 @@ impl Ctx<'_> {
     /// deletion to the primary.
     #[inline]
     pub fn expire_on_local_write(&mut self, flags: Flags) {
-        if self.observers.contains(Followers::OWN_EXPIRY) {
+        if self.observers.contains(Observers::OWN_EXPIRY) {
             self.db.removes_expired = flags.contains(Flags::WRITE);
         }
     }
@@ -167,7 +167,7 @@ impl Ctx<'_> {
     /// Suppresses the propagation of the command.
     #[inline]
     pub fn propagate_nothing(&mut self) {
-        if self.observers.contains(Followers::LOGGED) {
+        if self.observers.contains(Observers::LOGGED) {
             self.effects.rewritten.get_or_insert_default();
         }
     }
@@ -181,7 +181,7 @@ impl Ctx<'_> {
     fn report_change(&mut self, key: &Key<'_>, event: Event) {
         self.report_side_effects();
         let name = self.name_of(key);
-        if self.observers.contains(Followers::OWN_EXPIRY) {
+        if self.observers.contains(Observers::OWN_EXPIRY) {
             let own = &self.server.own_expiries;
             match self.db.expiry_of(key) {
                 Some(at) => own.note(name.clone(), at),
@@ -193,12 +193,12 @@ impl Ctx<'_> {
 
     /// Notifies all observers of one change. `by` is the ID of the client that caused it.
     fn notify_observers(&mut self, name: Name, event: Event, by: u64) {
-        if self.observers.contains(Followers::TRACKED) {
+        if self.observers.contains(Observers::TRACKED) {
             self.invalidate(&name.key, by);
         }
         let mut others = self.observers;
-        if others.contains(Followers::NOTIFIED) && self.effects.deferred_messages.is_some() {
-            others.remove(Followers::NOTIFIED);
+        if others.contains(Observers::NOTIFIED) && self.effects.deferred_messages.is_some() {
+            others.remove(Observers::NOTIFIED);
             self.notify(name.clone(), event);
         }
         if others.notify(self.server, self.settings, &name, event) {
@@ -214,14 +214,14 @@ impl Ctx<'_> {
             let name = Name { db: incident.place.db, key: incident.key };
             match incident.kind {
                 SideEffectKind::Expired => {
-                    if self.observers.contains(Followers::LOGGED) {
+                    if self.observers.contains(Observers::LOGGED) {
                         let verb = removal_verb(self.settings, Event::EXPIRED);
                         self.effects.journal.add(name.db, [verb, &*name.key].into_iter());
                     }
                     self.notify_observers(name, Event::EXPIRED, NO_CLIENT);
                 }
                 SideEffectKind::ElementsExpired(fields) => {
-                    if self.observers.contains(Followers::LOGGED) {
+                    if self.observers.contains(Observers::LOGGED) {
                         let head: [&[u8]; 2] = [b"HDEL", &name.key];
                         let args: Vec<&[u8]> =
                             head.into_iter().chain(fields.iter().map(|field| &**field)).collect();
@@ -238,7 +238,7 @@ impl Ctx<'_> {
 
     /// Reports that a whole database is about to be flushed or swapped.
     pub fn changing_all(&mut self, db: u8) {
-        if self.observers.contains(Followers::WATCHED) {
+        if self.observers.contains(Observers::WATCHED) {
             for name in self.server.watches.names(db) {
                 let key = self.db.key_in(db, &name);
                 if self.db.peek(&key).is_some() {
@@ -246,7 +246,7 @@ impl Ctx<'_> {
                 }
             }
         }
-        if self.observers.contains(Followers::AWAITED) {
+        if self.observers.contains(Observers::AWAITED) {
             self.server.waiters.names(db).into_iter().for_each(|name| self.effects.ready.add(name));
         }
     }
@@ -271,14 +271,14 @@ pub fn removed(server: &Server, place: Place, key: &[u8], event: Event) {
 /// Reports a key that is deleted because another node owns its slot. The deletion is propagated,
 /// and WATCH and tracking clients are notified. No keyspace event is published. Call this with the
 /// slot locked.
-fn report_slot_key_deleted(server: &Server, followers: Followers, place: Place, key: &[u8]) {
-    if followers.contains(Followers::LOGGED) {
+fn report_slot_key_deleted(server: &Server, followers: Observers, place: Place, key: &[u8]) {
+    if followers.contains(Observers::LOGGED) {
         server.log.append_command(place.db, &[b"DEL", key]);
     }
-    if followers.contains(Followers::TRACKED) {
+    if followers.contains(Observers::TRACKED) {
         tracking::invalidate(server, key);
     }
-    if followers.contains(Followers::WATCHED) {
+    if followers.contains(Observers::WATCHED) {
         server.watches.touch(place.db, key);
     }
 }
@@ -287,11 +287,11 @@ fn report_slot_key_deleted(server: &Server, followers: Followers, place: Place, 
 /// them. Call this with the exclusive lock.
 pub fn report_slot_deleted(
     server: &Server,
-    followers: Followers,
+    followers: Observers,
     all: &AllSlots<'_, '_>,
     slot: Slot,
 ) -> usize {
-    if !followers.intersects(Followers::LOGGED | Followers::TRACKED | Followers::WATCHED) {
+    if !followers.intersects(Observers::LOGGED | Observers::TRACKED | Observers::WATCHED) {
         return 0;
     }
     let place = Place { db: all.db(), slot };
@@ -329,15 +329,15 @@ fn report_background_change(
     command: &[&[u8]],
     event: Event,
 ) {
-    let followers = Followers::of(server, settings);
+    let followers = Observers::of(server, settings);
     if followers.is_empty() {
         return;
     }
     let name = Name::new(place.db, key);
-    if followers.contains(Followers::LOGGED) && !command.is_empty() {
+    if followers.contains(Observers::LOGGED) && !command.is_empty() {
         server.log.append_command(place.db, command);
     }
-    if followers.contains(Followers::TRACKED) {
+    if followers.contains(Observers::TRACKED) {
         tracking::invalidate(server, key);
     }
     if followers.notify(server, settings, &name, event) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::commands::{Args, Command, Ctx, Followers, Reply};
+use crate::commands::{Args, Command, Ctx, Observers, Reply};
 use crate::resp::Value;
 use crate::spec::{
     Arg, Arity, Channels, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
@@ -60,7 +60,7 @@ fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Repl
     // Replica-local writes only go to the AOF, which does not need messages. In a cluster, the bus
     // delivers messages instead of replication.
     let is_propagated = cx.view.is_none() && !cx.server.log.is_local();
-    let is_logged = is_propagated && cx.observers.contains(Followers::LOGGED);
+    let is_logged = is_propagated && cx.observers.contains(Observers::LOGGED);
     let request = is_logged.then(|| args.request());
     if cx.defer_publish((&channel, &message), shard, request) {
         return Ok(Reply::Int(count(cx, &channel, &message, shard) as i64));

@@ -66,7 +66,9 @@ fn failover(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Err(CmdError::text("ERR No failover in progress."));
         }
         drop(role);
-        return cx.post_control_request(Request::Replication(ReplicationRequest::Failover(FailoverRequest::Abort)));
+        return cx.post_control_request(Request::Replication(ReplicationRequest::Failover(
+            FailoverRequest::Abort,
+        )));
     }
     check(&role, &options)?;
     drop(role);

@@ -15,7 +15,7 @@ use crate::spec::{
     Plan,
 };
 use crate::state::Server;
-use crate::state::scripts::{Form, CachedScript};
+use crate::state::scripts::{CachedScript, Form};
 
 pub(super) const FLAGS: Flags =
     Flags::NO_SCRIPT.union(Flags::STALE).union(Flags::SKIP_MONITOR).union(Flags::NO_MANDATORY_KEYS);
@@ -146,8 +146,9 @@ fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResul
         Some(known) => Ok(known),
         None => compile_and_cache(cx, &mut lease.interpreter, sha, text, false),
     };
-    let result = known
-        .and_then(|known| run_script(cx, args, &mut lease.interpreter, &known, &script_args, only_reads));
+    let result = known.and_then(|known| {
+        run_script(cx, args, &mut lease.interpreter, &known, &script_args, only_reads)
+    });
     server.scripts.take_back(lane, lease);
     result
 }
@@ -169,7 +170,9 @@ fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResu
         lease.latest = known.map(|known| (*text, known));
     }
     let result = match &lease.latest {
-        Some((_, known)) => run_script(cx, args, &mut lease.interpreter, known, &script_args, only_reads),
+        Some((_, known)) => {
+            run_script(cx, args, &mut lease.interpreter, known, &script_args, only_reads)
+        }
         None => Err(UNKNOWN),
     };
     server.scripts.take_back(lane, lease);
@@ -201,7 +204,12 @@ fn run_script(
 ) -> CmdResult<Reply> {
     let program =
         Program { form: Form::Script, flags: known.flags, profile: &known.profile, only_reads };
-    let script = Script { sha: known.sha, body: known.body(), keys: script_args.keys, args: script_args.args };
+    let script = Script {
+        sha: known.sha,
+        body: known.body(),
+        keys: script_args.keys,
+        args: script_args.args,
+    };
     run(cx, args, &program, script_args, |host, out, on_error| {
         interpreter.run(&script, host, out, on_error)
     })

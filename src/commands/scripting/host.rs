@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use super::undo_log::UndoLog;
 use crate::base::{Millis, Slot};
-use crate::commands::{Retry, Args, Ctx, Followers, Gates, NestedCommand, Registered, keys, permission};
+use crate::commands::{
+    AdmissionChecks, Args, Ctx, NestedCommand, Observers, Registered, Retry, keys, permission,
+};
 use crate::resp::{Encoder, OwnedRequest, RawRequest};
 use crate::script::header::ScriptFlags;
-use crate::script::{PropagationTargets, ScriptProfile, Host, ScriptLogLevel};
+use crate::script::{Host, PropagationTargets, ScriptLogLevel, ScriptProfile};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 use crate::state::scripts::Running;
@@ -247,7 +249,7 @@ impl<'r, 'a> Run<'r, 'a> {
             );
             crate::commands::admission::node_state::check_nested(self.cx, flags)?;
         }
-        inner.admit(self.cx, Gates::SLOTS).map_err(|refused| {
+        inner.admit(self.cx, AdmissionChecks::SLOTS).map_err(|refused| {
             let is_down = refused.to_string().starts_with("CLUSTERDOWN The cluster is down");
             match (is_down, inner.command.flags.contains(Flags::WRITE)) {
                 (false, _) => refusal::ELSEWHERE,
@@ -265,7 +267,8 @@ impl<'r, 'a> Run<'r, 'a> {
         if is_whole && !self.may_offload {
             return Ok(());
         }
-        let has_room = self.cx.effects.deferred_messages.as_ref().is_none_or(|kept| !kept.is_full());
+        let has_room =
+            self.cx.effects.deferred_messages.as_ref().is_none_or(|kept| !kept.is_full());
         if has_room && is_revocable(inner.command) && self.is_in_undo_log(inner) {
             return Ok(());
         }
@@ -318,7 +321,7 @@ impl<'r, 'a> Run<'r, 'a> {
             self.read_clock();
         }
         let result = inner.call(self.cx, &mut self.lap);
-        self.cx.observers.set(Followers::LOGGED, is_logged);
+        self.cx.observers.set(Observers::LOGGED, is_logged);
         result.map(drop)
     }
 }

@@ -8,9 +8,9 @@ mod fcall;
 pub mod flags;
 pub mod function;
 mod host;
-mod undo_log;
 mod run;
 mod script;
+mod undo_log;
 
 pub use eval::is_quick;
 

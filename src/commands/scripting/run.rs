@@ -3,12 +3,12 @@
 use super::flags::apply;
 use super::host::Run;
 use crate::commands::admission::node_state;
-use crate::commands::{Retry, Args, Ctx, DeferredMessages, Reply, CallContext};
+use crate::commands::{Args, CallContext, Ctx, DeferredMessages, Reply, Retry};
 use crate::keyspace::Reservations;
 use crate::replication::Journal;
 use crate::resp::{Encoder, RawRequest};
 use crate::script::header::ScriptFlags;
-use crate::script::{ScriptProfile, Host, ScriptError};
+use crate::script::{Host, ScriptError, ScriptProfile};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
 use crate::state::scripts::Form;
@@ -41,7 +41,10 @@ impl<'a> ScriptArgs<'a> {
         let keys = usize::try_from(keys)
             .map_err(|_| CmdError::text("ERR Number of keys can't be negative"))?;
         let request = args.request();
-        Ok(ScriptArgs { keys: request.part(3..3 + keys), args: request.part(3 + keys..request.len()) })
+        Ok(ScriptArgs {
+            keys: request.part(3..3 + keys),
+            args: request.part(3 + keys..request.len()),
+        })
     }
 }
 

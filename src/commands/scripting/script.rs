@@ -1,6 +1,6 @@
 //! SCRIPT: the script cache, and killing a script that runs too long.
 
-use super::eval::{digest, compile_and_cache, parse_sha};
+use super::eval::{compile_and_cache, digest, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Reservations;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};

@@ -9,7 +9,7 @@
 
 use smallvec::SmallVec;
 
-use crate::commands::{Ctx, Followers};
+use crate::commands::{Ctx, Observers};
 use crate::keyspace::{Entry, Key};
 use crate::persist::rdb::{Object, dump};
 
@@ -59,7 +59,7 @@ impl UndoLog {
     pub fn restore(self, cx: &mut Ctx<'_>) {
         for UndoEntry { db, name, entry } in self.taken {
             let key = cx.db.key_in(db, &name);
-            if cx.observers.contains(Followers::LOGGED) {
+            if cx.observers.contains(Observers::LOGGED) {
                 journal(cx, db, &key, entry.as_ref());
             }
             match entry {

@@ -191,5 +191,6 @@ fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     Ok(Reply::Written)
 }
 
-pub const ROLE: Command =
-    Command::new(replication::role::ROLE.spec, |cx, _| cx.post_control_request(Request::Sentinel(Asked::Role)));
+pub const ROLE: Command = Command::new(replication::role::ROLE.spec, |cx, _| {
+    cx.post_control_request(Request::Sentinel(Asked::Role))
+});

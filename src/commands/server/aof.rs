@@ -23,8 +23,12 @@ fn bgrewriteaof(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     let is_saving = server.persistence.saves.lock().began.is_some();
     let is_busy = is_saving || server.keyspace.has_snapshot() || cx.execution.is_some();
     match server.aof.request_rewrite(is_busy) {
-        RewriteRequest::Started => Ok(Reply::Simple("Background append only file rewriting started")),
-        RewriteRequest::Scheduled => Ok(Reply::Simple("Background append only file rewriting scheduled")),
+        RewriteRequest::Started => {
+            Ok(Reply::Simple("Background append only file rewriting started"))
+        }
+        RewriteRequest::Scheduled => {
+            Ok(Reply::Simple("Background append only file rewriting scheduled"))
+        }
         RewriteRequest::Refused => {
             const UNDER_WAY: CmdError =
                 CmdError::text("ERR Background append only file rewriting already in progress");

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use crate::commands::generic::database;
-use crate::commands::{Args, Command, Ctx, Reply, CallContext};
+use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan,
 };
 use crate::state::conditions::Condition;
 use crate::state::control::SnapshotRequest;
-use crate::state::{ControlRequest, ClientFlags, Request};
+use crate::state::{ClientFlags, ControlRequest, Request};
 
 pub const DBSIZE: Command = Command::new(
     CommandSpec {

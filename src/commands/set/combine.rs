@@ -5,7 +5,7 @@
 use smallvec::SmallVec;
 
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
-use crate::keyspace::{LockedSlots, Key};
+use crate::keyspace::{Key, LockedSlots};
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, CmdError, CmdResult, CommandSpec, Event, Find, Flags, Group,
     KeyFlags, KeySpec,

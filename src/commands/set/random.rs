@@ -1,7 +1,7 @@
 //! SPOP and SRANDMEMBER.
 
 use super::write::removed;
-use crate::commands::{Args, Command, Ctx, Followers, Reply, bulk_value};
+use crate::commands::{Args, Command, Ctx, Observers, Reply, bulk_value};
 use crate::keyspace::Key;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
@@ -71,7 +71,7 @@ fn pop_several(cx: &mut Ctx<'_>, key: &Key<'_>, args: &mut Args<'_>) -> CmdResul
         return Ok(Reply::Written);
     }
     cx.out.set(count);
-    let logged = cx.observers.contains(Followers::LOGGED);
+    let logged = cx.observers.contains(Observers::LOGGED);
     let mut gone = Vec::new();
     for _ in 0..count {
         let member = set.pop(cx.rng).expect("more members than are wanted");

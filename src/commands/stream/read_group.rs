@@ -7,7 +7,7 @@ use super::propagate::{Reader, position};
 use super::read::{Reading, STREAMS_ARG, find_keys, has_new_entries, read_keys};
 use super::reply::{ByStream, write_claimed, write_entry, write_id};
 use crate::base::Millis;
-use crate::commands::{Args, Command, Ctx, Followers, Reply};
+use crate::commands::{Args, Command, Ctx, Observers, Reply};
 use crate::keyspace::Key;
 use crate::resp::Encoder;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
@@ -33,9 +33,9 @@ const GROUP_GONE: CmdError =
 
 /// A blocked CLAIM runs without admission checks when its timer fires. It claims nothing while one
 /// of these conditions refuses or delays writes, and tries again after [`POSTPONEMENT`].
-const WRITES_RESTRICTED: Condition = Condition::STANDSTILL
-    .union(Condition::SLOTS_HELD)
-    .union(Condition::UNSURE)
+const WRITES_RESTRICTED: Condition = Condition::FROZEN
+    .union(Condition::SLOTS_PAUSED)
+    .union(Condition::LEASE_EXPIRED)
     .union(Condition::LEADERLESS)
     .union(Condition::CLUSTER_DOWN)
     .union(Condition::LOADING)
@@ -195,7 +195,7 @@ fn serve(
     let now = cx.now;
     let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
     let created = group::see(&mut stream, name, consumer, now);
-    let (mut given, logged) = (Vec::new(), cx.observers.contains(Followers::LOGGED));
+    let (mut given, logged) = (Vec::new(), cx.observers.contains(Observers::LOGGED));
     let mut again = idle;
     match from {
         From::New => {

@@ -1,7 +1,7 @@
 //! XTRIM, and the trimming options that it shares with XADD.
 
 use super::propagate::ExactTrim;
-use super::references::{Removals, REFERENCES_ARG, References};
+use super::references::{REFERENCES_ARG, References, Removals};
 use super::{ids, propagate};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{

@@ -2,7 +2,10 @@
 
 use std::time::Instant;
 
-use crate::commands::{Retry, Args, Command, Ctx, DeferredPosition, Gates, NestedCommand, Registered, Reply, CallContext};
+use crate::commands::{
+    AdmissionChecks, Args, CallContext, Command, Ctx, DeferredPosition, NestedCommand, Registered,
+    Reply, Retry,
+};
 use crate::keyspace::Work;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::transaction::{Execution, Queued};
@@ -51,7 +54,9 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             match run(cx, queued, args.command(), &mut lap) {
                 Ok(Reply::Deferred) => {
                     if let Some(ticket) = cx.effects.awaiting.take() {
-                        cx.effects.deferred_positions.push(DeferredPosition { ticket, place: mark });
+                        cx.effects
+                            .deferred_positions
+                            .push(DeferredPosition { ticket, place: mark });
                     }
                 }
                 Ok(_) => {}
@@ -99,7 +104,7 @@ fn run(
     let inner = NestedCommand::bind(cx, cx.client.db, command, queued.request.as_raw());
     let inner = inner.expect("EXEC has the locks of all its keys");
     cx.refresh_permissions();
-    match inner.admit(cx, Gates::PERMISSION) {
+    match inner.admit(cx, AdmissionChecks::PERMISSION) {
         Ok(()) => inner.call(cx, lap),
         Err(denied) => Err(cx.denied_at_exec(&inner, &denied, exec)),
     }

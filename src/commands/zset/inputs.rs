@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use crate::base::float::parse_double;
 use crate::commands::{Args, Ctx};
-use crate::keyspace::{LockedSlots, Key, WrongType};
+use crate::keyspace::{Key, LockedSlots, WrongType};
 use crate::spec::{CmdError, CmdResult};
 use crate::types::table::Table;
 use crate::types::{Collection, Kind, Limits, Set, ValueRef, Zset};
@@ -147,7 +147,11 @@ impl<'a> Inputs<'a> {
     ///
     /// # Errors
     /// If a key holds neither a set nor a sorted set.
-    pub fn new(db: &'a LockedSlots<'_>, keys: &[Key<'_>], weights: &[f64]) -> CmdResult<Inputs<'a>> {
+    pub fn new(
+        db: &'a LockedSlots<'_>,
+        keys: &[Key<'_>],
+        weights: &[f64],
+    ) -> CmdResult<Inputs<'a>> {
         let mut sources = SmallVec::new();
         for (index, key) in keys.iter().enumerate() {
             sources.push((Source::of(db, key)?, weights.get(index).copied().unwrap_or(1.0)));

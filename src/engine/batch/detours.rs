@@ -23,7 +23,11 @@ const BUSY_FUNCTION: CmdError = CmdError::text(
 /// Handles a next request that needs reserved slots. Returns the BUSY error to reply with, or
 /// `None` if the connection now waits or may retry.
 #[cold]
-pub(super) fn wait(session: &mut Session, worker: &mut Worker, claim: &Reservation) -> Option<CmdError> {
+pub(super) fn wait(
+    session: &mut Session,
+    worker: &mut Worker,
+    claim: &Reservation,
+) -> Option<CmdError> {
     let threshold = worker.settings().busy_reply_threshold;
     let now = worker.clock.time().0;
     let until = claim.since + threshold;
@@ -39,7 +43,12 @@ pub(super) fn wait(session: &mut Session, worker: &mut Worker, claim: &Reservati
     None
 }
 
-fn wait_for_end(session: &mut Session, server: &Server, claim: &Reservation, until: Option<Millis>) {
+fn wait_for_end(
+    session: &mut Session,
+    server: &Server,
+    claim: &Reservation,
+    until: Option<Millis>,
+) {
     session.client.set(ClientFlags::POSTPONED, true);
     session.wait_for(Wait::Reservation(until));
     let client = Arc::clone(&session.client.shared);

@@ -21,9 +21,9 @@ use super::plan::{Batch, PlanContext, prefetch_elements, take_execution};
 use super::serve;
 use super::session::Session;
 use super::stage::{self, Caller, Locks};
-use super::wait::{Outcome, DeferredReplies, Wait};
+use super::wait::{DeferredReplies, Outcome, Wait};
 use super::worker::Worker;
-use crate::commands::{CommandRecorder, Retry, Effects, ReadyKeys, Registered, reply_limit};
+use crate::commands::{CommandRecorder, Effects, ReadyKeys, Registered, Retry, reply_limit};
 use crate::spec::CmdError;
 use crate::state::transaction::Execution;
 use crate::state::{Client, ClientFlags, Server};
@@ -85,8 +85,20 @@ impl RetryOptions {
 /// # Errors
 /// Returns how to retry if the first request cannot run with these options. The attempt has then
 /// had no effect.
-fn run_once(session: &mut Session, worker: &mut Worker, terms: &RetryOptions) -> Result<usize, Retry> {
-    let Session { client, requests, out, tickets, pending_stream: feed, deferred_command: question, .. } = session;
+fn run_once(
+    session: &mut Session,
+    worker: &mut Worker,
+    terms: &RetryOptions,
+) -> Result<usize, Retry> {
+    let Session {
+        client,
+        requests,
+        out,
+        tickets,
+        pending_stream: feed,
+        deferred_command: question,
+        ..
+    } = session;
     let execution = take_execution(client, requests, worker.table);
     let (bailiff, mut lent) = worker.lend();
     let stage::WorkerRefs { lane, server, table, settings, clock, .. } = lent;
@@ -195,7 +207,8 @@ fn settle(
     session.gaps.open(&effects.deferred_positions, &mut session.out);
     session.muted = effects.muted;
     let replies = ran.replies;
-    session.deferred_replies = ran.need.and(effects.logged_to).map(|reach| DeferredReplies { reach, replies });
+    session.deferred_replies =
+        ran.need.and(effects.logged_to).map(|reach| DeferredReplies { reach, replies });
     if let Some(wait) = ran.blocked {
         session.wait_for(Wait::Keys(wait));
     } else if let Some(ticket) = effects.awaiting.or(session.gaps.first()) {

@@ -6,7 +6,7 @@ use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::cluster::ClusterView;
 use crate::commands::admission::{self, AdmissionRequest, Refusal};
-use crate::commands::{Ctx, Followers, Registered, reply_limit};
+use crate::commands::{Ctx, Observers, Registered, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::plan::Step;
 use crate::engine::serve;
@@ -47,7 +47,7 @@ impl BatchOutcome {
             paused: None,
             blocked: None,
             // Data imported by a slot migration is made durable once, at the end of the import.
-            need: need_of_writes(cx.observers.contains(Followers::LOGGED), cx.server, cx.settings)
+            need: need_of_writes(cx.observers.contains(Observers::LOGGED), cx.server, cx.settings)
                 .filter(|_| !cx.client.flags.contains(ClientFlags::IMPORTS)),
             replies: Replies::default(),
             now: cx.now,
@@ -175,7 +175,11 @@ fn admit(
             return Err(Refusal::Condition(error.clone()));
         }
     };
-    admission::under_locks(cx, AdmissionRequest { command, request: &step.request, flags: step.flags }, keys)?;
+    admission::under_locks(
+        cx,
+        AdmissionRequest { command, request: &step.request, flags: step.flags },
+        keys,
+    )?;
     Ok(command)
 }
 
@@ -190,7 +194,12 @@ fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>
     }
     // If a watched key has changed, EXEC will run nothing.
     if !cx.client.watching.watcher.is_touched() {
-        transaction.queue(request.into(), command.index, command.flags, command.needs_exclusive_lock());
+        transaction.queue(
+            request.into(),
+            command.index,
+            command.flags,
+            command.needs_exclusive_lock(),
+        );
     }
     let bytes = transaction.heap_bytes() as u64;
     cx.client.publish_queue();

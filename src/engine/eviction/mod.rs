@@ -77,7 +77,11 @@ pub struct EvictionContext<'a> {
 impl EvictionDriver {
     /// Evicts keys until `needed` more bytes fit. Costs three atomic loads if they already fit.
     #[inline]
-    pub(super) fn evict_for(&mut self, turn: EvictionContext<'_>, needed: impl FnOnce() -> u64) -> Headroom {
+    pub(super) fn evict_for(
+        &mut self,
+        turn: EvictionContext<'_>,
+        needed: impl FnOnce() -> u64,
+    ) -> Headroom {
         let limit = turn.settings.maxmemory;
         if limit == 0 || !may_evict(turn.server, turn.settings) {
             return Headroom::Enough;
@@ -144,7 +148,8 @@ impl EvictionDriver {
         }
         let started = turn.clock.read();
         let now = turn.clock.unix(started);
-        self.evict(&mut turn, now, started + BACKGROUND_ROUND, fits) == RoundOutcome::OutOfTime || is_more
+        self.evict(&mut turn, now, started + BACKGROUND_ROUND, fits) == RoundOutcome::OutOfTime
+            || is_more
     }
 
     /// Deletes keys until enough are gone, none are left or time is up.
@@ -168,7 +173,8 @@ impl EvictionDriver {
             if fits() {
                 break RoundOutcome::Sufficed;
             }
-            let evicted = |place, key: &[u8]| observers::removed(server, place, key, Event::EVICTED);
+            let evicted =
+                |place, key: &[u8]| observers::removed(server, place, key, Event::EVICTED);
             match self.evictor.evict(&server.keyspace, criteria, now, turn.rng, evicted) {
                 Eviction::Done(heavy) => {
                     count += 1;
@@ -212,7 +218,7 @@ fn dispose(server: &Server, settings: &Settings, garbage: Vec<Garbage>) {
 fn may_evict(server: &Server, settings: &Settings) -> bool {
     let conditions = server.conditions.load();
     let follows = settings.replica_ignore_maxmemory && conditions.contains(Condition::REPLICA);
-    !follows && !conditions.intersects(Condition::STANDSTILL.union(Condition::LOADING))
+    !follows && !conditions.intersects(Condition::FROZEN.union(Condition::LOADING))
 }
 
 /// The policy's criteria for choosing a victim, or `None` for `noeviction`.

@@ -3,7 +3,7 @@
 
 use super::Session;
 use crate::commands::pubsub::write_change;
-use crate::engine::wait::{Wakeup, DeferredReplies, Replies, Wait};
+use crate::engine::wait::{DeferredReplies, Replies, Wait, Wakeup};
 use crate::resp::Value;
 use crate::spec::CmdResult;
 use crate::state::pubsub::SubscriptionKind;

@@ -13,9 +13,9 @@ use gaps::DeferredSlots;
 
 use super::account::DeferredCommand;
 use super::requests::Requests;
-use super::wait::{Wakeup, Outcome, DeferredReplies, DurabilityWait, Wait};
+use super::wait::{DeferredReplies, DurabilityWait, Outcome, Wait, Wakeup};
 use crate::base::Millis;
-use crate::resp::{Encoder, Mark, Parser, BufferPool};
+use crate::resp::{BufferPool, Encoder, Mark, Parser};
 use crate::state::durability::Requirement;
 use crate::state::{Client, ClientFlags, Server};
 
@@ -163,7 +163,7 @@ impl Session {
             wait.abandon(&self.client, server);
         }
         if self.client.flags.contains(ClientFlags::IMPORTS) {
-            server.source_is_gone(self.client.shared.id, SOURCE_GONE);
+            server.on_import_source_closed(self.client.shared.id, SOURCE_GONE);
         }
         server.watches.remove(&self.client.watching);
         server.pubsub.leave(&mut self.client.subscriptions, &self.client.shared);

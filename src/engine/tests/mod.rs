@@ -117,7 +117,8 @@ fn a_pause_of_writes_holds_back_writes_until_it_ends() {
 /// A manual failover compares offsets, and the shutdown snapshot must match the end of the log.
 #[test]
 fn nothing_expires_or_is_evicted_while_writes_wait() {
-    for condition in [Condition::PAUSE_WRITES, Condition::HANDOVER, Condition::SHUTTING_DOWN] {
+    for condition in [Condition::PAUSE_WRITES, Condition::MANUAL_FAILOVER, Condition::SHUTTING_DOWN]
+    {
         let mut local = Local::default();
         local.server.log.set_logging(Logging::On);
         local.check("SET k v PX 10 => +OK");
@@ -136,7 +137,7 @@ fn nothing_expires_or_is_evicted_while_writes_wait() {
 
 #[test]
 fn nothing_that_expires_is_removed_while_writes_wait() {
-    for waits in [Condition::HANDOVER, Condition::SHUTTING_DOWN] {
+    for waits in [Condition::MANUAL_FAILOVER, Condition::SHUTTING_DOWN] {
         let mut local = Local::default();
         local.check("SET a 1 PX 10 => +OK\nSET b 1 => +OK");
         local.advance_clock(Millis(20));

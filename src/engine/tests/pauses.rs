@@ -52,13 +52,13 @@ fn writes_wait_once_the_lease_has_expired() {
     local.another(1).check("GET k => \"v\"\nPUBLISH c m => :0\nEVAL_RO return 0 => nil");
     assert!(local.another(1).feed(b"EVAL return 0\r\n").is_empty(), "the script may write");
     local.server.conditions.set_lease(Millis::MAX);
-    set(&local, Condition::UNSURE, false);
+    set(&local, Condition::LEASE_EXPIRED, false);
     assert_eq!(shown(&local.deliver(Mail::Wake)), ["+OK"]);
 }
 
 #[test]
 fn commands_that_may_propagate_wait_during_a_write_pause() {
-    for waits in [Condition::PAUSE_WRITES, Condition::HANDOVER] {
+    for waits in [Condition::PAUSE_WRITES, Condition::MANUAL_FAILOVER] {
         for request in ["PUBLISH c m", "SPUBLISH c m", "PFCOUNT k"] {
             let mut local = Local::default();
             set(&local, waits, true);

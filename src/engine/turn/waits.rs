@@ -7,14 +7,14 @@ use crate::commands::{GETACK, Report};
 use crate::engine::serve;
 use crate::engine::session::Session;
 use crate::engine::wait::{
-    DEMOTED, End, Next, Wakeup, Outcome, DeferredReplies, DurabilityWait, UNBLOCKED, Wait, deadline_of_writes,
-    need_of_writes,
+    DEMOTED, DeferredReplies, DurabilityWait, End, Next, Outcome, UNBLOCKED, Wait, Wakeup,
+    deadline_of_writes, need_of_writes,
 };
 use crate::engine::worker::Worker;
 use crate::state::conditions::Condition;
 use crate::state::control::ReplyHandle;
 use crate::state::durability::Requirement;
-use crate::state::{ControlRequest, ClientFlags, Request, Server};
+use crate::state::{ClientFlags, ControlRequest, Request, Server};
 
 impl Session {
     /// Holds replies until their writes are durable, if the settings require that.
@@ -32,7 +32,7 @@ impl Session {
             return;
         }
         // During a manual failover the log must not grow. Replicas soon acknowledge unprompted.
-        let is_still = server.conditions.load().contains(Condition::HANDOVER);
+        let is_still = server.conditions.load().contains(Condition::MANUAL_FAILOVER);
         if need.replicas > 0 && !is_still {
             server.log.append_if_active(GETACK);
         }
@@ -134,7 +134,12 @@ impl Session {
         }
         self.stop_waiting();
         let wait = match (wait, &end) {
-            (DurabilityWait { outcome: Outcome::Report(Report::ControlRequest(request)), .. }, End::Met) => {
+            (
+                DurabilityWait {
+                    outcome: Outcome::Report(Report::ControlRequest(request)), ..
+                },
+                End::Met,
+            ) => {
                 return self.post_control_request(server, *request);
             }
             (wait, _) => wait,
@@ -173,10 +178,10 @@ mod tests {
         local.check("SET k v => +OK");
         let end = |local: &Local| local.server.log.end();
         let written = end(&local);
-        local.server.conditions.set(Condition::HANDOVER, true);
+        local.server.conditions.set(Condition::MANUAL_FAILOVER, true);
         assert!(local.feed(b"WAIT 1 0\r\n").is_empty());
         assert_eq!(end(&local), written);
-        local.server.conditions.set(Condition::HANDOVER, false);
+        local.server.conditions.set(Condition::MANUAL_FAILOVER, false);
         assert!(local.another(1).feed(b"SET k w\r\nWAIT 1 0\r\n").len() == 1);
         assert!(end(&local) > written + 40, "replicas are asked");
     }

@@ -7,7 +7,7 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{DEMOTED, Wakeup, UNBLOCKED};
+use super::{DEMOTED, UNBLOCKED, Wakeup};
 use crate::base::Millis;
 use crate::commands::{AOF_DISABLED, Report};
 use crate::config::Settings;
@@ -242,7 +242,8 @@ mod tests {
 
     fn wait(outcome: Outcome) -> DurabilityWait {
         let reach = WritePosition::in_log(10);
-        let need = Requirement { position: reach, replicas: 1, on_disk: true, ..Requirement::default() };
+        let need =
+            Requirement { position: reach, replicas: 1, on_disk: true, ..Requirement::default() };
         DurabilityWait { ticket: 1, deadline: Some(Millis(50)), need, outcome }
     }
 
@@ -271,7 +272,11 @@ mod tests {
             let told = [&reports, &releases].map(|wait| named(wait, Millis(49)));
             assert_eq!(told, [of_report, of_release], "{nudge:?}");
             let over = named(&releases, Millis(50));
-            assert_eq!(over, if nudge == Some(Wakeup::Durable) { "met" } else { "late" }, "{nudge:?}");
+            assert_eq!(
+                over,
+                if nudge == Some(Wakeup::Durable) { "met" } else { "late" },
+                "{nudge:?}"
+            );
         }
     }
 }

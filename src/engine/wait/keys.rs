@@ -5,10 +5,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::base::Millis;
-use crate::commands::{Ctx, Registered, Reply, BlockRequest};
+use crate::commands::{BlockRequest, Ctx, Registered, Reply};
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::state::Server;
-use crate::state::waiters::{Call, WaitQueue, Retry, Waiter};
+use crate::state::waiters::{Call, Retry, WaitQueue, Waiter};
 use crate::types::Kind;
 
 /// A connection's wait for one of some keys.

@@ -1,11 +1,11 @@
 //! The kinds of wait that block a connection's next request.
 
-mod keys;
 mod durability;
+mod keys;
 
-pub(super) use keys::KeyWait;
-pub(super) use durability::{End, Next, Outcome, DeferredReplies, Replies, DurabilityWait};
+pub(super) use durability::{DeferredReplies, DurabilityWait, End, Next, Outcome, Replies};
 pub(super) use durability::{deadline_of_writes, need_of_writes};
+pub(super) use keys::KeyWait;
 
 use crate::base::Millis;
 use crate::spec::CmdError;

@@ -1,7 +1,7 @@
 //! Bulk insertion for loading a dataset, where the keys are new and each slot's size is known in
 //! advance.
 
-use super::{LockedSlots, Key};
+use super::{Key, LockedSlots};
 use crate::keyspace::entry::Entry;
 
 impl LockedSlots<'_> {

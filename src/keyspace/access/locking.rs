@@ -10,8 +10,8 @@ use smallvec::SmallVec;
 use super::{Counters, Expiry, Garbage, SideEffect};
 use crate::base::{Millis, Slot, same_bytes};
 use crate::keyspace::entry::EntryRef;
-use crate::keyspace::lru::{Clock, LruMode};
 use crate::keyspace::keyspace::{Keyspace, Place};
+use crate::keyspace::lru::{Clock, LruMode};
 use crate::keyspace::queues::Queues;
 use crate::keyspace::slot_store::SlotStore;
 
@@ -112,7 +112,12 @@ impl<'k> LockedSlots<'k> {
     }
 
     /// Locks the keys' slots in ascending order, and prefetches what the lookups will touch.
-    pub fn lock(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> LockedSlots<'k> {
+    pub fn lock(
+        keyspace: &'k Keyspace,
+        db: u8,
+        keys: &mut [Key<'_>],
+        now: Millis,
+    ) -> LockedSlots<'k> {
         let mut held = LockedSlots::new(keyspace, db, now);
         held.take_keys(keys);
         held
@@ -214,7 +219,12 @@ impl<'k> LockedSlots<'k> {
 
     /// Creates a `Held` in exclusive mode, with access to every slot. The thread must hold the
     /// exclusive keyspace lock.
-    pub fn exclusive(keyspace: &'k Keyspace, db: u8, keys: &mut [Key<'_>], now: Millis) -> LockedSlots<'k> {
+    pub fn exclusive(
+        keyspace: &'k Keyspace,
+        db: u8,
+        keys: &mut [Key<'_>],
+        now: Millis,
+    ) -> LockedSlots<'k> {
         let mut held = LockedSlots::new(keyspace, db, now);
         held.take_all(keys);
         held

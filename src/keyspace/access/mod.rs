@@ -20,7 +20,7 @@ mod strings;
 
 use std::ops::{Deref, DerefMut};
 
-pub use locking::{LockedSlots, Key};
+pub use locking::{Key, LockedSlots};
 
 use super::entry::{Entry, EntryMut, EntryRef};
 use super::keyspace::Place;
@@ -464,16 +464,6 @@ impl LockedSlots<'_> {
     #[must_use]
     pub fn expiry(&self, key: &Key<'_>) -> Option<Option<Millis>> {
         Some(self.peek(key)?.expiry())
-    }
-
-    /// Sets a key's LRU/LFU metadata (RESTORE, RDB). Does nothing under S3-FIFO, where those bits
-    /// link the key to its queue.
-    pub fn set_history(&mut self, key: &Key<'_>, lru: u32) {
-        if self.queues.is_none()
-            && let Some(spot) = self.live(key)
-        {
-            self.store_mut(key).touch(key.hash, spot).set_lru(lru);
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Removal of keys and of expired collection elements.
 
-use super::{Expiry, Garbage, LockedSlots, SideEffectKind, Key, Spot};
+use super::{Expiry, Garbage, Key, LockedSlots, SideEffectKind, Spot};
 use crate::base::Millis;
 use crate::types::{Hash, Kind};
 
@@ -59,7 +59,8 @@ impl LockedSlots<'_> {
             return;
         }
         let Ok(mut hash) = self.collection_at::<Hash>(key, spot, false) else { return };
-        let gone = fields.iter().filter(|field| hash.remove_if_expired(field)).map(|&field| field.into());
+        let gone =
+            fields.iter().filter(|field| hash.remove_if_expired(field)).map(|&field| field.into());
         let gone: Vec<Box<[u8]>> = gone.collect();
         drop(hash);
         if !gone.is_empty() {

@@ -1,7 +1,7 @@
 //! String operations: setting, replacing in place where the block allows it, and editing with
 //! amortised growth.
 
-use super::{LockedSlots, Key, Lifetime, WrongType};
+use super::{Key, Lifetime, LockedSlots, WrongType};
 use crate::keyspace::entry::Entry;
 use crate::keyspace::string::{NewStr, StrRef};
 use crate::keyspace::table::Spot;

@@ -14,8 +14,8 @@ use oversized::OversizedSlots;
 
 use super::access::Garbage;
 use super::entry::EntryRef;
-use super::lru::Clock;
 use super::keyspace::{Keyspace, Place};
+use super::lru::Clock;
 use super::slot_store::SlotStore;
 use super::table::POSITION_BITS;
 use crate::base::{Millis, Rng, Slot};

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::base::{KeyHasher, Slot};
-use crate::keyspace::{LockedSlots, Key, Lifetime, NewStr, LruMode};
+use crate::keyspace::{Key, Lifetime, LockedSlots, LruMode, NewStr};
 
 const START: Millis = Millis(1_700_000_000_000);
 

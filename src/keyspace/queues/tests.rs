@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::base::{KeyHasher, Millis};
-use crate::keyspace::{Criteria, Evictor, LockedSlots, Key, Lifetime, NewStr, Order, LruMode};
+use crate::keyspace::{Criteria, Evictor, Key, Lifetime, LockedSlots, LruMode, NewStr, Order};
 
 const NOW: Millis = Millis(1_700_000_000_000);
 
@@ -13,7 +13,11 @@ fn keyspace(on: bool) -> Keyspace {
     keyspace
 }
 
-fn with<R>(keyspace: &Keyspace, name: &str, work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>) -> R) -> R {
+fn with<R>(
+    keyspace: &Keyspace,
+    name: &str,
+    work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>) -> R,
+) -> R {
     let name = name.as_bytes();
     let mut keys = [Key::new(name, keyspace.hash(name), Slot::of(name))];
     let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);

@@ -45,7 +45,10 @@ fn with_expired(count: u32) -> Keyspace {
 }
 
 /// Scans to the end. Returns the keys seen, the keys deleted, and the number of calls.
-fn scan_all(held: &mut LockedSlots<'_>, count: usize) -> (BTreeSet<String>, BTreeSet<String>, usize) {
+fn scan_all(
+    held: &mut LockedSlots<'_>,
+    count: usize,
+) -> (BTreeSet<String>, BTreeSet<String>, usize) {
     let (mut seen, mut gone, mut cursor, mut calls) = (BTreeSet::new(), BTreeSet::new(), 0, 0);
     loop {
         let mut page = 0;

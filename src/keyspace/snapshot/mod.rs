@@ -41,8 +41,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::entry::{Entry, EntryRef};
-use super::lock::KeyspaceGuard;
 use super::keyspace::{Keyspace, Place};
+use super::lock::KeyspaceGuard;
 use super::slot_store::SlotStore;
 use super::string::StrRef;
 use super::table::Table;
@@ -286,7 +286,10 @@ impl Keyspace {
         slots: Option<SlotSet>,
         mut encoder: impl FnMut() -> Box<dyn Encode>,
     ) -> Option<SnapshotIter> {
-        assert!(matches!(pass, KeyspaceGuard::Exclusive(_)), "the exclusive keyspace lock is required");
+        assert!(
+            matches!(pass, KeyspaceGuard::Exclusive(_)),
+            "the exclusive keyspace lock is required"
+        );
         let _changing = self.snapshots.changing.lock();
         if self.snapshots.active.load().is_some() {
             return None;
@@ -354,7 +357,10 @@ impl Keyspace {
     /// # Panics
     /// Unless `pass` is exclusive, which ensures that no writer is capturing for the snapshot.
     pub fn preempt_snapshot(&self, pass: &KeyspaceGuard<'_>) {
-        assert!(matches!(pass, KeyspaceGuard::Exclusive(_)), "the exclusive keyspace lock is required");
+        assert!(
+            matches!(pass, KeyspaceGuard::Exclusive(_)),
+            "the exclusive keyspace lock is required"
+        );
         if let Some(active) = self.snapshots.active.load_full() {
             self.end_snapshot(&active);
         }

@@ -6,7 +6,8 @@ use super::*;
 use crate::base::{KeyHasher, Rng};
 use crate::keyspace::sweep::Removed;
 use crate::keyspace::{
-    Criteria, Eviction, Evictor, Garbage, LockedSlots, SideEffectKind, Key, Lifetime, NewStr, Order, Sweeper,
+    Criteria, Eviction, Evictor, Garbage, Key, Lifetime, LockedSlots, NewStr, Order,
+    SideEffectKind, Sweeper,
 };
 use crate::types::{Hash, Limits};
 

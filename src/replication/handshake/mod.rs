@@ -8,8 +8,8 @@
 //! is complete after [`Action::Resume`] or [`Action::Receive`]. After [`Action::Fail`] the driver
 //! closes the connection and retries.
 
-use super::replid::is_offset;
 use super::journal::encode;
+use super::replid::is_offset;
 use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::Term;
 

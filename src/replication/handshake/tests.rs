@@ -99,11 +99,16 @@ fn partial_resync_adopts_the_replication_id_of_the_reply() {
             Action::FullSync { id: None, offset: 5, is_legacy: false },
         ),
     ] {
-        let (mut stage, _) = start(HandshakeParams { cached_position: history, ..HandshakeParams::default() });
+        let (mut stage, _) =
+            start(HandshakeParams { cached_position: history, ..HandshakeParams::default() });
         assert_eq!(stage.until_psync(), format!("PSYNC {id} 42"));
         assert_eq!(stage.line(&answer), [expected]);
     }
-    let (mut stage, _) = start(HandshakeParams { cached_position: history, is_failover: true, ..HandshakeParams::default() });
+    let (mut stage, _) = start(HandshakeParams {
+        cached_position: history,
+        is_failover: true,
+        ..HandshakeParams::default()
+    });
     assert_eq!(stage.until_psync(), format!("PSYNC {id} 42 FAILOVER"));
 }
 

@@ -25,8 +25,8 @@ use parking_lot::{Condvar, Mutex};
 
 pub use self::readers::{Gap, LogReader};
 use self::retained::Retained;
-use super::local_writes::{LocalChunk, WritePosition};
 use super::journal::{Commands, Journal, SHARED_MIN, encode};
+use super::local_writes::{LocalChunk, WritePosition};
 
 /// Nominal size of a block. One append is never split, so a block may be larger.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -232,7 +232,10 @@ impl Log {
 
     /// Buffers replica-local writes at the log's current end.
     #[cold]
-    fn append_local<'a>(&self, commands: impl Iterator<Item = (u8, Commands<'a>)>) -> WritePosition {
+    fn append_local<'a>(
+        &self,
+        commands: impl Iterator<Item = (u8, Commands<'a>)>,
+    ) -> WritePosition {
         let aside = {
             let mut inner = self.inner.lock();
             let place = (inner.end(), inner.db);

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::BLOCK_BYTES;
 use super::readers::{Gap, ReaderPosition};
-use crate::replication::local_writes::Aside;
 use crate::replication::journal::put_select;
+use crate::replication::local_writes::Aside;
 
 /// Extra capacity of a block, so that an append of typical size to an almost full block does not
 /// reallocate.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 pub use self::machine::{Action, Input};
 pub use self::upstream::{LinkStatus, Transfer, Upstream};
-use super::{ReplicationIds, LogReader, Logging, Phase, Replica};
+use super::{LogReader, Logging, Phase, Replica, ReplicationIds};
 use crate::base::{Millis, ReplId};
 
 /// The state of a coordinated failover (FAILOVER) on the old primary.

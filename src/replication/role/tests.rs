@@ -35,7 +35,10 @@ fn primary() -> Role {
 fn demoted_primary_can_request_a_partial_resync() {
     let mut role = primary();
     let actions = step(&mut role, follow(100));
-    assert_eq!(actions, [named(), Action::UpdateLogging, Action::Expire(Expiry::Hide), Action::Demote]);
+    assert_eq!(
+        actions,
+        [named(), Action::UpdateLogging, Action::Expire(Expiry::Hide), Action::Demote]
+    );
     assert!(role.is_replica() && !role.is_linked() && role.can_partial_resync);
     assert_eq!(role.upstream.as_ref().map(|upstream| upstream.received), Some(100));
     let actions = step(&mut role, follow(100));
@@ -61,7 +64,11 @@ fn promoted_replica_takes_a_new_replication_id() {
     assert_eq!(actions, back);
     assert_eq!(role.identity.id, name(2));
     assert!(role.identity.shares(name(1), 151) && !role.identity.shares(name(1), 152));
-    assert_eq!(step(&mut role, Input::Promote { name: name(3), end: 150 }), [], "already a primary");
+    assert_eq!(
+        step(&mut role, Input::Promote { name: name(3), end: 150 }),
+        [],
+        "already a primary"
+    );
     assert_eq!(role.identity.id, name(2));
 }
 

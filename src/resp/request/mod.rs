@@ -16,9 +16,9 @@ use bytes::BufMut;
 use bytes::buf::Limit;
 
 use super::batch::{Batch, Parts};
+use super::buffer_pool::{BUFFER_KEPT_MAX, BufferPool};
 use super::error::ProtocolError;
 use super::limits::{BIG_ARG, LINE_MAX, Limits};
-use super::buffer_pool::{BUFFER_KEPT_MAX, BufferPool};
 use super::whole::whole_request;
 use crate::base::number::parse_i64;
 use crate::base::words;

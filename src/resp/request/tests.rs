@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::base::Rng;
 use crate::base::rng::seeds;
-use crate::resp::{OwnedRequest, RawRequest, BufferPool};
+use crate::resp::{BufferPool, OwnedRequest, RawRequest};
 
 /// The result of parsing a stream: its requests, their wire lengths, and any error.
 #[derive(Debug, PartialEq)]

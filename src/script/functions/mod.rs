@@ -14,7 +14,7 @@ pub use change::{Change, Origin, Policy};
 use super::header::ScriptFlags;
 use super::interpreter::{ScriptError, push_words, read_error, write_value};
 use super::lua::{BOTTOM_HAS_ROOM, Chunk, Lua};
-use super::{ScriptProfile, Host, Random, sandbox};
+use super::{Host, Random, ScriptProfile, sandbox};
 use crate::base::words;
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};

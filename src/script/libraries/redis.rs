@@ -256,7 +256,9 @@ fn set_repl(frame: &mut Frame<'_>) -> Outcome {
         let text = "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.";
         return Err(raise(frame, text));
     }
-    frame.host().set_propagation(PropagationTargets { file: flags & 1 != 0, replicas: flags & 2 != 0 });
+    frame
+        .host()
+        .set_propagation(PropagationTargets { file: flags & 1 != 0, replicas: flags & 2 != 0 });
     Ok(0)
 }
 

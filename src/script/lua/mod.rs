@@ -14,6 +14,7 @@
 //! killed. Raising that error needs neither stack space nor memory within the limit.
 #![expect(unsafe_code, reason = "the interpreter is a library in C")]
 
+mod arg_table;
 mod builder;
 mod compile;
 mod frame;
@@ -21,11 +22,11 @@ mod guard;
 mod memory;
 mod native;
 mod numbers;
+mod runtime;
 mod shared;
 mod state;
-mod arg_table;
-mod runtime;
 
+pub use arg_table::ArgTable;
 pub use builder::Builder;
 pub use frame::{Frame, Kind, Pushed, SETTINGS, Settings};
 pub use guard::Guard;
@@ -33,4 +34,3 @@ pub use memory::Buffer;
 pub use native::{Outcome, Raise};
 pub use shared::Buffers;
 pub use state::{BOTTOM_HAS_ROOM, Chunk, Lua};
-pub use arg_table::ArgTable;

@@ -91,8 +91,11 @@ impl Frame<'_> {
     #[cold]
     fn poll(&self) -> Result<(), Raise> {
         // SAFETY: as in `host`, whose result borrows the frame as a whole.
-        let should_continue =
-            self.shared.host.get().is_none_or(|mut host| unsafe { host.as_mut().should_continue() });
+        let should_continue = self
+            .shared
+            .host
+            .get()
+            .is_none_or(|mut host| unsafe { host.as_mut().should_continue() });
         if !should_continue {
             // A protected call may catch the error, so the next step raises it again.
             self.shared.steps_left.set(0);

@@ -12,7 +12,7 @@ mod tests;
 use super::address::Address;
 use super::conf::{name_bytes, name_text};
 use super::election::Verdict;
-use super::exchange::{Action, RequesterId, Request};
+use super::exchange::{Action, Request, RequesterId};
 use super::group::Group;
 use super::machine::Machine;
 use super::options::is_plain;

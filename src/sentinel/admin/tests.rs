@@ -1,4 +1,4 @@
-use super::super::{Action, RequesterId, Environment, Input, Machine, Request, conf};
+use super::super::{Action, Environment, Input, Machine, Request, RequesterId, conf};
 use crate::base::{Millis, Rng};
 use crate::resp::{Encoder, Proto, Value};
 

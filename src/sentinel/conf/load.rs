@@ -114,7 +114,9 @@ impl Loading {
 
     fn global(&mut self, name: &[u8], value: &[u8]) -> Result<(), DirectiveError> {
         match name {
-            b"myid" => self.cx.my_id = SentinelId::from_text(value).map_err(|_| DirectiveError::Id)?,
+            b"myid" => {
+                self.cx.my_id = SentinelId::from_text(value).map_err(|_| DirectiveError::Id)?
+            }
             b"current-epoch" => {
                 self.has_saved_state = true;
                 raise(&mut self.cx.epoch, value)?;
@@ -233,7 +235,8 @@ impl Loading {
                 {
                     return Err(DirectiveError::Script(which));
                 }
-                (option.read)(&mut group.options, value).ok_or(DirectiveError::Value(option.wrong))?;
+                (option.read)(&mut group.options, value)
+                    .ok_or(DirectiveError::Value(option.wrong))?;
             }
             _ => return Err(DirectiveError::Unknown),
         }

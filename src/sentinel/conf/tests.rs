@@ -1,5 +1,5 @@
 use super::super::context::{EPOCH_MAX, Environment};
-use super::super::{Action, RequesterId, Input, Request};
+use super::super::{Action, Input, Request, RequesterId};
 use super::*;
 use crate::base::{Millis, Rng};
 use crate::resp::Value;

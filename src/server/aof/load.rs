@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::first;
 use super::dir::{AofDir, AofDirError};
+use super::first;
 use super::output::Output;
 use crate::base::Millis;
 use crate::engine::{Replay, ReplayError, unix_time};

@@ -4,9 +4,9 @@
 //! [`rewrite`] how files are replaced.
 
 mod base;
+mod dir;
 mod first;
 mod flush;
-mod dir;
 mod growth;
 mod incremental;
 mod load;

@@ -236,10 +236,12 @@ impl Writer {
         let server = Arc::clone(&self.server);
         let was_beginning = server.aof.phase() == Phase::WritingFirstBase;
         let taken = match outcome {
-            Ok(written) => self.install_base((&temporary, form), &written, first).map_err(|error| {
-                dir::remove(&temporary);
-                with_causes(&error)
-            }),
+            Ok(written) => {
+                self.install_base((&temporary, form), &written, first).map_err(|error| {
+                    dir::remove(&temporary);
+                    with_causes(&error)
+                })
+            }
             Err(error) => Err(error.to_string()),
         };
         match &taken {

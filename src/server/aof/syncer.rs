@@ -38,7 +38,12 @@ impl Syncer {
     }
 
     /// Syncs `file`, which has everything up to `reach`, then calls `done`.
-    pub(super) fn sync(&self, file: Arc<File>, reach: WritePosition, done: impl FnOnce() + Send + 'static) {
+    pub(super) fn sync(
+        &self,
+        file: Arc<File>,
+        reach: WritePosition,
+        done: impl FnOnce() + Send + 'static,
+    ) {
         let sent = self.0.send(Job { file, reach, done: Box::new(done) });
         assert!(sent.is_ok(), "the thread lives as long as its owner");
     }

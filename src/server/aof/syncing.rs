@@ -45,7 +45,7 @@ impl Writer {
     /// most half that time. Otherwise it waits for half of them, whose writes are fsynced while the
     /// workers serve the other half.
     pub(super) fn gather(&mut self) {
-        let GroupCommit { took, size } = self.crowd;
+        let GroupCommit { took, size } = self.group_commit;
         let durability = &self.server.durability;
         let turns = u32::try_from(size).unwrap_or(u32::MAX);
         if took >= TURN.saturating_mul(turns) {
@@ -61,13 +61,18 @@ impl Writer {
         }
         if durability.waiting() == 0 {
             // The clients have stopped writing.
-            self.crowd = GroupCommit::default();
+            self.group_commit = GroupCommit::default();
         }
     }
 
     /// Fsyncs the written data, inline or in the background, if `appendfsync` or a waiting client
     /// requires it.
-    pub(super) fn sync_if_due(&mut self, settings: &Settings, written: WritePosition, now: Duration) {
+    pub(super) fn sync_if_due(
+        &mut self,
+        settings: &Settings,
+        written: WritePosition,
+        now: Duration,
+    ) {
         let aof = &self.server.aof;
         if written == self.synced || aof.phase() != Phase::On {
             return;
@@ -80,7 +85,7 @@ impl Writer {
             }
             // Count the clients released now, and those that arrived during the fsync.
             let size = self.server.durability.waiting();
-            self.crowd = GroupCommit { took: unix_time().saturating_sub(now), size };
+            self.group_commit = GroupCommit { took: unix_time().saturating_sub(now), size };
             self.mark_durable(written);
             return;
         }

@@ -15,8 +15,8 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 
 use super::base::Written;
-use super::flush::Incomplete;
 use super::dir::{self, AofDir, AofDirError};
+use super::flush::Incomplete;
 use super::incremental::{Incremental, LogPoint, WriteOptions};
 use super::output::Output;
 use super::rewrite::Rewrite;
@@ -77,7 +77,7 @@ pub(super) struct Writer {
     /// When the latest sync began.
     pub synced_at: Duration,
     /// The state of group commit under `appendfsync always`.
-    pub crowd: GroupCommit,
+    pub group_commit: GroupCommit,
     /// When a failed write is tried again.
     retry_at: Duration,
 }
@@ -99,7 +99,7 @@ impl Writer {
             rewrites: 0,
             synced: WritePosition::default(),
             synced_at: Duration::ZERO,
-            crowd: GroupCommit::default(),
+            group_commit: GroupCommit::default(),
             retry_at: Duration::ZERO,
         })
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Bus;
 use super::perform::wake_all;
 use crate::base::{Millis, SlotSet};
-use crate::cluster::migration::{PausedSlots, Order, TargetMessage};
+use crate::cluster::migration::{Order, PausedSlots, TargetMessage};
 use crate::replication::journal::encode;
 use crate::resp::Value;
 use crate::server::migration::{ExportContext, request_export};
@@ -80,7 +80,7 @@ async fn close_soon(server: Arc<Server>, client: u64) {
 fn hold(server: &Server, held: PausedSlots) {
     let is_any = !held.is_empty();
     let before = server.paused_slots.swap(Arc::new(held));
-    server.conditions.set(Condition::SLOTS_HELD, is_any);
+    server.conditions.set(Condition::SLOTS_PAUSED, is_any);
     let is_let_go = |now: &SlotSet, before: &SlotSet| before.iter().any(|slot| !now.contains(slot));
     let now = server.paused_slots.load();
     if is_let_go(&now.all, &before.all) || is_let_go(&now.writes, &before.writes) {
@@ -91,7 +91,9 @@ fn hold(server: &Server, held: PausedSlots) {
 /// Appends a command to the replication stream, if any replica understands it. Does nothing while
 /// the stream is paused for a manual failover.
 fn tell(server: &Server, words: &[String]) {
-    if !server.conditions.load().contains(Condition::HANDOVER) && server.count_redpoll_replicas() > 0 {
+    if !server.conditions.load().contains(Condition::MANUAL_FAILOVER)
+        && server.count_redpoll_replicas() > 0
+    {
         let mut command = Vec::new();
         encode(&mut command, words.iter().map(String::as_bytes));
         server.log.append_if_active(&command);

@@ -97,9 +97,9 @@ impl Bus {
         let Some(server) = &self.server else { return };
         let lease = self.machine.lease();
         server.conditions.set_lease(lease);
-        let waits = server.conditions.load().contains(Condition::UNSURE);
+        let waits = server.conditions.load().contains(Condition::LEASE_EXPIRED);
         if waits && unix_millis() < lease {
-            server.conditions.set(Condition::UNSURE, false);
+            server.conditions.set(Condition::LEASE_EXPIRED, false);
             wake_all(server);
         }
     }
@@ -141,7 +141,7 @@ impl Bus {
             published.store(Arc::clone(&view));
         }
         server.conditions.set(Condition::CLUSTER_DOWN, down);
-        if down && server.conditions.load().contains(Condition::UNSURE) {
+        if down && server.conditions.load().contains(Condition::LEASE_EXPIRED) {
             wake_all(server); // writes that wait for the lease now get CLUSTERDOWN
         }
         server.pubsub.drop_shard_channels(&view);

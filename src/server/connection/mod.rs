@@ -1,8 +1,8 @@
 //! One connection's task: moves bytes between its socket and its session.
 
+pub(super) mod clients_cron;
 mod limit;
 mod output;
-pub(super) mod clients_cron;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -24,7 +24,7 @@ use super::net::Stream;
 use super::replication::{self, Replicator};
 use crate::base::Millis;
 use crate::engine::{Progress, Session, Worker};
-use crate::resp::{OutputQueue, BufferPool};
+use crate::resp::{BufferPool, OutputQueue};
 use crate::state::Mail;
 
 /// Bytes read ahead of a request that is waiting.
@@ -299,7 +299,8 @@ impl Connection {
     fn postpones_write(&mut self, cx: &Context<'_>) -> bool {
         let news = !self.session.out().is_empty() && self.backlog.is_none();
         let waits = self.released || self.session.holds_output();
-        self.is_write_postponed = news && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
+        self.is_write_postponed =
+            news && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
         if self.is_write_postponed {
             cx.waker().wake_by_ref();
         }

@@ -20,11 +20,11 @@ use super::bus::{Bus, BusError};
 use super::config_file::ConfigFile;
 use super::connection::clients_cron::ClientsCron;
 use super::cron::Cron;
+use super::file_writer::FileWriter;
 use super::listeners::Listeners;
 use super::logging::Logging;
 use super::membership::MemberDriver;
 use super::replication::{self, Replicator};
-use super::file_writer::FileWriter;
 use super::sentinel::SentinelDriver;
 use super::shutdown::PendingShutdown;
 use super::snapshot::{LoadError, Saver};
@@ -168,7 +168,10 @@ impl ControlLoop {
 
     /// Dispatches a request to the component that handles it. Returns false if the process must
     /// exit.
-    fn serve(&mut self, ControlRequest { request, from: waiting }: ControlRequest) -> Result<bool, ControlError> {
+    fn serve(
+        &mut self,
+        ControlRequest { request, from: waiting }: ControlRequest,
+    ) -> Result<bool, ControlError> {
         match request {
             Request::Config(request) => self.serve_config(request, waiting)?,
             Request::Acl(request) => acl::serve(&self.server, &self.scribe, request, waiting),

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use crate::sentinel::Input;
 use crate::server::bus::{Bus, Event};
 use crate::server::sentinel::SentinelDriver;
-use crate::state::{ControlRequest, Control, Published};
+use crate::state::{Control, ControlRequest, Published};
 
 /// The next work item of the control loop.
 pub(in crate::server) enum Work {

@@ -62,7 +62,8 @@ impl HardStateFile {
         let path_shown = shown();
         let mut file = HardStateFile { path, exists, me, hard_state: notes, is_failing: false };
         if settings.min_replicas_to_ack > 0 {
-            file.ensure_exists().map_err(|cause| HardStateError::Write { path: path_shown, cause })?;
+            file.ensure_exists()
+                .map_err(|cause| HardStateError::Write { path: path_shown, cause })?;
         }
         Ok(file)
     }

@@ -16,7 +16,10 @@ use crate::base::{NodeId, Rng};
 use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::resp::Value;
-use crate::shard::{Action, LeaderEligibility, SentinelRequest, Environment, Input, ShardMessage, Member, HardState, Sentinels};
+use crate::shard::{
+    Action, Environment, HardState, Input, LeaderEligibility, Member, SentinelRequest, Sentinels,
+    ShardMessage,
+};
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -85,7 +88,9 @@ impl MemberDriver {
                 self.step(None);
             }
             SentinelRequest::Campaign => self.step(Some(Input::Campaign { is_called: true })),
-            SentinelRequest::Message { from, letter } => self.step(Some(Input::Received { from, letter })),
+            SentinelRequest::Message { from, letter } => {
+                self.step(Some(Input::Received { from, letter }))
+            }
         }
         let answer = self.server.with_member(|member, _| member.status());
         let mut lines = vec![answer.expect("it is there").to_string()];
@@ -194,7 +199,8 @@ impl MemberDriver {
     fn update_eligibility(&mut self) {
         let server = &self.server;
         let lacks_words = server.with_member(|member, _| {
-            member.hard_state().requires_quorum && member.eligibility() == LeaderEligibility::Ineligible
+            member.hard_state().requires_quorum
+                && member.eligibility() == LeaderEligibility::Ineligible
         });
         let has_forgotten = self.sentinels.know_of_lost_state(&self.file.hard_state);
         let is_missing =

@@ -34,7 +34,11 @@ impl ChangeStream {
     ///
     /// # Errors
     /// If a change cannot be expressed by commands for these slots alone.
-    pub(super) fn take(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ChangeStreamError> {
+    pub(super) fn take(
+        &mut self,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), ChangeStreamError> {
         self.parser.feed(bytes);
         loop {
             let parsed = self.parser.parse(&Limits::OF_DATASET, PARSED_MAX, &mut self.batch);
@@ -52,7 +56,11 @@ impl ChangeStream {
     }
 }
 
-fn pick(slots: &SlotSet, request: RawRequest<'_>, out: &mut Vec<u8>) -> Result<(), ChangeStreamError> {
+fn pick(
+    slots: &SlotSet,
+    request: RawRequest<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), ChangeStreamError> {
     let Some(command) = Table::get().find_named_in(request) else { return Ok(()) };
     if !command.has_keys {
         let flushes = [&b"flushall"[..], b"flushdb"];
@@ -78,7 +86,10 @@ mod tests {
     use crate::resp::client::encode_command;
 
     fn picked(commands: &[&str]) -> Result<String, ChangeStreamError> {
-        let mut tail = ChangeStream { slots: [Slot::of(b"a")].into_iter().collect(), ..ChangeStream::default() };
+        let mut tail = ChangeStream {
+            slots: [Slot::of(b"a")].into_iter().collect(),
+            ..ChangeStream::default()
+        };
         let all: Vec<u8> = commands
             .iter()
             .flat_map(|line| encode_command(&line.split(' ').collect::<Vec<_>>()))

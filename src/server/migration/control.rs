@@ -12,7 +12,7 @@ use super::ExportContext;
 use super::end::End;
 use super::link::Link;
 use crate::base::{ConfigEpoch, JobId, Slot};
-use crate::cluster::migration::{Route, Stage, ExportEvent};
+use crate::cluster::migration::{ExportEvent, Route, Stage};
 use crate::resp::client::encode_command;
 use crate::server::bus::Event;
 use crate::server::net::{Dialer, Stream};

@@ -18,14 +18,14 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, timeout};
 
 use super::ExportContext;
+use super::change_stream::ChangeStream;
+use super::control::{Reader, Writer, read_control, send_control, send_grant};
 use super::end::End;
 use super::functions::Functions;
 use super::pace::Pace;
 use super::slot_batch::{Piece, divide, spawn_snapshot};
-use super::change_stream::ChangeStream;
-use super::control::{Reader, Writer, send_control, send_grant, read_control};
 use crate::base::{ConfigEpoch, JobId};
-use crate::cluster::migration::{ExportCommand, Progress, Route, Stage, ExportEvent};
+use crate::cluster::migration::{ExportCommand, ExportEvent, Progress, Route, Stage};
 use crate::replication::LogReader;
 use crate::server::bus::Event;
 use crate::server::snapshot_iter::yield_core;
@@ -293,7 +293,11 @@ impl Link {
     }
 
     /// After the snapshot: streams the writes to the slots until the slots are granted.
-    async fn stream_changes(&self, write: &mut Writer, cursor: &LogReader) -> Result<Infallible, End> {
+    async fn stream_changes(
+        &self,
+        write: &mut Writer,
+        cursor: &LogReader,
+    ) -> Result<Infallible, End> {
         let log = &self.context.server.log;
         let mut offered = None;
         while !self.drains.get() {

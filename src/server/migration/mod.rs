@@ -7,13 +7,13 @@
 //! - [`tail`]: the writes to the slots since their snapshot, filtered from the replication log.
 //! - [`functions`]: the function libraries, if the target asks for them.
 
+mod change_stream;
+mod control;
 mod end;
 mod functions;
 mod link;
 mod pace;
 mod slot_batch;
-mod change_stream;
-mod control;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use crate::base::{Slot, SlotSet};
 use crate::keyspace::LockedSlots;
 use crate::replication::LogReader;
-use crate::server::snapshot_iter::{Form, Urgency, SnapshotOptions, begin_when_possible};
+use crate::server::snapshot_iter::{Form, SnapshotOptions, Urgency, begin_when_possible};
 use crate::state::{Lane, Server};
 
 /// The most data in one batch, unless a single slot is larger.

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::load::{SyncedDataset, fill_temporary};
-use super::receive::{LinkError, KEEPALIVE_INTERVAL, Wire};
+use super::receive::{KEEPALIVE_INTERVAL, LinkError, Wire};
 use crate::base::ReplId;
 use crate::config::table::DisklessLoad;
 use crate::engine::unix_millis;

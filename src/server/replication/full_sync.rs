@@ -24,7 +24,7 @@ use crate::replication::transfer::{Mark, random_mark};
 use crate::replication::{Announced, LogReader};
 use crate::server::data_file::{Paced, Replacement};
 use crate::server::snapshot;
-use crate::server::snapshot_iter::{self, Dataset, Urgency, SnapshotOptions};
+use crate::server::snapshot_iter::{self, Dataset, SnapshotOptions, Urgency};
 use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
 
@@ -183,7 +183,8 @@ impl FullSyncs {
         // A filter can exclude the functions, and always excludes all keys.
         let slots = form.filter.map(|_| SlotSet::empty());
         let functions = form.filter.is_none_or(|filter| filter.functions);
-        let wanted = SnapshotOptions { form: snapshot_iter::Form::Records(form.dialect), slots, functions };
+        let wanted =
+            SnapshotOptions { form: snapshot_iter::Form::Records(form.dialect), slots, functions };
         let waits = || !events.iter().all(Sender::is_closed);
         snapshot_iter::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |pass| {
             let name = ReplId::random(rng);

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::base::{JobId, Millis, Slot, SlotSet};
 use crate::commands::cluster::{apply_slot_states, track_slot_import};
 use crate::commands::limits_of;
-use crate::keyspace::{LockedSlots, Keyspace, KeyspaceGuard};
+use crate::keyspace::{Keyspace, KeyspaceGuard, LockedSlots};
 use crate::persist::rdb::file::{LoadOptions, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::server::snapshot::{Done, Filled, Host, Source, Target, fill};

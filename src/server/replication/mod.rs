@@ -8,15 +8,15 @@
 //! Roles change under the exclusive lock, so each batch runs entirely on a primary or on a replica.
 
 mod async_load;
+mod backoff;
 mod full_sync;
-mod sender;
 mod link;
 mod load;
 mod receive;
 mod requests;
 mod role;
+mod sender;
 mod sending;
-mod backoff;
 mod thread;
 
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 pub(super) use self::full_sync::FullSyncs;
-pub(super) use self::sender::serve_replica;
 pub(super) use self::requests::serve;
 pub(super) use self::role::{replicate_from, restore};
+pub(super) use self::sender::serve_replica;
 pub(super) use self::thread::ReplicationThread;
 use crate::state::control::{FailoverRequest, ReplyHandle};
 

@@ -53,7 +53,7 @@ fn perform(server: &Server, action: Action) {
             let clients = replicas.iter().filter_map(|&id| server.clients.get(id));
             clients.for_each(|client| client.post(Mail::Kill));
         }
-        Action::PauseWrites => server.conditions.set(Condition::HANDOVER, true),
+        Action::PauseWrites => server.conditions.set(Condition::MANUAL_FAILOVER, true),
         Action::ResumeWrites => release_writes(server),
     }
 }
@@ -84,7 +84,7 @@ pub(super) fn promote(server: &Server, name: ReplId) {
 
 /// Resumes paused writes.
 pub(super) fn release_writes(server: &Server) {
-    server.conditions.set(Condition::HANDOVER, false);
+    server.conditions.set(Condition::MANUAL_FAILOVER, false);
     server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
 }
 

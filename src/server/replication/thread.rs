@@ -249,7 +249,7 @@ async fn next_order(orders: &mut UnboundedReceiver<Order>) -> Order {
 fn perform_without_relink(server: &Server, order: Order) -> Option<Order> {
     match order {
         Order::PauseWrites { done } => {
-            server.conditions.set(Condition::HANDOVER, true);
+            server.conditions.set(Condition::MANUAL_FAILOVER, true);
             // The exclusive lock waits for the writes that began before the pause.
             let _alone = server.keyspace.keyspace_lock().exclusive();
             if done.send(server.log.end()).is_err() {

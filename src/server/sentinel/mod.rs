@@ -27,7 +27,7 @@ use crate::config::Settings;
 use crate::config::file::SentinelLine;
 use crate::resp::Value;
 use crate::sentinel::{
-    Action, RequesterId, ConnectionId, Environment, Input, Level, Machine, Request, event,
+    Action, ConnectionId, Environment, Input, Level, Machine, Request, RequesterId, event,
 };
 use crate::spec::CmdError;
 use crate::state::control::ReplyHandle;
@@ -164,7 +164,8 @@ impl SentinelDriver {
             Action::Persist { .. } => unreachable!("`step` handles it, because it can fail"),
             Action::Connect { connection, host, port } => {
                 let dialer = self.dialer.clone();
-                let talk = ConnectionHandle::begin(connection, host, port, dialer, self.sender.clone());
+                let talk =
+                    ConnectionHandle::begin(connection, host, port, dialer, self.sender.clone());
                 self.connections.insert(connection, talk);
             }
             Action::Close { connection } => drop(self.connections.remove(&connection)),

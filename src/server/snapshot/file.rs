@@ -12,10 +12,12 @@ use crate::REDIS_VERSION;
 use crate::engine::unix_millis;
 use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, KeyspaceGuard};
-use crate::persist::rdb::file::{FileWriter, Header, RequiredVersion, ReplicationPoint, put_version};
+use crate::persist::rdb::file::{
+    FileWriter, Header, ReplicationPoint, RequiredVersion, put_version,
+};
 use crate::persist::rdb::{Dialect, VERSION};
 use crate::server::data_file::{self, Paced, Replacement};
-use crate::server::snapshot_iter::{self, Dataset, Form, Urgency, SnapshotOptions, yield_core};
+use crate::server::snapshot_iter::{self, Dataset, Form, SnapshotOptions, Urgency, yield_core};
 use crate::state::replication::ReplPosition;
 use crate::state::{Lane, Server};
 
@@ -67,7 +69,10 @@ pub(in crate::server) fn save(
 }
 
 /// As [`save`], for a thread that holds the exclusive keyspace lock.
-pub(super) fn save_exclusive(server: &Arc<Server>, pass: &KeyspaceGuard<'_>) -> Result<Saved, SaveError> {
+pub(super) fn save_exclusive(
+    server: &Arc<Server>,
+    pass: &KeyspaceGuard<'_>,
+) -> Result<Saved, SaveError> {
     save_with(server, &AtomicBool::new(false), LockMode::Has(pass))
 }
 
@@ -79,7 +84,11 @@ enum LockMode<'a> {
     Has(&'a KeyspaceGuard<'a>),
 }
 
-fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: LockMode<'_>) -> Result<Saved, SaveError> {
+fn save_with(
+    server: &Arc<Server>,
+    stop: &AtomicBool,
+    turn: LockMode<'_>,
+) -> Result<Saved, SaveError> {
     let name = path(server);
     let failed = |cause| SaveError::Write { path: name.display().to_string(), cause };
     let successor = Replacement::of(&name).map_err(failed)?;
@@ -92,7 +101,8 @@ fn save_with(server: &Arc<Server>, stop: &AtomicBool, turn: LockMode<'_>) -> Res
         }
         LockMode::Takes(urgency) => {
             let waits = || !stop.load(Ordering::Relaxed);
-            let begun = snapshot_iter::begin_when_possible(server, &wanted, urgency, waits, |_| note());
+            let begun =
+                snapshot_iter::begin_when_possible(server, &wanted, urgency, waits, |_| note());
             (Some(Lane::Saver), begun.ok_or(SaveError::Stopped)?)
         }
     };

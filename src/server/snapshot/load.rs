@@ -48,7 +48,10 @@ pub(in crate::server) fn load_at_start(server: &Server) -> Result<(), LoadError>
     // On a replica, the primary decides when keys expire. A primary that resumes its replication
     // stream must propagate a deletion for each key that it skips.
     let keeps_expired = server.replication.is_replica();
-    load(server, SnapshotLoadOptions { resumes: true, keeps_expired, ..SnapshotLoadOptions::default() })?;
+    load(
+        server,
+        SnapshotLoadOptions { resumes: true, keeps_expired, ..SnapshotLoadOptions::default() },
+    )?;
     server.log_if_wanted();
     Ok(())
 }
@@ -64,7 +67,15 @@ pub(in crate::server) fn load_for_aof(
     quit: &AtomicBool,
 ) -> Result<Option<File>, LoadError> {
     let (resumes, keeps_expired) = (true, true);
-    load(server, SnapshotLoadOptions { resumes, keeps_expired, quit: Some(quit), ..SnapshotLoadOptions::default() })
+    load(
+        server,
+        SnapshotLoadOptions {
+            resumes,
+            keeps_expired,
+            quit: Some(quit),
+            ..SnapshotLoadOptions::default()
+        },
+    )
 }
 
 /// The options for loading a snapshot.
@@ -120,7 +131,11 @@ pub(in crate::server) fn reload(
         server.garbage.enqueue(std::mem::take(&mut held.garbage));
     }
     server.conditions.set(Condition::LOADING, true);
-    let manner = SnapshotLoadOptions { merges: how.merge, keeps_expired: true, ..SnapshotLoadOptions::default() };
+    let manner = SnapshotLoadOptions {
+        merges: how.merge,
+        keeps_expired: true,
+        ..SnapshotLoadOptions::default()
+    };
     let loaded = load(server, manner);
     server.conditions.set(Condition::LOADING, false);
     Ok(loaded.map(drop)?)
@@ -200,7 +215,8 @@ impl FileHost<'_> {
     /// Restores the replication ID and offset, if the file has them. Replicas that do a partial
     /// resync must receive deletions for the expired keys in `lapsed`.
     fn resume(&self, lapsed: Vec<(u8, Vec<u8>)>) {
-        let SavedReplPosition { id: Some(id), offset: Some(offset), db: Some(db) } = self.history else {
+        let SavedReplPosition { id: Some(id), offset: Some(offset), db: Some(db) } = self.history
+        else {
             return;
         };
         let server = self.server;

@@ -14,7 +14,7 @@ pub(super) use file::{RdbFile, SaveError, Saved, finish, header, path, start};
 pub(super) use fill::{Done, Filled, Host, Source, Target, fill};
 pub(super) use load::{LoadError, load_for_aof};
 pub(super) use probe::holds_keys;
-pub(super) use saver::{Saver, AfterSave, update_write_block};
+pub(super) use saver::{AfterSave, Saver, update_write_block};
 
 use crate::state::Server;
 

@@ -10,7 +10,7 @@ use crate::resp::Value;
 use crate::server::control::{ControlError, ControlLoop, answer_to};
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
-use crate::state::control::{Reload, SnapshotRequest, ReplyHandle};
+use crate::state::control::{Reload, ReplyHandle, SnapshotRequest};
 
 /// The channel that delivers the result of loading.
 type Loading = oneshot::Receiver<Result<(), LoadError>>;

@@ -17,7 +17,7 @@ use crate::server::snapshot_iter::Urgency;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Server;
 use crate::state::conditions::Condition;
-use crate::state::control::{Start, ReplyHandle};
+use crate::state::control::{ReplyHandle, Start};
 use crate::state::persistence::Saves;
 
 /// After a failure the next attempt is not made earlier than this.
@@ -116,7 +116,11 @@ impl Saver {
     }
 
     /// SAVE. `from` gets its reply when the save is done.
-    pub(in crate::server) fn foreground(&mut self, server: &Arc<Server>, from: Option<ReplyHandle>) {
+    pub(in crate::server) fn foreground(
+        &mut self,
+        server: &Arc<Server>,
+        from: Option<ReplyHandle>,
+    ) {
         if self.is_busy(server) {
             answer(from, Err(BUSY));
         } else {

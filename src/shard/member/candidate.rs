@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Action, Member, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{ShardMessage, Membership, JointMembership, LogPosition, Term};
+use crate::shard::{JointMembership, LogPosition, Membership, ShardMessage, Term};
 
 /// Interval at which the vote request is repeated to members that have not granted it.
 const ASK_AGAIN: Millis = Millis(200);
@@ -191,7 +191,8 @@ impl Member {
         let State::Candidate(candidacy) = &mut self.state else { return };
         if candidacy.asked_at.is_none_or(|asked_at| now.since(asked_at) >= ASK_AGAIN) {
             candidacy.asked_at = Some(now);
-            let letter = ShardMessage::RequestVote { term: candidacy.term, position: mine, is_called };
+            let letter =
+                ShardMessage::RequestVote { term: candidacy.term, position: mine, is_called };
             out.extend(missing.into_iter().map(|to| Action::Send { to, letter: letter.clone() }));
         }
     }

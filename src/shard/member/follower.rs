@@ -16,7 +16,8 @@ impl Member {
     /// the durability guarantee is neither on nor configured (`is_wanted`).
     #[must_use]
     pub fn handshake_identity(&self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
-        (is_wanted || self.hard_state.requires_quorum).then_some((self.me, self.hard_state.voted_term))
+        (is_wanted || self.hard_state.requires_quorum)
+            .then_some((self.me, self.hard_state.voted_term))
     }
 
     /// Records that an operator or a sentinel has named the primary. The member then accepts that
@@ -30,7 +31,9 @@ impl Member {
     /// data with it.
     #[must_use]
     pub fn trusts(&self, word: Option<Term>) -> bool {
-        !self.hard_state.requires_quorum || self.is_primary_named || word >= self.hard_state.voted_term
+        !self.hard_state.requires_quorum
+            || self.is_primary_named
+            || word >= self.hard_state.voted_term
     }
 
     /// Prepares to replicate from a primary. `led` is the primary's term and end offset, or `None`

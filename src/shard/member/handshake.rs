@@ -9,7 +9,7 @@
 use super::leader::Link;
 use super::{Action, Member, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{ShardMessage, LogPosition, Term};
+use crate::shard::{LogPosition, ShardMessage, Term};
 
 /// Size of the link table at which links of unknown nodes are dropped. No real primary has this
 /// many replicas.
@@ -116,7 +116,8 @@ impl Member {
     pub(super) fn ask_for_reported_votes(&mut self, out: &mut Vec<Action>) {
         let State::Leader(leadership) = &mut self.state else { return };
         let rank = LogPosition { term: None, offset: 0 };
-        let letter = ShardMessage::RequestVote { term: leadership.term, position: rank, is_called: false };
+        let letter =
+            ShardMessage::RequestVote { term: leadership.term, position: rank, is_called: false };
         for to in std::mem::take(&mut leadership.to_ask) {
             leadership.has_asked = true;
             out.push(Action::Send { to, letter: letter.clone() });

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Action, FailoverAuthority, Member, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{Membership, JointMembership, MembershipEntry, Term};
+use crate::shard::{JointMembership, Membership, MembershipEntry, Term};
 
 /// How long a leader waits to be replaced, after a replica has voted in a higher term, before it
 /// campaigns again.
@@ -142,7 +142,8 @@ impl Member {
             return self.start_election(now, end, true, out);
         }
         let Some(MembershipEntry { term, lists: before }) = &self.record else { return };
-        let is_settled = leadership.listed.is_some_and(|listed| self.commit_offset() >= Some(listed));
+        let is_settled =
+            leadership.listed.is_some_and(|listed| self.commit_offset() >= Some(listed));
         let (term, begins) = (*term, before.starting().is_some());
         let Some(lists) = self.next_lists(before, is_settled) else { return };
         if let State::Leader(leadership) = &mut self.state {
@@ -177,7 +178,8 @@ impl Member {
             return Some(alone(next));
         }
         let next = self.wanted_list(&lists.current);
-        (next != lists.current).then(|| JointMembership { current: lists.current.clone(), next: Some(next) })
+        (next != lists.current)
+            .then(|| JointMembership { current: lists.current.clone(), next: Some(next) })
     }
 
     /// The replicas that must still acknowledge before the guarantee starts. A replica without an

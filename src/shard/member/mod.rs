@@ -22,7 +22,7 @@ pub use self::handshake::HandshakeReply;
 use self::leader::{Leadership, Link};
 pub use self::report::Report;
 use self::shutdown::ShuttingDown;
-use super::{ShardMessage, HardState, LogPosition, MembershipEntry, CleanShutdown, Term};
+use super::{CleanShutdown, HardState, LogPosition, MembershipEntry, ShardMessage, Term};
 use crate::base::epoch::ceiling;
 use crate::base::{Millis, NodeId, Rng};
 
@@ -270,7 +270,9 @@ impl Member {
             return;
         }
         match letter {
-            ShardMessage::RequestVote { term, position: rank, is_called } if term.leader == from => {
+            ShardMessage::RequestVote { term, position: rank, is_called }
+                if term.leader == from =>
+            {
                 self.seen = self.seen.max(term.number);
                 let letter = match self.should_grant_vote(end, term, rank, is_called) {
                     true => {
@@ -288,7 +290,12 @@ impl Member {
             }
             ShardMessage::RequestVote { .. } => {}
             ShardMessage::VoteGranted { term } => self.on_vote(now, end, (from, term), out),
-            ShardMessage::VoteRejected { term, voted_term: word, position: rank, is_intact: is_whole } => {
+            ShardMessage::VoteRejected {
+                term,
+                voted_term: word,
+                position: rank,
+                is_intact: is_whole,
+            } => {
                 self.seen = self.seen.max(word.map_or(0, |word| word.number));
                 self.confirm_vote(now, term, word);
                 self.on_rejection(now, (from, term), word, Rejection { rank, is_whole });
@@ -353,7 +360,11 @@ impl Member {
         if !self.hard_state.requires_quorum {
             // The replica has not yet learned from a primary whether the guarantee is on.
             let is_new = self.facts.wanted > 0 && self.facts.is_replica && !self.has_linked;
-            return if is_new { LeaderEligibility::Ineligible } else { LeaderEligibility::Unrestricted };
+            return if is_new {
+                LeaderEligibility::Ineligible
+            } else {
+                LeaderEligibility::Unrestricted
+            };
         }
         let leads = matches!(self.state, State::Leader(_));
         if leads || self.keeps_leading || self.is_elected() {

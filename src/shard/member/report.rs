@@ -39,7 +39,9 @@ impl Member {
             _ if !self.hard_state.requires_quorum => "starting",
             _ if lists.is_some_and(|lists| lists.current.members.is_empty()) => "starting",
             (State::Leader(_), _) if self.commit_offset().is_none() => "starting",
-            (State::Leader(_), _) if self.facts.authority == FailoverAuthority::Learning => "starting",
+            (State::Leader(_), _) if self.facts.authority == FailoverAuthority::Learning => {
+                "starting"
+            }
             _ => "kept",
         };
         Some(Report {
@@ -63,7 +65,11 @@ impl Member {
             may_lead: self.eligibility() == LeaderEligibility::Eligible,
             is_intact: self.is_whole,
             voted_term: self.hard_state.voted_term,
-            list: self.record.as_ref().map(|record| record.lists.current.clone()).unwrap_or_default(),
+            list: self
+                .record
+                .as_ref()
+                .map(|record| record.lists.current.clone())
+                .unwrap_or_default(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::{Member, State};
 use crate::base::ReplId;
-use crate::shard::{HardState, CleanShutdown};
+use crate::shard::{CleanShutdown, HardState};
 
 /// The state of a member that is shutting down and acknowledges nothing more.
 #[derive(Clone, Debug)]
@@ -47,14 +47,19 @@ impl Member {
     #[must_use]
     pub fn final_hard_state(&self) -> HardState {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_saved);
-        HardState { clean_shutdown: shutdown.and_then(|it| it.sealed.clone()), ..self.hard_state.clone() }
+        HardState {
+            clean_shutdown: shutdown.and_then(|it| it.sealed.clone()),
+            ..self.hard_state.clone()
+        }
     }
 
     /// Records that the data has been loaded, and makes the member intact if the data matches the
     /// clean-shutdown mark. `point` is the snapshot's replication ID and offset, or `None` for the
     /// append-only file.
     pub fn loaded(&mut self, point: Option<(ReplId, u64)>) {
-        let Some(CleanShutdown { replid: history, offset, record }) = self.sealed.take() else { return };
+        let Some(CleanShutdown { replid: history, offset, record }) = self.sealed.take() else {
+            return;
+        };
         let (found, end) = point.unzip();
         let end = end.unwrap_or(offset);
         if found == history && end >= offset && matches!(self.state, State::Idle) {

@@ -148,10 +148,15 @@ impl Client {
     #[must_use]
     pub fn may_keep_subscriptions(&self) -> bool {
         let Some(user) = &self.user else { return true };
-        [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel].into_iter().all(|medium| {
-            let is_pattern = medium == SubscriptionKind::Pattern;
-            self.subscriptions.of(medium).iter().all(|name| user.allows_channel(name, is_pattern))
-        })
+        [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel]
+            .into_iter()
+            .all(|medium| {
+                let is_pattern = medium == SubscriptionKind::Pattern;
+                self.subscriptions
+                    .of(medium)
+                    .iter()
+                    .all(|name| user.allows_channel(name, is_pattern))
+            })
     }
 
     /// Whether the client is in RESP2 subscriber mode, where it can only manage subscriptions.
@@ -197,7 +202,8 @@ impl Client {
     pub fn publish_subscriptions(&self) {
         let count = |medium| self.subscriptions.of(medium).len();
         self.shared.details.lock().subscriptions =
-            [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel].map(count);
+            [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel]
+                .map(count);
     }
 
     /// Switches to database `db`.

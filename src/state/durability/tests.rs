@@ -8,7 +8,13 @@ use crate::state::client::Origin;
 fn a_need_is_met_by_disks_and_replicas_together() {
     let gate = Durability::new(0);
     let reach = WritePosition::in_log(10);
-    let need = Requirement { position: reach, on_disk: true, replicas: 2, replica_disks: 1, ..Requirement::default() };
+    let need = Requirement {
+        position: reach,
+        on_disk: true,
+        replicas: 2,
+        replica_disks: 1,
+        ..Requirement::default()
+    };
     gate.synced(WritePosition::in_log(10));
     gate.acknowledged(1, 10, 0);
     gate.acknowledged(2, 9, 0);
@@ -20,7 +26,9 @@ fn a_need_is_met_by_disks_and_replicas_together() {
     gate.forget_replica(1);
     assert!(!gate.is_met(&need));
     assert_eq!(gate.replicas_at(10), (1, 1));
-    assert!(gate.is_met(&Requirement { position: WritePosition::in_log(10), ..Requirement::default() }));
+    assert!(
+        gate.is_met(&Requirement { position: WritePosition::in_log(10), ..Requirement::default() })
+    );
 }
 
 #[test]

@@ -99,7 +99,10 @@ impl QueuePosition {
     #[must_use]
     pub fn end_of_queue(&self) -> QueuePosition {
         let alone = self.line == WaitQueue::Reader;
-        QueuePosition { line: self.line.clone(), arrival: if alone { self.arrival } else { u64::MAX } }
+        QueuePosition {
+            line: self.line.clone(),
+            arrival: if alone { self.arrival } else { u64::MAX },
+        }
     }
 
     /// Whether the client waits in a consumer group, and must be notified if the key is deleted.

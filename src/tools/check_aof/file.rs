@@ -95,7 +95,8 @@ impl Checker<'_> {
         let path = name.path.display();
         let (mut last_read, mut first_line) = (0, self.lines);
         loop {
-            let (at, safe, sealed) = (scanner.offset(), scanner.truncation_point(), scanner.sealed());
+            let (at, safe, sealed) =
+                (scanner.offset(), scanner.truncation_point(), scanner.sealed());
             let was_open = scanner.is_in_transaction();
             let item = match scanner.next_item() {
                 Ok(None) => break,
@@ -138,7 +139,12 @@ impl Checker<'_> {
     }
 
     /// Prints the error, unless the file merely ends between two lines.
-    fn report_error(&mut self, name: &Name<'_>, error: &ScanError, first_line: u64) -> Result<(), Stop> {
+    fn report_error(
+        &mut self,
+        name: &Name<'_>,
+        error: &ScanError,
+        first_line: u64,
+    ) -> Result<(), Stop> {
         let path = name.path.display();
         match error {
             ScanError::Content { offset, lines, fault, .. } => {

@@ -231,7 +231,8 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
 /// Stops the nodes concurrently, so that no failover happens in between.
 fn stop(nodes: &[&Node], data: Data) -> Result<(), LocalError> {
     let ended: Vec<_> = std::thread::scope(|scope| {
-        let ends: Vec<_> = nodes.iter().map(|&node| scope.spawn(move || node.shut_down(data))).collect();
+        let ends: Vec<_> =
+            nodes.iter().map(|&node| scope.spawn(move || node.shut_down(data))).collect();
         ends.into_iter().filter_map(|end| end.join().ok()).collect()
     });
     ended.into_iter().collect()

@@ -94,7 +94,9 @@ fn a_restore_during_a_disturbance_writes_exactly_the_keys_of_the_backup() {
             let mut restore = Background::start(&resume[..3]);
             if let Some(disturbance) = event {
                 let keys = shards.keys();
-                until(support::DEFAULT_TIMEOUT, || shards.keys() > keys + 200 || restore.has_ended());
+                until(support::DEFAULT_TIMEOUT, || {
+                    shards.keys() > keys + 200 || restore.has_ended()
+                });
                 shards.disturb(disturbance, &bystanders, &mut rng);
                 while !restore.has_ended() && matches!(disturbance, AtomicMove | KeyByKeyMove) {
                     shards.disturb(disturbance, &bystanders, &mut rng);

@@ -100,7 +100,10 @@ fn files_with_unsupported_types_are_refused_by_key_and_left_unchanged() {
         let server = with_aof(&content);
         let log = refusal(&server, &[]);
         assert!(log.contains(reason), "{log}");
-        assert_eq!(fs::read(server.directory().join("appendonlydir/base")).expect("the AOF"), content);
+        assert_eq!(
+            fs::read(server.directory().join("appendonlydir/base")).expect("the AOF"),
+            content
+        );
     }
 }
 

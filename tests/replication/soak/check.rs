@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use support::{
-    Client, Contents, Kind, TestServer, Value, call_pipelined, contents, contents_without, differences,
-    eventually, reference, run_to_end, until,
+    Client, Contents, Kind, TestServer, Value, call_pipelined, contents, contents_without,
+    differences, eventually, reference, run_to_end, until,
 };
 
 use super::world::{Node, World};
@@ -137,7 +137,8 @@ fn from_snapshot(node: &TestServer, kind: Kind, loaders: &mut Loaders) {
     fs::copy(node.directory().join("dump.rdb"), &file).expect("a snapshot");
     // Redis 7.0 does not know hashes whose fields expire.
     if !fs::read(&file).expect("a snapshot").starts_with(b"REDIS0012") {
-        let (is_valid, told) = run_to_end(&reference("check-rdb"), &[file.to_str().expect("a path")]);
+        let (is_valid, told) =
+            run_to_end(&reference("check-rdb"), &[file.to_str().expect("a path")]);
         assert!(is_valid, "{told}");
     }
     loader.set_directives(&["--enable-debug-command", "yes"]);

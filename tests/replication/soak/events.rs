@@ -172,7 +172,8 @@ impl World {
             done || info(old, "master_failover_state") == "no-failover"
                 && info(old, "role") == "master"
         });
-        let settled = until(FAILOVER_TIMEOUT, || info(old, "master_failover_state") == "no-failover");
+        let settled =
+            until(FAILOVER_TIMEOUT, || info(old, "master_failover_state") == "no-failover");
         assert!(settled, "the failover never ended");
         if done {
             self.become_top(to);

@@ -120,7 +120,8 @@ impl World {
         let Some(data) = self.data(place) else { return };
         data.member.acknowledged(from, term, offset);
         let is_promised = data.promise() == Some("kept");
-        let (Some(record), Some(kept)) = (data.member.leader_entry(), data.member.commit_offset()) else {
+        let (Some(record), Some(kept)) = (data.member.leader_entry(), data.member.commit_offset())
+        else {
             return;
         };
         let term = record.term;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use redpoll::base::Millis;
 use redpoll::resp::Value;
-use redpoll::sentinel::{RequesterId, Input, Request};
+use redpoll::sentinel::{Input, Request, RequesterId};
 
 use super::{Shape, World, group_name};
 use crate::server::Place;

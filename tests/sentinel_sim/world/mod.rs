@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use redpoll::base::{Millis, NodeId, Rng};
 use redpoll::resp::Value;
-use redpoll::sentinel::{Action, RequesterId, ConnectionId, Environment, Input, Machine, conf};
+use redpoll::sentinel::{Action, ConnectionId, Environment, Input, Machine, RequesterId, conf};
 use redpoll::shard::Term;
 
 use crate::checkers::Checkers;

@@ -2,7 +2,7 @@
 
 use redpoll::base::Millis;
 use redpoll::resp::Value;
-use redpoll::sentinel::{Action, RequesterId, ConnectionId, Input, Request};
+use redpoll::sentinel::{Action, ConnectionId, Input, Request, RequesterId};
 
 use super::{CONNECT_TIMEOUT, Connection, Event, Kind, World};
 use crate::server::{Effects, Place};

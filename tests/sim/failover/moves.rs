@@ -123,7 +123,9 @@ fn a_target_without_slots_fails_over_too() {
 fn a_promoted_replica_claims_a_slot_that_its_primary_was_about_to_take() {
     let mut world = under_way();
     let to = SetSlot::Node(world.id(1).to_string());
-    world.admin(4, &Admin::ReplicatedSetSlot(slot(), to)).expect("a replicated SETSLOT never fails");
+    world
+        .admin(4, &Admin::ReplicatedSetSlot(slot(), to))
+        .expect("a replicated SETSLOT never fails");
     world.crash(1);
     let heir = world.id(4);
     world.run_until("it has the slot", Millis::from_secs(15), |world| {

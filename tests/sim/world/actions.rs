@@ -46,7 +46,9 @@ impl World {
                     let incarnation = self.nodes[node].incarnation;
                     self.schedule(Millis(1), Event::Promoted { node, incarnation });
                 }
-                Action::HardStateSaved(notes) => self.data(node).hear(shard::Input::Persisted(notes)),
+                Action::HardStateSaved(notes) => {
+                    self.data(node).hear(shard::Input::Persisted(notes))
+                }
                 Action::ShardMessage { from, letter } => {
                     self.data(node).hear(shard::Input::Received { from, letter });
                 }

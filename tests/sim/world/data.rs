@@ -345,7 +345,8 @@ impl World {
         let shard = self.machine(node).table().me().shard;
         let data = self.data(node);
         data.member.acknowledged(from, term, offset);
-        let (Some(record), Some(kept)) = (data.member.leader_entry(), data.member.commit_offset()) else {
+        let (Some(record), Some(kept)) = (data.member.leader_entry(), data.member.commit_offset())
+        else {
             return;
         };
         let term = record.term;

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use redpoll::base::{JobId, Millis, Slot, SlotSet};
-use redpoll::cluster::migration::{Block, Command, ExportCommand, SourceMessage, Order, Route, Stage, ExportEvent, TargetMessage};
+use redpoll::cluster::migration::{
+    Block, Command, ExportCommand, ExportEvent, Order, Route, SourceMessage, Stage, TargetMessage,
+};
 use redpoll::cluster::{Admin, Input};
 
 use super::{Event, World};
@@ -113,7 +115,9 @@ impl World {
     /// Performs a node's migration action.
     pub(super) fn perform_migration(&mut self, node: usize, order: Order) {
         match order {
-            Order::Export(job, ExportCommand::Begin(route)) => self.open_transfer(node, job, *route),
+            Order::Export(job, ExportCommand::Begin(route)) => {
+                self.open_transfer(node, job, *route)
+            }
             Order::Export(job, errand) => {
                 let found = self.migrations.links.iter().find(|(_, link)| link.job == job);
                 let Some(client) = found.map(|(client, _)| *client) else { return };
@@ -232,7 +236,9 @@ impl World {
         let establish = Command::Establish { client, job, source: id, slots, ranges };
         let answer = self.admin(target, &Admin::Migration(establish));
         match answer {
-            Err(error) => self.carry(client, Packet::ToSource(ExportEvent::Refused(error.to_string()))),
+            Err(error) => {
+                self.carry(client, Packet::ToSource(ExportEvent::Refused(error.to_string())))
+            }
             Ok(_) => {
                 self.carry(client, Packet::ToTarget(SourceMessage::Ack));
                 self.step(

@@ -167,9 +167,5 @@ fn is_deterministic(step: &Step) -> bool {
     let name = step.words[0].to_ascii_uppercase();
     let is_left_out = LEFT_OUT.iter().any(|known| known.as_bytes() == name);
     let leaves = name == b"COPY" && has(b"DB");
-    !is_left_out
-        && !leaves
-        && !has(b"~")
-        && step.how != How::UntilExpired
-        && !step.is_lex_range()
+    !is_left_out && !leaves && !has(b"~") && step.how != How::UntilExpired && !step.is_lex_range()
 }

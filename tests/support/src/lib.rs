@@ -29,7 +29,7 @@ pub use cluster::{
 };
 pub use contents::{Contents, call_pipelined, contents, contents_without, differences};
 pub use dataset::{digest, has_command};
-pub use ledger::{WriteVerifier, Sent};
+pub use ledger::{Sent, WriteVerifier};
 pub use ports::free_port;
 pub use process::{program_exists, redis_cli, run_to_end};
 pub use program::{Program, binary, may_unshare};

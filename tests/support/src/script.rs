@@ -246,7 +246,8 @@ impl Generator {
         if words::chance(rng, 6) {
             corrupt(rng, grammar, &mut command);
         }
-        if grammar.name == "sort" && has_word(&command, b"STORE") && has_unspecified_order(&command) {
+        if grammar.name == "sort" && has_word(&command, b"STORE") && has_unspecified_order(&command)
+        {
             return; // A list in an order that is up to the server.
         }
         if self.in_cluster && has_word(&command, b"STORE") && has_word(&command, b"STOREDIST") {

@@ -7,7 +7,7 @@
 use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::keys::Found;
-use crate::commands::{Retry, Args, Command, Ctx, Reply, CallContext};
+use crate::commands::{Args, CallContext, Command, Ctx, Reply, Retry};
 use crate::keyspace::{Key, Work};
 use crate::persist::rdb::Object;
 use crate::persist::rdb::dump;
@@ -17,7 +17,7 @@ use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
     Group, KeyFlags, KeySpec,
 };
-use crate::state::migrate_client::{MigrateTarget, Failure, MigrateOutcome};
+use crate::state::migrate_client::{Failure, MigrateOutcome, MigrateTarget};
 
 const KEY_AND_KEYS: CmdError = CmdError::text(
     "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
@@ -171,7 +171,8 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if keys.is_empty() {
         return Ok(Reply::Simple("NOKEY"));
     }
-    let to = MigrateTarget { host, port, db, auth: options.auth, timeout: timeout.unwrap_or(TIMEOUT) };
+    let to =
+        MigrateTarget { host, port, db, auth: options.auth, timeout: timeout.unwrap_or(TIMEOUT) };
     let receipt = match cx.server.migrate_client.get() {
         Some(client) => client.deliver(to, &requests),
         None => MigrateOutcome { done: Vec::new(), failure: Some(Failure::Connect) },

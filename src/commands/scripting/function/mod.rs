@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::script::kill_form;
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::resp::{Encoder, OwnedRequest};
-use crate::script::{PropagationTargets, Change, Host, ScriptLogLevel, Libraries, Origin, Policy};
+use crate::script::{Change, Host, Libraries, Origin, Policy, PropagationTargets, ScriptLogLevel};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Server;
 use crate::state::functions::Sources;

@@ -5,7 +5,7 @@ use super::reading::Reading;
 use crate::base::{Millis, NodeId};
 use crate::replication::role::{Failover, LinkStatus, Transfer, Upstream};
 use crate::replication::sync::Replica;
-use crate::replication::{ReplicationIds, Phase};
+use crate::replication::{Phase, ReplicationIds};
 use crate::shard::Report;
 
 pub(super) const FIGURES: &[Field] = &[
@@ -85,7 +85,9 @@ pub(super) const FIGURES: &[Field] = &[
     gauge("replica_announced", "The setting `replica-announced`.", |it| {
         it.replication().upstream.as_ref().map(|_| it.settings.replica_announced).into()
     }),
-    gauge("connected_slaves", "Replicas of this node.", |it| it.replication().replicas.len().into()),
+    gauge("connected_slaves", "Replicas of this node.", |it| {
+        it.replication().replicas.len().into()
+    }),
     gauge("min_slaves_good_slaves", "Replicas that count for `min-replicas-to-write`.", |it| {
         let is_asked =
             it.settings.min_replicas_to_write > 0 && it.settings.min_replicas_max_lag > 0;
@@ -106,7 +108,9 @@ pub(super) const FIGURES: &[Field] = &[
         let second = it.replication().identity.previous;
         second.map_or("0".repeat(40), |second| second.id.to_string()).into()
     }),
-    gauge("master_repl_offset", "This node's replication offset.", |it| it.replication().end.into()),
+    gauge("master_repl_offset", "This node's replication offset.", |it| {
+        it.replication().end.into()
+    }),
     gauge("second_repl_offset", "The offset up to which `master_replid2` is valid, or -1.", |it| {
         it.replication().identity.previous.map_or(-1, |second| second.until as i64).into()
     }),
@@ -120,7 +124,10 @@ pub(super) const FIGURES: &[Field] = &[
         it.replication().kept_after.map_or(0, |after| after + 1).into()
     }),
     gauge("repl_backlog_histlen", "Bytes in the backlog.", |it| {
-        it.replication().kept_after.map_or(0, |after| it.replication().end.saturating_sub(after)).into()
+        it.replication()
+            .kept_after
+            .map_or(0, |after| it.replication().end.saturating_sub(after))
+            .into()
     }),
     text(
         "shard_promise",
@@ -217,7 +224,8 @@ impl ReplicationStatus {
         let role = server.replication.lock();
         let end = server.log.end();
         let upstream = role.upstream.clone();
-        let heard = upstream.as_ref().map_or(Millis::ZERO, |primary| now.since(primary.last_received));
+        let heard =
+            upstream.as_ref().map_or(Millis::ZERO, |primary| now.since(primary.last_received));
         let max_lag = u64::from(reading.settings.min_replicas_max_lag);
         let is_current = role.is_linked() || role.can_partial_resync;
         ReplicationStatus {
@@ -247,7 +255,8 @@ impl SyncProgress {
         let Some(Transfer { total, received, last_received: heard }) = primary.transfer else {
             // The primary is still creating the snapshot, so its size is unknown.
             let idle_secs = idle_secs(primary.last_received);
-            let unknown = SyncProgress { total: -1, received: 0, left: -1, percent: -0.0, idle_secs };
+            let unknown =
+                SyncProgress { total: -1, received: 0, left: -1, percent: -0.0, idle_secs };
             return (primary.link == LinkStatus::Sync).then_some(unknown);
         };
         let total = total.unwrap_or(0);

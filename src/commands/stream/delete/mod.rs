@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::ids;
-use super::references::{Removals, REFERENCES_ARG, References};
+use super::references::{REFERENCES_ARG, References, Removals};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{

@@ -1,7 +1,7 @@
 //! Deterministic propagation of stream commands. Replicas and the AOF get explicit IDs, exact
 //! trims, and an XCLAIM for every delivery.
 
-use crate::commands::{Ctx, Followers};
+use crate::commands::{Ctx, Observers};
 use crate::keyspace::Key;
 use crate::types::stream::{Delivery, Group, Keep};
 use crate::types::{Collection, Stream, StreamId};
@@ -68,7 +68,7 @@ pub fn trim(cx: &mut Ctx<'_>, key: &Key<'_>, exact: &ExactTrim) {
 
 /// Whether commands are propagated at all. Otherwise the caller need not build them.
 pub fn is_logged(cx: &Ctx<'_>) -> bool {
-    cx.observers.contains(Followers::LOGGED)
+    cx.observers.contains(Observers::LOGGED)
 }
 
 /// A consumer, with its stream and group.

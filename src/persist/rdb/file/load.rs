@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read};
 
 use super::summed::Summed;
-use super::{CHECKSUM_SINCE, RecordMeta, RawRecord, Usage, modules, opcode, skim};
+use super::{CHECKSUM_SINCE, RawRecord, RecordMeta, Usage, modules, opcode, skim};
 use crate::base::{Millis, Slot, SlotSet};
 use crate::persist::rdb::object::ValueType;
 use crate::persist::rdb::unsupported::Unsupported;

@@ -29,9 +29,10 @@ pub(super) mod skim;
 mod summed;
 
 pub use load::{LoadOptions, Outcome, Record, Sink, load};
-pub use raw::{RecordMeta, RawBatch, RawRecord, Undecoded};
+pub use raw::{RawBatch, RawRecord, RecordMeta, Undecoded};
 pub use save::{
-    FileWriter, Header, Hints, RequiredVersion, RecordEncoder, ReplicationPoint, put_version, write_record,
+    FileWriter, Header, Hints, RecordEncoder, ReplicationPoint, RequiredVersion, put_version,
+    write_record,
 };
 
 /// The first file version that ends with a checksum.

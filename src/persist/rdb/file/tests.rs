@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{KeyHasher, Millis, ReplId, Rng};
-use crate::keyspace::{Clock, Entry, EntryRef, NewStr, LruMode};
+use crate::keyspace::{Clock, Entry, EntryRef, LruMode, NewStr};
 use crate::persist::rdb::dump::{self, checksum};
 use crate::persist::rdb::{Dialect, Fault, Loaded, Object, RdbError, Writer, write_object};
 use crate::types::{Hash, Limits, Set, Zset};

@@ -88,7 +88,12 @@ impl Incremental {
     ///
     /// # Errors
     /// On an I/O error. Nothing is lost, and the call can be repeated.
-    pub(super) fn write(&mut self, log: &Log, end: WritePosition, form: WriteOptions) -> io::Result<()> {
+    pub(super) fn write(
+        &mut self,
+        log: &Log,
+        end: WritePosition,
+        form: WriteOptions,
+    ) -> io::Result<()> {
         loop {
             // After a restart of the log, `end` may be lower than the position already read.
             if !self.follows(log) {

@@ -20,7 +20,10 @@ fn restarted_log_is_not_written_to_the_old_file() {
     for end in [0, point.reach.offset, written.offset + 100] {
         log.restart(end);
         let end = WritePosition::in_log(end);
-        assert!(old.write(&log, end, WriteOptions::default()).is_err(), "from {written:?} to {end:?}");
+        assert!(
+            old.write(&log, end, WriteOptions::default()).is_err(),
+            "from {written:?} to {end:?}"
+        );
         assert!(Incremental::new(file(), &log, point).is_err(), "{end:?}");
     }
     assert_eq!(old.written(), written);

@@ -14,7 +14,7 @@ use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Input, LinkStatus, Transfer};
 use crate::replication::transfer::Body;
 use crate::server::data_file::{self, Replacement};
-use crate::server::replication::async_load::{self, AsyncLoad, Loaded, WhileLoading, LoadingGuard};
+use crate::server::replication::async_load::{self, AsyncLoad, Loaded, LoadingGuard, WhileLoading};
 use crate::server::replication::load;
 use crate::server::replication::receive::{LinkError, Wire};
 use crate::server::replication::role::{change, change_within};
@@ -37,7 +37,8 @@ impl PrimaryLink {
         let told = |body: &Body| {
             if let Some(upstream) = &mut server.replication.lock().upstream {
                 let (total, received) = (body.total(), body.received());
-                upstream.transfer = Some(Transfer { total, received, last_received: unix_millis() });
+                upstream.transfer =
+                    Some(Transfer { total, received, last_received: unix_millis() });
             }
         };
         if let Some(meanwhile) = async_load::is_wanted(&server, id) {
@@ -82,7 +83,11 @@ impl PrimaryLink {
     /// `replica-refuse-empty-primary`, when the primary has no keys.
     fn refuse_empty_primary(&self) -> Result<(), LinkError> {
         let refuses = self.server.settings.load().replica_refuse_empty_primary;
-        if refuses && !async_load::is_empty(&self.server) { Err(LinkError::EmptyPrimary) } else { Ok(()) }
+        if refuses && !async_load::is_empty(&self.server) {
+            Err(LinkError::EmptyPrimary)
+        } else {
+            Ok(())
+        }
     }
 
     /// Replaces the dataset with a file's content. Blocks until it is loaded.
@@ -119,7 +124,13 @@ impl PrimaryLink {
     }
 
     /// Adopts the primary's replication ID and `offset`. Its stream continues in database `db`.
-    fn adopt_position(&mut self, pass: &KeyspaceGuard<'_>, id: Option<ReplId>, offset: u64, db: u8) {
+    fn adopt_position(
+        &mut self,
+        pass: &KeyspaceGuard<'_>,
+        id: Option<ReplId>,
+        offset: u64,
+        db: u8,
+    ) {
         let server = &*self.server;
         server.log.restart(offset);
         server.durability.reset_disk_offset();

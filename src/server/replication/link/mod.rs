@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::backoff::ResyncBackoff;
 use super::receive::{LinkError, Wire};
 use super::role::change;
-use super::backoff::ResyncBackoff;
 use crate::base::error::with_causes;
 use crate::base::{Millis, ReplId, Rng};
 use crate::engine::{Worker, unix_millis};
@@ -157,7 +157,9 @@ impl PrimaryLink {
                 match action {
                     Action::Send(bytes) => wire.write(&bytes).await?,
                     Action::Bind(led) => self.accept_term(led).await?,
-                    Action::DiscardCachedId => self.with_role(|role| role.can_partial_resync = false),
+                    Action::DiscardCachedId => {
+                        self.with_role(|role| role.can_partial_resync = false)
+                    }
                     Action::Fail(failure) => return Err(failure.into()),
                     Action::PartialResync { id } => {
                         self.end_failover();

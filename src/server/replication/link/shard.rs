@@ -46,11 +46,14 @@ impl PrimaryLink {
             }
         };
         let Some(shard) = server.shard.get() else { return Ok(()) };
-        let bound = server.with_member(|member, _| member.follow(led).map(|()| member.is_persisted()));
+        let bound =
+            server.with_member(|member, _| member.follow(led).map(|()| member.is_persisted()));
         if !bound.unwrap_or(Ok(true))? {
             server.control.post(ControlRequest { request: Request::PersistHardState, from: None });
         }
-        timeout(self.timeout(), shard.wait_until_persisted()).await.map_err(|_| LinkError::NotPersisted)
+        timeout(self.timeout(), shard.wait_until_persisted())
+            .await
+            .map_err(|_| LinkError::NotPersisted)
     }
 
     /// Whether this member may acknowledge. After voting in a higher term, it must not.

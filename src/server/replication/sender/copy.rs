@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{CHUNK_BYTES, End, ReplicaSender, TICK};
 use crate::engine::unix_millis;
 use crate::replication::LogReader;
-use crate::replication::sync::{SyncRequest, Phase};
+use crate::replication::sync::{Phase, SyncRequest};
 use crate::replication::transfer::Framing;
 use crate::server::net::Stream;
 use crate::server::replication::full_sync::{Event, Waiting};

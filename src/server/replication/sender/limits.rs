@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use super::{End, ReplicaSender, TICK};
 use crate::base::Millis;
 use crate::engine::unix_millis;
-use crate::replication::role::DisconnectedReplica;
 use crate::replication::lag_limits::Limits;
+use crate::replication::role::DisconnectedReplica;
 
 impl ReplicaSender<'_> {
     /// Returns when the replica has timed out or lags too far behind.
@@ -35,7 +35,9 @@ impl ReplicaSender<'_> {
     fn is_silent(&self, now: Millis) -> bool {
         let timeout = Millis::from_secs(u64::from(self.server.settings.load().repl_timeout));
         let role = self.server.replication.lock();
-        role.replicas.get(&self.client.id).is_some_and(|replica| replica.has_timed_out(now, timeout))
+        role.replicas
+            .get(&self.client.id)
+            .is_some_and(|replica| replica.has_timed_out(now, timeout))
     }
 
     /// The bytes of the replication log that have not been sent to the replica.

@@ -8,13 +8,17 @@ use super::{End, ReplicaSender};
 use crate::base::number::parse_i64;
 use crate::engine::Session;
 use crate::engine::unix_millis;
-use crate::replication::sync::{SyncRequest, Phase, Replica};
+use crate::replication::sync::{Phase, Replica, SyncRequest};
 use crate::resp::RawRequest;
 use crate::server::net::Stream;
 
 impl ReplicaSender<'_> {
     /// Reads the replica's acknowledgements until the connection ends.
-    pub(super) async fn read_acks(&self, read: &mut ReadHalf<Stream>, session: &mut Session) -> End {
+    pub(super) async fn read_acks(
+        &self,
+        read: &mut ReadHalf<Stream>,
+        session: &mut Session,
+    ) -> End {
         loop {
             if !session.take_requests(|request| self.handle_request(request)) {
                 return End::ProtocolError;
@@ -99,7 +103,9 @@ impl ReplicaSender<'_> {
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
-        self.update_entry(|replica| (replica.phase, replica.last_received) = (phase, unix_millis()));
+        self.update_entry(|replica| {
+            (replica.phase, replica.last_received) = (phase, unix_millis())
+        });
         self.server.refresh_role(unix_millis());
     }
 

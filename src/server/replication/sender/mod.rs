@@ -29,7 +29,7 @@ use crate::acl::User;
 use crate::base::Millis;
 use crate::engine::{Session, unix_millis};
 use crate::replication::lag_limits::Lag;
-use crate::replication::sync::{SyncRequest, Decision, Phase, decide};
+use crate::replication::sync::{Decision, Phase, SyncRequest, decide};
 use crate::replication::{Announced, LogReader};
 use crate::server::net::Stream;
 use crate::state::{ClientShared, Mail, Server};

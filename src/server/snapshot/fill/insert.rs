@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::Done;
 use crate::base::{Millis, Slot};
 use crate::engine::unix_millis;
-use crate::keyspace::{Clock, Entry, Expiry, LockedSlots, Key, Keyspace, Place, LruMode};
+use crate::keyspace::{Clock, Entry, Expiry, Key, Keyspace, LockedSlots, LruMode, Place};
 use crate::persist::rdb::file::{RawBatch, RawRecord, Record, Undecoded, Usage};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::server::snapshot_iter::yield_core;
@@ -142,7 +142,8 @@ impl<'a> Inserter<'a> {
     ) -> Result<(), usize> {
         let keyspace = self.keyspace;
         let expected = self.expected[usize::from(db)].load(Ordering::Relaxed) as usize;
-        let _pass = self.first_lane.map(|lane| keyspace.keyspace_lock().enter(lane + number, false));
+        let _pass =
+            self.first_lane.map(|lane| keyspace.keyspace_lock().enter(lane + number, false));
         let mut held = LockedSlots::lock(keyspace, db, keys, now);
         // Expired keys must stay visible when loading for a replica or an AOF.
         held.expiry = Expiry::Show;

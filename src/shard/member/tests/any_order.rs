@@ -1,6 +1,6 @@
 //! Randomized tests that interleave all events of the shard protocol.
 
-use super::super::{LeaderEligibility, Input, Peer};
+use super::super::{Input, LeaderEligibility, Peer};
 use super::world::{Without, World, id};
 use crate::base::{Millis, rng::seeds};
 

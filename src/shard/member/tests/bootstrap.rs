@@ -2,7 +2,7 @@
 //! that has not learned of it. The primary P (node 0) has turned an earlier guarantee off. A and B
 //! (nodes 1 and 2) are its replicas.
 
-use super::super::{LeaderEligibility, Input};
+use super::super::{Input, LeaderEligibility};
 use super::world::{Without, World, id};
 
 const ALL: usize = usize::MAX;
@@ -40,7 +40,10 @@ fn guarantee_waits_while_a_replica_is_electable_without_shard_votes() {
     follow(&mut world, &[A]);
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Unrestricted);
     assert_eq!([promise(&world, P), promise(&world, A)], ["starting"; 2]);
-    assert_eq!(world.nodes[P].member.report().expect("the guarantee is on").pending_replicas, [id(B)]);
+    assert_eq!(
+        world.nodes[P].member.report().expect("the guarantee is on").pending_replicas,
+        [id(B)]
+    );
     world.handshake(B, P);
     follow(&mut world, &[A]);
     assert_eq!(promise(&world, P), "starting", "B has nothing of this term");
@@ -93,7 +96,11 @@ fn replica_that_replays_an_old_off_entry_still_needs_a_quorum() {
     }
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
     world.elect(B, &[]);
-    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible, "B has no votes");
+    assert_eq!(
+        world.nodes[B].member.eligibility(),
+        LeaderEligibility::Ineligible,
+        "B has no votes"
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::super::{HandshakeReply, State};
 use super::world::{Without, World, id, record};
 use crate::base::epoch::ceiling;
-use crate::shard::{ShardMessage, HardState, LogPosition, Term};
+use crate::shard::{HardState, LogPosition, ShardMessage, Term};
 
 const PRIMARY: usize = 0;
 const REPLICA: usize = 1;
@@ -57,7 +57,8 @@ fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
     for number in [7, (1 << 48) + 1] {
         let mut world = shard();
         let voted = Some(Term { number, leader: id(REPLICA) });
-        let saved = HardState { voted_term: voted, requires_quorum: true, clean_shutdown: None }.to_string();
+        let saved = HardState { voted_term: voted, requires_quorum: true, clean_shutdown: None }
+            .to_string();
         world.nodes[REPLICA].disk = saved.parse().expect("the saved state loads");
         world.restart(REPLICA, 0);
         let (now, end) = (world.now, world.end(PRIMARY));
@@ -75,7 +76,12 @@ fn no_message_raises_a_term_above_the_ceiling() {
     let rank = LogPosition { term: Some(term), offset: u64::MAX };
     let (own, before) = (vote(&world, REPLICA), world.nodes[REPLICA].member.next_term());
     world.arrive(2, REPLICA, ShardMessage::RequestVote { term, position: rank, is_called: true });
-    let rejected = ShardMessage::VoteRejected { term: before, voted_term: Some(term), position: rank, is_intact: true };
+    let rejected = ShardMessage::VoteRejected {
+        term: before,
+        voted_term: Some(term),
+        position: rank,
+        is_intact: true,
+    };
     world.arrive(2, REPLICA, rejected);
     let member = &mut world.nodes[REPLICA].member;
     member.apply_entry(record(term.number, &[0, 1, 2], None));

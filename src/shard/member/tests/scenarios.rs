@@ -1,7 +1,7 @@
 //! Short scenarios, most of which lose a write if one rule of the protocol is omitted. P (node 0)
 //! is the leader, and A and B (nodes 1 and 2) have caught up. W is 1 unless stated otherwise.
 
-use super::super::{LeaderEligibility, Environment, HandshakeReply, Input, Peer};
+use super::super::{Environment, HandshakeReply, Input, LeaderEligibility, Peer};
 use super::world::{Without, World, id};
 use crate::shard::HardState;
 
@@ -326,7 +326,9 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
         let known = primary.hard_state.voted_term;
         world.nodes[B].member.trusts(known)
     };
-    assert!(world.nodes[P].member.hard_state.voted_term < world.nodes[B].member.hard_state.voted_term);
+    assert!(
+        world.nodes[P].member.hard_state.voted_term < world.nodes[B].member.hard_state.voted_term
+    );
     assert!(trusts(&mut world));
     world.nodes[P].disk = HardState::default();
     world.restart(P, 0);

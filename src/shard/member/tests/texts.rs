@@ -1,7 +1,10 @@
 //! Tests of the text forms: valid values round-trip, and malformed text is rejected.
 
 use super::world::{id, rank, record, sealed};
-use crate::shard::{MemberStatus, SentinelRequest, ShardMessage, Membership, HardState, Peer, MembershipEntry, CleanShutdown, Term, SentinelPoll};
+use crate::shard::{
+    CleanShutdown, HardState, MemberStatus, Membership, MembershipEntry, Peer, SentinelPoll,
+    SentinelRequest, ShardMessage, Term,
+};
 
 #[test]
 fn entries_messages_and_hard_state_round_trip() {
@@ -12,7 +15,11 @@ fn entries_messages_and_hard_state_round_trip() {
         assert_eq!(text.parse(), Ok(record.clone()));
         let sealed = sealed(record);
         for sealed in [CleanShutdown { replid: None, ..sealed.clone() }, sealed] {
-            let notes = HardState { voted_term: Some(term), requires_quorum: true, clean_shutdown: Some(sealed) };
+            let notes = HardState {
+                voted_term: Some(term),
+                requires_quorum: true,
+                clean_shutdown: Some(sealed),
+            };
             assert_eq!(notes.to_string().parse(), Ok(notes.clone()));
             assert!(!notes.to_string().contains(' '), "it is one token of nodes.conf");
         }
@@ -21,8 +28,18 @@ fn entries_messages_and_hard_state_round_trip() {
     let messages = [
         ShardMessage::RequestVote { term, position: rank(3, 99), is_called: true },
         ShardMessage::VoteGranted { term },
-        ShardMessage::VoteRejected { term, voted_term: None, position: rank(1, 0), is_intact: false },
-        ShardMessage::VoteRejected { term, voted_term: Some(term), position: rank(1, 0), is_intact: true },
+        ShardMessage::VoteRejected {
+            term,
+            voted_term: None,
+            position: rank(1, 0),
+            is_intact: false,
+        },
+        ShardMessage::VoteRejected {
+            term,
+            voted_term: Some(term),
+            position: rank(1, 0),
+            is_intact: true,
+        },
         ShardMessage::TransferLeadership,
     ];
     for letter in messages {
@@ -55,8 +72,15 @@ fn sentinel_requests_and_replies_round_trip() {
     for (list, (is_primary, may_lead)) in [Membership::default(), list].into_iter().zip(flags) {
         let (is_bound, is_whole) = (!is_primary, may_lead);
         let me = id(1);
-        let answer =
-            MemberStatus { me, is_primary, requires_quorum: is_bound, may_lead, is_intact: is_whole, voted_term: Some(term), list };
+        let answer = MemberStatus {
+            me,
+            is_primary,
+            requires_quorum: is_bound,
+            may_lead,
+            is_intact: is_whole,
+            voted_term: Some(term),
+            list,
+        };
         assert_eq!(answer.to_string().parse(), Ok(answer));
     }
     let one = id(1);

@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 
 use super::super::{Action, Environment, HandshakeReply, Input, Member, Peer, State};
 use crate::base::{Millis, NodeId, Rng};
-use crate::shard::{ShardMessage, Membership, JointMembership, HardState, LogPosition, MembershipEntry, CleanShutdown, Term};
+use crate::shard::{
+    CleanShutdown, HardState, JointMembership, LogPosition, Membership, MembershipEntry,
+    ShardMessage, Term,
+};
 
 /// The rule that a simulation omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +87,8 @@ impl World {
             written: 0,
         };
         for node in 0..count {
-            let facts = Environment { wanted, owns: node == 0, is_ready: true, ..world.facts(node) };
+            let facts =
+                Environment { wanted, owns: node == 0, is_ready: true, ..world.facts(node) };
             world.step(node, Input::Tick(facts));
         }
         // The first round turns the guarantee on. In the second, the replicas reconnect in the new
