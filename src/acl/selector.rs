@@ -31,8 +31,8 @@ pub struct RequiredPermissions<'a> {
     pub databases: DatabaseAccess<'a>,
 }
 
-/// Why a selector denies a request; keys and channels are given by their index in [`Asked`]. If
-/// several selectors deny it, the greatest reason is reported.
+/// Why a selector denies a request; keys and channels are given by their index in
+/// [`RequiredPermissions`]. If several selectors deny it, the greatest reason is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
     /// A database, with its number if an argument names it.

@@ -43,7 +43,7 @@ impl<'a> Args<'a> {
         self.command
     }
 
-    /// The command's declared plan, which [`Held::all_slots`](crate::keyspace::Held::all_slots)
+    /// The command's declared plan, which [`LockedSlots::all_slots`](crate::keyspace::Held::all_slots)
     /// asks for.
     #[must_use]
     pub fn plan(&self) -> Plan {

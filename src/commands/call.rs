@@ -1,26 +1,27 @@
 //! Command execution: calling a handler, writing its reply or error, and nested commands.
 //!
-//! [`Ctx::call`] runs any command that has passed the admission checks. [`Inner`] builds on it for
-//! a nested command, which runs inside another command and under that command's locks. Commands
-//! queued for EXEC, commands of woken blocked clients and calls from scripts are nested.
+//! [`Ctx::call`] runs any command that has passed the admission checks. [`NestedCommand`] builds on
+//! it for a nested command, which runs inside another command and under that command's locks.
+//! Commands queued for EXEC, commands of woken blocked clients and calls from scripts are nested.
 //!
 //! # Handlers that run other commands
 //!
-//! EXEC and the script commands run nested commands within [`Ctx::enclose`]. There no command
+//! EXEC and the script commands run nested commands within [`Ctx::run_nested`]. There no command
 //! blocks, and the changes are propagated as one MULTI/EXEC block instead of the handler's own
 //! request. The steps for each request are:
 //!
-//! 1. [`Inner::bind`] finds its keys. It returns `None` if the request needs locks that are not
-//!    held, for example for a key that a script has not declared. The request has had no effect at
-//!    that point. A handler with the exclusive lock (`Plan::Exclusive`) can run anything.
-//! 2. [`Inner::admit`] runs the admission checks. EXEC passes only [`AdmissionChecks::PERMISSION`], because
-//!    the other checks ran for the whole queue before EXEC started. A script passes all of them,
-//!    but omits [`AdmissionChecks::STATE`] after its first write, so that it is not stopped halfway.
-//! 3. [`Inner::call`] runs the command and records its statistics. It returns an error as a value.
-//!    The handler either sends it with [`Ctx::write_error`], or consumes it and counts it with
-//!    [`Ctx::count_error`].
+//! 1. [`NestedCommand::bind`] finds its keys. It returns `None` if the request needs locks that are
+//!    not held, for example for a key that a script has not declared. The request has had no effect
+//!    at that point. A handler with the exclusive lock (`Plan::Exclusive`) can run anything.
+//! 2. [`NestedCommand::admit`] runs the admission checks. EXEC passes only
+//!    [`AdmissionChecks::PERMISSION`], because the other checks ran for the whole queue before EXEC
+//!    started. A script passes all of them, but omits [`AdmissionChecks::STATE`] after its first
+//!   write, so that it is not stopped halfway.
+//! 3. [`NestedCommand::call`] runs the command and records its statistics. It returns an error as a
+//!    value. The handler either sends it with [`Ctx::write_error`], or consumes it and counts it
+//!    with [`Ctx::count_error`].
 //!
-//! Replies go to [`Ctx::out`]. A script captures them with [`Ctx::write_apart`] instead, in the
+//! Replies go to [`Ctx::out`]. A script captures them with [`Ctx::capture_replies`] instead, in the
 //! protocol version that it chose, and parses them with
 //! [`ReplyDecoder`](crate::resp::client::ReplyDecoder). SELECT changes the connection's database,
 //! so a handler that must not do that restores it afterwards.

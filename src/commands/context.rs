@@ -36,7 +36,7 @@ pub enum Reply {
     Simple(&'static str),
     /// The handler wrote its reply into [`Ctx::out`].
     Written,
-    /// The reply is deferred, and the connection waits for it (see [`Ctx::ask`]).
+    /// The reply is deferred, and the connection waits for it (see [`Ctx::post_control_request`]).
     Deferred,
 }
 
@@ -62,7 +62,8 @@ impl Reply {
 pub struct Effects {
     /// Changes to the dataset, as INFO's `rdb_changes_since_last_save` counts them.
     pub changes: u64,
-    /// The ticket of the deferred reply that the connection waits for; see [`Ctx::ask`].
+    /// The ticket of the deferred reply that the connection waits for; see
+    /// [`Ctx::post_control_request`].
     pub awaiting: Option<u64>,
     /// The deferred replies that a transaction waits for.
     pub deferred_positions: Vec<DeferredPosition>,

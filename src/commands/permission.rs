@@ -136,7 +136,7 @@ fn access(flags: KeyFlags) -> Access {
 /// Checks that the connection's user may run a request.
 ///
 /// # Errors
-/// NOPERM. The caller records it with [`Ctx::note_denial`].
+/// NOPERM. The caller records it with [`Ctx::log_denial`].
 pub fn check(
     command: &'static Registered,
     request: RawRequest<'_>,

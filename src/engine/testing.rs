@@ -25,7 +25,7 @@ const THREADS: usize = 4;
 
 /// A server without sockets, and one connection to it with its own worker.
 ///
-/// Its clock is frozen at the time of creation. Only [`Local::pass`] advances it.
+/// Its clock is frozen at the time of creation. Only [`Local::advance_clock`] advances it.
 pub struct Local {
     pub server: Arc<Server>,
     /// The queue of requests to the control plane.

@@ -52,13 +52,15 @@ impl MemoryAccounting {
         self.used.load(Ordering::Relaxed).max(0) as u64
     }
 
-    /// Like [`Meter::used`], but not clamped to zero. It is the baseline for [`Meter::correct`].
+    /// Like [`MemoryAccounting::used`], but not clamped to zero. It is the baseline for
+    /// [`MemoryAccounting::correct`].
     #[must_use]
     pub fn raw_estimate(&self) -> i64 {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Applies a sample: `actual` bytes were in use when [`Meter::believed`] returned `estimate`.
+    /// Applies a sample: `actual` bytes were in use when [`MemoryAccounting::raw_estimate`]
+    /// returned `estimate`.
     pub fn correct(&self, estimate: i64, actual: u64) {
         let actual = i64::try_from(actual).unwrap_or(i64::MAX);
         self.used.fetch_add(actual.saturating_sub(estimate), Ordering::Relaxed);

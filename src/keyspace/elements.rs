@@ -3,11 +3,11 @@
 //!
 //! Other threads keep writing during the search, so its result is not that of one point in time.
 //! The caller therefore starts the snapshot, then searches, then asks the snapshot
-//! ([`Walk::lost_expiring_elements`]). A collection that had expiring elements when the snapshot
-//! began either still has them when its slot is searched, or was changed before that. The change
-//! was made under the slot's lock, and set the snapshot's flag.
+//! ([`SnapshotIter::lost_expiring_elements`]). A collection that had expiring elements when the
+//! snapshot began either still has them when its slot is searched, or was changed before that. The
+//! change was made under the slot's lock, and set the snapshot's flag.
 //!
-//! [`Walk::lost_expiring_elements`]: super::Walk::lost_expiring_elements
+//! [`SnapshotIter::lost_expiring_elements`]: super::Walk::lost_expiring_elements
 
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;

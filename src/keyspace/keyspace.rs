@@ -4,7 +4,7 @@
 //! that needs the exclusive keyspace lock. All others run under the locks of the slots concerned.
 //!
 //! The methods that wait for a slot's lock are private to this module tree. Other code locks slots
-//! through [`super::Held`], which knows what its thread has locked already and so cannot deadlock.
+//! through [`super::LockedSlots`], which knows what its thread has locked already and so cannot deadlock.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -32,11 +32,11 @@ pub struct Place {
     pub slot: Slot,
 }
 
-/// The number of queue items that [`Keyspace::tend_queues`] checks for staleness, for each slot of
-/// its budget.
+/// The number of queue items that [`Keyspace::maintain_queues`] checks for staleness, for each slot
+/// of its budget.
 const ITEMS_PER_SLOT: usize = 64;
 
-/// The packed form of [`Recording::Uses`]. That of [`Recording::Frequency`] has bit 32 set.
+/// The packed form of [`LruMode::Uses`]. That of [`LruMode::Frequency`] has bit 32 set.
 const USES: u64 = 2;
 
 /// All databases, with the keyspace lock and the state for expiry, eviction and snapshots.
@@ -47,12 +47,12 @@ pub struct Keyspace {
     hasher: KeyHasher,
     keyspace_lock: KeyspaceLock,
     expiry: AtomicU8,
-    /// A [`Recording`], packed.
+    /// A [`LruMode`], packed.
     lru_mode: AtomicU64,
     /// Reads leave the LRU metadata alone, so that it records the last modification.
     ignores_reads: AtomicBool,
     meter: MemoryAccounting,
-    /// The S3-FIFO queues. They exist only in mode [`Recording::Uses`] with a memory limit.
+    /// The S3-FIFO queues. They exist only in mode [`LruMode::Uses`] with a memory limit.
     queues: ArcSwapOption<Queues>,
     /// The slots whose keys clients must not see yet.
     hidden: HiddenSlots,
@@ -138,7 +138,7 @@ impl Keyspace {
     }
 
     /// A slot with its lock. Changes to its number of keys must be counted, so prefer
-    /// [`Keyspace::with_slot`] or [`super::Held`].
+    /// [`Keyspace::with_slot`] or [`super::LockedSlots`].
     ///
     /// # Panics
     /// If there is no such database.
@@ -207,7 +207,7 @@ impl Keyspace {
         self.cell(db).get().is_some_and(|database| !database.occupancy(false).is_empty())
     }
 
-    /// Creates or drops the S3-FIFO queues. Turn them on after [`Keyspace::set_recording`], so that
+    /// Creates or drops the S3-FIFO queues. Turn them on after [`Keyspace::set_lru_mode`], so that
     /// every batch that sees the queues also counts uses.
     pub fn set_queues(&self, on: bool) {
         if on != self.queues.load().is_some() {
@@ -300,7 +300,7 @@ impl Keyspace {
         self.with_slot(place, |store| self.empty_slot(place, store))
     }
 
-    /// Swaps two databases; see [`super::Held::swap`].
+    /// Swaps two databases; see [`super::LockedSlots::swap`].
     pub(super) fn swap(&self, one: u8, other: u8) {
         // A sweeper in the middle of a block would continue in the other database and skip the rest
         // of this one's block.

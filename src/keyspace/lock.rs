@@ -1,9 +1,9 @@
-//! The keyspace lock ([`Gate`]): a sharded reader-writer lock with one shard (*lane*) for each
-//! thread.
+//! The keyspace lock ([`KeyspaceLock`]): a sharded reader-writer lock with one shard (*lane*) for
+//! each thread.
 //!
 //! A thread holds its own shard while it accesses slots. That costs one uncontended lock on a cache
 //! line that no other thread writes. The exclusive lock takes all shards, in order, so two
-//! exclusive threads cannot deadlock. A thread holds one guard ([`Pass`]) at a time.
+//! exclusive threads cannot deadlock. A thread holds one guard ([`KeyspaceGuard`]) at a time.
 //!
 //! Long work reserves its slots ([`super::claims`]), and the exclusive lock waits until there are
 //! no reservations. It checks for them while it holds the first shard, which every reserving thread
@@ -96,7 +96,7 @@ impl KeyspaceLock {
         })
     }
 
-    /// Like [`Gate::exclusive`], for callers that cannot wait for reservations to end.
+    /// Like [`KeyspaceLock::exclusive`], for callers that cannot wait for reservations to end.
     ///
     /// # Errors
     /// A reservation, if there is one.

@@ -1,9 +1,9 @@
 //! L3: the keyspace: key storage, locking, expiry, eviction and snapshots.
 //!
 //! A database has 16384 slots, each a hash table behind its own lock. Commands access keys through
-//! [`Held`], the locked slots of their batch. This module knows nothing of commands, clients,
-//! replication or clocks. Time is an argument, and results that others must handle (expired keys,
-//! garbage) are collected for the caller.
+//! [`LockedSlots`], the locked slots of their batch. This module knows nothing of commands,
+//! clients, replication or clocks. Time is an argument, and results that others must handle
+//! (expired keys, garbage) are collected for the caller.
 
 pub mod access;
 mod accounting;

@@ -15,8 +15,8 @@ impl Keyspace {
         other
     }
 
-    /// Replaces all data with that of `other`, which [`Keyspace::beside`] created. Returns the old
-    /// tables for the caller to free. A snapshot in progress continues with the old data.
+    /// Replaces all data with that of `other`, which [`Keyspace::new_temporary`] created. Returns
+    /// the old tables for the caller to free. A snapshot in progress continues with the old data.
     ///
     /// # Panics
     /// Unless `pass` is exclusive.

@@ -1,4 +1,4 @@
-//! Slot reservations ([`Claim`]) for long work, such as a script that runs for seconds.
+//! Slot reservations ([`Reservation`]) for long work, such as a script that runs for seconds.
 //!
 //! Threads that serve other clients must not block on the locks of such slots, so the slots are
 //! reserved before they are locked. A thread that checks for reservations does so while it holds
@@ -178,7 +178,8 @@ impl Reservations {
     /// Waits until no other reservation overlaps the requested slots, and reserves them.
     ///
     /// # Errors
-    /// The conflicting reservation, if it has lasted too long according to [`Wish::is_too_long`].
+    /// The conflicting reservation, if it has lasted too long according to
+    /// [`ReservationRequest::is_too_long`].
     pub(super) fn take(&self, wish: &ReservationRequest<'_>) -> Result<Reservation, Reservation> {
         let (mut inner, mut yields) = (self.inner.lock(), 0);
         loop {
@@ -226,7 +227,8 @@ impl Reservations {
     }
 }
 
-/// The guard of a thread that waits until there are no reservations; see [`Claims::keep_out`].
+/// The guard of a thread that waits until there are no reservations; see
+/// [`Reservations::keep_out`].
 pub(super) struct ExclusiveWaiter<'c>(&'c Reservations);
 
 impl ExclusiveWaiter<'_> {

@@ -47,7 +47,7 @@ impl WritePosition {
 pub struct LocalChunk {
     /// The log offset at which the commands ran.
     pub at: u64,
-    /// The value of [`Reach::aside`] after this piece.
+    /// The value of [`WritePosition::local`] after this piece.
     pub end: u64,
     /// The database that the log has selected at that offset. `None` if the log continues with
     /// SELECT.

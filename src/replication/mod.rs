@@ -3,10 +3,10 @@
 //! - [`journal`]: the commands that one batch propagates.
 //! - [`log`]: the byte stream that replicas, the backlog and the append-only file read. Batches
 //!   append to it while they hold their locks, so its order is the execution order for every key.
-//! - [`aside`]: replica-local writes, which only the replica's append-only file gets.
+//! - [`local_writes`]: replica-local writes, which only the replica's append-only file gets.
 //! - [`role`]: whether a node is a primary or a replica, and how that changes.
-//! - [`handover`]: which replica a coordinated failover promotes.
-//! - [`identity`]: replication IDs.
+//! - [`failover`]: which replica a coordinated failover promotes.
+//! - [`replid`]: replication IDs.
 //! - [`sync`]: the primary's choice between partial and full sync.
 //! - [`room`]: how far a replica may lag.
 //! - [`handshake`]: the replica's side of the handshake.

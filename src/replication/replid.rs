@@ -48,8 +48,8 @@ impl ReplicationIds {
         self.id = id;
     }
 
-    /// Like [`Identity::shift`], but if nothing was written under the current ID, the second ID is
-    /// kept. That is the one that replicas know.
+    /// Like [`ReplicationIds::shift`], but if nothing was written under the current ID, the second
+    /// ID is kept. That is the one that replicas know.
     pub fn shift_or_rename(&mut self, id: ReplId, offset: u64) {
         match self.previous {
             Some(second) if second.until == offset + 1 => self.id = id,

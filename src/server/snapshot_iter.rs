@@ -2,7 +2,7 @@
 //! writing. It feeds RDB saves, full syncs and AOF bases.
 //!
 //! [`begin`] starts the snapshot under the exclusive lock, where its caller also records related
-//! state such as the log's end. [`Dataset::hand_over`] then emits it in short steps, yielding in
+//! state such as the log's end. [`Dataset::emit`] then emits it in short steps, yielding in
 //! between. Only one snapshot runs at a time, and dropping it ends it.
 
 use std::cell::Cell;

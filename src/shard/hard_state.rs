@@ -8,7 +8,7 @@ use super::{MembershipEntry, ParseError, Term};
 use crate::base::ReplId;
 
 /// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
-/// `<term>;free`, followed by the [`Sealed`] mark if there is one.
+/// `<term>;free`, followed by the [`CleanShutdown`] mark if there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The voted term: the highest term that this node has voted in, led or replicated from.

@@ -9,16 +9,16 @@
 //!
 //! - A vote is for one [`Term`] and fences all lower terms: the voter acknowledges no more writes
 //!   from them. The voter persists its vote before sending it.
-//! - Logs are compared by the term of their last membership entry ([`Record`]), then by offset
-//!   ([`Rank`]).
-//! - The entry that starts a term also lists the members ([`Lists`]). Membership changes use joint
-//!   consensus.
+//! - Logs are compared by the term of their last membership entry ([`MembershipEntry`]), then by
+//!   offset ([`LogPosition`]).
+//! - The entry that starts a term also lists the members ([`JointMembership`]). Membership changes
+//!   use joint consensus.
 //! - A member is *intact* if it has everything that it acknowledged. A member that restarts without
 //!   its data is *recovering*, and does not vote until it has caught up.
 //!
 //! [`Member`] is one node's state machine; it uses no clock, network or disk. Members exchange
-//! shard messages ([`Letter`]) and persist their hard state ([`Notes`]). In a cluster the bus
-//! carries the messages. Elsewhere sentinels relay them ([`Errand`]).
+//! shard messages ([`ShardMessage`]) and persist their hard state ([`HardState`]). In a cluster the
+//! bus carries the messages. Elsewhere sentinels relay them ([`SentinelRequest`]).
 
 mod entry;
 mod hard_state;

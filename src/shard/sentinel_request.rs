@@ -1,4 +1,5 @@
-//! Requests from a sentinel to a member ([`Errand`]), and the member's reply ([`Answer`]).
+//! Requests from a sentinel to a member ([`SentinelRequest`]), and the member's reply
+//! ([`MemberStatus`]).
 //!
 //! Outside clusters there is no bus, so sentinels relay the shard messages and tell each member
 //! which other members exist.

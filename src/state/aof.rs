@@ -45,7 +45,7 @@ pub struct Aof {
     pub base_size: AtomicU64,
     /// The replication log offset up to which the AOF is written.
     pub written: AtomicU64,
-    /// The same for replica-local writes: see [`Reach::aside`].
+    /// The same for replica-local writes: see [`WritePosition::local`].
     pub written_local: AtomicU64,
     rewriting: AtomicBool,
     scheduled: AtomicBool,

@@ -53,7 +53,8 @@ bitflags! {
         const LEASE_EXPIRED = 1 << 18;
         /// This primary has not won its shard's election, so other members may have newer data.
         const LEADERLESS = 1 << 19;
-        /// Some slots are paused for an ownership transfer: see [`Server::held`](super::Server).
+        /// Some slots are paused for an ownership transfer: see
+        /// [`Server::paused_slots`](super::Server).
         const SLOTS_PAUSED = 1 << 20;
         /// The replication log must not grow. These are checked again under the keyspace lock.
         const WRITES_WAIT = Self::MANUAL_FAILOVER.bits() | Self::SHUTTING_DOWN.bits();
@@ -67,8 +68,8 @@ bitflags! {
 #[derive(Debug)]
 pub struct Conditions {
     bits: AtomicU32,
-    /// The lease's expiry in Unix milliseconds, from which [`Condition::LEASE_EXPIRED`] applies. After the
-    /// process has been suspended, any thread detects the expiry by itself.
+    /// The lease's expiry in Unix milliseconds, from which [`Condition::LEASE_EXPIRED`] applies.
+    /// After the process has been suspended, any thread detects the expiry by itself.
     lease: AtomicU64,
 }
 

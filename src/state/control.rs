@@ -1,7 +1,7 @@
 //! Control requests: the operations that commands delegate to the control plane.
 //!
-//! A handler never performs these itself. It posts an [`Ask`], and the connection waits for the
-//! reply while its worker serves other clients.
+//! A handler never performs these itself. It posts an [`ControlRequest`], and the connection waits
+//! for the reply while its worker serves other clients.
 
 use std::sync::Arc;
 

@@ -56,7 +56,7 @@ fn times(client: &mut Client) -> String {
     format!("{small} {large}")
 }
 
-/// As [`hand_over`], with fields that expire: to a server that has such.
+/// As [`transfer_snapshot`], with fields that expire: to a server that has such.
 fn transfer_snapshot_with_field_expiry(from: Kind, to: Kind) {
     let (Some(mut one), Some(mut other)) = (start(from, &[]), start(to, &[])) else { return };
     let both = [&one, &other].iter().all(|server| has_command(&mut server.client(), "HPEXPIREAT"));

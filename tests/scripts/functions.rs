@@ -43,7 +43,7 @@ const DESCRIBED_LIBRARY: &str = "#!lua name=told
         flags={'no-writes', 'allow-stale'}, description='says one'}
     redis.register_function('sum', function(keys, args) return args[1] + args[2] end)";
 
-/// Checks that the server has the complete library [`TOLD`].
+/// Checks that the server has the complete library [`DESCRIBED_LIBRARY`].
 fn assert_has_library(client: &mut Client) {
     let list = client.run("FUNCTION LIST WITHCODE").items();
     let [library] = &list[..] else { panic!("one library: {list:?}") };

@@ -11,7 +11,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts a group. No server is marked as down before [`Group::suspect_soon`].
+    /// Starts a group. No server is marked as down before [`Group::shorten_down_after`].
     pub fn start(servers: Kind, directives: &[&str], sentinels: [Kind; 3]) -> Group {
         let primary = TestServer::start_kind(servers, directives);
         let port = primary.port();

@@ -412,7 +412,7 @@ fn imports_against_the_order_of_the_engine_are_found() {
     assert_eq!(broken("use super::stage::{self, Locks};\nuse super::Clock;"), [""; 0]);
     assert_eq!(broken("use super::group::run;"), ["engine"]);
     assert_eq!(broken("use crate::engine::{stage, turn};"), ["engine"]);
-    let deeper = |text| rules_broken("src/engine/group/steps.rs", text);
+    let deeper = |text| rules_broken("src/engine/batch/steps.rs", text);
     assert_eq!(deeper("use super::turn;\nuse crate::engine::serve;"), [""; 0]);
     assert_eq!(deeper("use crate::engine::turn::Progress;"), ["engine"]);
 }
@@ -452,11 +452,11 @@ fn banned_calls_are_found_in_code_only() {
 #[test]
 fn sockets_outside_the_transport_are_found() {
     let broken = |path| rules_broken(path, "use tokio::net::{TcpSocket, UnixListener};");
-    assert_eq!(broken("src/server/courier.rs"), ["socket", "socket"]);
+    assert_eq!(broken("src/server/migrate_client.rs"), ["socket", "socket"]);
     assert_eq!(broken("src/server/net/dial.rs"), [""; 0]);
     assert_eq!(broken("tests/config/main.rs"), [""; 0]);
     let in_test = "#[cfg(test)]\nmod tests {\n    use std::net::TcpListener;\n}";
-    assert_eq!(rules_broken("src/server/courier.rs", in_test), [""; 0]);
+    assert_eq!(rules_broken("src/server/migrate_client.rs", in_test), [""; 0]);
 }
 
 #[test]

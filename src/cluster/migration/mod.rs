@@ -10,8 +10,8 @@
 //!   until it knows the outcome: [`grant`] has the rules.
 //! - The target claims the slots only if the grant arrives soon after its request, and if it
 //!   persists the claim soon after that: see [`import`].
-//! - The target's replicas receive the keys too, and record the job in an [`Arrival`]. A promoted
-//!   replica claims the slots that were granted and drops the keys of the others.
+//! - The target's replicas receive the keys too, and record the job in an [`ImportState`]. A
+//!   promoted replica claims the slots that were granted and drops the keys of the others.
 //!
 //! The control messages between the nodes are those of Valkey 9.
 

@@ -3,7 +3,7 @@
 //! Arity, authentication and ACL permissions depend only on the request and the connection, and are
 //! checked first. The other checks run under the locks of the request's slots: whether this node
 //! serves the slots ([`routing`]), which is only stable under those locks, and whether the node's
-//! state allows the command ([`gates`]).
+//! state allows the command ([`node_state`]).
 
 pub(super) mod node_state;
 pub mod routing;

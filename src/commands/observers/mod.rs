@@ -108,7 +108,7 @@ impl Ctx<'_> {
         self.metadata_changed_by(key, event, 1);
     }
 
-    /// As [`Ctx::noted`], with a `count` as in [`Ctx::changed_by`].
+    /// As [`Ctx::metadata_changed`], with a `count` as in [`Ctx::changed_by`].
     #[inline]
     pub fn metadata_changed_by(&mut self, key: &Key<'_>, event: Option<Event>, count: usize) {
         self.effects.changes += count as u64;

@@ -1,7 +1,7 @@
 //! Lua scripts and functions: EVAL, FCALL and their variants, SCRIPT and FUNCTION.
 //!
 //! A script runs under the locks of its declared keys. If it accesses other keys, its writes are
-//! rolled back and it is retried under the exclusive lock: see [`images`].
+//! rolled back and it is retried under the exclusive lock: see [`undo_log`].
 
 mod eval;
 mod fcall;

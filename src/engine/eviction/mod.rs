@@ -1,7 +1,7 @@
 //! Key eviction for `maxmemory`. Before a batch runs, its worker evicts keys until the batch's
 //! writes fit.
 //!
-//! Workers see each other's memory growth at once (see [`crate::keyspace::Meter`]). Near the limit
+//! Workers see each other's memory growth at once (see [`crate::keyspace::MemoryAccounting`]). Near the limit
 //! they also sample the allocator periodically. `maxmemory-eviction-tenacity` bounds the duration
 //! of one eviction round. The next batch or the background thread evicts the remainder.
 

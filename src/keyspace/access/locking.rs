@@ -18,8 +18,8 @@ use crate::keyspace::slot_store::SlotStore;
 /// The guard index of a key that has not been bound to a slot guard.
 const UNBOUND: u32 = u32::MAX;
 
-/// The number of slot guards that are stored inline. [`Held`] is moved a few times per batch, so a
-/// larger number slows every batch, while a smaller one slows only long batches.
+/// The number of slot guards that are stored inline. [`LockedSlots`] is moved a few times per
+/// batch, so a larger number slows every batch, while a smaller one slows only long batches.
 const GUARDS_INLINE: usize = 16;
 
 /// The number of elements that a batch can prefetch without allocating.
@@ -63,7 +63,7 @@ pub struct LockedSlots<'k> {
     /// See [`Keyspace::set_ignores_reads`].
     pub(super) ignores_reads: bool,
     pub expiry: Expiry,
-    /// Whether lookups delete expired keys although [`Held::expiry`] would hide them.
+    /// Whether lookups delete expired keys although [`LockedSlots::expiry`] would hide them.
     pub removes_expired: bool,
     draws: u64,
     /// The epoch of the snapshot in progress, or 0 if there is none.
@@ -75,16 +75,16 @@ pub struct LockedSlots<'k> {
     pub counters: Counters,
     /// The side effects of lookups and insertions, in order.
     pub side_effects: Vec<SideEffect>,
-    /// Whether to record the creation of a key in [`Held::incidents`].
+    /// Whether to record the creation of a key in [`LockedSlots::side_effects`].
     pub report_created: bool,
-    /// Whether to record a read miss in [`Held::incidents`].
+    /// Whether to record a read miss in [`LockedSlots::side_effects`].
     pub report_missed: bool,
     pub garbage: Vec<Garbage>,
 }
 
 impl<'k> LockedSlots<'k> {
-    /// Creates a `Held` without any locked slot. The struct is large, so callers create it in its
-    /// final place and lock the slots there.
+    /// Creates a `LockedSlots` without any locked slot. The struct is large, so callers create it
+    /// in its final place and lock the slots there.
     #[inline(always)]
     #[must_use]
     pub fn new(keyspace: &'k Keyspace, db: u8, now: Millis) -> LockedSlots<'k> {
@@ -123,7 +123,7 @@ impl<'k> LockedSlots<'k> {
         held
     }
 
-    /// Like [`Held::lock`], on the result of [`Held::new`].
+    /// Like [`LockedSlots::lock`], on the result of [`LockedSlots::new`].
     pub fn take_keys(&mut self, keys: &mut [Key<'_>]) {
         assert!(self.guards.is_empty(), "locks are taken all at once");
         if let [first, others @ ..] = keys
@@ -217,8 +217,8 @@ impl<'k> LockedSlots<'k> {
         }
     }
 
-    /// Creates a `Held` in exclusive mode, with access to every slot. The thread must hold the
-    /// exclusive keyspace lock.
+    /// Creates a `LockedSlots` in exclusive mode, with access to every slot. The thread must hold
+    /// the exclusive keyspace lock.
     pub fn exclusive(
         keyspace: &'k Keyspace,
         db: u8,
@@ -230,7 +230,7 @@ impl<'k> LockedSlots<'k> {
         held
     }
 
-    /// Like [`Held::whole`], on the result of [`Held::new`].
+    /// Like [`LockedSlots::exclusive`], on the result of [`LockedSlots::new`].
     pub fn take_all(&mut self, keys: &mut [Key<'_>]) {
         self.index = Some(BTreeMap::new());
         self.look_up_queues();
@@ -239,7 +239,7 @@ impl<'k> LockedSlots<'k> {
         }
     }
 
-    /// Selects the database that [`Held::key`] refers to.
+    /// Selects the database that [`LockedSlots::key`] refers to.
     ///
     /// # Panics
     /// If this changes the database outside exclusive mode.
@@ -294,7 +294,7 @@ impl<'k> LockedSlots<'k> {
         key
     }
 
-    /// Like [`Held::key_in`], but returns `None` instead of panicking.
+    /// Like [`LockedSlots::key_in`], but returns `None` instead of panicking.
     #[inline]
     pub fn key_if_locked<'a>(&mut self, db: u8, bytes: &'a [u8]) -> Option<Key<'a>> {
         let slot = Slot::of(bytes);
@@ -370,7 +370,7 @@ impl<'k> LockedSlots<'k> {
     }
 
     /// Mutable access for changes that a snapshot need not see. For all others, use
-    /// [`Held::change`].
+    /// [`LockedSlots::change`].
     #[inline]
     pub(super) fn store_mut(&mut self, key: &Key<'_>) -> &mut SlotStore {
         &mut self.guards[key.lock as usize].store
@@ -434,7 +434,7 @@ impl<'k> LockedSlots<'k> {
         Some(&mut self.guards[lock as usize].store)
     }
 
-    /// Like [`Held::release`], but in place. All keys must be bound again afterwards.
+    /// Like [`LockedSlots::release`], but in place. All keys must be bound again afterwards.
     pub fn unlock(&mut self) -> Counters {
         let (mut db, mut keys, mut expires) = (self.db, 0, 0);
         for guard in self.guards.drain(..) {

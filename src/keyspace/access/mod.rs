@@ -1,4 +1,4 @@
-//! Key access for commands: [`Held`], the locked slots of a batch.
+//! Key access for commands: [`LockedSlots`], the locked slots of a batch.
 //!
 //! This is the only module that locks more than one slot at a time, and it does so in ascending
 //! order of [`Place`]. Each key of a batch carries the index of its slot's guard. In *exclusive
@@ -6,8 +6,8 @@
 //! stays locked.
 //!
 //! A lookup never returns an expired key. On a primary it also deletes the key, and records it in
-//! [`Held::incidents`] so that the caller can propagate the deletion. Values that are too large to
-//! free while slots are locked go to [`Held::garbage`].
+//! [`LockedSlots::side_effects`] so that the caller can propagate the deletion. Values that are too
+//! large to free while slots are locked go to [`LockedSlots::garbage`].
 //!
 //! A method takes `&mut self` if it may delete a key or update its LRU/LFU metadata. `peek` and
 //! `view` do neither, so several collections can be borrowed at once.
@@ -70,7 +70,7 @@ pub struct SideEffect {
     pub key: Box<[u8]>,
 }
 
-/// What happened to the key of an [`Incident`].
+/// What happened to the key of an [`SideEffect`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SideEffectKind {
     /// A lookup found it expired and deleted it.
@@ -79,9 +79,9 @@ pub enum SideEffectKind {
     ElementsExpired(Vec<Box<[u8]>>),
     /// The key was deleted because its last element had expired.
     Emptied,
-    /// The key was created. Recorded only if [`Held::tell_created`] is set.
+    /// The key was created. Recorded only if [`LockedSlots::report_created`] is set.
     Created,
-    /// A read did not find the key. Recorded only if [`Held::tell_missed`] is set.
+    /// A read did not find the key. Recorded only if [`LockedSlots::report_missed`] is set.
     Missed,
 }
 
@@ -214,9 +214,9 @@ impl LockedSlots<'_> {
         self.garbage.extend(Garbage::if_heavy(entry));
     }
 
-    /// Frees the values that were removed since [`Held::garbage`] had `since` items, if many are
-    /// queued already. The list is emptied only when the batch ends, so a script or a transaction
-    /// could otherwise fill it without bound.
+    /// Frees the values that were removed since [`LockedSlots::garbage`] had `since` items, if many
+    /// are queued already. The list is emptied only when the batch ends, so a script or a
+    /// transaction could otherwise fill it without bound.
     #[inline]
     pub fn limit_garbage(&mut self, since: usize) {
         while self.garbage.len() > since.max(NESTED_GARBAGE_MAX)
@@ -306,7 +306,7 @@ impl LockedSlots<'_> {
         Some(self.store(key).at(key.hash, spot).kind())
     }
 
-    /// Like [`Held::read`], for a collection of type `T`.
+    /// Like [`LockedSlots::read`], for a collection of type `T`.
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -318,7 +318,7 @@ impl LockedSlots<'_> {
         }
     }
 
-    /// Like [`Held::peek`], for a collection of type `T`. Several may be borrowed at once.
+    /// Like [`LockedSlots::peek`], for a collection of type `T`. Several may be borrowed at once.
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -344,7 +344,7 @@ impl LockedSlots<'_> {
     }
 
     /// Borrows a collection mutably, and creates it if the key does not exist. A caller that leaves
-    /// it empty must call [`Held::remove_if_empty`].
+    /// it empty must call [`LockedSlots::remove_if_empty`].
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -361,7 +361,7 @@ impl LockedSlots<'_> {
         self.collection_at(key, spot, true)
     }
 
-    /// Adds an entry under a key that [`Held::live`] did not find.
+    /// Adds an entry under a key that [`LockedSlots::live`] did not find.
     #[inline]
     fn add(&mut self, key: &Key<'_>, entry: Entry) {
         self.add_quietly(key, entry);
@@ -370,7 +370,7 @@ impl LockedSlots<'_> {
         }
     }
 
-    /// Like [`Held::add`], but records no incident for the creation.
+    /// Like [`LockedSlots::add`], but records no incident for the creation.
     #[inline]
     fn add_quietly(&mut self, key: &Key<'_>, entry: Entry) {
         if self.expiry == Expiry::Hide
@@ -390,7 +390,7 @@ impl LockedSlots<'_> {
         }
     }
 
-    /// Like [`Held::add`], and returns the entry's position.
+    /// Like [`LockedSlots::add`], and returns the entry's position.
     fn insert(&mut self, key: &Key<'_>, entry: Entry) -> Spot {
         self.add(key, entry);
         self.store(key).locate(key.hash, key.bytes).expect("it was just inserted")

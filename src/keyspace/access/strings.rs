@@ -7,7 +7,7 @@ use crate::keyspace::string::{NewStr, StrRef};
 use crate::keyspace::table::Spot;
 
 impl LockedSlots<'_> {
-    /// Looks a string up for reading, like [`Held::read`].
+    /// Looks a string up for reading, like [`LockedSlots::read`].
     ///
     /// # Errors
     /// If the key holds another kind.
@@ -19,7 +19,7 @@ impl LockedSlots<'_> {
         }
     }
 
-    /// Like [`Held::string`], without side effects. Several strings may be borrowed at once.
+    /// Like [`LockedSlots::string`], without side effects. Several strings may be borrowed at once.
     ///
     /// # Errors
     /// If the key holds another kind.

@@ -1,5 +1,5 @@
-//! Fork-less snapshots: a point-in-time iteration ([`Walk`]) over a dataset that other threads keep
-//! changing, by copy-on-write.
+//! Fork-less snapshots: a point-in-time iteration ([`SnapshotIter`]) over a dataset that other
+//! threads keep changing, by copy-on-write.
 //!
 //! # Use
 //! ```text
@@ -9,18 +9,19 @@
 //! drop(pass);                                      // held for microseconds
 //! while walk.advance(keyspace, Some(lane), &mut |chunk| send(chunk))? {}
 //! ```
-//! [`Walk::advance`] does a bounded amount of work under the given shard of the keyspace lock and
-//! one slot lock at a time. It then emits the output with neither lock held, so a `send` that
-//! blocks delays only the snapshot. If the shard is `None`, the caller holds the exclusive lock
-//! throughout.
+//! [`SnapshotIter::advance`] does a bounded amount of work under the given shard of the keyspace
+//! lock and one slot lock at a time. It then emits the output with neither lock held, so a `send`
+//! that blocks delays only the snapshot. If the shard is `None`, the caller holds the exclusive
+//! lock throughout.
 //!
 //! A [`Chunk`] holds key records of one database. The record of a large value may be split over
 //! consecutive chunks. Every key of that point in time is emitted exactly once, in no particular
-//! order, and a database may recur. [`Walk::counts`] gives the number of keys in advance. A
+//! order, and a database may recur. [`SnapshotIter::counts`] gives the number of keys in advance. A
 //! snapshot may be limited to some slots; the others then count as empty.
 //!
-//! Only one snapshot runs at a time. Its owner cancels it with [`Walk::stop`]. A caller that cannot
-//! wait for it to finish ends it with [`Keyspace::preempt_walk`], after which its `advance` fails.
+//! Only one snapshot runs at a time. Its owner cancels it with [`SnapshotIter::stop`]. A caller
+//! that cannot wait for it to finish ends it with [`Keyspace::preempt_snapshot`], after which its
+//! `advance` fails.
 //!
 //! # Consistency
 //! Each snapshot has a number, its *epoch*. Each slot and each bucket records the epoch of the
@@ -28,7 +29,7 @@
 //! does not have, it captures the entries that the change may touch (see [`super::table`]). Small
 //! values are encoded at once, under the slot's lock. Large ones are *frozen*: cloned with
 //! structural sharing, and encoded later by the snapshot's thread. A flush passes whole tables to
-//! the snapshot. When no snapshot runs, a change costs one comparison in its [`super::Held`].
+//! the snapshot. When no snapshot runs, a change costs one comparison in its [`super::LockedSlots`].
 //!
 //! Captured data stays in memory until the next `advance`. In the worst case that is the whole
 //! dataset as records, if the receiver is slow and every key is overwritten meanwhile.

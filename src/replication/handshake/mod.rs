@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The driver feeds in reply lines and the time, and performs the resulting actions. The handshake
-//! is complete after [`Action::Resume`] or [`Action::Receive`]. After [`Action::Fail`] the driver
-//! closes the connection and retries.
+//! is complete after [`Action::PartialResync`] or [`Action::FullSync`]. After [`Action::Fail`] the
+//! driver closes the connection and retries.
 
 use super::journal::encode;
 use super::replid::is_offset;

@@ -194,8 +194,9 @@ proptest! {
         has_history: bool,
         is_failover: bool,
     ) {
-        let history = has_history.then(|| (ReplId::random(&mut Rng::from_seed(1)), 7));
-        let (mut stage, _) = start(HandshakeParams { cached_position, is_failover, ..HandshakeParams::default() });
+        let cached_position = has_history.then(|| (ReplId::random(&mut Rng::from_seed(1)), 7));
+        let params = HandshakeParams { cached_position, is_failover, ..HandshakeParams::default() };
+        let (mut stage, _) = start(params);
         let mut has_ended = false;
         for line in lines {
             let mut out = Vec::new();

@@ -52,7 +52,7 @@ pub struct Log {
     /// A [`Logging`].
     logging: AtomicU8,
     end: AtomicU64,
-    /// The end of the replica-local writes, as in [`Reach::aside`].
+    /// The end of the replica-local writes, as in [`WritePosition::local`].
     aside_end: AtomicU64,
     inner: Mutex<Retained>,
     /// Tasks to wake at the next append.
@@ -318,7 +318,7 @@ impl Log {
         self.inner.lock().aside.take_first()
     }
 
-    /// Drops the replica-local writes up to `end`, a value of [`Reach::aside`].
+    /// Drops the replica-local writes up to `end`, a value of [`WritePosition::local`].
     pub fn drop_local(&self, end: u64) {
         self.inner.lock().aside.forget(end);
     }

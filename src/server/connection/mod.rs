@@ -53,7 +53,7 @@ impl WorkerContext {
 }
 
 /// The state of a connection's task. Most connections are idle, so they borrow buffers only while
-/// they are active: see [`Spares`].
+/// they are active: see [`BufferPool`].
 pub(super) struct Connection {
     stream: Stream,
     session: Session,

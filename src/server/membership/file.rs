@@ -47,7 +47,7 @@ impl HardStateFile {
     /// directory.
     ///
     /// # Errors
-    /// [`NotesError`]
+    /// [`HardStateError`]
     pub(in crate::server) fn open(settings: &Settings) -> Result<HardStateFile, HardStateError> {
         let path = PathBuf::from(format!("member-{}.conf", settings.port));
         let shown = || path.display().to_string();

@@ -96,7 +96,7 @@ impl Link {
             };
             self.log_wanted(false).await;
             tracing::debug!(job = %self.job, reason = %end, "slot export connection ended");
-            if let Some(event) = end.told() {
+            if let Some(event) = end.into_event() {
                 self.send_event(event).await;
             }
         });

@@ -61,7 +61,8 @@ pub(super) struct Loaded {
     pub copied: SyncedDataset,
 }
 
-/// A diskless load in progress. While it exists, commands are admitted according to [`Meanwhile`].
+/// A diskless load in progress. While it exists, commands are admitted according to
+/// [`WhileLoading`].
 pub(super) struct AsyncLoad {
     shown: LoadingGuard,
     /// The channel to the loader thread, or `None` once that needs no more input.

@@ -104,7 +104,7 @@ pub(super) fn fill_from(server: &Server, file: &mut File) -> Result<SyncedDatase
     fill_into(server, &server.keyspace, source)
 }
 
-/// As [`fill_from`], into a keyspace made by [`Keyspace::beside`].
+/// As [`fill_from`], into a keyspace made by [`Keyspace::new_temporary`].
 ///
 /// # Errors
 /// As [`fill_from`].

@@ -37,10 +37,10 @@ impl Member {
     }
 
     /// Prepares to replicate from a primary. `led` is the primary's term and end offset, or `None`
-    /// if its guarantee is off. The caller must then wait for [`Member::is_noted`].
+    /// if its guarantee is off. The caller must then wait for [`Member::is_persisted`].
     ///
     /// # Errors
-    /// [`Overtaken`] if the primary's term is stale or implausible.
+    /// [`StaleTerm`] if the primary's term is stale or implausible.
     pub fn follow(&mut self, led: Option<(Term, u64)>) -> Result<(), StaleTerm> {
         let Some((term, goal)) = led else {
             self.hard_state.requires_quorum = false;
@@ -101,7 +101,7 @@ impl Member {
     /// down.
     ///
     /// # Errors
-    /// [`Overtaken`] if this node must no longer replicate from that primary.
+    /// [`StaleTerm`] if this node must no longer replicate from that primary.
     pub fn acknowledges(&mut self, end: u64) -> Result<bool, StaleTerm> {
         self.recover(end);
         if self.may_acknowledge() { Ok(self.shutdown.is_none()) } else { Err(StaleTerm) }

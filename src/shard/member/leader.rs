@@ -54,7 +54,7 @@ impl Link {
 impl Member {
     /// Starts the term that this node has won. Call it when the node owns the slots and no write is
     /// running. The returned entry must be the first under the new replication ID; append it, then
-    /// call [`Member::wrote`]. Returns `None` if the node lacks votes or already leads.
+    /// call [`Member::on_entry_appended`]. Returns `None` if the node lacks votes or already leads.
     pub fn lead(&mut self) -> Option<MembershipEntry> {
         if !self.is_elected() {
             return None;

@@ -97,7 +97,7 @@ pub enum Input {
 }
 
 /// An effect that the driver performs, in order. The driver must not send a message before the
-/// current [`Member::notes`] have been persisted.
+/// current [`Member::hard_state`] have been persisted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Send {
@@ -105,7 +105,7 @@ pub enum Action {
         letter: ShardMessage,
     },
     /// Append this entry to the log before releasing the member's lock, then call
-    /// [`Member::wrote`].
+    /// [`Member::on_entry_appended`].
     Write(MembershipEntry),
     /// This node owns the slots and has won the election. Call [`Member::lead`] as soon as no write
     /// is running.
@@ -311,7 +311,7 @@ impl Member {
     /// Whether this member votes for the candidate.
     fn should_grant_vote(&self, end: u64, term: Term, rank: LogPosition, is_called: bool) -> bool {
         if Some(term) <= self.hard_state.voted_term {
-            return self.hard_state.voted_term == Some(term); // a repeated request for a granted vote
+            return self.hard_state.voted_term == Some(term); // a repeat of a granted request
         }
         let has_live_primary = self.facts.has_primary || self.facts.owns;
         self.is_whole && rank >= self.log_position(end) && (is_called || !has_live_primary)

@@ -42,7 +42,7 @@ pub struct ClientShared {
     pub redirect: AtomicU64,
     pub redirect_broken: AtomicBool,
     pub redirect_notified: AtomicBool,
-    /// The memory that the registry has counted for this client, unless it is `disowned`.
+    /// The memory that the registry has counted for this client, unless it is `is_uncounted`.
     pub(in crate::state) counted_memory: AtomicU64,
     pub(in crate::state) is_uncounted: AtomicBool,
     killed: AtomicBool,

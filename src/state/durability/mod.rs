@@ -67,7 +67,8 @@ const NOTHING: u64 = u64::MAX;
 pub struct Durability {
     /// The log offset that is fsynced locally, or [`NOTHING`].
     on_disk: AtomicU64,
-    /// The same for replica-local writes ([`Reach::aside`]), which are tracked independently.
+    /// The same for replica-local writes ([`WritePosition::local`]), which are tracked
+    /// independently.
     local_on_disk: AtomicU64,
     replicas: Mutex<BTreeMap<u64, Acknowledged>>,
     /// The shard's commit offset, or `u64::MAX` without the durability guarantee.

@@ -223,7 +223,7 @@ impl Tracking {
     /// Sends invalidations for the changed keys to the clients that track their prefixes.
     pub fn broadcast(&self, clients: &Registry, mut changed: Vec<Changed>) {
         changed.sort_unstable();
-        // Changes by `NOBODY` sort first and survive, so that NOLOOP does not suppress them.
+        // Changes by `NO_CLIENT` sort first and survive, so that NOLOOP does not suppress them.
         changed.dedup_by(|one, other| one.0 == other.0);
         let all = self.prefixes.read();
         let mut by_prefix = BTreeMap::<&[u8], (&Listeners, Vec<&Changed>)>::new();

@@ -5,7 +5,7 @@
 //! length  = 1 byte below 128, else 2: 0x80 | high 6 bits, low 8 bits
 //! ```
 //!
-//! A length byte of [`OUTSIDE`] means that the key or value is stored in `Larges`, at the slot
+//! A length byte of [`OUTSIDE`] means that the key or value is stored in `OutOfLine`, at the slot
 //! number in the two bytes that follow. Higher length bytes are reserved for future extensions.
 
 const OUTSIDE: u8 = 0xc0;
@@ -92,7 +92,7 @@ fn read_long(bytes: &[u8], next: u16) -> Element<'_> {
     Element { next, size: at, key, value }
 }
 
-/// Reads a length, or the `Larges` slot of an out-of-line part. Also returns the next offset.
+/// Reads a length, or the `OutOfLine` slot of an out-of-line part. Also returns the next offset.
 fn read_length(bytes: &[u8], at: usize) -> (Result<usize, u16>, usize) {
     match bytes[at] {
         len @ 0..0x80 => (Ok(usize::from(len)), at + 1),

@@ -2,7 +2,7 @@
 //! buckets.
 //!
 //! `element.rs` defines an element's encoding. A link is an arena offset plus one, and 0 ends a
-//! chain. Long keys and values are stored in [`Larges`]. Replaced and removed elements remain as
+//! chain. Long keys and values are stored in [`OutOfLine`]. Replaced and removed elements remain as
 //! garbage until there is enough to justify compacting the arena.
 
 use super::element::{self, Element, Part};

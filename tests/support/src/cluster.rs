@@ -4,7 +4,7 @@ use crate::{Client, Kind, TestServer, Value, eventually};
 
 const SLOTS: usize = 16384;
 /// Long enough that a slow machine causes no PFAIL. A failover test lowers it with
-/// [`suspect_after`].
+/// [`set_node_timeout`].
 const NODE_TIMEOUT: &str = "30000";
 
 /// Primaries that own all slots between them in equal, ascending parts.

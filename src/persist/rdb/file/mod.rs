@@ -8,7 +8,7 @@
 //!
 //! # Writing
 //! [`FileWriter::start`] writes the header. [`FileWriter::records`] appends key records from
-//! [`write_record`], such as the chunks of a [`crate::keyspace::Walk`] with [`RecordEncoder`]s, and
+//! [`write_record`], such as the chunks of a [`crate::keyspace::SnapshotIter`] with [`RecordEncoder`]s, and
 //! switches databases as needed. [`FileWriter::finish`] writes the end marker and checksum. The
 //! writer does not buffer: use a `BufWriter` if chunks are small. The RDB version that the records
 //! require is known only after all are written. A file is then patched ([`put_version`]); for a

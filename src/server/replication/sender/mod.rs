@@ -5,7 +5,7 @@
 //! connection's mailbox, check its limits ([`limits`]), read its acknowledgements ([`listing`]),
 //! and send it data ([`copy`], then [`stream`]).
 
-mod copy;
+mod full_sync;
 mod limits;
 mod listing;
 mod stream;
@@ -185,7 +185,7 @@ impl ReplicaSender<'_> {
             }
             None => {
                 tracing::info!(replica = %self.name(), "Full resync requested by replica");
-                self.copy(write).await?
+                self.full_sync(write).await?
             }
         };
         self.stream(write, &reader, era).await

@@ -21,7 +21,7 @@ const SORRY: &[u8] = b"-ERR BGSAVE failed, replication can't continue\r\n";
 
 impl ReplicaSender<'_> {
     /// Sends a full sync. Returns a log reader at its offset, and the log's restart count.
-    pub(super) async fn copy(
+    pub(super) async fn full_sync(
         &self,
         write: &mut WriteHalf<Stream>,
     ) -> Result<(LogReader, u64), End> {
