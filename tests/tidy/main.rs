@@ -88,8 +88,21 @@ const SOCKETS: &[&str] = &[
 
 /// The engine's modules: each imports only those that come before it.
 const ENGINE: &[&str] = &[
-    "clock", "wait", "requests", "clients", "eviction", "stage", "worker", "plan", "account",
-    "session", "serve", "group", "apart", "turn", "replay",
+    "clock",
+    "wait",
+    "requests",
+    "clients",
+    "eviction",
+    "stage",
+    "worker",
+    "plan",
+    "account",
+    "session",
+    "serve",
+    "batch",
+    "long_scripts",
+    "turn",
+    "replay",
 ];
 
 const FILE_LINES_MAX: usize = 500;
@@ -410,7 +423,7 @@ fn imports_of_the_same_or_a_higher_layer_are_found() {
 fn imports_against_the_order_of_the_engine_are_found() {
     let broken = |text| rules_broken("src/engine/serve.rs", text);
     assert_eq!(broken("use super::stage::{self, Locks};\nuse super::Clock;"), [""; 0]);
-    assert_eq!(broken("use super::group::run;"), ["engine"]);
+    assert_eq!(broken("use super::batch::run;"), ["engine"]);
     assert_eq!(broken("use crate::engine::{stage, turn};"), ["engine"]);
     let deeper = |text| rules_broken("src/engine/batch/steps.rs", text);
     assert_eq!(deeper("use super::turn;\nuse crate::engine::serve;"), [""; 0]);

@@ -90,20 +90,11 @@ fn run_once(
     worker: &mut Worker,
     terms: &RetryOptions,
 ) -> Result<usize, Retry> {
-    let Session {
-        client,
-        requests,
-        out,
-        tickets,
-        pending_stream: feed,
-        deferred_command: question,
-        ..
-    } = session;
+    let Session { client, requests, out, tickets, pending_stream, deferred_command, .. } = session;
     let execution = take_execution(client, requests, worker.table);
     let (bailiff, mut lent) = worker.lend();
     let stage::WorkerRefs { lane, server, table, settings, clock, .. } = lent;
     let effects = &mut Effects::default();
-
     let outcome = {
         let mut group = Batch::default();
         let scene = PlanContext { server, table, settings, execution: execution.as_ref() };
@@ -125,10 +116,10 @@ fn run_once(
                 prefetch_elements(steps, keys, &cx.db);
             }
             let ran = steps::run(cx, steps, keys, clock);
-            if let Some(feed) = feed
+            if let Some(stream) = pending_stream
                 && cx.effects.retry.is_none()
             {
-                feed.advance(requests.wire_len(ran.taken), server, cx.client);
+                stream.advance(requests.wire_len(ran.taken), server, cx.client);
             }
             ran
         });
@@ -139,10 +130,11 @@ fn run_once(
             && ran.taken > 0
         {
             let elapsed = clock.read().saturating_duration_since(ran.began);
-            *question = effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
+            *deferred_command =
+                effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
             let (stats, client) = (server.stats.worker(lane), &*client.shared);
             let account = CommandRecorder { server, settings, stats, now: ran.now, client };
-            let is_answered = ran.blocked.is_none() && question.is_none();
+            let is_answered = ran.blocked.is_none() && deferred_command.is_none();
             account::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
             account::record_slots(&account, steps, keys, elapsed, (requests, &execution));
         }
@@ -150,12 +142,15 @@ fn run_once(
     };
     match outcome {
         Ok(ran) => Ok(conclude(session, worker, execution, ran, effects)),
-        Err(anew) => {
-            restore_transaction(&mut session.client, execution);
-            session.out.set_limit(usize::MAX);
-            Err(anew)
-        }
+        Err(retry) => Err(abandon(session, execution, retry)),
     }
+}
+
+/// Restores the session after an attempt that must be retried. Returns `retry`.
+fn abandon(session: &mut Session, execution: Option<Execution>, retry: Retry) -> Retry {
+    restore_transaction(&mut session.client, execution);
+    session.out.set_limit(usize::MAX);
+    retry
 }
 
 /// Finishes a batch and serves the blocked clients whose keys it made ready. Returns the number of

@@ -101,7 +101,7 @@ impl ReplicationLoop {
                 loop {
                     tokio::select! {
                         biased;
-                        order = next_order(&mut orders) => match perform_without_relink(&server, order) {
+                        order = next_order(&mut orders) => match perform_in_place(&server, order) {
                             None => {}
                             Some(order) => break LoopEvent::Order(order),
                         },
@@ -114,7 +114,7 @@ impl ReplicationLoop {
             } else {
                 tokio::select! {
                     biased;
-                    order = next_order(&mut orders) => match perform_without_relink(&server, order) {
+                    order = next_order(&mut orders) => match perform_in_place(&server, order) {
                         None => LoopEvent::Tick,
                         Some(order) => LoopEvent::Order(order),
                     },
@@ -246,7 +246,7 @@ async fn next_order(orders: &mut UnboundedReceiver<Order>) -> Order {
 }
 
 /// Performs an order that affects neither the role nor the link. Returns any other order.
-fn perform_without_relink(server: &Server, order: Order) -> Option<Order> {
+fn perform_in_place(server: &Server, order: Order) -> Option<Order> {
     match order {
         Order::PauseWrites { done } => {
             server.conditions.set(Condition::MANUAL_FAILOVER, true);

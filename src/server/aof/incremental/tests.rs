@@ -131,7 +131,8 @@ proptest! {
                     log.set_logging(Logging::Local);
                 }
                 Step::Write => {
-                    open.write(&log, log.write_position(), WriteOptions::default()).expect("it is written");
+                    let options = WriteOptions::default();
+                    open.write(&log, log.write_position(), options).expect("it is written");
                 }
                 Step::Switch => {
                     let point = LogPoint::end_of(&log);
@@ -141,7 +142,8 @@ proptest! {
                 }
             }
         }
-        open.write(&log, log.write_position(), WriteOptions::default()).expect("it is written");
+        let options = WriteOptions::default();
+                    open.write(&log, log.write_position(), options).expect("it is written");
         prop_assert_eq!(open.written(), log.write_position());
         found.extend(content(open.output.file()));
         prop_assert_eq!(found, expected);
@@ -158,7 +160,8 @@ fn local_writes_before_the_start_are_not_in_the_file() {
     log.append_command(1, &[b"PUBLISH", b"channel", b"message"]);
     let output = Output::new(tempfile::tempfile().expect("a temporary file"), 0);
     let mut open = Incremental::new(output, &log, point).expect("it is there");
-    open.write(&log, log.write_position(), WriteOptions::default()).expect("it is written");
+    let options = WriteOptions::default();
+    open.write(&log, log.write_position(), options).expect("it is written");
     assert_eq!(content(open.output.file()), [(1, "after".to_owned())]);
     log.append_command(1, &[b"lost"]);
     log.restart(7);
