@@ -4,7 +4,8 @@
 //! that needs the exclusive keyspace lock. All others run under the locks of the slots concerned.
 //!
 //! The methods that wait for a slot's lock are private to this module tree. Other code locks slots
-//! through [`super::LockedSlots`], which knows what its thread has locked already and so cannot deadlock.
+//! through [`super::LockedSlots`], which knows what its thread has locked already and so cannot
+//! deadlock.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};

@@ -1,9 +1,9 @@
 //! Key eviction for `maxmemory`. Before a batch runs, its worker evicts keys until the batch's
 //! writes fit.
 //!
-//! Workers see each other's memory growth at once (see [`crate::keyspace::MemoryAccounting`]). Near the limit
-//! they also sample the allocator periodically. `maxmemory-eviction-tenacity` bounds the duration
-//! of one eviction round. The next batch or the background thread evicts the remainder.
+//! Workers see each other's memory growth at once (see [`crate::keyspace::MemoryAccounting`]). Near
+//! the limit they also sample the allocator periodically. `maxmemory-eviction-tenacity` bounds the
+//! duration of one eviction round. The next batch or the background thread evicts the remainder.
 
 use std::time::{Duration, Instant};
 

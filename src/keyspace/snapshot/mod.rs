@@ -29,7 +29,8 @@
 //! does not have, it captures the entries that the change may touch (see [`super::table`]). Small
 //! values are encoded at once, under the slot's lock. Large ones are *frozen*: cloned with
 //! structural sharing, and encoded later by the snapshot's thread. A flush passes whole tables to
-//! the snapshot. When no snapshot runs, a change costs one comparison in its [`super::LockedSlots`].
+//! the snapshot. When no snapshot runs, a change costs one comparison in its
+//! [`super::LockedSlots`].
 //!
 //! Captured data stays in memory until the next `advance`. In the worst case that is the whole
 //! dataset as records, if the receiver is slow and every key is overwritten meanwhile.

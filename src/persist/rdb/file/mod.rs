@@ -8,11 +8,11 @@
 //!
 //! # Writing
 //! [`FileWriter::start`] writes the header. [`FileWriter::records`] appends key records from
-//! [`write_record`], such as the chunks of a [`crate::keyspace::SnapshotIter`] with [`RecordEncoder`]s, and
-//! switches databases as needed. [`FileWriter::finish`] writes the end marker and checksum. The
-//! writer does not buffer: use a `BufWriter` if chunks are small. The RDB version that the records
-//! require is known only after all are written. A file is then patched ([`put_version`]); for a
-//! stream the caller must determine the version in advance.
+//! [`write_record`], such as the chunks of a [`crate::keyspace::SnapshotIter`] with
+//! [`RecordEncoder`]s, and switches databases as needed. [`FileWriter::finish`] writes the end
+//! marker and checksum. The writer does not buffer: use a `BufWriter` if chunks are small. The RDB
+//! version that the records require is known only after all are written. A file is then patched
+//! ([`put_version`]); for a stream the caller must determine the version in advance.
 //!
 //! # Reading
 //! [`load`] reads every version up to [`super::VERSION_MAX`], and Valkey's own, from any source,
