@@ -11,7 +11,7 @@ use crate::spec::Categories;
 /// The commands that a selector allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Commands {
-    allowed: Marks,
+    allowed: CommandSet,
     /// Whether the latest `+@all` or `-@all` rule was `+@all`. The description starts with that
     /// rule.
     begins_with_all: bool,

@@ -59,13 +59,13 @@ pub trait Host {
     fn log(&mut self, importance: ScriptLogLevel, text: &[u8]);
 
     /// Sets the destinations of the script's following writes.
-    fn set_audience(&mut self, audience: Audience);
+    fn set_propagation(&mut self, audience: PropagationTargets);
 
     /// The time on a monotonic clock, for `os.clock`. Unlike TIME, it advances during a script.
     fn clock(&mut self) -> Duration;
 
     /// Called about once per millisecond. Returning false kills the script.
-    fn goes_on(&mut self) -> bool;
+    fn should_continue(&mut self) -> bool;
 }
 
 #[cfg(test)]

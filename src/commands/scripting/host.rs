@@ -24,17 +24,17 @@ pub struct Run<'r, 'a> {
     request: RawRequest<'r>,
     running: &'r Running,
     flags: ScriptFlags,
-    images: Images,
+    images: UndoLog,
     /// Set once the script must be retried. The rest of this run is discarded.
-    anew: Option<Anew>,
+    retry: Option<Retry>,
     /// The script may be offloaded to the long-script thread, as long as it can be rolled back.
-    may_leave: bool,
-    habits: &'r Habits,
+    may_offload: bool,
+    profile: &'r ScriptProfile,
     /// The script has called a write command, so admission checks may no longer reject it.
     wrote: bool,
     /// In a cluster, the slot that all its keys must hash to.
     slot: Option<Slot>,
-    audience: Audience,
+    propagation: PropagationTargets,
     /// When timing started. A quick script is mostly timed from its first command, or not at all.
     began: Option<Instant>,
     is_timed: bool,
@@ -78,7 +78,7 @@ mod refusal {
 }
 
 /// The error for the commands of a script that will be retried. No client sees it.
-const IN_VAIN: CmdError = CmdError::text("ERR The script will be retried");
+const WILL_RETRY: CmdError = CmdError::text("ERR The script will be retried");
 
 /// The longest time that other clients wait for a script before it is offloaded.
 pub(super) const SHORT: Duration = Duration::from_millis(10);
@@ -96,11 +96,11 @@ impl<'r, 'a> Run<'r, 'a> {
         cx: &'r mut Ctx<'a>,
         args: &Args<'r>,
         running: &'r Running,
-        (flags, habits): (ScriptFlags, &'r ScriptProfile),
+        (flags, profile): (ScriptFlags, &'r ScriptProfile),
         keys: RawRequest<'_>,
     ) -> Run<'r, 'a> {
         let slot = keys.get(0).filter(|_| cx.view.is_some()).map(Slot::of);
-        let is_timed = !habits.is_quick() || cx.unix_micros.is_multiple_of(TIMED_ONE_IN);
+        let is_timed = !profile.is_quick() || cx.unix_micros.is_multiple_of(TIMED_ONE_IN);
         let began = is_timed.then(cx.read_clock);
         let lap = began.unwrap_or(cx.began);
         Run {
@@ -112,7 +112,7 @@ impl<'r, 'a> Run<'r, 'a> {
             flags,
             images: UndoLog::default(),
             retry: None,
-            profile: habits,
+            profile: profile,
             wrote: false,
             slot,
             propagation: PropagationTargets { file: true, replicas: true },
@@ -125,14 +125,14 @@ impl<'r, 'a> Run<'r, 'a> {
 
     /// Ends the run. If the script must be retried, rolls back its writes and returns the retry
     /// mode.
-    pub fn finish(&mut self) -> Option<Anew> {
-        if self.anew.is_some() {
-            self.cx.forget_kept_back();
+    pub fn finish(&mut self) -> Option<Retry> {
+        if self.retry.is_some() {
+            self.cx.discard_deferred();
             std::mem::take(&mut self.images).restore(self.cx);
             self.cx.db.side_effects.clear(); // nothing came to be
             return self.retry;
         }
-        self.cx.tell_kept_back();
+        self.cx.send_deferred();
         // The time since the last reading is less than one poll interval, and a quick script needs
         // to be timed only occasionally.
         if self.is_timed {
@@ -158,9 +158,9 @@ impl<'r, 'a> Run<'r, 'a> {
     }
 
     /// Aborts the script so that it is retried.
-    fn start_anew(&mut self, anew: Anew) -> CmdError {
-        self.anew = Some(anew);
-        IN_VAIN
+    fn abort_for_retry(&mut self, retry: Retry) -> CmdError {
+        self.retry = Some(retry);
+        WILL_RETRY
     }
 
     /// Moves a slow script to a thread for long scripts, if it can still be rolled back.
@@ -239,7 +239,7 @@ impl<'r, 'a> Run<'r, 'a> {
     }
 
     /// Checks that the node's state allows the command, and that the node serves its keys.
-    fn admit(&mut self, inner: &Inner<'_>) -> CmdResult<()> {
+    fn admit(&mut self, inner: &NestedCommand<'_>) -> CmdResult<()> {
         if !self.wrote {
             let mut flags = inner.command.flags | Flags::STALE | Flags::LOADING;
             flags.set(
@@ -262,9 +262,9 @@ impl<'r, 'a> Run<'r, 'a> {
     }
 
     /// Adds the keys that a command will change to the undo log, while a retry is still possible.
-    fn take_images(&mut self, inner: &Inner<'_>) -> CmdResult<()> {
-        let is_whole = self.cx.db.is_whole();
-        if is_whole && !self.may_offload {
+    fn save_undo(&mut self, inner: &NestedCommand<'_>) -> CmdResult<()> {
+        let is_exclusive = self.cx.db.is_exclusive();
+        if is_exclusive && !self.may_offload {
             return Ok(());
         }
         let has_room =
@@ -285,7 +285,7 @@ impl<'r, 'a> Run<'r, 'a> {
     }
 
     /// Whether the undo log has every key that a command will change.
-    fn are_kept(&mut self, inner: &Inner<'_>) -> bool {
+    fn is_in_undo_log(&mut self, inner: &NestedCommand<'_>) -> bool {
         let db = self.cx.client.db;
         !inner.command.flags.contains(Flags::WRITE)
             || inner.keys.iter().all(|key| self.images.take(self.cx, db, key))
@@ -312,10 +312,11 @@ impl<'r, 'a> Run<'r, 'a> {
             self.wrote = true;
             self.running.note_write();
         }
-        let is_logged = self.cx.followers.contains(Followers::LOGGED);
+        let is_logged = self.cx.observers.contains(Observers::LOGGED);
         // A slot export reads the writes to its slots from the replication log.
-        if self.audience == NOBODY && self.cx.server.exports.load(Ordering::Acquire) == 0 {
-            self.cx.followers.remove(Followers::LOGGED);
+        if self.propagation == NO_PROPAGATION && self.cx.server.exports.load(Ordering::Acquire) == 0
+        {
+            self.cx.observers.remove(Observers::LOGGED);
         }
         if self.began.is_none() {
             self.read_clock();
