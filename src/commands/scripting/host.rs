@@ -112,7 +112,7 @@ impl<'r, 'a> Run<'r, 'a> {
             flags,
             images: UndoLog::default(),
             retry: None,
-            profile: profile,
+            profile,
             wrote: false,
             slot,
             propagation: PropagationTargets { file: true, replicas: true },
