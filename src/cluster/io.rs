@@ -133,7 +133,7 @@ pub enum Action {
     /// Pass a shard message from another member to the local member.
     ShardMessage {
         from: NodeId,
-        letter: ShardMessage,
+        message: ShardMessage,
     },
     /// Have the shard member campaign: this replica needs shard votes before it can be elected.
     RequestShardVotes {

@@ -131,7 +131,7 @@ impl Machine {
             table: NodeTable::new(NodeId::random(&mut rng), now),
             current_epoch: Epoch(0),
             last_vote_epoch: Epoch(0),
-            notes: HardState::default(),
+            hard_state: HardState::default(),
             grants: BTreeMap::new(),
         });
         let ledger = PersistedState::open(&saved);
@@ -154,7 +154,7 @@ impl Machine {
             stats: Stats::default(),
             probes: AddressProbes::new(),
             persisted: ledger,
-            bridge: ShardBridge::open(&saved.notes),
+            bridge: ShardBridge::open(&saved.hard_state),
             lease: Lease::endless(),
             jobs: Jobs::default(),
             pending: Pending {
@@ -284,7 +284,7 @@ impl Machine {
         let tls = self.settings.tls_bus;
         let (current, last_vote) = (self.current_epoch, self.last_vote_epoch);
         let mut text = nodes_conf::render(&self.table, current, last_vote, tls);
-        nodes_conf::add_hard_state(&mut text, &self.bridge.output.notes);
+        nodes_conf::add_hard_state(&mut text, &self.bridge.output.hard_state);
         nodes_conf::add_moves(&mut text, &self.table.arriving, &self.grants());
         text
     }

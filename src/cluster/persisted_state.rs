@@ -251,7 +251,7 @@ impl Machine {
                 "nodes.conf save failed: dropping deferred messages"
             );
             (self.persisted.needs_sync, self.persisted.tried_at) = (true, self.now);
-            self.bridge.noted = None;
+            self.bridge.submitted = None;
             self.withdraw_grants(&save.deferred);
             return;
         }

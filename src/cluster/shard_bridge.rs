@@ -21,11 +21,11 @@ use crate::shard::{
 /// The output of one step of the local shard member: its state and its outgoing messages.
 #[derive(Clone, Debug, Default)]
 pub struct MemberOutput {
-    pub notes: HardState,
+    pub hard_state: HardState,
     /// The hard state is already on disk.
-    pub is_noted: bool,
+    pub is_persisted: bool,
     pub messages: Vec<(NodeId, ShardMessage)>,
-    pub consent: LeaderEligibility,
+    pub eligibility: LeaderEligibility,
     /// Another member has asked this node to take over (leadership transfer).
     pub is_called: bool,
     /// A description of the missing voters, if this node owns slots but lacks a quorum.
@@ -37,7 +37,7 @@ pub struct MemberOutput {
 pub(super) struct ShardBridge {
     pub output: MemberOutput,
     /// The latest hard state that was submitted for saving; `None` after a failed save.
-    pub noted: Option<HardState>,
+    pub submitted: Option<HardState>,
     pub is_loaded: bool,
     /// Slots that were lost before the dataset was loaded. Their keys are deleted after loading.
     pub lost_before: SlotSet,
@@ -53,10 +53,10 @@ impl ShardBridge {
         } else {
             LeaderEligibility::Unrestricted
         };
-        let output = MemberOutput { notes: notes.clone(), consent, ..MemberOutput::default() };
+        let output = MemberOutput { hard_state: notes.clone(), eligibility: consent, ..MemberOutput::default() };
         ShardBridge {
             output,
-            noted: Some(notes.clone()),
+            submitted: Some(notes.clone()),
             is_loaded: false,
             lost_before: SlotSet::empty(),
             lost_lately: Vec::new(),
@@ -68,7 +68,7 @@ impl Machine {
     /// The cluster facts that the shard member needs. The caller fills in `wanted` from the
     /// settings.
     #[must_use]
-    pub fn shard_facts(&self) -> Environment {
+    pub fn shard_environment(&self) -> Environment {
         let me = self.table.me();
         let primary = self.table.primary_of(me);
         let in_shard = |node: &&Node| {
@@ -102,12 +102,12 @@ impl Machine {
     /// The member's latest hard state. At startup, this is the one loaded from `nodes.conf`.
     #[must_use]
     pub fn shard_hard_state(&self) -> &HardState {
-        &self.bridge.output.notes
+        &self.bridge.output.hard_state
     }
 
     /// Handles the member's output. Its messages are sent only after its hard state is on disk.
     pub(super) fn on_member_output(&mut self, mut output: MemberOutput) {
-        self.pending.state |= self.bridge.output.consent != output.consent;
+        self.pending.state |= self.bridge.output.eligibility != output.eligibility;
         if self.bridge.output.is_called && !output.is_called && self.table.me().is_replica() {
             self.end_manual_failover(); // the leadership transfer is over
         }
@@ -122,10 +122,10 @@ impl Machine {
         }
         let messages = std::mem::take(&mut output.messages);
         self.bridge.output = output;
-        let notes = &self.bridge.output.notes;
-        if self.bridge.noted.as_ref() != Some(notes) {
+        let notes = &self.bridge.output.hard_state;
+        if self.bridge.submitted.as_ref() != Some(notes) {
             let notes = notes.clone();
-            self.bridge.noted = Some(notes.clone());
+            self.bridge.submitted = Some(notes.clone());
             self.defer_until_saved(Action::HardStateSaved(notes));
         }
         for (to, letter) in messages {
@@ -146,7 +146,7 @@ impl Machine {
                 ShardMessage::VoteGranted { .. } | ShardMessage::VoteRejected { .. }
             )
         {
-            self.outbox.push(Action::ShardMessage { from, letter });
+            self.outbox.push(Action::ShardMessage { from, message: letter });
         }
     }
 
@@ -157,7 +157,7 @@ impl Machine {
         };
         let Some(link) = node.outbound.filter(|_| !self.is_silent()) else { return };
         let mut frame = Frame { header: self.header(), body: Body::ShardMessage(letter) };
-        if self.bridge.output.is_noted {
+        if self.bridge.output.is_persisted {
             self.outbox.push(Action::Send { link, frame: frame.encode() });
         } else {
             // The frame is sent after the save that persists this epoch, and may follow a frame
@@ -170,18 +170,18 @@ impl Machine {
     /// The header flag that advertises support for shard messages. It is set if the durability
     /// guarantee is configured or active.
     pub(super) fn shard_message_flag(&self) -> MessageFlags {
-        let reads = self.settings.replicas_to_ack > 0 || self.bridge.output.notes.requires_quorum;
+        let reads = self.settings.replicas_to_ack > 0 || self.bridge.output.hard_state.requires_quorum;
         if reads { MessageFlags::SHARD_MESSAGES } else { MessageFlags::empty() }
     }
 
     /// Whether this node owns slots but may not serve them, because it lacks shard votes.
     pub(super) fn lacks_shard_votes(&self) -> bool {
-        self.table.me().is_voter() && self.bridge.output.consent == LeaderEligibility::Ineligible
+        self.table.me().is_voter() && self.bridge.output.eligibility == LeaderEligibility::Ineligible
     }
 
     /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.
     pub(super) fn ensure_shard_votes(&mut self, is_called: bool) -> bool {
-        let has = self.bridge.output.consent != LeaderEligibility::Ineligible;
+        let has = self.bridge.output.eligibility != LeaderEligibility::Ineligible;
         if !has {
             self.outbox.push(Action::RequestShardVotes { is_called });
         }
@@ -190,7 +190,7 @@ impl Machine {
 
     /// Whether failover votes alone choose this shard's primary, because the guarantee is off.
     pub(super) fn is_guarantee_off(&self) -> bool {
-        self.bridge.output.consent == LeaderEligibility::Unrestricted
+        self.bridge.output.eligibility == LeaderEligibility::Unrestricted
     }
 
     /// Handles a leadership transfer from a less up-to-date member by starting a forced failover.

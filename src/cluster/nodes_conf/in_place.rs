@@ -178,7 +178,7 @@ vars currentEpoch 2 lastVoteEpoch 1
 
     fn text(saved: &Saved) -> String {
         let mut text = render(&saved.table, saved.current_epoch, saved.last_vote_epoch, false);
-        add_hard_state(&mut text, &saved.notes);
+        add_hard_state(&mut text, &saved.hard_state);
         text
     }
 
@@ -197,8 +197,8 @@ vars currentEpoch 2 lastVoteEpoch 1
                     saved.table.importing.insert(slot, other);
                 }
                 4 => {
-                    saved.notes = HardState {
-                        requires_quorum: !saved.notes.requires_quorum,
+                    saved.hard_state = HardState {
+                        requires_quorum: !saved.hard_state.requires_quorum,
                         ..HardState::default()
                     }
                 }

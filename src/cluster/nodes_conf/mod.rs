@@ -38,7 +38,7 @@ pub struct Saved {
     pub current_epoch: Epoch,
     pub last_vote_epoch: Epoch,
     /// The hard state of this node's shard member.
-    pub notes: HardState,
+    pub hard_state: HardState,
     /// Slots that this node granted to a migration's target, which has not claimed them yet.
     pub grants: ImportStates,
 }

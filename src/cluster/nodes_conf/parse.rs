@@ -99,8 +99,8 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
     let mut table = build(lines, now, count)?;
     table.arriving = vars.arriving;
     let current_epoch = Epoch(table.max_epoch(vars.current_epoch));
-    let Vars { last_vote_epoch, notes, grants, .. } = vars;
-    Ok(Some(Saved { table, current_epoch, last_vote_epoch, notes, grants }))
+    let Vars { last_vote_epoch, hard_state: notes, grants, .. } = vars;
+    Ok(Some(Saved { table, current_epoch, last_vote_epoch, hard_state: notes, grants }))
 }
 
 /// Applies the config epochs and slots of an in-place update to the node lines.
@@ -154,7 +154,7 @@ fn build(lines: Vec<Line>, now: Millis, count: usize) -> Result<NodeTable, ConfE
 struct Vars {
     current_epoch: Epoch,
     last_vote_epoch: Epoch,
-    notes: HardState,
+    hard_state: HardState,
     arriving: ImportStates,
     grants: ImportStates,
 }
@@ -171,7 +171,7 @@ impl Vars {
             match *name {
                 "currentEpoch" => raise(&mut self.current_epoch, value)?,
                 "lastVoteEpoch" => raise(&mut self.last_vote_epoch, value)?,
-                HARD_STATE => self.notes = value.parse().map_err(|_| ConfProblem::Vars)?,
+                HARD_STATE => self.hard_state = value.parse().map_err(|_| ConfProblem::Vars)?,
                 ARRIVALS => self.arriving = moves(value)?,
                 GRANTS => self.grants = moves(value)?,
                 _ => {} // written by a later version

@@ -41,7 +41,7 @@ fn moves(rng: &mut Rng, peer: NodeId) -> ImportStates {
     (0..2).map(one).collect()
 }
 
-fn notes(rng: &mut Rng, ids: &[NodeId]) -> HardState {
+fn hard_state(rng: &mut Rng, ids: &[NodeId]) -> HardState {
     let term = Term { number: counter(rng), leader: ids[0] };
     let now = Membership { members: ids.iter().copied().collect(), needed: 1 };
     let record = MembershipEntry {
@@ -83,13 +83,13 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
     }
     table.arriving = moves(rng, other);
     let current_epoch = Epoch(table.max_epoch(Epoch(counter(rng))));
-    let (notes, grants) = (notes(rng, &ids), moves(rng, other));
-    Saved { table, current_epoch, last_vote_epoch: Epoch(counter(rng)), notes, grants }
+    let (notes, grants) = (hard_state(rng, &ids), moves(rng, other));
+    Saved { table, current_epoch, last_vote_epoch: Epoch(counter(rng)), hard_state: notes, grants }
 }
 
 fn text(saved: &Saved) -> String {
     let mut text = render(&saved.table, saved.current_epoch, saved.last_vote_epoch, false);
-    add_hard_state(&mut text, &saved.notes);
+    add_hard_state(&mut text, &saved.hard_state);
     add_moves(&mut text, &saved.table.arriving, &saved.grants);
     text
 }
@@ -97,7 +97,7 @@ fn text(saved: &Saved) -> String {
 fn expect_state(file: &str, expected: &Saved) {
     let loaded = parse(file, NOW, false).expect("the file loads").expect("a node");
     loaded.table.check();
-    assert_eq!((&loaded.notes, &loaded.grants), (&expected.notes, &expected.grants));
+    assert_eq!((&loaded.hard_state, &loaded.grants), (&expected.hard_state, &expected.grants));
     assert_eq!(loaded.table.migrating, expected.table.migrating);
     assert!(text(&loaded) == text(expected), "the loaded state differs");
 }

@@ -67,7 +67,7 @@ fn an_address_changes_only_when_the_node_answers_at_the_new_one() {
 #[test]
 fn wrong_gossip_changes_no_address() {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(2500), "cde");
+    fixture.advance_clock(Millis(2500), "cde");
     assert!(fixture.has('b', NodeFlags::PFAIL));
     let told = |ip: &str| GossipEntry { ip: ip.to_owned(), ..gossip('b', NodeFlags::PRIMARY) };
     fixture.actions.clear();
@@ -90,7 +90,7 @@ fn wrong_gossip_changes_no_address() {
     fixture.step(Input::ConnectFailed { node: attempt });
     fixture.ping_from('c', vec![told("10.0.0.77")]);
     let link = fixture.connected(fixture.machine.probes.keys().copied().next().expect("one"), "x");
-    fixture.pass(Millis(1200), "cde");
+    fixture.advance_clock(Millis(1200), "cde");
     assert!(fixture.machine.probes.is_empty(), "the probe timed out");
     assert!(!fixture.machine.links.contains_key(&link));
 }
@@ -146,9 +146,9 @@ fn an_unreachable_node_is_probed_by_hostname() {
     fixture.receive(header, Body::Heartbeat(named));
     fixture.step(Input::Closed { link: fixture.links[&id('b')].0 });
     fixture.actions.clear();
-    fixture.pass(Millis(900), "cde");
+    fixture.advance_clock(Millis(900), "cde");
     assert_eq!(fixture.probes(), []);
-    fixture.pass(Millis(2000), "cde");
+    fixture.advance_clock(Millis(2000), "cde");
     let probes = fixture.probes();
     assert_eq!(probes[0].1, "b.example");
     let (link, ip) = (fixture.new_link(), "b.example".to_owned());

@@ -6,7 +6,7 @@ use crate::cluster::election::Refusal;
 /// b has failed, and its replica e asks for a vote.
 fn fixture() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(2500), "cde");
+    fixture.advance_clock(Millis(2500), "cde");
     for reporter in ['c', 'd'] {
         fixture.ping_from(reporter, vec![gossip('b', NodeFlags::PRIMARY | NodeFlags::PFAIL)]);
     }
@@ -62,7 +62,7 @@ fn a_vote_is_given_once_per_epoch_and_for_a_while_to_one_replica_of_a_primary() 
     };
     fixture.receive(sibling.clone(), Body::AuthRequest);
     assert!(!has_vote(&mut fixture), "its sibling has just got one");
-    fixture.pass(Millis(2 * TIMEOUT.0), "cde");
+    fixture.advance_clock(Millis(2 * TIMEOUT.0), "cde");
     fixture.receive(sibling, Body::AuthRequest);
     assert!(has_vote(&mut fixture));
 }
@@ -195,8 +195,8 @@ fn a_winner_must_be_confirmed_by_more_than_half_of_the_other_voters() {
         fixture.actions.clear();
         (0..10).for_each(|_| fixture.pong_from('c'));
         assert!(fixture.sent_to('c').is_empty(), "a PONG triggers no further ping");
-        fixture.pass(Millis(100), first);
-        fixture.pass(TIMEOUT, "c");
+        fixture.advance_clock(Millis(100), first);
+        fixture.advance_clock(TIMEOUT, "c");
         assert_eq!(fixture.now < fixture.machine.lease(), goes_on, "{first}");
     }
 }
@@ -213,14 +213,14 @@ fn a_candidate_waits_for_links_to_all_voters() {
     let header = fixture.header_of('c');
     fixture.receive(header, Body::Fail(id('b')));
     assert_eq!(requests(&mut fixture).len(), 0, "d would miss it, and c's vote be wasted");
-    fixture.pass(Millis(600), "ce");
+    fixture.advance_clock(Millis(600), "ce");
     assert_eq!(requests(&mut fixture).len(), 1, "the wait for d is bounded");
 }
 
 #[test]
 fn votes_of_an_older_attempt_do_not_count() {
     let mut fixture = candidate(Settings::default());
-    fixture.pass(Millis(1500), "cde");
+    fixture.advance_clock(Millis(1500), "cde");
     let old = Header { current_epoch: Epoch(5), ..fixture.header_of('c') };
     fixture.receive(old, Body::AuthAck);
     vote(&mut fixture, 'd');
@@ -230,7 +230,7 @@ fn votes_of_an_older_attempt_do_not_count() {
 #[test]
 fn late_votes_count_for_the_epoch_in_which_they_were_given() {
     let mut fixture = informed_candidate();
-    fixture.pass(Millis(900), "cde");
+    fixture.advance_clock(Millis(900), "cde");
     assert_eq!(requests(&mut fixture).len(), 2, "it has asked again");
     for voter in ['c', 'd'] {
         let header = Header { current_epoch: Epoch(6), ..fixture.header_of(voter) };
@@ -245,7 +245,7 @@ fn a_candidate_retries_soon_after_a_rival_and_shards_fail_over_in_id_order() {
     let mut fixture = informed_candidate();
     let rival = Header { current_epoch: Epoch(6), ..fixture.header_of('e') };
     fixture.receive(rival, Body::AuthRequest);
-    fixture.pass(Millis(300), "cde");
+    fixture.advance_clock(Millis(300), "cde");
     assert_eq!(requests(&mut fixture).len(), 2);
 
     // b and c have failed; their replicas are e and this node.
@@ -259,7 +259,7 @@ fn a_candidate_retries_soon_after_a_rival_and_shards_fail_over_in_id_order() {
     let asked = |fixture: &mut Fixture| {
         fixture.sent_to('d').iter().filter(|frame| frame.body == Body::AuthRequest).count()
     };
-    fixture.pass(Millis(200), "de");
+    fixture.advance_clock(Millis(200), "de");
     assert_eq!(asked(&mut fixture), 0, "b's shard fails over first");
     let new_primary =
         Header { config_epoch: ConfigEpoch(7), primary: None, ..fixture.header_of('e') };
@@ -273,9 +273,9 @@ fn a_candidate_with_less_data_waits_longer() {
     let mut fixture = candidate(Settings::default());
     let ahead = Header { offset: 50, ..fixture.header_of('e') };
     fixture.receive(ahead, heartbeat(HeartbeatKind::Ping, vec![]));
-    fixture.pass(Millis(900), "cd");
+    fixture.advance_clock(Millis(900), "cd");
     assert!(requests(&mut fixture).is_empty());
-    fixture.pass(Millis(200), "cd");
+    fixture.advance_clock(Millis(200), "cd");
     assert_eq!(requests(&mut fixture).len(), 1);
 }
 
@@ -284,14 +284,14 @@ fn replicas_with_stale_data_or_no_failover_set_start_no_election() {
     let mut old = candidate(Settings { replica_validity_factor: 1, ..Settings::default() });
     let limit = 10_000 + 2 * TIMEOUT.0;
     old.step(Input::Replication { offset: 0, data_age: Millis(limit + 1) });
-    old.pass(Millis(3000), "cde");
+    old.advance_clock(Millis(3000), "cde");
     assert!(requests(&mut old).is_empty());
     old.step(Input::Replication { offset: 0, data_age: Millis(limit) });
-    old.pass(Millis(3000), "cde");
+    old.advance_clock(Millis(3000), "cde");
     assert!(!requests(&mut old).is_empty());
 
     let mut told = candidate(Settings { replica_no_failover: true, ..Settings::default() });
-    told.pass(Millis(3000), "cde");
+    told.advance_clock(Millis(3000), "cde");
     assert!(requests(&mut told).is_empty());
 }
 
@@ -300,7 +300,7 @@ fn a_replica_with_stale_data_may_replace_an_empty_primary() {
     let mut fixture = candidate(Settings { replica_validity_factor: 1, ..Settings::default() });
     let campaigns = |fixture: &mut Fixture| {
         fixture.step(Input::Replication { offset: 0, data_age: Millis(1 << 40) });
-        fixture.pass(Millis(3000), "cde");
+        fixture.advance_clock(Millis(3000), "cde");
         !requests(fixture).is_empty()
     };
     fixture.step(Input::Loaded { slots: slots(100..101) });
@@ -320,6 +320,6 @@ fn the_longest_node_timeout_does_not_overflow_the_age_limit() {
     let longest =
         Settings { node_timeout: Millis(i64::MAX as u64), ..fixture.machine.settings.clone() };
     fixture.step(Input::Settings(Box::new(longest)));
-    fixture.pass(Millis(100), "");
+    fixture.advance_clock(Millis(100), "");
     assert_eq!(requests(&mut fixture).len(), 1);
 }

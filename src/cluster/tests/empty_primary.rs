@@ -35,14 +35,14 @@ fn an_empty_primary_announces_its_failure_until_the_wait_ends() {
     }
     assert_eq!(read(&fixture), Err(Refusal::Down), "there is nothing to be read");
     fixture.actions.clear();
-    fixture.pass(Millis(4900), "bc");
+    fixture.advance_clock(Millis(4900), "bc");
     assert!((4..=5).contains(&own_fails_sent(&mut fixture, 'b')));
     assert!(fixture.machine.view().must_not_serve_data());
-    fixture.pass(Millis(200), "bc");
+    fixture.advance_clock(Millis(200), "bc");
     assert!(!fixture.machine.view().must_not_serve_data());
     assert_eq!(read(&fixture), Ok(()));
     fixture.actions.clear();
-    fixture.pass(Millis(3000), "bc");
+    fixture.advance_clock(Millis(3000), "bc");
     assert_eq!(own_fails_sent(&mut fixture, 'b'), 0);
 }
 
@@ -80,7 +80,7 @@ fn a_primary_waits_only_if_it_is_empty_and_has_an_eligible_replica() {
 fn a_loading_primary_refuses_keys_but_announces_no_failure() {
     let mut fixture = Fixture::with(MINE, Settings::default());
     assert!(fixture.machine.view().must_not_serve_data());
-    fixture.pass(Millis(10_000), "bc");
+    fixture.advance_clock(Millis(10_000), "bc");
     assert_eq!(own_fails_sent(&mut fixture, 'b'), 0, "it is still loading");
     fixture.step(Input::Loaded { slots: slots(0..1) });
     assert!(!fixture.machine.view().must_not_serve_data());

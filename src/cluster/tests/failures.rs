@@ -8,7 +8,7 @@ const HEALTHY: NodeFlags = NodeFlags::PRIMARY;
 /// b has been silent for so long that the machine has marked it PFAIL.
 fn suspicious() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(2500), "cde");
+    fixture.advance_clock(Millis(2500), "cde");
     assert!(fixture.has('b', NodeFlags::PFAIL) && !fixture.has('b', NodeFlags::FAIL));
     fixture.actions.clear();
     fixture
@@ -38,7 +38,7 @@ fn failure_reports_are_withdrawn_and_expire() {
     fixture.ping_from('c', vec![gossip('b', HEALTHY)]);
     fixture.ping_from('d', vec![gossip('b', SUSPECTED)]);
     assert!(!fixture.has('b', NodeFlags::FAIL));
-    fixture.pass(Millis(2 * TIMEOUT.0 + 100), "cde");
+    fixture.advance_clock(Millis(2 * TIMEOUT.0 + 100), "cde");
     fixture.ping_from('c', vec![gossip('b', SUSPECTED)]);
     assert!(!fixture.has('b', NodeFlags::FAIL), "d's report has expired");
     assert_eq!(fixture.machine.count_reports(id('b')), Some(1));
@@ -87,12 +87,12 @@ fn a_pong_clears_pfail_at_once_and_fail_unless_a_replica_may_take_over() {
     assert!(!fixture.has('b', NodeFlags::FAIL), "this node has voted for no replica of b");
 
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(200), "cd");
+    fixture.advance_clock(Millis(200), "cd");
     fixture.receive(header, Body::Fail(id('b')));
     assert!(fixture.votes_for_replica(9));
     fixture.pong_from('b');
     assert!(fixture.has('b', NodeFlags::FAIL), "its replica may be about to take over");
-    fixture.pass(Millis(2 * TIMEOUT.0 + 100), "bcde");
+    fixture.advance_clock(Millis(2 * TIMEOUT.0 + 100), "bcde");
     assert!(!fixture.has('b', NodeFlags::FAIL));
 }
 
@@ -100,7 +100,7 @@ fn a_pong_clears_pfail_at_once_and_fail_unless_a_replica_may_take_over() {
 fn a_silent_link_is_reopened_before_its_node_is_marked_pfail() {
     let mut fixture = Fixture::new();
     let (link, _) = fixture.links[&id('b')];
-    fixture.pass(Millis(1200), "cde");
+    fixture.advance_clock(Millis(1200), "cde");
     let closed = |action: &Action| matches!(action, Action::CloseLink(it) if *it == link);
     assert!(fixture.actions.iter().any(closed));
     let connects = |action: &Action| {
@@ -116,13 +116,13 @@ fn a_silent_link_is_reopened_before_its_node_is_marked_pfail() {
 #[test]
 fn a_paused_node_does_not_count_its_pause_as_its_peers_silence() {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(300), "");
+    fixture.advance_clock(Millis(300), "");
     let pending = fixture.node(id('b')).and_then(|node| node.ping_sent);
     assert!(pending.is_some(), "an answer is awaited");
     fixture.now = fixture.now + Millis(30_000);
     fixture.step(Input::Tick);
     assert!("bcde".chars().all(|peer| !fixture.has(peer, NodeFlags::FAILING)));
-    fixture.pass(Millis(1500), "cde");
+    fixture.advance_clock(Millis(1500), "cde");
     assert!(fixture.has('b', NodeFlags::PFAIL), "silent while this node runs");
     assert!(!fixture.has('c', NodeFlags::PFAIL));
 }
@@ -130,17 +130,17 @@ fn a_paused_node_does_not_count_its_pause_as_its_peers_silence() {
 #[test]
 fn a_primary_in_a_minority_is_down_until_shortly_after_it_rejoins() {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(2500), "bcde");
+    fixture.advance_clock(Millis(2500), "bcde");
     assert!(fixture.machine.is_ok());
-    fixture.pass(Millis(2500), "");
+    fixture.advance_clock(Millis(2500), "");
     assert!(!fixture.machine.is_ok());
     for peer in ['b', 'c', 'd'] {
         fixture.connect(id(peer));
         fixture.pong_from(peer);
     }
-    fixture.pass(Millis(500), "bcde");
+    fixture.advance_clock(Millis(500), "bcde");
     assert!(!fixture.machine.is_ok(), "others may have replaced this node");
-    fixture.pass(TIMEOUT, "bcde");
+    fixture.advance_clock(TIMEOUT, "bcde");
     assert!(fixture.machine.is_ok());
 }
 
@@ -155,9 +155,9 @@ fn a_voter_that_granted_a_primary_a_lease_denies_its_replica_a_vote() {
         fixture.has('b', NodeFlags::FAIL)
     };
     assert!(!fails(&mut fixture), "b answers this node");
-    fixture.pass(Millis(TIMEOUT.0 / 2), "cd");
+    fixture.advance_clock(Millis(TIMEOUT.0 / 2), "cd");
     assert!(fails(&mut fixture) && !fixture.votes_for_replica(9));
-    fixture.pass(Millis(TIMEOUT.0 / 2), "cd");
+    fixture.advance_clock(Millis(TIMEOUT.0 / 2), "cd");
     assert!(fixture.votes_for_replica(10));
 
     fixture.ping_from('b', vec![]);

@@ -18,7 +18,7 @@ fn has_lease(fixture: &Fixture) -> bool {
 fn fixture() -> Fixture {
     let mut fixture = Fixture::with(MINE, Settings::default());
     fixture.step(Input::Loaded { slots: slots(0..1) });
-    fixture.pass(Millis(3000), "bcd");
+    fixture.advance_clock(Millis(3000), "bcd");
     assert!(has_lease(&fixture) && fixture.machine.is_ok());
     fixture
 }
@@ -26,17 +26,17 @@ fn fixture() -> Fixture {
 #[test]
 fn the_lease_expires_a_timeout_after_the_last_pong_of_a_majority() {
     let mut fixture = fixture();
-    fixture.pass(Millis(3000), "d");
+    fixture.advance_clock(Millis(3000), "d");
     assert!(has_lease(&fixture), "two of three");
-    fixture.pass(Millis(300), "b");
+    fixture.advance_clock(Millis(300), "b");
     assert!(has_lease(&fixture));
-    fixture.pass(Millis(800), "b");
+    fixture.advance_clock(Millis(800), "b");
     assert!(!has_lease(&fixture), "a replica has no vote");
     assert!(fixture.machine.is_ok(), "clients wait");
-    fixture.pass(Millis(1000), "b");
+    fixture.advance_clock(Millis(1000), "b");
     assert!(!fixture.machine.is_ok(), "the wait is bounded");
     fixture.connect(id('c'));
-    fixture.pass(Millis(200), "bc");
+    fixture.advance_clock(Millis(200), "bc");
     assert!(has_lease(&fixture));
 }
 
@@ -52,7 +52,7 @@ fn after_a_pause_old_answers_do_not_count() {
     let asked = |fixture: &mut Fixture, peer| fixture.sent_to(peer).len();
     assert!(asked(&mut fixture, 'c') > 0 && asked(&mut fixture, 'b') > 0);
     fixture.step(Input::Tick);
-    ["c", "d"].iter().for_each(|peer| fixture.pass(Millis(100), peer));
+    ["c", "d"].iter().for_each(|peer| fixture.advance_clock(Millis(100), peer));
     assert!(has_lease(&fixture), "no voter has a newer epoch");
 }
 
@@ -64,12 +64,12 @@ fn after_an_epoch_change_renewal_waits_for_the_replicas() {
         fixture.step(Input::Tick);
         let header = Header { current_epoch: Epoch(6), ..fixture.header_of('c') };
         fixture.receive(header, heartbeat(HeartbeatKind::Ping, vec![]));
-        fixture.pass(Millis(300), "cd");
+        fixture.advance_clock(Millis(300), "cd");
         assert!(!has_lease(&fixture));
         if replica_speaks {
-            fixture.pass(Millis(100), "b");
+            fixture.advance_clock(Millis(100), "b");
         } else {
-            fixture.pass(TIMEOUT, "cd");
+            fixture.advance_clock(TIMEOUT, "cd");
         }
         assert!(has_lease(&fixture), "{replica_speaks}");
     }
@@ -82,6 +82,6 @@ fn the_only_voter_needs_no_lease() {
         vars currentEpoch 5 lastVoteEpoch 0\n";
     let mut fixture = Fixture::with(alone, Settings::default());
     fixture.step(Input::Loaded { slots: slots(0..1) });
-    fixture.pass(Millis(5000), "");
+    fixture.advance_clock(Millis(5000), "");
     assert_eq!(fixture.machine.lease(), Millis::MAX);
 }

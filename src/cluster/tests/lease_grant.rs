@@ -5,7 +5,7 @@ use super::*;
 /// b has failed, and this node has just voted for its replica e.
 fn voted() -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(2500), "cde");
+    fixture.advance_clock(Millis(2500), "cde");
     fixture.receive(fixture.header_of('c'), Body::Fail(id('b')));
     assert!(fixture.votes_for_replica(6));
     fixture
@@ -30,15 +30,15 @@ fn as_new_primary(fixture: &Fixture) -> Header {
 #[test]
 fn a_returning_primary_gets_no_lease_until_the_vote_for_its_replica_expires() {
     let mut fixture = voted();
-    fixture.pass(Millis(2000), "cde");
+    fixture.advance_clock(Millis(2000), "cde");
     assert!(fixture.votes_for_replica(7));
-    fixture.pass(Millis(100), "cde");
+    fixture.advance_clock(Millis(100), "cde");
     fixture.connect(id('b'));
     fixture.pong_from('b');
     assert!(!fixture.has('b', NodeFlags::FAIL));
     let header = fixture.header_of('b');
     assert!(!grants_lease(&mut fixture, 'b', header.clone()));
-    fixture.pass(TIMEOUT, "bcde");
+    fixture.advance_clock(TIMEOUT, "bcde");
     assert!(grants_lease(&mut fixture, 'b', header));
 }
 
@@ -63,10 +63,10 @@ fn a_late_election_winner_gets_no_lease_while_the_old_primary_holds_one() {
 #[test]
 fn a_primary_with_an_expired_lease_does_not_vote() {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(2500), "e");
+    fixture.advance_clock(Millis(2500), "e");
     fixture.receive(fixture.header_of('e'), Body::Fail(id('b')));
     assert!(!fixture.votes_for_replica(6));
     "cd".chars().for_each(|peer| fixture.connect(id(peer)));
-    fixture.pass(Millis(1200), "cde");
+    fixture.advance_clock(Millis(1200), "cde");
     assert!(fixture.votes_for_replica(7));
 }

@@ -40,9 +40,9 @@ fn an_unanswered_handshake_times_out() {
     let link = fixture.accept("10.0.0.6");
     let header = fixture.header_of('f');
     fixture.receive_on(link, header, heartbeat(HeartbeatKind::Meet, vec![]));
-    fixture.pass(Millis(1000), "bcde");
+    fixture.advance_clock(Millis(1000), "bcde");
     assert_eq!(fixture.machine.table().node_count(), 6);
-    fixture.pass(Millis(200), "bcde");
+    fixture.advance_clock(Millis(200), "bcde");
     assert_eq!(fixture.machine.table().node_count(), 5);
 }
 
@@ -51,7 +51,7 @@ fn meet_is_repeated_until_the_peer_connects_back() {
     let mut fixture = Fixture::new();
     let meet = Admin::Meet { ip: "10.0.0.6".to_owned(), port: 6379, bus_port: 16379 };
     fixture.admin(&meet).expect("a valid address");
-    fixture.pass(Millis(100), "bcde");
+    fixture.advance_clock(Millis(100), "bcde");
     let guest = fixture.machine.table().iter().find(|node| node.is_handshake()).expect("met").id;
     let out = fixture.connected(guest, "10.0.0.6");
     let header = fixture.header_of('f');
@@ -60,7 +60,7 @@ fn meet_is_repeated_until_the_peer_connects_back() {
         fixture.actions.clear();
         for _ in 0..tenths {
             fixture.receive_on(out, header.clone(), heartbeat(HeartbeatKind::Pong, vec![]));
-            fixture.pass(Millis(100), "bcde");
+            fixture.advance_clock(Millis(100), "bcde");
         }
         let is_meet = |frame: &&Frame| match &frame.body {
             Body::Heartbeat(heartbeat) => heartbeat.kind == HeartbeatKind::Meet,
@@ -90,7 +90,7 @@ fn gossip_adds_nodes_unless_they_are_blacklisted_or_have_no_address() {
     fixture.machine.remove_node(id('f'));
     fixture.ping_from('b', vec![gossip('f', HEALTHY)]);
     assert!(fixture.node(id('f')).is_none());
-    fixture.pass(Millis(600), "bcde");
+    fixture.advance_clock(Millis(600), "bcde");
     fixture.ping_from('b', vec![gossip('f', HEALTHY)]);
     assert!(fixture.node(id('f')).is_some(), "the blacklist ends");
 }

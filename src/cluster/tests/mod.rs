@@ -238,7 +238,7 @@ impl Fixture {
     }
 
     /// Advances time by `span`, in cron periods. The peers in `answering` send a PONG in each.
-    fn pass(&mut self, span: Millis, answering: &str) {
+    fn advance_clock(&mut self, span: Millis, answering: &str) {
         let end = self.now + span;
         while self.now < end {
             self.now = self.now + Millis(100);
@@ -337,11 +337,11 @@ fn a_full_send_buffer_ends_a_link() {
     let link = fixture.links[&id('b')].0;
     let buffers = |send_allocated| super::bus_link::LinkBuffers { send_allocated, send_used: 1 };
     fixture.step(Input::Buffers { link, buffers: buffers(100) });
-    fixture.pass(Millis(100), "");
+    fixture.advance_clock(Millis(100), "");
     assert!(fixture.node(id('b')).is_some_and(|node| node.outbound == Some(link)));
     fixture.step(Input::Buffers { link, buffers: buffers(101) });
     fixture.actions.clear();
-    fixture.pass(Millis(100), "");
+    fixture.advance_clock(Millis(100), "");
     assert!(
         fixture.actions.iter().any(|done| matches!(done, Action::CloseLink(it) if *it == link))
     );
@@ -354,6 +354,6 @@ fn timers_keep_working_after_a_backward_clock_jump() {
     fixture.now = Millis(START.0 - 3_600_000);
     fixture.step(Input::Tick);
     assert!(fixture.machine.next_deadline() <= fixture.now + Millis(100));
-    fixture.pass(Millis(3000), "cd");
+    fixture.advance_clock(Millis(3000), "cd");
     assert!(fixture.has('b', NodeFlags::FAILING), "still suspected after the timeout");
 }

@@ -32,7 +32,7 @@ fn an_epoch_is_passed_on_when_it_is_on_the_disk() {
     fixture.receive(header, heartbeat(HeartbeatKind::Ping, vec![]));
     assert_eq!(fixture.sent_to('b')[0].header.current_epoch, Epoch(5));
     fixture.actions.clear();
-    fixture.pass(Millis(1000), "bcde");
+    fixture.advance_clock(Millis(1000), "bcde");
     assert_eq!(fixture.syncs(), 1);
     assert_eq!(fixture.answer().current_epoch, Epoch(19));
 }
@@ -40,7 +40,7 @@ fn an_epoch_is_passed_on_when_it_is_on_the_disk() {
 #[test]
 fn a_node_that_cannot_save_keeps_running_but_does_not_vote() {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(2500), "cde");
+    fixture.advance_clock(Millis(2500), "cde");
     for reporter in ['c', 'd'] {
         fixture.ping_from(reporter, vec![gossip('b', NodeFlags::PRIMARY | NodeFlags::PFAIL)]);
     }
@@ -59,9 +59,9 @@ fn a_node_that_cannot_save_keeps_running_but_does_not_vote() {
     let pong = fixture.sent_to('c').pop().expect("it still answers");
     assert_eq!(pong.header.current_epoch, Epoch(5), "the persisted epoch");
     fixture.actions.clear();
-    fixture.pass(Millis(1000), "cde");
+    fixture.advance_clock(Millis(1000), "cde");
     assert_eq!(fixture.syncs(), 1, "it tries again");
-    fixture.pass(Millis(2000), "cde");
+    fixture.advance_clock(Millis(2000), "cde");
     assert_eq!(votes(&mut fixture, 7, true), 1);
 }
 
@@ -86,13 +86,13 @@ fn a_claim_that_could_not_be_saved_is_not_announced() {
         assert!(!sent.iter().any(|frame| matches!(frame.body, Body::Update { .. })), "{sent:?}");
         if disk == Disk::Fails {
             fixture.disk = Disk::Works;
-            fixture.pass(Millis(1000), "bcde");
+            fixture.advance_clock(Millis(1000), "bcde");
             let told = fixture.answer();
             assert_eq!((told.config_epoch, told.current_epoch), (ConfigEpoch(6), Epoch(6)));
             // Give another node the highest epoch, so that the next bump takes a new one.
             let header = Header { current_epoch: Epoch(7), ..fixture.header_of('c') };
             fixture.receive(header, heartbeat(HeartbeatKind::Pong, vec![]));
-            fixture.pass(Millis(1100), "bcde");
+            fixture.advance_clock(Millis(1100), "bcde");
         }
     }
 }

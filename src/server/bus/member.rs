@@ -61,7 +61,7 @@ impl Bus {
         if wanted == 0 && !self.machine.shard_hard_state().requires_quorum {
             return;
         }
-        let facts = shard::Environment { wanted, ..self.machine.shard_facts() };
+        let facts = shard::Environment { wanted, ..self.machine.shard_environment() };
         self.for_member.push_back(shard::Input::Tick(facts));
         self.perform()
     }
@@ -73,7 +73,7 @@ impl Bus {
             await_aof_sync(server);
         }
         if let Some(notes) = server.with_member(|member, _| member.final_hard_state()) {
-            let output = MemberOutput { notes, ..MemberOutput::default() };
+            let output = MemberOutput { hard_state: notes, ..MemberOutput::default() };
             self.machine.step(unix_millis(), Input::Member(Box::new(output)), &mut Vec::new());
         }
     }
@@ -98,10 +98,10 @@ impl Bus {
             let lacks = member.report().and_then(|report| report.waiting_for);
             let (notes, consent) = (member.hard_state().clone(), member.eligibility());
             MemberOutput {
-                notes,
-                is_noted: member.is_persisted(),
+                hard_state: notes,
+                is_persisted: member.is_persisted(),
                 messages,
-                consent,
+                eligibility: consent,
                 is_called: member.has_pending_transfer(),
                 lacks,
             }
@@ -114,7 +114,7 @@ impl Bus {
             self.order(Order::Reconnect);
         }
         // The member's view of the roles can be 100 ms old, so another node may own the slots now.
-        if follow_ups.lead && self.machine.shard_facts().owns {
+        if follow_ups.lead && self.machine.shard_environment().owns {
             self.order(Order::Promote { done: None, waiting: None });
         }
         self.machine.step(now, Input::Member(Box::new(output)), &mut self.actions);

@@ -76,7 +76,7 @@ impl Bus {
                 Action::HardStateSaved(notes) => {
                     self.for_member.push_back(shard::Input::Persisted(notes))
                 }
-                Action::ShardMessage { from, letter } => {
+                Action::ShardMessage { from, message: letter } => {
                     self.for_member.push_back(shard::Input::Received { from, letter });
                 }
                 Action::RequestShardVotes { is_called } => {

@@ -49,7 +49,7 @@ impl World {
                 Action::HardStateSaved(notes) => {
                     self.data(node).hear(shard::Input::Persisted(notes))
                 }
-                Action::ShardMessage { from, letter } => {
+                Action::ShardMessage { from, message: letter } => {
                     self.data(node).hear(shard::Input::Received { from, letter });
                 }
                 Action::RequestShardVotes { is_called } => {

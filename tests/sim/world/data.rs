@@ -111,7 +111,7 @@ impl World {
         let machine = self.nodes[node].machine.as_mut().expect("it runs");
         machine.step(
             now,
-            Input::Member(Box::new(MemberOutput { notes, ..MemberOutput::default() })),
+            Input::Member(Box::new(MemberOutput { hard_state: notes, ..MemberOutput::default() })),
             &mut vec![],
         );
         let text = machine.saved_text();
@@ -127,7 +127,7 @@ impl World {
             return;
         }
         let Some(machine) = &self.nodes[node].machine else { return };
-        let facts = Environment { wanted: self.keeps_data, ..machine.shard_facts() };
+        let facts = Environment { wanted: self.keeps_data, ..machine.shard_environment() };
         self.data(node).hear(shard::Input::Tick(facts));
         self.tell_member(node);
     }
@@ -137,7 +137,7 @@ impl World {
             let Some(input) = self.data(node).for_member.pop_front() else { return };
             let now = self.local_now(node);
             let (output, follow_ups) = step(self.data(node), now, input);
-            let owns = self.machine(node).shard_facts().owns;
+            let owns = self.machine(node).shard_environment().owns;
             for errand in &follow_ups {
                 match errand {
                     Action::Lead if owns => self.lead(node),
@@ -216,7 +216,7 @@ fn step(data: &mut Data, now: Millis, input: shard::Input) -> (MemberOutput, Vec
     let (notes, consent) = (data.member.hard_state().clone(), data.member.eligibility());
     let is_called = data.member.has_pending_transfer();
     let is_noted = data.member.is_persisted();
-    (MemberOutput { notes, is_noted, messages, consent, is_called, lacks }, actions)
+    (MemberOutput { hard_state: notes, is_persisted: is_noted, messages, eligibility: consent, is_called, lacks }, actions)
 }
 
 /// Client writes and replication.

@@ -42,7 +42,7 @@ fn a_primary_pauses_for_its_replica_and_sets_the_paused_flag_until_the_timeout()
         |action: &Action| matches!(action, Action::PauseWrites { until: it } if *it == until);
     assert!(fixture.actions.iter().any(pauses));
     fixture.actions.clear();
-    fixture.pass(Millis(100), "bc");
+    fixture.advance_clock(Millis(100), "bc");
     assert!(!fixture.sent_to('b').iter().any(is_paused), "writes may still be under way");
     fixture.actions.clear();
     fixture.step(Input::WritesPaused { offset: 77 });
@@ -52,11 +52,11 @@ fn a_primary_pauses_for_its_replica_and_sets_the_paused_flag_until_the_timeout()
     assert_eq!(told.header.offset, 77);
 
     fixture.actions.clear();
-    fixture.pass(Millis(1000), "c");
+    fixture.advance_clock(Millis(1000), "c");
     let pings = fixture.sent_to('b');
     assert!(pings.len() >= 8 && pings.iter().all(is_paused), "every cron");
     fixture.actions.clear();
-    fixture.pass(Millis(4100), "bc");
+    fixture.advance_clock(Millis(4100), "bc");
     assert!(fixture.actions.iter().any(|action| matches!(action, Action::ResumeWrites)));
     fixture.actions.clear();
     fixture.ping_from('b', vec![]);
@@ -90,10 +90,10 @@ fn a_replica_catches_up_and_then_requests_votes_at_once() {
     let paused =
         Header { offset: 20, message_flags: MessageFlags::PAUSED, ..fixture.header_of('b') };
     fixture.receive(paused, heartbeat(HeartbeatKind::Ping, vec![]));
-    fixture.pass(Millis(500), "bc");
+    fixture.advance_clock(Millis(500), "bc");
     assert!(requests(&mut fixture).is_empty(), "ten bytes are missing");
     fixture.step(Input::Replication { offset: 20, data_age: Millis(0) });
-    fixture.pass(Millis(300), "bc");
+    fixture.advance_clock(Millis(300), "bc");
     let asked = requests(&mut fixture);
     assert_eq!(asked.len(), 1);
     assert!(asked[0].header.message_flags.contains(MessageFlags::FORCE_ACK));
@@ -102,7 +102,7 @@ fn a_replica_catches_up_and_then_requests_votes_at_once() {
 #[test]
 fn a_forced_failover_does_not_involve_the_primary() {
     let mut fixture = requested(Failover::Force);
-    fixture.pass(Millis(300), "c");
+    fixture.advance_clock(Millis(300), "c");
     assert_eq!(requests(&mut fixture).len(), 1);
     assert!(!fixture.sent_to('b').iter().any(|frame| frame.body == Body::MfStart));
 }
@@ -110,9 +110,9 @@ fn a_forced_failover_does_not_involve_the_primary() {
 #[test]
 fn a_manual_failover_times_out() {
     let mut fixture = requested(Failover::Ask);
-    fixture.pass(Millis(5100), "bc");
+    fixture.advance_clock(Millis(5100), "bc");
     let paused = Header { message_flags: MessageFlags::PAUSED, ..fixture.header_of('b') };
     fixture.receive(paused, heartbeat(HeartbeatKind::Ping, vec![]));
-    fixture.pass(Millis(1000), "bc");
+    fixture.advance_clock(Millis(1000), "bc");
     assert!(requests(&mut fixture).is_empty());
 }

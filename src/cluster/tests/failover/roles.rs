@@ -67,7 +67,7 @@ fn loading_nodes_conf_restores_the_replica_migration_targets() {
 #[test]
 fn a_primary_with_a_replica_is_silent_while_it_loads_but_votes() {
     let mut fixture = Fixture::with(MINE, Settings::default());
-    fixture.pass(Millis(10_000), "bc");
+    fixture.advance_clock(Millis(10_000), "bc");
     fixture.ping_from('c', vec![]);
     let sends = |action: &Action| matches!(action, Action::Send { .. });
     assert!(!fixture.actions.iter().any(sends));
