@@ -125,7 +125,7 @@ mod tests {
     use crate::config::Settings;
     use crate::engine::testing::{Local, show};
 
-    fn told(local: &mut Local, line: &str) -> String {
+    fn invalidations(local: &mut Local, line: &str) -> String {
         let replies = local.feed(format!("{line}\r\n").as_bytes());
         replies.iter().map(show).collect::<Vec<_>>().join(" ")
     }
@@ -133,13 +133,13 @@ mod tests {
     #[test]
     fn writer_gets_its_invalidation_after_the_reply() {
         let mut local = Local::default();
-        told(&mut local, "HELLO 3");
-        assert_eq!(told(&mut local, "CLIENT TRACKING ON"), "+OK");
-        assert_eq!(told(&mut local, "GET k"), "nil");
-        assert_eq!(told(&mut local, "SET k 1"), "+OK [\"invalidate\" [\"k\"]]");
-        assert_eq!(told(&mut local, "SET k 2"), "+OK", "it was told once");
-        told(&mut local, "CLIENT TRACKING OFF");
-        told(&mut local, "GET k");
+        invalidations(&mut local, "HELLO 3");
+        assert_eq!(invalidations(&mut local, "CLIENT TRACKING ON"), "+OK");
+        assert_eq!(invalidations(&mut local, "GET k"), "nil");
+        assert_eq!(invalidations(&mut local, "SET k 1"), "+OK [\"invalidate\" [\"k\"]]");
+        assert_eq!(invalidations(&mut local, "SET k 2"), "+OK", "it was told once");
+        invalidations(&mut local, "CLIENT TRACKING OFF");
+        invalidations(&mut local, "GET k");
         assert_eq!(local.server.tracking.totals(), (0, 0, 0));
         assert_eq!(local.server.tracking.clients(), 0);
     }
@@ -148,10 +148,10 @@ mod tests {
     fn key_evicted_from_the_tracking_table_is_invalidated() {
         let settings = Settings { tracking_table_max_keys: 2, ..Settings::default() };
         let mut local = Local::with_settings(settings);
-        told(&mut local, "HELLO 3");
-        told(&mut local, "CLIENT TRACKING ON");
-        assert_eq!(told(&mut local, "MGET a b"), "[nil nil]");
-        let third = told(&mut local, "GET c");
+        invalidations(&mut local, "HELLO 3");
+        invalidations(&mut local, "CLIENT TRACKING ON");
+        assert_eq!(invalidations(&mut local, "MGET a b"), "[nil nil]");
+        let third = invalidations(&mut local, "GET c");
         assert!(third.starts_with("nil [\"invalidate\""), "{third}");
         assert_eq!(local.server.tracking.totals(), (2, 2, 0));
     }
@@ -161,17 +161,17 @@ mod tests {
     fn invalidation_without_a_writer_reaches_all_clients() {
         let settings = Settings { tracking_table_max_keys: 1, ..Settings::default() };
         let mut local = Local::with_settings(settings);
-        told(&mut local, "HELLO 3");
-        told(&mut local, "CLIENT TRACKING ON NOLOOP");
-        told(&mut local, "GET a");
-        let second = told(&mut local, "GET b");
+        invalidations(&mut local, "HELLO 3");
+        invalidations(&mut local, "CLIENT TRACKING ON NOLOOP");
+        invalidations(&mut local, "GET a");
+        let second = invalidations(&mut local, "GET b");
         assert!(second.starts_with("nil [\"invalidate\""), "{second}");
-        told(&mut local, "CLIENT TRACKING OFF");
-        told(&mut local, "CLIENT TRACKING ON BCAST NOLOOP");
-        assert_eq!(told(&mut local, "SET c 1 PX 1"), "+OK");
+        invalidations(&mut local, "CLIENT TRACKING OFF");
+        invalidations(&mut local, "CLIENT TRACKING ON BCAST NOLOOP");
+        assert_eq!(invalidations(&mut local, "SET c 1 PX 1"), "+OK");
         local.advance_clock(Millis(2));
-        assert_eq!(told(&mut local, "KEYS *"), "[]");
-        assert_eq!(told(&mut local, "EXISTS c"), ":0");
+        assert_eq!(invalidations(&mut local, "KEYS *"), "[]");
+        assert_eq!(invalidations(&mut local, "EXISTS c"), ":0");
         let told: Vec<String> = local.collect().iter().map(show).collect();
         assert_eq!(told, ["[\"invalidate\" [\"c\"]]"]);
     }
@@ -180,9 +180,9 @@ mod tests {
     fn a_lower_limit_applies_at_once() {
         let local = Local::default();
         let mut reader = local.another(1);
-        told(&mut reader, "HELLO 3");
-        told(&mut reader, "CLIENT TRACKING ON");
-        (0..5000).for_each(|key| drop(told(&mut reader, &format!("GET {key}"))));
+        invalidations(&mut reader, "HELLO 3");
+        invalidations(&mut reader, "CLIENT TRACKING ON");
+        (0..5000).for_each(|key| drop(invalidations(&mut reader, &format!("GET {key}"))));
         let settings = Settings { tracking_table_max_keys: 10, ..Settings::default() };
         local.server.apply_settings(settings.into());
         assert_eq!(local.server.tracking.totals().0, 10);
@@ -195,11 +195,11 @@ mod tests {
     #[test]
     fn swapdb_invalidates_caches() {
         let mut local = Local::default();
-        told(&mut local, "HELLO 3");
-        told(&mut local, "CLIENT TRACKING ON");
-        assert_eq!(told(&mut local, "SWAPDB 0 1"), "+OK", "nobody has read anything");
-        told(&mut local, "GET k");
-        assert_eq!(told(&mut local, "SWAPDB 0 1"), "+OK [\"invalidate\" nil]");
+        invalidations(&mut local, "HELLO 3");
+        invalidations(&mut local, "CLIENT TRACKING ON");
+        assert_eq!(invalidations(&mut local, "SWAPDB 0 1"), "+OK", "nobody has read anything");
+        invalidations(&mut local, "GET k");
+        assert_eq!(invalidations(&mut local, "SWAPDB 0 1"), "+OK [\"invalidate\" nil]");
     }
 
     #[test]
@@ -207,31 +207,31 @@ mod tests {
         let mut local = Local::default();
         let ear = local.another(1);
         let id = ear.client().shared.id;
-        told(&mut local, "HELLO 3");
-        told(&mut local, &format!("CLIENT TRACKING ON REDIRECT {id}"));
-        told(&mut local, "GET k");
+        invalidations(&mut local, "HELLO 3");
+        invalidations(&mut local, &format!("CLIENT TRACKING ON REDIRECT {id}"));
+        invalidations(&mut local, "GET k");
         ear.end();
         let broken = format!("[\"tracking-redir-broken\" :{id}]");
         assert_eq!(local.collect().iter().map(show).collect::<Vec<_>>(), [broken]);
-        told(&mut local, "SET k 1");
+        invalidations(&mut local, "SET k 1");
         assert!(local.collect().is_empty());
-        assert!(told(&mut local, "CLIENT TRACKINGINFO").contains("broken_redirect"));
-        let refused = told(&mut local, &format!("CLIENT TRACKING ON REDIRECT {id}"));
+        assert!(invalidations(&mut local, "CLIENT TRACKINGINFO").contains("broken_redirect"));
+        let refused = invalidations(&mut local, &format!("CLIENT TRACKING ON REDIRECT {id}"));
         assert_eq!(refused, "-ERR The client ID you want redirect to does not exist");
     }
 
     #[test]
     fn client_caching_survives_connection_commands() {
         let mut local = Local::default();
-        told(&mut local, "HELLO 3");
-        told(&mut local, "CLIENT TRACKING ON OPTIN");
-        told(&mut local, "CLIENT CACHING YES");
-        told(&mut local, "CLIENT GETNAME");
-        told(&mut local, "GET k");
-        assert_eq!(told(&mut local, "SET k 1"), "+OK [\"invalidate\" [\"k\"]]");
-        told(&mut local, "CLIENT CACHING YES");
-        told(&mut local, "PING");
-        told(&mut local, "GET k");
-        assert_eq!(told(&mut local, "SET k 1"), "+OK");
+        invalidations(&mut local, "HELLO 3");
+        invalidations(&mut local, "CLIENT TRACKING ON OPTIN");
+        invalidations(&mut local, "CLIENT CACHING YES");
+        invalidations(&mut local, "CLIENT GETNAME");
+        invalidations(&mut local, "GET k");
+        assert_eq!(invalidations(&mut local, "SET k 1"), "+OK [\"invalidate\" [\"k\"]]");
+        invalidations(&mut local, "CLIENT CACHING YES");
+        invalidations(&mut local, "PING");
+        invalidations(&mut local, "GET k");
+        assert_eq!(invalidations(&mut local, "SET k 1"), "+OK");
     }
 }

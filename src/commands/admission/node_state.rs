@@ -9,20 +9,20 @@ use crate::state::conditions::Condition;
 struct Check {
     /// The check is skipped unless one of these conditions is set.
     on: Condition,
-    pass: fn(&Ctx<'_>, Flags) -> CmdResult<()>,
+    run: fn(&Ctx<'_>, Flags) -> CmdResult<()>,
 }
 
 /// The checks, in order of precedence of their errors.
 const CHECKS: &[Check] = &[
-    Check { on: Condition::OUT_OF_MEMORY, pass: check_memory },
-    Check { on: Condition::SAVE_FAILED, pass: check_last_save },
-    Check { on: Condition::AOF_FAILS.union(Condition::AOF_BEHIND), pass: check_aof },
-    Check { on: Condition::FEW_REPLICAS, pass: check_min_replicas },
-    Check { on: Condition::READ_ONLY, pass: check_read_only },
-    Check { on: Condition::STALE, pass: check_stale },
-    Check { on: Condition::LEADERLESS, pass: check_shard_quorum },
-    Check { on: Condition::LOADING, pass: check_loading },
-    Check { on: Condition::ASYNC_LOADING, pass: check_async_loading },
+    Check { on: Condition::OUT_OF_MEMORY, run: check_memory },
+    Check { on: Condition::SAVE_FAILED, run: check_last_save },
+    Check { on: Condition::AOF_FAILS.union(Condition::AOF_BEHIND), run: check_aof },
+    Check { on: Condition::FEW_REPLICAS, run: check_min_replicas },
+    Check { on: Condition::READ_ONLY, run: check_read_only },
+    Check { on: Condition::STALE, run: check_stale },
+    Check { on: Condition::LEADERLESS, run: check_shard_quorum },
+    Check { on: Condition::LOADING, run: check_loading },
+    Check { on: Condition::ASYNC_LOADING, run: check_async_loading },
 ];
 
 /// Conditions under which some commands wait.
@@ -55,7 +55,7 @@ pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<
     }
     debug_is_enabled(cx, command).map_err(Refusal::Condition)?;
     for gate in CHECKS.iter().filter(|gate| cx.conditions.intersects(gate.on)) {
-        (gate.pass)(cx, flags).map_err(Refusal::Condition)?;
+        (gate.run)(cx, flags).map_err(Refusal::Condition)?;
     }
     if is_paused(flags, cx.conditions) { Err(Refusal::Paused) } else { Ok(()) }
 }
@@ -67,7 +67,7 @@ pub(in crate::commands) fn check_declared(cx: &Ctx<'_>, flags: Flags) -> CmdResu
         return Ok(());
     }
     let mut concerned = CHECKS.iter().filter(|gate| cx.conditions.intersects(gate.on));
-    concerned.try_for_each(|gate| (gate.pass)(cx, flags))
+    concerned.try_for_each(|gate| (gate.run)(cx, flags))
 }
 
 /// Runs the checks for a nested command. The outer command has already waited for any pause. The
@@ -78,7 +78,7 @@ pub(in crate::commands) fn check_nested(cx: &Ctx<'_>, flags: Flags) -> CmdResult
         return Ok(());
     }
     let mut concerned = CHECKS.iter().rev().filter(|gate| cx.conditions.intersects(gate.on));
-    concerned.try_for_each(|gate| (gate.pass)(cx, flags))
+    concerned.try_for_each(|gate| (gate.run)(cx, flags))
 }
 
 /// Whether a command with these flags has to wait.

@@ -27,7 +27,7 @@ pub(super) const FIGURES: &[Field] = &[
         "Seconds since the primary sent data; -1 if the link is down.",
         |it| {
             let is_up = it.replication().is_linked();
-            is_up.map(|is_up| if is_up { it.replication().heard_secs } else { -1 }).into()
+            is_up.map(|is_up| if is_up { it.replication().last_io_secs } else { -1 }).into()
         },
     ),
     gauge("master_sync_in_progress", "1 during a full sync from the primary.", |it| {
@@ -197,7 +197,7 @@ pub(super) struct ReplicationStatus {
     /// `None` on a primary.
     upstream: Option<Upstream>,
     /// Seconds since the primary last sent data.
-    heard_secs: i64,
+    last_io_secs: i64,
     /// The offset up to which the primary's stream has been applied.
     applied: u64,
     copy: Option<SyncProgress>,
@@ -232,7 +232,7 @@ impl ReplicationStatus {
             identity: role.identity,
             end,
             kept_after: role.backlog_after.map(|after| after.max(server.log.first())),
-            heard_secs: heard.as_secs() as i64,
+            last_io_secs: heard.as_secs() as i64,
             applied: if is_current { end } else { 1 },
             copy: upstream.as_ref().and_then(|primary| SyncProgress::of(primary, now)),
             upstream,
