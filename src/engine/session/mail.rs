@@ -33,11 +33,11 @@ impl Session {
                 let replies = Replies::one(mark).up_to(&self.out);
                 self.deferred_replies = logged_to.map(|reach| DeferredReplies { reach, replies });
             }
-            Mail::Durable { ticket } if self.awaits_safety(ticket) => self.nudge(Wakeup::Durable),
+            Mail::Durable { ticket } if self.awaits_durability(ticket) => self.wake(Wakeup::Durable),
             Mail::Unblock { ticket, with_error }
-                if self.awaits_keys(ticket) || self.awaits_safety(ticket) =>
+                if self.awaits_keys(ticket) || self.awaits_durability(ticket) =>
             {
-                self.nudge(Wakeup::Unblock(with_error));
+                self.wake(Wakeup::Unblock(with_error));
             }
             Mail::Durable { ticket }
             | Mail::Served { ticket, .. }
@@ -45,7 +45,7 @@ impl Session {
                 tracing::debug!(ticket, "dropping a reply that the client no longer waits for");
             }
             Mail::Push(value) => self.gaps.end(&mut self.out).value(&value),
-            Mail::ReservationEnded => self.nudge(Wakeup::Free),
+            Mail::ReservationEnded => self.wake(Wakeup::Free),
             Mail::Wake => {
                 if matches!(self.wait, Some(Wait::Pause)) {
                     self.stop_waiting();
@@ -55,8 +55,8 @@ impl Session {
             Mail::UserChanged => {}
             Mail::ShardChannelGone(channel) => self.lose_shard_channel(&channel),
             Mail::Kill => self.killed = true,
-            Mail::Demoted => self.nudge(Wakeup::Demoted),
-            Mail::Recheck => self.nudge(Wakeup::Recheck),
+            Mail::Demoted => self.wake(Wakeup::Demoted),
+            Mail::Recheck => self.wake(Wakeup::Recheck),
         }
     }
 
@@ -77,7 +77,7 @@ impl Session {
         }
     }
 
-    fn nudge(&mut self, nudge: Wakeup) {
+    fn wake(&mut self, nudge: Wakeup) {
         self.wakeup = self.wakeup.max(Some(nudge));
     }
 
@@ -86,7 +86,7 @@ impl Session {
     #[cold]
     pub(in crate::engine) fn view_changed(&mut self, server: &Server) {
         if matches!(self.wait, Some(Wait::Keys(_))) {
-            self.nudge(Wakeup::Recheck);
+            self.wake(Wakeup::Recheck);
         }
         if let Some(view) = &server.cluster
             && self.client.subscriptions.count(SubscriptionKind::ShardChannel) > 0
@@ -103,7 +103,7 @@ impl Session {
         matches!(&self.wait, Some(Wait::Keys(wait)) if wait.waiter.ticket == ticket)
     }
 
-    fn awaits_safety(&self, ticket: u64) -> bool {
+    fn awaits_durability(&self, ticket: u64) -> bool {
         matches!(&self.wait, Some(Wait::Durability(wait)) if wait.ticket == ticket)
     }
 
