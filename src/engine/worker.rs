@@ -84,7 +84,7 @@ impl Worker {
     /// Updates a connection's memory usage, and evicts clients if `maxmemory-clients` is exceeded.
     pub fn update_client_memory(&mut self, client: &ClientShared) {
         let grown = self.server.clients.update_memory(client);
-        self.server.keyspace.meter().add_external(grown);
+        self.server.keyspace.accounting().add_external(grown);
         evict_clients(&self.server, self.settings.load());
     }
 }

@@ -52,7 +52,7 @@ pub struct Keyspace {
     lru_mode: AtomicU64,
     /// Reads leave the LRU metadata alone, so that it records the last modification.
     ignores_reads: AtomicBool,
-    meter: MemoryAccounting,
+    accounting: MemoryAccounting,
     /// The S3-FIFO queues. They exist only in mode [`LruMode::Uses`] with a memory limit.
     queues: ArcSwapOption<Queues>,
     /// The slots whose keys clients must not see yet.
@@ -83,7 +83,7 @@ impl Keyspace {
             expiry: AtomicU8::new(Expiry::default() as u8),
             lru_mode: AtomicU64::new(0),
             ignores_reads: AtomicBool::new(false),
-            meter: MemoryAccounting::default(),
+            accounting: MemoryAccounting::default(),
             queues: ArcSwapOption::empty(),
             hidden: HiddenSlots::default(),
             snapshots: Snapshots::default(),
@@ -160,14 +160,14 @@ impl Keyspace {
     pub(super) fn with_slot<R>(&self, place: Place, work: impl FnOnce(&mut SlotStore) -> R) -> R {
         let mut store = self.slot(place).lock();
         let before = (store.len(), store.expires());
-        let metered = self.meter.is_on();
+        let metered = self.accounting.is_on();
         let bytes = if metered { store.bytes() } else { 0 };
         let result = work(&mut store);
         let after = (store.len(), store.expires());
         self.note_changes(place, before, &store);
         let grown = if metered { store.bytes() as i64 - bytes as i64 } else { 0 };
         drop(store);
-        self.meter.add(grown);
+        self.accounting.add(grown);
         let (keys, expires) = (after.0 as i64 - before.0 as i64, after.1 as i64 - before.1 as i64);
         self.count(place.db, place.slot, keys, expires);
         result
@@ -238,8 +238,8 @@ impl Keyspace {
 
     /// The memory accounting.
     #[must_use]
-    pub fn meter(&self) -> &MemoryAccounting {
-        &self.meter
+    pub fn accounting(&self) -> &MemoryAccounting {
+        &self.accounting
     }
 
     /// Prefetches the cache line with a slot's lock and header.

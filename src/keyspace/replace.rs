@@ -77,12 +77,12 @@ mod tests {
     #[test]
     fn everything_is_replaced_and_counted() {
         let keyspace = Keyspace::new(4, KeyHasher::seeded(&mut Rng::from_seed(1)), 1);
-        keyspace.meter().set_on(true);
+        keyspace.accounting().set_on(true);
         for index in 0..100 {
             put(&keyspace, 0, &format!("old{index}"), "value");
             put(&keyspace, 1, &format!("gone{index}"), "value");
         }
-        let before = keyspace.meter().used();
+        let before = keyspace.accounting().used();
         let other = keyspace.new_temporary();
         for index in 0..50 {
             put(&other, 0, &format!("new{index}"), "value");
@@ -93,7 +93,7 @@ mod tests {
         assert!(has(&keyspace, 0, "new7") && has(&keyspace, 2, "more7"));
         assert!(!has(&keyspace, 0, "old7") && !has(&keyspace, 1, "gone7"));
         assert!(!garbage.is_empty());
-        let after = keyspace.meter().used();
+        let after = keyspace.accounting().used();
         assert!(after < before, "{after} of {before} bytes");
         put(&keyspace, 0, "new7", "other");
         assert_eq!(keyspace.counts(0).0, 50);

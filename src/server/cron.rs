@@ -60,7 +60,7 @@ impl Cron {
         }
         server.stats.peak_memory_bytes.fetch_max(resources.allocated, Ordering::Relaxed);
         let limit = server.settings.load().maxmemory;
-        let exceeded = limit > 0 && server.keyspace.meter().used() > limit;
+        let exceeded = limit > 0 && server.keyspace.accounting().used() > limit;
         server.memory.note_exceeded(exceeded, now);
     }
 }

@@ -72,7 +72,7 @@ impl MemorySampler {
         mut read: impl FnMut(&Resources) -> Resources,
     ) -> Resources {
         let mut latest = self.latest.lock();
-        let meter = keyspace.meter();
+        let meter = keyspace.accounting();
         for attempt in 1..=ATTEMPTS {
             let (believed, pending) = (meter.raw_estimate(), garbage.pending_bytes());
             *latest = read(&latest);

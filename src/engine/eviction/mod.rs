@@ -88,7 +88,7 @@ impl EvictionDriver {
         }
         let needed = needed();
         let Server { keyspace, garbage, .. } = turn.server;
-        let held = keyspace.meter().used() + garbage.pending_bytes();
+        let held = keyspace.accounting().used() + garbage.pending_bytes();
         if held + needed + limit / NEAR <= limit {
             return Headroom::Enough;
         }
@@ -102,7 +102,7 @@ impl EvictionDriver {
         let now = turn.clock.unix(started);
         let cost = server.memory.cost() * READ_SHARE;
         self.read_memory(&turn, READ_EVERY.max(Millis(cost.as_millis() as u64)));
-        let meter = server.keyspace.meter();
+        let meter = server.keyspace.accounting();
         let fits = || meter.used() + needed <= limit;
         if !fits() {
             let until = started + round_duration(settings.maxmemory_eviction_tenacity);
@@ -141,7 +141,7 @@ impl EvictionDriver {
         let pass = turn.server.keyspace.keyspace_lock().enter(turn.lane, false);
         let is_more = turn.server.keyspace.maintain_queues(ADOPTED_AT_A_TIME);
         drop(pass);
-        let meter = turn.server.keyspace.meter();
+        let meter = turn.server.keyspace.accounting();
         let fits = || limit == 0 || meter.used() <= limit;
         if fits() {
             return is_more;

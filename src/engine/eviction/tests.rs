@@ -21,7 +21,7 @@ fn overfill(local: &mut Local, extra: &[&str]) -> usize {
         let reply = show(&local.run(&command));
         assert!(reply == "+OK" || reply == OOM, "{reply}");
         refused += usize::from(reply == OOM);
-        assert!(local.server.keyspace.meter().used() <= LIMIT + 2048);
+        assert!(local.server.keyspace.accounting().used() <= LIMIT + 2048);
     }
     refused
 }
@@ -46,7 +46,7 @@ fn every_policy_for_all_keys_keeps_to_the_limit() {
         let mut local = local(policy);
         assert_eq!(overfill(&mut local, &[]), 0);
         assert!(evicted(&local) > LIMIT / 2000);
-        assert!(local.server.keyspace.meter().used() > LIMIT * 95 / 100, "no more than needed");
+        assert!(local.server.keyspace.accounting().used() > LIMIT * 95 / 100, "no more than needed");
     }
 }
 
@@ -130,7 +130,7 @@ fn a_pipeline_of_large_values_stays_within_the_limit() {
             pipeline += &format!("SET k{n} {}\r\n", "v".repeat(60_000));
         }
         assert_eq!(local.feed(pipeline.as_bytes()).len(), 40);
-        assert!(local.server.keyspace.meter().used() <= LIMIT + 70_000, "one value at most");
+        assert!(local.server.keyspace.accounting().used() <= LIMIT + 70_000, "one value at most");
     }
 }
 
@@ -148,7 +148,7 @@ fn background_thread_evicts_after_the_limit_is_lowered() {
         clock: &clock,
         rng: &mut rng,
     }) {}
-    let used = local.server.keyspace.meter().used();
+    let used = local.server.keyspace.accounting().used();
     assert!(used <= LIMIT / 8 && used > LIMIT / 10, "{used}");
 }
 

@@ -100,7 +100,7 @@ impl<'k> LockedSlots<'k> {
             removes_expired: false,
             draws: now.0,
             snapshot_epoch: keyspace.snapshot_epoch(),
-            metered: keyspace.meter().is_on(),
+            metered: keyspace.accounting().is_on(),
             queues: None,
             grown: 0,
             counters: Counters::default(),
@@ -452,7 +452,7 @@ impl<'k> LockedSlots<'k> {
             }
         }
         self.keyspace.count(db, Slot::new(0).expect("slot 0"), keys, expires);
-        self.keyspace.meter().add(std::mem::take(&mut self.grown));
+        self.keyspace.accounting().add(std::mem::take(&mut self.grown));
         self.counters
     }
 }

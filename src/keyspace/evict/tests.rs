@@ -199,7 +199,7 @@ fn a_key_that_does_not_expire_any_more_stays() {
 #[test]
 fn memory_accounting_tracks_insertions_and_evictions() {
     let keyspace = keyspace(2);
-    keyspace.meter().set_on(true);
+    keyspace.accounting().set_on(true);
     let measured = || -> u64 {
         let places = (0..2).flat_map(|db| Slot::all().map(move |slot| Place { db, slot }));
         places.map(|place| keyspace.slot(place).lock().bytes()).sum()
@@ -207,14 +207,14 @@ fn memory_accounting_tracks_insertions_and_evictions() {
     for n in 0..3000 {
         set(&keyspace, (n % 2) as u8, &format!("k{}", n / 2), Lifetime::Forever, START);
     }
-    assert_eq!(keyspace.meter().used(), measured());
+    assert_eq!(keyspace.accounting().used(), measured());
     let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
     for _ in 0..1000 {
         evictor.evict(&keyspace, criteria(Order::Random, false), START, &mut rng, |_, _| {});
     }
-    assert_eq!(keyspace.meter().used(), measured());
+    assert_eq!(keyspace.accounting().used(), measured());
     evict_all(&keyspace, criteria(Order::Random, false), START);
-    assert_eq!(keyspace.meter().used(), 0);
+    assert_eq!(keyspace.accounting().used(), 0);
 }
 
 #[test]
