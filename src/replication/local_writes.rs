@@ -78,14 +78,14 @@ impl LocalChunk {
 
 /// The queue of replica-local writes that the AOF has not taken yet.
 #[derive(Debug, Default)]
-pub(super) struct Aside {
+pub(super) struct LocalWrites {
     pieces: VecDeque<LocalChunk>,
     end: u64,
     /// Whether the last piece may grow.
     is_open: bool,
 }
 
-impl Aside {
+impl LocalWrites {
     /// Appends commands, each with its database, that ran when the log was at offset `at` and had
     /// `stream_db` selected. They all go into one piece. Returns the new end position.
     pub(super) fn append<'a>(
@@ -138,12 +138,12 @@ impl Aside {
 mod tests {
     use super::*;
 
-    fn add(aside: &mut Aside, place: (u64, Option<u8>), db: u8, command: &str) -> u64 {
+    fn add(aside: &mut LocalWrites, place: (u64, Option<u8>), db: u8, command: &str) -> u64 {
         aside.append(place, std::iter::once((db, Commands::Copied(command.as_bytes()))))
     }
 
     /// Takes all pieces as text, with each SELECT reduced to its database number.
-    fn shown(aside: &mut Aside) -> Vec<(u64, String)> {
+    fn shown(aside: &mut LocalWrites) -> Vec<(u64, String)> {
         let mut pieces = Vec::new();
         while let Some(piece) = aside.take_first() {
             let at = piece.at;
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn local_writes_start_and_end_in_the_database_of_the_log() {
-        let mut aside = Aside::default();
+        let mut aside = LocalWrites::default();
         add(&mut aside, (5, Some(0)), 0, "a");
         add(&mut aside, (5, Some(0)), 0, "b");
         add(&mut aside, (7, Some(0)), 3, "c");
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn reported_end_position_is_a_piece_boundary() {
-        let mut aside = Aside::default();
+        let mut aside = LocalWrites::default();
         let first = add(&mut aside, (0, Some(0)), 0, "a");
         assert_eq!(aside.close(), first);
         let second = add(&mut aside, (0, Some(0)), 0, "b");

@@ -111,7 +111,7 @@ enum Stage {
 /// The state machine of one replication handshake, on the replica's side.
 #[derive(Clone, Debug)]
 pub struct Handshake {
-    greeting: HandshakeParams,
+    params: HandshakeParams,
     stage: Stage,
     /// When the last line was received.
     last_received: Millis,
@@ -138,7 +138,7 @@ impl Handshake {
     /// Starts the handshake on a new connection.
     pub fn start(now: Millis, greeting: HandshakeParams, out: &mut Vec<Action>) -> Handshake {
         out.push(Action::Send(command(&[b"PING"])));
-        Handshake { greeting, stage: Stage::Ping, last_received: now }
+        Handshake { params: greeting, stage: Stage::Ping, last_received: now }
     }
 
     /// Handles one input and appends the resulting actions to `out`.
@@ -146,8 +146,8 @@ impl Handshake {
         match input {
             Input::Tick => {
                 let limit = match self.stage {
-                    Stage::Sync => self.greeting.timeout,
-                    _ => self.greeting.timeout.min(REPLY_LIMIT),
+                    Stage::Sync => self.params.timeout,
+                    _ => self.params.timeout.min(REPLY_LIMIT),
                 };
                 if self.stage != Stage::Done && now.since(self.last_received) > limit {
                     self.fail(Failure::Timeout, out);
@@ -195,30 +195,30 @@ impl Handshake {
             encode(&mut bytes, args.iter().copied());
             left += 1;
         };
-        match &self.greeting.auth {
+        match &self.params.auth {
             Some((Some(user), password)) => send(&[b"AUTH", user, password]),
             Some((None, password)) => send(&[b"AUTH", password]),
             None => {}
         }
-        let port = self.greeting.port.to_string();
+        let port = self.params.port.to_string();
         send(&[b"REPLCONF", b"listening-port", port.as_bytes()]);
-        if let Some(ip) = &self.greeting.ip {
+        if let Some(ip) = &self.params.ip {
             send(&[b"REPLCONF", b"ip-address", ip]);
         }
         send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"]);
         send(&[b"REPLCONF", b"version", VALKEY_VERSION]);
-        if let Some((id, word)) = self.greeting.member {
+        if let Some((id, word)) = self.params.member {
             let word = word.map_or("-".to_owned(), |word| word.to_string());
             send(&[b"REPLCONF", b"shard-member", format!("{id} {word}").as_bytes()]);
         }
-        self.stage = Stage::Greeting { left, auth: self.greeting.auth.is_some() };
+        self.stage = Stage::Greeting { left, auth: self.params.auth.is_some() };
         out.push(Action::Send(bytes));
     }
 
     /// Handles the last REPLCONF reply. If this node is a shard member, that is the reply to
     /// `shard-member`.
     fn on_last_replconf_reply(&mut self, line: &[u8], out: &mut Vec<Action>) {
-        if self.greeting.member.is_some() {
+        if self.params.member.is_some() {
             if line.starts_with(b"-NOTLEADING") {
                 return self.fail(Failure::NotLeading, out);
             }
@@ -229,12 +229,12 @@ impl Handshake {
 
     fn send_psync(&mut self, out: &mut Vec<Action>) {
         self.stage = Stage::Sync;
-        out.push(Action::Send(match self.greeting.cached_position {
+        out.push(Action::Send(match self.params.cached_position {
             None => command(&[b"PSYNC", b"?", b"-1"]),
             Some((id, offset)) => {
                 let (id, next) = (id.to_text(), (offset + 1).to_string());
                 let failover: &[&[u8]] =
-                    if self.greeting.is_failover { &[b"FAILOVER"] } else { &[] };
+                    if self.params.is_failover { &[b"FAILOVER"] } else { &[] };
                 command(&[&[&b"PSYNC"[..], &id, next.as_bytes()], failover].concat())
             }
         }));
@@ -252,13 +252,13 @@ impl Handshake {
             self.stage = Stage::Done;
             let offset = offset.unwrap_or(0);
             out.push(Action::FullSync { id, offset, is_legacy: false });
-        } else if tokens[0] == b"+CONTINUE" && self.greeting.cached_position.is_some() {
+        } else if tokens[0] == b"+CONTINUE" && self.params.cached_position.is_some() {
             self.stage = Stage::Done;
             out.push(Action::PartialResync { id });
         } else if temporary.iter().any(|prefix| line.starts_with(prefix)) {
             let text = String::from_utf8_lossy(line).into_owned();
             self.fail(Failure::TryLater(text), out);
-        } else if self.greeting.is_failover {
+        } else if self.params.is_failover {
             self.fail(Failure::Refused(String::from_utf8_lossy(line).into_owned()), out);
         } else {
             self.stage = Stage::Done;

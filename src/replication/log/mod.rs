@@ -53,7 +53,7 @@ pub struct Log {
     logging: AtomicU8,
     end: AtomicU64,
     /// The end of the replica-local writes, as in [`WritePosition::local`].
-    aside_end: AtomicU64,
+    local_end: AtomicU64,
     inner: Mutex<Retained>,
     /// Tasks to wake at the next append.
     wakers: Mutex<Vec<Waker>>,
@@ -116,7 +116,7 @@ impl Log {
             (inner.first, inner.tail_start, inner.db) = (offset, offset, None);
             inner.restarts += 1;
             // The replica-local writes applied to the discarded dataset.
-            inner.aside.forget(u64::MAX);
+            inner.local.forget(u64::MAX);
             self.end.store(offset, Ordering::SeqCst);
         }
         self.wake();
@@ -239,8 +239,8 @@ impl Log {
         let aside = {
             let mut inner = self.inner.lock();
             let place = (inner.end(), inner.db);
-            let end = inner.aside.append(place, commands);
-            self.aside_end.store(end, Ordering::SeqCst);
+            let end = inner.local.append(place, commands);
+            self.local_end.store(end, Ordering::SeqCst);
             end
         };
         self.wake_sleepers();
@@ -284,7 +284,7 @@ impl Log {
     pub fn wait_beyond(&self, reach: WritePosition, timeout: Duration) -> bool {
         let is_more = || {
             self.end.load(Ordering::SeqCst) > reach.offset
-                || self.aside_end.load(Ordering::SeqCst) > reach.local
+                || self.local_end.load(Ordering::SeqCst) > reach.local
         };
         let mut sleeping = self.sleeping.lock();
         self.sleepers.fetch_add(1, Ordering::SeqCst);
@@ -303,24 +303,24 @@ impl Log {
     #[must_use]
     pub fn write_position(&self) -> WritePosition {
         let mut inner = self.inner.lock();
-        WritePosition { offset: inner.end(), local: inner.aside.close() }
+        WritePosition { offset: inner.end(), local: inner.local.close() }
     }
 
     /// The log offset of the oldest piece of replica-local writes.
     #[must_use]
     pub fn first_local_offset(&self) -> Option<u64> {
-        self.inner.lock().aside.first_at()
+        self.inner.lock().local.first_at()
     }
 
     /// Removes and returns the oldest piece of replica-local writes.
     #[must_use]
     pub fn take_local(&self) -> Option<LocalChunk> {
-        self.inner.lock().aside.take_first()
+        self.inner.lock().local.take_first()
     }
 
     /// Drops the replica-local writes up to `end`, a value of [`WritePosition::local`].
     pub fn drop_local(&self, end: u64) {
-        self.inner.lock().aside.forget(end);
+        self.inner.lock().local.forget(end);
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::BLOCK_BYTES;
 use super::readers::{Gap, ReaderPosition};
 use crate::replication::journal::put_select;
-use crate::replication::local_writes::Aside;
+use crate::replication::local_writes::LocalWrites;
 
 /// Extra capacity of a block, so that an append of typical size to an almost full block does not
 /// reallocate.
@@ -31,7 +31,7 @@ pub(super) struct Retained {
     pub aof_reader: Weak<ReaderPosition>,
     /// How often the log has been restarted.
     pub restarts: u64,
-    pub aside: Aside,
+    pub local: LocalWrites,
 }
 
 impl Retained {
