@@ -25,7 +25,7 @@ pub struct Function {
     pub name: Vec<u8>,
     pub description: Option<Vec<u8>>,
     pub flags: ScriptFlags,
-    pub habits: Arc<ScriptProfile>,
+    pub profile: Arc<ScriptProfile>,
     callback: Chunk,
 }
 

@@ -94,7 +94,7 @@ fn collect(frame: &mut Frame<'_>, list: usize) -> Result<Vec<Function>, Raise> {
         let callback = frame.keep();
         let flags = ScriptFlags::from_bits_truncate(flags);
         let habits = Arc::default();
-        functions.push(Function { name, description, flags, habits, callback });
+        functions.push(Function { name, description, flags, profile: habits, callback });
         frame.truncate(entry - 1);
     }
     // Later calls of `redis.register_function` are rejected.
