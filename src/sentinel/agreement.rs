@@ -62,7 +62,7 @@ impl Group {
 
     /// The recent view of another sentinel, if it has this sentinel's config epoch.
     fn current_view<'a>(&self, cx: &Context, other: &'a Instance) -> Option<&'a View> {
-        let is_recent = cx.now.since(other.heard) <= hello_span(cx);
+        let is_recent = cx.now.since(other.last_hello) <= hello_span(cx);
         other.view.as_ref().filter(|view| is_recent && view.config_epoch == self.config_epoch)
     }
 

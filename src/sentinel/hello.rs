@@ -77,7 +77,7 @@ impl Machine {
         let Some(from) = self.find_or_add_sender(&hello) else { return };
         let cx = &mut self.cx;
         let Some(group) = self.groups.get_mut(&hello.group) else { return };
-        group.get_mut(from).heard = cx.now;
+        group.get_mut(from).last_hello = cx.now;
         // The next failover has to outrank this configuration, whatever the sender's epoch is.
         group.adopt(cx, hello.epoch.max(hello.config_epoch));
         let is_known = |member: &Instance| member.address.is_spelled_like(&hello.primary);

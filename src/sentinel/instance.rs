@@ -144,7 +144,7 @@ pub(super) struct Instance {
     pub member: Option<Member>,
     pub polled_at: Option<Millis>,
     /// When the latest hello from this sentinel arrived.
-    pub heard: Millis,
+    pub last_hello: Millis,
     /// The configuration in that hello.
     pub view: Option<View>,
     /// Sentinels have announced this process as a server of another group.
@@ -180,7 +180,7 @@ impl Instance {
             down_report: DownReport::default(),
             member: None,
             polled_at: None,
-            heard: now,
+            last_hello: now,
             view: None,
             is_claimed: false,
             is_unproven: false,

@@ -60,18 +60,18 @@ pub(super) struct Connection {
     pub is_open: bool,
     begun: Millis,
     /// When something was last received.
-    pub heard: Millis,
+    pub last_received: Millis,
     pending: VecDeque<ReplyKind>,
 }
 
 impl Connection {
     fn new(id: ConnectionId, now: Millis) -> Connection {
-        Connection { id, is_open: false, begun: now, heard: now, pending: VecDeque::new() }
+        Connection { id, is_open: false, begun: now, last_received: now, pending: VecDeque::new() }
     }
 
     /// Records that a reply has arrived, and returns its kind.
     pub fn answered(&mut self, now: Millis) -> Option<ReplyKind> {
-        self.heard = now;
+        self.last_received = now;
         self.pending.pop_front()
     }
 }
@@ -200,7 +200,7 @@ impl Link {
         let commands = self.commands.as_ref().filter(is_old).filter(|_| is_silent);
         let timeout = Millis(timing.publish_period.0.saturating_mul(3));
         let messages = self.messages.as_ref().filter(is_old);
-        let messages = messages.filter(|connection| now.since(connection.heard) > timeout);
+        let messages = messages.filter(|connection| now.since(connection.last_received) > timeout);
         commands.into_iter().chain(messages).map(|connection| connection.id).collect()
     }
 }

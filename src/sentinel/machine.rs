@@ -202,7 +202,7 @@ impl Machine {
             Channel::Messages => &mut link.messages,
         };
         if let Some(place) = place {
-            (place.is_open, place.heard) = (true, now);
+            (place.is_open, place.last_received) = (true, now);
         }
         link.local_ip = local_ip;
         if channel == Channel::Commands {
@@ -258,7 +258,7 @@ impl Machine {
         match channel {
             Channel::Messages => {
                 if let Some(messages) = &mut link.messages {
-                    messages.heard = now;
+                    messages.last_received = now;
                 }
                 if let Some(hello) = hello_of(reply) {
                     self.on_hello_from_server(id, &hello);

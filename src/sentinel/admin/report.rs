@@ -80,7 +80,7 @@ impl Machine {
             Kind::Replica => add_replica(&mut fields, self, member),
             Kind::Sentinel => {
                 let down_report = &member.down_report;
-                fields.add("last-hello-message", now.since(member.heard));
+                fields.add("last-hello-message", now.since(member.last_hello));
                 fields.add("voted-leader", down_report.leader.as_deref().unwrap_or("?"));
                 fields.add("voted-leader-epoch", down_report.leader_epoch);
             }
