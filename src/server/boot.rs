@@ -70,7 +70,7 @@ enum StartError {
     #[error("could not join the cluster")]
     Bus(#[from] BusError),
     #[error(transparent)]
-    Notes(#[from] HardStateError),
+    HardState(#[from] HardStateError),
     #[error("could not start the sentinel")]
     Watch(#[from] FileError),
     #[error("the control plane ended")]
@@ -150,7 +150,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         listeners,
         cron: Cron::default(),
         tender: ClientsCron::default(),
-        scribe: FileWriter::start().map_err(StartError::Thread)?,
+        file_writer: FileWriter::start().map_err(StartError::Thread)?,
         file,
         bus,
         membership,

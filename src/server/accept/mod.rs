@@ -112,7 +112,7 @@ impl Admitter {
 /// Rate limiting for the log lines about accept errors.
 #[derive(Default)]
 struct AcceptErrors {
-    told: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 impl AcceptErrors {
@@ -122,8 +122,8 @@ impl AcceptErrors {
         if error.kind() == io::ErrorKind::ConnectionAborted {
             return;
         }
-        if self.told.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
-            self.told = Some(Instant::now());
+        if self.logged_at.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
+            self.logged_at = Some(Instant::now());
             tracing::warn!(%error, "accept failed");
         }
         tokio::time::sleep(EXHAUSTED_PAUSE).await;

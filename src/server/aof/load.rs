@@ -29,7 +29,7 @@ const RUN_BYTES: usize = 64 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
     #[error(transparent)]
-    Folder(#[from] AofDirError),
+    Directory(#[from] AofDirError),
     #[error(transparent)]
     Snapshot(#[from] snapshot::LoadError),
     #[error("could not read {path}")]

@@ -95,25 +95,25 @@ pub(super) fn prepare(before: &Settings, after: &Settings) -> Result<(), SetErro
 
 /// Loads the dataset and continues appending to the files that it came from.
 fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result<(), LoadError> {
-    let lock = writer.folder.lock()?;
-    let known = writer.folder.read_manifest()?;
+    let lock = writer.dir.lock()?;
+    let known = writer.dir.read_manifest()?;
     let is_outdated = known.is_some_and(|known| known.is_outdated) && snapshot::exists(server);
     let loaded = if is_outdated {
-        let folder = writer.folder.path().display().to_string();
+        let folder = writer.dir.path().display().to_string();
         tracing::warn!(
             folder,
             "the snapshot is newer than the AOF: loading the snapshot and keeping the old files"
         );
         None
     } else {
-        Loader::new(Arc::clone(server), writer.lane, quit).load(&writer.folder)?
+        Loader::new(Arc::clone(server), writer.lane, quit).load(&writer.dir)?
     };
     let manifest = match loaded {
         Some(manifest) => {
             server.with_member(|member, _| member.loaded(None));
             manifest
         }
-        None => first::begin(server, &writer.folder, quit)?,
+        None => first::begin(server, &writer.dir, quit)?,
     };
     drop(lock);
     // Replayed commands do not count in the statistics.

@@ -59,7 +59,7 @@ impl Writer {
                 tracing::error!(%error, "could not write the end of the AOF before reloading");
             }
         }
-        let loaded = Loader::new(Arc::clone(&server), self.lane, quit).load(&self.folder);
+        let loaded = Loader::new(Arc::clone(&server), self.lane, quit).load(&self.dir);
         if let Some(open) = &mut self.open {
             open.incremental.output.forget_space();
         }

@@ -117,7 +117,7 @@ impl Writer {
         if self.open.is_none() {
             self.resolve_dir(&settings)?;
         }
-        self.folder.create()?;
+        self.dir.create()?;
         let Some(moment) = self.start_snapshot(&settings) else {
             self.server.aof.reschedule_rewrite();
             return Ok(());
@@ -134,19 +134,19 @@ impl Writer {
     fn switch(&mut self, settings: &Settings, point: LogPoint) -> Result<u64, AofDirError> {
         let log = &self.server.log;
         let open = self.open.as_mut().expect("there is a file to switch from");
-        let old = open.manifest.increments.last().map(|part| self.folder.file(&part.name));
+        let old = open.manifest.increments.last().map(|part| self.dir.file(&part.name));
         let old = old.unwrap_or_default();
         let second = settings.aof_timestamp_enabled.then(|| unix_time().as_secs());
         open.incremental
             .write(log, point.reach, WriteOptions { second, ahead: 0 })
             .map_err(AofDirError::io("write", &old))?;
         open.incremental.output.finish().map_err(AofDirError::io("sync", &old))?;
-        let part = open.manifest.next_increment(&self.folder.prefix);
-        let path = self.folder.file(&part.name);
-        let file = self.folder.create_file(&path)?;
+        let part = open.manifest.next_increment(&self.dir.prefix);
+        let path = self.dir.file(&part.name);
+        let file = self.dir.create_file(&path)?;
         let mut manifest = open.manifest.clone();
         manifest.push_increment(part.clone());
-        self.folder.write_manifest(&manifest)?;
+        self.dir.write_manifest(&manifest)?;
         open.other_bytes += open.incremental.output.end();
         open.manifest = manifest;
         // If the dataset was replaced after the snapshot began, this fails and the AOF starts over.
@@ -159,13 +159,13 @@ impl Writer {
 
     fn spawn(&mut self, moment: RewriteStart, first: u64) -> Result<(), AofDirError> {
         let stop = Arc::new(AtomicBool::new(false));
-        let temporary = self.folder.temporary("base");
+        let temporary = self.dir.temporary("base");
         let job = Job {
             server: Arc::clone(&self.server),
             dataset: moment.dataset,
             form: moment.form,
             path: temporary.clone(),
-            model: self.folder.model(),
+            model: self.dir.model(),
             stop: Arc::clone(&stop),
         };
         self.rewrites += 1;
@@ -203,17 +203,17 @@ impl Writer {
     /// since the files were last written.
     fn resolve_dir(&mut self, settings: &Settings) -> Result<(), AofDirError> {
         let found = AofDir::of(settings);
-        self.folder = found.map_err(AofDirError::io("find", Path::new(".")))?;
+        self.dir = found.map_err(AofDirError::io("find", Path::new(".")))?;
         Ok(())
     }
 
     fn try_to_begin(&mut self) -> Result<(), AofDirError> {
         let settings = self.server.settings.load_full();
         self.resolve_dir(&settings)?;
-        self.folder.create()?;
-        let manifest = self.folder.read_manifest()?.unwrap_or_default();
-        let path = self.folder.temporary("incr");
-        let file = self.folder.create_file(&path)?;
+        self.dir.create()?;
+        let manifest = self.dir.read_manifest()?.unwrap_or_default();
+        let path = self.dir.temporary("incr");
+        let file = self.dir.create_file(&path)?;
         let Some(moment) = self.start_snapshot(&settings) else {
             self.server.aof.reschedule_rewrite();
             return Ok(());
@@ -264,7 +264,7 @@ impl Writer {
         written: &Written,
         first: u64,
     ) -> Result<(), AofDirError> {
-        let folder = &self.folder;
+        let folder = &self.dir;
         let mut manifest = match &self.open {
             Some(open) => open.manifest.clone(),
             None => folder.read_manifest()?.unwrap_or_default(),
@@ -276,9 +276,9 @@ impl Writer {
             let next = self.establish(&path, &manifest)?;
             manifest.push_increment(next);
         }
-        self.folder.write_manifest(&manifest)?;
+        self.dir.write_manifest(&manifest)?;
         if !self.server.settings.load().aof_disable_auto_gc {
-            self.folder.remove_history(&mut manifest)?;
+            self.dir.remove_history(&mut manifest)?;
         }
         let aof = &self.server.aof;
         let Some(open) = &mut self.open else {
@@ -324,8 +324,8 @@ impl Writer {
     /// Gives its final name to the incremental file that was written during the first base.
     fn establish(&self, path: &Path, manifest: &Manifest) -> Result<Part, AofDirError> {
         self.sync_now();
-        let part = manifest.next_increment(&self.folder.prefix);
-        self.folder.rename(path, &self.folder.file(&part.name))?;
+        let part = manifest.next_increment(&self.dir.prefix);
+        self.dir.rename(path, &self.dir.file(&part.name))?;
         Ok(part)
     }
 

@@ -62,7 +62,7 @@ pub(super) struct Open {
 /// The state of the AOF thread.
 pub(super) struct Writer {
     pub server: Arc<Server>,
-    pub folder: AofDir,
+    pub dir: AofDir,
     /// The shard of the keyspace lock that the AOF's threads use.
     pub lane: usize,
     pub sender: Sender<Event>,
@@ -90,7 +90,7 @@ impl Writer {
         Ok(Writer {
             lane: server.lane(Lane::AppendOnly),
             server,
-            folder,
+            dir: folder,
             syncer: Syncer::new(sender.clone())?,
             sender,
             events,
@@ -109,18 +109,18 @@ impl Writer {
         let part = match manifest.increments.last() {
             Some(last) => last.clone(),
             None => {
-                let part = manifest.next_increment(&self.folder.prefix);
+                let part = manifest.next_increment(&self.dir.prefix);
                 manifest.push_increment(part.clone());
-                self.folder.create_file(&self.folder.file(&part.name))?;
-                self.folder.write_manifest(&manifest)?;
+                self.dir.create_file(&self.dir.file(&part.name))?;
+                self.dir.write_manifest(&manifest)?;
                 part
             }
         };
-        let file = self.folder.open_file(&part)?;
+        let file = self.dir.open_file(&part)?;
         let size =
-            file.metadata().map_err(AofDirError::io("find", &self.folder.file(&part.name)))?;
-        let total = self.folder.size(&manifest)?;
-        let base_bytes = self.folder.size_of(manifest.base.iter())?;
+            file.metadata().map_err(AofDirError::io("find", &self.dir.file(&part.name)))?;
+        let total = self.dir.size(&manifest)?;
+        let base_bytes = self.dir.size_of(manifest.base.iter())?;
         let server = Arc::clone(&self.server);
         let alone = server.keyspace.keyspace_lock().exclusive();
         server.log_if_wanted();

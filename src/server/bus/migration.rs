@@ -37,7 +37,7 @@ impl Bus {
             Order::Close { client } => {
                 tokio::task::spawn_local(close_soon(server, client));
             }
-            Order::Propagate(words) => tell(&server, &words),
+            Order::Propagate(words) => propagate(&server, &words),
         }
     }
 
@@ -90,7 +90,7 @@ fn hold(server: &Server, held: PausedSlots) {
 
 /// Appends a command to the replication stream, if any replica understands it. Does nothing while
 /// the stream is paused for a manual failover.
-fn tell(server: &Server, words: &[String]) {
+fn propagate(server: &Server, words: &[String]) {
     if !server.conditions.load().contains(Condition::MANUAL_FAILOVER)
         && server.count_redpoll_replicas() > 0
     {

@@ -7,7 +7,7 @@ use crate::base::Millis;
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 /// How often all connections are checked.
-const TEND_EVERY: Millis = Millis(1_000);
+const CRON_INTERVAL: Millis = Millis(1_000);
 /// After this idle time, a connection releases the buffer space that its incomplete request does
 /// not use.
 const IDLE_AFTER: Millis = Millis(2_000);
@@ -27,7 +27,7 @@ pub(in crate::server) struct ClientsCron {
 
 impl ClientsCron {
     pub(in crate::server) fn tick(&mut self, server: &Server, now: Millis) {
-        if now.since(self.looked) < TEND_EVERY {
+        if now.since(self.looked) < CRON_INTERVAL {
             return;
         }
         self.looked = now;

@@ -40,7 +40,7 @@ const ALARM_MAX: Duration = Duration::from_secs(3600);
 pub(super) struct WorkerContext {
     pub worker: RefCell<Worker>,
     pub replicator: Replicator,
-    pub spares: RefCell<BufferPool>,
+    pub buffers: RefCell<BufferPool>,
     /// Messages on their way from a mailbox to its session; empty in between.
     mail: RefCell<VecDeque<Mail>>,
 }
@@ -48,7 +48,7 @@ pub(super) struct WorkerContext {
 impl WorkerContext {
     pub(super) fn new(worker: Worker, replicator: Replicator) -> WorkerContext {
         let (worker, spares, mail) = (RefCell::new(worker), RefCell::default(), RefCell::default());
-        WorkerContext { worker, replicator, spares, mail }
+        WorkerContext { worker, replicator, buffers: spares, mail }
     }
 }
 
@@ -234,7 +234,7 @@ impl Connection {
         if self.session.parser().capacity() > USUAL_INPUT {
             self.publish_sizes(); // the query buffer counts as client memory
         }
-        let mut spares = self.context.spares.borrow_mut();
+        let mut spares = self.context.buffers.borrow_mut();
         self.session.borrow_buffers(&mut spares);
         self.progress = self.session.run(&mut self.context.worker.borrow_mut());
         self.session.give_buffers_back(&mut spares);
@@ -252,7 +252,7 @@ impl Connection {
         if mail.is_empty() {
             return;
         }
-        self.session.borrow_buffers(&mut self.context.spares.borrow_mut());
+        self.session.borrow_buffers(&mut self.context.buffers.borrow_mut());
         let before = self.session.out().len();
         for mail in mail.drain(..) {
             self.released |= self.session.holds_output();
@@ -267,7 +267,7 @@ impl Connection {
     /// Returns buffers to the pool, because no more input is available.
     fn rest(&mut self) {
         let parser = self.session.parser();
-        parser.give_back(&mut self.context.spares.borrow_mut());
+        parser.give_back(&mut self.context.buffers.borrow_mut());
         if parser.buffered() > 0 {
             self.wait_for_rest();
         }
@@ -336,7 +336,7 @@ impl Connection {
     /// Reads from the socket into the session's parser. Zero means end of file.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let parser = self.session.parser();
-        parser.borrow(&mut self.context.spares.borrow_mut());
+        parser.borrow(&mut self.context.buffers.borrow_mut());
         let mut spare = parser.spare();
         debug_assert!(spare.has_remaining_mut(), "the parser always has room");
         pin!(self.stream.read_buf(&mut spare)).poll(cx)

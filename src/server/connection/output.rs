@@ -49,7 +49,7 @@ impl Connection {
         }
         if count == out.len() {
             out.clear();
-            out.give_back(&mut self.context.spares.borrow_mut());
+            out.give_back(&mut self.context.buffers.borrow_mut());
         } else {
             let backlog = self.backlog.get_or_insert_default();
             backlog.take_from(out);

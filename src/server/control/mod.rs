@@ -63,7 +63,7 @@ pub(super) struct ControlLoop {
     pub tender: ClientsCron,
     /// What CONFIG REWRITE writes; `None` without a configuration file.
     pub file: Option<ConfigFile>,
-    pub scribe: FileWriter,
+    pub file_writer: FileWriter,
     /// `None` when cluster mode is off.
     pub bus: Option<Bus>,
     /// `None` in clusters, and on a sentinel.
@@ -174,7 +174,7 @@ impl ControlLoop {
     ) -> Result<bool, ControlError> {
         match request {
             Request::Config(request) => self.serve_config(request, waiting)?,
-            Request::Acl(request) => acl::serve(&self.server, &self.scribe, request, waiting),
+            Request::Acl(request) => acl::serve(&self.server, &self.file_writer, request, waiting),
             Request::Cluster { command, facts } => match &mut self.bus {
                 Some(bus) => bus.admin(&command, facts, waiting),
                 None => answer_to(waiting, Err(CmdError::ClusterDisabled)),

@@ -188,7 +188,7 @@ impl ControlLoop {
         };
         let mut settings = Settings::clone(&self.server.settings.load());
         let (users, catalog) = (self.server.acl.users(), self.server.acl.catalog);
-        self.scribe.submit(move || {
+        self.file_writer.submit(move || {
             settings.user = acl::lines(&users, catalog, &settings);
             answer_to(waiting, file.rewrite_and_log(&settings));
         });

@@ -50,7 +50,7 @@ pub(super) struct SentinelDriver {
     sender: Sender<Input>,
     connections: BTreeMap<ConnectionId, ConnectionHandle>,
     waiting: BTreeMap<RequesterId, ReplyHandle>,
-    last_asker: u64,
+    last_requester: u64,
     dialer: Dialer,
     scripts: Scripts,
 }
@@ -86,7 +86,7 @@ impl SentinelDriver {
             sender,
             connections: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            last_asker: 0,
+            last_requester: 0,
             dialer: Dialer::new(Source::new(settings, Vec::new())),
             scripts: Scripts::default(),
         })
@@ -111,8 +111,8 @@ impl SentinelDriver {
 
     /// Passes a client's request to the state machine, which sends the reply.
     pub(super) fn request(&mut self, request: Request, waiting: Option<ReplyHandle>) {
-        self.last_asker += 1;
-        let by = RequesterId(self.last_asker);
+        self.last_requester += 1;
+        let by = RequesterId(self.last_requester);
         if let Some(waiting) = waiting {
             self.waiting.insert(by, waiting);
         }

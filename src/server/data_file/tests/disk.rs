@@ -17,7 +17,7 @@ static STEPS: Mutex<Vec<(PathBuf, Step)>> = Mutex::new(Vec::new());
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     Placed(Placed),
-    FolderSynced,
+    DirSynced,
 }
 
 /// A file was given its name.
@@ -67,7 +67,7 @@ pub(in crate::server) fn placing(from: &Path, to: &Path) {
 }
 
 pub(in crate::server) fn folder_synced(folder: &Path) {
-    STEPS.lock().push((folder.to_owned(), Step::FolderSynced));
+    STEPS.lock().push((folder.to_owned(), Step::DirSynced));
 }
 
 /// The files that were renamed into a directory, in order.
@@ -81,7 +81,7 @@ pub(in crate::server) fn placed_in(folder: &Path) -> Vec<Placed> {
     while let Some(step) = steps.next() {
         let Step::Placed(placed) = step else { continue };
         assert!(!placed.unsynced.contains(&placed.name), "cut off by a crash: {placed:?}");
-        assert_eq!(steps.next(), Some(&Step::FolderSynced), "{} may be gone", placed.name);
+        assert_eq!(steps.next(), Some(&Step::DirSynced), "{} may be gone", placed.name);
         all.push(placed.clone());
     }
     all
