@@ -43,7 +43,7 @@ pub(super) struct Candidacy {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rejection {
     pub rank: LogPosition,
-    pub is_whole: bool,
+    pub is_intact: bool,
 }
 
 impl Candidacy {
@@ -130,7 +130,7 @@ impl Member {
             lists,
             needs_no_votes,
             is_called: true,
-            votes: self.is_whole.then_some(self.me).into_iter().collect(),
+            votes: self.is_intact.then_some(self.me).into_iter().collect(),
             rejections: BTreeMap::new(),
             started_at: now,
             requested_at: now,
@@ -145,7 +145,7 @@ impl Member {
         if list.members.is_empty() {
             return;
         }
-        let lists = match self.facts.electable.is_empty() {
+        let lists = match self.environment.electable.is_empty() {
             true => JointMembership { current: list, next: None },
             false => JointMembership { current: Membership::default(), next: Some(list) },
         };
@@ -158,7 +158,7 @@ impl Member {
     /// members have. The guarantee then starts again from an empty member list.
     pub(super) fn give_up(&mut self, now: Millis, out: &mut Vec<Action>) {
         self.become_candidate(now, Some(JointMembership::default()), true, out);
-        if !self.facts.owns {
+        if !self.environment.owns {
             out.push(Action::StartFailover);
         }
     }
@@ -166,7 +166,7 @@ impl Member {
     /// Takes the next step of the campaign: lead, give up, retry, transfer leadership or request
     /// votes.
     pub(super) fn campaign(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
-        let owns = self.facts.owns;
+        let owns = self.environment.owns;
         if self.is_elected() {
             out.extend(owns.then_some(Action::Lead));
             return;
@@ -203,7 +203,7 @@ impl Member {
     /// the term, and the request names the maximum offset.
     fn position_for_votes(&self, end: u64) -> LogPosition {
         let rank = self.log_position(end);
-        let has_all = self.is_whole && self.led.is_some() && self.led == rank.term;
+        let has_all = self.is_intact && self.led.is_some() && self.led == rank.term;
         if has_all { LogPosition { offset: u64::MAX, ..rank } } else { rank }
     }
 
@@ -212,7 +212,7 @@ impl Member {
         let State::Candidate(candidacy) = &self.state else { return BTreeSet::new() };
         let mut missing = match &candidacy.lists {
             Some(lists) => lists.members(),
-            None => self.facts.peers.iter().map(|peer| peer.id).collect(),
+            None => self.environment.peers.iter().map(|peer| peer.id).collect(),
         };
         missing.retain(|id| *id != self.me && !candidacy.votes.contains(id));
         missing
@@ -235,7 +235,7 @@ impl Member {
         let best = best.filter(|(_, rejection)| is_ahead(rejection.rank));
         let Some((&to, _)) = best else { return false };
         let has_failed =
-            |id: &NodeId| self.facts.peers.iter().any(|peer| peer.id == *id && peer.has_failed);
+            |id: &NodeId| self.environment.peers.iter().any(|peer| peer.id == *id && peer.has_failed);
         let is_silent = |id: &&NodeId| !rejections.contains_key(*id) && !has_failed(id);
         let all_answered = missing.iter().find(is_silent).is_none();
         if !all_answered && now.since(candidacy.started_at) < TRANSFER_AFTER {

@@ -44,7 +44,7 @@ impl Member {
     pub fn follow(&mut self, led: Option<(Term, u64)>) -> Result<(), StaleTerm> {
         let Some((term, goal)) = led else {
             self.hard_state.requires_quorum = false;
-            (self.record, self.is_whole) = (None, false);
+            (self.record, self.is_intact) = (None, false);
             (self.state, self.has_linked, self.is_primary_named) = (State::Idle, true, false);
             return Ok(());
         };
@@ -78,7 +78,7 @@ impl Member {
         if matches!(self.state, State::Candidate(_)) {
             self.state = State::Idle;
         }
-        (self.record, self.is_whole, self.term_end) = (None, false, None);
+        (self.record, self.is_intact, self.term_end) = (None, false, None);
         self.led = None;
     }
 
@@ -123,7 +123,7 @@ impl Member {
     /// the handshake.
     pub(super) fn recover(&mut self, end: u64) {
         if let State::Follower { goal, .. } = self.state {
-            self.is_whole |= end >= goal && self.record.is_some();
+            self.is_intact |= end >= goal && self.record.is_some();
         }
     }
 }

@@ -94,8 +94,8 @@ impl Member {
 
     /// Whether the cluster, the sentinels or the member list name this node as part of the shard.
     fn knows(&self, id: NodeId) -> bool {
-        self.facts.peers.iter().any(|peer| peer.id == id)
-            || self.facts.electable.contains(&id)
+        self.environment.peers.iter().any(|peer| peer.id == id)
+            || self.environment.electable.contains(&id)
             || self.record.as_ref().is_some_and(|record| record.lists.members().contains(&id))
     }
 

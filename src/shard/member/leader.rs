@@ -72,7 +72,7 @@ impl Member {
             to_ask: BTreeSet::new(),
             has_asked: false,
         });
-        (self.is_whole, self.keeps_leading, self.term_end) = (true, true, None);
+        (self.is_intact, self.keeps_leading, self.term_end) = (true, true, None);
         self.led = Some(term);
         self.has_pending_transfer = false;
         self.links.clear();
@@ -192,20 +192,20 @@ impl Member {
             return Vec::new();
         };
         let knows = |id: &NodeId| self.links.get(id).is_some_and(|it| it.acknowledged >= begins);
-        self.facts.electable.iter().copied().filter(|id| !knows(id)).collect()
+        self.environment.electable.iter().copied().filter(|id| !knows(id)).collect()
     }
 
     /// The member list that the shard should have: the present members and the replicas that have
     /// caught up. Failed nodes are removed, unless too few members would remain.
     pub(super) fn wanted_list(&self, present: &Membership) -> Membership {
-        let wanted = self.facts.wanted;
-        if wanted == 0 || self.facts.authority == FailoverAuthority::IgnoresVotes {
+        let wanted = self.environment.wanted;
+        if wanted == 0 || self.environment.authority == FailoverAuthority::IgnoresVotes {
             return Membership::default();
         }
         let counts = |id: &NodeId| {
             present.members.contains(id) || self.links.get(id).is_some_and(Link::is_caught_up)
         };
-        let here = self.facts.peers.iter().filter(|peer| !peer.has_failed).map(|peer| peer.id);
+        let here = self.environment.peers.iter().filter(|peer| !peer.has_failed).map(|peer| peer.id);
         let mut members: BTreeSet<NodeId> = here.filter(counts).collect();
         members.insert(self.me);
         if members.len() > wanted {

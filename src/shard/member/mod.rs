@@ -145,7 +145,7 @@ enum State {
 pub struct Member {
     me: NodeId,
     rng: Rng,
-    facts: Environment,
+    environment: Environment,
     hard_state: HardState,
     /// The hard state that is known to be on disk.
     persisted: HardState,
@@ -155,7 +155,7 @@ pub struct Member {
     /// The latest membership entry in the log. `None` if the origin of the data is unknown.
     record: Option<MembershipEntry>,
     /// Whether the node is intact: it has everything that it ever acknowledged.
-    is_whole: bool,
+    is_intact: bool,
     state: State,
     /// The offset at which the data of the latest entry's term ends, if the log has continued
     /// outside any term.
@@ -195,7 +195,7 @@ impl Member {
         Member {
             me,
             rng,
-            facts: Environment::default(),
+            environment: Environment::default(),
             seen: term_at_start,
             term_at_start,
             now: Millis::ZERO,
@@ -203,7 +203,7 @@ impl Member {
             persisted,
             sealed,
             record: None,
-            is_whole: false,
+            is_intact: false,
             state: State::Idle,
             term_end: None,
             led: None,
@@ -229,7 +229,7 @@ impl Member {
         self.recover(end);
         match input {
             Input::Tick(facts) => {
-                self.facts = facts;
+                self.environment = facts;
                 self.tick(now, end, out);
             }
             Input::Received { from, letter } => self.on_message(now, end, (from, letter), out),
@@ -246,12 +246,12 @@ impl Member {
     }
 
     fn tick(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
-        let owns = self.facts.owns;
+        let owns = self.environment.owns;
         match &self.state {
             State::Leader(_) if !owns => self.state = State::Idle,
             State::Leader(_) => self.tick_leader(now, end, out),
             State::Candidate(_) => self.campaign(now, end, out),
-            _ if !owns || !self.facts.is_ready => {}
+            _ if !owns || !self.environment.is_ready => {}
             _ if self.hard_state.requires_quorum => self.start_election(now, end, true, out),
             _ => self.bootstrap(now, end, out),
         }
@@ -283,7 +283,7 @@ impl Member {
                         term,
                         voted_term: self.hard_state.voted_term,
                         position: self.log_position(end),
-                        is_intact: self.is_whole,
+                        is_intact: self.is_intact,
                     },
                 };
                 out.push(Action::Send { to: from, letter });
@@ -298,9 +298,9 @@ impl Member {
             } => {
                 self.seen = self.seen.max(word.map_or(0, |word| word.number));
                 self.confirm_vote(now, term, word);
-                self.on_rejection(now, (from, term), word, Rejection { rank, is_whole });
+                self.on_rejection(now, (from, term), word, Rejection { rank, is_intact: is_whole });
             }
-            ShardMessage::TransferLeadership if self.record.is_some() && !self.facts.owns => {
+            ShardMessage::TransferLeadership if self.record.is_some() && !self.environment.owns => {
                 (self.backoff_until, self.has_pending_transfer) = (now, true);
                 out.push(Action::StartFailover);
             }
@@ -313,8 +313,8 @@ impl Member {
         if Some(term) <= self.hard_state.voted_term {
             return self.hard_state.voted_term == Some(term); // a repeat of a granted request
         }
-        let has_live_primary = self.facts.has_primary || self.facts.owns;
-        self.is_whole && rank >= self.log_position(end) && (is_called || !has_live_primary)
+        let has_live_primary = self.environment.has_primary || self.environment.owns;
+        self.is_intact && rank >= self.log_position(end) && (is_called || !has_live_primary)
     }
 
     /// Votes in `term`. From now on the member does not acknowledge, lead or campaign in a lower
@@ -359,7 +359,7 @@ impl Member {
     pub fn eligibility(&self) -> LeaderEligibility {
         if !self.hard_state.requires_quorum {
             // The replica has not yet learned from a primary whether the guarantee is on.
-            let is_new = self.facts.wanted > 0 && self.facts.is_replica && !self.has_linked;
+            let is_new = self.environment.wanted > 0 && self.environment.is_replica && !self.has_linked;
             return if is_new {
                 LeaderEligibility::Ineligible
             } else {

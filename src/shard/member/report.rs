@@ -25,7 +25,7 @@ impl Member {
     /// The shard's status. `None` if the guarantee is neither on nor configured.
     #[must_use]
     pub fn report(&self) -> Option<Report> {
-        if !self.hard_state.requires_quorum && self.facts.wanted == 0 {
+        if !self.hard_state.requires_quorum && self.environment.wanted == 0 {
             return None;
         }
         let lists = self.record.as_ref().map(|record| &record.lists);
@@ -33,13 +33,13 @@ impl Member {
         let lacks = self.lacks();
         let promise = match (&self.state, lacks.is_some()) {
             (_, true) => "waiting",
-            _ if self.facts.authority == FailoverAuthority::IgnoresVotes => "acknowledged",
+            _ if self.environment.authority == FailoverAuthority::IgnoresVotes => "acknowledged",
             // One electable non-member is enough, even if the other replicas can be members.
-            _ if !self.facts.non_members.is_empty() => "acknowledged",
+            _ if !self.environment.non_members.is_empty() => "acknowledged",
             _ if !self.hard_state.requires_quorum => "starting",
             _ if lists.is_some_and(|lists| lists.current.members.is_empty()) => "starting",
             (State::Leader(_), _) if self.commit_offset().is_none() => "starting",
-            (State::Leader(_), _) if self.facts.authority == FailoverAuthority::Learning => {
+            (State::Leader(_), _) if self.environment.authority == FailoverAuthority::Learning => {
                 "starting"
             }
             _ => "kept",
@@ -47,7 +47,7 @@ impl Member {
         Some(Report {
             term: self.hard_state.voted_term,
             guarantee: promise,
-            is_intact: self.is_whole,
+            is_intact: self.is_intact,
             members: list.members.into_iter().collect(),
             needed: list.needed,
             waiting_for: lacks,
@@ -60,10 +60,10 @@ impl Member {
     pub fn status(&self) -> MemberStatus {
         MemberStatus {
             me: self.me,
-            is_primary: self.facts.owns,
+            is_primary: self.environment.owns,
             requires_quorum: self.hard_state.requires_quorum,
             may_lead: self.eligibility() == LeaderEligibility::Eligible,
-            is_intact: self.is_whole,
+            is_intact: self.is_intact,
             voted_term: self.hard_state.voted_term,
             list: self
                 .record
@@ -78,7 +78,7 @@ impl Member {
         let needs_none =
             matches!(&self.state, State::Candidate(candidacy) if candidacy.needs_no_votes);
         let leads = matches!(self.state, State::Leader(_)) || self.is_elected() || needs_none;
-        if !self.facts.owns || !self.hard_state.requires_quorum || leads {
+        if !self.environment.owns || !self.hard_state.requires_quorum || leads {
             return None;
         }
         let State::Candidate(candidacy) = &self.state else {
@@ -86,12 +86,12 @@ impl Member {
         };
         let why = |id: &NodeId| match candidacy.rejections.get(id) {
             None => "does not answer",
-            Some(rejection) if !rejection.is_whole => "has lost data",
+            Some(rejection) if !rejection.is_intact => "has lost data",
             Some(_) => "refuses",
         };
         let missing = self.missing_voters();
         let missing: Vec<String> = missing.iter().map(|id| format!("{id} {}", why(id))).collect();
-        let own = if self.is_whole { "" } else { ", has lost data itself" };
+        let own = if self.is_intact { "" } else { ", has lost data itself" };
         let (has, missing) = (candidacy.votes.len(), missing.join(", "));
         Some(format!("has {has} shard votes{own}; missing: {missing}"))
     }

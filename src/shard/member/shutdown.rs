@@ -17,7 +17,7 @@ impl Member {
     /// data will have the replication ID `history` and reach at least `end`.
     pub fn begin_shutdown(&mut self, history: ReplId, end: u64) {
         self.recover(end);
-        let record = self.record.clone().filter(|_| self.is_whole && self.term_end.is_none());
+        let record = self.record.clone().filter(|_| self.is_intact && self.term_end.is_none());
         let history = Some(history);
         let sealed = record.map(|record| CleanShutdown { replid: history, offset: end, record });
         self.shutdown = Some(ShuttingDown { sealed, has_saved: false });
@@ -63,7 +63,7 @@ impl Member {
         let (found, end) = point.unzip();
         let end = end.unwrap_or(offset);
         if found == history && end >= offset && matches!(self.state, State::Idle) {
-            (self.record, self.is_whole, self.term_end) = (Some(record), true, Some(end));
+            (self.record, self.is_intact, self.term_end) = (Some(record), true, Some(end));
         }
     }
 }

@@ -54,12 +54,12 @@ fn random_event(world: &mut World) {
         17 if world.nodes[node].member.is_elected() || world.rng.chance(0.02) => {
             world.lead(node);
             for other in (0..count).filter(|other| *other != node) {
-                world.nodes[other].member.facts.owns &= world.rng.chance(0.3);
+                world.nodes[other].member.environment.owns &= world.rng.chance(0.3);
             }
         }
         18 if world.rng.chance(0.2) => {
             let leads = world.leads(node);
-            world.nodes[node].member.facts.owns = leads || world.rng.chance(0.3);
+            world.nodes[node].member.environment.owns = leads || world.rng.chance(0.3);
         }
         19 if world.rng.chance(0.05) => {
             let kept = world.rng.index(world.nodes[node].log.len() + 1);
@@ -68,7 +68,7 @@ fn random_event(world: &mut World) {
         20 if world.rng.chance(0.1) => world.restart_cleanly(node),
         21 if world.nodes[node].is_primary => world.ping(node),
         22 if world.rng.chance(0.1) => {
-            let facts = &mut world.nodes[node].member.facts;
+            let facts = &mut world.nodes[node].member.environment;
             facts.wanted = 1 + world.rng.index(count - 1);
         }
         _ => world.tick(node),
@@ -77,7 +77,7 @@ fn random_event(world: &mut World) {
     let failed = world.rng.chance(0.01).then(|| world.rng.index(count));
     if let Some(failed) = failed {
         let other = world.rng.index(count);
-        let peers = &mut world.nodes[other].member.facts.peers;
+        let peers = &mut world.nodes[other].member.environment.peers;
         peers.retain(|peer| peer.id != id(failed));
         peers.push(Peer { id: id(failed), has_failed: true });
     }

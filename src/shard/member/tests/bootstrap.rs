@@ -14,7 +14,7 @@ fn shard_without_guarantee() -> World {
     let mut world = World::new(1, 3, 1, Without::Nothing);
     for node in [P, A, B] {
         let others = [P, A, B].into_iter().filter(|other| ![node, P].contains(other));
-        world.nodes[node].member.facts.electable = others.map(id).collect();
+        world.nodes[node].member.environment.electable = others.map(id).collect();
     }
     world.step(P, Input::ForceLead);
     world
@@ -55,7 +55,7 @@ fn guarantee_waits_while_a_replica_is_electable_without_shard_votes() {
 fn a_replica_that_is_forgotten_is_not_waited_for() {
     let mut world = shard_without_guarantee();
     follow(&mut world, &[A]);
-    world.nodes[P].member.facts.electable = vec![id(A)];
+    world.nodes[P].member.environment.electable = vec![id(A)];
     world.tick(P);
     assert_eq!(promise(&world, P), "starting", "a new leader might lack the entry");
     world.pull(A, ALL);
@@ -78,7 +78,7 @@ fn a_new_leader_waits_for_the_same_replica() {
 fn guarantee_can_be_turned_off_while_it_is_starting() {
     let mut world = shard_without_guarantee();
     follow(&mut world, &[A]);
-    world.nodes[P].member.facts.wanted = 0;
+    world.nodes[P].member.environment.wanted = 0;
     world.tick(P);
     assert_eq!(world.nodes[P].member.report(), None);
 }
@@ -86,7 +86,7 @@ fn guarantee_can_be_turned_off_while_it_is_starting() {
 #[test]
 fn replica_that_replays_an_old_off_entry_still_needs_a_quorum() {
     let mut world = shard_without_guarantee();
-    world.nodes[P].member.facts.electable = vec![id(A)];
+    world.nodes[P].member.environment.electable = vec![id(A)];
     follow(&mut world, &[A]);
     let write = world.write(P);
     world.pull(A, ALL);
@@ -109,7 +109,7 @@ fn demoted_primary_is_electable_only_after_a_handshake() {
     assert!(world.link(B, P));
     world.lead(B);
     world.tick(B);
-    let facts = &mut world.nodes[B].member.facts;
+    let facts = &mut world.nodes[B].member.environment;
     (facts.owns, facts.is_replica) = (false, true);
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
     assert!(world.link(B, P));

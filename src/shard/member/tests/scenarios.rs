@@ -54,7 +54,7 @@ fn shard_without_a() -> World {
     let peers = vec![Peer { id: id(A), has_failed: true }, Peer { id: id(B), has_failed: false }];
     for _ in 0..2 {
         [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
-        let facts = Environment { peers: peers.clone(), ..world.nodes[P].member.facts.clone() };
+        let facts = Environment { peers: peers.clone(), ..world.nodes[P].member.environment.clone() };
         world.step(P, Input::Tick(facts));
     }
     world.pull(A, ALL);
@@ -234,7 +234,7 @@ fn recovering_member_is_intact_only_after_catching_up() {
 fn change_of_write_quorum_uses_joint_consensus() {
     let lost = |without| {
         let mut world = World::new(1, 3, 2, without);
-        world.nodes[P].member.facts.wanted = 1;
+        world.nodes[P].member.environment.wanted = 1;
         world.tick(P);
         world.write(P);
         world.pull(B, ALL);
@@ -341,9 +341,9 @@ fn failed_member_is_removed_unless_too_few_remain() {
     let members =
         |world: &World| world.nodes[P].member.report().expect("the guarantee is on").members.len();
     let fail = |world: &mut World, node: usize| {
-        let peers = &mut world.nodes[P].member.facts.peers;
+        let peers = &mut world.nodes[P].member.environment.peers;
         peers[node - 1].has_failed = true;
-        let facts = world.nodes[P].member.facts.clone();
+        let facts = world.nodes[P].member.environment.clone();
         (0..4).for_each(|_| {
             world.step(P, Input::Tick(facts.clone()));
             world.pull(A, ALL);

@@ -88,7 +88,7 @@ impl World {
         };
         for node in 0..count {
             let facts =
-                Environment { wanted, owns: node == 0, is_ready: true, ..world.facts(node) };
+                Environment { wanted, owns: node == 0, is_ready: true, ..world.environment(node) };
             world.step(node, Input::Tick(facts));
         }
         // The first round turns the guarantee on. In the second, the replicas reconnect in the new
@@ -105,10 +105,10 @@ impl World {
         world
     }
 
-    fn facts(&self, node: usize) -> Environment {
+    fn environment(&self, node: usize) -> Environment {
         let others = (0..self.nodes.len()).filter(|other| *other != node);
         let peers = others.map(|other| Peer { id: id(other), has_failed: false }).collect();
-        Environment { peers, ..self.nodes[node].member.facts.clone() }
+        Environment { peers, ..self.nodes[node].member.environment.clone() }
     }
 
     pub fn end(&self, node: usize) -> u64 {
@@ -174,7 +174,7 @@ impl World {
     /// The cluster promotes this node, with or without shard votes.
     pub fn lead(&mut self, node: usize) {
         (self.nodes[node].follows, self.nodes[node].is_primary) = (None, true);
-        self.nodes[node].member.facts.owns = true;
+        self.nodes[node].member.environment.owns = true;
         let end = self.end(node);
         match self.nodes[node].member.lead() {
             Some(record) => self.append(node, record),
@@ -183,7 +183,7 @@ impl World {
     }
 
     pub fn tick(&mut self, node: usize) {
-        let facts = self.facts(node);
+        let facts = self.environment(node);
         self.step(node, Input::Tick(facts));
     }
 
@@ -352,7 +352,7 @@ impl World {
     pub fn restart(&mut self, node: usize, kept: usize) {
         self.note(format!("{node} restarts with {kept} entries"));
         let rng = self.rng.fork();
-        let facts = self.facts(node);
+        let facts = self.environment(node);
         // The links end with the process, so replicas do not receive the new process's writes
         // without a handshake.
         for other in &mut self.nodes {
@@ -365,10 +365,10 @@ impl World {
             there.disk.voted_term = last_record(&there.log).map(|record| record.term);
         }
         there.member = Member::open(id(node), there.disk.clone(), rng);
-        there.member.facts = facts;
+        there.member.environment = facts;
         if matches!(self.without, Without::RecoveringDoesNotVote | Without::VotePersisted) {
             there.member.record = last_record(&there.log).cloned();
-            there.member.is_whole = true;
+            there.member.is_intact = true;
         }
     }
 
@@ -382,10 +382,10 @@ impl World {
         self.nodes[node].disk = self.nodes[node].member.final_hard_state();
         self.restart(node, usize::MAX);
         // Loading takes a while, and the cluster keeps ticking meanwhile.
-        let facts = Environment { is_ready: false, ..self.facts(node) };
+        let facts = Environment { is_ready: false, ..self.environment(node) };
         self.step(node, Input::Tick(facts));
         self.nodes[node].member.loaded(Some((history, offset)));
-        self.nodes[node].member.facts.is_ready = true;
+        self.nodes[node].member.environment.is_ready = true;
     }
 
     /// Describes an acknowledged write that the leader of the same or a later term lacks, if there
