@@ -36,7 +36,7 @@ pub struct Data {
     pub me: NodeId,
     pub member: Member,
     /// The member's hard state as saved on disk.
-    notes: HardState,
+    hard_state: HardState,
     sentinels: Sentinels,
     outbox: BTreeMap<NodeId, ShardMessage>,
     pub log: Vec<Entry>,
@@ -53,7 +53,7 @@ impl Data {
         Data {
             me,
             member: Member::open(me, HardState::default(), rng.fork()),
-            notes: HardState::default(),
+            hard_state: HardState::default(),
             sentinels: Sentinels::default(),
             outbox: BTreeMap::new(),
             log: Vec::new(),
@@ -69,8 +69,8 @@ impl Data {
         let mut data = Data::new(rng);
         self.log.truncate(kept);
         data.log = std::mem::take(&mut self.log);
-        (data.me, data.notes) = (self.me, self.notes.clone());
-        data.member = Member::open(self.me, self.notes.clone(), rng.fork());
+        (data.me, data.hard_state) = (self.me, self.hard_state.clone());
+        data.member = Member::open(self.me, self.hard_state.clone(), rng.fork());
         *self = data;
     }
 
@@ -89,7 +89,7 @@ impl Data {
         let mut inputs = VecDeque::from([None]);
         inputs.extend(input.map(Some));
         while let Some(input) = inputs.pop_front() {
-            let input = input.unwrap_or_else(|| Input::Tick(self.facts(now, is_primary)));
+            let input = input.unwrap_or_else(|| Input::Tick(self.environment(now, is_primary)));
             let mut actions = Vec::new();
             self.member.step(now, self.end(), input, &mut actions);
             let mut leads = false;
@@ -107,17 +107,17 @@ impl Data {
             }
             if !self.member.is_persisted() {
                 let notes = self.member.hard_state().clone();
-                if notes.requires_quorum && !self.notes.requires_quorum && is_primary {
+                if notes.requires_quorum && !self.hard_state.requires_quorum && is_primary {
                     self.sentinels.on_guarantee_started();
                 }
-                self.notes = notes.clone();
+                self.hard_state = notes.clone();
                 inputs.push_back(Some(Input::Persisted(notes)));
             }
         }
         self.outbox.extend(letters);
     }
 
-    fn facts(&self, now: Millis, is_primary: bool) -> Environment {
+    fn environment(&self, now: Millis, is_primary: bool) -> Environment {
         Environment {
             owns: is_primary,
             is_replica: !is_primary,
@@ -127,7 +127,7 @@ impl Data {
             peers: self.sentinels.members(now, self.me),
             non_members: Vec::new(),
             electable: Vec::new(),
-            authority: self.sentinels.authority(now, &self.notes),
+            authority: self.sentinels.authority(now, &self.hard_state),
         }
     }
 
@@ -136,7 +136,7 @@ impl Data {
     pub fn serve(&mut self, now: Millis, is_primary: bool, errand: &str) -> Value {
         let input = match errand.parse().expect("a valid sentinel request") {
             SentinelRequest::Poll(visit) => {
-                self.sentinels.on_poll(now, visit, self.notes.requires_quorum);
+                self.sentinels.on_poll(now, visit, self.hard_state.requires_quorum);
                 None
             }
             SentinelRequest::Campaign => Some(Input::Campaign { is_called: true }),
@@ -161,9 +161,9 @@ impl Data {
 
     /// Whether this server would serve clients as a primary.
     pub fn serves(&self) -> bool {
-        let lacks_votes = self.notes.requires_quorum
+        let lacks_votes = self.hard_state.requires_quorum
             && self.member.eligibility() == LeaderEligibility::Ineligible;
-        !lacks_votes && !self.sentinels.know_of_lost_state(&self.notes)
+        !lacks_votes && !self.sentinels.know_of_lost_state(&self.hard_state)
     }
 
     pub fn promise(&self) -> Option<&'static str> {
