@@ -129,10 +129,10 @@ impl World {
         let Some(machine) = &self.nodes[node].machine else { return };
         let facts = Environment { wanted: self.keeps_data, ..machine.shard_environment() };
         self.data(node).hear(shard::Input::Tick(facts));
-        self.tell_member(node);
+        self.step_member(node);
     }
 
-    pub(super) fn tell_member(&mut self, node: usize) {
+    pub(super) fn step_member(&mut self, node: usize) {
         while self.nodes[node].machine.is_some() {
             let Some(input) = self.data(node).for_member.pop_front() else { return };
             let now = self.local_now(node);
@@ -382,7 +382,7 @@ impl World {
         let shard = self.machine(node).table().me().shard.expect("it has one");
         self.checkers.answers.give_up(shard);
         self.admin(node, command).expect("it was stuck");
-        self.tell_member(node);
+        self.step_member(node);
     }
 
     /// Whether every slot owner reports the durability guarantee as active and acknowledges writes.

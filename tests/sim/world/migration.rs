@@ -81,7 +81,7 @@ impl World {
     fn serves(&self, node: usize, slot: Slot) -> bool {
         let sim = &self.nodes[node];
         let is_mine = sim.view.as_ref().is_some_and(|view| view.is_simply_mine(slot));
-        let is_held = sim.held.all.contains(slot) || sim.held.writes.contains(slot);
+        let is_held = sim.paused_slots.all.contains(slot) || sim.paused_slots.writes.contains(slot);
         is_mine && !is_held && self.takes_writes(node)
     }
 
@@ -131,7 +131,7 @@ impl World {
                     ExportCommand::Begin(_) | ExportCommand::Pause(_) => {}
                 }
             }
-            Order::PauseSlots(held) => self.nodes[node].held = held,
+            Order::PauseSlots(held) => self.nodes[node].paused_slots = held,
             Order::SendToSource { client, message: word } => {
                 let told = match word {
                     TargetMessage::Ack | TargetMessage::RequestFunctions => ExportEvent::Alive,

@@ -73,7 +73,7 @@ pub struct SimNode {
     pub data: Option<Data>,
     /// Its keys by slot, written by clients or imported. Used only with atomic slot migrations.
     pub keys: BTreeMap<Slot, BTreeSet<u64>>,
-    pub held: PausedSlots,
+    pub paused_slots: PausedSlots,
 }
 
 /// Counts of the events in a run. Tests check them, because a run without faults proves nothing.
@@ -190,7 +190,7 @@ impl World {
             primary_seen: START,
             data: None,
             keys: BTreeMap::new(),
-            held: PausedSlots::default(),
+            paused_slots: PausedSlots::default(),
         });
         self.start(index);
         index
@@ -386,7 +386,7 @@ impl World {
         sim.incarnation += 1;
         sim.machine = Some(machine);
         sim.following = None;
-        sim.held = PausedSlots::default();
+        sim.paused_slots = PausedSlots::default();
         sim.saved = 0;
         sim.paused_until = Millis::ZERO;
         self.reopen_data(node);
@@ -453,6 +453,6 @@ impl World {
             machine.table().check();
         }
         self.perform(node, actions);
-        self.tell_member(node);
+        self.step_member(node);
     }
 }
