@@ -113,11 +113,11 @@ impl Cache<'_> {
     fn request(&mut self, key: u64, now: Millis) -> bool {
         let name = key.to_be_bytes();
         let mut keys = [Key::new(&name, self.keyspace.hash(&name), Slot::of(&name))];
-        let mut held = LockedSlots::lock(&self.keyspace, 0, &mut keys, now);
-        if held.read(&keys[0]).is_some() {
+        let mut locked = LockedSlots::lock(&self.keyspace, 0, &mut keys, now);
+        if locked.read(&keys[0]).is_some() {
             return true;
         }
-        drop(held);
+        drop(locked);
         let Policy { order, samples, .. } = *self.policy;
         let criteria = Criteria { order, volatile_only: false, samples };
         while self.len >= self.capacity {
@@ -125,8 +125,8 @@ impl Cache<'_> {
             let done = self.evictor.evict(keyspace, criteria, now, rng, |_, _| {});
             self.len -= usize::from(matches!(done, Eviction::Done(_)));
         }
-        let mut held = LockedSlots::lock(&self.keyspace, 0, &mut keys, now);
-        held.set_string(&keys[0], NewStr::Bytes(b"value"), Lifetime::Forever);
+        let mut locked = LockedSlots::lock(&self.keyspace, 0, &mut keys, now);
+        locked.set_string(&keys[0], NewStr::Bytes(b"value"), Lifetime::Forever);
         self.len += 1;
         false
     }
