@@ -47,21 +47,21 @@ fn time(
     for names in names.chunks(batch) {
         let mut keys: smallvec::SmallVec<[Key<'_>; 64]> =
             names.iter().map(|name| Key::new(name, keyspace.hash(name), Slot::of(name))).collect();
-        let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
+        let mut locked = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
         for key in &keys {
-            work(&mut held, key);
+            work(&mut locked, key);
         }
-        black_box(held.release());
+        black_box(locked.release());
     }
     (cpu() - start) as f64 / names.len() as f64
 }
 
-fn set(held: &mut LockedSlots<'_>, key: &Key<'_>) {
-    held.set_string(key, NewStr::Bytes(&VALUE), Lifetime::Forever);
+fn set(locked: &mut LockedSlots<'_>, key: &Key<'_>) {
+    locked.set_string(key, NewStr::Bytes(&VALUE), Lifetime::Forever);
 }
 
-fn get(held: &mut LockedSlots<'_>, key: &Key<'_>) {
-    let text = held.string(key).expect("a string").expect("present");
+fn get(locked: &mut LockedSlots<'_>, key: &Key<'_>) {
+    let text = locked.string(key).expect("a string").expect("present");
     // Copy the value, as a reply would.
     let mut out = [0u8; 64];
     out.copy_from_slice(text.text(&mut itoa::Buffer::new()));
@@ -78,8 +78,8 @@ fn main() {
         let names: Vec<[u8; 16]> = (number..keys.min(number + 16)).map(name).collect();
         let mut keys: Vec<Key<'_>> =
             names.iter().map(|name| Key::new(name, keyspace.hash(name), Slot::of(name))).collect();
-        let mut held = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
-        keys.iter().for_each(|key| set(&mut held, key));
+        let mut locked = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
+        keys.iter().for_each(|key| set(&mut locked, key));
     }
     let fill = (cpu() - start) as f64 / keys as f64;
     let after = memory();
