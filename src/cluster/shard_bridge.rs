@@ -46,17 +46,17 @@ pub(super) struct ShardBridge {
 }
 
 impl ShardBridge {
-    pub fn open(notes: &HardState) -> ShardBridge {
+    pub fn open(hard_state: &HardState) -> ShardBridge {
         // This holds until the member's first output.
-        let consent = if notes.requires_quorum {
+        let eligibility = if hard_state.requires_quorum {
             LeaderEligibility::Ineligible
         } else {
             LeaderEligibility::Unrestricted
         };
-        let output = MemberOutput { hard_state: notes.clone(), eligibility: consent, ..MemberOutput::default() };
+        let output = MemberOutput { hard_state: hard_state.clone(), eligibility, ..MemberOutput::default() };
         ShardBridge {
             output,
-            submitted: Some(notes.clone()),
+            submitted: Some(hard_state.clone()),
             is_loaded: false,
             lost_before: SlotSet::empty(),
             lost_lately: Vec::new(),
@@ -77,7 +77,7 @@ impl Machine {
         let able = |node: &&Node| !node.has(NodeFlags::NOFAILOVER);
         let shard = || self.table.iter().filter(in_shard).filter(able);
         let peers = shard().filter(|node| node.has(NodeFlags::SHARD_MESSAGES));
-        let strangers = shard().filter(|node| {
+        let non_members = shard().filter(|node| {
             node.is_replica() && !node.has(NodeFlags::SHARD_MESSAGES | NodeFlags::FAIL)
         });
         // The shard ID also covers replicas that have not learned of a new primary yet.
@@ -93,7 +93,7 @@ impl Machine {
             peers: peers
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })
                 .collect(),
-            non_members: strangers.map(|node| node.id).collect(),
+            non_members: non_members.map(|node| node.id).collect(),
             electable: replicas.filter(able).filter(has_data_here).map(|node| node.id).collect(),
             authority: FailoverAuthority::RequiresVotes,
         }
@@ -122,41 +122,41 @@ impl Machine {
         }
         let messages = std::mem::take(&mut output.messages);
         self.bridge.output = output;
-        let notes = &self.bridge.output.hard_state;
-        if self.bridge.submitted.as_ref() != Some(notes) {
-            let notes = notes.clone();
-            self.bridge.submitted = Some(notes.clone());
-            self.defer_until_saved(Action::HardStateSaved(notes));
+        let hard_state = &self.bridge.output.hard_state;
+        if self.bridge.submitted.as_ref() != Some(hard_state) {
+            let hard_state = hard_state.clone();
+            self.bridge.submitted = Some(hard_state.clone());
+            self.defer_until_saved(Action::HardStateSaved(hard_state));
         }
-        for (to, letter) in messages {
-            self.send_shard_message(to, letter);
+        for (to, message) in messages {
+            self.send_shard_message(to, message);
         }
     }
 
     /// Passes a shard message to the member. Only a node of this shard may ask for a vote or start
     /// a failover. Replies may come from a member that has left the shard meanwhile.
-    pub(super) fn receive_shard_message(&mut self, from: NodeId, letter: ShardMessage) {
+    pub(super) fn receive_shard_message(&mut self, from: NodeId, message: ShardMessage) {
         let primary = self.table.served_by();
         let is_in_shard = from == primary
             || self.table.get(from).is_some_and(|node| node.primary == Some(primary))
             || self.shares_shard(from, self.my_id());
         if is_in_shard
             || matches!(
-                letter,
+                message,
                 ShardMessage::VoteGranted { .. } | ShardMessage::VoteRejected { .. }
             )
         {
-            self.outbox.push(Action::ShardMessage { from, message: letter });
+            self.outbox.push(Action::ShardMessage { from, message });
         }
     }
 
-    fn send_shard_message(&mut self, to: NodeId, letter: ShardMessage) {
+    fn send_shard_message(&mut self, to: NodeId, message: ShardMessage) {
         let Some(node) = self.table.get(to).filter(|node| node.has(NodeFlags::SHARD_MESSAGES))
         else {
             return;
         };
         let Some(link) = node.outbound.filter(|_| !self.is_silent()) else { return };
-        let mut frame = Frame { header: self.header(), body: Body::ShardMessage(letter) };
+        let mut frame = Frame { header: self.header(), body: Body::ShardMessage(message) };
         if self.bridge.output.is_persisted {
             self.outbox.push(Action::Send { link, frame: frame.encode() });
         } else {

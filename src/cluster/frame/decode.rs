@@ -219,8 +219,8 @@ fn decode_gossip(reader: &mut Reader<'_>) -> Result<GossipEntry, FrameError> {
 /// Decodes a shard message. One that does not parse is assumed to be from a later version.
 fn decode_shard_message(reader: &mut Reader<'_>) -> Body {
     let text = reader.take(reader.rest()).ok().and_then(|text| std::str::from_utf8(text).ok());
-    let letter = text.and_then(|text| text.parse().ok());
-    letter.map_or(Body::Unknown(SHARD_MESSAGE), Body::ShardMessage)
+    let message = text.and_then(|text| text.parse().ok());
+    message.map_or(Body::Unknown(SHARD_MESSAGE), Body::ShardMessage)
 }
 
 fn decode_message(reader: &mut Reader<'_>, bytes: &Bytes) -> Result<Message, FrameError> {

@@ -146,14 +146,14 @@ fn source_pauses_grants_and_takes_back_slots() {
     let mut source = machine_with_peers(A, "", ["", ""]);
     migrate(&mut source, &format!("SLOTSRANGE 0 9 NODE {B}")).expect("allowed");
     let job = source.jobs().iter().next().expect("one job").id;
-    let mut tell = |now: u64, told: ExportEvent| {
+    let mut tell = |now: u64, event: ExportEvent| {
         let mut actions = Vec::new();
-        source.step(Millis(NOW.0 + now), Input::Migration { job, told }, &mut actions);
-        let held = actions.into_iter().rev().find_map(|action| match action {
-            Action::Migration(Order::PauseSlots(held)) => Some((held.writes.len(), held.all.len())),
+        source.step(Millis(NOW.0 + now), Input::Migration { job, told: event }, &mut actions);
+        let paused = actions.into_iter().rev().find_map(|action| match action {
+            Action::Migration(Order::PauseSlots(paused)) => Some((paused.writes.len(), paused.all.len())),
             _ => None,
         });
-        (held, source.jobs().iter().next().expect("it is remembered").stage)
+        (paused, source.jobs().iter().next().expect("it is remembered").stage)
     };
     tell(1, ExportEvent::Reached(Stage::Replicating));
     assert_eq!(tell(2, ExportEvent::WantsPause), (None, Stage::WaitingToPause));

@@ -56,10 +56,10 @@ pub fn render(table: &NodeTable, current: Epoch, last_vote: Epoch, tls_bus: bool
 
 /// Appends the shard member's hard state as one more variable, which Redis and Valkey skip. Appends
 /// nothing if the durability guarantee was never used.
-pub fn add_hard_state(text: &mut String, notes: &HardState) {
-    if *notes != HardState::default() {
+pub fn add_hard_state(text: &mut String, hard_state: &HardState) {
+    if *hard_state != HardState::default() {
         text.truncate(text.trim_end().len());
-        let _ = writeln!(text, " {HARD_STATE} {notes}");
+        let _ = writeln!(text, " {HARD_STATE} {hard_state}");
     }
 }
 

@@ -99,8 +99,8 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
     let mut table = build(lines, now, count)?;
     table.arriving = vars.arriving;
     let current_epoch = Epoch(table.max_epoch(vars.current_epoch));
-    let Vars { last_vote_epoch, hard_state: notes, grants, .. } = vars;
-    Ok(Some(Saved { table, current_epoch, last_vote_epoch, hard_state: notes, grants }))
+    let Vars { last_vote_epoch, hard_state, grants, .. } = vars;
+    Ok(Some(Saved { table, current_epoch, last_vote_epoch, hard_state, grants }))
 }
 
 /// Applies the config epochs and slots of an in-place update to the node lines.

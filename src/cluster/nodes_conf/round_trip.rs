@@ -125,7 +125,7 @@ proptest! {
 
 #[test]
 fn contradictory_roles_in_a_file_are_dropped() {
-    let [a, b] = ["a", "b"].map(|letter| letter.repeat(40));
+    let [a, b] = ["a", "b"].map(|message| message.repeat(40));
     for (flags, primary) in [("master,handshake", "-"), ("master", &b), ("slave", &a)] {
         let file = format!(
             "{a} :1@2 myself,{flags} {primary} 0 0 0 connected\n\

@@ -76,8 +76,8 @@ impl Fuzzer {
 
     /// A valid header with a few fields changed, or sometimes with most fields random.
     fn header(&mut self) -> Header {
-        let letter = char::from(b'b' + self.rng.below(4) as u8);
-        let mut header = self.fixture.header_of(letter);
+        let message = char::from(b'b' + self.rng.below(4) as u8);
+        let mut header = self.fixture.header_of(message);
         let changes = if self.rng.chance(0.2) { 20 } else { self.rng.below(4) };
         for _ in 0..changes {
             match self.rng.below(10) {
@@ -268,12 +268,12 @@ fn only_a_node_of_the_shard_may_ask_for_a_shard_vote() {
     for (sender, is_passed_on) in [('e', true), ('c', false)] {
         let term = Term { number: 9, leader: id(sender) };
         let rank = LogPosition { term: Some(term), offset: 0 };
-        for letter in [
+        for message in [
             ShardMessage::RequestVote { term, position: rank, is_called: true },
             ShardMessage::TransferLeadership,
         ] {
             let mut fixture = Fixture::with(&text, Settings::default());
-            fixture.receive(fixture.header_of(sender), Body::ShardMessage(letter));
+            fixture.receive(fixture.header_of(sender), Body::ShardMessage(message));
             let is_message = |action: &Action| matches!(action, Action::ShardMessage { .. });
             assert_eq!(fixture.actions.iter().any(is_message), is_passed_on, "{sender}");
         }

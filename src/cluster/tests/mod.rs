@@ -32,8 +32,8 @@ const START: Millis = Millis(1_800_000_000_000);
 const TIMEOUT: Millis = Millis(1000);
 
 /// The node ID that consists of this hex digit forty times.
-fn id(letter: char) -> NodeId {
-    letter.to_string().repeat(40).parse().expect("a hex digit")
+fn id(message: char) -> NodeId {
+    message.to_string().repeat(40).parse().expect("a hex digit")
 }
 
 fn slots(range: std::ops::Range<u16>) -> SlotSet {
@@ -75,8 +75,8 @@ impl Fixture {
     }
 
     fn with(text: &str, settings: Settings) -> Fixture {
-        let text = ["a", "b", "c", "d", "e", "f"].iter().fold(text.to_owned(), |text, letter| {
-            text.replace(&format!("{{{letter}}}"), &letter.repeat(40))
+        let text = ["a", "b", "c", "d", "e", "f"].iter().fold(text.to_owned(), |text, message| {
+            text.replace(&format!("{{{message}}}"), &message.repeat(40))
         });
         let saved = nodes_conf::parse(&text, START, false).expect("a valid file");
         let settings = Settings { node_timeout: TIMEOUT, require_full_coverage: false, ..settings };
