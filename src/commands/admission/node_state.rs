@@ -54,8 +54,8 @@ pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<
         return Ok(());
     }
     debug_is_enabled(cx, command).map_err(Refusal::Condition)?;
-    for gate in CHECKS.iter().filter(|gate| cx.conditions.intersects(gate.on)) {
-        (gate.run)(cx, flags).map_err(Refusal::Condition)?;
+    for check in CHECKS.iter().filter(|check| cx.conditions.intersects(check.on)) {
+        (check.run)(cx, flags).map_err(Refusal::Condition)?;
     }
     if is_paused(flags, cx.conditions) { Err(Refusal::Paused) } else { Ok(()) }
 }
@@ -66,8 +66,8 @@ pub(in crate::commands) fn check_declared(cx: &Ctx<'_>, flags: Flags) -> CmdResu
     if cx.client.is_trusted() {
         return Ok(());
     }
-    let mut concerned = CHECKS.iter().filter(|gate| cx.conditions.intersects(gate.on));
-    concerned.try_for_each(|gate| (gate.run)(cx, flags))
+    let mut concerned = CHECKS.iter().filter(|check| cx.conditions.intersects(check.on));
+    concerned.try_for_each(|check| (check.run)(cx, flags))
 }
 
 /// Runs the checks for a nested command. The outer command has already waited for any pause. The
@@ -77,8 +77,8 @@ pub(in crate::commands) fn check_nested(cx: &Ctx<'_>, flags: Flags) -> CmdResult
     if cx.client.is_trusted() {
         return Ok(());
     }
-    let mut concerned = CHECKS.iter().rev().filter(|gate| cx.conditions.intersects(gate.on));
-    concerned.try_for_each(|gate| (gate.run)(cx, flags))
+    let mut concerned = CHECKS.iter().rev().filter(|check| cx.conditions.intersects(check.on));
+    concerned.try_for_each(|check| (check.run)(cx, flags))
 }
 
 /// Whether a command with these flags has to wait.

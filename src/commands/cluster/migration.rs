@@ -250,7 +250,7 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, words: &[&[u8]]) -> CmdResult<Reply> 
 /// all its keys, and any node keeps those of slots without an owner.
 fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>) -> CmdResult<()> {
     let Some(view) = cx.view.filter(|view| !view.node(view.me).is_replica) else { return Ok(()) };
-    let followers = Observers::of(cx.server, cx.settings);
+    let observers = Observers::of(cx.server, cx.settings);
     let is_foreign = |slot: &Slot| {
         view.owner(*slot).is_some_and(|owner| owner != view.me)
             && view.importing_from(*slot).is_none()
@@ -259,7 +259,7 @@ fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>
     let mut all = cx.db.all_slots(plan)?;
     for slot in slots.filter(is_foreign) {
         if all.slot_len(slot) > 0 {
-            observers::report_slot_deleted(cx.server, followers, &all, slot);
+            observers::report_slot_deleted(cx.server, observers, &all, slot);
             drop(all.flush_slot(slot));
         }
     }

@@ -120,11 +120,11 @@ fn read(cursor: &[u8]) -> Option<(&[u8], u64)> {
 
 /// For each slot, a hash tag that maps to it.
 static TAGS: LazyLock<Vec<[u8; 3]>> = LazyLock::new(|| {
-    let letters = || (b'0'..=b'9').chain(b'A'..=b'Z').chain(b'a'..=b'z');
+    let messages = || (b'0'..=b'9').chain(b'A'..=b'Z').chain(b'a'..=b'z');
     let mut tags = vec![[0; 3]; Slot::COUNT];
-    for one in letters() {
-        for two in letters() {
-            for three in letters() {
+    for one in messages() {
+        for two in messages() {
+            for three in messages() {
                 let tag = [one, two, three];
                 tags[Slot::of(&tag).index()] = tag;
             }

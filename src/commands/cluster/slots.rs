@@ -154,7 +154,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     enabled(cx)?;
     let mut words = rest(args)?;
-    let patience = take_timeout(&mut words)?;
+    let timeout = take_timeout(&mut words)?;
     let Admin::SetSlot(slot, action) = Admin::set_slot(&words).map_err(refused)? else {
         return Err(CmdError::Syntax);
     };
@@ -185,6 +185,6 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         is_committed: promised > 0,
         ..Requirement::default()
     };
-    let deadline = patience.map(|patience| Millis(cx.now.0.saturating_add(patience.0)));
+    let deadline = timeout.map(|timeout| Millis(cx.now.0.saturating_add(timeout.0)));
     cx.wait_durable(need, deadline, Report::ControlRequest(Box::new(request)))
 }

@@ -35,26 +35,26 @@ pub const CLIENT_TRACKING: Command = Command::new(
 
 fn client_tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let status = args.bytes()?.to_ascii_uppercase();
-    let mut wish =
+    let mut options =
         TrackingOptions { flags: ClientFlags::empty(), redirect: 0, prefixes: Vec::new() };
     while let Some(word) = args.token() {
         match word.upper() {
-            b"REDIRECT" if args.left() > 0 => wish.redirect = redirect(cx, args, wish.redirect)?,
-            b"PREFIX" if args.left() > 0 => wish.prefixes.push(args.bytes()?.into()),
-            b"BCAST" => wish.flags |= ClientFlags::BROADCAST,
-            b"OPTIN" => wish.flags |= ClientFlags::OPT_IN,
-            b"OPTOUT" => wish.flags |= ClientFlags::OPT_OUT,
-            b"NOLOOP" => wish.flags |= ClientFlags::NO_LOOP,
+            b"REDIRECT" if args.left() > 0 => options.redirect = redirect(cx, args, options.redirect)?,
+            b"PREFIX" if args.left() > 0 => options.prefixes.push(args.bytes()?.into()),
+            b"BCAST" => options.flags |= ClientFlags::BROADCAST,
+            b"OPTIN" => options.flags |= ClientFlags::OPT_IN,
+            b"OPTOUT" => options.flags |= ClientFlags::OPT_OUT,
+            b"NOLOOP" => options.flags |= ClientFlags::NO_LOOP,
             _ => return Err(CmdError::Syntax),
         }
     }
     match status.as_slice() {
         b"ON" => {
-            check(cx, &wish)?;
-            if wish.flags.contains(ClientFlags::BROADCAST) && wish.prefixes.is_empty() {
-                wish.prefixes.push(Box::default());
+            check(cx, &options)?;
+            if options.flags.contains(ClientFlags::BROADCAST) && options.prefixes.is_empty() {
+                options.prefixes.push(Box::default());
             }
-            cx.server.tracking.start(&cx.server.clients, cx.client, wish);
+            cx.server.tracking.start(&cx.server.clients, cx.client, options);
         }
         b"OFF" => cx.server.tracking.turn_off(cx.client),
         _ => return Err(CmdError::Syntax),
@@ -72,12 +72,12 @@ fn redirect(cx: &Ctx<'_>, args: &mut Args<'_>, before: u64) -> CmdResult<u64> {
 }
 
 /// Checks that the options are valid and compatible with the connection's current tracking mode.
-fn check(cx: &Ctx<'_>, wish: &TrackingOptions) -> CmdResult<()> {
-    let (now, is) = (cx.client.flags, wish.flags);
+fn check(cx: &Ctx<'_>, options: &TrackingOptions) -> CmdResult<()> {
+    let (now, is) = (cx.client.flags, options.flags);
     let broadcasts = is.contains(ClientFlags::BROADCAST);
     let opts = ClientFlags::OPT_IN.union(ClientFlags::OPT_OUT);
     let tracks = now.contains(ClientFlags::TRACKING);
-    let refusal = if !broadcasts && !wish.prefixes.is_empty() {
+    let refusal = if !broadcasts && !options.prefixes.is_empty() {
         "ERR PREFIX option requires BCAST mode to be enabled"
     } else if tracks && broadcasts != now.contains(ClientFlags::BROADCAST) {
         "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and \
@@ -90,12 +90,12 @@ fn check(cx: &Ctx<'_>, wish: &TrackingOptions) -> CmdResult<()> {
         "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and \
          then re-enabling it with a different mode."
     } else {
-        return check_prefixes(cx, wish);
+        return check_prefixes(cx, options);
     };
     Err(CmdError::text(refusal))
 }
 
-fn check_prefixes(cx: &Ctx<'_>, wish: &TrackingOptions) -> CmdResult<()> {
+fn check_prefixes(cx: &Ctx<'_>, options: &TrackingOptions) -> CmdResult<()> {
     let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
     let refused = |prefix: &[u8], with: &str, other: &[u8]| {
         let (prefix, other) = (String::from_utf8_lossy(prefix), String::from_utf8_lossy(other));
@@ -104,11 +104,11 @@ fn check_prefixes(cx: &Ctx<'_>, wish: &TrackingOptions) -> CmdResult<()> {
              client must not overlap."
         )))
     };
-    for (index, prefix) in wish.prefixes.iter().enumerate() {
+    for (index, prefix) in options.prefixes.iter().enumerate() {
         if let Some(other) = cx.client.prefixes.iter().find(|other| overlap(prefix, other)) {
             return refused(prefix, "an existing", other);
         }
-        if let Some(other) = wish.prefixes[index + 1..].iter().find(|other| overlap(prefix, other))
+        if let Some(other) = options.prefixes[index + 1..].iter().find(|other| overlap(prefix, other))
         {
             return refused(prefix, "another provided", other);
         }

@@ -50,14 +50,14 @@ impl Observers {
     #[inline]
     #[must_use]
     pub fn of(server: &Server, settings: &Settings) -> Observers {
-        let mut followers = Observers::empty();
-        followers.set(Observers::WATCHED, !server.watches.is_empty());
-        followers.set(Observers::AWAITED, server.waiters.count() > 0);
-        followers.set(Observers::TRACKED, server.tracking.clients() > 0);
-        followers.set(Observers::LOGGED, server.log.wants_propagation());
-        followers.set(Observers::MONITORED, server.monitors.count() > 0);
-        followers.set(Observers::NOTIFIED, !settings.notify_keyspace_events.is_empty());
-        followers
+        let mut observers = Observers::empty();
+        observers.set(Observers::WATCHED, !server.watches.is_empty());
+        observers.set(Observers::AWAITED, server.waiters.count() > 0);
+        observers.set(Observers::TRACKED, server.tracking.clients() > 0);
+        observers.set(Observers::LOGGED, server.log.wants_propagation());
+        observers.set(Observers::MONITORED, server.monitors.count() > 0);
+        observers.set(Observers::NOTIFIED, !settings.notify_keyspace_events.is_empty());
+        observers
     }
 
     /// Makes the keyspace report key creations and misses if those events are enabled.
@@ -210,9 +210,9 @@ impl Ctx<'_> {
     /// creations and misses.
     #[cold]
     pub fn report_side_effects(&mut self) {
-        for incident in std::mem::take(&mut self.db.side_effects) {
-            let name = Name { db: incident.place.db, key: incident.key };
-            match incident.kind {
+        for side_effect in std::mem::take(&mut self.db.side_effects) {
+            let name = Name { db: side_effect.place.db, key: side_effect.key };
+            match side_effect.kind {
                 SideEffectKind::Expired => {
                     if self.observers.contains(Observers::LOGGED) {
                         let verb = removal_verb(self.settings, Event::EXPIRED);
@@ -271,14 +271,14 @@ pub fn removed(server: &Server, place: Place, key: &[u8], event: Event) {
 /// Reports a key that is deleted because another node owns its slot. The deletion is propagated,
 /// and WATCH and tracking clients are notified. No keyspace event is published. Call this with the
 /// slot locked.
-fn report_slot_key_deleted(server: &Server, followers: Observers, place: Place, key: &[u8]) {
-    if followers.contains(Observers::LOGGED) {
+fn report_slot_key_deleted(server: &Server, observers: Observers, place: Place, key: &[u8]) {
+    if observers.contains(Observers::LOGGED) {
         server.log.append_command(place.db, &[b"DEL", key]);
     }
-    if followers.contains(Observers::TRACKED) {
+    if observers.contains(Observers::TRACKED) {
         tracking::invalidate(server, key);
     }
-    if followers.contains(Observers::WATCHED) {
+    if observers.contains(Observers::WATCHED) {
         server.watches.touch(place.db, key);
     }
 }
@@ -287,16 +287,16 @@ fn report_slot_key_deleted(server: &Server, followers: Observers, place: Place, 
 /// them. Call this with the exclusive lock.
 pub fn report_slot_deleted(
     server: &Server,
-    followers: Observers,
+    observers: Observers,
     all: &AllSlots<'_, '_>,
     slot: Slot,
 ) -> usize {
-    if !followers.intersects(Observers::LOGGED | Observers::TRACKED | Observers::WATCHED) {
+    if !observers.intersects(Observers::LOGGED | Observers::TRACKED | Observers::WATCHED) {
         return 0;
     }
     let place = Place { db: all.db(), slot };
     all.each_in_slot(slot, usize::MAX, |entry| {
-        report_slot_key_deleted(server, followers, place, entry.key())
+        report_slot_key_deleted(server, observers, place, entry.key())
     });
     all.slot_len(slot)
 }
@@ -329,18 +329,18 @@ fn report_background_change(
     command: &[&[u8]],
     event: Event,
 ) {
-    let followers = Observers::of(server, settings);
-    if followers.is_empty() {
+    let observers = Observers::of(server, settings);
+    if observers.is_empty() {
         return;
     }
     let name = Name::new(place.db, key);
-    if followers.contains(Observers::LOGGED) && !command.is_empty() {
+    if observers.contains(Observers::LOGGED) && !command.is_empty() {
         server.log.append_command(place.db, command);
     }
-    if followers.contains(Observers::TRACKED) {
+    if observers.contains(Observers::TRACKED) {
         tracking::invalidate(server, key);
     }
-    if followers.notify(server, settings, &name, event) {
+    if observers.notify(server, settings, &name, event) {
         // A deleted key has no data to serve, but clients blocked on a consumer group get an error.
         server.waiters.groups(&name).iter().for_each(|waiter| waiter.client.post(Mail::Recheck));
     }

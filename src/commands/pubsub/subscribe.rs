@@ -117,8 +117,8 @@ pub const SUNSUBSCRIBE: Command = Command::new(
 );
 
 /// The first element of a subscription confirmation.
-fn confirmation_kind(medium: SubscriptionKind, begins: bool) -> &'static [u8] {
-    match (medium, begins) {
+fn confirmation_kind(kind: SubscriptionKind, begins: bool) -> &'static [u8] {
+    match (kind, begins) {
         (SubscriptionKind::Channel, true) => b"subscribe",
         (SubscriptionKind::Channel, false) => b"unsubscribe",
         (SubscriptionKind::Pattern, true) => b"psubscribe",
@@ -132,52 +132,52 @@ fn confirmation_kind(medium: SubscriptionKind, begins: bool) -> &'static [u8] {
 /// unsubscribe from.
 pub fn write_change(
     out: &mut Encoder,
-    (medium, begins): (SubscriptionKind, bool),
+    (kind, begins): (SubscriptionKind, bool),
     name: Option<&[u8]>,
     own: &Subscriptions,
 ) {
     out.push(3);
-    out.bulk(confirmation_kind(medium, begins));
+    out.bulk(confirmation_kind(kind, begins));
     match name {
         Some(name) => out.bulk(name),
         None => out.null(),
     }
-    out.int(own.count(medium) as i64);
+    out.int(own.count(kind) as i64);
 }
 
-fn begin(cx: &mut Ctx<'_>, args: &mut Args<'_>, medium: SubscriptionKind) -> CmdResult<Reply> {
-    if medium == SubscriptionKind::ShardChannel && !cx.may_block {
+fn begin(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> CmdResult<Reply> {
+    if kind == SubscriptionKind::ShardChannel && !cx.may_block {
         return Err(CmdError::text("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"));
     }
     while args.left() > 0 {
         let name = Bytes::copy_from_slice(args.bytes()?);
         let client = &mut *cx.client;
-        cx.server.pubsub.subscribe(medium, &name, &mut client.subscriptions, &client.shared);
-        write_change(cx.out, (medium, true), Some(&name), &client.subscriptions);
+        cx.server.pubsub.subscribe(kind, &name, &mut client.subscriptions, &client.shared);
+        write_change(cx.out, (kind, true), Some(&name), &client.subscriptions);
     }
     cx.client.set(ClientFlags::SUBSCRIBED, true);
     cx.client.publish_subscriptions();
     Ok(Reply::Written)
 }
 
-fn end(cx: &mut Ctx<'_>, args: &mut Args<'_>, medium: SubscriptionKind) -> CmdResult<Reply> {
+fn end(cx: &mut Ctx<'_>, args: &mut Args<'_>, kind: SubscriptionKind) -> CmdResult<Reply> {
     let client = &mut *cx.client;
     let names: Vec<Bytes> = if args.left() == 0 {
-        client.subscriptions.of(medium).iter().cloned().collect()
+        client.subscriptions.of(kind).iter().cloned().collect()
     } else {
         let named = args.request().args().skip(1);
         named.map(Bytes::copy_from_slice).collect()
     };
     if names.is_empty() {
-        write_change(cx.out, (medium, false), None, &client.subscriptions);
+        write_change(cx.out, (kind, false), None, &client.subscriptions);
     }
     for name in names {
         let client = &mut *cx.client;
-        cx.server.pubsub.unsubscribe(medium, &name, &mut client.subscriptions, &client.shared);
+        cx.server.pubsub.unsubscribe(kind, &name, &mut client.subscriptions, &client.shared);
         if cx.may_block {
             cx.receive();
         }
-        write_change(cx.out, (medium, false), Some(&name), &cx.client.subscriptions);
+        write_change(cx.out, (kind, false), Some(&name), &cx.client.subscriptions);
     }
     let client = &mut *cx.client;
     let listens = !client.subscriptions.is_empty();
