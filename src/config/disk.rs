@@ -33,10 +33,10 @@ pub fn open_included(pattern: &[u8]) -> io::Result<Vec<Part>> {
         let part = part.as_os_str();
         found = match is_pattern(part.as_bytes()) {
             true => {
-                let matching = found.iter().map(|folder| matching(folder, part.as_bytes()));
+                let matching = found.iter().map(|directory| matching(directory, part.as_bytes()));
                 matching.collect::<io::Result<Vec<_>>>()?.concat()
             }
-            false => found.iter().map(|folder| folder.join(part)).collect(),
+            false => found.iter().map(|directory| directory.join(part)).collect(),
         };
     }
     found.retain(|path| path.is_file());

@@ -6,8 +6,8 @@ use super::super::file::load;
 
 #[test]
 fn files_are_read_with_what_they_include() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let directory = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| directory.path().join(name).display().to_string();
     let write = |name: &str, text: &str| fs::write(path(name), text).expect("writable");
     let read = || {
         let part = disk::open(Path::new(&path("main.conf"))).expect("the file is there");
