@@ -99,9 +99,9 @@ impl<'a> Batch<'a> {
     /// This stays a separate function. If it were inlined into its only caller, the per-request
     /// helpers would no longer be inlined.
     #[inline(never)]
-    pub(super) fn plan(&mut self, scene: PlanContext<'a>, client: &Client, requests: &'a Requests) {
+    pub(super) fn plan(&mut self, context: PlanContext<'a>, client: &Client, requests: &'a Requests) {
         let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_authorized();
-        let steps_max = if one_by_one || wants_exact_times(scene.settings) { 1 } else { STEPS_MAX };
+        let steps_max = if one_by_one || wants_exact_times(context.settings) { 1 } else { STEPS_MAX };
         let (mut latest, has_company) = (None, requests.left().len() > 1);
         let mut arguments = 0;
         for request in requests.left() {
@@ -110,7 +110,7 @@ impl<'a> Batch<'a> {
                 break;
             }
             arguments += request.len();
-            let found = admission::look_up(scene.table, request, latest);
+            let found = admission::look_up(context.table, request, latest);
             if found.is_err() && admission::is_http(request) {
                 self.hostile = true;
                 break;
@@ -119,7 +119,7 @@ impl<'a> Batch<'a> {
             let alone = !queued
                 && found.as_ref().is_ok_and(|command| {
                     is_alone(command, request)
-                        && !(has_company && self.takes_script(scene, command, request))
+                        && !(has_company && self.takes_script(context, command, request))
                 });
             if alone && !self.steps.is_empty() {
                 break;
@@ -130,7 +130,7 @@ impl<'a> Batch<'a> {
             // The permissions of the next request depend on the database that a SELECT queues.
             let selects =
                 queued && found.as_ref().is_ok_and(|it| it.flags.contains(Flags::SELECTS));
-            self.add(scene, client, request, found, queued);
+            self.add(context, client, request, found, queued);
             if alone || selects {
                 break;
             }
@@ -141,7 +141,7 @@ impl<'a> Batch<'a> {
     /// because a client that needs one of their keys waits for all of them.
     fn takes_script(
         &self,
-        scene: PlanContext<'a>,
+        context: PlanContext<'a>,
         command: &Registered,
         request: RawRequest<'_>,
     ) -> bool {
@@ -153,14 +153,14 @@ impl<'a> Batch<'a> {
         command.spec.plan == Plan::Script
             && self.steps.len() < SCRIPTS_MAX
             && (self.steps.last().is_some_and(is_same)
-                || scripting::is_quick(scene.server, request))
+                || scripting::is_quick(context.server, request))
     }
 
     /// Adds one request, with its keys or the reason for rejecting it.
     #[inline]
     fn add(
         &mut self,
-        scene: PlanContext<'a>,
+        context: PlanContext<'a>,
         client: &Client,
         request: RawRequest<'a>,
         found: CmdResult<&'static Registered>,
@@ -173,17 +173,17 @@ impl<'a> Batch<'a> {
         };
         let mut routed_end = first_key;
         if let (Some(command), None) = (command, &refusal) {
-            admission::add_keys(command, request, &scene.server.keyspace, &mut self.keys);
+            admission::add_keys(command, request, &context.server.keyspace, &mut self.keys);
             routed_end = self.keys.len();
             self.exclusive |= !queued && command.spec.plan == Plan::Exclusive;
             self.has_elements |= !queued && command.element.is_some();
-            if let (Plan::Transaction, Some(execution)) = (command.spec.plan, scene.execution) {
-                routed_end = self.add_transaction(scene, client.db, execution);
+            if let (Plan::Transaction, Some(execution)) = (command.spec.plan, context.execution) {
+                routed_end = self.add_transaction(context, client.db, execution);
             }
         }
         let end_key = self.keys.len();
         let flags =
-            command.map_or(Flags::empty(), |command| all_flags(command, client, scene.execution));
+            command.map_or(Flags::empty(), |command| all_flags(command, client, context.execution));
         self.steps.push(Step {
             request,
             command,
@@ -201,14 +201,14 @@ impl<'a> Batch<'a> {
     /// Adds the keys of the queued commands, then the watched keys. Returns the end of the former.
     fn add_transaction(
         &mut self,
-        scene: PlanContext<'a>,
+        context: PlanContext<'a>,
         db: u8,
         execution: &'a Execution,
     ) -> usize {
-        let keyspace = &scene.server.keyspace;
+        let keyspace = &context.server.keyspace;
         self.transaction_bytes = execution.transaction.heap_bytes();
         for queued in &execution.transaction.queued {
-            let command = scene.table.by_index(queued.command);
+            let command = context.table.by_index(queued.command);
             let command = command.expect("it was queued by its number");
             admission::add_keys(command, queued.request.as_raw(), keyspace, &mut self.keys);
         }
@@ -287,23 +287,23 @@ impl Batch<'_> {
         &mut self,
         client: &Client,
         out: &mut Encoder,
-        bailiff: &mut EvictionDriver,
-        lent: &mut WorkerRefs<'_>,
+        driver: &mut EvictionDriver,
+        refs: &mut WorkerRefs<'_>,
     ) {
         if client.is_trusted() {
             return;
         }
-        let WorkerRefs { lane, server, settings, clock, .. } = *lent;
-        let turn = EvictionContext { server, settings, lane, clock, rng: lent.rng };
-        let room = bailiff.evict_for(turn, || self.bytes_wanted());
-        if settings.maxmemory > 0 && lent.stay == LockDuration::Short {
+        let WorkerRefs { lane, server, settings, clock, .. } = *refs;
+        let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
+        let room = driver.evict_for(turn, || self.bytes_wanted());
+        if settings.maxmemory > 0 && refs.stay == LockDuration::Short {
             write_eviction_notices(client, out);
         }
         if room != Headroom::Enough {
             self.shorten();
         }
         if room == Headroom::None {
-            lent.conditions |= Condition::OUT_OF_MEMORY;
+            refs.conditions |= Condition::OUT_OF_MEMORY;
         }
     }
 

@@ -79,17 +79,17 @@ impl Requests {
 
     /// Borrows the buffers for parsing from the worker's pool.
     #[inline]
-    pub fn borrow_buffers(&mut self, spares: &mut BufferPool) {
-        self.batch.borrow(spares);
+    pub fn borrow_buffers(&mut self, buffers: &mut BufferPool) {
+        self.batch.borrow(buffers);
     }
 
     /// Returns the buffers to the pool if all parsed requests have run.
     #[inline]
-    pub fn give_buffers_back(&mut self, spares: &mut BufferPool) {
+    pub fn give_buffers_back(&mut self, buffers: &mut BufferPool) {
         if self.is_done() {
             self.forget_done();
-            self.batch.give_back(spares);
-            self.parser.give_back(spares);
+            self.batch.give_back(buffers);
+            self.parser.give_back(buffers);
         }
     }
 }

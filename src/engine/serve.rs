@@ -124,8 +124,8 @@ fn with_locks_of<R>(
         (call.request.clone(), call.command, call.db)
     };
     let command = worker.table.by_index(command).expect("it was entered by its number");
-    let (_, lent) = worker.lend();
-    let keyspace = &lent.server.keyspace;
+    let (_, refs) = worker.lend();
+    let keyspace = &refs.server.keyspace;
     let key_of = |bytes| Key::new(bytes, keyspace.hash(bytes), Slot::of(bytes));
     let request = request.as_raw();
     let mut bound: SmallVec<[Key<'_>; 8]> = SmallVec::new();
@@ -142,10 +142,10 @@ fn with_locks_of<R>(
         effects: &mut effects,
     };
     let locks = Locks { keys: &mut bound, exclusive: false };
-    match stage::enter(lent, caller, locks, |cx, _| work(cx)) {
+    match stage::enter(refs, caller, locks, |cx, _| work(cx)) {
         Ok(result) => Some(result),
-        Err(claim) => {
-            recheck_after(&worker.server, waiter, &claim);
+        Err(reservation) => {
+            recheck_after(&worker.server, waiter, &reservation);
             None
         }
     }
@@ -153,10 +153,10 @@ fn with_locks_of<R>(
 
 /// Makes a blocked client recheck its keys when a slot reservation ends.
 #[cold]
-fn recheck_after(server: &Server, waiter: &Waiter, claim: &Reservation) {
+fn recheck_after(server: &Server, waiter: &Waiter, reservation: &Reservation) {
     let client = Arc::clone(&waiter.client);
     let word = Box::new(move || client.post(Mail::Recheck));
-    if !server.keyspace.keyspace_lock().reservations().notify_on_end(claim, word) {
+    if !server.keyspace.keyspace_lock().reservations().notify_on_end(reservation, word) {
         waiter.client.post(Mail::Recheck);
     }
 }

@@ -67,32 +67,32 @@ pub(super) struct Locks<'k, 'a> {
 /// Takes the keyspace lock. Fails with the conflicting reservation if a needed slot is reserved.
 #[inline]
 fn lock_keyspace<'a>(
-    lent: &WorkerRefs<'a>,
+    refs: &WorkerRefs<'a>,
     db: u8,
     locks: &Locks<'_, '_>,
 ) -> Result<KeyspaceGuard<'a>, Reservation> {
-    let gate = lent.server.keyspace.keyspace_lock();
-    if let LockDuration::Long { work } = lent.stay {
-        return reserve(lent, db, locks, work);
+    let gate = refs.server.keyspace.keyspace_lock();
+    if let LockDuration::Long { work } = refs.stay {
+        return reserve(refs, db, locks, work);
     }
     if locks.exclusive {
         return gate.exclusive_unless_reserved();
     }
-    let pass = gate.enter(lent.lane, false);
+    let guard = gate.enter(refs.lane, false);
     if gate.reservations().any() {
         let mut places = locks.keys.iter().map(|key| Place { db, slot: key.slot });
-        if let Some(claim) = gate.reservations().on(&mut places) {
-            return Err(claim);
+        if let Some(reservation) = gate.reservations().on(&mut places) {
+            return Err(reservation);
         }
     }
-    Ok(pass)
+    Ok(guard)
 }
 
 /// Reserves the needed slots. Waits for conflicting reservations until they end or exceed
 /// `busy-reply-threshold`.
 #[cold]
 fn reserve<'a>(
-    lent: &WorkerRefs<'a>,
+    refs: &WorkerRefs<'a>,
     db: u8,
     locks: &Locks<'_, '_>,
     work: Work,
@@ -103,12 +103,12 @@ fn reserve<'a>(
     places.dedup();
     let extent =
         if locks.exclusive { ReservationScope::All } else { ReservationScope::Places(places) };
-    let looking = Lane::checking_reservations(lent.server.identity.worker_threads);
-    let now = || lent.clock.time().0;
-    let patience = lent.settings.busy_reply_threshold;
-    let is_too_long = |since| patience > Millis::ZERO && now() >= since + patience;
-    let wish = ReservationRequest { extent, work, now: &now, is_too_long: &is_too_long };
-    lent.server.keyspace.keyspace_lock().reserve((lent.lane, looking), &wish)
+    let looking = Lane::checking_reservations(refs.server.identity.worker_threads);
+    let now = || refs.clock.time().0;
+    let timeout = refs.settings.busy_reply_threshold;
+    let is_too_long = |since| timeout > Millis::ZERO && now() >= since + timeout;
+    let request = ReservationRequest { extent, work, now: &now, is_too_long: &is_too_long };
+    refs.server.keyspace.keyspace_lock().reserve((refs.lane, looking), &request)
 }
 
 /// Locks the keys, binds them to their locks and runs `work`.
@@ -118,14 +118,14 @@ fn reserve<'a>(
 /// it.
 #[inline]
 pub(super) fn enter<'a, 'b, R>(
-    lent: WorkerRefs<'a>,
+    refs: WorkerRefs<'a>,
     caller: Caller<'a>,
     locks: Locks<'_, 'b>,
     work: impl FnOnce(&mut Ctx<'a>, &[Key<'b>]) -> R,
 ) -> Result<R, Reservation> {
     // Declared first, so that it is released last.
-    let _pass = lock_keyspace(&lent, caller.client.db, &locks)?;
-    let WorkerRefs { lane, server, table, settings, view, clock, rng, conditions, stay } = lent;
+    let _pass = lock_keyspace(&refs, caller.client.db, &locks)?;
+    let WorkerRefs { lane, server, table, settings, view, clock, rng, conditions, stay } = refs;
     let Caller { client, out, tickets, execution, effects } = caller;
     let Locks { keys, exclusive } = locks;
     let is_trusted = client.is_trusted();
@@ -181,14 +181,14 @@ fn observers(
     is_trusted: bool,
     conditions: Condition,
 ) -> Observers {
-    let mut followers = Observers::of(server, settings);
+    let mut observers = Observers::of(server, settings);
     if is_trusted {
         // These commands are already in the replication log or the AOF, verbatim.
-        followers.remove(Observers::LOGGED);
+        observers.remove(Observers::LOGGED);
     } else if !settings.replica_read_only {
-        followers.set(Observers::OWN_EXPIRY, conditions.contains(Condition::REPLICA));
+        observers.set(Observers::OWN_EXPIRY, conditions.contains(Condition::REPLICA));
     }
-    followers
+    observers
 }
 
 /// How to treat expired keys, given the `usual` mode. During a pause they are hidden, not deleted.

@@ -54,7 +54,7 @@ impl Worker {
     /// Borrows the eviction driver and the state that a batch's commands need.
     #[inline]
     pub(super) fn lend(&mut self) -> (&mut EvictionDriver, WorkerRefs<'_>) {
-        let lent = WorkerRefs {
+        let refs = WorkerRefs {
             lane: self.index,
             server: &self.server,
             table: self.table,
@@ -65,7 +65,7 @@ impl Worker {
             conditions: Condition::empty(),
             stay: self.lock_duration,
         };
-        (&mut self.eviction, lent)
+        (&mut self.eviction, refs)
     }
 
     /// Whether the current cluster view differs from `seen`.

@@ -26,34 +26,34 @@ const BUSY_FUNCTION: CmdError = CmdError::text(
 pub(super) fn wait(
     session: &mut Session,
     worker: &mut Worker,
-    claim: &Reservation,
+    reservation: &Reservation,
 ) -> Option<CmdError> {
     let threshold = worker.settings().busy_reply_threshold;
     let now = worker.clock.time().0;
-    let until = claim.since + threshold;
+    let until = reservation.since + threshold;
     let command = admission::look_up(worker.table, session.requests.first(), None).ok()?;
     let is_told =
-        claim.work != Work::Transfer && threshold > Millis::ZERO && !session.client.is_trusted();
+        reservation.work != Work::Transfer && threshold > Millis::ZERO && !session.client.is_trusted();
     let waits_on = command.flags.contains(Flags::ALLOW_BUSY);
     if is_told && now >= until && !waits_on {
-        return Some(if claim.work == Work::Functions { BUSY_FUNCTION } else { BUSY_SCRIPT });
+        return Some(if reservation.work == Work::Functions { BUSY_FUNCTION } else { BUSY_SCRIPT });
     }
     let until = is_told.then(|| until.max(now + Millis(1)));
-    wait_for_end(session, &worker.server, claim, until);
+    wait_for_end(session, &worker.server, reservation, until);
     None
 }
 
 fn wait_for_end(
     session: &mut Session,
     server: &Server,
-    claim: &Reservation,
+    reservation: &Reservation,
     until: Option<Millis>,
 ) {
     session.client.set(ClientFlags::POSTPONED, true);
     session.wait_for(Wait::Reservation(until));
     let client = Arc::clone(&session.client.shared);
     let word = Box::new(move || client.post(Mail::ReservationEnded));
-    if !server.keyspace.keyspace_lock().reservations().notify_on_end(claim, word) {
+    if !server.keyspace.keyspace_lock().reservations().notify_on_end(reservation, word) {
         session.stop_waiting();
     }
 }

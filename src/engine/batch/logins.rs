@@ -14,8 +14,8 @@ use crate::state::{ClientFlags, Mail};
 #[cold]
 pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
     let Session { client, requests, out, .. } = session;
-    let (_, lent) = worker.lend();
-    let (settings, stats) = (lent.settings, &lent.server.stats);
+    let (_, refs) = worker.lend();
+    let (settings, stats) = (refs.settings, &refs.server.stats);
     let shared = &client.shared;
     let unread = shared.output_bytes.load(Ordering::Relaxed);
     if unread > settings.unauthenticated_max_bulk_len {

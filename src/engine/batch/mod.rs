@@ -44,8 +44,8 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker) -> usize {
             }
             // Retry with the first request only: perhaps only a later one needs the reserved slots.
             Err(Retry::After(_)) if !terms.one_by_one => terms.one_by_one = true,
-            Err(Retry::After(claim)) => {
-                let refusal = detours::wait(session, worker, &claim);
+            Err(Retry::After(reservation)) => {
+                let refusal = detours::wait(session, worker, &reservation);
                 if refusal.is_none() {
                     return 0;
                 }
@@ -92,13 +92,13 @@ fn run_once(
 ) -> Result<usize, Retry> {
     let Session { client, requests, out, tickets, pending_stream, deferred_command, .. } = session;
     let execution = take_execution(client, requests, worker.table);
-    let (bailiff, mut lent) = worker.lend();
-    let stage::WorkerRefs { lane, server, table, settings, clock, .. } = lent;
+    let (driver, mut refs) = worker.lend();
+    let stage::WorkerRefs { lane, server, table, settings, clock, .. } = refs;
     let effects = &mut Effects::default();
     let outcome = {
         let mut group = Batch::default();
-        let scene = PlanContext { server, table, settings, execution: execution.as_ref() };
-        group.plan(scene, client, requests);
+        let context = PlanContext { server, table, settings, execution: execution.as_ref() };
+        group.plan(context, client, requests);
         if group.hostile {
             close_hostile(client);
         }
@@ -106,12 +106,12 @@ fn run_once(
             return Ok(0);
         }
         terms.apply(&mut group);
-        group.enforce_maxmemory(client, out, bailiff, &mut lent);
+        group.enforce_maxmemory(client, out, driver, &mut refs);
 
         let Batch { steps, keys, exclusive, has_elements, .. } = &mut group;
         let caller = Caller { client, out, tickets, execution: execution.as_ref(), effects };
         let locks = Locks { keys, exclusive: *exclusive };
-        let entered = stage::enter(lent, caller, locks, |cx, keys| {
+        let entered = stage::enter(refs, caller, locks, |cx, keys| {
             if *has_elements {
                 prefetch_elements(steps, keys, &cx.db);
             }

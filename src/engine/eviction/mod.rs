@@ -88,8 +88,8 @@ impl EvictionDriver {
         }
         let needed = needed();
         let Server { keyspace, garbage, .. } = turn.server;
-        let held = keyspace.accounting().used() + garbage.pending_bytes();
-        if held + needed + limit / NEAR <= limit {
+        let locked = keyspace.accounting().used() + garbage.pending_bytes();
+        if locked + needed + limit / NEAR <= limit {
             return Headroom::Enough;
         }
         self.near_limit(turn, limit, needed)
@@ -138,9 +138,9 @@ impl EvictionDriver {
     /// limit is exceeded. Returns whether work remains.
     pub fn evict_in_background(&mut self, mut turn: EvictionContext<'_>) -> bool {
         let limit = turn.settings.maxmemory;
-        let pass = turn.server.keyspace.keyspace_lock().enter(turn.lane, false);
+        let guard = turn.server.keyspace.keyspace_lock().enter(turn.lane, false);
         let is_more = turn.server.keyspace.maintain_queues(ADOPTED_AT_A_TIME);
-        drop(pass);
+        drop(guard);
         let meter = turn.server.keyspace.accounting();
         let fits = || limit == 0 || meter.used() <= limit;
         if fits() {
@@ -164,7 +164,7 @@ impl EvictionDriver {
         let Some(criteria) = criteria(settings).filter(|_| may_evict(server, settings)) else {
             return RoundOutcome::NothingLeft;
         };
-        let pass = server.keyspace.keyspace_lock().enter(turn.lane, false);
+        let guard = server.keyspace.keyspace_lock().enter(turn.lane, false);
         if !may_evict(server, settings) {
             return RoundOutcome::NothingLeft; // the role changed meanwhile
         }
@@ -188,7 +188,7 @@ impl EvictionDriver {
                 break RoundOutcome::OutOfTime;
             }
         };
-        drop(pass);
+        drop(guard);
         server.stats.evicted_keys.fetch_add(count as u64, std::sync::atomic::Ordering::Relaxed);
         dispose(server, settings, garbage);
         ended

@@ -139,9 +139,9 @@ fn background_thread_evicts_after_the_limit_is_lowered() {
     let mut local = local(MaxmemoryPolicy::AllkeysRandom);
     overfill(&mut local, &[]);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
-    let (mut bailiff, mut rng, clock) =
+    let (mut driver, mut rng, clock) =
         (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
-    while bailiff.evict_in_background(EvictionContext {
+    while driver.evict_in_background(EvictionContext {
         server: &local.server,
         settings: &settings,
         lane: 0,
@@ -160,11 +160,11 @@ fn nothing_is_evicted_while_the_dataset_is_loaded() {
     overfill(&mut local, &[]);
     let before = evicted(&local);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
-    let (mut bailiff, mut rng, clock) =
+    let (mut driver, mut rng, clock) =
         (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
     let mut help = |local: &Local| {
         let (server, settings) = (&*local.server, &settings);
-        bailiff.evict_in_background(EvictionContext {
+        driver.evict_in_background(EvictionContext {
             server,
             settings,
             lane: 0,

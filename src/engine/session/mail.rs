@@ -77,8 +77,8 @@ impl Session {
         }
     }
 
-    fn wake(&mut self, nudge: Wakeup) {
-        self.wakeup = self.wakeup.max(Some(nudge));
+    fn wake(&mut self, wakeup: Wakeup) {
+        self.wakeup = self.wakeup.max(Some(wakeup));
     }
 
     /// Rechecks blocked keys and shard channels after the cluster view changed during a batch. The

@@ -77,16 +77,16 @@ impl Session {
 
     /// Borrows buffers from the worker's pool. A session holds buffers only while it needs them.
     #[inline]
-    pub fn borrow_buffers(&mut self, spares: &mut BufferPool) {
-        self.requests.borrow_buffers(spares);
-        self.out.borrow(spares);
+    pub fn borrow_buffers(&mut self, buffers: &mut BufferPool) {
+        self.requests.borrow_buffers(buffers);
+        self.out.borrow(buffers);
     }
 
     /// Returns unused buffers to the worker's pool.
     #[inline]
-    pub fn give_buffers_back(&mut self, spares: &mut BufferPool) {
-        self.requests.give_buffers_back(spares);
-        self.out.give_back(spares);
+    pub fn give_buffers_back(&mut self, buffers: &mut BufferPool) {
+        self.requests.give_buffers_back(buffers);
+        self.out.give_back(buffers);
     }
 
     /// The next request has to wait from now on.

@@ -43,9 +43,9 @@ impl Session {
                 self.look_up_user(worker, version);
             }
             if self.wait.is_none()
-                && let Some(owed) = self.deferred_replies.take()
+                && let Some(deferred) = self.deferred_replies.take()
             {
-                self.defer_replies(worker, owed);
+                self.defer_replies(worker, deferred);
             }
             let leaves = self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY);
             let awaits_reply = || self.holds_output() || matches!(self.wait, Some(Wait::Reply(_)));
@@ -58,11 +58,11 @@ impl Session {
             if self.deferred_command.is_some() {
                 self.account_for_answer(worker);
             }
-            let held = self.holds_output();
+            let locked = self.holds_output();
             if self.is_waiting(worker) {
                 return Progress::Waiting;
             }
-            if held && !self.holds_output() && self.requests.has_more() {
+            if locked && !self.holds_output() && self.requests.has_more() {
                 // Yield, or the next write would hold the replies that were just released.
                 return Progress::Yielded;
             }

@@ -19,15 +19,15 @@ use crate::state::{ClientFlags, ControlRequest, Request, Server};
 impl Session {
     /// Holds replies until their writes are durable, if the settings require that.
     #[cold]
-    pub(super) fn defer_replies(&mut self, worker: &mut Worker, owed: DeferredReplies) {
+    pub(super) fn defer_replies(&mut self, worker: &mut Worker, deferred: DeferredReplies) {
         debug_assert!(self.wait.is_none() && !self.gaps.are_open(), "first things first");
         let now = worker.clock.time().0;
-        let (_, lent) = worker.lend();
-        let (server, settings) = (lent.server, lent.settings);
+        let (_, refs) = worker.lend();
+        let (server, settings) = (refs.server, refs.settings);
         let Some(need) = need_of_writes(server.log.wants_propagation(), server, settings) else {
             return;
         };
-        let need = Requirement { position: owed.reach, ..need };
+        let need = Requirement { position: deferred.reach, ..need };
         if server.durability.is_met(&need) {
             return;
         }
@@ -37,23 +37,23 @@ impl Session {
             server.log.append_if_active(GETACK);
         }
         let deadline = deadline_of_writes(settings, &need, now);
-        let replies = owed.replies.up_to(&self.out);
+        let replies = deferred.replies.up_to(&self.out);
         self.wait_for_durability(server, need, deadline, Outcome::Release(replies));
     }
 
     /// Processes wake-ups and timeouts, and returns whether the next request must still wait.
     #[inline]
     pub(super) fn is_waiting(&mut self, worker: &mut Worker) -> bool {
-        let nudge = self.wakeup.take();
+        let wakeup = self.wakeup.take();
         match &self.wait {
             None => false,
             Some(Wait::Reply(_) | Wait::Pause) => true,
             Some(Wait::Reservation(until)) => {
                 let until = *until;
-                self.is_waiting_for_slots(worker, until, nudge)
+                self.is_waiting_for_slots(worker, until, wakeup)
             }
-            Some(Wait::Keys(_)) => self.is_waiting_for_keys(worker, nudge),
-            Some(Wait::Durability(_)) => self.is_waiting_for_durability(worker, nudge),
+            Some(Wait::Keys(_)) => self.is_waiting_for_keys(worker, wakeup),
+            Some(Wait::Durability(_)) => self.is_waiting_for_durability(worker, wakeup),
         }
     }
 
@@ -62,9 +62,9 @@ impl Session {
         &mut self,
         worker: &Worker,
         until: Option<Millis>,
-        nudge: Option<Wakeup>,
+        wakeup: Option<Wakeup>,
     ) -> bool {
-        let are_free = nudge == Some(Wakeup::Free);
+        let are_free = wakeup == Some(Wakeup::Free);
         if are_free {
             worker.server.keyspace.keyspace_lock().reservations().record_retry();
         }
@@ -75,13 +75,13 @@ impl Session {
         !ends
     }
 
-    fn is_waiting_for_keys(&mut self, worker: &mut Worker, nudge: Option<Wakeup>) -> bool {
+    fn is_waiting_for_keys(&mut self, worker: &mut Worker, wakeup: Option<Wakeup>) -> bool {
         let Some(Wait::Keys(wait)) = &self.wait else { return false };
         let now = worker.clock.time().0;
         let is_over = wait.deadline.is_some_and(|deadline| deadline <= now);
         let is_due = wait.waiter.retry.as_ref().is_some_and(|retry| retry.take_if_due(now));
-        let nudge = nudge.max(is_due.then_some(Wakeup::Recheck));
-        let outcome = match nudge {
+        let wakeup = wakeup.max(is_due.then_some(Wakeup::Recheck));
+        let outcome = match wakeup {
             Some(Wakeup::Unblock(true)) => Err(UNBLOCKED),
             Some(Wakeup::Demoted) => Err(DEMOTED),
             Some(Wakeup::Unblock(false)) => Ok(wait.otherwise),
@@ -93,12 +93,12 @@ impl Session {
             None => return true,
         };
         // If another thread has already served this client, the reply is in the mailbox.
-        let unblocked = matches!(nudge, Some(Wakeup::Unblock(_)));
+        let unblocked = matches!(wakeup, Some(Wakeup::Unblock(_)));
         if !unblocked && !wait.give_up(&worker.server) {
             return true;
         }
         self.stop_waiting();
-        let closes = matches!(nudge, Some(Wakeup::Demoted));
+        let closes = matches!(wakeup, Some(Wakeup::Demoted));
         self.client.set(ClientFlags::CLOSE_AFTER_REPLY, closes);
         let mark = self.out.mark();
         match outcome {
@@ -109,27 +109,27 @@ impl Session {
         false
     }
 
-    fn is_waiting_for_durability(&mut self, worker: &mut Worker, nudge: Option<Wakeup>) -> bool {
+    fn is_waiting_for_durability(&mut self, worker: &mut Worker, wakeup: Option<Wakeup>) -> bool {
         let Some(Wait::Durability(wait)) = &mut self.wait else { return false };
         let now = worker.clock.time().0;
-        let (_, lent) = worker.lend();
-        let gate = &lent.server.durability;
-        match wait.next(nudge, now, lent.settings, gate) {
+        let (_, refs) = worker.lend();
+        let gate = &refs.server.durability;
+        match wait.next(wakeup, now, refs.settings, gate) {
             Next::Waits => {}
             Next::Needs(need) => {
                 gate.leave(self.client.shared.id, wait.ticket);
                 wait.need = need;
                 gate.enter(need, &self.client.shared, wait.ticket);
             }
-            Next::Ends(end) => self.end_durability_wait(lent.server, end, nudge),
+            Next::Ends(end) => self.end_durability_wait(refs.server, end, wakeup),
         }
         self.wait.is_some()
     }
 
-    fn end_durability_wait(&mut self, server: &Server, end: End, nudge: Option<Wakeup>) {
+    fn end_durability_wait(&mut self, server: &Server, end: End, wakeup: Option<Wakeup>) {
         let Some(Wait::Durability(wait)) = self.wait.take() else { return };
         let gate = &server.durability;
-        if nudge != Some(Wakeup::Durable) {
+        if wakeup != Some(Wakeup::Durable) {
             gate.leave(self.client.shared.id, wait.ticket);
         }
         self.stop_waiting();
@@ -148,7 +148,7 @@ impl Session {
         let reports = !wait.holds_output();
         wait.finish(end, gate, &mut self.out);
         if reports {
-            if nudge == Some(Wakeup::Demoted) {
+            if wakeup == Some(Wakeup::Demoted) {
                 self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
             }
             self.drop_unwanted_reply(mark);

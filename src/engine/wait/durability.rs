@@ -71,12 +71,12 @@ impl DurabilityWait {
     /// Decides the next state of the wait, given the wake-up reason and the current time.
     pub fn next(
         &self,
-        nudge: Option<Wakeup>,
+        wakeup: Option<Wakeup>,
         now: Millis,
         settings: &Settings,
         gate: &Durability,
     ) -> Next {
-        match nudge {
+        match wakeup {
             Some(Wakeup::Durable) => Next::Ends(End::Met),
             Some(Wakeup::Unblock(true)) if !self.holds_output() => {
                 Next::Ends(End::Failed(UNBLOCKED))
@@ -253,7 +253,7 @@ mod tests {
         let (settings, gate) = (Settings::default(), Durability::new(0));
         let [reports, releases] =
             [Outcome::Report(Report::Replicas), Outcome::Release(Replies::default())].map(wait);
-        for (nudge, of_report, of_release) in [
+        for (wakeup, of_report, of_release) in [
             (None, "waits", "waits"),
             (Some(Wakeup::Durable), "met", "met"),
             (Some(Wakeup::Unblock(false)), "late", "waits"),
@@ -262,7 +262,7 @@ mod tests {
             // The settings no longer require durability.
             (Some(Wakeup::Recheck), "failed", "met"),
         ] {
-            let named = |wait: &DurabilityWait, now| match wait.next(nudge, now, &settings, &gate) {
+            let named = |wait: &DurabilityWait, now| match wait.next(wakeup, now, &settings, &gate) {
                 Next::Waits => "waits",
                 Next::Needs(_) => "needs",
                 Next::Ends(End::Met) => "met",
@@ -270,12 +270,12 @@ mod tests {
                 Next::Ends(End::Failed(_)) => "failed",
             };
             let told = [&reports, &releases].map(|wait| named(wait, Millis(49)));
-            assert_eq!(told, [of_report, of_release], "{nudge:?}");
+            assert_eq!(told, [of_report, of_release], "{wakeup:?}");
             let over = named(&releases, Millis(50));
             assert_eq!(
                 over,
-                if nudge == Some(Wakeup::Durable) { "met" } else { "late" },
-                "{nudge:?}"
+                if wakeup == Some(Wakeup::Durable) { "met" } else { "late" },
+                "{wakeup:?}"
             );
         }
     }
