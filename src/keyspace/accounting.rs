@@ -73,13 +73,13 @@ mod tests {
 
     #[test]
     fn a_sample_replaces_the_earlier_estimate() {
-        let meter = MemoryAccounting::default();
-        meter.add(100);
-        let believed = meter.raw_estimate();
-        meter.add(5); // added while the allocator is being sampled
-        meter.correct(believed, 1000);
-        assert_eq!(meter.used(), 1005);
-        meter.add(-2000);
-        assert_eq!(meter.used(), 0);
+        let accounting = MemoryAccounting::default();
+        accounting.add(100);
+        let believed = accounting.raw_estimate();
+        accounting.add(5); // added while the allocator is being sampled
+        accounting.correct(believed, 1000);
+        assert_eq!(accounting.used(), 1005);
+        accounting.add(-2000);
+        assert_eq!(accounting.used(), 0);
     }
 }

@@ -84,14 +84,14 @@ mod tests {
     fn change(keyspace: &Keyspace, change: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>)) {
         let _pass = keyspace.keyspace_lock().enter(0, false);
         let mut keys = [Key::new(b"key", keyspace.hash(b"key"), Slot::of(b"key"))];
-        let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
+        let mut locked = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
         let [key] = keys;
-        change(&mut held, &key);
-        held.release();
+        change(&mut locked, &key);
+        locked.release();
     }
 
-    fn expire_first(held: &mut LockedSlots<'_>, key: &Key<'_>, at: Option<Millis>) {
-        let mut hash = held.get_mut::<Hash>(key).expect("a hash").expect("it is there");
+    fn expire_first(locked: &mut LockedSlots<'_>, key: &Key<'_>, at: Option<Millis>) {
+        let mut hash = locked.get_mut::<Hash>(key).expect("a hash").expect("it is there");
         assert!(hash.set_expiry(b"field 0", at));
     }
 
@@ -100,13 +100,13 @@ mod tests {
     fn hash_under_snapshot(fields: usize, at: Option<Millis>) -> (Keyspace, SnapshotIter) {
         let keyspace = Keyspace::new(2, KeyHasher::seeded(&mut Rng::from_seed(1)), 1);
         let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(2)));
-        change(&keyspace, |held, key| {
-            let mut hash = held.get_or_create::<Hash>(key).expect("nothing else");
+        change(&keyspace, |locked, key| {
+            let mut hash = locked.get_or_create::<Hash>(key).expect("nothing else");
             for field in 0..fields {
                 hash.insert(format!("field {field}").as_bytes(), b"value", &limits);
             }
         });
-        change(&keyspace, |held, key| expire_first(held, key, at));
+        change(&keyspace, |locked, key| expire_first(locked, key, at));
         let encoder = || Box::new(Nothing::default()) as Box<dyn Encode>;
         let walk = keyspace.begin_snapshot(&keyspace.keyspace_lock().exclusive(), None, encoder);
         (keyspace, walk.expect("no other is under way"))
@@ -116,8 +116,8 @@ mod tests {
     fn snapshot_reports_expiring_elements_that_were_removed_after_its_start() {
         type Loss = fn(&Keyspace);
         let losses: [Loss; 3] = [
-            |keyspace| change(keyspace, |held, key| expire_first(held, key, None)),
-            |keyspace| change(keyspace, |held, key| assert!(held.remove(key))),
+            |keyspace| change(keyspace, |locked, key| expire_first(locked, key, None)),
+            |keyspace| change(keyspace, |locked, key| assert!(locked.remove(key))),
             |keyspace| {
                 let _alone = keyspace.keyspace_lock().exclusive();
                 LockedSlots::exclusive(keyspace, 0, &mut [], NOW).flush(0);
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn snapshot_does_not_report_expiring_elements_added_after_its_start() {
         let (keyspace, walk) = hash_under_snapshot(3, None);
-        change(&keyspace, |held, key| expire_first(held, key, Some(Millis(9000))));
+        change(&keyspace, |locked, key| expire_first(locked, key, Some(Millis(9000))));
         assert!(keyspace.has_expiring_elements(0) && !walk.lost_expiring_elements());
     }
 }

@@ -89,8 +89,8 @@ impl KeyspaceLock {
             let waiter = self.reservations.keep_out();
             loop {
                 waiter.wait();
-                if let Ok(pass) = self.exclusive_unless_reserved() {
-                    return pass;
+                if let Ok(guard) = self.exclusive_unless_reserved() {
+                    return guard;
                 }
             }
         })
@@ -104,8 +104,8 @@ impl KeyspaceLock {
     pub fn exclusive_unless_reserved(&self) -> Result<KeyspaceGuard<'_>, Reservation> {
         let (first, others) = self.lanes.split_first().expect("the lock has at least one shard");
         let first = first.0.lock();
-        if let Some(claim) = self.reservations.first() {
-            return Err(claim);
+        if let Some(reservation) = self.reservations.first() {
+            return Err(reservation);
         }
         let others = others.iter().map(|lane| lane.0.lock());
         Ok(KeyspaceGuard::Exclusive(std::iter::once(first).chain(others).collect()))
@@ -122,16 +122,16 @@ impl KeyspaceLock {
     pub fn reserve(
         &self,
         (thread, checking): (usize, usize),
-        wish: &ReservationRequest<'_>,
+        request: &ReservationRequest<'_>,
     ) -> Result<KeyspaceGuard<'_>, Reservation> {
         debug_assert!(thread >= checking, "the barrier would wait for this thread");
-        let is_all = wish.extent == ReservationScope::All;
-        let claim = self.reservations.take(wish)?;
+        let is_all = request.extent == ReservationScope::All;
+        let reservation = self.reservations.take(request)?;
         // The barrier: wait for the threads that have not seen the reservation.
         self.lanes[..checking].iter().for_each(|lane| drop(lane.0.lock()));
         let kept = if is_all { checking..self.lanes.len() } else { thread..thread + 1 };
         let lanes = self.lanes[kept].iter().map(|lane| lane.0.lock()).collect();
-        Ok(KeyspaceGuard::Long(LongGuard { lanes, claims: &self.reservations, claim }))
+        Ok(KeyspaceGuard::Long(LongGuard { lanes, claims: &self.reservations, claim: reservation }))
     }
 }
 
@@ -143,25 +143,25 @@ mod tests {
 
     #[test]
     fn exclusive_work_never_overlaps_any_other() {
-        let gate = KeyspaceLock::new(4);
+        let lock = KeyspaceLock::new(4);
         // The number of threads that hold the lock. An exclusive one counts as a thousand.
         let inside = AtomicI64::new(0);
         std::thread::scope(|scope| {
             for thread in 0..4 {
-                let (gate, inside) = (&gate, &inside);
+                let (lock, inside) = (&lock, &inside);
                 scope.spawn(move || {
                     for _ in 0..2000 {
-                        let pass = gate.enter(thread, false);
+                        let guard = lock.enter(thread, false);
                         assert!(inside.fetch_add(1, Ordering::SeqCst) < 1000);
                         inside.fetch_sub(1, Ordering::SeqCst);
-                        drop(pass);
+                        drop(guard);
                     }
                 });
             }
             for _ in 0..2 {
                 scope.spawn(|| {
                     for _ in 0..200 {
-                        let all = gate.exclusive();
+                        let all = lock.exclusive();
                         assert_eq!(inside.fetch_add(1000, Ordering::SeqCst), 0);
                         inside.fetch_sub(1000, Ordering::SeqCst);
                         drop(all);

@@ -21,9 +21,9 @@ impl Keyspace {
     /// # Panics
     /// Unless `pass` is exclusive.
     #[must_use]
-    pub fn replace(&self, pass: &KeyspaceGuard<'_>, other: Keyspace) -> Vec<Garbage> {
+    pub fn replace(&self, guard: &KeyspaceGuard<'_>, other: Keyspace) -> Vec<Garbage> {
         assert!(
-            matches!(pass, KeyspaceGuard::Exclusive(_)),
+            matches!(guard, KeyspaceGuard::Exclusive(_)),
             "the exclusive keyspace lock is required"
         );
         let mut garbage = Vec::new();
@@ -61,10 +61,10 @@ mod tests {
     fn put(keyspace: &Keyspace, db: u8, name: &str, value: &str) {
         let bytes = name.as_bytes();
         let mut keys = [Key::new(bytes, keyspace.hash(bytes), Slot::of(bytes))];
-        let mut held = LockedSlots::lock(keyspace, db, &mut keys, Millis(1));
+        let mut locked = LockedSlots::lock(keyspace, db, &mut keys, Millis(1));
         let [key] = keys;
-        held.put(&key, Entry::string(bytes, NewStr::Bytes(value.as_bytes()), None, 0));
-        held.release();
+        locked.put(&key, Entry::string(bytes, NewStr::Bytes(value.as_bytes()), None, 0));
+        locked.release();
     }
 
     fn has(keyspace: &Keyspace, db: u8, name: &str) -> bool {

@@ -143,7 +143,7 @@ impl Reservations {
     #[must_use]
     pub fn on_functions(&self) -> Option<Reservation> {
         // A reservation of all slots may call functions too.
-        self.find(|claim, extent| claim.work == Work::Functions || *extent == ReservationScope::All)
+        self.find(|reservation, extent| reservation.work == Work::Functions || *extent == ReservationScope::All)
     }
 
     fn find(
@@ -160,9 +160,9 @@ impl Reservations {
 
     /// Registers a callback for the end of a reservation. Returns false if it has already ended.
     #[must_use]
-    pub fn notify_on_end(&self, claim: &Reservation, callback: Callback) -> bool {
+    pub fn notify_on_end(&self, reservation: &Reservation, callback: Callback) -> bool {
         let mut inner = self.inner.lock();
-        let entry = inner.entries.iter_mut().find(|entry| entry.claim.id == claim.id);
+        let entry = inner.entries.iter_mut().find(|entry| entry.claim.id == reservation.id);
         entry.map(|entry| entry.waiting.push(callback)).is_some()
     }
 
@@ -180,13 +180,13 @@ impl Reservations {
     /// # Errors
     /// The conflicting reservation, if it has lasted too long according to
     /// [`ReservationRequest::is_too_long`].
-    pub(super) fn take(&self, wish: &ReservationRequest<'_>) -> Result<Reservation, Reservation> {
+    pub(super) fn take(&self, request: &ReservationRequest<'_>) -> Result<Reservation, Reservation> {
         let (mut inner, mut yields) = (self.inner.lock(), 0);
         loop {
-            let taken = inner.entries.iter().find(|entry| entry.extent.overlaps(&wish.extent));
-            if let Some(claim) = taken.map(|entry| entry.claim) {
-                if claim.work != Work::Transfer && (wish.is_too_long)(claim.since) {
-                    return Err(claim);
+            let taken = inner.entries.iter().find(|entry| entry.extent.overlaps(&request.extent));
+            if let Some(reservation) = taken.map(|entry| entry.claim) {
+                if reservation.work != Work::Transfer && (request.is_too_long)(reservation.since) {
+                    return Err(reservation);
                 }
                 self.changed.wait_for(&mut inner, POLL_PERIOD);
             } else if inner.exclusive_waiters > 0 && yields < YIELDS_MAX {
@@ -201,17 +201,17 @@ impl Reservations {
             }
         }
         inner.latest += 1;
-        let since = (wish.now)();
-        let claim = Reservation { id: inner.latest, since, work: wish.work };
-        let extent = wish.extent.clone();
-        inner.entries.push(Entry { claim, extent, waiting: Vec::new() });
+        let since = (request.now)();
+        let reservation = Reservation { id: inner.latest, since, work: request.work };
+        let extent = request.extent.clone();
+        inner.entries.push(Entry { claim: reservation, extent, waiting: Vec::new() });
         self.count.store(inner.entries.len(), Ordering::Relaxed);
-        Ok(claim)
+        Ok(reservation)
     }
 
-    pub(super) fn give_up(&self, claim: &Reservation) {
+    pub(super) fn give_up(&self, reservation: &Reservation) {
         let mut inner = self.inner.lock();
-        let at = inner.entries.iter().position(|entry| entry.claim.id == claim.id);
+        let at = inner.entries.iter().position(|entry| entry.claim.id == reservation.id);
         let entry = inner.entries.remove(at.expect("a reservation ends once"));
         self.count.store(inner.entries.len(), Ordering::Relaxed);
         inner.returning += entry.waiting.len();

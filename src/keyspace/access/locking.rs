@@ -118,9 +118,9 @@ impl<'k> LockedSlots<'k> {
         keys: &mut [Key<'_>],
         now: Millis,
     ) -> LockedSlots<'k> {
-        let mut held = LockedSlots::new(keyspace, db, now);
-        held.take_keys(keys);
-        held
+        let mut locked = LockedSlots::new(keyspace, db, now);
+        locked.take_keys(keys);
+        locked
     }
 
     /// Like [`LockedSlots::lock`], on the result of [`LockedSlots::new`].
@@ -225,9 +225,9 @@ impl<'k> LockedSlots<'k> {
         keys: &mut [Key<'_>],
         now: Millis,
     ) -> LockedSlots<'k> {
-        let mut held = LockedSlots::new(keyspace, db, now);
-        held.take_all(keys);
-        held
+        let mut locked = LockedSlots::new(keyspace, db, now);
+        locked.take_all(keys);
+        locked
     }
 
     /// Like [`LockedSlots::exclusive`], on the result of [`LockedSlots::new`].

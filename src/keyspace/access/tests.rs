@@ -31,44 +31,44 @@ fn with_key<R>(
     work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>) -> R,
 ) -> R {
     let mut keys = keys(keyspace, &[b"key"]);
-    let mut held = LockedSlots::lock(keyspace, 0, &mut keys, now);
-    let result = work(&mut held, &keys[0]);
-    held.slot(&keys[0]).check(keyspace.hasher());
+    let mut locked = LockedSlots::lock(keyspace, 0, &mut keys, now);
+    let result = work(&mut locked, &keys[0]);
+    locked.slot(&keys[0]).check(keyspace.hasher());
     result
 }
 
-fn text(held: &mut LockedSlots<'_>, key: &Key<'_>) -> Option<Vec<u8>> {
-    held.string(key).expect("a string").map(|text| text.to_cow().into_owned())
+fn text(locked: &mut LockedSlots<'_>, key: &Key<'_>) -> Option<Vec<u8>> {
+    locked.string(key).expect("a string").map(|text| text.to_cow().into_owned())
 }
 
 fn fill(keyspace: &Keyspace, count: u32, lifetime: impl Fn(u32) -> Lifetime) {
     for number in 0..count {
         let name = number.to_string();
         let mut keys = keys(keyspace, &[name.as_bytes()]);
-        let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
-        held.set_string(&keys[0], NewStr::Bytes(b"v"), lifetime(number));
+        let mut locked = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
+        locked.set_string(&keys[0], NewStr::Bytes(b"v"), lifetime(number));
     }
 }
 
 #[test]
 fn a_string_is_set_read_and_removed() {
     let keyspace = keyspace();
-    with_key(&keyspace, NOW, |held, key| {
-        assert!(held.set_string(key, NewStr::Bytes(b"value"), Lifetime::Forever));
-        assert!(!held.set_string(key, NewStr::Bytes(b"12"), Lifetime::Forever));
-        assert_eq!(held.read(key).map(EntryRef::encoding), Some("int"));
-        assert_eq!(held.append(key, b"3"), Ok(3));
-        assert_eq!(text(held, key), Some(b"123".to_vec()));
-        assert_eq!(held.read(key).map(EntryRef::encoding), Some("raw"));
-        assert_eq!(held.set_range(key, 5, b"x"), Ok(6));
-        assert_eq!(text(held, key), Some(b"123\0\0x".to_vec()));
+    with_key(&keyspace, NOW, |locked, key| {
+        assert!(locked.set_string(key, NewStr::Bytes(b"value"), Lifetime::Forever));
+        assert!(!locked.set_string(key, NewStr::Bytes(b"12"), Lifetime::Forever));
+        assert_eq!(locked.read(key).map(EntryRef::encoding), Some("int"));
+        assert_eq!(locked.append(key, b"3"), Ok(3));
+        assert_eq!(text(locked, key), Some(b"123".to_vec()));
+        assert_eq!(locked.read(key).map(EntryRef::encoding), Some("raw"));
+        assert_eq!(locked.set_range(key, 5, b"x"), Ok(6));
+        assert_eq!(text(locked, key), Some(b"123\0\0x".to_vec()));
     });
     assert_eq!(keyspace.counts(0), (1, 0));
-    with_key(&keyspace, NOW, |held, key| {
-        assert!(held.remove(key));
-        assert!(!held.remove(key));
-        assert_eq!(text(held, key), None);
-        assert_eq!((held.counters.hits, held.counters.misses), (0, 1));
+    with_key(&keyspace, NOW, |locked, key| {
+        assert!(locked.remove(key));
+        assert!(!locked.remove(key));
+        assert_eq!(text(locked, key), None);
+        assert_eq!((locked.counters.hits, locked.counters.misses), (0, 1));
     });
     assert_eq!(keyspace.counts(0), (0, 0));
 }
@@ -76,27 +76,27 @@ fn a_string_is_set_read_and_removed() {
 #[test]
 fn an_expired_key_is_deleted_by_a_primary_and_hidden_by_a_replica() {
     let keyspace = keyspace();
-    with_key(&keyspace, NOW, |held, key| {
-        held.set_string(key, NewStr::Bytes(b"v"), Lifetime::Until(NOW + Millis(10)));
-        assert_eq!(held.expiry(key), Some(Some(NOW + Millis(10))));
+    with_key(&keyspace, NOW, |locked, key| {
+        locked.set_string(key, NewStr::Bytes(b"v"), Lifetime::Until(NOW + Millis(10)));
+        assert_eq!(locked.expiry(key), Some(Some(NOW + Millis(10))));
     });
     assert_eq!(keyspace.counts(0), (1, 1));
-    with_key(&keyspace, NOW + Millis(10), |held, key| {
-        assert!(held.read(key).is_some(), "it lives through its last millisecond");
+    with_key(&keyspace, NOW + Millis(10), |locked, key| {
+        assert!(locked.read(key).is_some(), "it lives through its last millisecond");
     });
     let later = NOW + Millis(11);
     keyspace.set_expiry(Expiry::Hide);
-    with_key(&keyspace, later, |held, key| assert!(held.read(key).is_none()));
+    with_key(&keyspace, later, |locked, key| assert!(locked.read(key).is_none()));
     assert_eq!(keyspace.counts(0), (1, 1));
     keyspace.set_expiry(Expiry::Show);
-    with_key(&keyspace, later, |held, key| assert!(held.read(key).is_some()));
+    with_key(&keyspace, later, |locked, key| assert!(locked.read(key).is_some()));
     keyspace.set_expiry(Expiry::Delete);
-    with_key(&keyspace, later, |held, key| {
-        assert!(held.peek(key).is_none());
-        assert!(held.read(key).is_none());
-        assert_eq!(held.counters.expired, 1);
-        assert_eq!(&*held.side_effects[0].key, b"key");
-        assert_eq!(held.side_effects[0].kind, SideEffectKind::Expired);
+    with_key(&keyspace, later, |locked, key| {
+        assert!(locked.peek(key).is_none());
+        assert!(locked.read(key).is_none());
+        assert_eq!(locked.counters.expired, 1);
+        assert_eq!(&*locked.side_effects[0].key, b"key");
+        assert_eq!(locked.side_effects[0].kind, SideEffectKind::Expired);
     });
     assert_eq!(keyspace.counts(0), (0, 0));
 }
@@ -105,10 +105,10 @@ fn an_expired_key_is_deleted_by_a_primary_and_hidden_by_a_replica() {
 fn a_destination_is_cleared_even_if_it_has_expired() {
     let keyspace = keyspace();
     let past = Lifetime::Until(NOW - Millis(1));
-    with_key(&keyspace, NOW, |held, key| held.set_string(key, NewStr::Bytes(b"old"), past));
-    with_key(&keyspace, NOW, |held, key| {
-        assert!(held.clear(key) && !held.clear(key));
-        assert!(held.side_effects.is_empty() && held.counters.expired == 0);
+    with_key(&keyspace, NOW, |locked, key| locked.set_string(key, NewStr::Bytes(b"old"), past));
+    with_key(&keyspace, NOW, |locked, key| {
+        assert!(locked.clear(key) && !locked.clear(key));
+        assert!(locked.side_effects.is_empty() && locked.counters.expired == 0);
     });
     assert_eq!(keyspace.counts(0), (0, 0));
 }
@@ -118,10 +118,10 @@ fn a_replica_writes_over_a_key_it_hides() {
     let keyspace = keyspace();
     keyspace.set_expiry(Expiry::Hide);
     let past = Lifetime::Until(NOW - Millis(1));
-    with_key(&keyspace, NOW, |held, key| held.set_string(key, NewStr::Bytes(b"old"), past));
-    with_key(&keyspace, NOW, |held, key| {
-        held.get_or_create::<Hash>(key).expect("hidden").insert(b"f", b"v", &limits());
-        assert_eq!(held.kind(key), Some(Kind::Hash));
+    with_key(&keyspace, NOW, |locked, key| locked.set_string(key, NewStr::Bytes(b"old"), past));
+    with_key(&keyspace, NOW, |locked, key| {
+        locked.get_or_create::<Hash>(key).expect("hidden").insert(b"f", b"v", &limits());
+        assert_eq!(locked.kind(key), Some(Kind::Hash));
     });
     assert_eq!(keyspace.counts(0), (1, 0));
 }
@@ -129,26 +129,26 @@ fn a_replica_writes_over_a_key_it_hides() {
 #[test]
 fn collections_are_typed_and_their_bytes_are_counted() {
     let (keyspace, limits) = (keyspace(), limits());
-    with_key(&keyspace, NOW, |held, key| {
-        assert!(matches!(held.get_mut::<Hash>(key), Ok(None)));
+    with_key(&keyspace, NOW, |locked, key| {
+        assert!(matches!(locked.get_mut::<Hash>(key), Ok(None)));
         for field in 0..1000u32 {
-            let mut hash = held.get_or_create::<Hash>(key).expect("a hash");
+            let mut hash = locked.get_or_create::<Hash>(key).expect("a hash");
             hash.insert(&field.to_be_bytes(), &[7; 20], &limits);
             drop(hash);
-            held.slot(key).check(held.keyspace().hasher());
+            locked.slot(key).check(locked.keyspace().hasher());
         }
-        assert_eq!(held.get::<Hash>(key).map(|hash| hash.map(Hash::len)), Ok(Some(1000)));
-        assert_eq!(held.string(key).err(), Some(WrongType));
-        assert_eq!(held.append(key, b"x"), Err(WrongType));
-        assert!(held.set_expiry(key, Some(NOW + Millis(5))));
-        assert!(!held.remove_if_empty(key));
-        assert!(!held.set_string(key, NewStr::Bytes(b"now a string"), Lifetime::Keep));
-        assert_eq!(held.expiry(key), Some(Some(NOW + Millis(5))));
-        assert_eq!(held.garbage.len(), 1, "a thousand elements are freed elsewhere");
-        held.put_collection(key, Hash::default());
-        assert_eq!(held.expiry(key), None);
-        drop(held.get_or_create::<Hash>(key).expect("a new one"));
-        assert!(held.remove_if_empty(key));
+        assert_eq!(locked.get::<Hash>(key).map(|hash| hash.map(Hash::len)), Ok(Some(1000)));
+        assert_eq!(locked.string(key).err(), Some(WrongType));
+        assert_eq!(locked.append(key, b"x"), Err(WrongType));
+        assert!(locked.set_expiry(key, Some(NOW + Millis(5))));
+        assert!(!locked.remove_if_empty(key));
+        assert!(!locked.set_string(key, NewStr::Bytes(b"now a string"), Lifetime::Keep));
+        assert_eq!(locked.expiry(key), Some(Some(NOW + Millis(5))));
+        assert_eq!(locked.garbage.len(), 1, "a thousand elements are freed elsewhere");
+        locked.put_collection(key, Hash::default());
+        assert_eq!(locked.expiry(key), None);
+        drop(locked.get_or_create::<Hash>(key).expect("a new one"));
+        assert!(locked.remove_if_empty(key));
     });
     assert_eq!(keyspace.counts(0), (0, 0));
 }
@@ -156,32 +156,32 @@ fn collections_are_typed_and_their_bytes_are_counted() {
 #[test]
 fn exclusive_mode_reaches_the_whole_keyspace() {
     let keyspace = keyspace();
-    let pass = keyspace.keyspace_lock().exclusive();
-    let mut held = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
+    let guard = keyspace.keyspace_lock().exclusive();
+    let mut locked = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
     for number in 0..300u32 {
         let name = number.to_string();
-        let key = held.key(name.as_bytes());
-        held.set_string(&key, NewStr::Int(i64::from(number)), Lifetime::Forever);
+        let key = locked.key(name.as_bytes());
+        locked.set_string(&key, NewStr::Int(i64::from(number)), Lifetime::Forever);
     }
-    let (from, to) = (held.key(b"7"), held.key_in(1, b"7"));
-    let entry = held.copy_entry(&from, &to).expect("it is there");
-    held.put(&to, entry);
-    let moved = held.take(&from).expect("it is there");
-    let renamed = held.key(b"renamed");
-    held.put(&renamed, moved);
-    assert_eq!(text(&mut held, &renamed), Some(b"7".to_vec()));
+    let (from, to) = (locked.key(b"7"), locked.key_in(1, b"7"));
+    let entry = locked.copy_entry(&from, &to).expect("it is there");
+    locked.put(&to, entry);
+    let moved = locked.take(&from).expect("it is there");
+    let renamed = locked.key(b"renamed");
+    locked.put(&renamed, moved);
+    assert_eq!(text(&mut locked, &renamed), Some(b"7".to_vec()));
     let mut names = 0;
-    held.all_slots(crate::spec::Plan::Exclusive).unwrap().each_key(|_| names += 1);
+    locked.all_slots(crate::spec::Plan::Exclusive).unwrap().each_key(|_| names += 1);
     assert_eq!(names, 300);
-    held.swap(0, 1);
+    locked.swap(0, 1);
     names = 0;
-    held.all_slots(crate::spec::Plan::Exclusive).unwrap().each_key(|_| names += 1);
+    locked.all_slots(crate::spec::Plan::Exclusive).unwrap().each_key(|_| names += 1);
     assert_eq!(names, 1);
-    assert_eq!(held.flush(1), 300);
-    assert!(held.garbage.len() > 250);
-    held.release();
+    assert_eq!(locked.flush(1), 300);
+    assert!(locked.garbage.len() > 250);
+    locked.release();
     assert_eq!((keyspace.counts(0), keyspace.counts(1)), ((1, 0), (0, 0)));
-    drop(pass);
+    drop(guard);
 }
 
 #[test]
@@ -257,13 +257,13 @@ enum Value {
 
 type Model = BTreeMap<usize, (Value, Option<Millis>)>;
 
-fn apply(held: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &mut Model, at: usize, op: Op) {
-    let (key, now) = (&keys[at], held.now);
+fn apply(locked: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &mut Model, at: usize, op: Op) {
+    let (key, now) = (&keys[at], locked.now);
     match op {
         Op::Set(text, span) => {
             let until = span.map(|span| now + Millis(span + 1));
             let lifetime = until.map_or(Lifetime::Forever, Lifetime::Until);
-            let new = held.set_string(key, NewStr::Bytes(&text), lifetime);
+            let new = locked.set_string(key, NewStr::Bytes(&text), lifetime);
             assert_eq!(new, model.insert(at, (Value::Text(text), until)).is_none());
         }
         Op::Append(tail) => {
@@ -271,20 +271,20 @@ fn apply(held: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &mut Model, at: us
             match &mut model.entry(at).or_insert(new).0 {
                 Value::Text(text) => {
                     text.extend_from_slice(&tail);
-                    assert_eq!(held.append(key, &tail), Ok(text.len()));
+                    assert_eq!(locked.append(key, &tail), Ok(text.len()));
                 }
-                Value::Fields(_) => assert_eq!(held.append(key, &tail), Err(WrongType)),
+                Value::Fields(_) => assert_eq!(locked.append(key, &tail), Err(WrongType)),
             }
         }
         Op::Expire(span) => {
             let until = span.map(|span| now + Millis(span + 1));
             let found = model.get_mut(&at).map(|slot| slot.1 = until);
-            assert_eq!(held.set_expiry(key, until), found.is_some());
+            assert_eq!(locked.set_expiry(key, until), found.is_some());
         }
-        Op::Remove => assert_eq!(held.remove(key), model.remove(&at).is_some()),
+        Op::Remove => assert_eq!(locked.remove(key), model.remove(&at).is_some()),
         Op::Field(field) => {
             let new = (Value::Fields(BTreeSet::new()), None);
-            match (held.get_or_create::<Hash>(key), &mut model.entry(at).or_insert(new).0) {
+            match (locked.get_or_create::<Hash>(key), &mut model.entry(at).or_insert(new).0) {
                 (Ok(mut hash), Value::Fields(fields)) => {
                     assert_eq!(hash.insert(&[field], b"v", &limits()), fields.insert(field));
                 }
@@ -293,11 +293,11 @@ fn apply(held: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &mut Model, at: us
             }
         }
         Op::RenameTo(to) => {
-            let entry = held.take(key);
+            let entry = locked.take(key);
             let modelled = model.remove(&at);
             assert_eq!(entry.is_some(), modelled.is_some());
             if let (Some(entry), Some(modelled)) = (entry, modelled) {
-                held.put(&keys[to], entry);
+                locked.put(&keys[to], entry);
                 model.insert(to, modelled);
             }
         }
@@ -305,15 +305,15 @@ fn apply(held: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &mut Model, at: us
     }
 }
 
-fn agree(held: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &Model) {
+fn agree(locked: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &Model) {
     for (at, key) in keys.iter().enumerate() {
         let expected = model.get(&at);
-        assert_eq!(held.expiry(key), expected.map(|(_, expiry)| *expiry));
+        assert_eq!(locked.expiry(key), expected.map(|(_, expiry)| *expiry));
         match expected.map(|(value, _)| value) {
-            None => assert!(held.read(key).is_none()),
-            Some(Value::Text(expected)) => assert_eq!(text(held, key).as_ref(), Some(expected)),
+            None => assert!(locked.read(key).is_none()),
+            Some(Value::Text(expected)) => assert_eq!(text(locked, key).as_ref(), Some(expected)),
             Some(Value::Fields(fields)) => {
-                let hash = held.view::<Hash>(key).expect("a hash").expect("present");
+                let hash = locked.view::<Hash>(key).expect("a hash").expect("present");
                 assert_eq!(hash.len(), fields.len());
                 assert!(fields.iter().all(|&field| hash.contains(&[field])));
             }
@@ -333,12 +333,12 @@ proptest! {
             }
             model.retain(|_, (_, expiry)| expiry.is_none_or(|at| at >= now));
             let mut keys = keys(&keyspace, &NAMES);
-            let mut held = LockedSlots::lock(&keyspace, 0, &mut keys, now);
-            apply(&mut held, &keys, &mut model, at, op);
-            held.slot(&keys[0]).check(keyspace.hasher());
-            agree(&mut held, &keys, &model);
-            held.slot(&keys[0]).check(keyspace.hasher());
-            drop(held);
+            let locked = LockedSlots::lock(&keyspace, 0, &mut keys, now);
+            apply(&mut locked, &keys, &mut model, at, op);
+            locked.slot(&keys[0]).check(keyspace.hasher());
+            agree(&mut locked, &keys, &model);
+            locked.slot(&keys[0]).check(keyspace.hasher());
+            drop(locked);
             let expiring = model.values().filter(|(_, expiry)| expiry.is_some()).count();
             prop_assert_eq!(keyspace.counts(0), (model.len(), expiring));
         }
@@ -352,11 +352,11 @@ fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
     let keyspace = keyspace();
     let names: Vec<Vec<u8>> = (0..12u32).map(|number| number.to_string().into_bytes()).collect();
     fill(&keyspace, 12, |_| Lifetime::Forever);
-    let set = |held: &mut LockedSlots<'_>, key: &Key<'_>, value| {
-        held.set_string(key, NewStr::Int(value), Lifetime::Forever);
+    let set = |locked: &mut LockedSlots<'_>, key: &Key<'_>, value| {
+        locked.set_string(key, NewStr::Int(value), Lifetime::Forever);
     };
-    let get = |held: &mut LockedSlots<'_>, key: &Key<'_>| {
-        held.string(key).expect("a string").expect("present").as_i64().expect("a number")
+    let get = |locked: &mut LockedSlots<'_>, key: &Key<'_>| {
+        locked.string(key).expect("a string").expect("present").as_i64().expect("a number")
     };
     for name in &names {
         let mut keys = keys(&keyspace, &[name]);
@@ -370,31 +370,31 @@ fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
                 let mut rng = Rng::from_seed(thread as u64);
                 for _ in 0..500 {
                     let alone = rng.chance(0.01);
-                    let pass = keyspace.keyspace_lock().enter(thread, alone);
+                    let guard = keyspace.keyspace_lock().enter(thread, alone);
                     let picked: Vec<&[u8]> = (0..6).map(|_| &names[rng.index(12)][..]).collect();
                     let mut keys = keys(keyspace, &picked);
-                    let mut held = if alone {
+                    let mut locked = if alone {
                         exclusive.fetch_add(1, Ordering::Relaxed);
                         LockedSlots::exclusive(keyspace, 0, &mut keys, NOW)
                     } else {
                         LockedSlots::lock(keyspace, 0, &mut keys, NOW)
                     };
                     for pair in keys.chunks_exact(2) {
-                        let (from, to) = (get(&mut held, &pair[0]), get(&mut held, &pair[1]));
+                        let (from, to) = (get(&mut locked, &pair[0]), get(&mut locked, &pair[1]));
                         if pair[0].bytes != pair[1].bytes {
-                            set(&mut held, &pair[0], from - 1);
-                            set(&mut held, &pair[1], to + 1);
+                            set(&mut locked, &pair[0], from - 1);
+                            set(&mut locked, &pair[1], to + 1);
                         }
                     }
-                    held.release();
-                    drop(pass);
+                    locked.release();
+                    drop(guard);
                 }
             });
         }
     });
     let mut all = keys(&keyspace, &names.iter().map(|name| &name[..]).collect::<Vec<_>>());
-    let mut held = LockedSlots::lock(&keyspace, 0, &mut all, NOW);
-    assert_eq!(all.iter().map(|key| get(&mut held, key)).sum::<i64>(), 1200);
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut all, NOW);
+    assert_eq!(all.iter().map(|key| get(&mut locked, key)).sum::<i64>(), 1200);
     assert!(exclusive.into_inner() > 0);
 }
 
@@ -405,14 +405,14 @@ fn a_sweep_removes_expired_fields() {
     for number in 0..50 {
         let name = number.to_string();
         let mut keys = keys(&keyspace, &[name.as_bytes()]);
-        let mut held = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
-        let mut hash = held.get_or_create::<Hash>(&keys[0]).expect("a hash");
+        let mut locked = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
+        let mut hash = locked.get_or_create::<Hash>(&keys[0]).expect("a hash");
         hash.insert(b"a", b"1", &limits);
         hash.insert(b"b", b"2", &limits);
         hash.set_expiry(b"a", Some(NOW + Millis(5)));
         hash.set_expiry(b"b", Some(NOW + Millis(5 + number % 2)));
         drop(hash);
-        held.slot(&keys[0]).check(keyspace.hasher());
+        locked.slot(&keys[0]).check(keyspace.hasher());
     }
     let (mut sweeper, mut garbage) = (Sweeper::default(), Vec::new());
     let mut round = |now: Millis| {
@@ -439,13 +439,13 @@ fn a_sweep_removes_expired_fields() {
 fn fields_that_expire_later_are_swept_later() {
     let (keyspace, limits) = (keyspace(), limits());
     let mut keys = keys(&keyspace, &[b"{tag}hash", b"{tag}string"]);
-    let mut held = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
-    let mut hash = held.get_or_create::<Hash>(&keys[0]).expect("a hash");
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
+    let mut hash = locked.get_or_create::<Hash>(&keys[0]).expect("a hash");
     hash.insert(b"field", b"1", &limits);
     hash.set_expiry(b"field", Some(NOW + Millis(50)));
     drop(hash);
-    held.set_string(&keys[1], NewStr::Bytes(b"v"), Lifetime::Until(NOW + Millis(5)));
-    held.release();
+    locked.set_string(&keys[1], NewStr::Bytes(b"v"), Lifetime::Until(NOW + Millis(5)));
+    locked.release();
     let (mut sweeper, mut garbage) = (Sweeper::default(), Vec::new());
     // The first pass visits the slot for the string, and must remember the field's expiry.
     for (after, left) in [(6, 1), (50, 1), (51, 0)] {
@@ -460,8 +460,8 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
     let keyspace = keyspace();
     let put = |db, name: &[u8], lifetime| {
         let mut keys = keys(&keyspace, &[name]);
-        let mut held = LockedSlots::lock(&keyspace, db, &mut keys, NOW);
-        held.set_string(&keys[0], NewStr::Bytes(b"v"), lifetime);
+        let mut locked = LockedSlots::lock(&keyspace, db, &mut keys, NOW);
+        locked.set_string(&keys[0], NewStr::Bytes(b"v"), lifetime);
     };
     (0..2).for_each(|db| put(db, b"stays", Lifetime::Forever));
     put(0, b"goes", Lifetime::Until(NOW + Millis(5)));
@@ -484,24 +484,24 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
 #[test]
 fn a_lookup_removes_expired_fields_on_a_primary_only() {
     let (keyspace, limits) = (keyspace(), limits());
-    with_key(&keyspace, NOW, |held, key| {
-        let mut hash = held.get_or_create::<Hash>(key).expect("a hash");
+    with_key(&keyspace, NOW, |locked, key| {
+        let mut hash = locked.get_or_create::<Hash>(key).expect("a hash");
         hash.insert(b"a", b"1", &limits);
         hash.set_expiry(b"a", Some(NOW + Millis(5)));
     });
-    let len = |held: &mut LockedSlots<'_>, key: &Key<'_>| {
-        held.get::<Hash>(key).expect("a hash").map(Collection::len)
+    let len = |locked: &mut LockedSlots<'_>, key: &Key<'_>| {
+        locked.get::<Hash>(key).expect("a hash").map(Collection::len)
     };
-    with_key(&keyspace, NOW + Millis(5), |held, key| assert_eq!(len(held, key), Some(1)));
+    with_key(&keyspace, NOW + Millis(5), |locked, key| assert_eq!(len(locked, key), Some(1)));
     for expiry in [Expiry::Hide, Expiry::Show] {
-        with_key(&keyspace, NOW + Millis(6), |held, key| {
-            held.expiry = expiry;
-            assert_eq!(len(held, key), Some(1), "the primary sends the deletion");
+        with_key(&keyspace, NOW + Millis(6), |locked, key| {
+            locked.expiry = expiry;
+            assert_eq!(len(locked, key), Some(1), "the primary sends the deletion");
         });
     }
-    with_key(&keyspace, NOW + Millis(6), |held, key| {
-        assert_eq!(len(held, key), None);
-        let kinds: Vec<_> = held.side_effects.drain(..).map(|incident| incident.kind).collect();
+    with_key(&keyspace, NOW + Millis(6), |locked, key| {
+        assert_eq!(len(locked, key), None);
+        let kinds: Vec<_> = locked.side_effects.drain(..).map(|side_effect| side_effect.kind).collect();
         let gone = SideEffectKind::ElementsExpired(vec![b"a"[..].into()]);
         assert_eq!(kinds, [gone, SideEffectKind::Emptied]);
     });
@@ -514,8 +514,8 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
     const MANY: usize = 5000;
     for live in [0, 1] {
         let (keyspace, limits) = (keyspace(), limits());
-        with_key(&keyspace, NOW, |held, key| {
-            let mut hash = held.get_or_create::<Hash>(key).expect("a hash");
+        with_key(&keyspace, NOW, |locked, key| {
+            let mut hash = locked.get_or_create::<Hash>(key).expect("a hash");
             for number in 0..MANY + live {
                 let field = number.to_string();
                 hash.insert(field.as_bytes(), b"value", &limits);
@@ -523,11 +523,11 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
                 hash.set_expiry(field.as_bytes(), Some(at));
             }
         });
-        let len = with_key(&keyspace, NOW + Millis(6), |held, key| {
-            let len = held.get::<Hash>(key).expect("a hash").map(Collection::len);
-            let kinds: Vec<_> = held.side_effects.drain(..).map(|incident| incident.kind).collect();
+        let len = with_key(&keyspace, NOW + Millis(6), |locked, key| {
+            let len = locked.get::<Hash>(key).expect("a hash").map(Collection::len);
+            let kinds: Vec<_> = locked.side_effects.drain(..).map(|side_effect| side_effect.kind).collect();
             match &kinds[..] {
-                [SideEffectKind::Expired] => assert!(live == 0 && held.garbage.len() == 1),
+                [SideEffectKind::Expired] => assert!(live == 0 && locked.garbage.len() == 1),
                 [SideEffectKind::ElementsExpired(some)] => assert!(some.len() < MANY / 10),
                 other => panic!("{other:?}"),
             }
@@ -556,26 +556,26 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
 fn hidden_fields_are_visible_to_commands_from_the_primary() {
     let (keyspace, limits) = (keyspace(), limits());
     let many: Vec<String> = (0..500).map(|number| number.to_string()).collect();
-    with_key(&keyspace, NOW, |held, key| {
-        let mut hash = held.get_or_create::<Hash>(key).expect("a hash");
+    with_key(&keyspace, NOW, |locked, key| {
+        let mut hash = locked.get_or_create::<Hash>(key).expect("a hash");
         hash.insert(b"live", b"value", &limits);
         for field in &many {
             hash.insert(field.as_bytes(), b"value", &limits);
             hash.set_expiry(field.as_bytes(), Some(NOW + Millis(5)));
         }
     });
-    let len = |held: &mut LockedSlots<'_>, key: &Key<'_>| {
-        held.get::<Hash>(key).expect("a hash").map(Collection::len)
+    let len = |locked: &mut LockedSlots<'_>, key: &Key<'_>| {
+        locked.get::<Hash>(key).expect("a hash").map(Collection::len)
     };
-    with_key(&keyspace, NOW + Millis(6), |held, key| {
-        assert_eq!(len(held, key), Some(1));
-        held.expire_fields(key, &[many[499].as_bytes(), b"live"]);
+    with_key(&keyspace, NOW + Millis(6), |locked, key| {
+        assert_eq!(len(locked, key), Some(1));
+        locked.expire_fields(key, &[many[499].as_bytes(), b"live"]);
         let gone = SideEffectKind::ElementsExpired(vec![many[499].as_bytes().into()]);
-        assert!(held.side_effects.iter().any(|incident| incident.kind == gone));
+        assert!(locked.side_effects.iter().any(|side_effect| side_effect.kind == gone));
     });
-    with_key(&keyspace, NOW + Millis(6), |held, key| {
-        held.expiry = Expiry::Show;
-        let left = len(held, key).expect("it is there");
+    with_key(&keyspace, NOW + Millis(6), |locked, key| {
+        locked.expiry = Expiry::Show;
+        let left = len(locked, key).expect("it is there");
         assert!((200..400).contains(&left), "{left}");
     });
 }

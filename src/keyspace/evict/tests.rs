@@ -15,8 +15,8 @@ fn at(seconds: u64) -> Millis {
 }
 
 fn set(keyspace: &Keyspace, db: u8, name: &str, lifetime: Lifetime, now: Millis) {
-    with(keyspace, db, name, now, |held, key| {
-        held.set_string(key, NewStr::Bytes(b"value"), lifetime);
+    with(keyspace, db, name, now, |locked, key| {
+        locked.set_string(key, NewStr::Bytes(b"value"), lifetime);
     });
 }
 
@@ -29,8 +29,8 @@ fn with(
 ) {
     let name = name.as_bytes();
     let mut keys = [Key::new(name, keyspace.hash(name), Slot::of(name))];
-    let mut held = LockedSlots::lock(keyspace, db, &mut keys, now);
-    work(&mut held, &keys[0]);
+    let mut locked = LockedSlots::lock(keyspace, db, &mut keys, now);
+    work(&mut locked, &keys[0]);
 }
 
 fn criteria(order: Order, volatile_only: bool) -> Criteria {
@@ -85,8 +85,8 @@ fn least_frequently_used_keys_are_evicted_first() {
     for n in 0..1000_u32 {
         set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, START);
         for _ in 0..n / 5 {
-            with(&keyspace, 0, &format!("k{n}"), START, |held, key| {
-                assert!(held.read(key).is_some());
+            with(&keyspace, 0, &format!("k{n}"), START, |locked, key| {
+                assert!(locked.read(key).is_some());
             });
         }
     }
@@ -170,8 +170,8 @@ fn a_key_that_was_used_meanwhile_stays() {
         evictor.evict(&keyspace, oldest, at(100), &mut rng, |_, key| assert_eq!(key, b"k0")),
         Eviction::Done(None)
     ));
-    with(&keyspace, 0, "k1", at(100), |held, key| assert!(held.read(key).is_some()));
-    with(&keyspace, 0, "k2", at(100), |held, key| assert!(held.remove(key)));
+    with(&keyspace, 0, "k1", at(100), |locked, key| assert!(locked.read(key).is_some()));
+    with(&keyspace, 0, "k2", at(100), |locked, key| assert!(locked.remove(key)));
     assert!(matches!(
         evictor.evict(&keyspace, oldest, at(101), &mut rng, |_, key| assert_eq!(key, b"k3")),
         Eviction::Done(None)
@@ -192,7 +192,7 @@ fn a_key_that_does_not_expire_any_more_stays() {
     };
     evict(b"k0");
     // This key entered the pool together with the first one.
-    with(&keyspace, 0, "k1", at(100), |held, key| assert!(held.set_expiry(key, None)));
+    with(&keyspace, 0, "k1", at(100), |locked, key| assert!(locked.set_expiry(key, None)));
     evict(b"k2");
 }
 

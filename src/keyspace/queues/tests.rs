@@ -20,18 +20,18 @@ fn with<R>(
 ) -> R {
     let name = name.as_bytes();
     let mut keys = [Key::new(name, keyspace.hash(name), Slot::of(name))];
-    let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
-    work(&mut held, &keys[0])
+    let mut locked = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
+    work(&mut locked, &keys[0])
 }
 
 fn set(keyspace: &Keyspace, name: &str) {
-    with(keyspace, name, |held, key| {
-        held.set_string(key, NewStr::Bytes(b"v"), Lifetime::Forever);
+    with(keyspace, name, |locked, key| {
+        locked.set_string(key, NewStr::Bytes(b"v"), Lifetime::Forever);
     });
 }
 
 fn get(keyspace: &Keyspace, name: &str) -> bool {
-    with(keyspace, name, |held, key| held.read(key).is_some())
+    with(keyspace, name, |locked, key| locked.read(key).is_some())
 }
 
 /// Evicts up to `most` keys, and returns them in order.
@@ -106,7 +106,7 @@ fn stale_items_of_deleted_keys_are_purged() {
     let keyspace = keyspace(true);
     for _ in 0..3 * STALE_MAX {
         set(&keyspace, "k1");
-        with(&keyspace, "k1", |held, key| assert!(held.remove(key)));
+        with(&keyspace, "k1", |locked, key| assert!(locked.remove(key)));
     }
     set(&keyspace, "k1");
     set(&keyspace, "k2");
@@ -119,15 +119,15 @@ fn stale_items_of_deleted_keys_are_purged() {
 fn flush_and_swap_reset_the_queues() {
     let keyspace = keyspace(true);
     names(0..100).iter().for_each(|name| set(&keyspace, name));
-    let mut held = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
-    held.swap(0, 1);
-    drop(held);
+    let mut locked = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
+    locked.swap(0, 1);
+    drop(locked);
     names(100..150).iter().for_each(|name| set(&keyspace, name));
     assert_eq!(evict(&keyspace, usize::MAX, 1).len(), 150);
     names(0..100).iter().for_each(|name| set(&keyspace, name));
-    let mut held = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
-    assert_eq!(held.flush(0), 100);
-    drop(held);
+    let mut locked = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
+    assert_eq!(locked.flush(0), 100);
+    drop(locked);
     assert_eq!(keyspace.queues().as_ref().expect("they are on").len(), 0);
     assert!(evict(&keyspace, usize::MAX, 1).is_empty());
 }

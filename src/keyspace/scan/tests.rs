@@ -17,13 +17,13 @@ fn keyspace() -> Keyspace {
 fn change(keyspace: &Keyspace, name: &str, work: impl FnOnce(&mut LockedSlots<'_>, &Key<'_>)) {
     let name = name.as_bytes();
     let mut keys = [Key::new(name, keyspace.hash(name), Slot::of(name))];
-    let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
-    work(&mut held, &keys[0]);
+    let mut locked = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
+    work(&mut locked, &keys[0]);
 }
 
 fn set(keyspace: &Keyspace, name: &str, lifetime: Lifetime) {
-    change(keyspace, name, |held, key| {
-        held.set_string(key, NewStr::Bytes(b"v"), lifetime);
+    change(keyspace, name, |locked, key| {
+        locked.set_string(key, NewStr::Bytes(b"v"), lifetime);
     });
 }
 
@@ -46,7 +46,7 @@ fn with_expired(count: u32) -> Keyspace {
 
 /// Scans to the end. Returns the keys seen, the keys deleted, and the number of calls.
 fn scan_all(
-    held: &mut LockedSlots<'_>,
+    locked: &mut LockedSlots<'_>,
     count: usize,
 ) -> (BTreeSet<String>, BTreeSet<String>, usize) {
     let (mut seen, mut gone, mut cursor, mut calls) = (BTreeSet::new(), BTreeSet::new(), 0, 0);
@@ -56,7 +56,7 @@ fn scan_all(
             page += 1;
             assert!(seen.insert(name(entry)), "nothing moves, so nothing comes twice");
         };
-        cursor = AllSlots(held).scan(cursor, count, show, |place, key| {
+        cursor = AllSlots(locked).scan(cursor, count, show, |place, key| {
             assert_eq!(place, Place { db: 0, slot: Slot::of(key) });
             gone.insert(String::from_utf8(key.to_vec()).expect("text"));
         });
@@ -73,13 +73,13 @@ fn scan_all(
 fn a_scan_shows_every_key_and_random_ones_are_spread() {
     let keyspace = with_expired(4000);
     keyspace.set_expiry(Expiry::Hide);
-    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
-    let (seen, gone, calls) = scan_all(&mut held, 10);
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
+    let (seen, gone, calls) = scan_all(&mut locked, 10);
     assert_eq!(seen, (0..4000).filter(|n| n % 4 != 0).map(|n| n.to_string()).collect());
     assert!(calls > 200);
     let mut rng = Rng::from_seed(4);
     let mut draw =
-        || AllSlots(&mut held).random_key(&mut rng, |_, _| panic!("a replica removes nothing"));
+        || AllSlots(&mut locked).random_key(&mut rng, |_, _| panic!("a replica removes nothing"));
     let drawn: BTreeSet<_> = (0..300).filter_map(|_| draw()).collect();
     assert!(drawn.len() > 250, "{}", drawn.len());
     assert!(gone.is_empty());
@@ -89,25 +89,25 @@ fn a_scan_shows_every_key_and_random_ones_are_spread() {
 #[test]
 fn a_scan_removes_the_expired_keys_it_meets() {
     let keyspace = with_expired(1000);
-    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
-    let (seen, gone, _) = scan_all(&mut held, 50);
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
+    let (seen, gone, _) = scan_all(&mut locked, 50);
     assert_eq!((seen.len(), gone.len()), (750, 250));
     assert!(gone.iter().all(|name| name.parse::<u32>().expect("a number") % 4 == 0));
-    assert_eq!(held.release().expired, 250);
+    assert_eq!(locked.release().expired, 250);
     assert_eq!(keyspace.counts(0), (750, 0));
 }
 
 #[test]
 fn scan_in_exclusive_mode_records_expired_keys_as_incidents() {
     let keyspace = with_expired(1000);
-    let pass = keyspace.keyspace_lock().exclusive();
-    let mut held = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW + Millis(2));
+    let guard = keyspace.keyspace_lock().exclusive();
+    let mut locked = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW + Millis(2));
     let on_expired = |_: Place, _: &[u8]| panic!("they are incidents");
-    AllSlots(&mut held).scan(0, 1000, |_| (), on_expired);
-    assert_eq!(held.side_effects.len(), 250);
-    held.release();
+    AllSlots(&mut locked).scan(0, 1000, |_| (), on_expired);
+    assert_eq!(locked.side_effects.len(), 250);
+    locked.release();
     assert_eq!(keyspace.counts(0), (750, 0));
-    drop(pass);
+    drop(guard);
 }
 
 #[test]
@@ -117,9 +117,9 @@ fn the_one_live_key_is_drawn_whatever_has_expired() {
     for number in 0..2000 {
         set(&keyspace, &number.to_string(), Lifetime::Until(NOW + Millis(1)));
     }
-    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW + Millis(2));
     let drawn =
-        AllSlots(&mut held).random_key(&mut Rng::from_seed(4), |_, key| assert_ne!(key, b"live"));
+        AllSlots(&mut locked).random_key(&mut Rng::from_seed(4), |_, key| assert_ne!(key, b"live"));
     assert_eq!(drawn, Some(b"live".to_vec()));
 }
 
@@ -127,25 +127,25 @@ fn the_one_live_key_is_drawn_whatever_has_expired() {
 fn a_lone_key_is_scanned_and_drawn() {
     let keyspace = keyspace();
     set(&keyspace, "key", Lifetime::Forever);
-    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
     assert_eq!(
-        AllSlots(&mut held).random_key(&mut Rng::from_seed(4), |_, _| ()),
+        AllSlots(&mut locked).random_key(&mut Rng::from_seed(4), |_, _| ()),
         Some(b"key".to_vec())
     );
-    assert_eq!(scan_all(&mut held, 10).0, BTreeSet::from(["key".to_owned()]));
+    assert_eq!(scan_all(&mut locked, 10).0, BTreeSet::from(["key".to_owned()]));
     let mut named = Vec::new();
-    AllSlots(&mut held).scan_slot(Slot::of(b"key"), 10, |entry| named.push(name(entry)));
+    AllSlots(&mut locked).scan_slot(Slot::of(b"key"), 10, |entry| named.push(name(entry)));
     assert_eq!(named, ["key"]);
-    AllSlots(&mut held).scan(u64::MAX, 10, |_| (), |_, _| ());
+    AllSlots(&mut locked).scan(u64::MAX, 10, |_| (), |_, _| ());
 }
 
 #[test]
 fn all_slots_needs_the_declaration_and_no_slot_locks() {
     let keyspace = keyspace();
-    let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
-    assert!(held.all_slots(Plan::Alone).is_err());
-    assert!(held.all_slots(Plan::AllSlots).is_ok());
-    change(&keyspace, "key", |held, _| assert!(held.all_slots(Plan::AllSlots).is_err()));
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
+    assert!(locked.all_slots(Plan::Alone).is_err());
+    assert!(locked.all_slots(Plan::AllSlots).is_ok());
+    change(&keyspace, "key", |locked, _| assert!(locked.all_slots(Plan::AllSlots).is_err()));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn hidden_keys_are_not_counted_while_their_slot_is_locked() {
     keyspace.hide(&[Slot::of(b"hidden")].into_iter().collect());
     set(&keyspace, "hidden", Lifetime::Until(NOW + Millis(1)));
     set(&keyspace, "shown", Lifetime::Forever);
-    change(&keyspace, "hidden", |held, _| assert_eq!(held.keyspace().visible_counts(0), (1, 0)));
+    change(&keyspace, "hidden", |locked, _| assert_eq!(locked.keyspace().visible_counts(0), (1, 0)));
     keyspace.hide(&Default::default());
     assert_eq!(keyspace.visible_counts(0), (2, 1));
 }
@@ -177,13 +177,13 @@ proptest! {
         (0..kept).for_each(|number| set(&keyspace, &of(number), Lifetime::Forever));
         let (mut seen, mut cursor, mut others) = (BTreeSet::new(), 0, kept);
         for (grow, burst) in bursts.into_iter().cycle() {
-            let mut held = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
+            let locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
             let show = |entry: EntryRef<'_>| {
                 seen.insert(name(entry));
             };
             // Round-trip the cursor through a double, as some clients do.
-            cursor = AllSlots(&mut held).scan(cursor, count, show, |_, _| ()) as f64 as u64;
-            held.release();
+            cursor = AllSlots(&mut locked).scan(cursor, count, show, |_, _| ()) as f64 as u64;
+            locked.release();
             if cursor == 0 {
                 break;
             }
@@ -194,7 +194,7 @@ proptest! {
                     others += 1;
                 } else if others > kept {
                     others -= 1;
-                    change(&keyspace, &of(others), |held, key| assert!(held.remove(key)));
+                    change(&keyspace, &of(others), |locked, key| assert!(locked.remove(key)));
                 }
             }
         }

@@ -284,12 +284,12 @@ impl Keyspace {
     /// Unless `pass` is exclusive.
     pub fn begin_snapshot(
         &self,
-        pass: &KeyspaceGuard<'_>,
+        guard: &KeyspaceGuard<'_>,
         slots: Option<SlotSet>,
         mut encoder: impl FnMut() -> Box<dyn Encode>,
     ) -> Option<SnapshotIter> {
         assert!(
-            matches!(pass, KeyspaceGuard::Exclusive(_)),
+            matches!(guard, KeyspaceGuard::Exclusive(_)),
             "the exclusive keyspace lock is required"
         );
         let _changing = self.snapshots.changing.lock();
@@ -358,9 +358,9 @@ impl Keyspace {
     ///
     /// # Panics
     /// Unless `pass` is exclusive, which ensures that no writer is capturing for the snapshot.
-    pub fn preempt_snapshot(&self, pass: &KeyspaceGuard<'_>) {
+    pub fn preempt_snapshot(&self, guard: &KeyspaceGuard<'_>) {
         assert!(
-            matches!(pass, KeyspaceGuard::Exclusive(_)),
+            matches!(guard, KeyspaceGuard::Exclusive(_)),
             "the exclusive keyspace lock is required"
         );
         if let Some(active) = self.snapshots.active.load_full() {

@@ -210,24 +210,24 @@ impl World {
         let keys = names.iter().zip(hashes);
         let mut keys: Vec<Key<'_>> =
             keys.map(|(name, (hash, slot))| Key::new(name, hash, slot)).collect();
-        let mut held = LockedSlots::lock(&self.keyspace, db, &mut keys, self.now);
+        let mut locked = LockedSlots::lock(&self.keyspace, db, &mut keys, self.now);
         // Keys that the lookups expire are removed from the model first.
         for key in &keys {
-            held.exists(key);
+            locked.exists(key);
         }
-        for incident in held.side_effects.drain(..) {
-            assert_eq!(incident.kind, SideEffectKind::Expired);
-            self.model.remove(&(incident.place.db, incident.key.to_vec()));
+        for side_effect in locked.side_effects.drain(..) {
+            assert_eq!(side_effect.kind, SideEffectKind::Expired);
+            self.model.remove(&(side_effect.place.db, side_effect.key.to_vec()));
         }
-        work(&mut held, &keys, &mut self.model)
+        work(&mut locked, &keys, &mut self.model)
     }
 
     fn set(&mut self, db: u8, key: u16, size: usize, lives: Option<u64>) {
         let until = lives
             .map_or(Lifetime::Forever, |lives| Lifetime::Until(Millis(self.now.0 + 1 + lives)));
         let text = b"t".repeat(size);
-        self.batch(db, &[name(key)], |held, keys, model| {
-            held.set_string(&keys[0], NewStr::Text(&text), until);
+        self.batch(db, &[name(key)], |locked, keys, model| {
+            locked.set_string(&keys[0], NewStr::Text(&text), until);
             model.insert((db, name(key)), (text.clone(), BTreeSet::new()));
         });
     }
@@ -244,22 +244,22 @@ impl World {
     }
 
     fn remove(&mut self, db: u8, key: u16) {
-        self.batch(db, &[name(key)], |held, keys, model| {
+        self.batch(db, &[name(key)], |locked, keys, model| {
             let was_there = model.remove(&(db, name(key))).is_some();
-            assert_eq!(held.remove(&keys[0]), was_there);
+            assert_eq!(locked.remove(&keys[0]), was_there);
         });
     }
 
     fn append(&mut self, db: u8, key: u16) {
-        self.batch(db, &[name(key)], |held, keys, model| {
-            let Ok(_) = held.append(&keys[0], b"more") else { return };
+        self.batch(db, &[name(key)], |locked, keys, model| {
+            let Ok(_) = locked.append(&keys[0], b"more") else { return };
             model.entry((db, name(key))).or_default().0.extend(b"more");
         });
     }
 
     fn add_fields(&mut self, db: u8, key: u16, count: u8) {
-        self.batch(db, &[name(key)], |held, keys, model| {
-            let Ok(mut hash) = held.get_or_create::<Hash>(&keys[0]) else { return };
+        self.batch(db, &[name(key)], |locked, keys, model| {
+            let Ok(mut hash) = locked.get_or_create::<Hash>(&keys[0]) else { return };
             for number in 0..=count {
                 let field = format!("field {number}").into_bytes();
                 hash.insert(&field, b"value", &limits());
@@ -269,9 +269,9 @@ impl World {
     }
 
     fn rename(&mut self, db: u8, key: u16, to: u16) {
-        self.batch(db, &[name(key), name(to)], |held, keys, model| {
-            let Some(entry) = held.take(&keys[0]) else { return };
-            held.put(&keys[1], entry);
+        self.batch(db, &[name(key), name(to)], |locked, keys, model| {
+            let Some(entry) = locked.take(&keys[0]) else { return };
+            locked.put(&keys[1], entry);
             let content = model.remove(&(db, name(key))).expect("it was there");
             model.insert((db, name(to)), content);
         });
@@ -283,7 +283,7 @@ impl World {
     }
 
     fn swap(&mut self, one: u8, other: u8) {
-        self.whole(|held| held.swap(one, other));
+        self.whole(|locked| locked.swap(one, other));
         let swapped = |db| match db {
             db if db == one => other,
             db if db == other => one,
@@ -325,19 +325,19 @@ impl World {
     }
 
     fn begin(&mut self) {
-        let pass = self.keyspace.keyspace_lock().exclusive();
+        let guard = self.keyspace.keyspace_lock().exclusive();
         let slots = self.slots();
         let begin =
-            || self.keyspace.begin_snapshot(&pass, slots.clone(), || Box::<Plain>::default());
+            || self.keyspace.begin_snapshot(&guard, slots.clone(), || Box::<Plain>::default());
         let mut walk = begin();
         assert_eq!(walk.is_some(), self.walk.is_none(), "one at a time");
         if walk.is_none() && self.walks.is_multiple_of(2) {
             return;
         }
         if let Some((mut former, ..)) = self.walk.take() {
-            self.keyspace.preempt_snapshot(&pass);
+            self.keyspace.preempt_snapshot(&guard);
             walk = begin();
-            drop(pass);
+            drop(guard);
             let end = former.advance(&self.keyspace, Some(0), &mut |_| panic!("it is over"));
             assert_eq!(end, Err(Preempted));
             former.stop(&self.keyspace);
@@ -375,7 +375,7 @@ impl World {
             Step::AddFields { db, key, count } => self.add_fields(db, key, count),
             Step::Expire { db, key } => {
                 let at = Some(Millis(self.now.0 + 10));
-                self.batch(db, &[name(key)], |held, keys, _| held.set_expiry(&keys[0], at));
+                self.batch(db, &[name(key)], |locked, keys, _| locked.set_expiry(&keys[0], at));
             }
             Step::Rename { db, key, to } => self.rename(db, key, to),
             Step::Remove { db, key } => self.remove(db, key),
@@ -386,7 +386,7 @@ impl World {
                 (0..count).for_each(|n| self.remove(db, (from + n) % 300));
             }
             Step::Flush { db } => {
-                self.whole(|held| _ = held.flush(db));
+                self.whole(|locked| _ = locked.flush(db));
                 self.model.retain(|(of, _), _| *of != db);
             }
             Step::Swap { one, other } => self.swap(one, other),
@@ -462,18 +462,18 @@ fn snapshot_is_consistent_under_concurrent_writes() {
                         Key::new(names[1].as_bytes(), other.0, other.1),
                     ];
                     let _pass = keyspace.keyspace_lock().enter(thread, false);
-                    let mut held = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
+                    let mut locked = LockedSlots::lock(keyspace, 0, &mut keys, NOW);
                     for key in &keys {
-                        held.append(key, b"x").expect("a string");
+                        locked.append(key, b"x").expect("a string");
                     }
                 }
             });
         }
         for _ in 0..60 {
-            let pass = keyspace.keyspace_lock().exclusive();
+            let guard = keyspace.keyspace_lock().exclusive();
             let mut walk =
-                keyspace.begin_snapshot(&pass, None, || Box::<Plain>::default()).expect("one");
-            drop(pass);
+                keyspace.begin_snapshot(&guard, None, || Box::<Plain>::default()).expect("one");
+            drop(guard);
             let mut reader = Reader::default();
             while walk.advance(&keyspace, Some(2), &mut |chunk| reader.chunk(&chunk)).unwrap() {}
             let dataset = reader.dataset();

@@ -78,12 +78,12 @@ impl SnapshotIter {
         lane: Option<usize>,
         sink: &mut Sink<'_>,
     ) -> Result<bool, Preempted> {
-        let pass = lane.map(|lane| keyspace.keyspace_lock().enter(lane, false));
+        let guard = lane.map(|lane| keyspace.keyspace_lock().enter(lane, false));
         if !keyspace.is_current(&self.active) {
             return Err(Preempted);
         }
         let is_more = self.visit(keyspace);
-        drop(pass);
+        drop(guard);
         self.collect(sink);
         if !is_more {
             self.emit(sink);
