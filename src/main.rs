@@ -111,7 +111,7 @@ fn main() -> ExitCode {
         Command::Completions { shell } => {
             redpoll::tools::manual::completions(Arguments::command(), shell)
         }
-        Command::Manual { folder } => redpoll::tools::manual::pages(Arguments::command(), &folder),
+        Command::Manual { folder: directory } => redpoll::tools::manual::pages(Arguments::command(), &directory),
     }
 }
 
