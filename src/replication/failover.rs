@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn lagging_target_is_promoted_only_with_force() {
-        let next = |handover: CoordinatedFailover, now| handover.next(Millis(now), &role(), 100);
+        let next = |failover: CoordinatedFailover, now| failover.next(Millis(now), &role(), 100);
         assert_eq!(next(to(1, None, false), u64::MAX), Next::Wait, "there is no deadline");
         assert_eq!(next(to(1, Some(50), true), 49), Next::Wait);
         assert_eq!(next(to(1, Some(50), true), 50), hand_to(1));

@@ -36,9 +36,9 @@ impl WritePosition {
     /// its earlier value.
     #[must_use]
     pub fn and(self, later: Option<WritePosition>) -> WritePosition {
-        let WritePosition { offset, local: aside } = later.unwrap_or_default();
+        let WritePosition { offset, local } = later.unwrap_or_default();
         let newer = |later, before| if later > 0 { later } else { before };
-        WritePosition { offset: newer(offset, self.offset), local: newer(aside, self.local) }
+        WritePosition { offset: newer(offset, self.offset), local: newer(local, self.local) }
     }
 }
 
@@ -138,14 +138,14 @@ impl LocalWrites {
 mod tests {
     use super::*;
 
-    fn add(aside: &mut LocalWrites, place: (u64, Option<u8>), db: u8, command: &str) -> u64 {
-        aside.append(place, std::iter::once((db, Commands::Copied(command.as_bytes()))))
+    fn add(local: &mut LocalWrites, place: (u64, Option<u8>), db: u8, command: &str) -> u64 {
+        local.append(place, std::iter::once((db, Commands::Copied(command.as_bytes()))))
     }
 
     /// Takes all pieces as text, with each SELECT reduced to its database number.
-    fn shown(aside: &mut LocalWrites) -> Vec<(u64, String)> {
+    fn shown(local: &mut LocalWrites) -> Vec<(u64, String)> {
         let mut pieces = Vec::new();
-        while let Some(piece) = aside.take_first() {
+        while let Some(piece) = local.take_first() {
             let at = piece.at;
             let text = String::from_utf8(piece.into_bytes()).expect("text");
             let text = text.replace("*2\r\n$6\r\nSELECT\r\n$1\r\n", " ");
@@ -156,39 +156,39 @@ mod tests {
 
     #[test]
     fn local_writes_start_and_end_in_the_database_of_the_log() {
-        let mut aside = LocalWrites::default();
-        add(&mut aside, (5, Some(0)), 0, "a");
-        add(&mut aside, (5, Some(0)), 0, "b");
-        add(&mut aside, (7, Some(0)), 3, "c");
-        add(&mut aside, (7, Some(0)), 0, "d");
-        add(&mut aside, (7, Some(2)), 3, "e");
-        add(&mut aside, (7, None), 0, "f");
-        add(&mut aside, (7, None), 4, "g");
+        let mut local = LocalWrites::default();
+        add(&mut local, (5, Some(0)), 0, "a");
+        add(&mut local, (5, Some(0)), 0, "b");
+        add(&mut local, (7, Some(0)), 3, "c");
+        add(&mut local, (7, Some(0)), 0, "d");
+        add(&mut local, (7, Some(2)), 3, "e");
+        add(&mut local, (7, None), 0, "f");
+        add(&mut local, (7, None), 4, "g");
         let expected = [(5, "ab"), (7, " 3 c 0 d"), (7, " 3 e 2 "), (7, " 0 f 4 g 0 ")];
-        assert_eq!(shown(&mut aside), expected.map(|(at, text)| (at, text.to_owned())));
+        assert_eq!(shown(&mut local), expected.map(|(at, text)| (at, text.to_owned())));
     }
 
     #[test]
     fn reported_end_position_is_a_piece_boundary() {
-        let mut aside = LocalWrites::default();
-        let first = add(&mut aside, (0, Some(0)), 0, "a");
-        assert_eq!(aside.close(), first);
-        let second = add(&mut aside, (0, Some(0)), 0, "b");
-        add(&mut aside, (0, Some(0)), 0, "c");
+        let mut local = LocalWrites::default();
+        let first = add(&mut local, (0, Some(0)), 0, "a");
+        assert_eq!(local.close(), first);
+        let second = add(&mut local, (0, Some(0)), 0, "b");
+        add(&mut local, (0, Some(0)), 0, "c");
         assert!(second > first);
-        aside.forget(first);
-        assert_eq!(shown(&mut aside), [(0, "bc".to_owned())]);
-        assert_eq!(aside.first_at(), None);
-        let last = add(&mut aside, (9, Some(0)), 0, &"x".repeat(PIECE_BYTES));
-        assert_eq!(aside.first_at(), Some(9));
-        add(&mut aside, (9, Some(0)), 0, "too much for one piece");
-        aside.forget(last);
-        assert_eq!(shown(&mut aside), [(9, "too much for one piece".to_owned())]);
+        local.forget(first);
+        assert_eq!(shown(&mut local), [(0, "bc".to_owned())]);
+        assert_eq!(local.first_at(), None);
+        let last = add(&mut local, (9, Some(0)), 0, &"x".repeat(PIECE_BYTES));
+        assert_eq!(local.first_at(), Some(9));
+        add(&mut local, (9, Some(0)), 0, "too much for one piece");
+        local.forget(last);
+        assert_eq!(shown(&mut local), [(9, "too much for one piece".to_owned())]);
     }
 
     #[test]
     fn combined_position_has_the_latest_of_each_component() {
-        let reach = |offset, aside| WritePosition { offset, local: aside };
+        let reach = |offset, local| WritePosition { offset, local };
         assert_eq!(reach(5, 7).and(None), reach(5, 7));
         assert_eq!(reach(5, 7).and(Some(WritePosition::in_log(3))), reach(3, 7));
         assert_eq!(reach(5, 7).and(Some(reach(0, 8))), reach(5, 8));

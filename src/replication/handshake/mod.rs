@@ -136,9 +136,9 @@ fn parse_shard_reply(line: &[u8]) -> ShardReply {
 
 impl Handshake {
     /// Starts the handshake on a new connection.
-    pub fn start(now: Millis, greeting: HandshakeParams, out: &mut Vec<Action>) -> Handshake {
+    pub fn start(now: Millis, params: HandshakeParams, out: &mut Vec<Action>) -> Handshake {
         out.push(Action::Send(command(&[b"PING"])));
-        Handshake { params: greeting, stage: Stage::Ping, last_received: now }
+        Handshake { params, stage: Stage::Ping, last_received: now }
     }
 
     /// Handles one input and appends the resulting actions to `out`.

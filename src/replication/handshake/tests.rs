@@ -11,10 +11,10 @@ struct Fixture {
     now: Millis,
 }
 
-fn start(greeting: HandshakeParams) -> (Fixture, Vec<Action>) {
+fn start(params: HandshakeParams) -> (Fixture, Vec<Action>) {
     let mut out = Vec::new();
-    let greeting = HandshakeParams { timeout: Millis(60_000), ..greeting };
-    let machine = Handshake::start(Millis(0), greeting, &mut out);
+    let params = HandshakeParams { timeout: Millis(60_000), ..params };
+    let machine = Handshake::start(Millis(0), params, &mut out);
     (Fixture { machine, now: Millis(0) }, out)
 }
 
@@ -62,9 +62,9 @@ fn sent(actions: &[Action]) -> String {
 fn new_replica_sends_replconf_and_requests_a_full_sync() {
     let (mut stage, first) = start(HandshakeParams { port: 7, ..HandshakeParams::default() });
     assert_eq!(sent(&first), "PING");
-    let greeting = "REPLCONF listening-port 7 REPLCONF capa eof capa psync2 capa redpoll \
+    let params = "REPLCONF listening-port 7 REPLCONF capa eof capa psync2 capa redpoll \
                     REPLCONF version 9.0.0";
-    assert_eq!(sent(&stage.line("+PONG")), greeting);
+    assert_eq!(sent(&stage.line("+PONG")), params);
     assert_eq!(stage.line("-ERR unknown"), [], "a primary need not understand");
     assert_eq!(stage.line("+OK"), []);
     assert_eq!(sent(&stage.line("+OK")), "PSYNC ? -1");
@@ -79,9 +79,9 @@ fn replica_authenticates_and_fails_when_refused() {
     let auth = Some((Some(b"me".to_vec()), b"secret".to_vec()));
     let ip = Some(b"10.0.0.1".to_vec());
     let (mut stage, _) = start(HandshakeParams { auth, ip, ..HandshakeParams::default() });
-    let greeting = sent(&stage.line("-NOAUTH Authentication required."));
-    assert!(greeting.starts_with("AUTH me secret REPLCONF listening-port 0"), "{greeting}");
-    assert!(greeting.contains("ip-address 10.0.0.1"));
+    let params = sent(&stage.line("-NOAUTH Authentication required."));
+    assert!(params.starts_with("AUTH me secret REPLCONF listening-port 0"), "{params}");
+    assert!(params.contains("ip-address 10.0.0.1"));
     let refusal = stage.line("-WRONGPASS no");
     assert_eq!(refusal, [Action::Fail(Failure::Auth("-WRONGPASS no".into()))]);
 }

@@ -236,7 +236,7 @@ impl Log {
         &self,
         commands: impl Iterator<Item = (u8, Commands<'a>)>,
     ) -> WritePosition {
-        let aside = {
+        let local = {
             let mut inner = self.inner.lock();
             let place = (inner.end(), inner.db);
             let end = inner.local.append(place, commands);
@@ -244,7 +244,7 @@ impl Log {
             end
         };
         self.wake_sleepers();
-        WritePosition { offset: 0, local: aside }
+        WritePosition { offset: 0, local }
     }
 
     /// Wakes all waiting tasks and threads.
