@@ -77,17 +77,17 @@ impl Batch {
 
     /// Takes buffers from the pool, unless the batch already has some.
     #[inline]
-    pub fn borrow(&mut self, spares: &mut BufferPool) {
+    pub fn borrow(&mut self, buffers: &mut BufferPool) {
         if self.requests.capacity() == 0 {
-            *self = spares.take_batch();
+            *self = buffers.take_batch();
         }
     }
 
     /// Returns an empty batch's buffers to the pool.
     #[inline]
-    pub fn give_back(&mut self, spares: &mut BufferPool) {
+    pub fn give_back(&mut self, buffers: &mut BufferPool) {
         if self.is_empty() && self.requests.capacity() > 0 {
-            spares.put_batch(std::mem::take(self));
+            buffers.put_batch(std::mem::take(self));
         }
     }
 

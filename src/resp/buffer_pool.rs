@@ -94,11 +94,11 @@ mod tests {
         }
 
         /// Receives `bytes` and answers each request with `reply`.
-        fn serve(&mut self, spares: &mut BufferPool, bytes: &[u8], reply: &[u8]) {
-            self.parser.borrow(spares);
+        fn serve(&mut self, buffers: &mut BufferPool, bytes: &[u8], reply: &[u8]) {
+            self.parser.borrow(buffers);
             self.parser.feed(bytes);
-            self.batch.borrow(spares);
-            self.out.borrow(spares);
+            self.batch.borrow(buffers);
+            self.out.borrow(buffers);
             self.parser.parse(&Limits::default(), 256, &mut self.batch).expect("valid requests");
             (0..self.batch.len()).for_each(|_| self.out.bulk(reply));
             self.parser.consume(&mut self.batch);
@@ -106,12 +106,12 @@ mod tests {
         }
 
         /// Simulates writing all replies to the socket.
-        fn rest(&mut self, spares: &mut BufferPool) {
+        fn rest(&mut self, buffers: &mut BufferPool) {
             self.queue.advance(self.queue.pending());
-            self.parser.give_back(spares);
-            self.batch.give_back(spares);
-            self.out.give_back(spares);
-            self.queue.give_back(spares);
+            self.parser.give_back(buffers);
+            self.batch.give_back(buffers);
+            self.out.give_back(buffers);
+            self.queue.give_back(buffers);
         }
 
         fn heap_bytes(&self) -> usize {
@@ -124,38 +124,38 @@ mod tests {
 
     #[test]
     fn an_idle_connection_holds_no_buffers() {
-        let spares = &mut BufferPool::default();
+        let buffers = &mut BufferPool::default();
         let many = b"*1\r\n$4\r\nPING\r\n".repeat(256);
         let long = [b"*2\r\n$4\r\nECHO\r\n$200000\r\n", &[b'x'; 200_000][..], b"\r\n"].concat();
         let large = vec![b'y'; 3_000_000];
         for (request, reply) in [(&many, &b"PONG"[..]), (&long, &b"x"[..]), (&many, &large[..100])]
         {
             let mut connection = Connection::new();
-            connection.serve(spares, request, reply);
+            connection.serve(buffers, request, reply);
             assert!(connection.heap_bytes() > 0);
-            connection.rest(spares);
+            connection.rest(buffers);
             assert_eq!(connection.heap_bytes(), 0);
         }
         let mut connection = Connection::new();
-        connection.serve(spares, b"PING\r\n", &large);
-        connection.rest(spares);
+        connection.serve(buffers, b"PING\r\n", &large);
+        connection.rest(buffers);
         assert_eq!(connection.heap_bytes(), 0);
-        assert!(spares.output_bytes <= OUTPUT_BYTES_KEPT);
+        assert!(buffers.output_bytes <= OUTPUT_BYTES_KEPT);
     }
 
     #[test]
     fn connections_take_turns_with_the_same_buffers() {
-        let spares = &mut BufferPool::default();
+        let buffers = &mut BufferPool::default();
         let mut connections = [Connection::new(), Connection::new()];
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..10 {
             for connection in &mut connections {
-                connection.serve(spares, b"PING\r\n", &[b'x'; 1000]);
+                connection.serve(buffers, b"PING\r\n", &[b'x'; 1000]);
                 seen.insert((
                     connection.parser.input().as_ptr(),
                     connection.queue.first().as_ptr(),
                 ));
-                connection.rest(spares);
+                connection.rest(buffers);
             }
         }
         assert_eq!(seen.len(), 1);
@@ -163,20 +163,20 @@ mod tests {
 
     #[test]
     fn the_pool_size_is_bounded() {
-        let spares = &mut BufferPool::default();
+        let buffers = &mut BufferPool::default();
         for _ in 0..2 * OUTPUTS_KEPT {
-            spares.put_output(Vec::with_capacity(8));
-            spares.put_input(Vec::with_capacity(8));
-            spares.put_batch(Batch::new());
+            buffers.put_output(Vec::with_capacity(8));
+            buffers.put_input(Vec::with_capacity(8));
+            buffers.put_batch(Batch::new());
         }
-        assert_eq!(spares.outputs.len(), OUTPUTS_KEPT);
-        assert_eq!((spares.inputs.len(), spares.batches.len()), (INPUTS_KEPT, BATCHES_KEPT));
-        *spares = BufferPool::default();
+        assert_eq!(buffers.outputs.len(), OUTPUTS_KEPT);
+        assert_eq!((buffers.inputs.len(), buffers.batches.len()), (INPUTS_KEPT, BATCHES_KEPT));
+        *buffers = BufferPool::default();
         for _ in 0..100 {
-            spares.put_output(Vec::with_capacity(BUFFER_KEPT_MAX));
-            spares.put_output(Vec::with_capacity(BUFFER_KEPT_MAX + 1));
+            buffers.put_output(Vec::with_capacity(BUFFER_KEPT_MAX));
+            buffers.put_output(Vec::with_capacity(BUFFER_KEPT_MAX + 1));
         }
-        assert_eq!(spares.output_bytes, OUTPUT_BYTES_KEPT);
-        assert!(spares.take_output().capacity() >= BUFFER_KEPT_MAX);
+        assert_eq!(buffers.output_bytes, OUTPUT_BYTES_KEPT);
+        assert!(buffers.take_output().capacity() >= BUFFER_KEPT_MAX);
     }
 }

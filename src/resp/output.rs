@@ -79,9 +79,9 @@ impl OutputQueue {
 
     /// Returns an empty queue's buffers to the pool.
     #[inline]
-    pub fn give_back(&mut self, spares: &mut BufferPool) {
+    pub fn give_back(&mut self, buffers: &mut BufferPool) {
         if self.pending == 0 {
-            spares.put_output(std::mem::take(&mut self.front));
+            buffers.put_output(std::mem::take(&mut self.front));
             if self.chunks.capacity() > 0 {
                 self.chunks = VecDeque::new();
             }

@@ -65,17 +65,17 @@ impl Encoder {
 
     /// Takes a buffer from the pool, unless the encoder already has one.
     #[inline]
-    pub fn borrow(&mut self, spares: &mut BufferPool) {
+    pub fn borrow(&mut self, buffers: &mut BufferPool) {
         if self.buf.capacity() == 0 {
-            self.buf = spares.take_output();
+            self.buf = buffers.take_output();
         }
     }
 
     /// Returns an empty encoder's buffer to the pool.
     #[inline]
-    pub fn give_back(&mut self, spares: &mut BufferPool) {
+    pub fn give_back(&mut self, buffers: &mut BufferPool) {
         if self.is_empty() && self.heap_bytes() > 0 {
-            spares.put_output(std::mem::take(&mut self.buf));
+            buffers.put_output(std::mem::take(&mut self.buf));
             self.shared = Vec::new();
         }
     }

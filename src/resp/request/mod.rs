@@ -217,17 +217,17 @@ impl Parser {
 
     /// Takes an input buffer from the pool, unless the parser already has one.
     #[inline]
-    pub fn borrow(&mut self, spares: &mut BufferPool) {
+    pub fn borrow(&mut self, buffers: &mut BufferPool) {
         if self.input.capacity() == 0 {
-            self.input = spares.take_input();
+            self.input = buffers.take_input();
         }
     }
 
     /// Returns the input buffer to the pool if it is empty.
     #[inline]
-    pub fn give_back(&mut self, spares: &mut BufferPool) {
+    pub fn give_back(&mut self, buffers: &mut BufferPool) {
         if self.input.is_empty() && self.input.capacity() > 0 {
-            spares.put_input(std::mem::take(&mut self.input));
+            buffers.put_input(std::mem::take(&mut self.input));
         }
         if self.parts.is_some() && matches!(self.stage, Stage::Request) {
             self.parts = None;
