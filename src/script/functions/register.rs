@@ -93,8 +93,8 @@ fn collect(frame: &mut Frame<'_>, list: usize) -> Result<Vec<Function>, Raise> {
         frame.push_field(entry, b"callback")?;
         let callback = frame.keep();
         let flags = ScriptFlags::from_bits_truncate(flags);
-        let habits = Arc::default();
-        functions.push(Function { name, description, flags, profile: habits, callback });
+        let profile = Arc::default();
+        functions.push(Function { name, description, flags, profile, callback });
         frame.truncate(entry - 1);
     }
     // Later calls of `redis.register_function` are rejected.
