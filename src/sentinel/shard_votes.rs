@@ -45,12 +45,12 @@ pub(super) struct Candidate {
 fn parse_reply(reply: &Value) -> Option<(MemberStatus, Vec<(NodeId, ShardMessage)>)> {
     let text = |line: &Value| Some(std::str::from_utf8(line.text()?).ok()?.to_owned());
     let (first, rest) = reply.items()?.split_first()?;
-    let letter = |line: &Value| {
+    let message = |line: &Value| {
         let line = text(line)?;
-        let (to, letter) = line.split_once(' ')?;
-        Some((to.parse().ok()?, letter.parse().ok()?))
+        let (to, message) = line.split_once(' ')?;
+        Some((to.parse().ok()?, message.parse().ok()?))
     };
-    let messages = rest.iter().take(MESSAGES_MAX).filter_map(letter).collect();
+    let messages = rest.iter().take(MESSAGES_MAX).filter_map(message).collect();
     Some((text(first)?.parse().ok()?, messages))
 }
 
@@ -99,10 +99,10 @@ impl Group {
         self.members.values().filter(|member| member.kind != Kind::Sentinel)
     }
 
-    fn send_request(&mut self, cx: &mut Context, id: InstanceId, errand: &SentinelRequest) -> bool {
+    fn send_request(&mut self, cx: &mut Context, id: InstanceId, request: &SentinelRequest) -> bool {
         let (link, replconf) = (self.get(id).link, self.options.name_of("REPLCONF"));
         let command =
-            [&replconf, &b"shard-errand"[..], errand.to_string().as_bytes()].map(<[u8]>::to_vec);
+            [&replconf, &b"shard-errand"[..], request.to_string().as_bytes()].map(<[u8]>::to_vec);
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         cx.say(link, ReplyKind::MemberStatus, &args)
     }
@@ -123,8 +123,8 @@ impl Group {
         let waits_since = waits.then(|| before.unwrap_or(now));
         server.member = Some(Member { answer, at: now, waits_since });
         self.update_guarantee(cx);
-        for (to, letter) in messages {
-            self.relay(cx, id, (me, to), letter);
+        for (to, message) in messages {
+            self.relay(cx, id, (me, to), message);
         }
         self.advance(cx);
     }
@@ -160,7 +160,7 @@ impl Group {
         cx: &mut Context,
         sender: InstanceId,
         (from, to): (NodeId, NodeId),
-        letter: ShardMessage,
+        message: ShardMessage,
     ) {
         let is_it = |server: &&Instance| {
             server.member.as_ref().is_some_and(|member| member.answer.me == to)
@@ -171,13 +171,13 @@ impl Group {
             Some(candidate) => candidate == sender,
             None => !self.primary().is_down() && self.acts_as_primary(sender),
         };
-        if matches!(letter, ShardMessage::RequestVote { .. }) && !may_campaign {
+        if matches!(message, ShardMessage::RequestVote { .. }) && !may_campaign {
             return;
         }
-        if letter == ShardMessage::TransferLeadership && candidate == Some(sender) {
+        if message == ShardMessage::TransferLeadership && candidate == Some(sender) {
             self.nominate(cx, receiver);
         }
-        self.send_request(cx, receiver, &SentinelRequest::Message { from, letter });
+        self.send_request(cx, receiver, &SentinelRequest::Message { from, letter: message });
     }
 
     /// Whether the server acts as the primary. It may be a replica that was promoted by FAILOVER,
@@ -245,9 +245,9 @@ impl Group {
         let latest =
             answers.filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         self.get(id).member.as_ref().is_some_and(|member| {
-            let MemberStatus { is_primary, requires_quorum: is_bound, voted_term: word, .. } =
+            let MemberStatus { is_primary, requires_quorum, voted_term: word, .. } =
                 &member.answer;
-            *is_primary && !is_bound && word.is_some() && Some(*word) >= latest
+            *is_primary && !requires_quorum && word.is_some() && Some(*word) >= latest
         })
     }
 
@@ -261,8 +261,8 @@ impl Group {
         let wanted = members.len().saturating_sub(*needed);
         let counts = |server: &&Instance| {
             let answer = server.member.as_ref().map(|member| &member.answer);
-            let is_whole = answer.is_some_and(|it| it.is_intact && members.contains(&it.me));
-            is_whole && !server.is_down() && server.id != self.primary
+            let is_intact = answer.is_some_and(|it| it.is_intact && members.contains(&it.me));
+            is_intact && !server.is_down() && server.id != self.primary
         };
         let there = self.servers().filter(counts).count();
         (there < wanted).then(|| {
