@@ -113,7 +113,7 @@ pub(super) fn apply_requirepass(
 /// Executes one ACL request. ACL SAVE is completed by the file writer thread.
 pub(super) fn serve(
     server: &Arc<Server>,
-    scribe: &FileWriter,
+    file_writer: &FileWriter,
     request: AclRequest,
     waiting: Option<ReplyHandle>,
 ) {
@@ -148,7 +148,7 @@ pub(super) fn serve(
         AclRequest::Save => {
             let (users, catalog) = (server.acl.users(), server.acl.catalog);
             let save = move || answer_to(waiting, save(&users.to_text(catalog), &settings));
-            return scribe.submit(save);
+            return file_writer.submit(save);
         }
         AclRequest::GenPass { digits } => {
             let password = random_digits(digits).map_err(|error| refused(&error));

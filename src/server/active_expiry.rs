@@ -56,7 +56,7 @@ impl ActiveExpiry {
             }
             let now = self.clock.unix(reading);
             let mut garbage = Vec::new();
-            let pass = server.keyspace.keyspace_lock().enter(self.lane, false);
+            let guard = server.keyspace.keyspace_lock().enter(self.lane, false);
             let conditions = server.conditions.load();
             if conditions.contains(Condition::REPLICA) {
                 // A replica deletes only keys with a replica-local expiry. Its primary expires the
@@ -79,7 +79,7 @@ impl ActiveExpiry {
                 Removed::Emptied(key) => observers::emptied(server, place, key),
             };
             let swept = self.sweeper.run(&server.keyspace, now, VISITS, &mut garbage, lapsed);
-            drop(pass);
+            drop(guard);
             stats.expired_keys.add(swept.removed as u64);
             drop(garbage);
             if swept.round_ended {
@@ -99,19 +99,19 @@ impl ActiveExpiry {
             server.own_expiries.note(Name { db, key: name }, now);
             return false;
         }
-        let mut held = LockedSlots::lock(keyspace, db, &mut keys, now);
+        let mut locked = LockedSlots::lock(keyspace, db, &mut keys, now);
         let [key] = keys;
-        held.expiry = Expiry::Delete;
-        match held.expiry_of(&key) {
+        locked.expiry = Expiry::Delete;
+        match locked.expiry_of(&key) {
             None => {}
             Some(at) if !at.is_over(now) => server.own_expiries.note(Name::new(db, &name), at),
             Some(_) => {
-                held.exists(&key);
-                observers::removed(server, held.place(&key), &name, Event::EXPIRED);
+                locked.exists(&key);
+                observers::removed(server, locked.place(&key), &name, Event::EXPIRED);
             }
         }
-        let garbage = std::mem::take(&mut held.garbage);
-        let counters = held.release();
+        let garbage = std::mem::take(&mut locked.garbage);
+        let counters = locked.release();
         server.garbage.enqueue(garbage);
         server.stats.worker(self.lane).expired_keys.add(counters.expired);
         true

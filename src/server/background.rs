@@ -45,9 +45,9 @@ impl BackgroundThread {
         let thread =
             std::thread::Builder::new().name("background".to_owned()).spawn(move || {
                 let lane = server.lane(Lane::Background);
-                let (mut sweep, mut bailiff) = (ActiveExpiry::new(lane), EvictionDriver::default());
+                let (mut sweep, mut driver) = (ActiveExpiry::new(lane), EvictionDriver::default());
                 let (mut rng, mut is_full) = (Rng::from_entropy(), false);
-                let mut hoard = ThreadCache::default();
+                let mut thread_cache = ThreadCache::default();
                 let mut round = sweep.clock().read();
                 while !stopped.load(Ordering::Acquire) {
                     let left = round.saturating_duration_since(sweep.clock().read());
@@ -56,10 +56,10 @@ impl BackgroundThread {
                     let now = sweep.clock().read();
                     if now >= round {
                         sweep.cycle(&server, ROUND);
-                        hoard.tick();
+                        thread_cache.tick();
                         round = now + ROUND;
                     }
-                    is_full = bailiff.evict_in_background(EvictionContext {
+                    is_full = driver.evict_in_background(EvictionContext {
                         server: &server,
                         settings: &server.settings.load(),
                         lane,
@@ -79,12 +79,12 @@ impl BackgroundThread {
 }
 
 /// Frees queued garbage and empties lost slots.
-fn run_lazy_free(server: &Server, patience: Duration) {
-    let chores = server.garbage.collect(patience);
-    chores.garbage.into_iter().for_each(|garbage| server.garbage.free(garbage));
+fn run_lazy_free(server: &Server, timeout: Duration) {
+    let work = server.garbage.collect(timeout);
+    work.garbage.into_iter().for_each(|garbage| server.garbage.free(garbage));
     // This includes objects that other threads freed because they needed the memory.
     server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
-    for table in empty(server, &chores.lost_slots) {
+    for table in empty(server, &work.lost_slots) {
         drop(table);
         yield_core();
     }

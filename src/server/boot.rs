@@ -127,20 +127,20 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         watched.map(|lines| SentinelDriver::open(&settings, file.as_ref(), &lines)).transpose()?;
     detach(&settings, mode)?;
     let bus = settings.cluster_enabled.then(|| Bus::open(&settings)).transpose()?;
-    let notes = open_hard_state(&settings, is_sentinel)?;
+    let hard_state = open_hard_state(&settings, is_sentinel)?;
     let server =
         Arc::new(build(settings, file.as_ref(), Control::default(), bus.as_ref(), is_sentinel));
     crash::attach(&server);
-    notes.iter().for_each(|notes| drop(server.shard.set(Shard::new(notes.member()))));
+    hard_state.iter().for_each(|hard_state| drop(server.shard.set(Shard::new(hard_state.member()))));
     acl::load_at_start(&server, &server.settings())?;
     let loads_aof = server.settings.load().appendonly;
     set_initial_role(&server, loads_aof);
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
-    let membership = notes.map(|notes| MemberDriver::new(&server, replication.replicator(), notes));
+    let membership = hard_state.map(|hard_state| MemberDriver::new(&server, replication.replicator(), hard_state));
     server.persistence.saves.lock().last_saved = server.identity.started;
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
-    let janitor = BackgroundThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
+    let background = BackgroundThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
     log_listening(&server, workers.len(), &where_to);
     let control = ControlLoop {
@@ -165,7 +165,7 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     replication.stop();
     workers.iter().for_each(|worker| worker.order(Order::Stop));
     threads.into_iter().for_each(|thread| drop(thread.join()));
-    janitor.stop();
+    background.stop();
     let flushed = aof.stop();
     clean_up(&server.settings.load());
     tracing::info!("bye");

@@ -35,8 +35,8 @@ impl Cron {
         if now.since(self.idle_checked) >= IDLE_CHECK_EVERY {
             self.idle_checked = now;
             close_idle(server, now);
-            if let Some(courier) = server.migrate_client.get() {
-                courier.close_idle();
+            if let Some(migrate_client) = server.migrate_client.get() {
+                migrate_client.close_idle();
             }
         }
     }

@@ -158,8 +158,8 @@ mod tests {
 
     #[test]
     fn replacement_preserves_mode_and_symbolic_links() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (file, link) = (folder.path().join("real"), folder.path().join("link"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let (file, link) = (directory.path().join("real"), directory.path().join("link"));
         fs::write(&file, "old").expect("writable");
         symlink("real", &link).expect("a link");
         for wanted in [0o640, 0o600, 0o444] {
@@ -171,8 +171,8 @@ mod tests {
         fs::remove_file(&file).expect("ours");
         replace(&link, b"new", New::Private, false).expect("written");
         assert_eq!(mode(&file), 0o600, "a link to nothing is followed, too");
-        symlink("loop", folder.path().join("loop")).expect("a link");
-        replace(&folder.path().join("loop"), b"", New::Shared, false).expect_err("a loop");
-        assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 3, "nothing is left");
+        symlink("loop", directory.path().join("loop")).expect("a link");
+        replace(&directory.path().join("loop"), b"", New::Shared, false).expect_err("a loop");
+        assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), 3, "nothing is left");
     }
 }

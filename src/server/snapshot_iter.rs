@@ -76,7 +76,7 @@ pub(super) struct Dataset {
 /// Starts a snapshot. Returns `None` if another is running, or the dataset is only partly loaded.
 pub(super) fn begin(
     server: &Arc<Server>,
-    pass: &KeyspaceGuard<'_>,
+    guard: &KeyspaceGuard<'_>,
     wanted: &SnapshotOptions,
 ) -> Option<Dataset> {
     if is_loading(server) {
@@ -93,7 +93,7 @@ pub(super) fn begin(
             }
         }
     };
-    let walk = server.keyspace.begin_snapshot(pass, wanted.slots.clone(), encoder)?;
+    let walk = server.keyspace.begin_snapshot(guard, wanted.slots.clone(), encoder)?;
     let progress = &server.persistence.progress;
     progress.keys_done.store(0, Ordering::Relaxed);
     let total = walk.counts().iter().map(|count| count.keys).sum();
@@ -117,12 +117,12 @@ pub(super) fn begin_when_possible<N>(
         // A reliable check needs the exclusive lock, so do a cheap one first.
         let preempts = urgency == Urgency::Preempts;
         if !is_loading(server) && (preempts || !server.keyspace.has_snapshot()) {
-            let pass = server.keyspace.keyspace_lock().exclusive();
+            let guard = server.keyspace.keyspace_lock().exclusive();
             if preempts && !is_loading(server) {
-                server.keyspace.preempt_snapshot(&pass);
+                server.keyspace.preempt_snapshot(&guard);
             }
-            if let Some(dataset) = begin(server, &pass, wanted) {
-                return Some((dataset, note(&pass)));
+            if let Some(dataset) = begin(server, &guard, wanted) {
+                return Some((dataset, note(&guard)));
             }
         }
         if !waits() {
@@ -259,8 +259,8 @@ mod tests {
     use crate::engine::testing::Local;
 
     fn begin_now(server: &Arc<Server>, slots: Option<SlotSet>) -> Option<Dataset> {
-        let pass = server.keyspace.keyspace_lock().exclusive();
-        begin(server, &pass, &SnapshotOptions { form: Form::Commands, slots, functions: false })
+        let guard = server.keyspace.keyspace_lock().exclusive();
+        begin(server, &guard, &SnapshotOptions { form: Form::Commands, slots, functions: false })
     }
 
     #[test]

@@ -73,21 +73,21 @@ pub(super) fn spawn(
     Ok((WorkerHandle(sender), thread))
 }
 
-async fn run(desk: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
-    let clock = Rc::clone(&desk);
+async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
+    let clock = Rc::clone(&context);
     tokio::task::spawn_local(async move {
         let mut ticks = tokio::time::interval(RESYNC_EVERY.to_duration());
-        let mut hoard = ThreadCache::default();
+        let mut thread_cache = ThreadCache::default();
         loop {
             ticks.tick().await;
             clock.worker.borrow_mut().clock.resync();
-            hoard.tick();
+            thread_cache.tick();
         }
     });
-    tokio::task::spawn_local(notify_durable(Rc::clone(&desk)));
+    tokio::task::spawn_local(notify_durable(Rc::clone(&context)));
     while let Some(order) = orders.recv().await {
         match order {
-            Order::Serve(socket, origin) => serve(socket, origin, &desk),
+            Order::Serve(socket, origin) => serve(socket, origin, &context),
             Order::Accept(acceptor) => {
                 tokio::task::spawn_local(acceptor.run());
             }
@@ -97,9 +97,9 @@ async fn run(desk: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
 }
 
 /// Notifies this worker's connections when their writes are durable, all in one wake-up.
-async fn notify_durable(desk: Rc<WorkerContext>) {
+async fn notify_durable(context: Rc<WorkerContext>) {
     let (server, index) = {
-        let worker = desk.worker.borrow();
+        let worker = context.worker.borrow();
         (Arc::clone(&worker.server), worker.index)
     };
     poll_fn(|cx| {
@@ -110,15 +110,15 @@ async fn notify_durable(desk: Rc<WorkerContext>) {
 }
 
 /// Registers a connection, which was admitted when it was accepted, and begins to serve it.
-fn serve(socket: Socket, origin: Origin, desk: &Rc<WorkerContext>) {
-    let server = Arc::clone(&desk.worker.borrow().server);
+fn serve(socket: Socket, origin: Origin, context: &Rc<WorkerContext>) {
+    let server = Arc::clone(&context.worker.borrow().server);
     let now = unix_millis();
     let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, now));
     server.clients.insert(Arc::clone(&shared));
     let mut client = Client::new(Arc::clone(&shared), false);
     client.log_out(server.acl.users().default_user());
     match socket.attach() {
-        Ok(stream) => converse(Connection::new(stream, Session::new(client), Rc::clone(desk))),
+        Ok(stream) => converse(Connection::new(stream, Session::new(client), Rc::clone(context))),
         Err(error) => {
             tracing::warn!(%error, client = shared.id, "client closed");
             server.clients.remove(&shared);

@@ -35,7 +35,7 @@ const STEP_BYTES: u64 = 32 << 20;
 /// If the snapshot cannot be loaded or the files cannot be created. Nothing has changed then.
 pub(super) fn begin(
     server: &Server,
-    folder: &AofDir,
+    directory: &AofDir,
     quit: &AtomicBool,
 ) -> Result<Manifest, LoadError> {
     let loaded = snapshot::load_for_aof(server, quit);
@@ -43,14 +43,14 @@ pub(super) fn begin(
         return Err(LoadError::Stopped);
     }
     let loaded = loaded?;
-    folder.create()?;
+    directory.create()?;
     let settings = server.settings.load_full();
-    let mut manifest = folder.read_manifest()?.unwrap_or_default();
+    let mut manifest = directory.read_manifest()?.unwrap_or_default();
     let is_rdb = loaded.is_some() || settings.aof_use_rdb_preamble;
-    let part = manifest.next_base(&folder.prefix, is_rdb);
-    let temporary = folder.temporary("base");
+    let part = manifest.next_base(&directory.prefix, is_rdb);
+    let temporary = directory.temporary("base");
     let write = || {
-        let model = if loaded.is_some() { snapshot::path(server) } else { folder.model() };
+        let model = if loaded.is_some() { snapshot::path(server) } else { directory.model() };
         let file = data_file::create(&temporary, &model)?;
         match &loaded {
             Some(snapshot) => copy(snapshot, &file, quit),
@@ -64,14 +64,14 @@ pub(super) fn begin(
         }
         return Err(AofDirError::io("write", &temporary)(cause).into());
     }
-    let path = folder.file(&part.name);
+    let path = directory.file(&part.name);
     let kept = manifest.history.len();
     manifest.rebase(part, u64::MAX);
     // Keep outdated files: they may hold data that the snapshot lacks.
     manifest.history.truncate(kept);
-    folder.prepare_manifest(&manifest)?;
-    folder.rename(&temporary, &path)?;
-    folder.place_manifest()?;
+    directory.prepare_manifest(&manifest)?;
+    directory.rename(&temporary, &path)?;
+    directory.place_manifest()?;
     tracing::info!(from_snapshot = loaded.is_some(), "append-only file created");
     Ok(manifest)
 }
@@ -82,25 +82,25 @@ pub(super) fn begin(
 /// If the directory has data files of unknown origin.
 pub(super) fn interrupted(
     server: &Server,
-    folder: &AofDir,
+    directory: &AofDir,
 ) -> Result<Option<Manifest>, AofDirError> {
-    let mut names = folder.files()?;
-    let prepared = folder.prepared_manifest();
+    let mut names = directory.files()?;
+    let prepared = directory.prepared_manifest();
     let base = prepared.as_ref().and_then(|manifest| manifest.base.as_ref());
     if let Some(base) = base
         && names.iter().eq([&base.name])
     {
-        folder.place_manifest()?;
+        directory.place_manifest()?;
         return Ok(prepared);
     }
     // Ignore files without keys, which another server's interrupted start may have left.
-    names.retain(|name| !holds_nothing(server, folder, name));
-    names.first().map_or(Ok(None), |name| Err(folder.without_manifest(name)))
+    names.retain(|name| !holds_nothing(server, directory, name));
+    names.first().map_or(Ok(None), |name| Err(directory.without_manifest(name)))
 }
 
 /// Whether a file is empty, or an RDB that has no keys or was cut off before the first.
-fn holds_nothing(server: &Server, folder: &AofDir, name: &[u8]) -> bool {
-    let Ok(mut file) = File::open(folder.file(name)) else { return false };
+fn holds_nothing(server: &Server, directory: &AofDir, name: &[u8]) -> bool {
+    let Ok(mut file) = File::open(directory.file(name)) else { return false };
     if file.metadata().is_ok_and(|file| file.len() == 0) {
         return true;
     }

@@ -95,27 +95,27 @@ impl Loader<'_> {
     }
 
     /// Loads all files. Returns the resulting manifest, or `None` if there is no AOF.
-    pub(super) fn load(mut self, folder: &AofDir) -> Result<Option<Manifest>, LoadError> {
-        let found = match folder.read_manifest()? {
+    pub(super) fn load(mut self, directory: &AofDir) -> Result<Option<Manifest>, LoadError> {
+        let found = match directory.read_manifest()? {
             Some(manifest) => Some(manifest),
-            None => match first::interrupted(&self.server, folder)? {
+            None => match first::interrupted(&self.server, directory)? {
                 Some(manifest) => Some(manifest),
-                None => folder.upgrade()?,
+                None => directory.upgrade()?,
             },
         };
         let Some(mut manifest) = found.filter(|found| found.parts().next().is_some()) else {
             return Ok(None);
         };
-        folder.finish_upgrade(&manifest)?;
-        let total = folder.size(&manifest)?;
+        directory.finish_upgrade(&manifest)?;
+        let total = directory.size(&manifest)?;
         let began = unix_time();
         self.server.loading.begin(Millis(began.as_millis() as u64), total);
-        let parts: Vec<PathBuf> = manifest.parts().map(|part| folder.file(&part.name)).collect();
+        let parts: Vec<PathBuf> = manifest.parts().map(|part| directory.file(&part.name)).collect();
         for (index, path) in parts.iter().enumerate() {
             self.file(path, index + 1 == parts.len())?;
         }
         self.server.loading.end();
-        folder.remove_history(&mut manifest)?;
+        directory.remove_history(&mut manifest)?;
         let took = unix_time().saturating_sub(began);
         tracing::info!(
             bytes = total,

@@ -49,8 +49,8 @@ impl AppendOnly {
     /// # Errors
     /// If the thread cannot be spawned, or there is no working directory.
     pub(super) fn start(server: &Arc<Server>, load: bool) -> io::Result<AppendOnly> {
-        let folder = AofDir::of(&server.settings.load())?;
-        let mut writer = Writer::new(Arc::clone(server), folder)?;
+        let directory = AofDir::of(&server.settings.load())?;
+        let mut writer = Writer::new(Arc::clone(server), directory)?;
         let (server, quit) = (Arc::clone(server), Arc::new(AtomicBool::new(false)));
         let until = Arc::clone(&quit);
         let work = move || {
@@ -86,8 +86,8 @@ pub(super) fn prepare(before: &Settings, after: &Settings) -> Result<(), SetErro
     if before.appendonly || !after.appendonly {
         return Ok(());
     }
-    let folder = AofDir::of(after).map_err(AofDirError::io("find", Path::new(".")));
-    folder.and_then(|folder| folder.create()).map_err(|error| {
+    let directory = AofDir::of(after).map_err(AofDirError::io("find", Path::new(".")));
+    directory.and_then(|directory| directory.create()).map_err(|error| {
         tracing::error!(error = with_causes(&error), "appendonly cannot be turned on");
         SetError::not_applied("appendonly", "Unable to turn on AOF. Check server logs.")
     })
@@ -99,9 +99,9 @@ fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result
     let known = writer.dir.read_manifest()?;
     let is_outdated = known.is_some_and(|known| known.is_outdated) && snapshot::exists(server);
     let loaded = if is_outdated {
-        let folder = writer.dir.path().display().to_string();
+        let directory = writer.dir.path().display().to_string();
         tracing::warn!(
-            folder,
+            directory,
             "the snapshot is newer than the AOF: loading the snapshot and keeping the old files"
         );
         None

@@ -80,10 +80,10 @@ fn empty(server: &Server) {
         for name in server.watches.names(db) {
             server.watches.touch(db, &name);
         }
-        let mut held = LockedSlots::exclusive(&server.keyspace, db, &mut [], now);
-        held.flush(db);
-        let garbage = std::mem::take(&mut held.garbage);
-        held.release();
+        let mut locked = LockedSlots::exclusive(&server.keyspace, db, &mut [], now);
+        locked.flush(db);
+        let garbage = std::mem::take(&mut locked.garbage);
+        locked.release();
         server.garbage.enqueue(garbage);
     }
 }

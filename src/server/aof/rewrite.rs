@@ -264,13 +264,13 @@ impl Writer {
         written: &Written,
         first: u64,
     ) -> Result<(), AofDirError> {
-        let folder = &self.dir;
+        let directory = &self.dir;
         let mut manifest = match &self.open {
             Some(open) => open.manifest.clone(),
-            None => folder.read_manifest()?.unwrap_or_default(),
+            None => directory.read_manifest()?.unwrap_or_default(),
         };
-        let base = manifest.next_base(&folder.prefix, form != Form::Commands);
-        folder.rename(temporary, &folder.file(&base.name))?;
+        let base = manifest.next_base(&directory.prefix, form != Form::Commands);
+        directory.rename(temporary, &directory.file(&base.name))?;
         manifest.rebase(base, first);
         if let Some(path) = self.open.as_ref().and_then(|open| open.temporary.clone()) {
             let next = self.establish(&path, &manifest)?;

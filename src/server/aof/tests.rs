@@ -13,8 +13,8 @@ use crate::server::snapshot_iter::Urgency;
 use crate::state::aof::Phase;
 
 /// Settings with all files in `folder`, and without periodic fsyncs.
-fn settings(folder: &Path) -> Settings {
-    let path = |name: &str| folder.join(name).as_os_str().as_bytes().to_vec();
+fn settings(directory: &Path) -> Settings {
+    let path = |name: &str| directory.join(name).as_os_str().as_bytes().to_vec();
     Settings {
         appendonly: true,
         appendfsync: Fsync::No,
@@ -29,9 +29,9 @@ fn settings(folder: &Path) -> Settings {
 ///
 /// # Panics
 /// If a crash could have truncated any listed file but the last.
-fn manifests(folder: &Path) -> Vec<Vec<String>> {
+fn manifests(directory: &Path) -> Vec<Vec<String>> {
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-    let placed = disk::placed_in(folder).into_iter().filter(|file| file.name.ends_with("manifest"));
+    let placed = disk::placed_in(directory).into_iter().filter(|file| file.name.ends_with("manifest"));
     placed
         .map(|file| {
             let manifest = Manifest::parse(&file.content).expect("a valid manifest");
@@ -47,9 +47,9 @@ fn manifests(folder: &Path) -> Vec<Vec<String>> {
 
 #[test]
 fn a_manifest_names_files_that_are_on_the_disk() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     // Slow down the bases, so that writes happen while they are being written.
-    let settings = Settings { rdb_key_save_delay: 50_000, ..settings(folder.path()) };
+    let settings = Settings { rdb_key_save_delay: 50_000, ..settings(directory.path()) };
     let mut local = Local::with_settings(settings.clone());
     let server = Arc::clone(&local.server);
     let files = AofDir::of(&server.settings.load()).expect("a working directory");
@@ -73,23 +73,23 @@ fn a_manifest_names_files_that_are_on_the_disk() {
             !server.aof.is_rewriting()
         });
     }
-    let named = manifests(&folder.path().join("aof"));
+    let named = manifests(&directory.path().join("aof"));
     let count = |files: usize| named.iter().filter(|names| names.len() == files).count();
     assert!(count(2) >= 3 && count(3) == 2, "a first base, and two that followed: {named:?}");
 }
 
 #[test]
 fn a_first_base_is_on_the_disk_before_it_has_its_name() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut local = Local::with_settings(settings(folder.path()));
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut local = Local::with_settings(settings(directory.path()));
     local.check("SET k v => +OK");
     let server = &local.server;
     let stop = AtomicBool::new(false);
     snapshot::save(server, &stop, Urgency::Waits).expect("it is saved");
-    let snapshots = disk::placed_in(folder.path());
+    let snapshots = disk::placed_in(directory.path());
     assert_eq!(snapshots.iter().map(|file| &*file.name).collect::<Vec<_>>(), ["dump.rdb"]);
 
-    let empty = Local::with_settings(settings(folder.path()));
+    let empty = Local::with_settings(settings(directory.path()));
     let files = AofDir::of(&empty.server.settings.load()).expect("a working directory");
     first::begin(&empty.server, &files, &stop).expect("the snapshot is taken over");
     let placed = disk::placed_in(files.path());

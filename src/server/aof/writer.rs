@@ -85,12 +85,12 @@ pub(super) struct Writer {
 impl Writer {
     /// # Errors
     /// If its helper thread cannot be created.
-    pub(super) fn new(server: Arc<Server>, folder: AofDir) -> io::Result<Writer> {
+    pub(super) fn new(server: Arc<Server>, directory: AofDir) -> io::Result<Writer> {
         let (sender, events) = channel();
         Ok(Writer {
             lane: server.lane(Lane::AppendOnly),
             server,
-            dir: folder,
+            dir: directory,
             syncer: Syncer::new(sender.clone())?,
             sender,
             events,
@@ -230,9 +230,9 @@ impl Writer {
 
     /// Makes the next start load the snapshot instead of the AOF; false if that fails.
     pub(super) fn mark_outdated(&self) -> bool {
-        let folder = AofDir::of(&self.server.settings.load());
-        let folder = folder.map_err(AofDirError::io("find", Path::new(".")));
-        let Err(error) = folder.and_then(|folder| folder.outdate()) else { return true };
+        let directory = AofDir::of(&self.server.settings.load());
+        let directory = directory.map_err(AofDirError::io("find", Path::new(".")));
+        let Err(error) = directory.and_then(|directory| directory.outdate()) else { return true };
         let error = with_causes(&error);
         tracing::warn!(error, "could not mark the old append-only files as outdated");
         false
@@ -276,9 +276,9 @@ impl Writer {
         let Some(open) = &self.open else { return };
         let aof = &self.server.aof;
         aof.size.store(open.other_bytes + open.incremental.output.end(), Ordering::Relaxed);
-        let WritePosition { offset, local: aside } = open.incremental.written();
+        let WritePosition { offset, local } = open.incremental.written();
         aof.written.store(offset, Ordering::Relaxed);
-        aof.written_local.store(aside, Ordering::Relaxed);
+        aof.written_local.store(local, Ordering::Relaxed);
     }
 
     /// Whether the thread is backing off after a failure.

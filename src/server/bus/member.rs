@@ -50,8 +50,8 @@ struct FollowUps {
 impl Bus {
     /// Creates this node's shard member from the saved hard state.
     pub(in crate::server) fn member(&self) -> Member {
-        let notes = self.machine.shard_hard_state().clone();
-        Member::open(self.machine.my_id(), notes, Rng::from_entropy())
+        let hard_state = self.machine.shard_hard_state().clone();
+        Member::open(self.machine.my_id(), hard_state, Rng::from_entropy())
     }
 
     /// Ticks the member. Called periodically, and when it has new hard state to save.
@@ -72,8 +72,8 @@ impl Bus {
         if server.settings.load().appendonly {
             await_aof_sync(server);
         }
-        if let Some(notes) = server.with_member(|member, _| member.final_hard_state()) {
-            let output = MemberOutput { hard_state: notes, ..MemberOutput::default() };
+        if let Some(hard_state) = server.with_member(|member, _| member.final_hard_state()) {
+            let output = MemberOutput { hard_state, ..MemberOutput::default() };
             self.machine.step(unix_millis(), Input::Member(Box::new(output)), &mut Vec::new());
         }
     }
@@ -82,13 +82,13 @@ impl Bus {
     pub(super) fn step_member(&mut self, input: shard::Input) {
         let Some(server) = self.server.clone() else { return };
         let (now, mut follow_ups) = (unix_millis(), FollowUps::default());
-        let is_noted = matches!(input, shard::Input::Persisted(_));
+        let is_persisted = matches!(input, shard::Input::Persisted(_));
         let output = server.with_member(|member, end| {
             let (mut actions, mut messages) = (Vec::new(), Vec::new());
             member.step(now, end, input, &mut actions);
             for action in actions {
                 match action {
-                    Action::Send { to, letter } => messages.push((to, letter)),
+                    Action::Send { to, letter: message } => messages.push((to, message)),
                     Action::Write(record) => server.append_membership_entry(member, &record),
                     Action::Lead => follow_ups.lead = true,
                     Action::Unlink => follow_ups.unlink = true,
@@ -96,17 +96,17 @@ impl Bus {
                 }
             }
             let lacks = member.report().and_then(|report| report.waiting_for);
-            let (notes, consent) = (member.hard_state().clone(), member.eligibility());
+            let (hard_state, eligibility) = (member.hard_state().clone(), member.eligibility());
             MemberOutput {
-                hard_state: notes,
+                hard_state,
                 is_persisted: member.is_persisted(),
                 messages,
-                eligibility: consent,
+                eligibility,
                 is_called: member.has_pending_transfer(),
                 lacks,
             }
         });
-        if is_noted && let Some(shard) = server.shard.get() {
+        if is_persisted && let Some(shard) = server.shard.get() {
             shard.notify_persisted();
         }
         let Some(output) = output else { return };

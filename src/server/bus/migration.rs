@@ -21,14 +21,14 @@ impl Bus {
     pub(super) fn perform_migration(&mut self, order: Order) {
         let Some(server) = self.server.clone() else { return };
         match order {
-            Order::Export(job, errand) => {
+            Order::Export(job, request) => {
                 let ways = self.ways(server);
-                self.exports.order(job, errand, ways);
+                self.exports.order(job, request, ways);
             }
             Order::RequestExport(job, route) => {
                 tokio::task::spawn_local(request_export(self.ways(server), job, *route));
             }
-            Order::PauseSlots(held) => hold(&server, held),
+            Order::PauseSlots(paused) => hold(&server, paused),
             Order::SendToSource { client, message: word } => say(&server, client, &words(word)),
             Order::Refuse { client, reason } => {
                 let text = format!("ERR {reason}").into_bytes();
@@ -77,9 +77,9 @@ async fn close_soon(server: Arc<Server>, client: u64) {
 
 /// Publishes the paused slots, which workers observe from their next batch on. If any slot was
 /// unpaused, waiting clients retry: their slot is now served again or redirected.
-fn hold(server: &Server, held: PausedSlots) {
-    let is_any = !held.is_empty();
-    let before = server.paused_slots.swap(Arc::new(held));
+fn hold(server: &Server, paused: PausedSlots) {
+    let is_any = !paused.is_empty();
+    let before = server.paused_slots.swap(Arc::new(paused));
     server.conditions.set(Condition::SLOTS_PAUSED, is_any);
     let is_let_go = |now: &SlotSet, before: &SlotSet| before.iter().any(|slot| !now.contains(slot));
     let now = server.paused_slots.load();

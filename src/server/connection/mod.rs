@@ -47,8 +47,8 @@ pub(super) struct WorkerContext {
 
 impl WorkerContext {
     pub(super) fn new(worker: Worker, replicator: Replicator) -> WorkerContext {
-        let (worker, spares, mail) = (RefCell::new(worker), RefCell::default(), RefCell::default());
-        WorkerContext { worker, replicator, buffers: spares, mail }
+        let (worker, buffers, mail) = (RefCell::new(worker), RefCell::default(), RefCell::default());
+        WorkerContext { worker, replicator, buffers, mail }
     }
 }
 
@@ -90,11 +90,11 @@ fn yield_to_others(cx: &mut Context<'_>) -> Poll<()> {
 }
 
 impl Connection {
-    pub(super) fn new(stream: Stream, session: Session, desk: Rc<WorkerContext>) -> Connection {
+    pub(super) fn new(stream: Stream, session: Session, context: Rc<WorkerContext>) -> Connection {
         Connection {
             stream,
             session,
-            context: desk,
+            context,
             backlog: None,
             runnable: false,
             has_read: false,
@@ -116,9 +116,9 @@ impl Connection {
         self.session.end(&server);
         let client = Arc::clone(&self.session.client.shared);
         if self.progress == Progress::BecomesReplica && !self.session.is_killed() {
-            let Connection { stream, session, context: desk, .. } = self;
+            let Connection { stream, session, context, .. } = self;
             return Some(Box::pin(async move {
-                replication::serve_replica(stream, session, &server, &desk.replicator).await;
+                replication::serve_replica(stream, session, &server, &context.replicator).await;
                 server.clients.remove(&client);
             }));
         }
@@ -234,11 +234,11 @@ impl Connection {
         if self.session.parser().capacity() > USUAL_INPUT {
             self.publish_sizes(); // the query buffer counts as client memory
         }
-        let mut spares = self.context.buffers.borrow_mut();
-        self.session.borrow_buffers(&mut spares);
+        let mut buffers = self.context.buffers.borrow_mut();
+        self.session.borrow_buffers(&mut buffers);
         self.progress = self.session.run(&mut self.context.worker.borrow_mut());
-        self.session.give_buffers_back(&mut spares);
-        drop(spares);
+        self.session.give_buffers_back(&mut buffers);
+        drop(buffers);
         if self.progress == Progress::Closing {
             self.stream.cork();
         }

@@ -82,16 +82,16 @@ impl Connection {
     /// Whether the pending output exceeds `client-output-buffer-limit`.
     pub(super) fn is_over_output_limit(&mut self) -> bool {
         let pending = (self.pending() + self.session.out().len()) as u64;
-        let (desk, client) = (&self.context, &self.session.client);
+        let (context, client) = (&self.context, &self.session.client);
         let over = self.overdue.is_exceeded(pending, || {
-            let mut worker = desk.worker.borrow_mut();
+            let mut worker = context.worker.borrow_mut();
             let limits = worker.settings().client_output_buffer_limit;
             let listens = client.flags.contains(ClientFlags::SUBSCRIBED);
             let limit = if listens { limits.pubsub } else { limits.normal };
             (limit, worker.clock.time().0)
         });
         if over {
-            let stats = &desk.worker.borrow().server.stats;
+            let stats = &context.worker.borrow().server.stats;
             stats.client_output_buffer_limit_disconnections.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(
                 client = client.shared.id,

@@ -108,10 +108,10 @@ pub(super) fn place(from: &Path, to: &Path) -> io::Result<()> {
     sync_dir(to.parent().unwrap_or(Path::new(".")))
 }
 
-fn sync_dir(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()?;
+fn sync_dir(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()?;
     #[cfg(test)]
-    tests::disk::folder_synced(folder);
+    tests::disk::folder_synced(directory);
     Ok(())
 }
 

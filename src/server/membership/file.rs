@@ -58,9 +58,9 @@ impl HardStateFile {
         };
         let exists = read.is_some();
         let new = || (NodeId::random(&mut Rng::from_entropy()), HardState::default());
-        let (me, notes) = read.unwrap_or_else(new);
+        let (me, hard_state) = read.unwrap_or_else(new);
         let path_shown = shown();
-        let mut file = HardStateFile { path, exists, me, hard_state: notes, is_failing: false };
+        let mut file = HardStateFile { path, exists, me, hard_state, is_failing: false };
         if settings.min_replicas_to_ack > 0 {
             file.ensure_exists()
                 .map_err(|cause| HardStateError::Write { path: path_shown, cause })?;
@@ -87,11 +87,11 @@ impl HardStateFile {
 
     /// Saves the hard state durably. Returns false on failure, and logs only the first of
     /// consecutive failures.
-    pub(super) fn save(&mut self, notes: &HardState) -> bool {
-        if self.hard_state == *notes {
+    pub(super) fn save(&mut self, hard_state: &HardState) -> bool {
+        if self.hard_state == *hard_state {
             return true;
         }
-        let written = write(&self.path, self.me, notes);
+        let written = write(&self.path, self.me, hard_state);
         if let Err(error) = &written
             && !self.is_failing
         {
@@ -100,7 +100,7 @@ impl HardStateFile {
         }
         self.is_failing = written.is_err();
         if written.is_ok() {
-            (self.exists, self.hard_state) = (true, notes.clone());
+            (self.exists, self.hard_state) = (true, hard_state.clone());
         }
         written.is_ok()
     }
@@ -109,8 +109,8 @@ impl HardStateFile {
 const HEAD: &str =
     "# What this server remembers as a member of its group. It is this server's alone.";
 
-fn write(path: &Path, me: NodeId, notes: &HardState) -> io::Result<()> {
-    let text = format!("{HEAD}\nmember {me}\nnotes {notes}\n");
+fn write(path: &Path, me: NodeId, hard_state: &HardState) -> io::Result<()> {
+    let text = format!("{HEAD}\nmember {me}\nnotes {hard_state}\n");
     replace(path, text.as_bytes(), New::Shared, true)
 }
 
@@ -125,14 +125,14 @@ mod tests {
 
     #[test]
     fn hard_state_round_trips_and_damage_is_rejected() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("member");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("member");
         let me = NodeId::random(&mut Rng::from_seed(1));
-        let word = format!("7-{me}").parse().ok();
-        let notes = HardState { voted_term: word, requires_quorum: true, clean_shutdown: None };
-        write(&path, me, &notes).expect("it can be written");
+        let voted_term = format!("7-{me}").parse().ok();
+        let hard_state = HardState { voted_term, requires_quorum: true, clean_shutdown: None };
+        write(&path, me, &hard_state).expect("it can be written");
         let text = fs::read_to_string(&path).expect("it can be read");
-        assert_eq!(parse(&text), Some((me, notes)));
+        assert_eq!(parse(&text), Some((me, hard_state)));
         for damaged in ["", &text[..text.len() - 6], &text.replace("member", "number")] {
             assert_eq!(parse(damaged), None, "{damaged}");
         }

@@ -80,22 +80,22 @@ impl MemberDriver {
     }
 
     /// Handles a sentinel's request. The reply has the member's status and its pending messages.
-    pub(super) fn serve(&mut self, errand: SentinelRequest) -> Value {
-        match errand {
+    pub(super) fn serve(&mut self, request: SentinelRequest) -> Value {
+        match request {
             SentinelRequest::Poll(visit) => {
-                let is_bound = self.file.hard_state.requires_quorum;
-                self.sentinels.on_poll(unix_millis(), visit, is_bound);
+                let requires_quorum = self.file.hard_state.requires_quorum;
+                self.sentinels.on_poll(unix_millis(), visit, requires_quorum);
                 self.step(None);
             }
             SentinelRequest::Campaign => self.step(Some(Input::Campaign { is_called: true })),
-            SentinelRequest::Message { from, letter } => {
-                self.step(Some(Input::Received { from, letter }))
+            SentinelRequest::Message { from, letter: message } => {
+                self.step(Some(Input::Received { from, letter: message }))
             }
         }
         let answer = self.server.with_member(|member, _| member.status());
         let mut lines = vec![answer.expect("it is there").to_string()];
-        let letters = std::mem::take(&mut self.outbox);
-        lines.extend(letters.into_iter().map(|(to, letter)| format!("{to} {letter}")));
+        let messages = std::mem::take(&mut self.outbox);
+        lines.extend(messages.into_iter().map(|(to, message)| format!("{to} {message}")));
         Value::Array(lines.iter().map(|line| Value::bulk(line.as_bytes())).collect())
     }
 
@@ -109,15 +109,15 @@ impl MemberDriver {
         if self.server.settings.load().appendonly {
             await_aof_sync(&self.server);
         }
-        if let Some(notes) = self.server.with_member(|member, _| member.final_hard_state()) {
-            self.save(&notes);
+        if let Some(hard_state) = self.server.with_member(|member, _| member.final_hard_state()) {
+            self.save(&hard_state);
         }
     }
 
     /// Steps the member with a tick and then `input`, if any, and performs its actions.
     fn step(&mut self, input: Option<Input>) {
         let server = Arc::clone(&self.server);
-        let (now, mut letters) = (unix_millis(), Vec::new());
+        let (now, mut messages) = (unix_millis(), Vec::new());
         let (mut leads, mut unlinks) = (false, false);
         // Tick first, so that the member handles the input with current information.
         let mut inputs = VecDeque::from([None]);
@@ -129,7 +129,7 @@ impl MemberDriver {
                 member.step(now, end, input, &mut actions);
                 for action in actions {
                     match action {
-                        Action::Send { to, letter } => letters.push((to, letter)),
+                        Action::Send { to, letter: message } => messages.push((to, message)),
                         Action::Write(record) => server.append_membership_entry(member, &record),
                         Action::Lead => leads = true,
                         Action::Unlink => unlinks = true,
@@ -138,18 +138,18 @@ impl MemberDriver {
                 }
                 (!member.is_persisted()).then(|| member.hard_state().clone())
             });
-            if let Some(notes) = unsaved.flatten() {
-                if !self.save(&notes) {
-                    letters.clear();
+            if let Some(hard_state) = unsaved.flatten() {
+                if !self.save(&hard_state) {
+                    messages.clear();
                     break;
                 }
-                inputs.push_back(Some(Input::Persisted(notes)));
+                inputs.push_back(Some(Input::Persisted(hard_state)));
             }
         }
         if self.outbox.len() >= OUTBOX_MAX {
             self.outbox.clear(); // no sentinel collects them, and members repeat their requests
         }
-        self.outbox.extend(letters);
+        self.outbox.extend(messages);
         self.notify_replicator(leads, unlinks);
         self.update_eligibility();
     }
@@ -166,12 +166,12 @@ impl MemberDriver {
         }
     }
 
-    fn save(&mut self, notes: &HardState) -> bool {
-        let begins = notes.requires_quorum && !self.file.hard_state.requires_quorum;
+    fn save(&mut self, hard_state: &HardState) -> bool {
+        let begins = hard_state.requires_quorum && !self.file.hard_state.requires_quorum;
         if begins && !self.server.replication.is_replica() {
             self.sentinels.on_guarantee_started();
         }
-        self.file.save(notes)
+        self.file.save(hard_state)
     }
 
     fn environment(&self) -> Environment {

@@ -186,9 +186,9 @@ impl FullSyncs {
         let wanted =
             SnapshotOptions { form: snapshot_iter::Form::Records(form.dialect), slots, functions };
         let waits = || !events.iter().all(Sender::is_closed);
-        snapshot_iter::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |pass| {
+        snapshot_iter::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |guard| {
             let name = ReplId::random(rng);
-            change_within(server, pass, Input::CreateBacklog { name, end: server.log.end() });
+            change_within(server, guard, Input::CreateBacklog { name, end: server.log.end() });
             let (offset, db) = (server.log.end(), server.log.db().unwrap_or(0));
             let role = server.replication.lock();
             let (id, is_primary) = (role.identity.id, role.upstream.is_none());

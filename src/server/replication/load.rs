@@ -168,8 +168,8 @@ pub(super) fn flush(server: &Server) {
 }
 
 /// Swaps in a temporary keyspace that holds a full sync.
-pub(super) fn replace(server: &Server, pass: &KeyspaceGuard<'_>, copy: Keyspace) {
+pub(super) fn replace(server: &Server, guard: &KeyspaceGuard<'_>, copy: Keyspace) {
     announce(server);
     // Always free lazily, whatever the settings, because all clients wait for the exclusive lock.
-    server.garbage.enqueue(server.keyspace.replace(pass, copy));
+    server.garbage.enqueue(server.keyspace.replace(guard, copy));
 }

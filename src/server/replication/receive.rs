@@ -86,8 +86,8 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub(super) fn new(stream: Stream, patience: Duration) -> Wire {
-        Wire { stream, buffer: BytesMut::new(), timeout: patience }
+    pub(super) fn new(stream: Stream, timeout: Duration) -> Wire {
+        Wire { stream, buffer: BytesMut::new(), timeout }
     }
 
     /// Waits for data, up to the timeout, and returns the number of bytes read.

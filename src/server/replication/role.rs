@@ -20,8 +20,8 @@ fn lock_exclusively(server: &Server) -> KeyspaceGuard<'_> {
 
 /// Changes the role under the exclusive lock. `input` gets the replication offset at that time.
 pub(super) fn change(server: &Server, input: impl FnOnce(u64) -> Input) {
-    let pass = server.keyspace.keyspace_lock().exclusive();
-    change_within(server, &pass, input(server.log.end()));
+    let guard = server.keyspace.keyspace_lock().exclusive();
+    change_within(server, &guard, input(server.log.end()));
 }
 
 /// Like [`change`], for a caller that already holds the exclusive lock.
@@ -61,17 +61,17 @@ fn perform(server: &Server, action: Action) {
 /// Promotes this node to primary. If it has won a shard election, the first entry under the new
 /// replication ID is the membership entry of its term.
 pub(super) fn promote(server: &Server, name: ReplId) {
-    let pass = lock_exclusively(server);
+    let guard = lock_exclusively(server);
     let was_replica = server.replication.is_replica();
     let end = server.log.end();
     if was_replica {
         tracing::info!(offset = end, "MASTER MODE enabled: promoted to primary");
-        change_within(server, &pass, Input::Promote { name, end });
+        change_within(server, &guard, Input::Promote { name, end });
     }
     server.with_member(|member, _| {
         if let Some(record) = member.lead() {
             if !was_replica {
-                change_within(server, &pass, Input::BeginTerm { name, end });
+                change_within(server, &guard, Input::BeginTerm { name, end });
             }
             server.durability.begin_term();
             server.append_membership_entry(member, &record);
@@ -90,17 +90,17 @@ pub(super) fn release_writes(server: &Server) {
 
 /// Makes this node a replica of the given primary.
 pub(in crate::server) fn replicate_from(server: &Server, host: String, port: u16) {
-    let pass = lock_exclusively(server);
-    change_within(server, &pass, Input::ReplicateFrom { host, port, end: server.log.end() });
+    let guard = lock_exclusively(server);
+    change_within(server, &guard, Input::ReplicateFrom { host, port, end: server.log.end() });
 }
 
 /// Restores a snapshot's replication position before clients are served, so that a replica can
 /// request a partial resync. Returns whether this node is a replica.
 pub(in crate::server) fn restore(server: &Server, point: ReplPosition, new_name: ReplId) -> bool {
     let ReplPosition { id, offset, db } = point;
-    let pass = server.keyspace.keyspace_lock().exclusive();
+    let guard = server.keyspace.keyspace_lock().exclusive();
     server.log.restart(offset);
-    change_within(server, &pass, Input::Restored { id, offset, new_name });
+    change_within(server, &guard, Input::Restored { id, offset, new_name });
     server.with_member(|member, _| member.loaded(Some((id, offset))));
     let as_replica = server.replication.is_replica();
     if as_replica {
@@ -111,6 +111,6 @@ pub(in crate::server) fn restore(server: &Server, point: ReplPosition, new_name:
 
 /// Releases the log retained for replicas that have not reconnected within `repl-timeout`.
 pub(super) fn forget_disconnected(server: &Server, now: Millis) {
-    let patience = Millis::from_secs(u64::from(server.settings.load().repl_timeout));
-    server.replication.lock().disconnected.retain(|one| now.since(one.since) <= patience);
+    let timeout = Millis::from_secs(u64::from(server.settings.load().repl_timeout));
+    server.replication.lock().disconnected.retain(|one| now.since(one.since) <= timeout);
 }

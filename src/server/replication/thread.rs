@@ -208,10 +208,10 @@ impl ReplicationLoop {
 
     /// Decides the next step of a manual failover, if one is in progress.
     fn next_failover_step(&self, now: Millis) -> Next {
-        let Some(handover) = &self.failover else { return Next::Wait };
+        let Some(failover) = &self.failover else { return Next::Wait };
         // Under the exclusive lock the log's end is final, because later writes are paused.
         let _alone = self.server.keyspace.keyspace_lock().exclusive();
-        handover.next(now, &self.server.replication.lock(), self.server.log.end())
+        failover.next(now, &self.server.replication.lock(), self.server.log.end())
     }
 
     /// Sends the periodic PING to the replicas.

@@ -71,9 +71,9 @@ pub(in crate::server) fn save(
 /// As [`save`], for a thread that holds the exclusive keyspace lock.
 pub(super) fn save_exclusive(
     server: &Arc<Server>,
-    pass: &KeyspaceGuard<'_>,
+    guard: &KeyspaceGuard<'_>,
 ) -> Result<Saved, SaveError> {
-    save_with(server, &AtomicBool::new(false), LockMode::Has(pass))
+    save_with(server, &AtomicBool::new(false), LockMode::Has(guard))
 }
 
 /// How a save gets the keyspace lock to start its snapshot.
@@ -95,8 +95,8 @@ fn save_with(
     let wanted = SnapshotOptions::all(Form::Records(Dialect::Redis));
     let note = || (server.repl_position(), server.stats.sum(|worker| &worker.dirty));
     let (lane, (mut dataset, (point, changes))) = match turn {
-        LockMode::Has(pass) => {
-            let dataset = snapshot_iter::begin(server, pass, &wanted).ok_or(SaveError::Busy)?;
+        LockMode::Has(guard) => {
+            let dataset = snapshot_iter::begin(server, guard, &wanted).ok_or(SaveError::Busy)?;
             (None, (dataset, note()))
         }
         LockMode::Takes(urgency) => {

@@ -109,26 +109,26 @@ pub(in crate::server) fn reload(
     server: &Arc<Server>,
     how: Reload,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    let (_replacing, pass) = loop {
+    let (_replacing, guard) = loop {
         let replacing = server.replacing.lock();
-        let pass = server.keyspace.keyspace_lock().exclusive();
+        let guard = server.keyspace.keyspace_lock().exclusive();
         // Loading bypasses copy-on-write, so no snapshot may be running.
         if !server.keyspace.has_snapshot() {
-            break (replacing, pass);
+            break (replacing, guard);
         }
-        drop((pass, replacing));
+        drop((guard, replacing));
         std::thread::sleep(RETRY);
     };
     if how.save {
-        let saved = save_exclusive(server, &pass).map_err(|error: SaveError| Box::new(error))?;
+        let saved = save_exclusive(server, &guard).map_err(|error: SaveError| Box::new(error))?;
         server.persistence.note_saved(saved.changes);
     }
     if how.flush {
-        let mut held = LockedSlots::exclusive(&server.keyspace, 0, &mut [], unix_millis());
+        let mut locked = LockedSlots::exclusive(&server.keyspace, 0, &mut [], unix_millis());
         for db in 0..server.keyspace.databases() {
-            held.flush(db as u8);
+            locked.flush(db as u8);
         }
-        server.garbage.enqueue(std::mem::take(&mut held.garbage));
+        server.garbage.enqueue(std::mem::take(&mut locked.garbage));
     }
     server.conditions.set(Condition::LOADING, true);
     let manner = SnapshotLoadOptions {

@@ -118,12 +118,12 @@ impl Incremental {
     /// Reads towards `end` into the pending buffer, up to about `WRITE_BYTES`.
     fn fill(&mut self, log: &Log, end: WritePosition, second: Option<u64>) -> io::Result<()> {
         while self.has_more(end) && self.pending.len() < WRITE_BYTES {
-            let aside = (self.read.local < end.local).then(|| log.first_local_offset());
+            let local = (self.read.local < end.local).then(|| log.first_local_offset());
             // After a restart of the log, the same offsets hold different data.
             if !self.follows(log) {
                 return Err(log_restarted());
             }
-            let until = match aside {
+            let until = match local {
                 Some(at) => at.expect("local writes stay until they are taken").min(end.offset),
                 None => end.offset,
             };

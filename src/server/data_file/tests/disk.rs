@@ -49,9 +49,9 @@ pub(in crate::server) fn synced(file: &File) {
 }
 
 pub(in crate::server) fn placing(from: &Path, to: &Path) {
-    let folder = to.parent().expect("files are in folders");
+    let directory = to.parent().expect("files are in folders");
     let mut unsynced = Vec::new();
-    for entry in fs::read_dir(folder).expect("it is there") {
+    for entry in fs::read_dir(directory).expect("it is there") {
         let entry = entry.expect("it can be read");
         // Another thread may delete obsolete files meanwhile.
         let Ok(file) = entry.metadata() else { continue };
@@ -63,20 +63,20 @@ pub(in crate::server) fn placing(from: &Path, to: &Path) {
     }
     let content = fs::read(from).unwrap_or_default();
     let step = Step::Placed(Placed { name: name(to), content, unsynced });
-    STEPS.lock().push((folder.to_owned(), step));
+    STEPS.lock().push((directory.to_owned(), step));
 }
 
-pub(in crate::server) fn folder_synced(folder: &Path) {
-    STEPS.lock().push((folder.to_owned(), Step::DirSynced));
+pub(in crate::server) fn folder_synced(directory: &Path) {
+    STEPS.lock().push((directory.to_owned(), Step::DirSynced));
 }
 
 /// The files that were renamed into a directory, in order.
 ///
 /// # Panics
 /// If one was renamed before it was fsynced, or the directory was not fsynced afterwards.
-pub(in crate::server) fn placed_in(folder: &Path) -> Vec<Placed> {
+pub(in crate::server) fn placed_in(directory: &Path) -> Vec<Placed> {
     let steps = STEPS.lock();
-    let mut steps = steps.iter().filter(|(where_to, _)| where_to == folder).map(|(_, step)| step);
+    let mut steps = steps.iter().filter(|(where_to, _)| where_to == directory).map(|(_, step)| step);
     let mut all = Vec::new();
     while let Some(step) = steps.next() {
         let Step::Placed(placed) = step else { continue };

@@ -4,8 +4,8 @@ use super::*;
 
 #[test]
 fn new_file_is_private_and_a_replacement_inherits_the_mode() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (first, second) = (folder.path().join("first"), folder.path().join("second"));
+    let directory = tempfile::tempdir().expect("a folder");
+    let (first, second) = (directory.path().join("first"), directory.path().join("second"));
     let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
     drop(create(&first, &second).expect("a file"));
     assert_eq!(mode(&first), 0o600);

@@ -104,9 +104,9 @@ impl PrimaryLink {
             load::flush(&server); // drop the partly loaded data
         }
         let copied = filled?;
-        let pass = server.keyspace.keyspace_lock().exclusive();
-        self.adopt_position(&pass, id, offset, copied.db);
-        drop((pass, shown));
+        let guard = server.keyspace.keyspace_lock().exclusive();
+        self.adopt_position(&guard, id, offset, copied.db);
+        drop((guard, shown));
         Ok(())
     }
 
@@ -114,11 +114,11 @@ impl PrimaryLink {
     fn replace(&mut self, loaded: Loaded, id: Option<ReplId>, offset: u64) {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
-        let pass = server.keyspace.keyspace_lock().exclusive();
+        let guard = server.keyspace.keyspace_lock().exclusive();
         server.with_member(|member, _| member.on_full_sync());
-        load::replace(&server, &pass, loaded.keyspace);
-        self.adopt_position(&pass, id, offset, loaded.copied.db);
-        drop(pass);
+        load::replace(&server, &guard, loaded.keyspace);
+        self.adopt_position(&guard, id, offset, loaded.copied.db);
+        drop(guard);
         // Blocked clients may find their keys in the new dataset.
         server.clients.all().iter().for_each(|client| client.post(Mail::Recheck));
     }
@@ -126,7 +126,7 @@ impl PrimaryLink {
     /// Adopts the primary's replication ID and `offset`. Its stream continues in database `db`.
     fn adopt_position(
         &mut self,
-        pass: &KeyspaceGuard<'_>,
+        guard: &KeyspaceGuard<'_>,
         id: Option<ReplId>,
         offset: u64,
         db: u8,
@@ -137,6 +137,6 @@ impl PrimaryLink {
         server.log.set_db(Some(db));
         let is_shared = id.is_some();
         let id = id.unwrap_or_else(|| ReplId::random(&mut self.rng));
-        change_within(server, pass, Input::FullSyncDone { id, is_shared, offset });
+        change_within(server, guard, Input::FullSyncDone { id, is_shared, offset });
     }
 }

@@ -100,7 +100,7 @@ pub(in crate::server) async fn serve_replica(
 ) {
     let Some(ask) = session.client.sync.take() else { return };
     let client = Arc::clone(&session.client.shared);
-    let feeder = ReplicaSender {
+    let sender = ReplicaSender {
         server,
         replicator,
         client: Arc::clone(&client),
@@ -122,16 +122,16 @@ pub(in crate::server) async fn serve_replica(
     let (mut read, mut write) = split(stream);
     let end = tokio::select! {
         biased;
-        end = feeder.watch_mail() => end,
-        end = feeder.watch_limits() => end,
-        end = feeder.read_acks(&mut read, &mut session) => end,
-        end = feeder.send(&mut write) => end,
+        end = sender.watch_mail() => end,
+        end = sender.watch_limits() => end,
+        end = sender.read_acks(&mut read, &mut session) => end,
+        end = sender.send(&mut write) => end,
     };
-    tracing::info!(replica = %feeder.name(), reason = %end, "replica disconnected");
+    tracing::info!(replica = %sender.name(), reason = %end, "replica disconnected");
     if matches!(end, End::Behind) {
-        feeder.retain_for_reconnect();
+        sender.retain_for_reconnect();
     }
-    feeder.leave();
+    sender.leave();
 }
 
 impl ReplicaSender<'_> {
@@ -219,7 +219,7 @@ impl ReplicaSender<'_> {
     /// Writes all of `bytes`. A replica reads nothing while it loads its full sync. It stays
     /// connected as long as it sends keepalives and stays within its output buffer limit.
     async fn write(&self, write: &mut WriteHalf<Stream>, bytes: &[u8]) -> Result<(), End> {
-        let is_alive = |patience| unix_millis().since(self.last_received.get()) <= patience;
+        let is_alive = |timeout| unix_millis().since(self.last_received.get()) <= timeout;
         Ok(send(self.server, write, bytes, is_alive).await?)
     }
 }

@@ -144,19 +144,19 @@ impl<'a> Inserter<'a> {
         let expected = self.expected[usize::from(db)].load(Ordering::Relaxed) as usize;
         let _pass =
             self.first_lane.map(|lane| keyspace.keyspace_lock().enter(lane + number, false));
-        let mut held = LockedSlots::lock(keyspace, db, keys, now);
+        let mut locked = LockedSlots::lock(keyspace, db, keys, now);
         // Expired keys must stay visible when loading for a replica or an AOF.
-        held.expiry = Expiry::Show;
+        locked.expiry = Expiry::Show;
         for (index, (key, entry)) in keys.iter().zip(entries).enumerate() {
             let Some(entry) = entry else { continue };
-            held.expect(key, expected);
+            locked.expect(key, expected);
             if self.merges {
-                held.put(key, entry);
-            } else if !held.put_new(key, entry) {
+                locked.put(key, entry);
+            } else if !locked.put_new(key, entry) {
                 return Err(index);
             }
         }
-        held.release();
+        locked.release();
         Ok(())
     }
 
