@@ -47,9 +47,9 @@ impl FromStr for HardState {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<HardState, ParseError> {
         let parts: Vec<&str> = text.split(';').take(5).collect();
-        let (word, bound, sealed) = match parts[..] {
-            [word, bound] => (word, bound, None),
-            [word, bound, point, record] => {
+        let (voted_term, bound, sealed) = match parts[..] {
+            [voted_term, bound] => (voted_term, bound, None),
+            [voted_term, bound, point, record] => {
                 let (history, offset) = point.split_once('@').ok_or(ParseError)?;
                 let history = match history {
                     "-" => None,
@@ -57,21 +57,21 @@ impl FromStr for HardState {
                 };
                 let offset = offset.parse().map_err(|_| ParseError)?;
                 (
-                    word,
+                    voted_term,
                     bound,
                     Some(CleanShutdown { replid: history, offset, record: record.parse()? }),
                 )
             }
             _ => return Err(ParseError),
         };
-        let is_bound = match bound {
+        let requires_quorum = match bound {
             "bound" => true,
             "free" => false,
             _ => return Err(ParseError),
         };
         Ok(HardState {
-            voted_term: parse_optional(word)?,
-            requires_quorum: is_bound,
+            voted_term: parse_optional(voted_term)?,
+            requires_quorum,
             clean_shutdown: sealed,
         })
     }

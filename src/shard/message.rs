@@ -48,9 +48,9 @@ impl fmt::Display for ShardMessage {
                 term,
                 voted_term: word,
                 position: rank,
-                is_intact: is_whole,
+                is_intact,
             } => {
-                write!(f, "no {term} {} {rank} {}", format_optional(*word), u8::from(*is_whole))
+                write!(f, "no {term} {} {rank} {}", format_optional(*word), u8::from(*is_intact))
             }
             ShardMessage::TransferLeadership => f.write_str("take-over"),
         }

@@ -62,7 +62,7 @@ impl fmt::Display for SentinelRequest {
                 f.write_str(&names.collect::<Vec<_>>().join(","))
             }
             SentinelRequest::Campaign => f.write_str("stand"),
-            SentinelRequest::Message { from, letter } => write!(f, "letter {from} {letter}"),
+            SentinelRequest::Message { from, letter: message } => write!(f, "letter {from} {message}"),
         }
     }
 }
@@ -74,8 +74,8 @@ impl FromStr for SentinelRequest {
         match kind {
             "stand" if rest.is_empty() => Ok(SentinelRequest::Campaign),
             "letter" => {
-                let (from, letter) = rest.split_once(' ').ok_or(ParseError)?;
-                Ok(SentinelRequest::Message { from: id(from)?, letter: letter.parse()? })
+                let (from, message) = rest.split_once(' ').ok_or(ParseError)?;
+                Ok(SentinelRequest::Message { from: id(from)?, letter: message.parse()? })
             }
             "visit" => {
                 let tokens: Vec<&str> = rest.split(' ').take(6).collect();

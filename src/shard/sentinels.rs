@@ -36,7 +36,7 @@ impl Sentinels {
         self.seen.values_mut().for_each(|seen| seen.polls = 0);
     }
 
-    pub fn on_poll(&mut self, now: Millis, visit: SentinelPoll, is_bound: bool) {
+    pub fn on_poll(&mut self, now: Millis, visit: SentinelPoll, requires_quorum: bool) {
         let before = self.seen.remove(&visit.sentinel);
         if self.seen.len() >= SENTINELS_MAX
             && let Some(oldest) = self.seen.iter().min_by_key(|(_, seen)| seen.at)
@@ -44,7 +44,7 @@ impl Sentinels {
             let oldest = *oldest.0;
             self.seen.remove(&oldest);
         }
-        let polls = before.map_or(0, |seen| seen.polls).saturating_add(u32::from(is_bound));
+        let polls = before.map_or(0, |seen| seen.polls).saturating_add(u32::from(requires_quorum));
         self.seen.insert(visit.sentinel, LastPoll { at: now, visit, polls });
         let knows = |seen: &LastPoll| seen.polls >= POLLS_TO_PERSIST;
         if self.have_all_polled(now) && self.recent(now).all(knows) {
@@ -65,17 +65,17 @@ impl Sentinels {
     /// Whether a sentinel knows of a guarantee that this hard state does not. The server has then
     /// lost its hard state, and so its data.
     #[must_use]
-    pub fn know_of_lost_state(&self, notes: &HardState) -> bool {
-        !notes.requires_quorum && self.seen.values().any(|seen| seen.visit.term > notes.voted_term)
+    pub fn know_of_lost_state(&self, hard_state: &HardState) -> bool {
+        !hard_state.requires_quorum && self.seen.values().any(|seen| seen.visit.term > hard_state.voted_term)
     }
 
     /// How far a server with this hard state can rely on the sentinels. Once on, the guarantee
     /// stays on until a sentinel reports that not all of them will honour it.
     #[must_use]
-    pub fn authority(&self, now: Millis, notes: &HardState) -> FailoverAuthority {
+    pub fn authority(&self, now: Millis, hard_state: &HardState) -> FailoverAuthority {
         let all_require_votes = self.recent(now).all(|seen| seen.visit.all_require_votes);
-        let may_begin = self.have_all_polled(now) && !self.know_of_lost_state(notes);
-        if !all_require_votes || !notes.requires_quorum && !may_begin {
+        let may_begin = self.have_all_polled(now) && !self.know_of_lost_state(hard_state);
+        if !all_require_votes || !hard_state.requires_quorum && !may_begin {
             return FailoverAuthority::IgnoresVotes;
         }
         if self.may_be_unaware {

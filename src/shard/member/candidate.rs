@@ -191,9 +191,9 @@ impl Member {
         let State::Candidate(candidacy) = &mut self.state else { return };
         if candidacy.asked_at.is_none_or(|asked_at| now.since(asked_at) >= ASK_AGAIN) {
             candidacy.asked_at = Some(now);
-            let letter =
+            let message =
                 ShardMessage::RequestVote { term: candidacy.term, position: mine, is_called };
-            out.extend(missing.into_iter().map(|to| Action::Send { to, letter: letter.clone() }));
+            out.extend(missing.into_iter().map(|to| Action::Send { to, letter: message.clone() }));
         }
     }
 
@@ -270,7 +270,7 @@ impl Member {
         &mut self,
         now: Millis,
         (from, term): (NodeId, Term),
-        word: Option<Term>,
+        voted_term: Option<Term>,
         rejection: Rejection,
     ) {
         let wait = TRY_AGAIN + Millis(self.rng.below(TRY_AGAIN_JITTER));
@@ -279,7 +279,7 @@ impl Member {
             && !candidacy.votes.contains(&from)
         {
             candidacy.rejections.insert(from, rejection);
-            if word > Some(term) {
+            if voted_term > Some(term) {
                 candidacy.retry_at.get_or_insert(now + wait);
             }
         }

@@ -30,10 +30,10 @@ impl Member {
     /// `word`. A primary that has never seen this member's term has lost its saved state, and its
     /// data with it.
     #[must_use]
-    pub fn trusts(&self, word: Option<Term>) -> bool {
+    pub fn trusts(&self, voted_term: Option<Term>) -> bool {
         !self.hard_state.requires_quorum
             || self.is_primary_named
-            || word >= self.hard_state.voted_term
+            || voted_term >= self.hard_state.voted_term
     }
 
     /// Prepares to replicate from a primary. `led` is the primary's term and end offset, or `None`

@@ -116,11 +116,11 @@ impl Member {
     pub(super) fn ask_for_reported_votes(&mut self, out: &mut Vec<Action>) {
         let State::Leader(leadership) = &mut self.state else { return };
         let rank = LogPosition { term: None, offset: 0 };
-        let letter =
+        let message =
             ShardMessage::RequestVote { term: leadership.term, position: rank, is_called: false };
         for to in std::mem::take(&mut leadership.to_ask) {
             leadership.has_asked = true;
-            out.push(Action::Send { to, letter: letter.clone() });
+            out.push(Action::Send { to, letter: message.clone() });
         }
     }
 

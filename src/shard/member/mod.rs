@@ -188,10 +188,10 @@ pub struct Member {
 impl Member {
     /// Creates the member at startup from its persisted hard state.
     #[must_use]
-    pub fn open(me: NodeId, mut notes: HardState, rng: Rng) -> Member {
-        let persisted = notes.clone();
-        let sealed = notes.clean_shutdown.take();
-        let term_at_start = notes.voted_term.map_or(0, |word| word.number);
+    pub fn open(me: NodeId, mut hard_state: HardState, rng: Rng) -> Member {
+        let persisted = hard_state.clone();
+        let sealed = hard_state.clean_shutdown.take();
+        let term_at_start = hard_state.voted_term.map_or(0, |voted_term| voted_term.number);
         Member {
             me,
             rng,
@@ -199,7 +199,7 @@ impl Member {
             seen: term_at_start,
             term_at_start,
             now: Millis::ZERO,
-            hard_state: notes,
+            hard_state,
             persisted,
             sealed,
             record: None,
@@ -228,16 +228,16 @@ impl Member {
         self.now = now;
         self.recover(end);
         match input {
-            Input::Tick(facts) => {
-                self.environment = facts;
+            Input::Tick(environment) => {
+                self.environment = environment;
                 self.tick(now, end, out);
             }
-            Input::Received { from, letter } => self.on_message(now, end, (from, letter), out),
+            Input::Received { from, letter: message } => self.on_message(now, end, (from, message), out),
             Input::Campaign { is_called } => self.on_campaign_request(now, end, is_called, out),
             Input::ForceLead => self.give_up(now, out),
             Input::LeftShard { me } => self.depart(me, out),
-            Input::Persisted(notes) => {
-                self.persisted = notes;
+            Input::Persisted(hard_state) => {
+                self.persisted = hard_state;
                 if matches!(self.state, State::Candidate(_)) {
                     self.campaign(now, end, out);
                 }
@@ -263,18 +263,18 @@ impl Member {
         &mut self,
         now: Millis,
         end: u64,
-        (from, letter): (NodeId, ShardMessage),
+        (from, message): (NodeId, ShardMessage),
         out: &mut Vec<Action>,
     ) {
-        if letter.highest_term().is_some_and(|term| !self.is_plausible(term)) {
+        if message.highest_term().is_some_and(|term| !self.is_plausible(term)) {
             return;
         }
-        match letter {
+        match message {
             ShardMessage::RequestVote { term, position: rank, is_called }
                 if term.leader == from =>
             {
                 self.seen = self.seen.max(term.number);
-                let letter = match self.should_grant_vote(end, term, rank, is_called) {
+                let message = match self.should_grant_vote(end, term, rank, is_called) {
                     true => {
                         self.grant_vote(now, term, out);
                         ShardMessage::VoteGranted { term }
@@ -286,19 +286,19 @@ impl Member {
                         is_intact: self.is_intact,
                     },
                 };
-                out.push(Action::Send { to: from, letter });
+                out.push(Action::Send { to: from, letter: message });
             }
             ShardMessage::RequestVote { .. } => {}
             ShardMessage::VoteGranted { term } => self.on_vote(now, end, (from, term), out),
             ShardMessage::VoteRejected {
                 term,
-                voted_term: word,
+                voted_term,
                 position: rank,
-                is_intact: is_whole,
+                is_intact,
             } => {
-                self.seen = self.seen.max(word.map_or(0, |word| word.number));
-                self.confirm_vote(now, term, word);
-                self.on_rejection(now, (from, term), word, Rejection { rank, is_intact: is_whole });
+                self.seen = self.seen.max(voted_term.map_or(0, |voted_term| voted_term.number));
+                self.confirm_vote(now, term, voted_term);
+                self.on_rejection(now, (from, term), voted_term, Rejection { rank, is_intact });
             }
             ShardMessage::TransferLeadership if self.record.is_some() && !self.environment.owns => {
                 (self.backoff_until, self.has_pending_transfer) = (now, true);
@@ -387,8 +387,8 @@ impl Member {
 
     /// A term above every term that this node has seen.
     fn next_term(&self) -> Term {
-        let word = self.hard_state.voted_term.map_or(0, |word| word.number);
-        Term { number: self.seen.max(word).saturating_add(1), leader: self.me }
+        let voted_term = self.hard_state.voted_term.map_or(0, |voted_term| voted_term.number);
+        Term { number: self.seen.max(voted_term).saturating_add(1), leader: self.me }
     }
 
     /// Whether this member accepts a term from another member or from its primary.

@@ -40,8 +40,8 @@ fn random_event(world: &mut World) {
             match world.rng.below(8) {
                 0 => drop(world.messages.remove(at)),
                 1 => {
-                    let (from, to, letter) = world.messages[at].clone();
-                    world.arrive(from, to, letter);
+                    let (from, to, message) = world.messages[at].clone();
+                    world.arrive(from, to, message);
                 }
                 _ => world.deliver(at),
             }
@@ -68,8 +68,8 @@ fn random_event(world: &mut World) {
         20 if world.rng.chance(0.1) => world.restart_cleanly(node),
         21 if world.nodes[node].is_primary => world.ping(node),
         22 if world.rng.chance(0.1) => {
-            let facts = &mut world.nodes[node].member.environment;
-            facts.wanted = 1 + world.rng.index(count - 1);
+            let environment = &mut world.nodes[node].member.environment;
+            environment.wanted = 1 + world.rng.index(count - 1);
         }
         _ => world.tick(node),
     }

@@ -109,8 +109,8 @@ fn demoted_primary_is_electable_only_after_a_handshake() {
     assert!(world.link(B, P));
     world.lead(B);
     world.tick(B);
-    let facts = &mut world.nodes[B].member.environment;
-    (facts.owns, facts.is_replica) = (false, true);
+    let environment = &mut world.nodes[B].member.environment;
+    (environment.owns, environment.is_replica) = (false, true);
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
     assert!(world.link(B, P));
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Unrestricted);

@@ -54,8 +54,8 @@ fn shard_without_a() -> World {
     let peers = vec![Peer { id: id(A), has_failed: true }, Peer { id: id(B), has_failed: false }];
     for _ in 0..2 {
         [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
-        let facts = Environment { peers: peers.clone(), ..world.nodes[P].member.environment.clone() };
-        world.step(P, Input::Tick(facts));
+        let environment = Environment { peers: peers.clone(), ..world.nodes[P].member.environment.clone() };
+        world.step(P, Input::Tick(environment));
     }
     world.pull(A, ALL);
     let report = world.nodes[A].member.report().expect("the guarantee is on");
@@ -320,9 +320,9 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
     world.step(P, Input::ForceLead);
     let trusts = |world: &mut World| {
         let (now, end) = (world.now, world.end(P));
-        let word = world.nodes[B].member.hard_state.voted_term;
+        let voted_term = world.nodes[B].member.hard_state.voted_term;
         let primary = &mut world.nodes[P].member;
-        assert_eq!(primary.on_handshake(now, (id(B), word), end), HandshakeReply::GuaranteeOff);
+        assert_eq!(primary.on_handshake(now, (id(B), voted_term), end), HandshakeReply::GuaranteeOff);
         let known = primary.hard_state.voted_term;
         world.nodes[B].member.trusts(known)
     };
@@ -343,9 +343,9 @@ fn failed_member_is_removed_unless_too_few_remain() {
     let fail = |world: &mut World, node: usize| {
         let peers = &mut world.nodes[P].member.environment.peers;
         peers[node - 1].has_failed = true;
-        let facts = world.nodes[P].member.environment.clone();
+        let environment = world.nodes[P].member.environment.clone();
         (0..4).for_each(|_| {
-            world.step(P, Input::Tick(facts.clone()));
+            world.step(P, Input::Tick(environment.clone()));
             world.pull(A, ALL);
         });
     };

@@ -15,13 +15,13 @@ fn entries_messages_and_hard_state_round_trip() {
         assert_eq!(text.parse(), Ok(record.clone()));
         let sealed = sealed(record);
         for sealed in [CleanShutdown { replid: None, ..sealed.clone() }, sealed] {
-            let notes = HardState {
+            let hard_state = HardState {
                 voted_term: Some(term),
                 requires_quorum: true,
                 clean_shutdown: Some(sealed),
             };
-            assert_eq!(notes.to_string().parse(), Ok(notes.clone()));
-            assert!(!notes.to_string().contains(' '), "it is one token of nodes.conf");
+            assert_eq!(hard_state.to_string().parse(), Ok(hard_state.clone()));
+            assert!(!hard_state.to_string().contains(' '), "it is one token of nodes.conf");
         }
     }
     assert_eq!(HardState::default().to_string().parse(), Ok(HardState::default()));
@@ -42,8 +42,8 @@ fn entries_messages_and_hard_state_round_trip() {
         },
         ShardMessage::TransferLeadership,
     ];
-    for letter in messages {
-        assert_eq!(letter.to_string().parse(), Ok(letter));
+    for message in messages {
+        assert_eq!(message.to_string().parse(), Ok(message));
     }
 }
 
@@ -51,33 +51,33 @@ fn entries_messages_and_hard_state_round_trip() {
 fn sentinel_requests_and_replies_round_trip() {
     let term = Term { number: 7, leader: id(2) };
     let peers = [false, true].map(|has_failed| Peer { id: id(3), has_failed });
-    let visit = |members: &[Peer], word| SentinelPoll {
+    let visit = |members: &[Peer], voted_term| SentinelPoll {
         sentinel: id(1),
         sentinels: 3,
         all_require_votes: true,
-        term: word,
+        term: voted_term,
         members: members.to_vec(),
     };
-    let errands = [
+    let commands = [
         SentinelRequest::Poll(visit(&[], None)),
         SentinelRequest::Poll(visit(&peers, Some(term))),
         SentinelRequest::Campaign,
         SentinelRequest::Message { from: id(1), letter: ShardMessage::VoteGranted { term } },
     ];
-    for errand in errands {
-        assert_eq!(errand.to_string().parse(), Ok(errand));
+    for request in commands {
+        assert_eq!(request.to_string().parse(), Ok(request));
     }
     let list = Membership { members: [id(1), id(2)].into(), needed: 1 };
     let flags = [(true, false), (false, true)];
     for (list, (is_primary, may_lead)) in [Membership::default(), list].into_iter().zip(flags) {
-        let (is_bound, is_whole) = (!is_primary, may_lead);
+        let (requires_quorum, is_intact) = (!is_primary, may_lead);
         let me = id(1);
         let answer = MemberStatus {
             me,
             is_primary,
-            requires_quorum: is_bound,
+            requires_quorum,
             may_lead,
-            is_intact: is_whole,
+            is_intact,
             voted_term: Some(term),
             list,
         };
@@ -105,10 +105,10 @@ fn malformed_text_is_rejected() {
     for list in lists {
         assert!(format!("{known}/{list}").parse::<MembershipEntry>().is_err(), "{list}");
     }
-    for notes in ["-", "-;maybe", "-;free;x", "-;free;x@1;y", "-;free;;;"] {
-        assert!(notes.parse::<HardState>().is_err(), "{notes}");
+    for hard_state in ["-", "-;maybe", "-;free;x", "-;free;x@1;y", "-;free;;;"] {
+        assert!(hard_state.parse::<HardState>().is_err(), "{hard_state}");
     }
-    for letter in ["", "stand", "no", "take-over now", "word - -"] {
-        assert!(letter.parse::<ShardMessage>().is_err(), "{letter}");
+    for message in ["", "stand", "no", "take-over now", "word - -"] {
+        assert!(message.parse::<ShardMessage>().is_err(), "{message}");
     }
 }

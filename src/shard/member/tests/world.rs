@@ -87,9 +87,9 @@ impl World {
             written: 0,
         };
         for node in 0..count {
-            let facts =
+            let environment =
                 Environment { wanted, owns: node == 0, is_ready: true, ..world.environment(node) };
-            world.step(node, Input::Tick(facts));
+            world.step(node, Input::Tick(environment));
         }
         // The first round turns the guarantee on. In the second, the replicas reconnect in the new
         // term.
@@ -144,10 +144,10 @@ impl World {
 
     fn perform(&mut self, node: usize, action: Action) {
         match action {
-            Action::Send { to, letter } => {
+            Action::Send { to, letter: message } => {
                 let to = (0..self.nodes.len()).find(|node| id(*node) == to).expect("a node");
-                self.note(format!("{node} to {to}: {letter}"));
-                self.messages.push((node, to, letter));
+                self.note(format!("{node} to {to}: {message}"));
+                self.messages.push((node, to, message));
             }
             Action::Write(mut record) => {
                 if self.without == Without::JointConsensus
@@ -183,8 +183,8 @@ impl World {
     }
 
     pub fn tick(&mut self, node: usize) {
-        let facts = self.environment(node);
-        self.step(node, Input::Tick(facts));
+        let environment = self.environment(node);
+        self.step(node, Input::Tick(environment));
     }
 
     /// Advances the clock beyond every member's backoff.
@@ -208,8 +208,8 @@ impl World {
     /// primary's term if both sides accept the link.
     pub fn handshake(&mut self, node: usize, primary: usize) -> Option<Option<Term>> {
         let (now, end) = (self.now, self.end(primary));
-        let word = self.nodes[node].member.hard_state.voted_term;
-        let greeting = self.nodes[primary].member.on_handshake(now, (id(node), word), end);
+        let voted_term = self.nodes[node].member.hard_state.voted_term;
+        let greeting = self.nodes[primary].member.on_handshake(now, (id(node), voted_term), end);
         let led = match greeting {
             HandshakeReply::Later => return None,
             HandshakeReply::GuaranteeOff => None,
@@ -298,27 +298,27 @@ impl World {
 
     /// Delivers one message.
     pub fn deliver(&mut self, at: usize) {
-        let (from, to, letter) = self.messages.remove(at);
-        self.arrive(from, to, letter);
+        let (from, to, message) = self.messages.remove(at);
+        self.arrive(from, to, message);
     }
 
-    pub fn arrive(&mut self, from: usize, to: usize, mut letter: ShardMessage) {
+    pub fn arrive(&mut self, from: usize, to: usize, mut message: ShardMessage) {
         let end = self.end(to);
         let member = &self.nodes[to].member;
         let before = (member.hard_state.voted_term, self.nodes[to].follows, member.state.clone());
         if self.without == Without::TermBeforeOffset
-            && let ShardMessage::RequestVote { position: rank, .. } = &mut letter
+            && let ShardMessage::RequestVote { position: rank, .. } = &mut message
         {
             rank.term = member.log_position(end).term;
         }
-        let is_request = matches!(letter, ShardMessage::RequestVote { .. });
-        self.step(to, Input::Received { from: id(from), letter });
-        let (word, follows, state) = before;
+        let is_request = matches!(message, ShardMessage::RequestVote { .. });
+        self.step(to, Input::Received { from: id(from), letter: message });
+        let (voted_term, follows, state) = before;
         if self.without == Without::VoteFencesLowerTerms && is_request {
             // The member only drops the link to its current primary.
             let member = &mut self.nodes[to].member;
-            if member.hard_state.voted_term != word && !matches!(state, State::Candidate(_)) {
-                member.hard_state.voted_term = word;
+            if member.hard_state.voted_term != voted_term && !matches!(state, State::Candidate(_)) {
+                member.hard_state.voted_term = voted_term;
                 self.nodes[to].follows = follows.filter(|_| false);
                 self.save(to);
             }
@@ -352,7 +352,7 @@ impl World {
     pub fn restart(&mut self, node: usize, kept: usize) {
         self.note(format!("{node} restarts with {kept} entries"));
         let rng = self.rng.fork();
-        let facts = self.environment(node);
+        let environment = self.environment(node);
         // The links end with the process, so replicas do not receive the new process's writes
         // without a handshake.
         for other in &mut self.nodes {
@@ -365,7 +365,7 @@ impl World {
             there.disk.voted_term = last_record(&there.log).map(|record| record.term);
         }
         there.member = Member::open(id(node), there.disk.clone(), rng);
-        there.member.environment = facts;
+        there.member.environment = environment;
         if matches!(self.without, Without::RecoveringDoesNotVote | Without::VotePersisted) {
             there.member.record = last_record(&there.log).cloned();
             there.member.is_intact = true;
@@ -382,8 +382,8 @@ impl World {
         self.nodes[node].disk = self.nodes[node].member.final_hard_state();
         self.restart(node, usize::MAX);
         // Loading takes a while, and the cluster keeps ticking meanwhile.
-        let facts = Environment { is_ready: false, ..self.environment(node) };
-        self.step(node, Input::Tick(facts));
+        let environment = Environment { is_ready: false, ..self.environment(node) };
+        self.step(node, Input::Tick(environment));
         self.nodes[node].member.loaded(Some((history, offset)));
         self.nodes[node].member.environment.is_ready = true;
     }
