@@ -44,12 +44,12 @@ impl ControlQueue {
             drop(inner);
             return from.reply(Err(QUEUE_FULL));
         }
-        let asker = ask.from.as_ref().map(|from| from.client.id);
+        let requester = ask.from.as_ref().map(|from| from.client.id);
         inner.waiting += 1;
-        let line = inner.queues.entry(asker).or_default();
+        let line = inner.queues.entry(requester).or_default();
         line.push_back(ask);
         if line.len() == 1 {
-            inner.turns.push_back(asker);
+            inner.turns.push_back(requester);
         }
         let reader = inner.reader.take();
         drop(inner);
@@ -78,13 +78,13 @@ impl ControlQueue {
 
 impl Inner {
     fn take(&mut self) -> Option<ControlRequest> {
-        let asker = self.turns.pop_front()?;
-        let line = self.queues.get_mut(&asker).expect("each scheduled requester has a queue");
+        let requester = self.turns.pop_front()?;
+        let line = self.queues.get_mut(&requester).expect("each scheduled requester has a queue");
         let ask = line.pop_front().expect("empty queues are removed");
         if line.is_empty() {
-            self.queues.remove(&asker);
+            self.queues.remove(&requester);
         } else {
-            self.turns.push_back(asker);
+            self.turns.push_back(requester);
         }
         self.waiting -= 1;
         Some(ask)

@@ -68,10 +68,10 @@ impl LazyFree {
     }
 
     /// Takes a portion of the pending work, waiting up to `patience` if there is none.
-    pub fn collect(&self, patience: Duration) -> LazyFreeWork {
+    pub fn collect(&self, timeout: Duration) -> LazyFreeWork {
         let mut waiting = self.waiting.lock();
         if waiting.is_empty() {
-            self.arrived.wait_for(&mut waiting, patience);
+            self.arrived.wait_for(&mut waiting, timeout);
         }
         let from = waiting.garbage.len().saturating_sub(PORTION_MAX);
         let garbage = waiting.garbage.split_off(from);

@@ -116,9 +116,9 @@ impl MemorySampler {
             return false;
         };
         // If several threads find the sample old, only one refreshes it.
-        let claim = |at| (at == read_at).then_some(now.0);
+        let reservation = |at| (at == read_at).then_some(now.0);
         let is_claimed =
-            self.read_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok();
+            self.read_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reservation).is_ok();
         if is_claimed {
             let read = |latest: &Resources| Resources { allocated: probe(), ..*latest };
             self.update(now, keyspace, (garbage, log), read);
@@ -170,14 +170,14 @@ mod tests {
 
     #[test]
     fn the_time_above_the_limit_adds_up() {
-        let gauge = MemorySampler::default();
-        gauge.note_exceeded(true, Millis(100));
-        gauge.note_exceeded(true, Millis(150));
-        assert_eq!(gauge.exceeded_for(Millis(200)), (Millis(100), Millis(100)));
-        gauge.note_exceeded(false, Millis(300));
-        gauge.note_exceeded(false, Millis(400));
-        assert_eq!(gauge.exceeded_for(Millis(500)), (Millis(200), Millis::ZERO));
-        gauge.note_exceeded(true, Millis(600));
-        assert_eq!(gauge.exceeded_for(Millis(610)), (Millis(210), Millis(10)));
+        let sampler = MemorySampler::default();
+        sampler.note_exceeded(true, Millis(100));
+        sampler.note_exceeded(true, Millis(150));
+        assert_eq!(sampler.exceeded_for(Millis(200)), (Millis(100), Millis(100)));
+        sampler.note_exceeded(false, Millis(300));
+        sampler.note_exceeded(false, Millis(400));
+        assert_eq!(sampler.exceeded_for(Millis(500)), (Millis(200), Millis::ZERO));
+        sampler.note_exceeded(true, Millis(600));
+        assert_eq!(sampler.exceeded_for(Millis(610)), (Millis(210), Millis(10)));
     }
 }

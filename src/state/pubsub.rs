@@ -34,16 +34,16 @@ pub struct Subscriptions {
 
 impl Subscriptions {
     #[must_use]
-    pub fn of(&self, medium: SubscriptionKind) -> &BTreeSet<Bytes> {
-        match medium {
+    pub fn of(&self, kind: SubscriptionKind) -> &BTreeSet<Bytes> {
+        match kind {
             SubscriptionKind::Channel => &self.channels,
             SubscriptionKind::Pattern => &self.patterns,
             SubscriptionKind::ShardChannel => &self.shard_channels,
         }
     }
 
-    fn of_mut(&mut self, medium: SubscriptionKind) -> &mut BTreeSet<Bytes> {
-        match medium {
+    fn of_mut(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
+        match kind {
             SubscriptionKind::Channel => &mut self.channels,
             SubscriptionKind::Pattern => &mut self.patterns,
             SubscriptionKind::ShardChannel => &mut self.shard_channels,
@@ -53,8 +53,8 @@ impl Subscriptions {
     /// The count in a subscribe or unsubscribe reply. Channels and patterns are counted together,
     /// shard channels separately.
     #[must_use]
-    pub fn count(&self, medium: SubscriptionKind) -> usize {
-        match medium {
+    pub fn count(&self, kind: SubscriptionKind) -> usize {
+        match kind {
             SubscriptionKind::Channel | SubscriptionKind::Pattern => {
                 self.channels.len() + self.patterns.len()
             }
@@ -125,19 +125,19 @@ impl PubSub {
     /// Subscribes a connection; false if it was already.
     pub fn subscribe(
         &self,
-        medium: SubscriptionKind,
+        kind: SubscriptionKind,
         name: &Bytes,
         own: &mut Subscriptions,
         client: &Arc<ClientShared>,
     ) -> bool {
-        if !own.of_mut(medium).insert(name.clone()) {
+        if !own.of_mut(kind).insert(name.clone()) {
             return false;
         }
-        match self.table(medium) {
+        match self.table(kind) {
             Some(table) => table.entry(name.clone()).or_default().add(client),
             None => self.patterns.write().entry(name.clone()).or_default().add(client),
         }
-        if medium == SubscriptionKind::ShardChannel {
+        if kind == SubscriptionKind::ShardChannel {
             *self.dropped_for.lock() = None;
         }
         true
@@ -146,15 +146,15 @@ impl PubSub {
     /// Ends a subscription; false if there was none.
     pub fn unsubscribe(
         &self,
-        medium: SubscriptionKind,
+        kind: SubscriptionKind,
         name: &[u8],
         own: &mut Subscriptions,
         client: &ClientShared,
     ) -> bool {
-        if !own.of_mut(medium).remove(name) {
+        if !own.of_mut(kind).remove(name) {
             return false;
         }
-        match self.table(medium) {
+        match self.table(kind) {
             Some(table) => {
                 table.remove_if_mut(name, |_, subscribers| subscribers.remove(client.id));
             }
@@ -170,11 +170,11 @@ impl PubSub {
 
     /// Ends all subscriptions of a closing connection.
     pub fn leave(&self, own: &mut Subscriptions, client: &ClientShared) {
-        for medium in
+        for kind in
             [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel]
         {
-            for name in own.of(medium).clone() {
-                self.unsubscribe(medium, &name, own, client);
+            for name in own.of(kind).clone() {
+                self.unsubscribe(kind, &name, own, client);
             }
         }
     }
@@ -193,8 +193,8 @@ impl PubSub {
 
     /// The hash table for a kind of channel. Patterns have none, because each message is matched
     /// against all of them.
-    fn table(&self, medium: SubscriptionKind) -> Option<&DashMap<Bytes, Subscribers>> {
-        match medium {
+    fn table(&self, kind: SubscriptionKind) -> Option<&DashMap<Bytes, Subscribers>> {
+        match kind {
             SubscriptionKind::Channel => Some(&self.channels),
             SubscriptionKind::ShardChannel => Some(&self.shard_channels),
             SubscriptionKind::Pattern => None,

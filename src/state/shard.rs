@@ -31,11 +31,11 @@ impl Shard {
     /// Waits until the member's hard state is persisted.
     pub async fn wait_until_persisted(&self) {
         loop {
-            let noted = self.persisted.notified();
+            let persisted = self.persisted.notified();
             if self.member.lock().is_persisted() {
                 return;
             }
-            noted.await;
+            persisted.await;
         }
     }
 }

@@ -150,10 +150,10 @@ impl Client {
         let Some(user) = &self.user else { return true };
         [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel]
             .into_iter()
-            .all(|medium| {
-                let is_pattern = medium == SubscriptionKind::Pattern;
+            .all(|kind| {
+                let is_pattern = kind == SubscriptionKind::Pattern;
                 self.subscriptions
-                    .of(medium)
+                    .of(kind)
                     .iter()
                     .all(|name| user.allows_channel(name, is_pattern))
             })
@@ -200,7 +200,7 @@ impl Client {
 
     /// Shows other threads how many subscriptions there are.
     pub fn publish_subscriptions(&self) {
-        let count = |medium| self.subscriptions.of(medium).len();
+        let count = |kind| self.subscriptions.of(kind).len();
         self.shared.details.lock().subscriptions =
             [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel]
                 .map(count);

@@ -240,11 +240,11 @@ impl Durability {
 
     /// Group commit: waits until `wanted` connections are waiting. Returns early after `patience`,
     /// or when a whole `step` passes without a change.
-    pub fn gather(&self, wanted: usize, step: Duration, patience: Duration) {
+    pub fn gather(&self, wanted: usize, step: Duration, timeout: Duration) {
         let mut gathering = self.gathering.lock();
         self.wanted.store(wanted, Ordering::SeqCst);
         let mut seen = self.waiting();
-        let mut left = patience;
+        let mut left = timeout;
         while seen < wanted && !left.is_zero() {
             let step = step.min(left);
             left -= step;

@@ -83,22 +83,22 @@ impl Tracking {
     }
 
     /// Turns tracking on for a connection, or changes how it is done.
-    pub fn start(&self, clients: &Registry, client: &mut Client, wish: TrackingOptions) {
+    pub fn start(&self, clients: &Registry, client: &mut Client, options: TrackingOptions) {
         if !client.flags.contains(ClientFlags::TRACKING) {
             self.clients.fetch_add(1, Ordering::AcqRel);
         }
         client.set(FLAGS, false);
-        client.set(wish.flags.union(ClientFlags::TRACKING), true);
-        self.redirect(&client.shared, wish.redirect);
-        if wish.redirect != 0 && target(clients, wish.redirect).is_none() {
+        client.set(options.flags.union(ClientFlags::TRACKING), true);
+        self.redirect(&client.shared, options.redirect);
+        if options.redirect != 0 && target(clients, options.redirect).is_none() {
             // The target has just closed, possibly before it could see this redirect.
-            redirect_is_broken(&client.shared, wish.redirect);
+            redirect_is_broken(&client.shared, options.redirect);
         }
-        if wish.prefixes.is_empty() {
+        if options.prefixes.is_empty() {
             return;
         }
         let mut all = self.prefixes.write();
-        for prefix in wish.prefixes {
+        for prefix in options.prefixes {
             if client.prefixes.insert(prefix.clone()) {
                 let listeners = all.entry(prefix).or_default();
                 listeners.insert(client.shared.id, Arc::clone(&client.shared));
