@@ -150,10 +150,10 @@ impl Checker<'_> {
                 return Err(Stop::Invalid);
             }
         };
-        let folder = path.parent().unwrap_or(Path::new(""));
+        let directory = path.parent().unwrap_or(Path::new(""));
         let count = manifest.parts().count();
         for (index, part) in manifest.parts().enumerate() {
-            let path = folder.join(OsStr::from_bytes(&part.name));
+            let path = directory.join(OsStr::from_bytes(&part.name));
             let shown = String::from_utf8_lossy(&part.name).into_owned();
             let is_base = index == 0 && manifest.base.is_some();
             if is_base {

@@ -9,18 +9,18 @@ const SOUND: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:100\r\n*1\r\n$5\r\nM
 /// Runs the tool on `files` in a temporary directory. Returns its output, whether it succeeded, and
 /// the files' contents afterwards.
 fn run_tool(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bool, Vec<Vec<u8>>) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     for (name, bytes) in files {
-        fs::write(folder.path().join(name), bytes).expect("a file");
+        fs::write(directory.path().join(name), bytes).expect("a file");
     }
-    let path = folder.path().join(files[0].0);
+    let path = directory.path().join(files[0].0);
     let arguments: Vec<OsString> =
         mode.iter().map(OsString::from).chain([path.into_os_string()]).collect();
     let (mut input, mut out) = (answer.as_bytes(), Vec::new());
     let succeeds = check(&arguments, &mut input, &mut out).is_ok();
     let said = String::from_utf8(out).expect("text");
-    let said = said.replace(&format!("{}/", folder.path().display()), "");
-    let left = files.iter().map(|(name, _)| fs::read(folder.path().join(name)).expect("a file"));
+    let said = said.replace(&format!("{}/", directory.path().display()), "");
+    let left = files.iter().map(|(name, _)| fs::read(directory.path().join(name)).expect("a file"));
     (said, succeeds, left.collect())
 }
 
