@@ -45,8 +45,8 @@ fn check_values(client: &mut Client) {
 
 #[test]
 fn first_release_snapshot_is_loaded() {
-    let server = start_with(&["--save", ""], |folder| {
-        fs::copy(recorded("dump.rdb"), folder.join("dump.rdb")).expect("a copy");
+    let server = start_with(&["--save", ""], |directory| {
+        fs::copy(recorded("dump.rdb"), directory.join("dump.rdb")).expect("a copy");
     });
     let mut client = server.client();
     assert_eq!(client.run("DEBUG DIGEST").text(), SAVED);
@@ -56,8 +56,8 @@ fn first_release_snapshot_is_loaded() {
 #[test]
 fn first_release_aof_is_loaded_and_continued() {
     let directives = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"];
-    let mut server = start_with(&directives, |folder| {
-        let to = folder.join("appendonlydir");
+    let mut server = start_with(&directives, |directory| {
+        let to = directory.join("appendonlydir");
         fs::create_dir(&to).expect("a folder");
         for entry in fs::read_dir(recorded("appendonlydir")).expect("a recorded folder") {
             let entry = entry.expect("a file");
@@ -83,8 +83,8 @@ fn first_release_aof_is_loaded_and_continued() {
 
 #[test]
 fn first_release_users_keep_their_permissions() {
-    let server = start_with(&["--aclfile", "users.acl"], |folder| {
-        fs::copy(recorded("users.acl"), folder.join("users.acl")).expect("a copy");
+    let server = start_with(&["--aclfile", "users.acl"], |directory| {
+        fs::copy(recorded("users.acl"), directory.join("users.acl")).expect("a copy");
     });
     let mut client = server.client();
     let list = client.run("ACL LIST").items();
