@@ -85,7 +85,7 @@ impl Data {
 
     /// Ticks the member and passes it `input`, if any, as the server's driver does.
     pub fn step(&mut self, now: Millis, is_primary: bool, input: Option<Input>) {
-        let mut letters = Vec::new();
+        let mut messages = Vec::new();
         let mut inputs = VecDeque::from([None]);
         inputs.extend(input.map(Some));
         while let Some(input) = inputs.pop_front() {
@@ -95,7 +95,7 @@ impl Data {
             let mut leads = false;
             for action in actions {
                 match action {
-                    Action::Send { to, letter } => letters.push((to, letter)),
+                    Action::Send { to, letter: message } => messages.push((to, message)),
                     Action::Write(record) => self.append(record),
                     Action::Lead => leads = true,
                     Action::Unlink => self.link = None,
@@ -106,15 +106,15 @@ impl Data {
                 self.lead(false);
             }
             if !self.member.is_persisted() {
-                let notes = self.member.hard_state().clone();
-                if notes.requires_quorum && !self.hard_state.requires_quorum && is_primary {
+                let hard_state = self.member.hard_state().clone();
+                if hard_state.requires_quorum && !self.hard_state.requires_quorum && is_primary {
                     self.sentinels.on_guarantee_started();
                 }
-                self.hard_state = notes.clone();
-                inputs.push_back(Some(Input::Persisted(notes)));
+                self.hard_state = hard_state.clone();
+                inputs.push_back(Some(Input::Persisted(hard_state)));
             }
         }
-        self.outbox.extend(letters);
+        self.outbox.extend(messages);
     }
 
     fn environment(&self, now: Millis, is_primary: bool) -> Environment {
@@ -133,19 +133,19 @@ impl Data {
 
     /// Handles a sentinel request. The reply has the member's status and its outgoing shard
     /// messages.
-    pub fn serve(&mut self, now: Millis, is_primary: bool, errand: &str) -> Value {
-        let input = match errand.parse().expect("a valid sentinel request") {
+    pub fn serve(&mut self, now: Millis, is_primary: bool, request: &str) -> Value {
+        let input = match request.parse().expect("a valid sentinel request") {
             SentinelRequest::Poll(visit) => {
                 self.sentinels.on_poll(now, visit, self.hard_state.requires_quorum);
                 None
             }
             SentinelRequest::Campaign => Some(Input::Campaign { is_called: true }),
-            SentinelRequest::Message { from, letter } => Some(Input::Received { from, letter }),
+            SentinelRequest::Message { from, letter: message } => Some(Input::Received { from, letter: message }),
         };
         self.step(now, is_primary, input);
         let mut lines = vec![self.member.status().to_string()];
-        let letters = std::mem::take(&mut self.outbox);
-        lines.extend(letters.into_iter().map(|(to, letter)| format!("{to} {letter}")));
+        let messages = std::mem::take(&mut self.outbox);
+        lines.extend(messages.into_iter().map(|(to, message)| format!("{to} {message}")));
         Value::Array(lines.iter().map(|line| Value::bulk(line.as_bytes())).collect())
     }
 

@@ -124,9 +124,9 @@ impl Server {
                 effects.published = Some(payload.as_bytes().to_vec());
                 Value::Int(1)
             }
-            ["REPLCONF", "shard-errand", errand] => {
+            ["REPLCONF", "shard-errand", request] => {
                 let data = self.data.as_mut().expect("only shard members get sentinel requests");
-                data.serve(now, self.follows.is_none(), errand)
+                data.serve(now, self.follows.is_none(), request)
             }
             ["SLAVEOF", "NO", "ONE"] => {
                 let was_replica = self.follows.take().is_some();
