@@ -66,8 +66,8 @@ fn survive(seed: u64) -> Tally {
 }
 
 /// Waits until the guarantee is active again in every shard. After `patience`, an operator helps.
-fn recover(world: &mut World, patience: Millis) {
-    world.run(patience);
+fn recover(world: &mut World, timeout: Millis) {
+    world.run(timeout);
     // If too many members lost data at once, the shard waits for an operator.
     for node in world.stuck_owners() {
         world.give_up(node, &Admin::GiveUpData);

@@ -46,11 +46,11 @@ impl World {
                     let incarnation = self.nodes[node].incarnation;
                     self.schedule(Millis(1), Event::Promoted { node, incarnation });
                 }
-                Action::HardStateSaved(notes) => {
-                    self.data(node).hear(shard::Input::Persisted(notes))
+                Action::HardStateSaved(hard_state) => {
+                    self.data(node).hear(shard::Input::Persisted(hard_state))
                 }
-                Action::ShardMessage { from, message: letter } => {
-                    self.data(node).hear(shard::Input::Received { from, letter });
+                Action::ShardMessage { from, message } => {
+                    self.data(node).hear(shard::Input::Received { from, letter: message });
                 }
                 Action::RequestShardVotes { is_called } => {
                     self.data(node).hear(shard::Input::Campaign { is_called });

@@ -105,13 +105,13 @@ impl World {
         let data = self.data(node);
         data.member.begin_shutdown(history(), data.log.len() as u64);
         data.member.on_snapshot_saved();
-        let notes = data.member.final_hard_state();
+        let hard_state = data.member.final_hard_state();
         data.was_shut_down_cleanly = true;
         let now = self.local_now(node);
         let machine = self.nodes[node].machine.as_mut().expect("it runs");
         machine.step(
             now,
-            Input::Member(Box::new(MemberOutput { hard_state: notes, ..MemberOutput::default() })),
+            Input::Member(Box::new(MemberOutput { hard_state, ..MemberOutput::default() })),
             &mut vec![],
         );
         let text = machine.saved_text();
@@ -138,8 +138,8 @@ impl World {
             let now = self.local_now(node);
             let (output, follow_ups) = step(self.data(node), now, input);
             let owns = self.machine(node).shard_environment().owns;
-            for errand in &follow_ups {
-                match errand {
+            for request in &follow_ups {
+                match request {
                     Action::Lead if owns => self.lead(node),
                     Action::Unlink => self.data(node).link = None,
                     _ => {}
@@ -202,8 +202,8 @@ fn step(data: &mut Data, now: Millis, input: shard::Input) -> (MemberOutput, Vec
     let end = data.log.len() as u64;
     data.member.step(now, end, input, &mut actions);
     actions.retain(|action| match action {
-        Action::Send { to, letter } => {
-            messages.push((*to, letter.clone()));
+        Action::Send { to, letter: message } => {
+            messages.push((*to, message.clone()));
             false
         }
         Action::Write(record) => {
@@ -213,10 +213,10 @@ fn step(data: &mut Data, now: Millis, input: shard::Input) -> (MemberOutput, Vec
         _ => true,
     });
     let lacks = data.member.report().and_then(|report| report.waiting_for);
-    let (notes, consent) = (data.member.hard_state().clone(), data.member.eligibility());
+    let (hard_state, eligibility) = (data.member.hard_state().clone(), data.member.eligibility());
     let is_called = data.member.has_pending_transfer();
-    let is_noted = data.member.is_persisted();
-    (MemberOutput { hard_state: notes, is_persisted: is_noted, messages, eligibility: consent, is_called, lacks }, actions)
+    let is_persisted = data.member.is_persisted();
+    (MemberOutput { hard_state, is_persisted, messages, eligibility, is_called, lacks }, actions)
 }
 
 /// Client writes and replication.

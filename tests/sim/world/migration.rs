@@ -118,10 +118,10 @@ impl World {
             Order::Export(job, ExportCommand::Begin(route)) => {
                 self.open_transfer(node, job, *route)
             }
-            Order::Export(job, errand) => {
+            Order::Export(job, request) => {
                 let found = self.migrations.links.iter().find(|(_, link)| link.job == job);
                 let Some(client) = found.map(|(client, _)| *client) else { return };
-                match errand {
+                match request {
                     ExportCommand::Drain => self.carry(client, Packet::Rest),
                     ExportCommand::Grant(epoch) => {
                         self.carry(client, Packet::ToTarget(SourceMessage::Epoch(epoch)));
@@ -131,14 +131,14 @@ impl World {
                     ExportCommand::Begin(_) | ExportCommand::Pause(_) => {}
                 }
             }
-            Order::PauseSlots(held) => self.nodes[node].paused_slots = held,
+            Order::PauseSlots(paused) => self.nodes[node].paused_slots = paused,
             Order::SendToSource { client, message: word } => {
-                let told = match word {
+                let event = match word {
                     TargetMessage::Ack | TargetMessage::RequestFunctions => ExportEvent::Alive,
                     TargetMessage::RequestPause => ExportEvent::WantsPause,
                     TargetMessage::RequestFailover => ExportEvent::WantsSlots,
                 };
-                self.carry(client, Packet::ToSource(told));
+                self.carry(client, Packet::ToSource(event));
             }
             Order::Refuse { client, reason } => {
                 self.carry(client, Packet::ToSource(ExportEvent::Refused(reason)));
@@ -161,9 +161,9 @@ impl World {
     fn open_transfer(&mut self, node: usize, job: JobId, route: Route) {
         let there = self.running().into_iter().find(|other| self.nodes[*other].ip == route.host);
         let Some(target) = there else {
-            let told = ExportEvent::Lost("connection refused".to_owned());
+            let event = ExportEvent::Lost("connection refused".to_owned());
             let incarnation = self.nodes[node].incarnation;
-            return self.schedule(Millis(1), Event::Told { node, incarnation, job, told });
+            return self.schedule(Millis(1), Event::Told { node, incarnation, job, told: event });
         };
         self.migrations.count += 1;
         let client = self.migrations.count;
@@ -216,10 +216,10 @@ impl World {
                 self.hear(target, client, SourceMessage::Paused);
             }
             Packet::ToTarget(word) => self.hear(target, client, word),
-            Packet::ToSource(told) => {
-                let is_over = matches!(told, ExportEvent::Lost(_) | ExportEvent::Refused(_));
-                let wants_pause = told == ExportEvent::WantsPause;
-                self.step(source, Input::Migration { job, told });
+            Packet::ToSource(event) => {
+                let is_over = matches!(event, ExportEvent::Lost(_) | ExportEvent::Refused(_));
+                let wants_pause = event == ExportEvent::WantsPause;
+                self.step(source, Input::Migration { job, told: event });
                 if wants_pause {
                     self.step(source, Input::Migration { job, told: ExportEvent::NearlyCaughtUp });
                 }
@@ -286,9 +286,9 @@ impl World {
     }
 
     /// Delivers a link's local event, unless its node has restarted since.
-    pub(super) fn told(&mut self, node: usize, incarnation: u64, job: JobId, told: ExportEvent) {
+    pub(super) fn told(&mut self, node: usize, incarnation: u64, job: JobId, event: ExportEvent) {
         if self.nodes[node].incarnation == incarnation {
-            self.step(node, Input::Migration { job, told });
+            self.step(node, Input::Migration { job, told: event });
         }
     }
 
