@@ -31,12 +31,12 @@ impl TestSentinel {
     #[must_use]
     #[track_caller]
     pub fn start(kind: Kind, lines: &str) -> TestSentinel {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let directory = tempfile::tempdir().expect("a temporary folder");
         let port = free_port();
-        let dir = folder.path().display();
+        let dir = directory.path().display();
         let text = format!("port {port}\nbind 127.0.0.1\ndir {dir}\n{lines}\n");
-        fs::write(folder.path().join("sentinel.conf"), text).expect("a file");
-        let mut sentinel = TestSentinel { kind, port, directory: folder, child: None };
+        fs::write(directory.path().join("sentinel.conf"), text).expect("a file");
+        let mut sentinel = TestSentinel { kind, port, directory, child: None };
         sentinel.restart();
         sentinel
     }

@@ -155,14 +155,14 @@ impl TestServer {
 
     #[track_caller]
     fn make(kind: Kind, wrapper: &[&str], directives: &[&str]) -> TestServer {
-        let folder = tempfile::Builder::new().prefix("redpoll-test-").tempdir();
+        let directory = tempfile::Builder::new().prefix("redpoll-test-").tempdir();
         TestServer {
             kind,
             wrapper: wrapper.iter().map(ToString::to_string).collect(),
             ip: Ipv4Addr::LOCALHOST,
             port: free_port(),
             directives: directives.iter().map(ToString::to_string).collect(),
-            directory: folder.expect("a temporary folder"),
+            directory: directory.expect("a temporary folder"),
             child: None,
         }
     }
