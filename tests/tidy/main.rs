@@ -351,9 +351,9 @@ fn check(source: &Source) -> Vec<Breach> {
     breaches
 }
 
-fn files_under(folder: &Path, keep: fn(&Path) -> bool) -> Vec<PathBuf> {
+fn files_under(directory: &Path, keep: fn(&Path) -> bool) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let Ok(entries) = fs::read_dir(folder) else { return found };
+    let Ok(entries) = fs::read_dir(directory) else { return found };
     for entry in entries {
         let path = entry.expect("a readable folder").path();
         let skipped = path.file_name().is_some_and(|name| {
@@ -376,14 +376,14 @@ fn every_file_keeps_the_house_rules() {
     let name = |path: &Path| path.strip_prefix(root).unwrap().to_str().unwrap().to_string();
     let is_rust = |path: &Path| path.extension().is_some_and(|ext| ext == "rs");
     let mut breaches = Vec::new();
-    for folder in ["src", "tests", "benches"] {
-        for path in files_under(&root.join(folder), is_rust) {
+    for directory in ["src", "tests", "benches"] {
+        for path in files_under(&root.join(directory), is_rust) {
             let text = fs::read_to_string(&path).unwrap();
             breaches.extend(check(&Source::new(&name(&path), &text)));
         }
     }
-    for folder in ["src", "tests", "benches", "scripts", "docs", "configs", ".ci"] {
-        for path in files_under(&root.join(folder), |_| true) {
+    for directory in ["src", "tests", "benches", "scripts", "docs", "configs", ".ci"] {
+        for path in files_under(&root.join(directory), |_| true) {
             let bytes = fs::read(&path).unwrap();
             breaches.extend(check_words(&name(&path), &String::from_utf8_lossy(&bytes)));
         }
