@@ -111,7 +111,9 @@ fn main() -> ExitCode {
         Command::Completions { shell } => {
             redpoll::tools::manual::completions(Arguments::command(), shell)
         }
-        Command::Manual { folder: directory } => redpoll::tools::manual::pages(Arguments::command(), &directory),
+        Command::Manual { folder: directory } => {
+            redpoll::tools::manual::pages(Arguments::command(), &directory)
+        }
     }
 }
 

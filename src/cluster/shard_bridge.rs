@@ -53,7 +53,8 @@ impl ShardBridge {
         } else {
             LeaderEligibility::Unrestricted
         };
-        let output = MemberOutput { hard_state: hard_state.clone(), eligibility, ..MemberOutput::default() };
+        let output =
+            MemberOutput { hard_state: hard_state.clone(), eligibility, ..MemberOutput::default() };
         ShardBridge {
             output,
             submitted: Some(hard_state.clone()),
@@ -170,13 +171,15 @@ impl Machine {
     /// The header flag that advertises support for shard messages. It is set if the durability
     /// guarantee is configured or active.
     pub(super) fn shard_message_flag(&self) -> MessageFlags {
-        let reads = self.settings.replicas_to_ack > 0 || self.bridge.output.hard_state.requires_quorum;
+        let reads =
+            self.settings.replicas_to_ack > 0 || self.bridge.output.hard_state.requires_quorum;
         if reads { MessageFlags::SHARD_MESSAGES } else { MessageFlags::empty() }
     }
 
     /// Whether this node owns slots but may not serve them, because it lacks shard votes.
     pub(super) fn lacks_shard_votes(&self) -> bool {
-        self.table.me().is_voter() && self.bridge.output.eligibility == LeaderEligibility::Ineligible
+        self.table.me().is_voter()
+            && self.bridge.output.eligibility == LeaderEligibility::Ineligible
     }
 
     /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.

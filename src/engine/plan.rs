@@ -99,9 +99,15 @@ impl<'a> Batch<'a> {
     /// This stays a separate function. If it were inlined into its only caller, the per-request
     /// helpers would no longer be inlined.
     #[inline(never)]
-    pub(super) fn plan(&mut self, context: PlanContext<'a>, client: &Client, requests: &'a Requests) {
+    pub(super) fn plan(
+        &mut self,
+        context: PlanContext<'a>,
+        client: &Client,
+        requests: &'a Requests,
+    ) {
         let one_by_one = client.flags.intersects(ONE_BY_ONE) || !client.is_authorized();
-        let steps_max = if one_by_one || wants_exact_times(context.settings) { 1 } else { STEPS_MAX };
+        let steps_max =
+            if one_by_one || wants_exact_times(context.settings) { 1 } else { STEPS_MAX };
         let (mut latest, has_company) = (None, requests.left().len() > 1);
         let mut arguments = 0;
         for request in requests.left() {

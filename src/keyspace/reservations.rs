@@ -143,7 +143,9 @@ impl Reservations {
     #[must_use]
     pub fn on_functions(&self) -> Option<Reservation> {
         // A reservation of all slots may call functions too.
-        self.find(|reservation, extent| reservation.work == Work::Functions || *extent == ReservationScope::All)
+        self.find(|reservation, extent| {
+            reservation.work == Work::Functions || *extent == ReservationScope::All
+        })
     }
 
     fn find(
@@ -180,7 +182,10 @@ impl Reservations {
     /// # Errors
     /// The conflicting reservation, if it has lasted too long according to
     /// [`ReservationRequest::is_too_long`].
-    pub(super) fn take(&self, request: &ReservationRequest<'_>) -> Result<Reservation, Reservation> {
+    pub(super) fn take(
+        &self,
+        request: &ReservationRequest<'_>,
+    ) -> Result<Reservation, Reservation> {
         let (mut inner, mut yields) = (self.inner.lock(), 0);
         loop {
             let taken = inner.entries.iter().find(|entry| entry.extent.overlaps(&request.extent));

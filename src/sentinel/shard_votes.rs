@@ -99,7 +99,12 @@ impl Group {
         self.members.values().filter(|member| member.kind != Kind::Sentinel)
     }
 
-    fn send_request(&mut self, cx: &mut Context, id: InstanceId, request: &SentinelRequest) -> bool {
+    fn send_request(
+        &mut self,
+        cx: &mut Context,
+        id: InstanceId,
+        request: &SentinelRequest,
+    ) -> bool {
         let (link, replconf) = (self.get(id).link, self.options.name_of("REPLCONF"));
         let command =
             [&replconf, &b"shard-errand"[..], request.to_string().as_bytes()].map(<[u8]>::to_vec);
@@ -245,8 +250,7 @@ impl Group {
         let latest =
             answers.filter(|answer| answer.requires_quorum).map(|answer| answer.voted_term).max();
         self.get(id).member.as_ref().is_some_and(|member| {
-            let MemberStatus { is_primary, requires_quorum, voted_term: word, .. } =
-                &member.answer;
+            let MemberStatus { is_primary, requires_quorum, voted_term: word, .. } = &member.answer;
             *is_primary && !requires_quorum && word.is_some() && Some(*word) >= latest
         })
     }

@@ -44,12 +44,7 @@ impl fmt::Display for ShardMessage {
                 write!(f, "stand {term} {rank} {}", u8::from(*is_called))
             }
             ShardMessage::VoteGranted { term } => write!(f, "word {term}"),
-            ShardMessage::VoteRejected {
-                term,
-                voted_term: word,
-                position: rank,
-                is_intact,
-            } => {
+            ShardMessage::VoteRejected { term, voted_term: word, position: rank, is_intact } => {
                 write!(f, "no {term} {} {rank} {}", format_optional(*word), u8::from(*is_intact))
             }
             ShardMessage::TransferLeadership => f.write_str("take-over"),

@@ -62,7 +62,9 @@ impl fmt::Display for SentinelRequest {
                 f.write_str(&names.collect::<Vec<_>>().join(","))
             }
             SentinelRequest::Campaign => f.write_str("stand"),
-            SentinelRequest::Message { from, letter: message } => write!(f, "letter {from} {message}"),
+            SentinelRequest::Message { from, letter: message } => {
+                write!(f, "letter {from} {message}")
+            }
         }
     }
 }

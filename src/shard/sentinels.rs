@@ -66,7 +66,8 @@ impl Sentinels {
     /// lost its hard state, and so its data.
     #[must_use]
     pub fn know_of_lost_state(&self, hard_state: &HardState) -> bool {
-        !hard_state.requires_quorum && self.seen.values().any(|seen| seen.visit.term > hard_state.voted_term)
+        !hard_state.requires_quorum
+            && self.seen.values().any(|seen| seen.visit.term > hard_state.voted_term)
     }
 
     /// How far a server with this hard state can rely on the sentinels. Once on, the guarantee

@@ -67,7 +67,7 @@ impl LazyFree {
         self.arrived.notify_one();
     }
 
-    /// Takes a portion of the pending work, waiting up to `patience` if there is none.
+    /// Takes a portion of the pending work, waiting up to `timeout` if there is none.
     pub fn collect(&self, timeout: Duration) -> LazyFreeWork {
         let mut waiting = self.waiting.lock();
         if waiting.is_empty() {

@@ -140,7 +140,9 @@ impl Data {
                 None
             }
             SentinelRequest::Campaign => Some(Input::Campaign { is_called: true }),
-            SentinelRequest::Message { from, letter: message } => Some(Input::Received { from, letter: message }),
+            SentinelRequest::Message { from, letter: message } => {
+                Some(Input::Received { from, letter: message })
+            }
         };
         self.step(now, is_primary, input);
         let mut lines = vec![self.member.status().to_string()];

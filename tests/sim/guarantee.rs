@@ -65,7 +65,7 @@ fn survive(seed: u64) -> Tally {
     world.tally
 }
 
-/// Waits until the guarantee is active again in every shard. After `patience`, an operator helps.
+/// Waits until the guarantee is active again in every shard. After `timeout`, an operator helps.
 fn recover(world: &mut World, timeout: Millis) {
     world.run(timeout);
     // If too many members lost data at once, the shard waits for an operator.

@@ -150,7 +150,9 @@ fn source_pauses_grants_and_takes_back_slots() {
         let mut actions = Vec::new();
         source.step(Millis(NOW.0 + now), Input::Migration { job, told: event }, &mut actions);
         let paused = actions.into_iter().rev().find_map(|action| match action {
-            Action::Migration(Order::PauseSlots(paused)) => Some((paused.writes.len(), paused.all.len())),
+            Action::Migration(Order::PauseSlots(paused)) => {
+                Some((paused.writes.len(), paused.all.len()))
+            }
             _ => None,
         });
         (paused, source.jobs().iter().next().expect("it is remembered").stage)

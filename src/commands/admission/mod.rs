@@ -201,8 +201,9 @@ fn is_paused(cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
     let locked = cx.server.paused_slots.load();
     let writes = flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
     let may_touch_any_key = flags.intersects(Flags::WRITE.union(Flags::NO_MANDATORY_KEYS));
-    let is_paused =
-        |key: &Key<'_>| locked.all.contains(key.slot) || (writes && locked.writes.contains(key.slot));
+    let is_paused = |key: &Key<'_>| {
+        locked.all.contains(key.slot) || (writes && locked.writes.contains(key.slot))
+    };
     if keys.is_empty() { writes && may_touch_any_key } else { keys.iter().any(is_paused) }
 }
 

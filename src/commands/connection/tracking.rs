@@ -39,7 +39,9 @@ fn client_tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         TrackingOptions { flags: ClientFlags::empty(), redirect: 0, prefixes: Vec::new() };
     while let Some(word) = args.token() {
         match word.upper() {
-            b"REDIRECT" if args.left() > 0 => options.redirect = redirect(cx, args, options.redirect)?,
+            b"REDIRECT" if args.left() > 0 => {
+                options.redirect = redirect(cx, args, options.redirect)?
+            }
             b"PREFIX" if args.left() > 0 => options.prefixes.push(args.bytes()?.into()),
             b"BCAST" => options.flags |= ClientFlags::BROADCAST,
             b"OPTIN" => options.flags |= ClientFlags::OPT_IN,
@@ -108,7 +110,8 @@ fn check_prefixes(cx: &Ctx<'_>, options: &TrackingOptions) -> CmdResult<()> {
         if let Some(other) = cx.client.prefixes.iter().find(|other| overlap(prefix, other)) {
             return refused(prefix, "an existing", other);
         }
-        if let Some(other) = options.prefixes[index + 1..].iter().find(|other| overlap(prefix, other))
+        if let Some(other) =
+            options.prefixes[index + 1..].iter().find(|other| overlap(prefix, other))
         {
             return refused(prefix, "another provided", other);
         }

@@ -32,8 +32,9 @@ pub(super) fn wait(
     let now = worker.clock.time().0;
     let until = reservation.since + threshold;
     let command = admission::look_up(worker.table, session.requests.first(), None).ok()?;
-    let is_told =
-        reservation.work != Work::Transfer && threshold > Millis::ZERO && !session.client.is_trusted();
+    let is_told = reservation.work != Work::Transfer
+        && threshold > Millis::ZERO
+        && !session.client.is_trusted();
     let waits_on = command.flags.contains(Flags::ALLOW_BUSY);
     if is_told && now >= until && !waits_on {
         return Some(if reservation.work == Work::Functions { BUSY_FUNCTION } else { BUSY_SCRIPT });

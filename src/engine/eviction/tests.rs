@@ -46,7 +46,10 @@ fn every_policy_for_all_keys_keeps_to_the_limit() {
         let mut local = local(policy);
         assert_eq!(overfill(&mut local, &[]), 0);
         assert!(evicted(&local) > LIMIT / 2000);
-        assert!(local.server.keyspace.accounting().used() > LIMIT * 95 / 100, "no more than needed");
+        assert!(
+            local.server.keyspace.accounting().used() > LIMIT * 95 / 100,
+            "no more than needed"
+        );
     }
 }
 
@@ -139,8 +142,7 @@ fn background_thread_evicts_after_the_limit_is_lowered() {
     let mut local = local(MaxmemoryPolicy::AllkeysRandom);
     overfill(&mut local, &[]);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
-    let (mut driver, mut rng, clock) =
-        (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
+    let (mut driver, mut rng, clock) = (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
     while driver.evict_in_background(EvictionContext {
         server: &local.server,
         settings: &settings,
@@ -160,8 +162,7 @@ fn nothing_is_evicted_while_the_dataset_is_loaded() {
     overfill(&mut local, &[]);
     let before = evicted(&local);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
-    let (mut driver, mut rng, clock) =
-        (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
+    let (mut driver, mut rng, clock) = (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
     let mut help = |local: &Local| {
         let (server, settings) = (&*local.server, &settings);
         driver.evict_in_background(EvictionContext {

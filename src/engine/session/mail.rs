@@ -33,7 +33,9 @@ impl Session {
                 let replies = Replies::one(mark).up_to(&self.out);
                 self.deferred_replies = logged_to.map(|reach| DeferredReplies { reach, replies });
             }
-            Mail::Durable { ticket } if self.awaits_durability(ticket) => self.wake(Wakeup::Durable),
+            Mail::Durable { ticket } if self.awaits_durability(ticket) => {
+                self.wake(Wakeup::Durable)
+            }
             Mail::Unblock { ticket, with_error }
                 if self.awaits_keys(ticket) || self.awaits_durability(ticket) =>
             {

@@ -262,7 +262,8 @@ mod tests {
             // The settings no longer require durability.
             (Some(Wakeup::Recheck), "failed", "met"),
         ] {
-            let named = |wait: &DurabilityWait, now| match wait.next(wakeup, now, &settings, &gate) {
+            let named = |wait: &DurabilityWait, now| match wait.next(wakeup, now, &settings, &gate)
+            {
                 Next::Waits => "waits",
                 Next::Needs(_) => "needs",
                 Next::Ends(End::Met) => "met",

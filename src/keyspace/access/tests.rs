@@ -501,7 +501,8 @@ fn a_lookup_removes_expired_fields_on_a_primary_only() {
     }
     with_key(&keyspace, NOW + Millis(6), |locked, key| {
         assert_eq!(len(locked, key), None);
-        let kinds: Vec<_> = locked.side_effects.drain(..).map(|side_effect| side_effect.kind).collect();
+        let kinds: Vec<_> =
+            locked.side_effects.drain(..).map(|side_effect| side_effect.kind).collect();
         let gone = SideEffectKind::ElementsExpired(vec![b"a"[..].into()]);
         assert_eq!(kinds, [gone, SideEffectKind::Emptied]);
     });
@@ -525,7 +526,8 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
         });
         let len = with_key(&keyspace, NOW + Millis(6), |locked, key| {
             let len = locked.get::<Hash>(key).expect("a hash").map(Collection::len);
-            let kinds: Vec<_> = locked.side_effects.drain(..).map(|side_effect| side_effect.kind).collect();
+            let kinds: Vec<_> =
+                locked.side_effects.drain(..).map(|side_effect| side_effect.kind).collect();
             match &kinds[..] {
                 [SideEffectKind::Expired] => assert!(live == 0 && locked.garbage.len() == 1),
                 [SideEffectKind::ElementsExpired(some)] => assert!(some.len() < MANY / 10),

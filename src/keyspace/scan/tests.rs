@@ -154,7 +154,9 @@ fn hidden_keys_are_not_counted_while_their_slot_is_locked() {
     keyspace.hide(&[Slot::of(b"hidden")].into_iter().collect());
     set(&keyspace, "hidden", Lifetime::Until(NOW + Millis(1)));
     set(&keyspace, "shown", Lifetime::Forever);
-    change(&keyspace, "hidden", |locked, _| assert_eq!(locked.keyspace().visible_counts(0), (1, 0)));
+    change(&keyspace, "hidden", |locked, _| {
+        assert_eq!(locked.keyspace().visible_counts(0), (1, 0))
+    });
     keyspace.hide(&Default::default());
     assert_eq!(keyspace.visible_counts(0), (2, 1));
 }

@@ -233,8 +233,7 @@ impl Handshake {
             None => command(&[b"PSYNC", b"?", b"-1"]),
             Some((id, offset)) => {
                 let (id, next) = (id.to_text(), (offset + 1).to_string());
-                let failover: &[&[u8]] =
-                    if self.params.is_failover { &[b"FAILOVER"] } else { &[] };
+                let failover: &[&[u8]] = if self.params.is_failover { &[b"FAILOVER"] } else { &[] };
                 command(&[&[&b"PSYNC"[..], &id, next.as_bytes()], failover].concat())
             }
         }));

@@ -31,7 +31,8 @@ fn settings(directory: &Path) -> Settings {
 /// If a crash could have truncated any listed file but the last.
 fn manifests(directory: &Path) -> Vec<Vec<String>> {
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-    let placed = disk::placed_in(directory).into_iter().filter(|file| file.name.ends_with("manifest"));
+    let placed =
+        disk::placed_in(directory).into_iter().filter(|file| file.name.ends_with("manifest"));
     placed
         .map(|file| {
             let manifest = Manifest::parse(&file.content).expect("a valid manifest");

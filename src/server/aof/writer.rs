@@ -117,8 +117,7 @@ impl Writer {
             }
         };
         let file = self.dir.open_file(&part)?;
-        let size =
-            file.metadata().map_err(AofDirError::io("find", &self.dir.file(&part.name)))?;
+        let size = file.metadata().map_err(AofDirError::io("find", &self.dir.file(&part.name)))?;
         let total = self.dir.size(&manifest)?;
         let base_bytes = self.dir.size_of(manifest.base.iter())?;
         let server = Arc::clone(&self.server);

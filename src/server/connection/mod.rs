@@ -47,7 +47,8 @@ pub(super) struct WorkerContext {
 
 impl WorkerContext {
     pub(super) fn new(worker: Worker, replicator: Replicator) -> WorkerContext {
-        let (worker, buffers, mail) = (RefCell::new(worker), RefCell::default(), RefCell::default());
+        let (worker, buffers, mail) =
+            (RefCell::new(worker), RefCell::default(), RefCell::default());
         WorkerContext { worker, replicator, buffers, mail }
     }
 }

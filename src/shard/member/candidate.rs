@@ -234,8 +234,9 @@ impl Member {
         let is_ahead = |rank: LogPosition| rank > mine && rank.term.is_some();
         let best = best.filter(|(_, rejection)| is_ahead(rejection.rank));
         let Some((&to, _)) = best else { return false };
-        let has_failed =
-            |id: &NodeId| self.environment.peers.iter().any(|peer| peer.id == *id && peer.has_failed);
+        let has_failed = |id: &NodeId| {
+            self.environment.peers.iter().any(|peer| peer.id == *id && peer.has_failed)
+        };
         let is_silent = |id: &&NodeId| !rejections.contains_key(*id) && !has_failed(id);
         let all_answered = missing.iter().find(is_silent).is_none();
         if !all_answered && now.since(candidacy.started_at) < TRANSFER_AFTER {

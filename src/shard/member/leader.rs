@@ -205,7 +205,8 @@ impl Member {
         let counts = |id: &NodeId| {
             present.members.contains(id) || self.links.get(id).is_some_and(Link::is_caught_up)
         };
-        let here = self.environment.peers.iter().filter(|peer| !peer.has_failed).map(|peer| peer.id);
+        let here =
+            self.environment.peers.iter().filter(|peer| !peer.has_failed).map(|peer| peer.id);
         let mut members: BTreeSet<NodeId> = here.filter(counts).collect();
         members.insert(self.me);
         if members.len() > wanted {

@@ -232,7 +232,9 @@ impl Member {
                 self.environment = environment;
                 self.tick(now, end, out);
             }
-            Input::Received { from, letter: message } => self.on_message(now, end, (from, message), out),
+            Input::Received { from, letter: message } => {
+                self.on_message(now, end, (from, message), out)
+            }
             Input::Campaign { is_called } => self.on_campaign_request(now, end, is_called, out),
             Input::ForceLead => self.give_up(now, out),
             Input::LeftShard { me } => self.depart(me, out),
@@ -290,12 +292,7 @@ impl Member {
             }
             ShardMessage::RequestVote { .. } => {}
             ShardMessage::VoteGranted { term } => self.on_vote(now, end, (from, term), out),
-            ShardMessage::VoteRejected {
-                term,
-                voted_term,
-                position: rank,
-                is_intact,
-            } => {
+            ShardMessage::VoteRejected { term, voted_term, position: rank, is_intact } => {
                 self.seen = self.seen.max(voted_term.map_or(0, |voted_term| voted_term.number));
                 self.confirm_vote(now, term, voted_term);
                 self.on_rejection(now, (from, term), voted_term, Rejection { rank, is_intact });
@@ -359,7 +356,8 @@ impl Member {
     pub fn eligibility(&self) -> LeaderEligibility {
         if !self.hard_state.requires_quorum {
             // The replica has not yet learned from a primary whether the guarantee is on.
-            let is_new = self.environment.wanted > 0 && self.environment.is_replica && !self.has_linked;
+            let is_new =
+                self.environment.wanted > 0 && self.environment.is_replica && !self.has_linked;
             return if is_new {
                 LeaderEligibility::Ineligible
             } else {

@@ -152,10 +152,7 @@ impl Client {
             .into_iter()
             .all(|kind| {
                 let is_pattern = kind == SubscriptionKind::Pattern;
-                self.subscriptions
-                    .of(kind)
-                    .iter()
-                    .all(|name| user.allows_channel(name, is_pattern))
+                self.subscriptions.of(kind).iter().all(|name| user.allows_channel(name, is_pattern))
             })
     }
 

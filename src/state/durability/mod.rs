@@ -238,7 +238,7 @@ impl Durability {
         self.waiting.load(Ordering::SeqCst)
     }
 
-    /// Group commit: waits until `wanted` connections are waiting. Returns early after `patience`,
+    /// Group commit: waits until `wanted` connections are waiting. Returns early after `timeout`,
     /// or when a whole `step` passes without a change.
     pub fn gather(&self, wanted: usize, step: Duration, timeout: Duration) {
         let mut gathering = self.gathering.lock();

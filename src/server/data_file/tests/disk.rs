@@ -76,7 +76,8 @@ pub(in crate::server) fn folder_synced(directory: &Path) {
 /// If one was renamed before it was fsynced, or the directory was not fsynced afterwards.
 pub(in crate::server) fn placed_in(directory: &Path) -> Vec<Placed> {
     let steps = STEPS.lock();
-    let mut steps = steps.iter().filter(|(where_to, _)| where_to == directory).map(|(_, step)| step);
+    let mut steps =
+        steps.iter().filter(|(where_to, _)| where_to == directory).map(|(_, step)| step);
     let mut all = Vec::new();
     while let Some(step) = steps.next() {
         let Step::Placed(placed) = step else { continue };

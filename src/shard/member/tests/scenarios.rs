@@ -54,7 +54,8 @@ fn shard_without_a() -> World {
     let peers = vec![Peer { id: id(A), has_failed: true }, Peer { id: id(B), has_failed: false }];
     for _ in 0..2 {
         [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
-        let environment = Environment { peers: peers.clone(), ..world.nodes[P].member.environment.clone() };
+        let environment =
+            Environment { peers: peers.clone(), ..world.nodes[P].member.environment.clone() };
         world.step(P, Input::Tick(environment));
     }
     world.pull(A, ALL);
@@ -322,7 +323,10 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
         let (now, end) = (world.now, world.end(P));
         let voted_term = world.nodes[B].member.hard_state.voted_term;
         let primary = &mut world.nodes[P].member;
-        assert_eq!(primary.on_handshake(now, (id(B), voted_term), end), HandshakeReply::GuaranteeOff);
+        assert_eq!(
+            primary.on_handshake(now, (id(B), voted_term), end),
+            HandshakeReply::GuaranteeOff
+        );
         let known = primary.hard_state.voted_term;
         world.nodes[B].member.trusts(known)
     };
