@@ -26,7 +26,7 @@ use crate::base::Millis;
 use crate::types::blocks::rounded;
 use crate::types::{Collection, Kind};
 
-/// An owned entry, outside any table. Invariant: its word is not empty.
+/// An owned entry, outside any table. Invariant: the machine word is not empty.
 pub struct Entry(Word);
 
 impl Entry {

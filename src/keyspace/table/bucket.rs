@@ -3,7 +3,7 @@
 //! Further entries go into overflow nodes (*tails*) of half a cache line, because a bucket usually
 //! overflows by only one to three entries.
 //!
-//! Invariant of a chain: its words are packed to the front, so only the last node has free ones,
+//! Invariant of a chain: the words are packed to the front, so only the last node has free ones,
 //! and no tail is empty.
 
 use std::{iter, ptr};

@@ -191,10 +191,10 @@ impl ControlLoop {
                 self.bus.iter_mut().for_each(Bus::tick_member);
                 self.membership.iter_mut().for_each(MemberDriver::tick);
             }
-            Request::SentinelRequest(errand) => answer_to(
+            Request::SentinelRequest(request) => answer_to(
                 waiting,
                 match &mut self.membership {
-                    Some(membership) => Ok(membership.serve(errand)),
+                    Some(membership) => Ok(membership.serve(request)),
                     None => Err(CmdError::text("ERR This server is a member of no group")),
                 },
             ),
