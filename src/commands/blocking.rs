@@ -14,7 +14,7 @@ use crate::base::longdouble::LongDouble;
 use crate::keyspace::Key;
 use crate::resp::OwnedRequest;
 use crate::spec::{CmdError, CmdResult};
-use crate::state::watches::Name;
+use crate::state::clients::watches::Name;
 use crate::types::Kind;
 
 /// A handler's request to block its client on some keys.

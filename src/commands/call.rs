@@ -269,7 +269,7 @@ impl<'a> NestedCommand<'a> {
         if cx.db.is_exclusive() {
             cx.db.select(self.db);
         }
-        crate::state::running::record_nested(self.command.index);
+        crate::state::metrics::running::record_nested(self.command.index);
         cx.expire_on_local_write(self.command.flags);
         let garbage = cx.db.garbage.len();
         let result = cx.call(self.command, self.request, &self.keys);

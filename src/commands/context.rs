@@ -11,12 +11,12 @@ use crate::keyspace::{LockedSlots, Reservation, Reservations, Work};
 use crate::replication::{Journal, WritePosition};
 use crate::resp::{Encoder, Mark, OwnedRequest, Value};
 use crate::spec::CmdError;
+use crate::state::clients::tracking::Changed;
+use crate::state::clients::transaction::Execution;
+use crate::state::clients::waiters::Served;
+use crate::state::clients::watches::Name;
 use crate::state::conditions::Condition;
 use crate::state::control::ReplyHandle;
-use crate::state::tracking::Changed;
-use crate::state::transaction::Execution;
-use crate::state::waiters::Served;
-use crate::state::watches::Name;
 use crate::state::{Client, ControlRequest, Lane, Request, Server, WorkerStats};
 
 use super::blocking::{BlockRequest, ReadyKeys};

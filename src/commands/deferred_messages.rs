@@ -11,7 +11,7 @@ use super::observers::notify;
 use super::pubsub::publish::deliver;
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::spec::Event;
-use crate::state::watches::Name;
+use crate::state::clients::watches::Name;
 
 /// The limits on deferred messages.
 const MESSAGES_MAX: usize = 10_000;

@@ -7,7 +7,7 @@ use crate::resp::Encoder;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::Request;
 use crate::state::conditions::Condition;
-use crate::state::durability::{Durability, Requirement};
+use crate::state::replication::durability::{Durability, Requirement};
 
 /// WAITAOF's error if `numlocal` is set and the AOF is disabled.
 pub const AOF_DISABLED: CmdError =

@@ -7,7 +7,7 @@ use crate::base::Millis;
 use crate::config::Settings;
 use crate::resp::RawRequest;
 use crate::spec::Flags;
-use crate::state::slowlog::trim_args;
+use crate::state::metrics::slowlog::trim_args;
 use crate::state::{ClientShared, Histogram, Server, SlowEntry, WorkerStats};
 
 /// Records the statistics of the commands that one client runs.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Ctx, Observers, Registered};
 use crate::keyspace::Key;
 use crate::spec::Flags;
-use crate::state::tracking::{self, Ids, Invalidation, NO_CLIENT};
+use crate::state::clients::tracking::{self, Ids, Invalidation, NO_CLIENT};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 impl Ctx<'_> {

@@ -11,7 +11,7 @@ use crate::keyspace::Key;
 use crate::resp::OwnedRequest;
 use crate::spec::Flags;
 use crate::state::ClientShared;
-use crate::state::transaction::Execution;
+use crate::state::clients::transaction::Execution;
 
 /// A command that waits for the control plane. Its duration is recorded when the reply arrives.
 #[derive(Debug)]

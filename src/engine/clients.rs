@@ -52,7 +52,7 @@ mod tests {
     use crate::engine::testing::Local;
 
     fn client(server: &Server, bytes: u64, flags: ClientFlags) -> Arc<ClientShared> {
-        let origin = crate::state::client::Origin::here();
+        let origin = crate::state::clients::client::Origin::here();
         let client = ClientShared::new(server.clients.next_id(), origin, crate::base::Millis(1));
         client.flags.store(flags.bits(), Ordering::Relaxed);
         client.query_capacity.store(bytes, Ordering::Relaxed);

@@ -15,9 +15,9 @@ use crate::config::Settings;
 use crate::keyspace::{Key, LockedSlots};
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult, Flags, Plan};
+use crate::state::clients::transaction::Execution;
+use crate::state::clients::watches::Name;
 use crate::state::conditions::Condition;
-use crate::state::transaction::Execution;
-use crate::state::watches::Name;
 use crate::state::{Client, ClientFlags, Server};
 
 /// The maximum number of requests in a batch.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{Progress, Session, Worker, unix_millis};
 use crate::base::Rng;
 use crate::commands::Table;
-use crate::state::client::Origin;
+use crate::state::clients::client::Origin;
 use crate::state::{Client, ClientFlags, ClientShared, Server};
 
 /// Runs commands on the calling thread.

@@ -18,8 +18,8 @@ use crate::commands::{Ctx, Effects, NestedCommand, ReadyKeys, keys, reply_limit}
 use crate::keyspace::{Key, Reservation};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
-use crate::state::waiters::{Call, QueuePosition, Served, Waiter};
-use crate::state::watches::Name;
+use crate::state::clients::waiters::{Call, QueuePosition, Served, Waiter};
+use crate::state::clients::watches::Name;
 use crate::state::{Client, Mail, Server};
 
 /// The outcome of an attempt to serve a blocked client.

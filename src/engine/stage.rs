@@ -15,8 +15,8 @@ use crate::keyspace::{
     ReservationScope, Work,
 };
 use crate::resp::Encoder;
+use crate::state::clients::transaction::Execution;
 use crate::state::conditions::Condition;
-use crate::state::transaction::Execution;
 use crate::state::{Client, ClientFlags, Lane, Mail, Server, WorkerStats};
 
 /// The cluster as a worker last saw it.

@@ -15,7 +15,7 @@ use crate::keyspace::Keyspace;
 use crate::replication::Logging;
 use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::resp::{OutputQueue, Value};
-use crate::state::client::Origin;
+use crate::state::clients::client::Origin;
 use crate::state::{
     Client, ClientFlags, ClientShared, Control, ControlQueue, Identity, Lane, Mail, Server, Stats,
 };

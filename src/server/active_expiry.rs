@@ -9,8 +9,8 @@ use crate::keyspace::sweep::{Removed, Sweeper};
 use crate::keyspace::{Expiry, Key, LockedSlots, Place};
 use crate::spec::Event;
 use crate::state::Server;
+use crate::state::clients::watches::Name;
 use crate::state::conditions::Condition;
-use crate::state::watches::Name;
 
 /// The share of one core that active expiry may use, per unit of `active-expire-effort`.
 const SHARE_PERCENT: u32 = 5;

@@ -6,7 +6,7 @@ use super::resources::ThreadCache;
 use super::{aof, resources};
 use crate::base::Millis;
 use crate::engine::evict_clients;
-use crate::state::memory::Resources;
+use crate::state::metrics::memory::Resources;
 use crate::state::{ClientFlags, Mail, Server};
 
 /// The interval between checks for idle connections.

@@ -14,7 +14,7 @@ use super::net::Socket;
 use crate::base::Millis;
 use crate::engine::unix_time;
 use crate::resp::client::encode_command;
-use crate::state::migrate_client::{self, Failure, MigrateOutcome, MigrateTarget};
+use crate::state::control::migrate_client::{self, Failure, MigrateOutcome, MigrateTarget};
 
 /// The maximum number of idle connections. Each is kept for `IDLE_MAX`.
 const CONNECTIONS_MAX: usize = 64;

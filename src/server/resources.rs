@@ -9,7 +9,7 @@ use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print, thread};
 use super::control::answer_to;
 use crate::resp::Value;
 use crate::state::control::{MemoryRequest, ReplyHandle};
-use crate::state::memory::Resources;
+use crate::state::metrics::memory::Resources;
 use crate::types::blocks;
 
 /// The page size and the clock ticks per second that `/proc` counts in: fixed on the platforms we

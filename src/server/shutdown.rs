@@ -16,10 +16,10 @@ use crate::config::kind::ShutdownOn;
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::spec::{CmdError, CmdResult};
-use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
 use crate::state::control::{ReplyHandle, Shutdown};
-use crate::state::scripts::{Form, Unkillable};
+use crate::state::persistence::aof::{Flush, Phase};
+use crate::state::scripting::scripts::{Form, Unkillable};
 use crate::state::{Mail, Server};
 
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.

@@ -17,7 +17,7 @@ use super::replication::Replicator;
 use super::resources::ThreadCache;
 use crate::base::{Millis, Rng};
 use crate::engine::{Session, Worker, unix_millis};
-use crate::state::client::Origin;
+use crate::state::clients::client::Origin;
 use crate::state::{Client, ClientShared, Server};
 
 /// How often a worker resynchronizes its clock with the system's.

@@ -7,9 +7,9 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::memory::{MemorySampler, Resources};
-use super::migrate_client::MigrateClient;
-use super::own_expiries::OwnExpiries;
+use super::control::migrate_client::MigrateClient;
+use super::metrics::memory::{MemorySampler, Resources};
+use super::replication::own_expiries::OwnExpiries;
 use super::{
     Acl, Aof, Conditions, Control, Durability, Functions, Lane, LatencyMonitor, LazyFree, Loading,
     LongScripts, Mail, Monitors, Persistence, PubSub, Registry, Replication, Scripts, Shard,

@@ -21,10 +21,10 @@ use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::resp::Value;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
-use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
 use crate::state::control::LocalFacts;
-use crate::state::durability::Requirement;
+use crate::state::persistence::aof::Phase;
+use crate::state::replication::durability::Requirement;
 use crate::state::{ClientFlags, ControlRequest, Request};
 
 const FLAGS: Flags = Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING);

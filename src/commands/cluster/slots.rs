@@ -11,7 +11,7 @@ use crate::cluster::admin::{SetSlotPropagation, propagation, validate_set_slot};
 use crate::commands::{Args, Command, Ctx, Reply, Report};
 use crate::replication::WritePosition;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
-use crate::state::durability::Requirement;
+use crate::state::replication::durability::Requirement;
 use crate::state::{ClientFlags, Request};
 
 pub const CLUSTER_ADDSLOTS: Command = Command::new(

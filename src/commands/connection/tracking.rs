@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::ClientFlags;
-use crate::state::tracking::TrackingOptions;
+use crate::state::clients::tracking::TrackingOptions;
 
 /// The flags of all tracking subcommands.
 const FLAGS: Flags = Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE);

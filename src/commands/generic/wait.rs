@@ -4,7 +4,7 @@ use crate::base::Millis;
 use crate::base::number::parse_i64;
 use crate::commands::{AOF_DISABLED, Args, Command, Ctx, Reply, Report};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Group};
-use crate::state::durability::Requirement;
+use crate::state::replication::durability::Requirement;
 
 pub const WAIT: Command = Command::new(
     CommandSpec {

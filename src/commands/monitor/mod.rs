@@ -9,7 +9,7 @@ use crate::base::words::quote;
 use crate::resp::RawRequest;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::ClientFlags;
-use crate::state::slowlog::REDACTED;
+use crate::state::metrics::slowlog::REDACTED;
 
 pub const COMMANDS: &[&Command] = &[&MONITOR];
 

@@ -16,9 +16,9 @@ use crate::keyspace::{AllSlots, Key, LockedSlots, Place, SideEffectKind};
 use crate::resp::OwnedRequest;
 use crate::spec::event::EventClass;
 use crate::spec::{Event, Flags};
-use crate::state::pubsub;
-use crate::state::tracking::NO_CLIENT;
-use crate::state::watches::Name;
+use crate::state::clients::pubsub;
+use crate::state::clients::tracking::NO_CLIENT;
+use crate::state::clients::watches::Name;
 use crate::state::{Mail, Server};
 
 bitflags! {

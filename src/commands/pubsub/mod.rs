@@ -1,8 +1,8 @@
 //! Pub/sub commands for channels, patterns and shard channels.
 //!
 //! A connection's own subscriptions are in its `Client`, and the global index is in
-//! `state::pubsub`. Messages reach subscribers through their mailboxes. In a cluster, the bus
-//! carries them to other nodes.
+//! `state::clients::pubsub`. Messages reach subscribers through their mailboxes. In a cluster, the
+//! bus carries them to other nodes.
 
 mod inspect;
 pub(super) mod publish;

@@ -9,7 +9,7 @@ use crate::resp::Value;
 use crate::spec::{
     Arg, Arity, Channels, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
-use crate::state::{ClientShared, Published, pubsub};
+use crate::state::{ClientShared, Published, clients::pubsub};
 
 const FLAGS: Flags = Flags::PUBSUB
     .union(Flags::LOADING)

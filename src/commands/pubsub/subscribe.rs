@@ -9,7 +9,7 @@ use crate::spec::{
     KeySpec,
 };
 use crate::state::ClientFlags;
-use crate::state::pubsub::{SubscriptionKind, Subscriptions};
+use crate::state::clients::pubsub::{SubscriptionKind, Subscriptions};
 
 /// The flags of all subscription commands.
 const FLAGS: Flags = Flags::PUBSUB

@@ -15,7 +15,7 @@ use crate::spec::{
     Plan,
 };
 use crate::state::Server;
-use crate::state::scripts::{CachedScript, Form};
+use crate::state::scripting::scripts::{CachedScript, Form};
 
 pub(super) const FLAGS: Flags =
     Flags::NO_SCRIPT.union(Flags::STALE).union(Flags::SKIP_MONITOR).union(Flags::NO_MANDATORY_KEYS);

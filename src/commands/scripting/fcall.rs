@@ -8,7 +8,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Reservations;
 use crate::script::Arguments;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
-use crate::state::scripts::Form;
+use crate::state::scripting::scripts::Form;
 
 const BASE: CommandSpec = CommandSpec {
     since: "7.0.0",

@@ -14,7 +14,7 @@ use crate::script::header::ScriptFlags;
 use crate::script::{Host, PropagationTargets, ScriptLogLevel, ScriptProfile};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
-use crate::state::scripts::Running;
+use crate::state::scripting::scripts::Running;
 
 /// One run of a script.
 pub struct Run<'r, 'a> {

@@ -11,7 +11,7 @@ use crate::script::header::ScriptFlags;
 use crate::script::{Host, ScriptError, ScriptProfile};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::Condition;
-use crate::state::scripts::Form;
+use crate::state::scripting::scripts::Form;
 
 /// A script or function to run.
 pub(super) struct Program<'p> {

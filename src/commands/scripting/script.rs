@@ -4,7 +4,7 @@ use super::eval::{compile_and_cache, digest, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Reservations;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
-use crate::state::scripts::{Form, Unkillable};
+use crate::state::scripting::scripts::{Form, Unkillable};
 
 const BASE: CommandSpec = CommandSpec {
     since: "2.6.0",

@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
-use crate::state::aof::RewriteRequest;
+use crate::state::persistence::aof::RewriteRequest;
 
 pub const BGREWRITEAOF: Command = Command::new(
     CommandSpec {

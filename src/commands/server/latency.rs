@@ -4,8 +4,8 @@ use crate::commands::{Args, Command, Ctx, Registered, Reply, help};
 use crate::resp::Encoder;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group};
 use crate::state::Stats;
-use crate::state::histogram::{BUCKETS, bucket_limit};
-use crate::state::latency::Spikes;
+use crate::state::metrics::histogram::{BUCKETS, bucket_limit};
+use crate::state::metrics::latency::Spikes;
 
 pub const LATENCY: Command = Command::new(
     CommandSpec {

@@ -8,7 +8,7 @@ use crate::commands::{
 };
 use crate::keyspace::Work;
 use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
-use crate::state::transaction::{Execution, Queued};
+use crate::state::clients::transaction::{Execution, Queued};
 
 pub const EXEC: Command = Command::new(
     CommandSpec {

@@ -25,7 +25,7 @@ use super::wait::{DeferredReplies, Outcome, Wait};
 use super::worker::Worker;
 use crate::commands::{CommandRecorder, Effects, ReadyKeys, Registered, Retry, reply_limit};
 use crate::spec::CmdError;
-use crate::state::transaction::Execution;
+use crate::state::clients::transaction::Execution;
 use crate::state::{Client, ClientFlags, Server};
 
 /// Runs the next batch of the session's parsed requests. Returns the number of requests consumed.

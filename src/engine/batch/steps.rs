@@ -16,7 +16,7 @@ use crate::replication::WritePosition;
 use crate::resp::{Mark, RawRequest};
 use crate::spec::{CmdError, Flags, Group as Family, Plan};
 use crate::state::ClientFlags;
-use crate::state::durability::Requirement;
+use crate::state::replication::durability::Requirement;
 
 /// The outcome of running a batch.
 pub(super) struct BatchOutcome {
@@ -121,7 +121,7 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
     match admit(cx, step, &keys[step.first_key..step.routed_end]) {
         Ok(command) if step.queued => queue(cx, command, step.request),
         Ok(command) => {
-            crate::state::running::record(command.index, cx.client.shared.id);
+            crate::state::metrics::running::record(command.index, cx.client.shared.id);
             step.called = true;
             cx.effects.calls += 1;
             cx.expire_on_local_write(step.flags);

@@ -6,7 +6,7 @@ use crate::commands::pubsub::write_change;
 use crate::engine::wait::{DeferredReplies, Replies, Wait, Wakeup};
 use crate::resp::Value;
 use crate::spec::CmdResult;
-use crate::state::pubsub::SubscriptionKind;
+use crate::state::clients::pubsub::SubscriptionKind;
 use crate::state::{ClientFlags, Mail, Server};
 
 impl Session {

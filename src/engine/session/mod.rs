@@ -16,7 +16,7 @@ use super::requests::Requests;
 use super::wait::{DeferredReplies, DurabilityWait, Outcome, Wait, Wakeup};
 use crate::base::Millis;
 use crate::resp::{BufferPool, Encoder, Mark, Parser};
-use crate::state::durability::Requirement;
+use crate::state::replication::durability::Requirement;
 use crate::state::{Client, ClientFlags, Server};
 
 const SOURCE_GONE: &str = "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the \

@@ -11,7 +11,7 @@ use crate::engine::{Progress, Replay, Session, Worker};
 use crate::replication::Logging;
 use crate::resp::Value;
 use crate::resp::client::encode_command;
-use crate::state::client::Origin;
+use crate::state::clients::client::Origin;
 use crate::state::{Client, ClientShared, Mail};
 
 /// Requests per command.

@@ -381,7 +381,7 @@ fn relaxing_the_settings_releases_held_replies() {
     };
     let mut local = Local::with_settings(settings.clone());
     local.server.log_if_wanted();
-    local.server.aof.set_phase(crate::state::aof::Phase::On);
+    local.server.aof.set_phase(crate::state::persistence::aof::Phase::On);
     assert!(local.feed(b"SET k v\r\n").is_empty());
     let mut change = |settings: Settings| {
         local.server.apply_settings(std::sync::Arc::new(settings));

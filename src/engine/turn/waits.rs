@@ -13,7 +13,7 @@ use crate::engine::wait::{
 use crate::engine::worker::Worker;
 use crate::state::conditions::Condition;
 use crate::state::control::ReplyHandle;
-use crate::state::durability::Requirement;
+use crate::state::replication::durability::Requirement;
 use crate::state::{ClientFlags, ControlRequest, Request, Server};
 
 impl Session {

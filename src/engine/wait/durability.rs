@@ -16,8 +16,8 @@ use crate::replication::WritePosition;
 use crate::resp::{Encoder, Mark};
 use crate::spec::CmdError;
 use crate::state::Server;
-use crate::state::aof::Phase;
-use crate::state::durability::{Durability, Requirement};
+use crate::state::persistence::aof::Phase;
+use crate::state::replication::durability::{Durability, Requirement};
 
 /// The reply to a write that was not acknowledged in time.
 const NOT_ACKNOWLEDGED: &str =

@@ -8,7 +8,7 @@ use crate::base::Millis;
 use crate::commands::{BlockRequest, Ctx, Registered, Reply};
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::state::Server;
-use crate::state::waiters::{Call, Retry, WaitQueue, Waiter};
+use crate::state::clients::waiters::{Call, Retry, WaitQueue, Waiter};
 use crate::types::Kind;
 
 /// A connection's wait for one of some keys.

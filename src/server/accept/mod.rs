@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::net::{Listener, Socket};
 use super::workers::{Order, WorkerHandle};
 use crate::state::Server;
-use crate::state::client::Origin;
+use crate::state::clients::client::Origin;
 
 /// Pause after running out of file descriptors or memory, instead of spinning on the same error.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);

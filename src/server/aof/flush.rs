@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::writer::Writer;
 use crate::state::Server;
-use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
+use crate::state::persistence::aof::{Flush, Phase};
 
 /// How often the exiting thread checks whether the first base is complete.
 const POLL_EVERY: Duration = Duration::from_millis(10);

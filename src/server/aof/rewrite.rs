@@ -28,8 +28,8 @@ use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::persist::aof::{Manifest, Part};
 use crate::server::snapshot_iter::{self, Dataset, Form, SnapshotOptions};
-use crate::state::aof::{Flush, Phase};
 use crate::state::conditions::Condition;
+use crate::state::persistence::aof::{Flush, Phase};
 
 /// An AOF rewrite in progress.
 pub(super) struct Rewrite {

@@ -14,7 +14,7 @@ use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::unix_time;
 use crate::replication::WritePosition;
-use crate::state::aof::Phase;
+use crate::state::persistence::aof::Phase;
 
 /// Group commit stops waiting when no further client has written within this time.
 const GATHER_STEP: Duration = Duration::from_micros(100);

@@ -10,7 +10,7 @@ use crate::engine::testing::Local;
 use crate::persist::aof::Manifest;
 use crate::server::data_file::tests::disk;
 use crate::server::snapshot_iter::Urgency;
-use crate::state::aof::Phase;
+use crate::state::persistence::aof::Phase;
 
 /// Settings with all files in `folder`, and without periodic fsyncs.
 fn settings(directory: &Path) -> Settings {

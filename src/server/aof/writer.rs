@@ -28,8 +28,8 @@ use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
 use crate::persist::aof::Manifest;
 use crate::replication::WritePosition;
-use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
+use crate::state::persistence::aof::Phase;
 use crate::state::{Lane, Server};
 
 /// How often the thread checks settings and events while there is nothing to write.

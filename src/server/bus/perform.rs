@@ -18,7 +18,7 @@ use crate::engine::unix_millis;
 use crate::server::replication::Order;
 use crate::shard;
 use crate::state::conditions::Condition;
-use crate::state::{Mail, Server, pubsub};
+use crate::state::{Mail, Server, clients::pubsub};
 
 impl Bus {
     /// Performs the pending actions, and feeds back the links they closed and the inputs they

@@ -24,7 +24,7 @@ pub use self::allocator::ReportingAllocator;
 use self::line::Line;
 use crate::commands::Table;
 use crate::config::table::LogFormat;
-use crate::state::{Server, running};
+use crate::state::{Server, metrics::running};
 
 /// The longest part of a panic message that is reported, in characters.
 const MESSAGE_MAX: usize = 200;

@@ -11,7 +11,7 @@ use super::control::Writer;
 use crate::persist::rdb::functions;
 use crate::resp::client::encode_command;
 use crate::state::Server;
-use crate::state::functions::Sources;
+use crate::state::scripting::functions::Sources;
 
 /// Whether the target wants the libraries, and which version of them it has.
 #[derive(Default)]

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::{Address, Socket};
-use crate::state::client::Origin;
+use crate::state::clients::client::Origin;
 
 /// An async TCP or Unix connection, attached to the current thread's runtime.
 #[derive(Debug)]

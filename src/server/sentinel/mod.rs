@@ -31,7 +31,7 @@ use crate::sentinel::{
 };
 use crate::spec::CmdError;
 use crate::state::control::ReplyHandle;
-use crate::state::{Server, pubsub};
+use crate::state::{Server, clients::pubsub};
 
 /// The capacity of the event queue to the control loop. When it is full, connections wait.
 const EVENTS_MAX: usize = 128;

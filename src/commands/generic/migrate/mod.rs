@@ -17,7 +17,7 @@ use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
     Group, KeyFlags, KeySpec,
 };
-use crate::state::migrate_client::{Failure, MigrateOutcome, MigrateTarget};
+use crate::state::control::migrate_client::{Failure, MigrateOutcome, MigrateTarget};
 
 const KEY_AND_KEYS: CmdError = CmdError::text(
     "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",

@@ -6,7 +6,7 @@ use super::*;
 use crate::engine::testing::Local;
 use crate::replication::Logging;
 use crate::resp::Value;
-use crate::state::migrate_client::MigrateClient;
+use crate::state::control::migrate_client::MigrateClient;
 
 /// A mock MIGRATE client that records its requests and returns preset replies.
 #[derive(Debug, Default)]

@@ -11,8 +11,8 @@ use crate::resp::{Encoder, OwnedRequest};
 use crate::script::{Change, Host, Libraries, Origin, Policy, PropagationTargets, ScriptLogLevel};
 use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::Server;
-use crate::state::functions::Sources;
-use crate::state::scripts::Form;
+use crate::state::scripting::functions::Sources;
+use crate::state::scripting::scripts::Form;
 
 pub use list::{FUNCTION_LIST, FUNCTION_STATS};
 pub use payload::{FUNCTION_DUMP, FUNCTION_RESTORE};

@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::reading::Reading;
-use crate::state::stats::Counter;
+use crate::state::metrics::stats::Counter;
 use crate::state::{Server, WorkerStats};
 
 /// One INFO field, or a family of similar fields.

@@ -4,8 +4,8 @@ use super::super::latency::counts_of;
 use super::field::{Field, Lines, each, gauge};
 use super::reading::Reading;
 use crate::state::CommandStats;
-use crate::state::histogram::percentile;
-use crate::state::stats::Counter;
+use crate::state::metrics::histogram::percentile;
+use crate::state::metrics::stats::Counter;
 
 pub(super) const COMMANDS: &[Field] =
     &[each("cmdstat_<command>", "A command's calls, time, rejections and failures.", commands)];

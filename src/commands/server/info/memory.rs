@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::field::{Field, Value, always, bytes, counter, gauge, human, text};
 use super::reading::Reading;
 use crate::config::kind::Choices;
-use crate::state::memory::Resources;
+use crate::state::metrics::memory::Resources;
 
 pub(super) const FIGURES: &[Field] = &[
     bytes("used_memory", "Bytes allocated and in use.", |it| it.resources().allocated),

@@ -6,10 +6,10 @@ use super::field::{Field, Source, Value, always, counter, gauge, text};
 use super::reading::Reading;
 use crate::base::Millis;
 use crate::state::Aof;
-use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
-use crate::state::loading::Progress;
 use crate::state::persistence::Saves;
+use crate::state::persistence::aof::Phase;
+use crate::state::persistence::loading::Progress;
 
 pub(super) const FIGURES: &[Field] = &[
     gauge("loading", "1 while the dataset is loading and is not served.", |it| {

@@ -12,7 +12,7 @@ use crate::cluster::ClusterView;
 use crate::commands::{Ctx, Table};
 use crate::config::Settings;
 use crate::state::Server;
-use crate::state::memory::Resources;
+use crate::state::metrics::memory::Resources;
 
 /// The inputs of one INFO call. State that several fields share is sampled once, on first use, so
 /// that those fields are consistent.

@@ -5,8 +5,8 @@ use super::field::Source;
 use crate::base::Millis;
 use crate::config::Settings;
 use crate::engine::testing::Local;
-use crate::state::aof::Phase;
 use crate::state::conditions::Condition;
+use crate::state::persistence::aof::Phase;
 
 fn reply(local: &mut Local) -> String {
     let reply = local.run(&["INFO", "everything"]);

@@ -16,7 +16,7 @@ use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::server::net::Stream;
 use crate::server::replication::receive::{LinkError, Wire};
-use crate::state::durability::Requirement;
+use crate::state::replication::durability::Requirement;
 use crate::state::{Client, ClientShared, Mail, Server};
 
 /// The ticket of the link's only kind of wait, which is for the AOF's fsync.

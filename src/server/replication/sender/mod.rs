@@ -234,7 +234,7 @@ mod tests {
     use crate::server::net::Socket;
     use crate::server::replication::ReplicationThread;
     use crate::state::Client;
-    use crate::state::client::Origin;
+    use crate::state::clients::client::Origin;
 
     #[test]
     fn replica_connection_follows_repl_disable_tcp_nodelay() {

@@ -25,8 +25,8 @@ use crate::keyspace::Keyspace;
 use crate::persist::rdb::file::{LoadOptions, Outcome, RawBatch, RawRecord, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError};
 use crate::state::Server;
-use crate::state::functions::Sources;
 use crate::state::lanes::{LOADERS_MAX, Lane};
+use crate::state::scripting::functions::Sources;
 
 /// A batch is sent when it has this many bytes or keys.
 const BATCH_BYTES: usize = 64 * 1024;

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::{ClientShared, Mail};
 use crate::replication::WritePosition;
+use crate::state::{ClientShared, Mail};
 
 /// A durability requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

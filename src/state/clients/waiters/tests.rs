@@ -1,6 +1,6 @@
 use super::*;
 use crate::base::Millis;
-use crate::state::client::Origin;
+use crate::state::clients::client::Origin;
 
 fn enter(waiters: &Waiters, id: u64, line: WaitQueue, names: &[Name]) -> Arc<Waiter> {
     let call = Call {

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-use super::watches::Name;
 use crate::base::Millis;
+use crate::state::clients::watches::Name;
 
 /// The keys with a replica-local expiry, ordered by expiry time.
 #[derive(Debug, Default)]

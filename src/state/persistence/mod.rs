@@ -1,6 +1,9 @@
 //! Snapshot status: the running save or load, and the outcome of earlier ones. The control plane
 //! and the saving and loading threads write it. INFO and the admission checks read it.
 
+pub mod aof;
+pub mod loading;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::LazyFree;
 use crate::base::Millis;
 use crate::keyspace::Keyspace;
 use crate::replication::Log;
+use crate::state::LazyFree;
 
 /// A sample is unreliable if more bytes than this were allocated or freed while it was taken,
 /// because it may or may not include them.

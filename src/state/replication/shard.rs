@@ -6,9 +6,9 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Server;
 use crate::replication::journal::encode;
 use crate::shard::{Member, MembershipEntry};
+use crate::state::Server;
 
 /// The shard member behind a mutex, with a notification for when its hard state is persisted.
 #[derive(Debug)]

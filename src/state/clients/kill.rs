@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use super::control::ReplyHandle;
-use super::{ClientShared, Mail, Server};
 use crate::resp::Value;
+use crate::state::control::ReplyHandle;
+use crate::state::{ClientShared, Mail, Server};
 
 /// A reply that is sent when it is dropped. Each killed connection holds it until it is closed.
 #[derive(Debug)]

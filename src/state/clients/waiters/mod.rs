@@ -21,11 +21,11 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 
 use super::watches::Name;
-use super::{ClientShared, Mail};
 use crate::base::Millis;
 use crate::replication::WritePosition;
 use crate::resp::{OwnedRequest, Proto, Value};
 use crate::spec::CmdError;
+use crate::state::{ClientShared, Mail};
 use crate::types::Kind;
 
 /// A blocked client.

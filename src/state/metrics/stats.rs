@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::{BySlot, Histogram};
 use crate::base::Slot;
+use crate::state::{BySlot, Histogram};
 
 /// The maximum number of distinct error codes counted. Redis has the same limit, which keeps
 /// scripts from filling the memory.

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use super::ControlRequest;
 use crate::spec::CmdError;
+use crate::state::ControlRequest;
 
 /// The maximum number of queued requests. Each takes about 200 bytes.
 const WAITING_MAX: usize = 100_000;
@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
     use crate::base::Millis;
-    use crate::state::client::Origin;
+    use crate::state::clients::client::Origin;
     use crate::state::control::ReplyHandle;
     use crate::state::{ClientShared, Mail, Request};
 

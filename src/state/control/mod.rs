@@ -3,6 +3,10 @@
 //! A handler never performs these itself. It posts an [`ControlRequest`], and the connection waits
 //! for the reply while its worker serves other clients.
 
+pub mod migrate_client;
+pub mod outbox;
+pub mod queue;
+
 use std::sync::Arc;
 
 use super::{ClientShared, ControlQueue, Mail, Outbox};

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::control::ReplyHandle;
 use crate::base::Millis;
 use crate::replication::WritePosition;
+use crate::state::control::ReplyHandle;
 
 /// Whether writes go to the AOF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,7 +2,7 @@ use std::collections::VecDeque;
 
 use super::*;
 use crate::base::Millis;
-use crate::state::client::Origin;
+use crate::state::clients::client::Origin;
 
 #[test]
 fn a_need_is_met_by_disks_and_replicas_together() {

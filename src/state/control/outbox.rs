@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{ClientShared, Mail};
+use crate::state::{ClientShared, Mail};
 
 /// The outbox is full at this size. A connection notices that only after running the input that it
 /// has read, so each connection may exceed the limit by that much.
@@ -134,7 +134,7 @@ impl Outbox {
 mod tests {
     use super::*;
     use crate::base::Millis;
-    use crate::state::client::Origin;
+    use crate::state::clients::client::Origin;
 
     fn client(id: u64) -> Arc<ClientShared> {
         Arc::new(ClientShared::new(id, Origin::here(), Millis(1)))

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::RwLock;
 
-use super::{ClientShared, Mail};
 use crate::resp::Value;
+use crate::state::{ClientShared, Mail};
 
 /// The connections in MONITOR mode.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::kill::DeferredReply;
-use super::{ClientFlags, ClientShared};
+use crate::state::{ClientFlags, ClientShared};
 
 /// A killed connection, and the reply that waits until it is closed.
 type Killed = (Arc<ClientShared>, Arc<DeferredReply>);
@@ -89,7 +89,7 @@ impl Registry {
     }
 
     /// Hides a killed connection, and keeps `reply` until the connection is closed.
-    pub(super) fn unlist(&self, client: &ClientShared, reply: &Arc<DeferredReply>) {
+    pub(in crate::state) fn unlist(&self, client: &ClientShared, reply: &Arc<DeferredReply>) {
         let mut closing = self.closing.lock();
         if let Some((id, client)) = self.by_id.remove(&client.id) {
             closing.insert(id, (client, Arc::clone(reply)));

@@ -4,6 +4,10 @@
 //! while no command runs. Replica senders add and remove their replicas, and any thread may read
 //! the role. Never acquire the keyspace lock while holding the role's mutex.
 
+pub mod durability;
+pub mod own_expiries;
+pub mod shard;
+
 use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, MutexGuard};

@@ -20,8 +20,8 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use parking_lot::RwLock;
 
-use super::{Client, ClientFlags, ClientShared, Mail, Registry};
 use crate::resp::{Proto, Value};
+use crate::state::{Client, ClientFlags, ClientShared, Mail, Registry};
 pub use readers::Ids;
 use readers::Readers;
 

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
-use super::{ClientShared, Mail};
 use crate::base::{Slot, glob};
 use crate::cluster::ClusterView;
 use crate::resp::Value;
+use crate::state::{ClientShared, Mail};
 
 /// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -30,7 +30,7 @@ const SLOTS_TOGETHER: usize = 256;
 pub struct BySlot(Box<[OnceLock<Box<[SlotStats]>>]>);
 
 impl BySlot {
-    pub(super) fn new() -> BySlot {
+    pub(in crate::state) fn new() -> BySlot {
         BySlot((0..Slot::COUNT / SLOTS_TOGETHER).map(|_| OnceLock::new()).collect())
     }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Client;
 use crate::keyspace::Work;
 use crate::resp::OwnedRequest;
+use crate::state::Client;
 
 /// A request that is offloaded to a long-script thread.
 #[derive(Debug)]

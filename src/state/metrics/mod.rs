@@ -1,0 +1,9 @@
+//! Statistics and diagnostics: what INFO, SLOWLOG, LATENCY and crash reports show.
+
+pub mod histogram;
+pub mod latency;
+pub mod memory;
+pub mod running;
+pub mod slot_use;
+pub mod slowlog;
+pub mod stats;
