@@ -131,15 +131,13 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let server =
         Arc::new(build(settings, file.as_ref(), Control::default(), bus.as_ref(), is_sentinel));
     crash::attach(&server);
-    hard_state
-        .iter()
-        .for_each(|hard_state| drop(server.shard.set(Shard::new(hard_state.member()))));
+    hard_state.iter().for_each(|file| drop(server.shard.set(Shard::new(file.member()))));
     acl::load_at_start(&server, &server.settings())?;
     let loads_aof = server.settings.load().appendonly;
     set_initial_role(&server, loads_aof);
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
-    let membership = hard_state
-        .map(|hard_state| MemberDriver::new(&server, replication.replicator(), hard_state));
+    let membership =
+        hard_state.map(|file| MemberDriver::new(&server, replication.replicator(), file));
     server.persistence.saves.lock().last_saved = server.identity.started;
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
