@@ -333,7 +333,7 @@ proptest! {
             }
             model.retain(|_, (_, expiry)| expiry.is_none_or(|at| at >= now));
             let mut keys = keys(&keyspace, &NAMES);
-            let locked = LockedSlots::lock(&keyspace, 0, &mut keys, now);
+            let mut locked = LockedSlots::lock(&keyspace, 0, &mut keys, now);
             apply(&mut locked, &keys, &mut model, at, op);
             locked.slot(&keys[0]).check(keyspace.hasher());
             agree(&mut locked, &keys, &model);

@@ -155,7 +155,7 @@ fn hidden_keys_are_not_counted_while_their_slot_is_locked() {
     set(&keyspace, "hidden", Lifetime::Until(NOW + Millis(1)));
     set(&keyspace, "shown", Lifetime::Forever);
     change(&keyspace, "hidden", |locked, _| {
-        assert_eq!(locked.keyspace().visible_counts(0), (1, 0))
+        assert_eq!(locked.keyspace().visible_counts(0), (1, 0));
     });
     keyspace.hide(&Default::default());
     assert_eq!(keyspace.visible_counts(0), (2, 1));
@@ -179,7 +179,7 @@ proptest! {
         (0..kept).for_each(|number| set(&keyspace, &of(number), Lifetime::Forever));
         let (mut seen, mut cursor, mut others) = (BTreeSet::new(), 0, kept);
         for (grow, burst) in bursts.into_iter().cycle() {
-            let locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
+            let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
             let show = |entry: EntryRef<'_>| {
                 seen.insert(name(entry));
             };
