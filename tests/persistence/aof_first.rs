@@ -86,7 +86,7 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
     let whole = fs::read(&manifest).expect("the manifest");
     fs::remove_file(&manifest).expect("our own file");
     let said = refusal(&server, &[]);
-    assert!(said.contains("has no manifest, but appendonly.aof.1.base.rdb"), "{said}");
+    assert!(said.contains("has no manifest, but has appendonly.aof.1.base.rdb"), "{said}");
     fs::write(&manifest, &whole).expect("our own file");
     server.restart();
     assert_eq!(digest(&mut server.client()), before);
