@@ -12,43 +12,38 @@ use crate::spec::{CmdError, Flags, Group};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
-/// Error texts that report the state of the data, besides the variants in [`is_caused_by_data`].
-const DATA_ERRORS: &[&str] = &[
-    "BUSYGROUP ",
-    "INVALIDOBJ ",
-    "NOGROUP ",
-    "WRONGTYPE ",
-    "ERR A key with a condition must hold a string",
-    "ERR could not decode requested zset member",
-    "ERR hash value is not ",
-    "ERR HLL encoding is not sparse",
-    "ERR IID already exists",
-    "ERR No such message in stream",
-    "ERR One or more scores can't be converted",
-    "ERR resulting score is not a number",
-    "ERR The entries_added specified in XSETID is smaller",
-    "ERR The ID specified in XADD is equal or smaller",
-    "ERR The ID specified in XSETID is smaller",
-    "ERR The specified key does not exist",
-    "ERR The stream has exhausted",
-    "ERR The XGROUP subcommand requires the key to exist",
+/// The starts of the errors for an option that a command does not have.
+const UNKNOWN_OPTION_ERRORS: &[&str] = &[
+    "ERR Invalid condition",
+    "ERR Mandatory argument FIELDS is missing",
+    "ERR The `numfields` parameter must match",
+    "ERR unknown argument",
+    "ERR unknown command",
+    "ERR unknown subcommand",
+    "ERR Unrecognized ",
+    "ERR Unsupported option",
 ];
 
-/// Whether a command was understood, and failed because it found other data than on its first run.
-/// The AOF of a writable replica can hold such commands. Any other error counts as a command that
-/// was not understood, because an unknown option can produce any parse error.
-fn is_caused_by_data(command: &str, error: &CmdError) -> bool {
+/// The ends of the errors for a database or a value that this node cannot have.
+const UNSUPPORTED_DATA_ERRORS: &[&str] =
+    &["is not allowed in cluster mode", "which redpoll does not support"];
+
+/// Whether a command failed because this node does not know it or one of its options, or does not
+/// support its database or its value's type.
+///
+/// Such a failure stops an AOF load. The list must therefore never include an error that depends on
+/// the dataset or on the range of a number: a node's own AOF could cause those.
+fn is_unsupported(command: &str, error: &CmdError) -> bool {
+    let text = error.to_string();
     match error {
-        CmdError::WrongType
-        | CmdError::NoSuchKey
-        | CmdError::BusyKey
-        | CmdError::IndexOutOfRange
-        | CmdError::Overflow
-        | CmdError::NanOrInfinity => true,
-        CmdError::NotInteger | CmdError::NotFloat => {
-            ["incr", "decr", "incrby", "decrby", "incrbyfloat"].contains(&command)
+        CmdError::Syntax | CmdError::WrongArity { .. } | CmdError::DbOutOfRange => true,
+        // ZADD takes an unknown option for a score, and XADD for an ID.
+        CmdError::NotFloat => command == "zadd",
+        _ if command == "xadd" && text.starts_with("ERR Invalid stream ID") => true,
+        _ => {
+            UNKNOWN_OPTION_ERRORS.iter().any(|start| text.starts_with(start))
+                || UNSUPPORTED_DATA_ERRORS.iter().any(|end| text.ends_with(end))
         }
-        _ => DATA_ERRORS.iter().any(|start| error.to_string().starts_with(start)),
     }
 }
 
@@ -98,10 +93,10 @@ impl Ctx<'_> {
             tracing::error!(command, code, source, "propagation-error-behavior: exiting");
             std::process::exit(1);
         }
-        let is_unsupported = !is_caused_by_data(command, error);
-        let can_continue =
-            if from_file { !is_unsupported } else { !is_unsupported && !self.is_exact_copy() };
+        let is_unsupported = is_unsupported(command, error);
+        let can_continue = !is_unsupported && (from_file || !self.is_exact_copy());
         if !can_continue && self.changes_data(command) {
+            self.effects.unsupported |= is_unsupported;
             self.server.replication.lock().unrunnable = Some(command.to_owned());
             self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
         }

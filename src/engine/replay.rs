@@ -1,8 +1,7 @@
 //! Replay of the append-only file.
 //!
 //! The commands skip admission checks, get no replies, and see expired keys. A write that fails
-//! ends the replay, unless the data that it found explains the failure: see
-//! `commands/propagation_error.rs`.
+//! ends the replay only if this node does not support it: see `commands/propagation_error.rs`.
 
 use std::sync::Arc;
 
@@ -24,7 +23,10 @@ pub enum ReplayError {
     /// A command would have to wait, for the control plane or for a key, which a replay cannot do.
     #[error("a command that waits")]
     Waits,
-    #[error("{0} does not take such arguments here: a newer server or other settings wrote it")]
+    #[error(
+        "{0} does not take such arguments here: a newer server wrote it, or a server with more \
+        databases"
+    )]
     Foreign(String),
 }
 

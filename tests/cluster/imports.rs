@@ -1,6 +1,7 @@
 //! What the target of a slot migration accepts: values above its limits for clients, streams in any
 //! state, and function libraries.
 
+use redpoll::persist::rdb::dump;
 use support::Kind::{Redpoll, Valkey91};
 use support::{TestCluster, TestServer, Value, eventually, wait_until_up};
 
@@ -57,6 +58,21 @@ fn streams_with_deleted_pending_entries_move_without_dangerous_commands() {
     for (description, key) in expected {
         assert_eq!(describe(target, &key), description, "{key}");
     }
+}
+
+#[test]
+fn field_expiry_time_beyond_the_limit_for_clients_migrates() {
+    let cluster = TestCluster::start(2);
+    let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
+    // Valkey's DUMP payload of a hash with one expiring field, without its checksum.
+    let at = 1_i64 << 47;
+    let payload = [&b"\x16\x01\x01f\x01v"[..], &at.to_le_bytes(), &[80, 0], &[0; 8]].concat();
+    let payload = dump::with_missing_checksum(&payload).expect("a zero checksum");
+    assert!(source.client().call(&[&b"RESTORE"[..], b"b", b"0", &payload]).is_ok());
+    migrate(source, "3300 3300", target);
+    await_state(source, "success");
+    await_state(target, "success");
+    assert_eq!(run(target, "HPEXPIRETIME b FIELDS 1 f").items(), [Value::Int(at)]);
 }
 
 #[test]

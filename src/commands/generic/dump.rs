@@ -15,6 +15,9 @@ use crate::spec::{
 use crate::state::conditions::Condition;
 
 const BAD_FOOTER: CmdError = CmdError::text("ERR DUMP payload version or checksum are wrong");
+/// For the primary and the AOF, which are not read past an unsupported value.
+const NEWER_VERSION: CmdError =
+    CmdError::text("ERR DUMP payload has a newer RDB version, which redpoll does not support");
 const BAD_VALUE: CmdError = CmdError::text("ERR Bad data format");
 const BAD_TTL: CmdError = CmdError::text("ERR Invalid TTL value, must be >= 0");
 const BAD_IDLE_TIME: CmdError = CmdError::text("ERR Invalid IDLETIME value, must be >= 0");
@@ -210,9 +213,16 @@ fn put(
 ) -> CmdResult<Reply> {
     let ttl = parse_i64(ttl).ok_or(CmdError::NotInteger)?;
     let ttl = u64::try_from(ttl).map_err(|_| BAD_TTL)?;
+    // As in Redis 7.0, a client must send the checksum. Replicas also get one, whatever they run.
+    let completed = cx.client.carries_dataset().then(|| dump::with_missing_checksum(payload));
+    let completed = completed.flatten();
+    let payload = completed.as_deref().unwrap_or(payload);
     let believed = cx.server.conditions.load().contains(Condition::CHECKSUMS_SKIPPED);
     let read = if believed { dump::read_unchecked } else { dump::read };
     let loaded = read(payload, &cx.limits()).map_err(|error| match error {
+        DumpError::Footer if cx.client.is_trusted() && !dump::has_supported_version(payload) => {
+            NEWER_VERSION
+        }
         DumpError::Footer => BAD_FOOTER,
         DumpError::Value(RdbError { fault: Fault::UnsupportedType(name), .. }) => {
             let detail = format!("' has the type {name}, which redpoll does not support");

@@ -144,7 +144,7 @@ impl Condition {
 fn set_expiry(cx: &mut Ctx<'_>, args: &mut Args<'_>, when: When) -> CmdResult<Reply> {
     let key = args.key()?;
     cx.db.view::<Hash>(&key)?;
-    let at = read_time(args, when, cx.now)?;
+    let at = read_time(args, when, cx)?;
     let mut condition = Condition::read(args);
     let fields = read_fields_then(args, BAD_COUNT, |args| {
         if matches!(condition, Condition::None) {

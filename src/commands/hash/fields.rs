@@ -8,6 +8,7 @@ use crate::commands::expiry::When;
 use crate::commands::{Args, Ctx};
 use crate::keyspace::Key;
 use crate::spec::{Arg, CmdError, CmdResult, Event};
+use crate::types::ELEMENT_EXPIRY_MAX;
 
 /// The keyspace event for setting a field's expiry.
 pub const HEXPIRE_EVENT: Event = Event::hash("hexpire");
@@ -24,7 +25,7 @@ const MISMATCH: CmdError =
     CmdError::text("ERR The `numfields` parameter must match the number of arguments");
 const NEGATIVE: CmdError = CmdError::text("ERR invalid expire time, must be >= 0");
 
-/// The maximum expiry time of a field. As in Redis, it has 46 bits.
+/// The maximum expiry time that a client can give a field. As in Redis, it has 46 bits.
 const EXPIRY_MAX: Millis = Millis((1 << 46) - 1);
 
 pub const FIELDS_ARG: Arg =
@@ -66,16 +67,20 @@ pub fn read_fields_then<'a>(
     if args.left() > 0 { Err(MISMATCH) } else { fields }
 }
 
-/// Reads the fields' expiry time.
+/// Reads the fields' expiry time. A time that another node has accepted is never too large: Valkey
+/// has no limit. It is lowered to the maximum that a field can hold, as in a snapshot.
 ///
 /// # Errors
 /// If it is not a number, is negative or is too large.
-pub fn read_time(args: &mut Args<'_>, when: When, now: Millis) -> CmdResult<Millis> {
+pub fn read_time(args: &mut Args<'_>, when: When, cx: &Ctx<'_>) -> CmdResult<Millis> {
     let (command, text) = (args.command().spec.name, args.bytes()?);
     if parse_i64(text).ok_or(CmdError::NotInteger)? < 0 {
         return Err(NEGATIVE);
     }
-    let at = when.any(text, now, command)?;
+    let at = when.any(text, cx.now, command)?;
+    if cx.client.carries_dataset() {
+        return Ok(at.min(ELEMENT_EXPIRY_MAX));
+    }
     if at <= EXPIRY_MAX { Ok(at) } else { Err(CmdError::InvalidExpire { command }) }
 }
 

@@ -41,12 +41,12 @@ enum Lifetime {
 
 impl Lifetime {
     /// Consumes an EX, PX, EXAT or PXAT option, if one is next.
-    fn take(args: &mut Args<'_>, now: Millis) -> CmdResult<Option<Lifetime>> {
+    fn take(args: &mut Args<'_>, cx: &Ctx<'_>) -> CmdResult<Option<Lifetime>> {
         let Some(when) = args.peek().and_then(|token| When::named(token.upper())) else {
             return Ok(None);
         };
         args.bytes()?;
-        Ok(Some(Lifetime::Until(read_time(args, when, now)?)))
+        Ok(Some(Lifetime::Until(read_time(args, when, cx)?)))
     }
 }
 
@@ -61,12 +61,12 @@ struct Options {
 
 impl Options {
     /// Reads the options, and the fields with their values.
-    fn read<'a>(args: &mut Args<'a>, now: Millis) -> CmdResult<(Options, Fields<'a>)> {
+    fn read<'a>(args: &mut Args<'a>, cx: &Ctx<'_>) -> CmdResult<(Options, Fields<'a>)> {
         let mut pairs = None;
         let mut options =
             Options { lifetime: Lifetime::Unspecified, all_exist: None, key_exists: None };
         while args.left() > 0 {
-            let mut said = Lifetime::take(args, now)?;
+            let mut said = Lifetime::take(args, cx)?;
             if said.is_none() {
                 let token = args.token().ok_or(NO_FIELDS)?;
                 match token.upper() {
@@ -132,12 +132,11 @@ pub const HGETEX: Command = Command::new(
 fn hgetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     cx.db.get::<Hash>(&key)?;
-    let now = cx.now;
     let read_lifetime = |args: &mut Args<'_>| -> CmdResult<Lifetime> {
         if args.take_word("PERSIST") {
             return Ok(Lifetime::Persist);
         }
-        Ok(Lifetime::take(args, now)?.unwrap_or(Lifetime::Unspecified))
+        Ok(Lifetime::take(args, cx)?.unwrap_or(Lifetime::Unspecified))
     };
     let mut lifetime = read_lifetime(args)?;
     let fields = read_fields_then(args, BAD_NUMBER, |args| {
@@ -272,7 +271,7 @@ pub const HSETEX: Command = Command::new(
 
 fn hsetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    let (options, pairs) = Options::read(args, cx.now)?;
+    let (options, pairs) = Options::read(args, cx)?;
     let limits = cx.limits();
     let hash = cx.db.get::<Hash>(&key)?;
     if options.key_exists.is_some_and(|wanted| hash.is_some() != wanted) {

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::ids;
+use super::{ids, read_counter};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
@@ -91,7 +91,7 @@ fn xsetid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (mut added, mut max_deleted) = (None, None);
     while args.left() > 0 {
         if args.left() >= 2 && args.take_word("ENTRIESADDED") {
-            added = Some(u64::try_from(args.int()?).map_err(|_| NEGATIVE_ADDED)?);
+            added = Some(u64::try_from(read_counter(cx, args)?).map_err(|_| NEGATIVE_ADDED)?);
         } else if args.left() >= 2 && args.take_word("MAXDELETEDID") {
             let id = ids::read(args.bytes()?)?;
             if last < id {

@@ -1,6 +1,6 @@
 //! XGROUP: creating, changing and removing consumer groups and their consumers.
 
-use super::ids;
+use super::{ids, read_counter};
 use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Key;
@@ -84,13 +84,13 @@ struct Options {
 }
 
 impl Options {
-    fn read(args: &mut Args<'_>, creates: bool) -> CmdResult<Options> {
+    fn read(cx: &Ctx<'_>, args: &mut Args<'_>, creates: bool) -> CmdResult<Options> {
         let mut options = Options { make_stream: false, entries_read: None };
         while args.left() > 0 {
             if creates && args.take_word("MKSTREAM") {
                 options.make_stream = true;
             } else if args.left() >= 2 && args.take_word("ENTRIESREAD") {
-                let read = args.int()?;
+                let read = read_counter(cx, args)?;
                 if read < -1 {
                     return Err(BELOW_UNKNOWN);
                 }
@@ -129,7 +129,7 @@ pub const XGROUP_CREATE: Command = Command::new(
 
 fn xgroup_create(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, name, position) = (args.key()?, args.bytes()?, args.bytes()?);
-    let Options { make_stream, entries_read } = Options::read(args, true)?;
+    let Options { make_stream, entries_read } = Options::read(cx, args, true)?;
     let stream = cx.db.view::<Stream>(&key)?;
     let is_new = stream.is_none();
     if is_new && !make_stream {
@@ -176,7 +176,7 @@ pub const XGROUP_SETID: Command = Command::new(
 
 fn xgroup_setid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (key, name, position) = (args.key()?, args.bytes()?, args.bytes()?);
-    let options = Options::read(args, false)?;
+    let options = Options::read(cx, args, false)?;
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(NO_STREAM)?;
     if stream.group(name).is_none() {
         return Err(unknown(&key, name));

@@ -18,8 +18,9 @@ mod references;
 mod reply;
 mod trim;
 
-use super::{Command, Ctx};
-use crate::state::ClientFlags;
+use super::{Args, Command, Ctx};
+use crate::base::number::parse_i64;
+use crate::spec::{CmdError, CmdResult};
 
 pub const COMMANDS: &[&Command] = &[
     &pending::XACK,
@@ -57,7 +58,21 @@ pub const COMMANDS: &[&Command] = &[
 /// Whether another node has already run the command: the primary, the source of a slot migration,
 /// or the writer of the AOF.
 fn is_replayed(cx: &Ctx<'_>) -> bool {
-    cx.client.flags.intersects(ClientFlags::PRIMARY.union(ClientFlags::IMPORTS))
+    cx.client.carries_dataset()
+}
+
+/// Reads the value of ENTRIESADDED or ENTRIESREAD. Other servers and earlier releases let these
+/// counters pass `i64::MAX`, and log them as negative or as unsigned numbers. In a replayed
+/// command, both mean the maximum.
+fn read_counter(cx: &Ctx<'_>, args: &mut Args<'_>) -> CmdResult<i64> {
+    let text = args.bytes()?;
+    let is_unsigned = || str::from_utf8(text).is_ok_and(|text| text.parse::<u64>().is_ok());
+    match parse_i64(text) {
+        Some(..-1) if is_replayed(cx) => Ok(i64::MAX),
+        Some(count) => Ok(count),
+        None if is_replayed(cx) && is_unsigned() => Ok(i64::MAX),
+        None => Err(CmdError::NotInteger),
+    }
 }
 
 #[cfg(test)]

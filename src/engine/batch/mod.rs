@@ -116,10 +116,8 @@ fn run_once(
                 prefetch_elements(steps, keys, &cx.db);
             }
             let ran = steps::run(cx, steps, keys, clock);
-            if let Some(stream) = pending_stream
-                && cx.effects.retry.is_none()
-            {
-                stream.advance(requests.wire_len(ran.taken), server, cx.client);
+            if let Some(stream) = pending_stream {
+                stream.record(requests, ran.taken, cx);
             }
             ran
         });

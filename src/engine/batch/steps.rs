@@ -106,6 +106,9 @@ pub(super) fn run(
         // Serving a replica's own clients is not part of the replication stream, so it happens
         // after the batch.
         let is_apart = cx.client.is_trusted();
+        if is_apart && cx.effects.unsupported {
+            break;
+        }
         if !cx.effects.ready.is_empty() && (is_apart || !serve::under_locks(cx, clock)) {
             break;
         }

@@ -5,13 +5,16 @@
 //! appended to this node's replication log byte for byte. The log's end is therefore this node's
 //! offset, and its own replicas and AOF get exactly what the primary wrote. A transaction is
 //! appended only when it is complete. If the link breaks inside one, the replica requests it again
-//! from its start.
+//! from its start. A command that this node does not support is not appended, and neither is the
+//! transaction around it.
 
 use bytes::BytesMut;
 
 use super::Session;
+use crate::commands::Ctx;
+use crate::engine::requests::Requests;
 use crate::resp::{Limits, RawRequest};
-use crate::state::{Client, ClientFlags, Server};
+use crate::state::{Client, ClientFlags};
 
 /// The maximum number of requests from a replica that are parsed at a time.
 const TAKEN_MAX: usize = 64;
@@ -25,12 +28,17 @@ pub(in crate::engine) struct PendingStream {
 }
 
 impl PendingStream {
-    /// Records that `bytes` more bytes of commands have run. Call it while their keys are locked,
+    /// Records that a batch has run the next `taken` requests. Call it while their keys are locked,
     /// so that later changes to those keys also come later in the AOF.
-    pub(in crate::engine) fn advance(&mut self, bytes: u64, server: &Server, client: &Client) {
-        self.run += bytes as usize;
-        if !client.flags.contains(ClientFlags::MULTI) {
-            server.log.append_stream(self.raw.split_to(self.run), client.db);
+    pub(in crate::engine) fn record(&mut self, requests: &Requests, taken: usize, cx: &Ctx<'_>) {
+        let applied = taken.saturating_sub(usize::from(cx.effects.unsupported));
+        // EXEC is the first request of its batch, so a failed transaction ends here too.
+        if applied == 0 || cx.effects.retry.is_some() {
+            return;
+        }
+        self.run += requests.wire_len(applied) as usize;
+        if !cx.client.flags.contains(ClientFlags::MULTI) {
+            cx.server.log.append_stream(self.raw.split_to(self.run), cx.client.db);
             self.run = 0;
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Collections come in commands of at most [`ITEMS_MAX`] elements each; an expiry comes last. A
 //! deleted stream entry that is still pending or has an idempotency record is added as a
-//! placeholder, referred to, and deleted again. Only a stream whose ids contradict each other is
+//! placeholder, referred to, and deleted again. A stream that these commands cannot rebuild is
 //! written as one RESTORE.
 
 use std::collections::BTreeSet;
@@ -108,12 +108,14 @@ impl CommandEncoder {
     fn stream(&mut self, key: &[u8], stream: &Stream, pause: &mut dyn FnMut(&mut Vec<u8>)) {
         let deleted = deleted_references(stream);
         if !is_expressible(stream, &deleted) {
-            let payload = dump::write(Object::Stream(stream), false);
-            self.words(&[b"RESTORE", key, b"0", &payload]).end(pause);
-            return;
+            return self.restore(key, stream, pause);
         }
         let mut placeholders = deleted.iter().copied().peekable();
         for entry in stream.range(StreamId::MIN, StreamId::MAX) {
+            // RESTORE can create entries that XADD refuses.
+            if entry.id == StreamId::MIN || entry.fields.len() == 0 {
+                return self.restore(key, stream, pause);
+            }
             while let Some(id) = placeholders.next_if(|id| *id < entry.id) {
                 self.placeholder(key, id, pause);
             }
@@ -146,6 +148,12 @@ impl CommandEncoder {
         if deleted.last().is_some_and(|id| *id > ids.max_deleted) {
             self.words(&[b"XTRIM", key, b"MAXLEN"]).number(stream.len() as i64).end(pause);
         }
+    }
+
+    /// Writes a stream as one RESTORE, which replaces any entries that were written before.
+    fn restore(&mut self, key: &[u8], stream: &Stream, pause: &mut dyn FnMut(&mut Vec<u8>)) {
+        let payload = dump::write(Object::Stream(stream), false);
+        self.words(&[b"RESTORE", key, b"0", &payload, b"REPLACE"]).end(pause);
     }
 
     /// No command sets the counters: as in Redis, they restart from the records that are written.
@@ -218,7 +226,7 @@ fn is_expressible(stream: &Stream, deleted: &BTreeSet<StreamId>) -> bool {
     let is_removable = |id: StreamId| id <= ids.max_deleted || stream.is_empty() || id < ids.first;
     let entries = (stream.len() + deleted.len()) as u64;
     ids.max_deleted <= ids.last
-        && (entries..=i64::MAX as u64).contains(&ids.entries_added)
+        && entries <= ids.entries_added
         && deleted.iter().all(|id| *id > StreamId::MIN && *id <= ids.last && is_removable(*id))
 }
 

@@ -216,7 +216,8 @@ fn read_group<R: Read>(
     let mut pending = BTreeMap::new();
     for _ in 0..reader.length()? {
         let id = StreamId::from_bytes(reader.array()?);
-        let delivery = Delivery { at: read_time(reader)?, count: reader.length()? };
+        let at = read_time(reader)?;
+        let delivery = Delivery { at, count: reader.length()?.min(Delivery::COUNT_MAX) };
         if pending.insert(id, delivery).is_some() {
             return Err(reader.error(Fault::Duplicate));
         }

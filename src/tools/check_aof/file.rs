@@ -6,10 +6,14 @@ use std::path::Path;
 
 use super::{Checker, Stop, head, system_text};
 use crate::base::{KeyHasher, Rng};
+use crate::engine::Replay;
 use crate::persist::aof::{Fault, Item, ScanError, Scanner, seal};
 use crate::persist::rdb::file::{LoadOptions, Outcome, Record, Sink, load};
 use crate::persist::rdb::{Fault as RdbFault, is_rdb};
 use crate::types::Limits;
+
+/// The most unknown commands that are listed for a file.
+const UNKNOWN_MAX: usize = 32;
 
 /// A file's path and display name.
 pub(super) struct Name<'a> {
@@ -66,6 +70,7 @@ impl Checker<'_> {
         };
         let source = Cursor::new(rest).chain(&file).take(limit);
         let end = self.scan(name, Scanner::new(source, offset, limit))?;
+        self.report_unknown_commands(name, end.good)?;
         if torn.is_some() {
             writeln!(self.out, "0x{limit:16x}: a write that was torn by a crash")?;
         }
@@ -114,7 +119,9 @@ impl Checker<'_> {
                 }
                 continue;
             }
-            let Item::Command(_, args) = item else { continue };
+            let Item::Command(bytes, args) = item else { continue };
+            let arg = |index: usize| args.get(index).map(|range| &bytes[range.clone()]);
+            self.record_if_unknown(arg(0).unwrap_or_default(), arg(1), at);
             last_read = at + args.last().map_or(0, |last| last.start) as u64;
             let name_at = at + args[0].start as u64;
             let word = item.name().unwrap_or_default().to_ascii_uppercase();
@@ -136,6 +143,28 @@ impl Checker<'_> {
             writeln!(self.out, "0x{last_read:16x}: {text}")?;
         }
         Ok(End { good: scanner.truncation_point(), is_time: false })
+    }
+
+    fn record_if_unknown(&mut self, command: &[u8], subcommand: Option<&[u8]>, at: u64) {
+        if !Replay::has_command(command, subcommand) && self.unknown.len() < UNKNOWN_MAX {
+            let shown = |name: &[u8]| name[..name.len().min(64)].escape_ascii().to_string();
+            let name = match subcommand.filter(|_| Replay::has_command(command, None)) {
+                Some(subcommand) => format!("{} {}", shown(command), shown(subcommand)),
+                None => shown(command),
+            };
+            self.unknown.entry(name.to_ascii_uppercase()).or_insert(at);
+        }
+    }
+
+    /// Prints the unknown commands in the file's valid prefix, which has `valid` bytes.
+    fn report_unknown_commands(&mut self, name: &Name<'_>, valid: u64) -> Result<(), Stop> {
+        for (command, at) in std::mem::take(&mut self.unknown) {
+            if at < valid {
+                self.has_unknown = true;
+                writeln!(self.out, "0x{at:16x}: Unknown command {command} in AOF {}", name.shown)?;
+            }
+        }
+        Ok(())
     }
 
     /// Prints the error, unless the file merely ends between two lines.

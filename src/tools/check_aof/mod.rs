@@ -3,9 +3,11 @@
 //!
 //! Given a manifest, it checks all files that the manifest names; otherwise it checks the one file.
 //! Only the last file can be truncated, because later files depend on all earlier writes.
+//! Unlike `redis-check-aof`, it also fails for commands that the server does not know.
 
 mod file;
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{self, BufRead, Write};
@@ -68,7 +70,8 @@ fn check(arguments: &[OsString], input: &mut dyn BufRead, out: &mut dyn Write) -
             return Err(Stop::Invalid);
         }
     };
-    let mut checker = Checker { mode, lines: 1, input, out };
+    let mut checker =
+        Checker { mode, lines: 1, unknown: BTreeMap::new(), has_unknown: false, input, out };
     if !is_rdb(&first) && is_manifest(&first) {
         checker.parts(&path)
     } else {
@@ -120,6 +123,10 @@ struct Checker<'a> {
     mode: Mode,
     /// The number of the next line, counted over all files.
     lines: u64,
+    /// The current file's unknown commands, each with the offset of its first use.
+    unknown: BTreeMap<String, u64>,
+    /// Whether any file has an unknown command.
+    has_unknown: bool,
     input: &'a mut dyn BufRead,
     out: &'a mut dyn Write,
 }
@@ -131,7 +138,8 @@ impl Checker<'_> {
         let shown = path.display().to_string();
         let name = Name { path, shown: &shown, is_last: true };
         let verdict = self.file(&name)?;
-        self.conclude("", &shown, verdict)
+        self.conclude("", &shown, verdict)?;
+        self.reject_unknown_commands()
     }
 
     /// Checks all files of a manifest.
@@ -167,7 +175,17 @@ impl Checker<'_> {
             let verdict = self.file(&name)?;
             self.conclude(if is_base { "BASE " } else { "INCR " }, &shown, verdict)?;
         }
+        self.reject_unknown_commands()?;
         writeln!(self.out, "All AOF files and manifest are valid")?;
+        Ok(())
+    }
+
+    fn reject_unknown_commands(&mut self) -> Result<(), Stop> {
+        if self.has_unknown {
+            let advice = "Delete their keys at the source, and rewrite its AOF.";
+            writeln!(self.out, "redpoll cannot load this AOF: it has unknown commands. {advice}")?;
+            return Err(Stop::Invalid);
+        }
         Ok(())
     }
 

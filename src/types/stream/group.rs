@@ -119,6 +119,7 @@ impl Consumer {
 impl Group {
     #[must_use]
     pub fn new(last_delivered: StreamId, entries_read: Option<u64>) -> Group {
+        let entries_read = entries_read.map(|read| read.min(Ids::COUNTER_MAX));
         Group { last_delivered, entries_read, ..Group::default() }
     }
 
@@ -128,7 +129,7 @@ impl Group {
             return;
         }
         self.entries_read = match self.entries_read {
-            Some(read) if !ids.has_gap_from(id, len) => Some(read.saturating_add(1)),
+            Some(read) if !ids.has_gap_from(id, len) => Some((read + 1).min(Ids::COUNTER_MAX)),
             read if ids.entries_added == 0 => read,
             _ => ids.entries_up_to(id, len),
         };

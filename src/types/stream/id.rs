@@ -111,6 +111,10 @@ pub struct Ids {
 }
 
 impl Ids {
+    /// The value at which `entries_added` and a group's `entries_read` stop counting. Commands
+    /// carry both as signed integers.
+    pub const COUNTER_MAX: u64 = i64::MAX as u64;
+
     /// As [`super::Stream::entries_up_to`], for a stream of `len` live entries.
     #[must_use]
     pub(super) fn entries_up_to(&self, id: StreamId, len: usize) -> Option<u64> {

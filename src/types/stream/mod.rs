@@ -133,7 +133,7 @@ impl Stream {
         }
         inner.len += 1;
         inner.ids.last = id;
-        inner.ids.entries_added = inner.ids.entries_added.saturating_add(1);
+        inner.ids.entries_added = (inner.ids.entries_added + 1).min(Ids::COUNTER_MAX);
         true
     }
 
@@ -336,7 +336,7 @@ impl Stream {
         if ids.last < own.last || ids.first != own.first || ids.entries_added < own.entries_added {
             return Err(Malformed);
         }
-        self.0.ids = ids;
+        self.0.ids = Ids { entries_added: ids.entries_added.min(Ids::COUNTER_MAX), ..ids };
         Ok(())
     }
 

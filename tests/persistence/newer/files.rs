@@ -23,7 +23,7 @@ fn with_snapshot(name: &str) -> TestServer {
 }
 
 /// A stopped server whose AOF consists of this base file.
-fn with_aof(content: &[u8]) -> TestServer {
+pub(super) fn with_aof(content: &[u8]) -> TestServer {
     let server = TestServer::stopped(Kind::Redpoll, &["--appendonly", "yes"]);
     let directory = server.directory().join("appendonlydir");
     fs::create_dir(&directory).expect("a writable directory");
@@ -33,7 +33,7 @@ fn with_aof(content: &[u8]) -> TestServer {
     server
 }
 
-fn commands(lines: &[&str]) -> Vec<u8> {
+pub(super) fn commands(lines: &[&str]) -> Vec<u8> {
     lines.iter().flat_map(|line| encode(&line.split(' ').collect::<Vec<_>>())).collect()
 }
 
@@ -146,9 +146,21 @@ fn aof_is_refused_if_a_write_is_not_understood() {
     }
 }
 
+#[test]
+fn check_aof_lists_unknown_commands() {
+    let lines = ["SET a 1", "arset k 0 x", "ARSET k 1 y", "XGROUP FUTURE s"];
+    let server = with_aof(&commands(&lines));
+    let path = server.directory().join("appendonlydir/appendonly.aof.manifest");
+    let arguments = ["check-aof", path.to_str().expect("a path")];
+    let (is_ok, report) = run_to_end(env!("CARGO_BIN_EXE_redpoll"), &arguments);
+    assert!(!is_ok && !report.contains("All AOF files"), "{report}");
+    assert_eq!(report.matches("Unknown command ARSET in AOF base").count(), 1, "{report}");
+    assert!(report.contains("Unknown command XGROUP FUTURE"), "{report}");
+}
+
 /// A writable replica logs its primary's commands even if local writes made them fail.
 #[test]
-fn aof_loads_if_the_data_explains_a_failure() {
+fn aof_loads_if_a_supported_write_fails() {
     let mut server = with_aof(&commands(&[
         "SET k text",
         "INCR k",
@@ -157,6 +169,9 @@ fn aof_loads_if_the_data_explains_a_failure() {
         "XADD s 2-0 a b",
         "XADD s 1-0 a b",
         "XCLAIM s missing c 0 2-0",
+        "COPY s s",
+        "PEXPIREAT k 99999999999999999999",
+        "SETRANGE k -1 x",
         "SET last 1",
     ]));
     server.restart();

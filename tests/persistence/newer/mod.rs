@@ -1,6 +1,7 @@
 //! Moving data in from Redis 8.8 and Valkey 9.1, and the stream features of Redis 8.8.
 
 mod claim;
+mod extremes;
 mod files;
 mod stream_replies;
 mod stream_state;

@@ -87,6 +87,20 @@ pub fn read_unchecked(payload: &[u8], limits: &Limits) -> Result<Loaded, DumpErr
     })
 }
 
+/// A copy of the payload with its checksum, if it has zero instead. Redis 8.8 writes such payloads
+/// during its slot migration.
+#[must_use]
+pub fn with_missing_checksum(payload: &[u8]) -> Option<Vec<u8>> {
+    let signed = payload.strip_suffix(&[0; CHECKSUM_BYTES])?;
+    Some([signed, &checksum(signed).to_le_bytes()].concat())
+}
+
+/// Whether the payload has a footer with a supported RDB version.
+#[must_use]
+pub fn has_supported_version(payload: &[u8]) -> bool {
+    open(payload).is_some()
+}
+
 /// The value's bytes and dialect, if the payload's version is supported.
 fn open(payload: &[u8]) -> Option<(&[u8], Dialect)> {
     let (signed, _) = payload.split_last_chunk::<CHECKSUM_BYTES>()?;
