@@ -86,12 +86,15 @@ impl Machine {
 
     /// Expires handshakes, enforces the send buffer limit, connects.
     fn maintain_link(&mut self, id: NodeId) {
-        let Some(node) = self.table.get(id) else { return };
+        let (now, timeout) = (self.now, self.handshake_timeout());
+        let Some(node) = self.table.get_mut(id) else { return };
         if node.has(NodeFlags::NOADDR) {
+            // It cannot be pinged, so it times out like a node that does not answer.
+            node.ping_sent.get_or_insert(now);
+            self.fail_displaced_primary(id);
             return;
         }
-        let timeout = self.handshake_timeout();
-        if node.is_handshake() && self.now.since(node.created) > timeout {
+        if node.is_handshake() && now.since(node.created) > timeout {
             debug!(node = %id, "handshake timed out");
             self.remove_node(id);
             return;
@@ -168,7 +171,7 @@ impl Machine {
         let (now, half) = (self.now, self.settings.half_timeout());
         let timeout = self.settings.node_timeout;
         let Some(node) = self.table.get(id) else { return };
-        if node.has(NodeFlags::NOADDR | NodeFlags::HANDSHAKE) {
+        if node.is_handshake() {
             return;
         }
         let silent_for = now.since(node.data_received);

@@ -70,6 +70,22 @@ impl Machine {
         }
     }
 
+    /// Marks this replica's primary as FAIL without failure reports, if another node has its
+    /// address and it has timed out. Redis voters never report a node without an address, but they
+    /// accept a FAIL message. A replica that reaches no majority may itself be cut off, and waits.
+    pub(super) fn fail_displaced_primary(&mut self, id: NodeId) {
+        let has_timed_out = self.table.get(id).is_some_and(|node| node.has(NodeFlags::PFAIL));
+        if self.table.me().primary != Some(id) || !has_timed_out {
+            return;
+        }
+        let is_reachable = |node: &&Node| node.is_voter() && !node.has(NodeFlags::FAILING);
+        if self.table.iter().filter(is_reachable).count() >= self.table.majority() {
+            warn!(node = %id, "marking node as failing (FAIL): another node has its address");
+            self.mark_failed(id);
+            self.broadcast(Body::Fail(id));
+        }
+    }
+
     /// Handles a FAIL message from `sender` about the node `id`.
     pub(super) fn on_fail_message(&mut self, sender: NodeId, id: NodeId) {
         let now = self.now;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::bus_link::{LinkBuffers, LinkId, Opened};
 use super::frame::Message;
 use super::migration;
+use super::primary_identity::ExpectedPrimary;
 use super::settings::Settings;
 use super::shard_bridge::MemberOutput;
 use super::view::ClusterView;
@@ -61,6 +62,9 @@ pub enum Input {
         offset: u64,
         data_age: Millis,
     },
+    /// This replica has connected to that address, and asks whether its primary is the peer. If so,
+    /// [`Action::PrimaryConfirmed`] follows, unless another request comes first.
+    ConfirmPrimary(ExpectedPrimary),
     /// Output of this node's shard member, see [`crate::shard`].
     Member(Box<MemberOutput>),
     /// Leadership transfer: a less up-to-date member asked this node to start a failover.
@@ -120,6 +124,8 @@ pub enum Action {
         ip: String,
         port: u16,
     },
+    /// The primary has the address of the latest [`Input::ConfirmPrimary`].
+    PrimaryConfirmed,
     /// Stop replicating and become a primary, keeping the dataset.
     StopReplicating,
     /// Pause writes, expiry and eviction for a manual failover, at most until `until`. The driver

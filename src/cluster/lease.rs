@@ -52,6 +52,8 @@ struct UnconfirmedElection {
 #[derive(Clone, Debug)]
 pub(super) struct Lease {
     until: Millis,
+    /// Voters have granted a lease since this node came to need one.
+    was_granted: bool,
     expired: Option<LeaseExpired>,
     unconfirmed: Option<UnconfirmedElection>,
 }
@@ -59,7 +61,7 @@ pub(super) struct Lease {
 impl Lease {
     /// A lease that never expires, for a node that no election can replace.
     pub fn endless() -> Lease {
-        Lease { until: Millis::MAX, expired: None, unconfirmed: None }
+        Lease { until: Millis::MAX, was_granted: false, expired: None, unconfirmed: None }
     }
 
     pub fn rewind(&mut self, now: Millis, timeout: Millis) {
@@ -172,12 +174,14 @@ impl Machine {
                 self.ping_after_expiry();
                 return;
             }
-            info!(after_ms = self.now.since(expired.since).0, "lease renewed: writes resumed");
+            let how = if self.lease.was_granted { "renewed" } else { "acquired" };
+            info!(after_ms = self.now.since(expired.since).0, "lease {how}: writes resumed");
             self.lease.expired = None;
         }
         let wanted = others.min(GRANTS_NEEDED_MAX);
         let granted_at = self.lease_granted_at(wanted);
         self.lease.until = granted_at + self.lease_duration();
+        self.lease.was_granted |= self.lease.until > self.now;
         if self.is_unconfirmed() || self.now.since(granted_at) > self.settings.half_timeout() {
             self.ping_for_grants(wanted);
         }
@@ -224,7 +228,11 @@ impl Machine {
         };
         let Some(expired) = self.lease.expired.as_mut().filter(is_due) else { return };
         if expired.asked_at.replace(now).is_none() {
-            warn!("lease expired: writes paused until a majority responds");
+            if self.lease.was_granted {
+                warn!("lease expired: writes paused until a majority responds");
+            } else {
+                info!("requesting the first lease: writes paused until a majority responds");
+            }
         }
         let since = expired.since;
         let me = self.my_id();

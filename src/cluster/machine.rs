@@ -56,6 +56,7 @@ use super::migration::Jobs;
 use super::node_table::NodeTable;
 use super::nodes_conf::{self, Saved};
 use super::persisted_state::PersistedState;
+use super::primary_identity::IdentityCheck;
 use super::settings::Settings;
 use super::shard_bridge::ShardBridge;
 use super::state::Health;
@@ -106,6 +107,7 @@ pub struct Machine {
     pub(super) has_loaded: bool,
     pub(super) stats: Stats,
     pub(super) probes: AddressProbes,
+    pub(super) identity_check: Option<IdentityCheck>,
     pub(super) persisted: PersistedState,
     pub(super) bridge: ShardBridge,
     pub(super) lease: Lease,
@@ -153,6 +155,7 @@ impl Machine {
             has_loaded: false,
             stats: Stats::default(),
             probes: AddressProbes::new(),
+            identity_check: None,
             persisted: ledger,
             bridge: ShardBridge::open(&saved.hard_state),
             lease: Lease::endless(),
@@ -226,6 +229,7 @@ impl Machine {
                 self.loaded(&slots);
             }
             Input::Member(output) => self.on_member_output(*output),
+            Input::ConfirmPrimary(expected) => self.check_primary_identity(expected),
             Input::LeadershipTransfer => self.on_leadership_transfer(),
             Input::Replication { offset, data_age } => self.note_replication(offset, data_age),
             Input::WritesPaused { offset } => self.writes_paused(offset),
@@ -311,7 +315,9 @@ impl Machine {
     /// Removes a node and its links.
     pub(super) fn remove_node(&mut self, id: NodeId) {
         let Some(node) = self.table.get(id) else { return };
-        info!(node = %id, "node removed");
+        if !node.is_handshake() {
+            info!(node = %id, "node removed");
+        }
         for link in [node.outbound, node.inbound].into_iter().flatten() {
             self.close_link(link);
         }

@@ -9,6 +9,7 @@
 //! - `persisted_state`: the state that must be on disk before a peer learns of it.
 //! - `lease`, `lease_grant`: how long a primary may accept writes.
 //! - `handshake`, `gossip`, `address_discovery`: membership and node addresses.
+//! - `primary_identity`: confirming that a replica's primary still has its address.
 //! - `failure`, `state`: failure detection and the cluster state.
 //! - `slots`, `roles`, [`migration`]: slot ownership, roles and atomic slot migration.
 //! - `election`, `candidate`, `failover`, `empty_primary`: automatic and manual failover.
@@ -42,6 +43,7 @@ pub mod node;
 pub mod node_table;
 pub mod nodes_conf;
 mod persisted_state;
+mod primary_identity;
 mod receive;
 pub mod redirect;
 mod replica_migration;
@@ -60,6 +62,7 @@ pub use admin::{Admin, AdminContext, AdminError, LocalKeys};
 pub use bus_link as link;
 pub use io::{Action, Input};
 pub use machine::Machine;
+pub use primary_identity::ExpectedPrimary;
 pub use redirect::{ClientFacts, CommandFacts, KeyFacts, Refusal};
 pub use settings::{EndpointType, Settings};
 pub use view::ClusterView;

@@ -140,6 +140,7 @@ impl Machine {
         }
         if is_pong && self.table.get(sender).is_some_and(|node| node.outbound == Some(link)) {
             self.answered(sender, !heartbeat.gossip.iter().any(|entry| self.denies_lease(entry)));
+            self.confirm_primary_identity(link, header);
         }
         self.update_role(sender, header);
         self.update_claims(sender, header);

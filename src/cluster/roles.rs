@@ -165,7 +165,8 @@ impl Machine {
     pub(super) fn promote(&mut self) {
         let me = self.my_id();
         let Some(old) = self.table.me().primary else { return };
-        info!(old_primary = %old, epoch = self.table.me().config_epoch.0, "promoted to primary");
+        let (epoch, offset) = (self.table.me().config_epoch.0, self.table.me().replication_offset);
+        info!(old_primary = %old, epoch, offset, "promoted to primary");
         self.defer_takeover();
         let slots = self.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();
         let mut granted = std::mem::take(&mut self.table.granted);

@@ -213,13 +213,14 @@ impl Machine {
             }
             left -= 1;
             let useless = node.outbound.is_none() && node.slot_count == 0;
-            if !node.has(NodeFlags::HANDSHAKE | NodeFlags::NOADDR) && !useless {
+            // The entry of a node without an address is useful only as a failure report.
+            let is_listed = !node.has(NodeFlags::NOADDR) || node.has(NodeFlags::FAIL);
+            if is_listed && !node.is_handshake() && !useless {
                 chosen.push(node);
             }
         }
-        let nameless = NodeFlags::HANDSHAKE | NodeFlags::NOADDR;
         if self.suspects {
-            let is_suspected = |node: &&Node| node.has(NodeFlags::PFAIL) && !node.has(nameless);
+            let is_suspected = |node: &&Node| node.has(NodeFlags::PFAIL) && !node.is_handshake();
             chosen.extend(self.table.iter().filter(is_suspected));
         }
         let entry = |node| gossip_entry(node, self.settings.tls_bus);

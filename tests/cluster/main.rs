@@ -1,12 +1,14 @@
 //! Clusters of real processes: creation with redis-cli, failures, recovery, and mixed clusters with
 //! redis-server nodes.
 
+mod address_reuse;
 mod addresses;
 mod imports;
 mod key_migration;
 mod loading;
 mod migration;
 mod pubsub;
+mod role_changes;
 mod saved_state;
 mod slot_stats;
 mod stale_replica;

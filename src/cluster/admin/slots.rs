@@ -6,6 +6,7 @@ use super::{AdminContext, AdminError, SetSlot};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::cluster::machine::Machine;
 use crate::cluster::slots::moves::{Change, validate_set_slot};
+use crate::cluster::slots::ranges_for_log;
 use crate::resp::Value;
 
 impl Machine {
@@ -37,7 +38,7 @@ impl Machine {
             self.table.assign(slot, me);
             self.table.importing.remove(&slot);
         }
-        Ok(self.slots_changed("slots added"))
+        Ok(self.slots_changed("added", &slots))
     }
 
     pub(super) fn del_slots(&mut self, slots: &[Slot]) -> Result<Value, AdminError> {
@@ -46,19 +47,20 @@ impl Machine {
             None => Some(AdminError::SlotUnassigned(slot)),
         })?;
         slots.iter().for_each(|slot| self.table.unassign(slot));
-        Ok(self.slots_changed("slots deleted"))
+        Ok(self.slots_changed("deleted", &slots))
     }
 
     pub(super) fn flush_slots(&mut self, cx: AdminContext<'_>) -> Result<Value, AdminError> {
         if !cx.keys.is_empty() {
             return Err(AdminError::FlushWithKeys);
         }
+        let slots = self.table.me().slots.clone();
         self.table.unassign_all(self.my_id());
-        Ok(self.slots_changed("slots flushed"))
+        Ok(self.slots_changed("flushed", &slots))
     }
 
-    fn slots_changed(&mut self, what: &'static str) -> Value {
-        info!(slots = self.table.me().slot_count, what, "slots assigned by an operator");
+    fn slots_changed(&mut self, verb: &str, slots: &SlotSet) -> Value {
+        info!(slots = slots.len(), ranges = %ranges_for_log(slots), "slots {verb} by an operator");
         self.save_slots()
     }
 

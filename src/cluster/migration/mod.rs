@@ -291,7 +291,8 @@ impl Machine {
         if job.is_granted() {
             self.save_soon();
         }
-        tracing::info!(job = %id, state = stage.name(), reason = message, "slot migration ended");
+        let reason = (!message.is_empty()).then_some(message);
+        tracing::info!(job = %id, state = stage.name(), reason, "slot migration ended");
         self.enter_stage(id, stage);
         self.pending.view = true;
         match side {

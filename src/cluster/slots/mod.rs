@@ -15,10 +15,29 @@ use super::frame::{Body, Header};
 use super::machine::Machine;
 use super::migration::import_state::slots_of;
 use super::node::Node;
+use super::nodes_conf::ranges;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 
 /// How long a primary may take to remove the keys of slots that it has lost.
 const REMOVAL_MAX: Millis = Millis::from_secs(10);
+
+/// The most slot ranges that a log line lists.
+const LOGGED_RANGES_MAX: usize = 8;
+
+/// A slot set's first ranges as text, such as `0-5460,5463`.
+pub(super) fn ranges_for_log(slots: &SlotSet) -> String {
+    let ranges = ranges(slots);
+    let show = |(first, last): &(Slot, Slot)| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
+    };
+    let shown: Vec<String> = ranges.iter().take(LOGGED_RANGES_MAX).map(show).collect();
+    shown.join(",") + if ranges.len() > shown.len() { ",..." } else { "" }
+}
+
+fn log_new_owner(owner: NodeId, epoch: ConfigEpoch, slots: &SlotSet) {
+    let ranges = ranges_for_log(slots);
+    info!(%owner, epoch = epoch.0, slots = slots.len(), %ranges, "slots changed owner");
+}
 
 impl Machine {
     /// Compares the sender's claims with the slot map. Applies the claims that win, and sends an
@@ -84,7 +103,7 @@ impl Machine {
         let is_same_shard = self.shares_shard(subject, my_primary);
         let given = self.given_to(subject, epoch);
         let mut lost = SlotSet::empty();
-        let (mut changed, mut losers) = (false, BTreeSet::new());
+        let (mut moved, mut losers) = (SlotSet::empty(), BTreeSet::new());
         for slot in slots_to_examine(claims, &node.slots, &self.table.not_claimed) {
             let owner = self.table.owner(slot);
             let owner_id = owner.map(|owner| owner.id);
@@ -117,16 +136,16 @@ impl Machine {
             self.table.assign(slot, subject);
             self.table.migrating.extend(target.map(|target| (slot, target)));
             losers.extend(owner_id);
-            changed = true;
+            moved.insert(slot);
         }
         self.record_failovers(subject, losers);
-        if changed {
-            info!(node = %subject, epoch = epoch.0, lost = lost.len(), "slots changed owner");
+        if !moved.is_empty() {
+            log_new_owner(subject, epoch, &moved);
             self.save_soon();
             self.pending.state = true;
         }
         self.settle_losses(subject, my_primary, claims, &lost);
-        if changed {
+        if !moved.is_empty() {
             self.close_settled_slots();
         }
     }

@@ -10,6 +10,7 @@ mod lease;
 mod lease_grant;
 mod membership;
 mod ownership;
+mod primary_identity;
 mod saving;
 
 use std::collections::BTreeMap;

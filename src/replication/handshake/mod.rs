@@ -1,12 +1,15 @@
 //! The replica's side of the replication handshake, as a state machine without socket or clock.
 //!
 //! ```text
-//! PING → AUTH, REPLCONF ... (pipelined) → their replies → PSYNC → its reply
+//! PING → AUTH, CLUSTER MYID, REPLCONF ... (pipelined) → their replies → PSYNC → its reply
 //! ```
 //!
 //! The driver feeds in reply lines and the time, and performs the resulting actions. The handshake
 //! is complete after [`Action::PartialResync`] or [`Action::FullSync`]. After [`Action::Fail`] the
 //! driver closes the connection and retries.
+//!
+//! In a cluster, another node may have taken the primary's address. The replica therefore neither
+//! accepts a term nor sends PSYNC until CLUSTER MYID or the cluster bus has identified the peer.
 
 use super::journal::encode;
 use super::replid::is_offset;
@@ -14,7 +17,7 @@ use crate::base::{Millis, NodeId, ReplId};
 use crate::shard::Term;
 
 /// Timeout for each reply before the reply to PSYNC.
-const REPLY_LIMIT: Millis = Millis(5_000);
+pub const REPLY_LIMIT: Millis = Millis(5_000);
 
 /// The Valkey version whose RDB format this server reads. A Valkey primary sends an older format to
 /// replicas that do not announce it, and that format cannot hold hashes with expiring fields.
@@ -33,6 +36,8 @@ pub struct HandshakeParams {
     pub is_failover: bool,
     /// This node's ID as a shard member, and its voted term.
     pub member: Option<(NodeId, Option<Term>)>,
+    /// In a cluster, the node ID that the peer must have.
+    pub primary: Option<NodeId>,
     /// How long the primary may send nothing.
     pub timeout: Millis,
 }
@@ -49,6 +54,8 @@ pub enum Input<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Send(Vec<u8>),
+    /// The cluster bus must confirm the peer's node ID before any further action is performed.
+    ConfirmPrimary,
     /// The shard member must accept this primary before any further action is performed.
     Bind(ShardReply),
     /// Partial resync: the stream continues where it stopped, under a new replication ID if there
@@ -84,6 +91,12 @@ pub enum Failure {
     Ping(String),
     #[error("unable to AUTH to the primary: {0}")]
     Auth(String),
+    #[error("the node at this address is not this replica's primary: its ID is {0}")]
+    OtherNode(String),
+    #[error("the server at this address is not this replica's primary: it is not in cluster mode")]
+    Standalone,
+    #[error("the cluster bus has not confirmed that the primary still has this address")]
+    Unconfirmed,
     #[error("the primary has not won its shard's election")]
     NotLeading,
     #[error("the primary is currently unable to PSYNC: {0}")]
@@ -108,11 +121,25 @@ enum Stage {
     Done,
 }
 
+/// How far the peer has been identified as the expected cluster node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PeerIdentity {
+    /// Only the cluster bus can identify the peer.
+    Unknown,
+    /// The next reply after AUTH's is that to CLUSTER MYID.
+    Requested,
+    /// That reply is a bulk string, and the next line is the ID.
+    Arriving,
+    /// The peer has the expected ID, or this node is not in a cluster.
+    Accepted,
+}
+
 /// The state machine of one replication handshake, on the replica's side.
 #[derive(Clone, Debug)]
 pub struct Handshake {
     params: HandshakeParams,
     stage: Stage,
+    identity: PeerIdentity,
     /// When the last line was received.
     last_received: Millis,
 }
@@ -138,7 +165,14 @@ impl Handshake {
     /// Starts the handshake on a new connection.
     pub fn start(now: Millis, params: HandshakeParams, out: &mut Vec<Action>) -> Handshake {
         out.push(Action::Send(command(&[b"PING"])));
-        Handshake { params, stage: Stage::Ping, last_received: now }
+        let identity = match (params.primary, &params.auth) {
+            (None, _) => PeerIdentity::Accepted,
+            // A replication user usually may not run CLUSTER MYID, and the primary's ACL LOG would
+            // record each attempt.
+            (Some(_), Some((Some(_), _))) => PeerIdentity::Unknown,
+            (Some(_), _) => PeerIdentity::Requested,
+        };
+        Handshake { params, stage: Stage::Ping, identity, last_received: now }
     }
 
     /// Handles one input and appends the resulting actions to `out`.
@@ -177,6 +211,11 @@ impl Handshake {
             Stage::Greeting { auth: true, .. } if line.first() == Some(&b'-') => {
                 self.fail(Failure::Auth(text()), out);
             }
+            Stage::Greeting { auth: false, left }
+                if matches!(self.identity, PeerIdentity::Requested | PeerIdentity::Arriving) =>
+            {
+                self.on_node_id_line(line, left, out);
+            }
             // Errors are ignored here, because a primary may reject REPLCONF options that it does
             // not know.
             Stage::Greeting { left: 1, .. } => self.on_last_replconf_reply(line, out),
@@ -200,6 +239,9 @@ impl Handshake {
             Some((None, password)) => send(&[b"AUTH", password]),
             None => {}
         }
+        if self.identity == PeerIdentity::Requested {
+            send(&[b"CLUSTER", b"MYID"]);
+        }
         let port = self.params.port.to_string();
         send(&[b"REPLCONF", b"listening-port", port.as_bytes()]);
         if let Some(ip) = &self.params.ip {
@@ -215,9 +257,30 @@ impl Handshake {
         out.push(Action::Send(bytes));
     }
 
+    /// Handles a line of the reply to CLUSTER MYID, which is one of `left` outstanding replies.
+    fn on_node_id_line(&mut self, line: &[u8], left: u8, out: &mut Vec<Action>) {
+        if self.identity == PeerIdentity::Arriving {
+            if NodeId::from_text(line).ok() != self.params.primary {
+                return self.fail(Failure::OtherNode(String::from_utf8_lossy(line).into()), out);
+            }
+            self.identity = PeerIdentity::Accepted;
+        } else if line.starts_with(b"$") {
+            self.identity = PeerIdentity::Arriving;
+            return;
+        } else if line.ends_with(b"cluster support disabled") {
+            return self.fail(Failure::Standalone, out);
+        } else {
+            self.identity = PeerIdentity::Unknown; // the command is forbidden or renamed
+        }
+        self.stage = Stage::Greeting { left: left - 1, auth: false };
+    }
+
     /// Handles the last REPLCONF reply. If this node is a shard member, that is the reply to
     /// `shard-member`.
     fn on_last_replconf_reply(&mut self, line: &[u8], out: &mut Vec<Action>) {
+        if self.identity != PeerIdentity::Accepted {
+            out.push(Action::ConfirmPrimary);
+        }
         if self.params.member.is_some() {
             if line.starts_with(b"-NOTLEADING") {
                 return self.fail(Failure::NotLeading, out);

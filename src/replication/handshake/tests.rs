@@ -208,3 +208,24 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_cluster_replica_identifies_its_peer_before_psync() {
+    let (mine, other) = ("a".repeat(40), "b".repeat(40));
+    let replies = |auth: Option<Option<&str>>, lines: &[&str]| {
+        let auth = auth.map(|user| (user.map(Vec::from), b"secret".to_vec()));
+        let params = HandshakeParams { primary: mine.parse().ok(), auth, ..Default::default() };
+        let (mut fixture, _) = start(params);
+        fixture.line("+PONG");
+        lines.iter().chain(&["+OK"; 3]).flat_map(|line| fixture.line(line)).collect::<Vec<_>>()
+    };
+    assert_eq!(sent(&replies(None, &["$40", &mine])), "PSYNC ? -1");
+    assert_eq!(sent(&replies(Some(None), &["+OK", "$40", &mine])), "PSYNC ? -1");
+    let refusal = Action::Fail(Failure::OtherNode(other.clone()));
+    assert_eq!(replies(None, &["$40", &other]), [refusal]);
+    let standalone = "-ERR This instance has cluster support disabled";
+    assert_eq!(replies(None, &[standalone]), [Action::Fail(Failure::Standalone)]);
+    for actions in [replies(None, &["-NOPERM"]), replies(Some(Some("user")), &["+OK"])] {
+        assert!(matches!(actions[..], [Action::ConfirmPrimary, Action::Send(_)]), "{actions:?}");
+    }
+}

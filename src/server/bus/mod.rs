@@ -20,6 +20,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::admin::Answer;
@@ -90,6 +91,8 @@ pub(super) struct Bus {
     cut: Vec<LinkId>,
     /// Inputs for the shard member. They are delivered after the current list of actions.
     for_member: VecDeque<shard::Input>,
+    /// The replication link's pending [`Event::ConfirmPrimary`].
+    confirmation: Option<oneshot::Sender<()>>,
     view: Arc<ClusterView>,
     reported: Millis,
     /// The machine knows that the dataset is loaded.
@@ -136,6 +139,7 @@ impl Bus {
             exports: Exports::default(),
             cut: Vec::new(),
             for_member: VecDeque::new(),
+            confirmation: None,
             reported: now,
             reported_loaded: false,
             message_len_max: settings.proto_max_bulk_len as usize,
@@ -244,6 +248,10 @@ impl Bus {
             }
             Event::Received { .. } | Event::Drained => return,
             Event::WritesPaused { offset } => Input::WritesPaused { offset },
+            Event::ConfirmPrimary { expected, done } => {
+                self.confirmation = Some(done);
+                Input::ConfirmPrimary(expected)
+            }
             Event::Promoted => Input::Promoted,
             Event::Migration { job, told } => Input::Migration { job, told },
             Event::Saved { number, failure } => return self.saved(number, failure),

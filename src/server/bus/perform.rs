@@ -13,9 +13,9 @@ use crate::base::Slot;
 use crate::cluster::frame::Message;
 use crate::cluster::link::LinkId;
 use crate::cluster::state::State;
-use crate::cluster::{Action, ClusterView, Input};
+use crate::cluster::{Action, ClusterView, ExpectedPrimary, Input};
 use crate::engine::unix_millis;
-use crate::server::replication::Order;
+use crate::server::replication::{ClusterPrimary, Order};
 use crate::shard;
 use crate::state::conditions::Condition;
 use crate::state::{Mail, Server, clients::pubsub};
@@ -59,8 +59,14 @@ impl Bus {
                 Action::DropSlotKeys(slots) => self.drop_keys(slots.iter()),
                 Action::DropAllKeys => self.drop_keys(Slot::all()),
                 Action::Deliver { message, shard } => self.deliver(&message, shard),
-                Action::ReplicateFrom { ip: host, port, .. } => {
-                    self.order(Order::ReplicateFrom { host, port, waiting: None });
+                Action::ReplicateFrom { node, ip, port } => {
+                    let (expected, bus) = (ExpectedPrimary { node, ip, port }, self.sender.clone());
+                    self.order(Order::ReplicateFromNode(ClusterPrimary { expected, bus }));
+                }
+                Action::PrimaryConfirmed => {
+                    if self.confirmation.take().is_some_and(|done| done.send(()).is_err()) {
+                        tracing::debug!("the replication link no longer waits for a confirmation");
+                    }
                 }
                 Action::StopReplicating => {
                     let (done, leads) = oneshot::channel();

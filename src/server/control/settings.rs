@@ -116,6 +116,9 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
             if is_new && !node.server.replication.is_replica() {
                 // The reply waits, so that the setting applies to every write after it.
                 node.replicator.order(Order::ApplySettings { waiting: change.waiting.take() });
+            } else if is_new && change.before.min_replicas_to_ack == 0 && node.bus.is_some() {
+                // A replica becomes a shard member in its handshake.
+                node.replicator.order(Order::Reconnect);
             }
             Ok(())
         },

@@ -25,6 +25,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 pub(super) use self::full_sync::FullSyncs;
+pub(super) use self::link::ClusterPrimary;
 pub(super) use self::requests::serve;
 pub(super) use self::role::{replicate_from, restore};
 pub(super) use self::sender::serve_replica;
@@ -40,6 +41,8 @@ pub(super) enum Order {
         port: u16,
         waiting: Option<ReplyHandle>,
     },
+    /// Replicate from this cluster node, and from no other server at its address.
+    ReplicateFromNode(ClusterPrimary),
     /// Reconnect to the primary.
     Reconnect,
     /// Become a primary, and start a shard term if the member has won one.

@@ -65,7 +65,10 @@ pub(super) fn promote(server: &Server, name: ReplId) {
     let was_replica = server.replication.is_replica();
     let end = server.log.end();
     if was_replica {
-        tracing::info!(offset = end, "MASTER MODE enabled: promoted to primary");
+        // The cluster state machine logs its own promotions.
+        if server.cluster.is_none() {
+            tracing::info!(offset = end, "MASTER MODE enabled: promoted to primary");
+        }
         change_within(server, &guard, Input::Promote { name, end });
     }
     server.with_member(|member, _| {

@@ -15,6 +15,7 @@ use super::link::PrimaryLink;
 use super::role::{change, forget_disconnected, promote, release_writes};
 use super::{Order, Replicator};
 use crate::base::{Millis, ReplId};
+use crate::cluster::ExpectedPrimary;
 use crate::engine::unix_millis;
 use crate::replication::failover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
@@ -136,6 +137,13 @@ impl ReplicationLoop {
                 tracing::info!(host, port, "REPLICAOF enabled: replicating from a primary");
                 change(&self.server, |end| Input::ReplicateFrom { host, port, end });
                 waiting
+            }
+            Order::ReplicateFromNode(primary) => {
+                let ExpectedPrimary { node, ip: host, port } = primary.expected.clone();
+                tracing::info!(%node, host, port, "connecting to the primary");
+                self.link.cluster_primary = Some(primary);
+                change(&self.server, |end| Input::ReplicateFrom { host, port, end });
+                None
             }
             Order::Promote { done, waiting } => {
                 promote(&self.server, ReplId::random(self.link.rng()));

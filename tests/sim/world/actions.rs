@@ -63,7 +63,10 @@ impl World {
                 }
                 Action::Migration(order) => self.perform_migration(node, order),
                 Action::DropSlotKeys(slots) => self.drop_keys(node, &slots),
-                Action::DropAllKeys | Action::Deliver { .. } | Action::ResumeWrites => {}
+                Action::DropAllKeys
+                | Action::Deliver { .. }
+                | Action::ResumeWrites
+                | Action::PrimaryConfirmed => {}
             }
         }
     }

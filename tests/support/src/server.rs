@@ -299,6 +299,11 @@ impl TestServer {
         }
     }
 
+    /// Replaces the port that it is started with from now on.
+    pub fn set_port(&mut self, port: u16) {
+        self.port = port;
+    }
+
     /// Replaces the directives that it is started with from now on.
     pub fn set_directives(&mut self, directives: &[&str]) {
         self.directives = directives.iter().map(ToString::to_string).collect();

@@ -8,10 +8,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, ReadHalf};
 use tokio::sync::mpsc::Sender;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use self::queue::SendQueue;
 use crate::base::{JobId, NodeId};
+use crate::cluster::ExpectedPrimary;
 use crate::cluster::frame::frame_len;
 use crate::cluster::link::LinkId;
 use crate::cluster::migration::ExportEvent;
@@ -50,6 +52,11 @@ pub(in crate::server) enum Event {
     /// Writes are paused, and the replication log ends at `offset`.
     WritesPaused {
         offset: u64,
+    },
+    /// The replication link needs its peer identified. `done` fires only if that succeeds.
+    ConfirmPrimary {
+        expected: ExpectedPrimary,
+        done: oneshot::Sender<()>,
     },
     /// Replication has switched to the primary role.
     Promoted,

@@ -1,6 +1,7 @@
 //! The replica's link to its primary: connection, handshake, sync, streaming and reconnection.
 
 mod copy;
+mod identity;
 mod shard;
 mod stream;
 
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+pub(in crate::server) use self::identity::ClusterPrimary;
 use super::backoff::ResyncBackoff;
 use super::receive::{LinkError, Wire};
 use super::role::change;
@@ -17,7 +19,7 @@ use crate::base::error::with_causes;
 use crate::base::{Millis, ReplId, Rng};
 use crate::engine::{Worker, unix_millis};
 use crate::replication::Handshake;
-use crate::replication::handshake::{Action, Failure, HandshakeParams, Input};
+use crate::replication::handshake::{Action, Failure, HandshakeParams, Input, REPLY_LIMIT};
 use crate::replication::role::{self, Failover, LinkStatus, Role};
 use crate::server::net::{Dialer, Source};
 use crate::state::conditions::Condition;
@@ -44,6 +46,8 @@ pub(super) struct PrimaryLink {
     rng: Rng,
     backoff: ResyncBackoff,
     dialer: Dialer,
+    /// `None` outside clusters, and until the cluster state machine has named the primary.
+    pub(super) cluster_primary: Option<ClusterPrimary>,
 }
 
 impl PrimaryLink {
@@ -51,7 +55,7 @@ impl PrimaryLink {
         let mut rng = Rng::from_entropy();
         let worker = Worker::new(server.lane(Lane::Replication), Arc::clone(&server), rng.fork());
         let (setbacks, dialer) = (ResyncBackoff::default(), Dialer::default());
-        PrimaryLink { worker, server, rng, backoff: setbacks, dialer }
+        PrimaryLink { worker, server, rng, backoff: setbacks, dialer, cluster_primary: None }
     }
 
     pub(super) fn rng(&mut self) -> &mut Rng {
@@ -126,8 +130,10 @@ impl PrimaryLink {
     }
 
     async fn attempt(&mut self, host: &str, port: u16) -> Result<Infallible, LinkError> {
-        // Wait for the startup load, whose position may allow a partial resync.
-        while self.server.conditions.load().contains(Condition::LOADING) {
+        // Wait for the startup load, whose position may allow a partial resync, and in a cluster
+        // for the primary's node ID.
+        let lacks_id = self.server.cluster.is_some() && self.cluster_primary.is_none();
+        while lacks_id || self.server.conditions.load().contains(Condition::LOADING) {
             sleep(RETRY_FAILOVER).await;
         }
         self.set_link(LinkStatus::Connecting);
@@ -156,6 +162,10 @@ impl PrimaryLink {
             for action in std::mem::take(&mut actions) {
                 match action {
                     Action::Send(bytes) => wire.write(&bytes).await?,
+                    Action::ConfirmPrimary => {
+                        let primary = self.cluster_primary.as_ref().ok_or(Failure::Unconfirmed)?;
+                        primary.confirm(self.timeout().min(REPLY_LIMIT.to_duration())).await?;
+                    }
                     Action::Bind(led) => self.accept_term(led).await?,
                     Action::DiscardCachedId => {
                         self.with_role(|role| role.can_partial_resync = false)
@@ -200,6 +210,7 @@ impl PrimaryLink {
             ip: settings.replica_announce_ip.clone().filter(|ip| !ip.is_empty()),
             cached_position: role.can_partial_resync.then_some((role.identity.id, end)),
             is_failover: role.failover == Failover::InProgress,
+            primary: self.cluster_primary.as_ref().map(|primary| primary.expected.node),
             timeout: Millis::from_secs(u64::from(settings.repl_timeout)),
         })
     }

@@ -1,0 +1,38 @@
+//! What a shard logs in a manual failover, and how it reacts to a changed `min-replicas-to-ack`.
+
+use support::Kind::Redpoll;
+use support::{TestCluster, eventually};
+
+use crate::loading::{replica_of, shows};
+use crate::migration::expect_ok;
+
+#[test]
+fn a_clean_failover_logs_one_promotion_and_no_warning() {
+    let cluster = TestCluster::start(3);
+    let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
+    let before = [primary, replica].map(|node| node.log().len());
+    expect_ok(replica, "CLUSTER FAILOVER");
+    eventually("the new primary takes writes", || replica.client().run("SET b value").is_ok());
+    eventually("the old primary replicates", || shows(primary, "master_link_status:up"));
+    for (node, before) in [primary, replica].into_iter().zip(before) {
+        let log = node.log();
+        assert!(!log[before..].contains("WARN") && !log.contains("REPLICAOF"), "{log}");
+    }
+    assert_eq!(replica.log().matches("promoted to primary").count(), 1);
+    let log = cluster.nodes[1].log();
+    assert!(log.contains("slots=5461 ranges=0-5460") && !log.contains("node removed"), "{log}");
+}
+
+#[test]
+fn config_set_starts_the_guarantee_on_a_connected_replica() {
+    for is_primary_first in [true, false] {
+        let cluster = TestCluster::start(1);
+        let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
+        let order = if is_primary_first { [primary, replica] } else { [replica, primary] };
+        for node in order {
+            expect_ok(node, "CONFIG SET min-replicas-to-ack 1");
+        }
+        eventually("the guarantee is active", || shows(primary, "shard_promise:kept"));
+        assert!(shows(primary, "sync_full:1\r"));
+    }
+}
