@@ -45,7 +45,7 @@ fn another_node_or_address_does_not_confirm_the_primary() {
     for (ip, port) in [("10.0.0.9", 6379), ("10.0.0.2", 6380)] {
         let mut fixture = Fixture::with(REPLICA, Settings::default());
         request_check(&mut fixture, ip, port);
-        fixture.pass(Millis(500), "b");
+        fixture.advance_clock(Millis(500), "b");
         assert!(!is_confirmed(&fixture), "{ip}:{port}");
     }
     let mut fixture = Fixture::with(REPLICA, Settings::default());
@@ -58,11 +58,11 @@ fn another_node_or_address_does_not_confirm_the_primary() {
 #[test]
 fn a_node_without_an_address_is_reported_as_failing_after_the_timeout() {
     let mut fixture = Fixture::new();
-    fixture.pass(Millis(100), "bcde");
+    fixture.advance_clock(Millis(100), "bcde");
     reuse_address(&mut fixture);
-    fixture.pass(Millis(800), "cde");
+    fixture.advance_clock(Millis(800), "cde");
     assert!(!fixture.has('b', NodeFlags::FAILING));
-    fixture.pass(Millis(500), "cde");
+    fixture.advance_clock(Millis(500), "cde");
     assert!(fixture.has('b', NodeFlags::PFAIL) && !fixture.has('b', NodeFlags::FAIL));
     let reports_b = |frame: &Frame| match &frame.body {
         Body::Heartbeat(heartbeat) => heartbeat.gossip.iter().any(|entry| entry.node == id('b')),
@@ -77,11 +77,11 @@ fn a_node_without_an_address_is_reported_as_failing_after_the_timeout() {
 fn a_replica_needs_no_reports_about_a_primary_without_an_address_unless_it_is_isolated() {
     for (answering, fails) in [("cd", true), ("c", false)] {
         let mut fixture = Fixture::with(REPLICA, Settings::default());
-        fixture.pass(Millis(2000), &format!("b{answering}"));
+        fixture.advance_clock(Millis(2000), &format!("b{answering}"));
         reuse_address(&mut fixture);
-        fixture.pass(Millis(800), answering);
+        fixture.advance_clock(Millis(800), answering);
         assert!(!fixture.has('b', NodeFlags::FAILING));
-        fixture.pass(Millis(800), answering);
+        fixture.advance_clock(Millis(800), answering);
         assert_eq!(fixture.has('b', NodeFlags::FAIL), fails, "{answering}");
     }
 }
