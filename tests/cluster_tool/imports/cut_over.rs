@@ -1,11 +1,11 @@
 //! `--cut-over`: the source acknowledges no write that the target lacks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use support::{Kind, StopOnDrop, TestCluster, TestServer, Value, encode, eventually};
 
-use super::{Import, ask, run_all, setup, source_kind};
+use super::{Import, arrives, ask, run_all, setup, source_kind};
 
 const LOGIN: [&str; 4] = ["--from-user", "mover", "--from-pass", "pw"];
 
@@ -108,6 +108,67 @@ fn the_source_accepts_writes_again_after_a_failure_or_a_kill_during_the_pause() 
             run_all(&cluster.nodes[0], &["ACL SETUSER default -info"]);
             assert!(import.ends_with(1).contains("the source accepts writes again"));
         }
+        run_all(&source, &["SET b 2"]);
+    }
+}
+
+#[test]
+fn a_source_that_cannot_be_paused_has_to_be_quiet_for_three_seconds() {
+    let (source, cluster) = setup(&["SET a 1", "ACL SETUSER mover on >pw ~* &* +@all -@admin"]);
+    let (options, started) = ([&LOGIN[..], &["--cut-over"]].concat(), Instant::now());
+    let said = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
+    assert!(started.elapsed() >= Duration::from_secs(3) && !said.contains("Closing"), "{said}");
+}
+
+#[test]
+fn a_conflict_before_or_during_the_pause_leaves_the_source_open() {
+    for is_late in [false, true] {
+        // Without CLIENT PAUSE the source takes writes until CONFIG SET closes it.
+        let (source, cluster) = setup(&["SET a 1", "ACL SETUSER mover on >pw ~* &* +@all"]);
+        run_all(&source, &["ACL SETUSER mover -client|pause"]);
+        let options = [&LOGIN[..], &["--cut-over", "--live", "--json"]].concat();
+        let import = Import::start(&cluster.nodes[0], &source, &options);
+        arrives(&cluster, "a", Some("1"));
+        ask(&cluster, "SET a target");
+        // Ctrl-C during the first copy would abort the import. It ends before this many polls.
+        let stats = || source.client().run("INFO commandstats").text();
+        let polls = |text: String| {
+            let (_, rest) = text.split_once("function|list:calls=")?;
+            rest.split(',').next()?.parse::<u32>().ok()
+        };
+        eventually("the import follows", || polls(stats()) > Some(4));
+        if !is_late {
+            run_all(&source, &["SET a source"]);
+        }
+        import.signal("-INT");
+        if is_late {
+            eventually("the pause is refused", || stats().contains("client|pause"));
+            run_all(&source, &["SET a source"]);
+        }
+        let said = import.ends_with(1);
+        assert!(said.contains(r#""source_writes":"accepted""#), "{said}");
+        assert!(said.contains(r#""error":"1 keys were written both"#), "{said}");
+        run_all(&source, &["SET a 2"]);
+    }
+}
+
+#[test]
+fn a_loss_in_the_target_ends_the_import_before_the_source_is_closed() {
+    for cause in ["FLUSHALL", "has restarted", "has evicted keys"] {
+        let (source, mut cluster) = setup(&["SET b 1"]);
+        let import = Import::live(&cluster.nodes[0], &source, &["--cut-over"]);
+        let node = &mut cluster.nodes[0];
+        match cause {
+            "FLUSHALL" => run_all(node, &["FLUSHALL"]),
+            "has restarted" => {
+                node.kill();
+                node.restart();
+            }
+            _ => run_all(node, &["CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru"]),
+        }
+        let said = import.ends_with(1);
+        assert!(said.contains(cause) && said.contains("still accepts writes"), "{said}");
+        assert_eq!(said.matches("in step").count(), 1, "{said}");
         run_all(&source, &["SET b 2"]);
     }
 }

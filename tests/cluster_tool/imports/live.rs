@@ -110,22 +110,24 @@ fn an_import_that_may_no_longer_listen_fails() {
 }
 
 #[test]
-fn a_source_that_restarts_empty_does_not_empty_the_target() {
-    let (mut source, cluster) = setup(&["MSET a 1 b 1"]);
+fn a_source_that_restarts_with_older_data_does_not_roll_the_target_back() {
+    let (mut source, cluster) = setup(&["MSET a old b old", "SAVE", "SET a new"]);
     let import = Import::live(&cluster.nodes[0], &source, &[]);
     source.kill();
     source.restart();
-    assert!(import.ends_with(1).contains("has restarted with 0 of its 2 keys"));
-    assert_eq!(ask(&cluster, "GET a").text(), "1");
+    assert!(import.ends_with(1).contains("of the source has restarted"));
+    assert_eq!(ask(&cluster, "GET a").text(), "new");
 }
 
 #[test]
-fn keys_that_the_target_evicts_are_not_taken_for_deletions_by_applications() {
-    let (source, cluster) = setup(&["SET b 1"]);
+fn a_key_that_both_sides_change_to_the_same_value_is_listed() {
+    let (source, cluster) = setup(&["MSET counter 10 copied 10 deleted 1"]);
     let import = Import::live(&cluster.nodes[0], &source, &[]);
-    run_all(&cluster.nodes[0], &["CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru"]);
-    arrives(&cluster, "b", None);
-    assert!(import.interrupt(1).contains("the cluster has evicted keys"));
+    ask(&cluster, "INCR counter");
+    ask(&cluster, "DEL deleted");
+    run_all(&source, &["INCR counter", "INCR copied", "DEL deleted"]);
+    let said = import.interrupt(0);
+    assert!(said.contains("one is lost: \"counter\"\n"), "{said}");
 }
 
 #[test]

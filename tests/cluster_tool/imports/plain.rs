@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use support::{Value, eventually};
+use support::{TestCluster, Value, eventually};
 
-use super::{Import, ask, run_all, setup};
+use super::{Import, ask, run_all, setup, source_kind};
 use crate::{address, done, run};
 
 #[test]
@@ -110,4 +110,64 @@ fn a_value_too_large_for_a_script_is_created_and_replaced() {
     run_all(&source, &["SET big small"]);
     eventually("the change arrives", || ask(&cluster, "STRLEN big").int() == 5);
     assert!(import.interrupt(0).contains("[OK] 1 keys"));
+}
+
+#[test]
+fn a_value_above_the_command_limit_of_the_target_is_created_and_replaced() {
+    let (source, cluster) = setup(&["CONFIG SET rdbcompression no", "SETRANGE big 1500000 x"]);
+    cluster.nodes.iter().for_each(|node| run_all(node, &["CONFIG SET proto-max-bulk-len 1mb"]));
+    for length in [1_500_001, 1_500_002] {
+        Import::start(&cluster.nodes[0], &source, &["--replace"]).ends_with(0);
+        assert_eq!(ask(&cluster, "STRLEN big").int(), length);
+        run_all(&source, &["APPEND big y"]);
+    }
+}
+
+#[test]
+fn a_user_without_scripting_replaces_and_deletes_keys() {
+    let (source, cluster) = setup(&["SET both new"]);
+    for node in &cluster.nodes {
+        run_all(node, &["ACL SETUSER plain on >pw ~* +@all -@scripting"]);
+    }
+    ask(&cluster, "SET both old");
+    ask(&cluster, "SET extra 1");
+    let options = ["--user", "plain", "-a", "pw", "--replace", "--delete-extra"];
+    let said = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
+    assert!(said.contains("refuses EVAL") && said.contains("[OK] 1 keys"), "{said}");
+    assert_eq!(ask(&cluster, "GET both").text(), "new");
+}
+
+#[test]
+fn an_empty_database_empties_the_cluster_only_after_a_question() {
+    let (source, cluster) = setup(&["SET a 1"]);
+    ask(&cluster, "SET mine 1");
+    let (node, from) = (address(&cluster.nodes[0]), address(&source));
+    let import = ["import", &node, "--from", &from, "--db", "5", "--replace", "--delete-extra"];
+    assert_eq!(run(&import).code, 4);
+    assert_eq!(ask(&cluster, "EXISTS mine").int(), 1);
+    assert!(done(&[&import[..], &["--yes"]].concat()).contains("[OK] 0 keys"));
+}
+
+#[test]
+fn keys_outside_the_slots_of_their_node_are_reported() {
+    if !crate::has_redis() {
+        return;
+    }
+    let (source, cluster) = (TestCluster::of(&[source_kind(); 2]), TestCluster::start(1));
+    // The key "b" is in slot 3300, which the first node owns.
+    let [owner, other] = &source.nodes[..] else { panic!("two nodes") };
+    let importing = format!("CLUSTER SETSLOT 3300 IMPORTING {}", crate::workload::id(owner));
+    run_all(other, &[&importing, "ASKING", "SET b 1", "CLUSTER SETSLOT 3300 STABLE"]);
+    let said = Import::start(&cluster.nodes[0], owner, &[]).ends_with(0);
+    assert!(said.contains(r#"does not own their slot: "b""#), "{said}");
+
+    for node in [other, owner] {
+        run_all(node, &["CLUSTER DELSLOTSRANGE 3300 3301"]);
+    }
+    // A message that was under way may have told the other node of the slots again.
+    eventually("the slots have no owner", || {
+        other.client().run("CLUSTER DELSLOTSRANGE 3300 3301").is_error()
+    });
+    let said = Import::start(&cluster.nodes[0], owner, &[]).ends_with(1);
+    assert!(said.contains("the slots 3300-3301 have no owner"), "{said}");
 }

@@ -90,8 +90,32 @@ fn writes_that_a_failover_of_the_target_loses_are_repeated() {
 
     let said = import.interrupt(0);
     assert!(said.contains("1 keys were changed in the cluster"), "{said}");
+    assert!(said.contains(r#"is undone: "{b}changed", "{b}created", "{b}deleted""#), "{said}");
     for (key, value) in [("{b}changed", "third"), ("{b}created", "new"), ("{b}mine", "new")] {
         assert_eq!(client.call(&["GET", key]).text(), value);
     }
     assert!(client.run("GET {b}deleted").is_null());
+}
+
+#[test]
+fn a_failover_that_loses_nothing_undoes_no_write_of_an_application() {
+    let source = TestServer::start_kind(source_kind(), &[]);
+    run_all(&source, &["SET {b}reset old"]);
+    let mut target = Shards::start(Redpoll);
+    let import = Import::live(target.primary(1), &source, &[]);
+    let mut client = ClusterClient::new(&target.ports());
+    run_all(&source, &["MSET {b}reset new {b}deleted new"]);
+    let new = support::Value::Bulk("new".into());
+    for key in ["{b}deleted", "{b}reset"] {
+        eventually(key, || client.call(&["GET", key]) == new);
+    }
+    // The import gets no time to see that the replica has confirmed its writes.
+    client.run("DEL {b}deleted");
+    client.run("SET {b}reset old");
+    target.promote_replica("CLUSTER FAILOVER", |_| {});
+
+    let said = import.interrupt(0);
+    assert!(said.contains(r#"were kept: "{b}deleted", "{b}reset""#), "{said}");
+    assert!(client.run("GET {b}deleted").is_null());
+    assert_eq!(client.run("GET {b}reset").text(), "old");
 }

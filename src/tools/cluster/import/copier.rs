@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sha1::{Digest, Sha1};
 
-use super::endpoint::{Endpoint, Request};
+use super::endpoint::{Endpoint, Request, is_forbidden};
 use super::ledger::{Decision, Ledger, Origin};
+use super::topology::Primary;
 use super::values::{self, Reading};
 use crate::base::{KeyHasher, Rng};
 use crate::engine::unix_millis;
@@ -27,10 +28,35 @@ return 1";
 
 /// Larger payloads are kept out of scripts, whose memory is limited.
 const SCRIPT_BYTES: usize = 32 << 20;
+/// The settings that limit the size of a command, and the lowest value that they accept.
+const SIZE_SETTINGS: [&str; 2] = ["proto-max-bulk-len", "client-query-buffer-limit"];
+const SIZE_SETTING_MIN: usize = 1 << 20;
+/// Room for the script and the other arguments of a write.
+const COMMAND_OVERHEAD: usize = 4096;
 /// A compare-and-set fails again only if the key is rewritten with an equal value every time.
 const MAX_ROUNDS: usize = 16;
 /// The most names that are kept for the report on keys that applications wrote.
 const MAX_NAMES: usize = 1000;
+
+/// The names of up to [`MAX_NAMES`] keys.
+#[derive(Default)]
+pub(super) struct Names(BTreeSet<Vec<u8>>);
+
+impl Names {
+    pub(super) fn is_full(&self) -> bool {
+        self.0.len() >= MAX_NAMES
+    }
+
+    pub(super) fn add(&mut self, key: &[u8]) {
+        if !self.is_full() {
+            self.0.insert(key.to_vec());
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(Vec::as_slice)
+    }
+}
 
 /// Copies keys from the source to the target.
 pub(super) struct Copier<'a> {
@@ -39,6 +65,8 @@ pub(super) struct Copier<'a> {
     pub target: Endpoint,
     pub ledger: Ledger,
     limits: Limits,
+    /// Read from the target for the first large value.
+    command_limit: Option<usize>,
     /// Whether a key that the ledger does not know is written without reading the target first.
     pub is_first_copy: bool,
     /// Whether every write is read back.
@@ -50,6 +78,12 @@ pub(super) struct Copier<'a> {
     pub streams: BTreeSet<Vec<u8>>,
     /// Names of keys whose origin is [`Origin::Changed`] or [`Origin::Conflict`].
     kept: BTreeSet<Vec<u8>>,
+    /// Keys for which the ledger has decided on [`Decision::Rewrite`].
+    pub rewritten: Names,
+    /// Keys for which the ledger has decided on [`Decision::Coincide`].
+    pub coinciding: Names,
+    /// False once the target has refused EVAL; the comparison and the write are then two steps.
+    pub has_scripts: bool,
     /// The number of writes sent to the target, and the number of keys deleted there.
     pub sent: u64,
     pub deleted: u64,
@@ -75,12 +109,16 @@ impl<'a> Copier<'a> {
             target,
             ledger,
             limits: Limits::new(KeyHasher::seeded(&mut Rng::from_entropy())),
+            command_limit: None,
             is_first_copy: true,
             is_verifying: false,
             skips_unsupported,
             skipped: BTreeMap::new(),
             streams: BTreeSet::new(),
             kept: BTreeSet::new(),
+            rewritten: Names::default(),
+            coinciding: Names::default(),
+            has_scripts: true,
             sent: 0,
             deleted: 0,
         }
@@ -182,6 +220,14 @@ impl<'a> Copier<'a> {
             for ((key, source), target) in open.into_iter().zip(targets) {
                 match self.ledger.decide(key, &source.fingerprint, &target.fingerprint, now) {
                     Decision::Write => writes.push(Write { key, source, target }),
+                    Decision::Rewrite => {
+                        self.rewritten.add(key);
+                        writes.push(Write { key, source, target });
+                    }
+                    Decision::Coincide => {
+                        self.coinciding.add(key);
+                        self.kept.remove(key);
+                    }
                     Decision::Keep(origin) => self.note_kept(key, origin),
                     Decision::Leave => drop(self.kept.remove(key)),
                 }
@@ -205,13 +251,15 @@ impl<'a> Copier<'a> {
 
     /// Returns the keys that have to be compared again.
     fn write<'k>(&mut self, all: &[Write<'k>]) -> Result<Vec<(&'k [u8], &'k Reading)>, ToolError> {
-        let fits =
-            |it: &&Write| it.source.payload.len().max(it.target.payload.len()) <= SCRIPT_BYTES;
+        let size = |it: &Write| it.key.len() + it.source.payload.len() + COMMAND_OVERHEAD;
+        let is_large = all.iter().any(|it| size(it) > SIZE_SETTING_MIN);
+        let limit = if is_large { self.command_limit() } else { SIZE_SETTING_MIN };
+        let fits = |it: &&Write| size(it) <= limit && it.target.payload.len() <= SCRIPT_BYTES;
         let (writes, mut special): (Vec<&Write>, Vec<&Write>) = all.iter().partition(fits);
         let requests: Vec<Request> = writes.iter().map(|write| self.request(write)).collect();
         self.sent += all.len() as u64;
         let (mut done, mut again) = (Vec::new(), Vec::new());
-        for (write, result) in writes.into_iter().zip(self.target.call(&requests)?) {
+        for (write, result) in writes.into_iter().zip(self.target.write(&requests)?) {
             match result {
                 Ok(replies) if replies == [Value::Int(0)] => again.push(write),
                 Ok(_) => done.push(write),
@@ -220,6 +268,10 @@ impl<'a> Copier<'a> {
                 }
                 Err(ToolError::Refused { answer, .. }) if is_unknown_format(&answer) => {
                     special.push(write);
+                }
+                Err(error) if is_script_forbidden(&error) => {
+                    self.has_scripts = false;
+                    again.push(write);
                 }
                 Err(error) => return Err(error),
             }
@@ -240,6 +292,18 @@ impl<'a> Copier<'a> {
         Ok(again.into_iter().map(|write| (write.key, write.source)).collect())
     }
 
+    /// The largest write that is sent as one command. A node that refuses CONFIG has the defaults.
+    fn command_limit(&mut self) -> usize {
+        let Endpoint { topology, connections, .. } = &mut self.target;
+        *self.command_limit.get_or_insert_with(|| {
+            let each =
+                topology.primaries.iter().flat_map(|it| SIZE_SETTINGS.map(|name| (it, name)));
+            let values =
+                each.filter_map(|(it, name)| connections.setting(&it.address, name).ok()?);
+            values.filter_map(|value| usize::try_from(value).ok()).fold(SCRIPT_BYTES, usize::min)
+        })
+    }
+
     fn request(&self, Write { key, source, target }: &Write<'_>) -> Request {
         // Zero means that the key does not expire.
         let expiry = source.fingerprint.expiry().map_or(0, |at| self.target.to_remote(at).0.max(1));
@@ -247,6 +311,14 @@ impl<'a> Copier<'a> {
         if target.fingerprint.is_absent() {
             let restore: &[&[u8]] =
                 &[b"RESTORE", key, expiry.as_bytes(), &source.payload, b"ABSTTL"];
+            return Request::new("RESTORE", key, &[restore]);
+        }
+        if !self.has_scripts && source.fingerprint.is_absent() {
+            return Request::new("DEL", key, &[&[b"DEL", key]]);
+        }
+        if !self.has_scripts {
+            let restore: &[&[u8]] =
+                &[b"RESTORE", key, expiry.as_bytes(), &source.payload, b"ABSTTL", b"REPLACE"];
             return Request::new("RESTORE", key, &[restore]);
         }
         let old = format!("{:x}", Sha1::digest(&target.payload));
@@ -259,6 +331,9 @@ impl<'a> Copier<'a> {
     /// Writes values that are very large, or that the target needs in another format. For a key
     /// that exists, the comparison and this write are not atomic.
     fn write_special(&mut self, writes: &[&Write<'_>]) -> Result<(), ToolError> {
+        for primary in &mut self.target.topology.primaries {
+            primary.written_offset = Primary::UNKNOWN_OFFSET;
+        }
         let entry = self.target.topology.primaries.first().map(|primary| &primary.address);
         let picture = self.session.survey(entry)?;
         for replaces in [false, true] {
@@ -275,6 +350,10 @@ impl<'a> Copier<'a> {
     }
 }
 
+fn is_script_forbidden(error: &ToolError) -> bool {
+    is_forbidden(error) && matches!(error, ToolError::Refused { command, .. } if command == "EVAL")
+}
+
 fn is_unknown_format(error: &str) -> bool {
     error.contains("DUMP payload version") || error.contains("Bad data format")
 }
@@ -282,4 +361,14 @@ fn is_unknown_format(error: &str) -> bool {
 /// A key's name for a message.
 pub(super) fn quoted(key: &[u8]) -> String {
     format!("\"{}\"", show::escaped(key))
+}
+
+/// The first few names of keys or libraries, for a message.
+pub(super) fn listed<'k>(names: impl Iterator<Item = &'k [u8]>) -> String {
+    const SHOWN: usize = 10;
+    let mut names: Vec<String> = names.take(SHOWN + 1).map(quoted).collect();
+    if let Some(last) = names.get_mut(SHOWN) {
+        *last = "and more".to_owned();
+    }
+    names.join(", ")
 }

@@ -1,11 +1,11 @@
 //! One side of an import, a server or a cluster: connections, and commands routed by key.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use super::topology::{Changes, Info, NodeReading, Topology};
+use super::topology::{Changes, Info, NodeReading, Primary, Topology};
 use crate::base::{Millis, Slot};
 use crate::engine::unix_millis;
 use crate::resp::Value;
@@ -108,6 +108,19 @@ impl Connections {
 
     fn info(&mut self, address: &Address) -> Result<Info, ToolError> {
         self.with(address, CONTROL_LIMIT, Info::read)
+    }
+
+    fn replication(&mut self, address: &Address) -> Result<Info, ToolError> {
+        Ok(Info::parse(&[self.ask(address, &["INFO", "replication"])?]))
+    }
+
+    /// The value of a numeric setting; `None` if the node has no such setting.
+    ///
+    /// # Errors
+    /// If the node does not answer, or refuses.
+    pub(super) fn setting(&mut self, node: &Address, name: &str) -> Result<Option<i64>, ToolError> {
+        let reply = self.ask(node, &["CONFIG", "GET", name])?;
+        Ok(reply.items().and_then(|pair| pair.get(1)).and_then(Value::as_int))
     }
 }
 
@@ -242,6 +255,38 @@ impl Endpoint {
     /// # Errors
     /// If a node does not answer. Any of the requests may have run then.
     pub(super) fn call(&mut self, requests: &[Request]) -> Result<Vec<Replies>, ToolError> {
+        self.route(requests, &mut BTreeSet::new())
+    }
+
+    /// [`Endpoint::call`] for writes. It then reads the replication offsets of the nodes that ran
+    /// them, which show after a failover whether the promoted replica has them.
+    ///
+    /// # Errors
+    /// As [`Endpoint::call`].
+    pub(super) fn write(&mut self, requests: &[Request]) -> Result<Vec<Replies>, ToolError> {
+        let mut nodes = BTreeSet::new();
+        let results = self.route(requests, &mut nodes);
+        for primary in &mut self.topology.primaries {
+            if primary.replicas.is_empty() {
+                primary.written_offset = Primary::UNKNOWN_OFFSET;
+            } else if nodes.contains(&primary.address) {
+                let info = results.is_ok().then(|| self.connections.replication(&primary.address));
+                let replid = primary.info.text("master_replid");
+                let info =
+                    info.and_then(Result::ok).filter(|it| it.text("master_replid") == replid);
+                primary.written_offset =
+                    info.map_or(Primary::UNKNOWN_OFFSET, |it| it.number("master_repl_offset"));
+            }
+        }
+        results
+    }
+
+    /// Adds to `nodes` those that answer a request with something other than a redirect.
+    fn route(
+        &mut self,
+        requests: &[Request],
+        nodes: &mut BTreeSet<Address>,
+    ) -> Result<Vec<Replies>, ToolError> {
         let mut results: Vec<Replies> = requests.iter().map(|_| Ok(Vec::new())).collect();
         let mut routes: BTreeMap<Address, Vec<Routed>> = BTreeMap::new();
         for (index, request) in requests.iter().enumerate() {
@@ -251,7 +296,8 @@ impl Endpoint {
         for _ in 0..MAX_REDIRECTS {
             for (address, routed) in std::mem::take(&mut routes) {
                 let replies = self.send_in_windows(&address, requests, &routed)?;
-                for ((index, _), replies) in routed.into_iter().zip(replies) {
+                let mut redirects = 0;
+                for (&(index, _), replies) in routed.iter().zip(replies) {
                     let Some(error) = replies.iter().find_map(Value::error) else {
                         results[index] = Ok(replies);
                         continue;
@@ -259,10 +305,12 @@ impl Endpoint {
                     let answer = String::from_utf8_lossy(error).into_owned();
                     if let Some((next, is_ask)) = redirect(&answer, &address) {
                         routes.entry(next).or_default().push((index, is_ask));
+                        redirects += 1;
                     }
                     let (node, command) = (address.clone(), requests[index].name.to_owned());
                     results[index] = Err(ToolError::Refused { node, command, answer });
                 }
+                nodes.extend((redirects < routed.len()).then_some(address));
             }
         }
         Ok(results)
@@ -337,6 +385,12 @@ fn redirect(error: &str, sender: &Address) -> Option<(Address, bool)> {
         None => place.parse().ok()?,
     };
     Some((address, code == "ASK"))
+}
+
+/// Whether a node refuses a command to this user, or has it disabled.
+pub(super) fn is_forbidden(error: &ToolError) -> bool {
+    let ToolError::Refused { answer, .. } = error else { return false };
+    answer.starts_with("NOPERM") || answer.starts_with("ERR unknown command")
 }
 
 /// Whether a failover, the end of a migration or a new connection may cure this error.

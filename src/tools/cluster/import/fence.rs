@@ -11,7 +11,6 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::endpoint::{Connections, Endpoint, is_transient};
-use crate::resp::Value;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
 
@@ -77,11 +76,7 @@ impl Fence {
 
     /// Makes a node reject writes. Returns false if its settings do not allow that.
     fn reject(&mut self, to: &mut Connections, node: &Address) -> Result<bool, ToolError> {
-        let mut get = |name| {
-            let reply = to.ask(node, &["CONFIG", "GET", name])?;
-            let value = reply.items().and_then(|pair| pair.get(1)).and_then(Value::as_int);
-            Ok::<_, ToolError>(value)
-        };
+        let mut get = |name| to.setting(node, name);
         // A maximum lag of 0 turns the requirement off.
         let (Some(1..), Some(before)) = (get("min-replicas-max-lag")?, get(MIN_REPLICAS)?) else {
             return Ok(false);
@@ -95,6 +90,11 @@ impl Fence {
     pub(super) fn writes(&self, source: &Endpoint) -> Writes {
         let each = source.topology.primaries.iter().map(|it| self.nodes.get(&it.address).copied());
         each.min().flatten().unwrap_or(Writes::Accepted)
+    }
+
+    /// Whether any node has stopped writes.
+    pub(super) fn has_effect(&self) -> bool {
+        self.nodes.values().any(|writes| *writes != Writes::Accepted)
     }
 
     /// The commands that make a primary of the source accept writes again.
@@ -126,13 +126,12 @@ impl Fence {
         let mut fenced = Vec::new();
         for (node, writes) in self.nodes.iter().filter(|(_, writes)| **writes != Writes::Accepted) {
             let connections = &mut source.connections;
+            // The setting comes first, so that the paused writes succeed.
+            let before = self.settings.get(node).filter(|_| *writes == Writes::Rejected);
+            let is_restored = before
+                .map(|it| connections.ask(node, &["CONFIG", "SET", MIN_REPLICAS, it]).is_ok());
             let is_unpaused = connections.ask(node, &["CLIENT", "UNPAUSE"]).is_ok();
-            let is_open = match (writes, self.settings.get(node)) {
-                (Writes::Rejected, Some(before)) => {
-                    connections.ask(node, &["CONFIG", "SET", MIN_REPLICAS, before]).is_ok()
-                }
-                _ => is_unpaused || !self.is_final,
-            };
+            let is_open = is_restored.unwrap_or(is_unpaused || !self.is_final);
             fenced.extend((!is_open).then(|| node.clone()));
         }
         fenced

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use super::copier::Names;
 use super::fence::{self, Fence, Writes};
 use super::follower::{Feed, Follower};
+use super::report;
 use super::target::Checkpoint;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::interrupt::Interrupt;
@@ -35,6 +37,7 @@ pub(super) struct Ending {
 /// Compares all keys. Returns whether the source was written to meanwhile.
 fn verify(follower: &mut Follower<'_>) -> Result<bool, ToolError> {
     follower.copier.is_verifying = true;
+    follower.misplaced = Names::default();
     follower.compare_all_again();
     catch_up(follower)
 }
@@ -77,7 +80,8 @@ pub(super) fn without_cut_over(follower: &mut Follower<'_>) -> Result<Ending, To
     Ok(Ending { restless, source_writes: Writes::Accepted, is_replicated })
 }
 
-/// Stops writes at the source, copies the last ones, and leaves the source fenced.
+/// Stops writes at the source, copies the last ones, and leaves the source fenced. Returns early
+/// if there are conflicts: the report then fails the import, and releases the fence.
 ///
 /// # Errors
 /// If a node fails. The caller then releases the fence.
@@ -86,11 +90,17 @@ pub(super) fn cut_over(follower: &mut Follower<'_>, stop: &Interrupt) -> Result<
     let started = Instant::now();
     verify(follower)?;
     let is_short = started.elapsed() < SHORT_VERIFICATION;
+    let abandoned = Ending { restless: 0, source_writes: Writes::Accepted, is_replicated: true };
+    if report::problem(follower, true).is_some() {
+        return Ok(abandoned);
+    }
 
     let lease = fence::LEASE.as_secs();
     follower.show.say(format!("Pausing writes at the source; they resume {lease} s after a crash"));
     follower.fence = Some(Fence::default());
     follower.retry(Follower::check)?;
+    // The quiet period begins now at the earliest: the import may have just started to listen.
+    follower.last_write = Some(Instant::now());
     let refusal = follower.fence.as_ref().and_then(|fence| fence.refusal.as_ref());
     if let Some(refusal) = refusal {
         follower.show.say(show::warning(&format!(
@@ -103,16 +113,24 @@ pub(super) fn cut_over(follower: &mut Follower<'_>, stop: &Interrupt) -> Result<
     }
     wait_until_fenced_or_quiet(follower)?;
     let is_replicated = wait_for_replicas(follower)?;
+    if report::problem(follower, true).is_some() {
+        return Ok(abandoned);
+    }
 
     if let Some(fence) = &mut follower.fence {
         let undo = format!("to undo that, run {} on each of its nodes", fence.undo_commands());
-        follower.show.say(format!("Closing the source to writes; {undo}"));
+        if fence.has_effect() {
+            follower.show.say(format!("Closing the source to writes; {undo}"));
+        }
         stop.on_exit(format!("the cut-over is not verified, and the source may be closed; {undo}"));
         fence.is_final = true;
     }
     follower.retry(Follower::check)?;
     // The short pause may have lapsed unnoticed. Only this last round proves the result.
     wait_until_fenced_or_quiet(follower)?;
+    if report::problem(follower, true).is_some() {
+        return Ok(abandoned);
+    }
     let source_writes = writes(follower);
     if let Some(fence) = &mut follower.fence {
         fence.complete(&mut follower.copier.source);

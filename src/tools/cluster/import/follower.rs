@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::copier::Copier;
+use super::copier::{Copier, Names, listed};
 use super::endpoint::{BATCH_KEYS, Endpoint, is_transient};
 use super::fence::Fence;
+use super::ledger::Origin;
 use super::libraries::LibraryCopier;
 use super::listener::Listener;
 use super::replica;
@@ -17,8 +18,10 @@ use super::target::TargetHealth;
 use super::topology::Primary;
 use crate::base::error::with_causes;
 use crate::base::{Slot, SlotSet};
+use crate::engine::unix_millis;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::interrupt::Interrupt;
+use crate::tools::cluster::ranges;
 use crate::tools::cluster::show::{self, Show};
 
 /// How long either side may be unavailable; a failover takes `cluster-node-timeout` and a little.
@@ -68,6 +71,10 @@ pub(super) struct Follower<'a> {
     pub listeners: BTreeMap<String, Listener>,
     /// Slots whose keys may differ without a notification.
     pub stale: SlotSet,
+    /// Keys that a primary of the source has in a slot of another, where no command can read them.
+    pub misplaced: Names,
+    /// Whether the import is to end with a cut-over.
+    pub wants_cut_over: bool,
     /// Present during a cut-over.
     pub fence: Option<Fence>,
     /// Present while Ctrl-C aborts the import.
@@ -91,6 +98,8 @@ impl<'a> Follower<'a> {
             feed: Feed::None,
             listeners: BTreeMap::new(),
             stale: SlotSet::empty(),
+            misplaced: Names::default(),
+            wants_cut_over: false,
             fence: None,
             abort: None,
             has_claimed_sync: false,
@@ -140,11 +149,14 @@ impl<'a> Follower<'a> {
         &mut self,
         mut step: impl FnMut(&mut Self) -> Result<T, ToolError>,
     ) -> Result<T, ToolError> {
-        let mut failing_since: Option<Instant> = None;
+        let (mut failing_since, mut is_reported) = (None::<Instant>, false);
         loop {
             self.stop_if_interrupted()?;
             let started = Instant::now();
-            let must_check = failing_since.is_some() || self.next_check.is_due();
+            let must_check = failing_since.is_some()
+                || self.next_check.is_due()
+                // The source may have restarted, and must not be read before that is known.
+                || self.listeners.values().any(Listener::has_failed);
             let checked = if must_check { self.check() } else { Ok(()) };
             let error = match checked.and_then(|()| step(self)) {
                 Err(error) if is_transient(&error) => error,
@@ -159,7 +171,12 @@ impl<'a> Follower<'a> {
                 return Err(ToolError::Failed(format!("after retrying for {seconds} s, {cause}")));
             }
             if outage.max(started.elapsed()) > OUTAGE_NOTICE {
-                self.report_lag(&with_causes(&error));
+                let (seconds, cause) = (OUTAGE_LIMIT.as_secs(), with_causes(&error));
+                if !self.has_claimed_sync && !is_reported {
+                    self.show.say(show::warning(&format!("retrying for {seconds} s: {cause}")));
+                }
+                self.report_lag(&cause);
+                is_reported = true;
             }
             std::thread::sleep(RETRY_PAUSE);
         }
@@ -175,15 +192,15 @@ impl<'a> Follower<'a> {
     /// Reads both topologies, replaces failed listeners, and renews the fence.
     ///
     /// # Errors
-    /// If a node does not answer or refuses, or the source has lost its data.
+    /// If a node does not answer or refuses, or a primary of the source has restarted.
     pub(super) fn check(&mut self) -> Result<(), ToolError> {
         let started = Instant::now();
         let changes = self.copier.source.refresh()?;
         changes.moved.iter().for_each(|slot| self.stale.insert(slot));
-        if let Some((node, before, now)) = changes.restarted.iter().find(|it| it.2 < it.1 / 2) {
+        if let Some((node, before, now)) = changes.restarted.first() {
             return Err(ToolError::Failed(format!(
-                "{node} of the source has restarted with {now} of its {before} keys, and the \
-                 import does not copy that loss"
+                "{node} of the source has restarted with {now} of its {before} keys, and may have \
+                 lost writes that the cluster has: check its data before you import it again"
             )));
         }
         if changes.has_swapped {
@@ -198,9 +215,10 @@ impl<'a> Follower<'a> {
 
         let changes = self.copier.target.refresh()?;
         changes.moved.iter().for_each(|slot| self.stale.insert(slot));
-        if self.health.update(&changes, &self.copier.target.topology, &mut self.copier.ledger) {
+        let Copier { target, ledger, .. } = &mut self.copier;
+        if let Some(reason) = self.health.update(&changes, &target.topology, ledger) {
             self.libraries.forget_target();
-            self.lose_track("a primary of the cluster has changed, and may lack the latest writes");
+            self.lose_track(reason);
         }
         // The fence's lease has to be renewed in time.
         self.next_check = Schedule::after(started.max(Instant::now() - Duration::from_millis(300)));
@@ -257,11 +275,70 @@ impl<'a> Follower<'a> {
             while let Some(current) = cursor {
                 let page = self.retry(|this| this.side(side).scan(&primary.id, &current))?;
                 bar.inc(page.keys.len() as u64);
+                let foreign = match side {
+                    Side::Source => self.foreign_keys(&primary, &page.keys)?,
+                    Side::Target => Vec::new(),
+                };
                 visit(self, page.keys)?;
+                foreign.iter().for_each(|key| self.note_if_misplaced(&primary, key));
                 cursor = page.next;
             }
         }
         Ok(())
+    }
+
+    /// Those of a source primary's keys whose slots belong to another. Fails if a slot belongs to
+    /// none, because waiting would not help.
+    fn foreign_keys(&self, node: &Primary, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ToolError> {
+        let (topology, mut foreign) = (&self.copier.source.topology, Vec::new());
+        for key in keys {
+            match topology.owner(Slot::of(key)) {
+                Some(owner) if owner.id == node.id => {}
+                Some(_) => foreign.push(key.clone()),
+                None => {
+                    return Err(ToolError::Failed(format!(
+                        "{} of the source has keys that cannot be read, because the slots {} have \
+                         no owner: run `redpoll cluster fix` on the source first",
+                        node.address,
+                        ranges::show_short(&topology.unassigned())
+                    )));
+                }
+            }
+        }
+        Ok(foreign)
+    }
+
+    /// Records a foreign key that the verification has not found through the owner of its slot.
+    fn note_if_misplaced(&mut self, node: &Primary, key: &[u8]) {
+        const COUNT: usize = 1000;
+        let (copier, slot) = (&mut self.copier, Slot::of(key));
+        let is_found = copier.ledger.is_from_source(key) || copier.skipped.contains_key(key);
+        if !copier.is_verifying || is_found || self.misplaced.is_full() {
+            return;
+        }
+        // During a migration, the key may have been deleted since the scan.
+        let command = ["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), &COUNT.to_string()];
+        let reply = copier.source.connections.ask(&node.address, &command).ok();
+        let is_gone = reply.as_ref().and_then(|reply| reply.items()).is_some_and(|keys| {
+            keys.len() < COUNT && keys.iter().all(|other| other.text() != Some(key))
+        });
+        if !is_gone {
+            self.misplaced.add(key);
+        }
+    }
+
+    /// Fails if keys differ, and the cause may be a loss in the target instead of an application.
+    fn check_loss(&self) -> Result<(), ToolError> {
+        let loss = self.health.possible_loss.as_ref().filter(|_| self.copier.ledger.has_differed);
+        let Some(loss) = loss else { return Ok(()) };
+        let (copier, origins) = (&self.copier, [Origin::Conflict, Origin::Changed]);
+        match origins.iter().map(|it| copier.ledger.count(*it, unix_millis())).sum::<u64>() {
+            0 => Ok(()),
+            keys => Err(ToolError::Failed(format!(
+                "{keys} keys differ from the source and may have been lost, because {loss}: {}",
+                listed(origins.into_iter().flat_map(|it| copier.kept(it)))
+            ))),
+        }
     }
 
     fn sync(&mut self, keys: &[Vec<u8>]) -> Result<(), ToolError> {
@@ -322,7 +399,7 @@ impl<'a> Follower<'a> {
     /// Returns when the target has every write that the source acknowledged before this call.
     ///
     /// # Errors
-    /// As [`Follower::retry`].
+    /// As [`Follower::retry`], or if the target has lost keys.
     pub(super) fn catch_up(&mut self) -> Result<(), ToolError> {
         loop {
             if !self.stale.is_empty() {
@@ -334,7 +411,7 @@ impl<'a> Follower<'a> {
             self.retry(Self::check)?;
             if self.stale.is_empty() {
                 self.copier.ledger.target_repaired();
-                return Ok(());
+                return self.check_loss();
             }
         }
     }
@@ -349,6 +426,9 @@ impl<'a> Follower<'a> {
         }
         // Checks the topology if that is due.
         self.retry(|_| Ok(()))?;
+        if std::mem::take(&mut self.health.has_evicted) {
+            self.lose_track("the cluster has evicted keys");
+        }
         if !self.stale.is_empty() {
             return self.catch_up();
         }

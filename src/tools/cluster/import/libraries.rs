@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::endpoint::{Connections, Endpoint};
+use super::endpoint::{Connections, Endpoint, is_forbidden};
 use crate::resp::Value;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
@@ -61,8 +61,15 @@ impl LibraryCopier {
         self.from_source.extend(current.values().cloned());
         self.current = current;
         if self.existing.is_none() {
-            let all = list_all(target)?.into_iter().flat_map(Libraries::into_values);
-            self.existing = Some(all.collect());
+            let all = match list_all(target) {
+                // The target's user needs FUNCTION only if the source has libraries.
+                Err(error) if is_forbidden(&error) && self.current.is_empty() => Vec::new(),
+                all => all?,
+            };
+            self.existing = Some(all.into_iter().flat_map(Libraries::into_values).collect());
+        }
+        if self.from_source.is_empty() {
+            return Ok(());
         }
         for primary in &target.topology.primaries {
             if self.given.get(&primary.id) != Some(&self.current) {

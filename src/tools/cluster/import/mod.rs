@@ -84,11 +84,19 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let target = open_target(session, options)?;
     let source = open_source(options)?;
     refuse_overlap(&source, &target)?;
+    if options.delete_extra && source.keys() == 0 && target.keys() > 0 {
+        session.show.confirm(&format!(
+            "Database {} of the source is empty. Delete all {} keys of the cluster?",
+            source.database(),
+            target.keys()
+        ))?;
+    }
     let ledger = Ledger::new(options.delete_extra);
     let copier = Copier::new(session, (source, target), ledger, options.skip_unsupported);
     let mut follower = Follower::new(session.show, copier);
+    follower.wants_cut_over = options.cut_over;
     match import(&mut follower, options) {
-        Ok(ending) => report::finished(&follower, &ending, options.live || options.cut_over),
+        Ok(ending) => report::finished(&mut follower, &ending, options.live || options.cut_over),
         Err(error) => Err(report::failed(&mut follower, error)),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::copier::quoted;
+use super::copier::{listed, quoted};
 use super::fence::{FINAL_PAUSE, Fence, Writes};
 use super::finish::Ending;
 use super::follower::Follower;
@@ -14,8 +14,6 @@ use crate::engine::unix_millis;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::show;
 
-/// The most names in one message.
-const NAMES_SHOWN: usize = 10;
 pub(super) const HOW_TO_CONTINUE: &str = "to continue, run the import again with --replace \
     --delete-extra, unless applications have written to the cluster";
 
@@ -39,6 +37,11 @@ struct Imported {
     /// The number of keys in each database of the source that was not imported.
     other_databases: BTreeMap<u32, u64>,
     source_writes: Writes,
+    rewritten_keys: Vec<Value>,
+    coinciding_keys: Vec<Value>,
+    misplaced_keys: Vec<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
 }
 
 impl Imported {
@@ -64,6 +67,10 @@ impl Imported {
                 .collect(),
             other_databases,
             source_writes: ending.source_writes,
+            rewritten_keys: copier.rewritten.iter().map(show::json_bytes).collect(),
+            coinciding_keys: copier.coinciding.iter().map(show::json_bytes).collect(),
+            misplaced_keys: follower.misplaced.iter().map(show::json_bytes).collect(),
+            error: None,
         }
     }
 }
@@ -71,38 +78,36 @@ impl Imported {
 /// Reports a finished import. `expects_writers` says whether applications may use the target.
 ///
 /// # Errors
-/// If the target lacks a value of the source for another reason than a later write there.
+/// If there is a [`problem`]. The source then accepts writes.
 pub(super) fn finished(
-    follower: &Follower<'_>,
+    follower: &mut Follower<'_>,
     ending: &Ending,
     expects_writers: bool,
 ) -> Result<(), ToolError> {
-    let (result, show) = (Imported::new(follower, ending), follower.show);
+    let (mut result, show) = (Imported::new(follower, ending), follower.show);
     let warn = |text: String| show.say(show::warning(&text));
-    for (key, kind) in &follower.copier.skipped {
-        warn(format!("skipped key {} of type {}", quoted(key), show::escaped(kind.as_bytes())));
+    warnings(follower, ending).into_iter().for_each(warn);
+    if let Some(problem) = problem(follower, expects_writers) {
+        let error = problem + &release_fence(follower);
+        result.error = Some(show::without_credentials(&error));
+        show.result(&result)?;
+        return Err(ToolError::Failed(error));
     }
-    if !ending.is_replicated {
-        warn("some replicas of the cluster have not confirmed the imported keys".to_owned());
+    if result.changed_in_cluster > 0 {
+        warn(format!(
+            "{} keys were changed in the cluster after they were copied, and were kept: {}",
+            result.changed_in_cluster,
+            listed(follower.copier.kept(Origin::Changed))
+        ));
     }
-    let problem = problem(follower, &result, expects_writers);
-    if problem.is_none() {
-        if result.changed_in_cluster > 0 {
-            warn(format!(
-                "{} keys were changed in the cluster after they were copied, and were kept: {}",
-                result.changed_in_cluster,
-                names(follower.copier.kept(Origin::Changed))
-            ));
-        }
-        let Imported { keys, verified, .. } = result;
-        let text = format!("{keys} keys are in the cluster, {verified} compared with the source");
-        match ending.restless {
-            0 => show.say(show::good(&text)),
-            _ => warn(format!(
-                "{text}, but the source is still being written to, and the cluster lacks its \
-                 latest writes: --cut-over stops them first"
-            )),
-        }
+    let Imported { keys, verified, .. } = result;
+    let text = format!("{keys} keys are in the cluster, {verified} compared with the source");
+    match ending.restless {
+        0 => show.say(show::good(&text)),
+        _ => warn(format!(
+            "{text}, but the source is still being written to, and the cluster lacks its latest \
+             writes: --cut-over stops them first"
+        )),
     }
     if let Some(fence) = &follower.fence {
         show.say(fence_state(fence, ending.source_writes));
@@ -110,34 +115,68 @@ pub(super) fn finished(
     for (database, keys) in &result.other_databases {
         warn(format!("database {database} of the source has {keys} keys that were not imported"));
     }
-    show.result(&result)?;
-    problem.map_or(Ok(()), |text| Err(ToolError::Failed(text)))
+    show.result(&result)
 }
 
-fn problem(follower: &Follower<'_>, result: &Imported, expects_writers: bool) -> Option<String> {
+/// What the import has left out, or cannot vouch for.
+fn warnings(follower: &Follower<'_>, ending: &Ending) -> Vec<String> {
+    let (copier, mut warnings) = (&follower.copier, Vec::new());
+    for (key, kind) in &copier.skipped {
+        let kind = show::escaped(kind.as_bytes());
+        warnings.push(format!("skipped key {} of type {kind}", quoted(key)));
+    }
+    let lists = [
+        (
+            &follower.misplaced,
+            "keys were not imported, because they are on a node of the source that does not own \
+             their slot",
+        ),
+        (
+            &copier.rewritten,
+            "keys were copied again, because they had an earlier value after a failover or restart \
+             in the cluster; if an application had deleted or reset one, that is undone",
+        ),
+        (
+            &copier.coinciding,
+            "keys were changed to the same value in the source and in the cluster; if those were \
+             different writes, such as two INCRs, one is lost",
+        ),
+    ];
+    for (names, text) in lists.into_iter().filter(|(names, _)| names.iter().next().is_some()) {
+        warnings.push(format!("these {text}: {}", listed(names.iter())));
+    }
+    if !copier.has_scripts {
+        let text = "the cluster refuses EVAL, so a write of an application between the comparison \
+            of a key and its copy may have been overwritten";
+        warnings.push(text.to_owned());
+    }
+    if !ending.is_replicated {
+        let text = "some replicas of the cluster have not confirmed the imported keys";
+        warnings.push(text.to_owned());
+    }
+    warnings
+}
+
+/// Why the import fails, if writes of applications to the target make it fail.
+pub(super) fn problem(follower: &Follower<'_>, expects_writers: bool) -> Option<String> {
     let copier = &follower.copier;
-    let differing = result.changed_in_cluster + result.conflicts;
-    let all_names = || names(copier.kept(Origin::Conflict).chain(copier.kept(Origin::Changed)));
-    if let Some(loss) = follower.health.possible_loss.as_ref().filter(|_| differing > 0) {
+    // Counting takes long, and the source may be paused.
+    let count = |origin| match copier.ledger.has_differed {
+        true => copier.ledger.count(origin, unix_millis()),
+        false => 0,
+    };
+    if let conflicts @ 1.. = count(Origin::Conflict) {
         return Some(format!(
-            "{differing} keys differ from the source and may have been lost, because {loss}: {}; \
-             {HOW_TO_CONTINUE}",
-            all_names()
+            "{conflicts} keys were written both in the source and in the cluster, which keeps its \
+             own values: {}; all other keys were imported",
+            listed(copier.kept(Origin::Conflict))
         ));
     }
-    if result.conflicts > 0 {
+    if !expects_writers && let changed @ 1.. = count(Origin::Changed) {
         return Some(format!(
-            "{} keys were written both in the source and in the cluster, which keeps its own \
-             values: {}; all other keys were imported",
-            result.conflicts,
-            names(copier.kept(Origin::Conflict))
-        ));
-    }
-    if differing > 0 && !expects_writers {
-        return Some(format!(
-            "{differing} keys were changed in the cluster during the import, and differ from the \
+            "{changed} keys were changed in the cluster during the import, and differ from the \
              source: {}; all other keys were imported",
-            all_names()
+            listed(copier.kept(Origin::Changed))
         ));
     }
     let libraries = &follower.libraries.conflicts;
@@ -145,17 +184,9 @@ fn problem(follower: &Follower<'_>, result: &Imported, expects_writers: bool) ->
         format!(
             "function libraries were changed both in the source and in the cluster, which keeps \
              its own versions: {}; all keys were imported",
-            names(libraries.iter().map(Vec::as_slice))
+            listed(libraries.iter().map(Vec::as_slice))
         )
     })
-}
-
-fn names<'k>(names: impl Iterator<Item = &'k [u8]>) -> String {
-    let mut names: Vec<String> = names.take(NAMES_SHOWN + 1).map(quoted).collect();
-    if let Some(last) = names.get_mut(NAMES_SHOWN) {
-        *last = "...".to_owned();
-    }
-    names.join(", ")
 }
 
 fn fence_state(fence: &Fence, writes: Writes) -> String {
@@ -185,16 +216,23 @@ pub(super) fn failed(follower: &mut Follower<'_>, error: ToolError) -> ToolError
              {HOW_TO_CONTINUE}"
         ),
     };
-    if let Some(fence) = &follower.fence {
-        let fenced = fence.release(&mut follower.copier.source);
-        let fenced: Vec<String> = fenced.iter().map(ToString::to_string).collect();
-        state += &match fenced.is_empty() {
-            true => "; the source accepts writes again".to_owned(),
-            false => format!("; run {} on {}", fence.undo_commands(), fenced.join(", ")),
-        };
-    }
+    state += &release_fence(follower);
     match error {
         ToolError::Interrupted(_) => ToolError::Interrupted(state),
         error => error.after(state),
+    }
+}
+
+/// Returns the end of an error message: the state of the source after a failed cut-over.
+fn release_fence(follower: &mut Follower<'_>) -> String {
+    let Some(fence) = &follower.fence else {
+        let text = "; the cut-over was not made, and the source still accepts writes";
+        return if follower.wants_cut_over { text.to_owned() } else { String::new() };
+    };
+    let fenced = fence.release(&mut follower.copier.source);
+    let fenced: Vec<String> = fenced.iter().map(ToString::to_string).collect();
+    match fenced.is_empty() {
+        true => "; the cut-over was not made, and the source accepts writes again".to_owned(),
+        false => format!("; run {} on {}", fence.undo_commands(), fenced.join(", ")),
     }
 }

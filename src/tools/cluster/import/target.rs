@@ -30,29 +30,35 @@ pub(super) struct TargetHealth {
     up_to_date: BTreeSet<String>,
     /// Set, with the reason, if the target may have lost keys that the ledger cannot identify.
     pub possible_loss: Option<String>,
+    /// Set when keys were evicted; a live import then looks for imported ones among them.
+    pub has_evicted: bool,
 }
 
 impl TargetHealth {
     pub(super) fn new(topology: &Topology) -> TargetHealth {
         let (checkpoint, up_to_date) = (Checkpoint::of(topology), node_ids(topology));
-        TargetHealth { checkpoint, up_to_date, possible_loss: None }
+        TargetHealth { checkpoint, up_to_date, possible_loss: None, has_evicted: false }
     }
 
-    /// Takes a new reading of the target. Returns whether all keys have to be compared again.
+    /// Takes a new reading of the target. Returns a reason to compare all keys again, if any.
     pub(super) fn update(
         &mut self,
         changes: &Changes,
         now: &Topology,
         ledger: &mut Ledger,
-    ) -> bool {
+    ) -> Option<&'static str> {
         if changes.has_evicted {
             self.possible_loss = Some("the cluster has evicted keys (see maxmemory)".to_owned());
+            self.has_evicted = true;
+        }
+        if changes.has_flushed {
+            self.possible_loss = Some("FLUSHALL or FLUSHDB has run in the cluster".to_owned());
         }
         if let Some((node, ..)) = changes.restarted.first() {
             self.possible_loss = Some(format!("{node} has restarted"));
         }
-        if changes.has_failed_over || !changes.restarted.is_empty() {
-            let mut owners = now.primaries.iter().filter(|primary| !primary.slots.is_empty());
+        let mut owners = now.primaries.iter().filter(|primary| !primary.slots.is_empty());
+        if changes.may_lack_writes || !changes.restarted.is_empty() {
             let are_up_to_date = owners.all(|primary| self.up_to_date.contains(&primary.id));
             if !ledger.target_failed_over() || !are_up_to_date {
                 let reason = "a replica that was far behind has been promoted".to_owned();
@@ -60,13 +66,19 @@ impl TargetHealth {
             }
             // Offsets of the former primary say nothing about the new one.
             self.checkpoint = Checkpoint::of(now);
-            return true;
+            return Some("a primary of the cluster has changed, and may lack the latest writes");
+        }
+        if changes.has_failed_over {
+            // No write of the import is lost, so an earlier value is the write of an application.
+            self.up_to_date.extend(owners.map(|primary| primary.id.clone()));
+            self.checkpoint = Checkpoint::of(now);
+            return Some("a primary of the cluster has changed");
         }
         if self.checkpoint.is_replicated(now) {
             ledger.checkpoint();
             (self.checkpoint, self.up_to_date) = (Checkpoint::of(now), node_ids(now));
         }
-        false
+        changes.has_flushed.then_some("the cluster was flushed")
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::{Slot, SlotSet};
+use crate::resp::Value;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, words};
@@ -23,18 +24,22 @@ impl Info {
         if let Some(text) = replies.first().and_then(|reply| reply.error()) {
             return Err(link.refusal(&commands[0], text));
         }
+        let info = Info::parse(&replies);
+        match info.text("loading") {
+            // Its key counts would look like a loss of data.
+            "1" => Err(link.refusal(&commands[0], b"LOADING the dataset")),
+            _ => Ok(info),
+        }
+    }
+
+    pub(super) fn parse(replies: &[Value]) -> Info {
         let mut fields = BTreeMap::new();
         for text in replies.iter().filter_map(|reply| reply.text()) {
             let text = String::from_utf8_lossy(text);
             let pairs = text.lines().filter_map(|line| line.split_once(':'));
             fields.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
-        let info = Info(fields);
-        match info.text("loading") {
-            // Its key counts would look like a loss of data.
-            "1" => Err(link.refusal(&commands[0], b"LOADING the dataset")),
-            _ => Ok(info),
-        }
+        Info(fields)
     }
 
     /// A field's value; empty if the node has no such field.
@@ -64,6 +69,11 @@ impl Info {
         each.filter(|(_, keys)| *keys > 0)
     }
 
+    /// The calls of FLUSHALL and of FLUSHDB.
+    fn flushes(&self) -> [u64; 2] {
+        ["cmdstat_flushall", "cmdstat_flushdb"].map(|name| self.part(name, "calls"))
+    }
+
     pub(super) fn keys(&self) -> u64 {
         self.databases().map(|(_, keys)| keys).sum()
     }
@@ -86,6 +96,24 @@ pub(super) struct Primary {
     /// The node IDs of its replicas, including those that are down.
     pub replicas: Vec<String>,
     pub info: Info,
+    /// Its replication offset after the import's last write to it, if that came after `info`.
+    pub written_offset: u64,
+}
+
+impl Primary {
+    /// Stands for a [`Primary::written_offset`] that could not be read.
+    pub(super) const UNKNOWN_OFFSET: u64 = u64::MAX;
+
+    /// Whether this node has replicated all that the import has read from or written to `former`.
+    fn has_writes_of(&self, former: &Primary) -> bool {
+        let replid = former.info.text("master_replid");
+        let offset = former.info.number("master_repl_offset").max(former.written_offset);
+        let is_continued = self.info.text("master_replid2") == replid
+            && self.info.number("second_repl_offset") > offset;
+        let is_same = self.info.text("master_replid") == replid
+            && self.info.number("master_repl_offset") >= offset;
+        !replid.is_empty() && (is_continued || is_same)
+    }
 }
 
 /// The primaries at one moment. No two of them have the same slot.
@@ -103,17 +131,21 @@ pub(super) struct Changes {
     pub moved: SlotSet,
     /// Whether a primary is gone or has a new replication ID, and so may have lost writes.
     pub has_failed_over: bool,
+    /// Whether the replication offsets leave it possible that it has lost writes of the import.
+    pub may_lack_writes: bool,
     /// Primaries that have restarted, each with its number of keys before and after.
     pub restarted: Vec<(Address, u64, u64)>,
     /// Whether SWAPDB has run, which client tracking does not report.
     pub has_swapped: bool,
     pub has_evicted: bool,
+    /// Whether FLUSHALL or FLUSHDB has run.
+    pub has_flushed: bool,
 }
 
 impl Topology {
     pub(super) fn standalone(address: Address, info: Info) -> Topology {
         let (id, slots) = (address.to_string(), Slot::all().collect());
-        let primary = Primary { id, address, slots, replicas: Vec::new(), info };
+        let primary = Primary { id, address, slots, replicas: Vec::new(), info, written_offset: 0 };
         Topology { primaries: vec![primary], known: BTreeSet::new() }
     }
 
@@ -148,7 +180,8 @@ impl Topology {
                 let replicas = node.others.iter().filter(|it| it.primary == Some(node.me.id));
                 let replicas = replicas.map(|it| it.id.to_string()).collect();
                 let (id, address, slots) = (node.me.id.to_string(), node.me.address, node.me.slots);
-                claims.push((node.me.config_epoch, Primary { id, address, slots, replicas, info }));
+                let primary = Primary { id, address, slots, replicas, info, written_offset: 0 };
+                claims.push((node.me.config_epoch, primary));
             }
         }
         // As among the nodes, the claim with the highest epoch wins.
@@ -174,6 +207,11 @@ impl Topology {
         self.primaries.iter().find(|primary| primary.slots.contains(slot))
     }
 
+    /// The slots that are assigned to no node.
+    pub(super) fn unassigned(&self) -> SlotSet {
+        Slot::all().filter(|slot| self.owner(*slot).is_none()).collect()
+    }
+
     pub(super) fn primary(&self, id: &str) -> Option<&Primary> {
         self.primaries.iter().find(|primary| primary.id == id)
     }
@@ -195,12 +233,18 @@ impl Topology {
         }
         for old in before.primaries.iter().filter(|old| !old.slots.is_empty()) {
             let Some(new) = self.primary(&old.id).filter(|new| !new.slots.is_empty()) else {
+                let promoted = old.slots.iter().next().and_then(|slot| self.owner(slot));
                 changes.has_failed_over = true;
+                changes.may_lack_writes |= !promoted.is_some_and(|it| it.has_writes_of(old));
                 continue;
             };
             let differs = |name| old.info.text(name) != new.info.text(name);
             changes.has_failed_over |= differs("master_replid");
-            changes.has_evicted |= differs("evicted_keys");
+            changes.may_lack_writes |= differs("master_replid") && !new.has_writes_of(old);
+            // CONFIG RESETSTAT sets the numbers to zero.
+            let mut flushes = old.info.flushes().into_iter().zip(new.info.flushes());
+            changes.has_flushed |= flushes.any(|(before, now)| now != before && now > 0);
+            changes.has_evicted |= differs("evicted_keys") && new.info.number("evicted_keys") > 0;
             changes.has_swapped |= differs("cmdstat_swapdb");
             if differs("run_id") {
                 changes.restarted.push((new.address.clone(), old.info.keys(), new.info.keys()));

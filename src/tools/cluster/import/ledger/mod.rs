@@ -47,8 +47,13 @@ struct Entry {
 pub(super) enum Decision {
     /// The target needs no change.
     Leave,
+    /// The target needs no change, because applications have given both sides the same new value.
+    Coincide,
     /// Give the target the source's value, provided that it still has the value that was compared.
     Write,
+    /// As `Write`, for a key that has an earlier value after a failover that may have lost writes.
+    /// An application may also have deleted the key, or written that value.
+    Rewrite,
     /// The target differs because an application wrote to it.
     Keep(Origin),
 }
@@ -72,6 +77,8 @@ pub(super) struct Ledger {
     deletes_extra: bool,
     /// How often a key of the source was found to have been written to.
     pub source_writes: u64,
+    /// Whether any key has ever had the origin [`Origin::Changed`] or [`Origin::Conflict`].
+    pub has_differed: bool,
 }
 
 impl Ledger {
@@ -119,7 +126,9 @@ impl Ledger {
             || (is_untouched && last == *source);
         if is_equal {
             self.record(id, source.clone(), Origin::Copied);
-            return Decision::Leave;
+            let are_both_written = (is_written || origin == Origin::Conflict) && !is_untouched;
+            let may_hide_write = are_both_written && !source.is_absent() && !target.is_absent();
+            return if may_hide_write { Decision::Coincide } else { Decision::Leave };
         }
         let is_rolled_back = self.rolled_back.get(&id).is_some_and(|old| old.iter().any(explains));
         let is_extra = origin == Origin::Existing && source.is_absent();
@@ -129,7 +138,7 @@ impl Ledger {
         if is_untouched || is_rolled_back {
             self.attempts.insert(id, source.clone());
             self.journal(id, target.clone());
-            return Decision::Write;
+            return if is_untouched { Decision::Write } else { Decision::Rewrite };
         }
         if origin == Origin::Copied && last.is_absent() && source.is_absent() {
             // An application created the key, and the source has never had it.
@@ -138,6 +147,7 @@ impl Ledger {
         let is_conflict = is_written || origin == Origin::Conflict;
         let origin = if is_conflict { Origin::Conflict } else { Origin::Changed };
         self.record(id, source.clone(), origin);
+        self.has_differed = true;
         Decision::Keep(origin)
     }
 
@@ -198,6 +208,11 @@ impl Ledger {
 
     pub(super) fn origin(&self, key: &[u8]) -> Option<Origin> {
         self.entries.get(&xxh3_128(key)).map(|entry| entry.origin)
+    }
+
+    /// Whether a value of the source has been read for this key.
+    pub(super) fn is_from_source(&self, key: &[u8]) -> bool {
+        self.origin(key).is_some_and(|origin| origin != Origin::Existing)
     }
 
     /// The number of keys of this origin, apart from copied keys that have expired by `now`.

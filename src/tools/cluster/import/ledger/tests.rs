@@ -1,4 +1,4 @@
-use super::Decision::{Keep, Leave, Write};
+use super::Decision::{Coincide, Keep, Leave, Rewrite, Write};
 use super::*;
 use crate::base::{KeyHasher, Rng};
 use crate::persist::rdb::Loaded;
@@ -50,7 +50,8 @@ fn the_side_that_changed_decides() {
         (text("a"), expiring("a", 1_500_000), Keep(Origin::Changed)),
         (text("b"), text("c"), Keep(Origin::Conflict)),
         (ABSENT, text("c"), Keep(Origin::Conflict)),
-        (text("b"), text("b"), Leave),
+        (text("b"), text("b"), Coincide),
+        (ABSENT, ABSENT, Leave),
     ];
     for (source, target, expected) in cases {
         let decision = copied(&[text("a")]).decide(KEY, &source, &target, NOW);
@@ -101,8 +102,8 @@ fn a_write_without_a_reply_is_recognized_whether_or_not_it_was_applied() {
 #[test]
 fn a_failover_explains_only_writes_that_replicas_had_not_confirmed() {
     let cases = [
-        (0, ABSENT, Write),
-        (1, text("a"), Write),
+        (0, ABSENT, Rewrite),
+        (1, text("a"), Rewrite),
         (1, text("other"), Keep(Origin::Changed)),
         (2, ABSENT, Keep(Origin::Changed)),
     ];
