@@ -87,7 +87,10 @@ fn one_database_of_a_snapshot_is_restored() {
     }
     let cluster = TestCluster::start(2);
     let node = cluster.addresses().remove(0);
-    done(&["restore", &node, text(&source.directory().join("dump.rdb")), "--database", "3"]);
+    let file = source.directory().join("dump.rdb");
+    let empty = run(&["restore", &node, text(&file), "--database", "4"]);
+    assert!(empty.code == 1 && empty.err.contains("1 keys in database 3"), "{empty:?}");
+    done(&["restore", &node, text(&file), "--database", "3"]);
     let listed = done(&["call", &node, "KEYS", "*"]);
     assert!(listed.contains("three") && !listed.contains("zero"), "{listed}");
 }
@@ -205,5 +208,20 @@ fn an_old_backup_of_moving_slots_keeps_moved_keys_and_drops_outdated_copies() {
         done(&[&restore[..], &[action]].concat());
         assert_eq!(keys(&fresh), count);
         assert_eq!(ClusterClient::new(&fresh.ports()).call(&["GET", &key]).text(), "current");
+    }
+}
+
+#[test]
+fn slots_that_a_backup_lacks_are_reported() {
+    let cluster = TestCluster::start(2);
+    let (directory, node) = (old_backup(&cluster), cluster.addresses().remove(0));
+    let backup = text(directory.path());
+    assert!(!done(&["verify-backup", backup]).contains("WARNING"));
+    edit_manifest(directory.path(), |it| {
+        drop(it["snapshots"].as_array_mut().expect("a list").pop())
+    });
+    for run in [run(&["verify-backup", backup]), run(&["restore", &node, backup])] {
+        let printed = format!("{}{}", run.out, run.err);
+        assert!(run.code == 0 && printed.contains("covers slots 8192-16383"), "{run:?}");
     }
 }

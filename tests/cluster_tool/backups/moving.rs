@@ -73,6 +73,22 @@ fn a_backup_fails_while_a_broken_migration_hides_keys() {
     assert!(failed.code == 3 && failed.err.contains("4 keys that clients cannot"), "{failed:?}");
 }
 
+#[test]
+fn a_backup_keeps_the_keys_that_an_aborted_migration_left_on_its_target() {
+    for kind in installed([Redpoll, Redis]) {
+        let cluster = TestCluster::of(&[kind; 2]);
+        let [source, target] = &cluster.nodes[..] else { unreachable!() };
+        fill(source, "{b}", 10, "value");
+        open_slot(SLOT, source, target);
+        migrate_keys(SLOT, source, target, 4);
+        cluster.nodes.iter().for_each(|it| ok(it, &format!("CLUSTER SETSLOT {SLOT} STABLE")));
+        let directory = tempfile::tempdir().expect("a directory");
+        let saved = run(&["backup", &address(source), text(directory.path())]);
+        assert!(saved.out.contains("10 keys") && saved.err.contains("4 stray keys"), "{saved:?}");
+        assert_eq!(restored(directory.path()).client().run("DBSIZE").int(), 10);
+    }
+}
+
 /// Redis starts no snapshot while it rewrites its append-only file.
 #[test]
 fn a_backup_has_a_slot_that_moves_between_the_snapshots_of_its_two_owners() {

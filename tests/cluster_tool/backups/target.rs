@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::{Background, backup_of, fill, installed, keys, text};
 use crate::workload::{ClusterClient, Shards, ok};
-use crate::{address, done, run};
+use crate::{Run, address, done, run};
 
 /// More than one batch of the key writer.
 const KEYS: usize = 5000;
@@ -38,8 +38,35 @@ fn a_restore_repeats_acknowledged_writes_that_a_failover_has_lost() {
         shards.promote_replica("CLUSTER FAILOVER TAKEOVER", |_| {});
         assert_eq!(shards.primary(0).client().run("DBSIZE").int(), 0);
         ok(shards.primary(1), "CLIENT UNPAUSE");
-        assert!(restore.succeeds().out.contains("5000 keys restored"));
+        let Run { out, err, .. } = restore.succeeds();
+        assert!(out.contains("5000 keys restored") && err.contains("written again"), "{out}{err}");
         assert_eq!(shards.keys(), KEYS as i64);
+    }
+}
+
+#[test]
+fn a_restore_does_not_repeat_writes_that_survived_a_failover() {
+    let backup = backup("value");
+    for kind in installed([Redpoll, Redis]) {
+        let mut shards = Shards::start(kind);
+        ok(shards.primary(1), "CLIENT PAUSE 100000 WRITE");
+        let restore =
+            Background::start(&["restore", &shards.entry(), text(backup.path()), "--replace"]);
+        let mut primary = shards.primary(0).client();
+        eventually("the tool has the offset of its first batch", || {
+            primary.run("DBSIZE").int() > 500
+                && primary.run("CLIENT LIST TYPE normal").text().contains("cmd=info")
+        });
+        let keys = primary.run("KEYS *").items();
+        let (deleted, changed) = (keys[0].text(), keys[1].text());
+        assert_eq!(primary.call(&["DEL", &deleted]).int(), 1);
+        assert!(primary.call(&["SET", &changed, "changed"]).is_ok());
+        shards.promote_replica("CLUSTER FAILOVER", |_| {});
+        ok(shards.primary(1), "CLIENT UNPAUSE");
+        let ended = restore.wait();
+        assert!(ended.code == 1 && ended.err.contains(": 1 keys of the backup are"), "{ended:?}");
+        assert_eq!(shards.keys(), KEYS as i64 - 1);
+        assert_eq!(shards.primary(0).client().call(&["GET", &changed]).text(), "changed");
     }
 }
 
@@ -84,6 +111,15 @@ fn a_restore_into_a_full_cluster_fails_and_counts_the_restored_keys() {
         assert!(full.code == 1 && full.err.contains(cause), "{full:?}");
         let count = format!("at least {} keys", node.client().run("DBSIZE").int());
         assert!(policy != "noeviction" || full.err.contains(&count), "{count}: {full:?}");
+        if policy != "noeviction" {
+            let restricted =
+                [&resume[..3], &["--replace", "--user", "limited", "-a", "pw"]].concat();
+            ok(&node, "ACL SETUSER limited on >pw ~* +@all -info");
+            let full = run(&restricted);
+            assert!(full.code == 1 && full.err.contains("are missing"), "{full:?}");
+            ok(&node, "ACL SETUSER limited -exists");
+            assert!(done(&restricted).contains("written, but not verified"));
+        }
         ok(&node, "CONFIG SET maxmemory 0");
         done(&resume);
         assert_eq!(node.client().run("DBSIZE").int(), KEYS as i64);

@@ -23,7 +23,7 @@ const VERSION_FILTERED: u32 = 2;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Manifest {
     version: u32,
-    /// The keys that belong to the backup, in all snapshots.
+    /// The keys that belong to the backup, in all snapshots, without stray keys.
     pub keys: Option<u64>,
     pub snapshots: Vec<Snapshot>,
 }
@@ -40,6 +40,9 @@ pub(super) struct Snapshot {
     pub keys: u64,
     /// The keys of the file that are outside `slots`.
     pub left_out: Option<u64>,
+    /// The slots in which the node had keys although it neither owned nor migrated them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stray_slots: Option<String>,
     pub bytes: u64,
     pub sha256: Option<String>,
 }
@@ -74,6 +77,8 @@ pub(super) struct Listing {
 pub(super) struct ListedFile {
     pub path: PathBuf,
     pub slots: SlotSet,
+    /// The other slots whose keys in this file may be the only copies.
+    pub stray_slots: SlotSet,
     /// The file's entry, if the manifest is [`MANIFEST`].
     pub entry: Option<Snapshot>,
 }
@@ -85,7 +90,8 @@ pub(super) struct ListedFile {
 pub(super) fn list(path: &Path) -> Result<Listing, ToolError> {
     let (ours, theirs) = (path.join(MANIFEST), path.join(REDIS_CLI_MANIFEST));
     let listing = if path.is_file() {
-        let file = ListedFile { path: path.to_owned(), slots: Slot::all().collect(), entry: None };
+        let (slots, stray_slots) = (Slot::all().collect(), SlotSet::empty());
+        let file = ListedFile { path: path.to_owned(), slots, stray_slots, entry: None };
         Listing { files: vec![file], keys: None }
     } else if ours.exists() || !path.is_dir() {
         list_ours(path, &ours)?
@@ -110,10 +116,16 @@ fn list_ours(directory: &Path, path: &Path) -> Result<Listing, ToolError> {
         let path = path.display();
         return Err(ToolError::Usage(format!("{path}: version {version} is not supported")));
     }
+    let parse =
+        |text: &str| ranges::parse(text).map_err(|why| failed("read", path, io::Error::other(why)));
     let file = |entry: Snapshot| {
-        let slots = ranges::parse(&entry.slots);
-        let slots = slots.map_err(|why| failed("read", path, io::Error::other(why)))?;
-        Ok(ListedFile { path: directory.join(&entry.file), slots, entry: Some(entry) })
+        let stray_slots = match &entry.stray_slots {
+            Some(text) => parse(text)?,
+            None if keys.is_none() => Slot::all().collect(),
+            None => SlotSet::empty(),
+        };
+        let (path, slots) = (directory.join(&entry.file), parse(&entry.slots)?);
+        Ok(ListedFile { path, slots, stray_slots, entry: Some(entry) })
     };
     Ok(Listing { files: snapshots.into_iter().map(file).collect::<Result<_, ToolError>>()?, keys })
 }
@@ -124,6 +136,7 @@ fn list_redis_cli(directory: &Path, nodes: Vec<RedisCliNode>) -> Listing {
         ListedFile {
             path: directory.join(format!("redis-node-{host}-{port}-{name}.rdb")),
             slots: ranges.flat_map(|(first, last)| first..=last).filter_map(Slot::new).collect(),
+            stray_slots: Slot::all().collect(),
             entry: None,
         }
     };

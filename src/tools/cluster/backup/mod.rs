@@ -25,8 +25,10 @@ use indicatif::ProgressBar;
 
 use self::directory::Directory;
 use self::manifest::{Manifest, Snapshot};
+use self::observation::{Interval, Observation};
 use self::plan::{Holders, Obstacle, Plan, Stall};
 use self::save::Saved;
+use super::address::Address;
 use super::deliver::router::{assigned_slots, is_temporary};
 use super::error::ToolError;
 use super::picture::Picture;
@@ -66,21 +68,42 @@ pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), T
         file_counts: BTreeMap::new(),
         reads_by_key: false,
     };
+    let unsaved_keys = keys_without_slots(session, &picture);
     backup.save_all(picture).map_err(|error| error.after("no backup was made"))?;
     backup.bar.finish_and_clear();
     let unassigned = Slot::all().collect::<SlotSet>().without(&backup.saved);
     let manifest = Manifest::new(backup.snapshots);
     directory.commit(&manifest)?;
+    let (mut keys, mut warnings) = (manifest.keys.unwrap_or(0), unsaved_keys);
     if !unassigned.is_empty() {
         let slots = ranges::show_short(&unassigned);
-        show::notice(&show::warning(&format!("slots {slots} have no owner and were not saved")));
+        warnings.push(format!("slots {slots} have no owner, so the backup does not cover them"));
     }
-    let keys = manifest.keys.unwrap_or(0);
+    if manifest.snapshots.iter().any(|it| it.stray_slots.is_some()) {
+        let verified = verify::verify(Path::new(&path))?;
+        keys += verified.strays.keys.len() as u64;
+        warnings.extend(verified.strays_warning());
+    }
+    warnings.iter().for_each(|warning| show::notice(&show::warning(warning)));
     let primaries = manifest.snapshots.iter().map(|it| &it.id).collect::<BTreeSet<_>>().len();
     let bytes = show::bytes(manifest.snapshots.iter().map(|it| it.bytes).sum());
     let summary = format!("{keys} keys of {primaries} primaries, {bytes}, in {path}");
     session.show.say(show::good(&summary));
     session.show.result(&manifest)
+}
+
+/// A warning for each primary that has keys but no slots. The backup takes no snapshot of it.
+fn keys_without_slots(session: &Session, picture: &Picture) -> Vec<String> {
+    let warning = |node: &Address| {
+        let before = Observation::before(session, node).ok()?;
+        let keys = session.link(node).ok()?.call(&["DBSIZE"]).ok()?.as_int()?;
+        let interval = Interval { before, after: Observation::after(session, node).ok()? };
+        (keys > 0 && Slot::all().all(|slot| interval.is_foreign(slot))).then(|| {
+            format!("{node} owns no slots but has {keys} stray keys, which were not saved")
+        })
+    };
+    let primaries = picture.primaries().filter(|it| it.slots.is_empty());
+    primaries.filter_map(|it| warning(&it.address)).collect()
 }
 
 struct Backup<'a> {

@@ -6,10 +6,12 @@
 //! statistics. Neither says which slot was affected, so the whole read is repeated.
 
 use crate::base::{Slot, SlotSet};
+use crate::resp::Value;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::link::Link;
 use crate::tools::cluster::member::{Mark, Member};
-use crate::tools::cluster::{Session, survey};
+use crate::tools::cluster::{Session, ranges, survey};
 
 /// A node's own view of its slots, and its counters.
 #[derive(Clone)]
@@ -21,6 +23,8 @@ pub(super) struct Observation {
     /// Calls of the commands that send keys to other nodes, and that receive keys from them.
     sent: u64,
     received: u64,
+    /// The slots of the node's running atomic migrations.
+    migrating: SlotSet,
 }
 
 impl Observation {
@@ -31,7 +35,8 @@ impl Observation {
     pub(super) fn before(session: &Session, node: &Address) -> Result<Observation, ToolError> {
         let mut link = session.link(node)?;
         let info = link.call(&["INFO", "all"])?;
-        Ok(Observation::new(survey::ask(&mut link)?.me, info.text().unwrap_or_default()))
+        let (migrating, me) = (migrating_slots(&mut link)?, survey::ask(&mut link)?.me);
+        Ok(Observation { migrating, ..Observation::new(me, info.text().unwrap_or_default()) })
     }
 
     /// Reads the counters after the slots.
@@ -40,8 +45,9 @@ impl Observation {
     /// If the node does not answer.
     pub(super) fn after(session: &Session, node: &Address) -> Result<Observation, ToolError> {
         let mut link = session.link(node)?;
-        let me = survey::ask(&mut link)?.me;
-        Ok(Observation::new(me, link.call(&["INFO", "all"])?.text().unwrap_or_default()))
+        let (migrating, me) = (migrating_slots(&mut link)?, survey::ask(&mut link)?.me);
+        let info = link.call(&["INFO", "all"])?;
+        Ok(Observation { migrating, ..Observation::new(me, info.text().unwrap_or_default()) })
     }
 
     /// `info` is empty if the user may not run INFO. Only the config epoch is compared then.
@@ -58,12 +64,34 @@ impl Observation {
             offset: super::info_number(&info, "master_repl_offset").unwrap_or(0),
             sent: calls("migrate"),
             received: calls("restore-asking").wrapping_add(calls("cluster|syncslots")),
+            migrating: SlotSet::empty(),
         }
     }
 
     fn mark(&self, slot: Slot) -> Option<Mark> {
         self.me.open.iter().find(|open| open.slot == slot).map(|open| open.mark)
     }
+}
+
+/// The slots of a node's running atomic migrations. Empty if the node does not report them.
+fn migrating_slots(link: &mut Link) -> Result<SlotSet, ToolError> {
+    const FINAL_STATES: [&str; 5] = ["success", "completed", "failed", "cancelled", "canceled"];
+    let mut reply = link.call(&["CLUSTER", "GETSLOTMIGRATIONS"])?;
+    if reply.error().is_some() {
+        // The command of Redis 8.4 and later.
+        reply = link.call(&["CLUSTER", "MIGRATION", "STATUS", "ALL"])?;
+    }
+    let running_slots = |job: &Value| {
+        let field = |name: &str| {
+            let mut pairs = job.items()?.chunks_exact(2);
+            let pair = pairs.find(|pair| pair[0].text() == Some(name.as_bytes()))?;
+            str::from_utf8(pair[1].text()?).ok()
+        };
+        field("state").filter(|state| !FINAL_STATES.contains(state))?;
+        ranges::parse(&field("slot_ranges").or_else(|| field("slots"))?.replace(' ', ",")).ok()
+    };
+    let jobs: Vec<_> = reply.items().unwrap_or_default().iter().filter_map(running_slots).collect();
+    Ok(jobs.iter().flat_map(SlotSet::iter).collect())
 }
 
 /// The observations of one node before and after a read.
@@ -85,6 +113,13 @@ impl Interval {
         let holds =
             |it: &Observation, slot| it.me.slots.contains(slot) == owns && it.mark(slot) == mark;
         slots.iter().filter(|slot| holds(before, *slot) && holds(after, *slot)).collect()
+    }
+
+    /// Whether the node neither owned nor migrated `slot`, so that it should have no keys in it.
+    pub(super) fn is_foreign(&self, slot: Slot) -> bool {
+        [&self.before, &self.after].iter().all(|it| {
+            !it.me.slots.contains(slot) && !it.migrating.contains(slot) && it.mark(slot).is_none()
+        })
     }
 
     /// Whether keys may have moved from this node to that of `other`.

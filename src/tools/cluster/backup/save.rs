@@ -10,7 +10,7 @@ use super::manifest::Snapshot;
 use super::observation::{Interval, Observation};
 use super::plan::Obstacle;
 use super::scan::Scan;
-use crate::base::SlotSet;
+use crate::base::{Slot, SlotSet};
 use crate::resp::client::encode_command;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::member::Member;
@@ -52,11 +52,11 @@ pub(super) fn save_snapshot(
     let observe = |before| Ok(Interval { before, after: Observation::after(session, node)? });
     let early: Option<Result<Interval, ToolError>> =
         link.line()?.starts_with("+FULLRESYNC").then(|| observe(before.clone()));
-    let stable = |interval: Interval| interval.stable(slots, true, None);
-    let early = early.transpose()?.map(stable);
+    let stable = |interval: &Interval| interval.stable(slots, true, None);
+    let early = early.transpose()?;
     let moved = || Ok(Saved::nothing(format!("the slots of {node} keep changing")));
     match &early {
-        Some(stable) if stable.is_empty() => return moved(),
+        Some(interval) if stable(interval).is_empty() => return moved(),
         Some(_) => {}
         None => link.send(&encode_command(&["SYNC"]))?,
     }
@@ -65,17 +65,25 @@ pub(super) fn save_snapshot(
     snapshot::fetch(&mut link, bar, |part| file.write_all(part).map_err(unwritable))?;
     drop(link);
     let offset = before.offset;
-    let slots = early.map_or_else(|| observe(before).map(stable), Ok)?;
+    let interval = early.map_or_else(|| observe(before), Ok)?;
+    let slots = stable(&interval);
     if slots.is_empty() {
         return moved();
     }
     file.sync_all().map_err(unwritable)?;
-    let scan = Scan::of(&path, &slots, |_, _, _| {})?;
+    let mut strays = SlotSet::empty();
+    let scan = Scan::of(&path, &slots, |_, key, facts| {
+        if !facts.is_in_slots && !facts.is_copy && interval.is_foreign(Slot::of(key)) {
+            strays.insert(Slot::of(key));
+        }
+    })?;
     // Redis lets a replica join a snapshot that was started for another one.
     if scan.offset.is_some_and(|own| own < offset) {
         return Ok(Saved::nothing(format!("{node} sent a snapshot from before the backup")));
     }
-    Ok(Saved { snapshots: vec![describe(primary, name, &slots, scan)], slots, obstacle: None })
+    let stray_slots = (!strays.is_empty()).then(|| ranges::show(&strays));
+    let snapshot = Snapshot { stray_slots, ..describe(primary, name, &slots, scan) };
+    Ok(Saved { snapshots: vec![snapshot], slots, obstacle: None })
 }
 
 /// The manifest's entry for a file.
@@ -87,6 +95,7 @@ pub(super) fn describe(node: &Member, name: &str, slots: &SlotSet, scan: Scan) -
         slots: ranges::show(slots),
         keys: scan.keys,
         left_out: Some(scan.outside),
+        stray_slots: None,
         bytes: scan.bytes,
         sha256: Some(scan.sha256),
     }

@@ -7,8 +7,9 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::manifest::{self, ListedFile, MANIFEST, Snapshot};
 use super::scan::{KeyFacts, Scan};
+use crate::base::{Slot, SlotSet};
 use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::{Session, show};
+use crate::tools::cluster::{Session, ranges, show};
 
 #[derive(clap::Args)]
 pub(in crate::tools::cluster) struct Options {
@@ -29,6 +30,8 @@ pub(super) struct Verified {
     pub conflicting_libraries: BTreeSet<Vec<u8>>,
     pub unsupported: Vec<Unsupported>,
     pub strays: Strays,
+    /// The slots that no snapshot covers.
+    pub missing_slots: SlotSet,
 }
 
 /// A key of a type that redpoll cannot hold.
@@ -40,9 +43,9 @@ pub(super) struct Unsupported {
 
 /// Stray keys: keys that only a node without their slot had.
 ///
-/// They occur in backups that redis-cli or an earlier release took while slots moved. A key-by-key
-/// migration leaves the only copy of a key at the target. But the target of an atomic migration may
-/// also hold a key that has since been deleted.
+/// They occur after an aborted migration, and in backups that redis-cli or an earlier release took
+/// while slots moved. A key-by-key migration leaves the only copy of a key at the target. But the
+/// target of an atomic migration may also hold a key that has since been deleted.
 #[derive(Default)]
 pub(super) struct Strays {
     /// Their [fingerprints](fingerprint).
@@ -71,15 +74,14 @@ pub(in crate::tools::cluster) fn run(
         let text = format!("{unsupported} keys have types that `restore` cannot write");
         session.show.say(show::warning(&text));
     }
-    if verified.strays.are_doubtful {
-        let text =
-            format!("slots were moving: {strays} keys may have been deleted before the backup");
+    for text in verified.missing_slots_warning().into_iter().chain(verified.strays_warning()) {
         session.show.say(show::warning(&text));
     }
     session.show.say(show::good(&format!("{keys} keys in {snapshots} intact snapshots")));
     session.show.result(&serde_json::json!({
         "snapshots": snapshots, "keys": keys, "databases": verified.databases,
         "unsupported": unsupported, "stray_keys": strays,
+        "missing_slots": verified.missing_slots.len(),
     }))
 }
 
@@ -96,7 +98,7 @@ pub(super) fn verify(path: &Path) -> Result<Verified, ToolError> {
         let scan = Scan::of(&file.path, &file.slots, |database, key, facts| {
             if facts.is_in_slots {
                 *verified.databases.entry(database).or_default() += 1;
-            } else if listing.keys.is_none() && !facts.is_copy {
+            } else if file.stray_slots.contains(Slot::of(key)) && !facts.is_copy {
                 foreign.insert(fingerprint(database, key), database);
             } else {
                 return;
@@ -114,12 +116,33 @@ pub(super) fn verify(path: &Path) -> Result<Verified, ToolError> {
             "the snapshots have {found} keys, but {MANIFEST} lists {listed}"
         )));
     }
+    let all: SlotSet = Slot::all().collect();
+    verified.missing_slots = listing.files.iter().fold(all, |rest, it| rest.without(&it.slots));
     verified.files = listing.files;
     verified.find_strays(foreign)?;
     Ok(verified)
 }
 
 impl Verified {
+    pub(super) fn missing_slots_warning(&self) -> Option<String> {
+        let slots = ranges::show_short(&self.missing_slots);
+        let text = format!("the backup is incomplete: no snapshot covers slots {slots}");
+        (!self.missing_slots.is_empty()).then_some(text)
+    }
+
+    pub(super) fn strays_warning(&self) -> Option<String> {
+        let action = match self.strays.are_doubtful {
+            true => "may have been deleted before the backup; `restore` needs --stray-keys",
+            false => "may be outdated; `restore` writes them unless `--stray-keys skip` is given",
+        };
+        let count = self.strays.keys.len();
+        (count > 0).then(|| {
+            format!(
+                "{count} stray keys were only on a node that did not own their slot, and {action}"
+            )
+        })
+    }
+
     fn add_library(&mut self, source: Vec<u8>) {
         let header = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let name = header.split(u8::is_ascii_whitespace).find_map(|it| it.strip_prefix(b"name="));

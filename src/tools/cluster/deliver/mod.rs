@@ -10,7 +10,7 @@ pub(super) mod router;
 use std::collections::BTreeMap;
 
 use self::large::LargeKey;
-use self::router::{Request, Router};
+use self::router::{Checkpoint, Request, Router};
 use super::error::ToolError;
 use super::link::{Link, Login};
 use super::picture::Picture;
@@ -71,6 +71,8 @@ fn expiry_argument(expiry: Option<Millis>, is_absolute: bool) -> String {
 pub(super) struct Delivered {
     /// Keys that have the value that was sent.
     pub keys: u64,
+    /// Those of `keys` that had the value already.
+    pub equal: u64,
     /// Keys that existed and were not replaced.
     pub kept: u64,
 }
@@ -178,6 +180,7 @@ impl KeyWriter {
         for parcels in existing.chunks(COMPARISON_KEYS) {
             let equal = if compares { self.count_equal(parcels)? } else { 0 };
             self.done.keys += equal;
+            self.done.equal += equal;
             self.done.kept += parcels.len() as u64 - equal;
         }
         Ok(())
@@ -191,6 +194,16 @@ impl KeyWriter {
         self.flush()?;
         self.router.select(database);
         Ok(())
+    }
+
+    /// Starts or stops the recording of checkpoints, which costs an INFO per node and batch.
+    pub(super) fn record_checkpoints(&mut self, is_on: bool) {
+        self.router.checkpoints = is_on.then(Vec::new);
+    }
+
+    /// The checkpoints since the last call. They cover all keys that are no longer queued.
+    pub(super) fn take_checkpoints(&mut self) -> Vec<Checkpoint> {
+        self.router.checkpoints.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Which of these keys exist.

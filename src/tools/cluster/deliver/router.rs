@@ -53,6 +53,14 @@ impl Request {
 /// The final reply to a request, or the node's refusal.
 pub(super) type Reply = Result<Value, ToolError>;
 
+/// The replication state of a node after it has answered some requests.
+pub(in crate::tools::cluster) struct Checkpoint {
+    /// The slot of one of the requests.
+    pub slot: Slot,
+    /// The reply to `INFO replication`. It is empty if the node did not send one.
+    pub info: String,
+}
+
 /// A request that has no final reply yet.
 #[derive(Clone, Copy)]
 struct Pending {
@@ -89,6 +97,8 @@ pub(super) struct Router {
     /// Counts retries other than ASK. After one, a command may have run twice, or a failover may
     /// have lost an acknowledged write.
     pub disruptions: u64,
+    /// If set, each attempt adds a checkpoint for each node that has given a final reply.
+    pub checkpoints: Option<Vec<Checkpoint>>,
 }
 
 impl Router {
@@ -110,6 +120,7 @@ impl Router {
             database: 0,
             informant: 0,
             disruptions: 0,
+            checkpoints: None,
         };
         for member in picture.everybody() {
             router.assign(&member.slots, &member.address);
@@ -186,15 +197,22 @@ impl Router {
             pipeline.requests.push((pending, request));
         }
         let mut sent = Vec::new();
-        for (node, Pipeline { bytes, requests }) in pipelines {
+        for (node, Pipeline { mut bytes, requests }) in pipelines {
+            if self.checkpoints.is_some() {
+                bytes.extend(encode_command(&["INFO", "replication"]));
+            }
             let link = self.take_link(node).and_then(|mut link| link.send(&bytes).map(|()| link));
             sent.push((node, link, requests));
         }
         for (node, mut link, requests) in sent {
+            let mut answered_slot = None;
             for (pending, request) in requests {
                 match link.as_mut().ok().map(|link| read_reply(link, request.replies)) {
                     Some(Ok(reply)) => {
                         self.handle(node, &request, reply, pending.index, batch);
+                        if batch.replies[pending.index].is_some() {
+                            answered_slot = Some(request.slot);
+                        }
                         continue;
                     }
                     Some(Err(error)) => link = Err(error),
@@ -202,7 +220,7 @@ impl Router {
                 }
                 batch.pending.push(Pending { asked: None, ..pending });
             }
-            match link {
+            match self.read_checkpoint(link, answered_slot) {
                 Ok(link) => drop(self.links.insert(node, link)),
                 Err(error) if is_temporary(&error) => {
                     self.disruptions += 1;
@@ -212,6 +230,20 @@ impl Router {
             }
         }
         Ok(())
+    }
+
+    /// Reads the reply to the INFO at the end of a pipeline, if checkpoints are recorded.
+    fn read_checkpoint(
+        &mut self,
+        link: Result<Link, ToolError>,
+        answered_slot: Option<Slot>,
+    ) -> Result<Link, ToolError> {
+        let Some(checkpoints) = &mut self.checkpoints else { return link };
+        let read = link.and_then(|mut link| Ok((link.read()?, link)));
+        let info = read.as_ref().ok().and_then(|(reply, _)| reply.text()).unwrap_or_default();
+        let info = String::from_utf8_lossy(info).into_owned();
+        checkpoints.extend(answered_slot.map(|slot| Checkpoint { slot, info }));
+        read.map(|(_, link)| link)
     }
 
     /// Records a final reply, or queues the request for another attempt.

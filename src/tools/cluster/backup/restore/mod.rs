@@ -1,5 +1,6 @@
 //! `restore`: writes the keys and functions of a verified backup into a cluster of any shape.
 
+mod journal;
 mod pass;
 mod target;
 
@@ -8,6 +9,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use self::journal::{Journal, Unwritten};
 use self::pass::{Counts, Mode, Pass, Selection};
 use self::target::Target;
 use super::verify::{Unsupported, Verified, verify};
@@ -39,8 +41,8 @@ pub(in crate::tools::cluster) struct Options {
     /// Skip and list arrays, vector sets and module values instead of refusing the backup.
     #[arg(long)]
     skip_unsupported: bool,
-    /// What to do with keys that only a node without their slot had, in a backup that redis-cli or
-    /// an earlier release took while slots moved.
+    /// What to do with keys that only a node without their slot had, for example after an
+    /// aborted migration.
     #[arg(long, value_name = "ACTION")]
     stray_keys: Option<StrayKeys>,
 }
@@ -62,6 +64,7 @@ pub(in crate::tools::cluster) fn run(
     let (entry, path) = session.entry_and(&options.words)?;
     let unchanged = |error: ToolError| error.after("nothing was restored");
     let backup = verify(Path::new(&path)).map_err(unchanged)?;
+    check_database(options.database, &backup).map_err(unchanged)?;
     let picture = session.survey(entry.as_ref())?;
     let target = Target::observe(session, &picture).map_err(unchanged)?;
     let mut restore = Restore::new(session, options, &backup, &target).map_err(unchanged)?;
@@ -74,6 +77,20 @@ pub(in crate::tools::cluster) fn run(
         error.after(format!("at least {keys} keys were written{libraries}; {advice}"))
     })?;
     restore.report()
+}
+
+/// Refuses a database without keys if others have keys: its number is probably a mistake.
+fn check_database(database: Option<u8>, backup: &Verified) -> Result<(), ToolError> {
+    let databases = &backup.databases;
+    let Some(database) = database.filter(|it| !databases.is_empty() && !databases.contains_key(it))
+    else {
+        return Ok(());
+    };
+    let others = databases.iter().map(|(number, keys)| format!("{keys} keys in database {number}"));
+    Err(ToolError::Failed(format!(
+        "the backup has no keys in database {database}, but {}",
+        others.collect::<Vec<_>>().join(", ")
+    )))
 }
 
 fn continuation(options: &Options) -> &'static str {
@@ -90,8 +107,14 @@ struct Restore<'a> {
     selection: Selection,
     writer: KeyWriter,
     interrupt: Interrupt,
-    /// The most keys that an earlier pass wrote.
-    written_before: u64,
+    /// The outcome of the finished passes.
+    done: Delivered,
+    /// The most keys that a later pass has written again.
+    rewritten: u64,
+    /// Whether the primaries have answered INFO, which shows evictions, restarts and offsets.
+    has_info: bool,
+    /// False if keys may be missing, and the user may not check that.
+    is_verified: bool,
     counts: Counts,
     /// The libraries of which some primary keeps another version.
     kept_libraries: BTreeSet<&'a [u8]>,
@@ -122,7 +145,10 @@ impl<'a> Restore<'a> {
             },
             writer: KeyWriter::new(session, &target.picture, options.replace)?,
             interrupt: Interrupt::install("the current batch of keys")?,
-            written_before: 0,
+            done: Delivered::default(),
+            rewritten: 0,
+            has_info: true,
+            is_verified: true,
             counts: Counts::default(),
             kept_libraries: BTreeSet::new(),
             evicted: 0,
@@ -145,31 +171,40 @@ impl<'a> Restore<'a> {
     }
 
     fn most_written(&self) -> u64 {
-        self.written_before.max(self.writer.done.keys)
+        self.done.keys.max(self.writer.done.keys)
     }
 
-    /// Repeats the restore until no failover or restart can have lost an acknowledged write.
+    /// Writes all keys, then repeats the writes that a failover or restart may have lost.
     fn write(&mut self, mut before: Target) -> Result<(), ToolError> {
         self.interrupt
             .on_exit(format!("the restore is incomplete; {}", continuation(self.options)));
         self.writer.absolute_expiry = true;
         self.writer.accepts_equal_keys = self.options.resume;
-        for _ in 0..PASSES_MAX {
-            self.written_before = self.most_written();
+        let (mut journal, mut unwritten) = (Journal::new(before.shards()), Unwritten::all());
+        let mut is_journal_complete = true;
+        for pass in 0..PASSES_MAX {
             self.writer.done = Delivered::default();
+            self.writer.record_checkpoints(before.has_info());
             let has_libraries = self.load_libraries(&before)?;
-            self.counts = self.pass(Mode::Write)?;
+            let counts = self.pass(Mode::Write(&unwritten, &mut journal))?;
+            self.add_pass(pass == 0, counts);
             let written = Target::observe(self.session, &before.picture)?;
             self.lagging_replicas = written.await_replicas(self.session);
             let after = Target::observe(self.session, &written.picture)?;
             self.evicted += after.evicted_since(&before);
+            self.has_info &= before.has_info() && after.has_info();
             if has_libraries && after.has_primaries_of(&before) {
-                if self.evicted > 0 {
-                    self.counts.missing = self.pass(Mode::Check)?.missing;
-                }
-                return Ok(());
+                let may_lack_keys = pass > 0 || self.evicted > 0 || !self.has_info;
+                return if may_lack_keys { self.check() } else { Ok(()) };
             }
-            self.session.show.say("the cluster's primaries have changed; checking all keys again");
+            self.session.show.say(
+                "the cluster's primaries have changed; repeating the writes that they may lack",
+            );
+            is_journal_complete &= self.has_info && !after.has_moved_slots_since(&before);
+            unwritten = match is_journal_complete {
+                true => journal.take_lost(|slots| after.lineage(slots, &before)),
+                false => Unwritten::all(),
+            };
             (before, self.writer.accepts_equal_keys) = (after, true);
         }
         Err(ToolError::Failed(format!(
@@ -178,8 +213,36 @@ impl<'a> Restore<'a> {
         )))
     }
 
-    fn pass(&mut self, mode: Mode) -> Result<Counts, ToolError> {
-        let label = if mode == Mode::Write { "restoring" } else { "checking" };
+    /// Counts the results of a pass. A later pass covers some of the keys of the first.
+    fn add_pass(&mut self, is_first: bool, counts: Counts) {
+        let done = self.writer.done;
+        if is_first {
+            (self.done, self.counts) = (done, counts);
+            return;
+        }
+        self.rewritten = self.rewritten.max(done.keys - done.equal);
+        let newly_kept = done.kept.saturating_sub(self.done.kept);
+        self.done.kept += newly_kept;
+        self.done.keys = self.done.keys.saturating_sub(newly_kept);
+    }
+
+    /// Counts the restored keys that do not exist.
+    fn check(&mut self) -> Result<(), ToolError> {
+        self.writer.record_checkpoints(false);
+        match self.pass(Mode::Check) {
+            // A user who may only write can restore, unless keys are known to have been evicted.
+            Err(ToolError::Refused { answer, .. })
+                if answer.starts_with("NOPERM") && self.evicted == 0 =>
+            {
+                self.is_verified = false;
+            }
+            counts => self.counts.missing = counts?.missing,
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, mode: Mode<'_>) -> Result<Counts, ToolError> {
+        let label = if matches!(mode, Mode::Check) { "checking" } else { "restoring" };
         let bar = self.session.show.progress(label, self.backup.databases.values().sum());
         Pass::new(&mut self.writer, &self.interrupt, bar, mode, self.selection).run(self.backup)
     }
@@ -205,7 +268,7 @@ impl<'a> Restore<'a> {
     }
 
     fn report(&self) -> Result<(), ToolError> {
-        let (show, done, counts) = (&self.session.show, self.writer.done, self.counts);
+        let (show, done, counts) = (&self.session.show, self.done, self.counts);
         for Unsupported { key, type_name, .. } in self.unsupported() {
             show.say(format!("skipped {} ({type_name})", show::escaped(key)));
         }
@@ -213,7 +276,8 @@ impl<'a> Restore<'a> {
             show::notice(&show::warning(&warning));
         }
         let restored = done.keys.saturating_sub(counts.missing);
-        show.say(format!("{restored} keys restored"));
+        let outcome = if self.is_verified { "restored" } else { "written, but not verified" };
+        show.say(format!("{restored} keys {outcome}"));
         if counts.expired > 0 {
             show.say(format!("{} keys had expired", counts.expired));
         }
@@ -228,14 +292,31 @@ impl<'a> Restore<'a> {
             "restored": restored, "kept": done.kept, "other_databases": counts.other_databases,
             "kept_libraries": self.kept_libraries.len(), "expired": counts.expired,
             "missing": counts.missing, "stray_keys": counts.strays,
-            "skipped": skipped.collect::<Vec<_>>(),
+            "missing_slots": self.backup.missing_slots.len(), "rewritten": self.rewritten,
+            "verified": self.is_verified, "skipped": skipped.collect::<Vec<_>>(),
         }))?;
         let omissions = self.omissions();
         if omissions.is_empty() { Ok(()) } else { Err(ToolError::Failed(omissions.join(". "))) }
     }
 
     fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(self.backup.missing_slots_warning());
+        if !self.has_info {
+            let text = "the user may not run INFO, so restarts and lagging replicas go unnoticed";
+            warnings.push(text.to_owned());
+        }
+        if !self.is_verified {
+            let text = "the user may not run EXISTS, so evicted or lost keys go unnoticed";
+            warnings.push(text.to_owned());
+        }
+        if self.rewritten > 0 {
+            warnings.push(format!(
+                "{} keys were written again because a new primary may have lacked them; if a \
+                 client had {} one of them in the meantime, that was undone",
+                self.rewritten,
+                if self.options.replace { "changed or deleted" } else { "deleted" },
+            ));
+        }
         for replica in &self.lagging_replicas {
             warnings.push(format!("the replica {replica} has not received all restored keys"));
         }
@@ -249,8 +330,8 @@ impl<'a> Restore<'a> {
         let strays = self.backup.strays.keys.len();
         if strays > 0 && self.selection.strays {
             warnings.push(format!(
-                "slots were moving during this backup: {strays} keys come from the snapshot of a \
-                 node that did not own their slot"
+                "{strays} stray keys come from the snapshot of a node that did not own their slot, \
+                 and may be outdated"
             ));
         }
         warnings
@@ -269,25 +350,31 @@ impl<'a> Restore<'a> {
                       and --resume accepts those that have the backup's value"
             }
         };
+        let missing = match self.evicted {
+            0 => {
+                "keys of the backup are missing: clients have deleted them, or the cluster has \
+                 evicted or lost them; --resume writes them again"
+            }
+            _ => {
+                "keys of the backup are missing because the cluster is full and evicts keys; \
+                 raise maxmemory or add nodes, then run the command again with --resume"
+            }
+        };
         let omissions = [
-            (self.writer.done.kept, kept),
+            (self.done.kept, kept),
             (
                 self.kept_libraries.len() as u64,
                 "function libraries were there already and stayed as they are; --replace \
                  overwrites them",
             ),
-            (
-                self.counts.missing,
-                "keys of the backup are missing because the cluster is full and evicts keys; \
-                 raise maxmemory or add nodes, then run the command again with --resume",
-            ),
+            (self.counts.missing, missing),
             (
                 if database.is_none() { self.counts.other_databases } else { 0 },
                 "keys are in other databases than 0; --database restores one of those",
             ),
             (
                 if stray_keys.is_none() { self.counts.strays } else { 0 },
-                "keys were left out: slots were moving during this backup, and these keys had \
+                "keys were left out: only a node without their slot had them, so they had \
                  either moved or been deleted; `--resume --stray-keys restore` adds them",
             ),
         ];

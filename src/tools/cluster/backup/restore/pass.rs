@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use indicatif::ProgressBar;
 
+use super::journal::{Journal, Unwritten};
 use crate::base::{Millis, Slot, SlotSet};
 use crate::engine::unix_millis;
 use crate::persist::rdb::file::{Record, Sink};
@@ -46,9 +47,9 @@ pub(super) struct Counts {
     pub missing: u64,
 }
 
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Mode {
-    Write,
+pub(super) enum Mode<'a> {
+    /// Writes these keys, and records the writes in the journal.
+    Write(&'a Unwritten, &'a mut Journal),
     Check,
 }
 
@@ -56,10 +57,14 @@ pub(super) struct Pass<'a> {
     writer: &'a mut KeyWriter,
     interrupt: &'a Interrupt,
     bar: ProgressBar,
-    mode: Mode,
+    mode: Mode<'a>,
     selection: Selection,
-    /// The slots of the current file.
+    /// The slots of the current file, and those in which it may have stray keys.
     slots: SlotSet,
+    stray_slots: SlotSet,
+    /// The position of the current key, and of the key at which the last batch was written.
+    position: u64,
+    batch_start: u64,
     /// The stray keys that this pass has not met yet.
     strays: BTreeSet<u128>,
     /// The database that the writer has selected.
@@ -75,7 +80,7 @@ impl<'a> Pass<'a> {
         writer: &'a mut KeyWriter,
         interrupt: &'a Interrupt,
         bar: ProgressBar,
-        mode: Mode,
+        mode: Mode<'a>,
         selection: Selection,
     ) -> Pass<'a> {
         Pass {
@@ -85,6 +90,9 @@ impl<'a> Pass<'a> {
             mode,
             selection,
             slots: SlotSet::empty(),
+            stray_slots: SlotSet::empty(),
+            position: 0,
+            batch_start: 0,
             strays: BTreeSet::new(),
             database: None,
             checks: Vec::new(),
@@ -98,21 +106,27 @@ impl<'a> Pass<'a> {
     pub(super) fn run(mut self, backup: &Verified) -> Result<Counts, ToolError> {
         self.strays = backup.strays.keys.clone();
         for file in &backup.files {
-            self.slots = file.slots.clone();
+            (self.slots, self.stray_slots) = (file.slots.clone(), file.stray_slots.clone());
             let read = snapshot::read(open(&file.path)?, file.path.display(), &mut self);
             self.failure.take().map_or(read, Err)?;
         }
         self.flush()?;
+        self.record_checkpoints();
         self.bar.finish_and_clear();
         Ok(self.counts)
     }
 
-    fn take(&mut self, Record { db, key, value, expiry, .. }: Record) -> Result<(), ToolError> {
+    fn take(&mut self, record: Record) -> Result<(), ToolError> {
+        let Record { db, key, value, expiry, .. } = record;
         if self.interrupt.is_set() {
             return Err(ToolError::Interrupted("the restore is incomplete".to_owned()));
         }
-        let is_stray = !self.slots.contains(Slot::of(&key));
-        if is_stray && !self.strays.remove(&fingerprint(db, &key)) {
+        self.position += 1;
+        let slot = Slot::of(&key);
+        let is_stray = !self.slots.contains(slot);
+        if is_stray
+            && !(self.stray_slots.contains(slot) && self.strays.remove(&fingerprint(db, &key)))
+        {
             return Ok(());
         }
         self.bar.inc(1);
@@ -122,12 +136,30 @@ impl<'a> Pass<'a> {
             None => self.counts.expired += 1,
             Some(_) if !self.selection.has_database(db) => self.counts.other_databases += 1,
             Some(_) if is_stray && !self.selection.strays => self.counts.strays += 1,
+            Some(_) if self.is_written(slot) => {}
             Some(value) => {
                 self.select(if self.selection.database.is_some() { 0 } else { db })?;
                 self.queue(key, value, expiry)?;
+                self.record_checkpoints();
             }
         }
         Ok(())
+    }
+
+    /// Whether an earlier pass has written the current key, and the write has not been lost.
+    fn is_written(&self, slot: Slot) -> bool {
+        matches!(&self.mode, Mode::Write(unwritten, _) if !unwritten.contains(slot, self.position))
+    }
+
+    fn record_checkpoints(&mut self) {
+        let checkpoints = self.writer.take_checkpoints();
+        if let Mode::Write(_, journal) = &mut self.mode
+            && !checkpoints.is_empty()
+        {
+            let positions = (self.batch_start, self.position);
+            checkpoints.iter().for_each(|checkpoint| journal.record(positions, checkpoint));
+            self.batch_start = self.position;
+        }
     }
 
     fn select(&mut self, database: u8) -> Result<(), ToolError> {
@@ -144,7 +176,7 @@ impl<'a> Pass<'a> {
         value: Loaded,
         expiry: Option<Millis>,
     ) -> Result<(), ToolError> {
-        if self.mode == Mode::Write {
+        if matches!(self.mode, Mode::Write(..)) {
             let entry = value.into_entry(b"", None, 0);
             let payload = Some(dump::write(Object::of(entry.view()), true));
             drop(entry);

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::base::NodeId;
+use super::journal::Lineage;
 use crate::base::error::with_causes;
+use crate::base::{NodeId, SlotSet};
 use crate::tools::cluster::Session;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::backup::{info_field, info_number, survey_again};
@@ -27,6 +28,8 @@ pub(super) struct Target {
 struct Primary {
     /// `run_id` and `master_replid`: a restart or a promotion changes them.
     incarnation: [Option<String>; 2],
+    /// `master_replid2` and `second_repl_offset`.
+    previous: Option<(String, u64)>,
     offset: u64,
     evicted_keys: u64,
 }
@@ -74,6 +77,7 @@ impl Target {
             let field = |name| info_field(&info, name).map(str::to_owned);
             let primary = Primary {
                 incarnation: ["run_id", "master_replid"].map(field),
+                previous: field("master_replid2").zip(info_number(&info, "second_repl_offset")),
                 offset: info_number(&info, "master_repl_offset").unwrap_or(0),
                 evicted_keys: info_number(&info, "evicted_keys").unwrap_or(0),
             };
@@ -87,6 +91,46 @@ impl Target {
         self.primaries.iter().all(|(id, primary)| {
             earlier.primaries.get(id).is_some_and(|it| it.incarnation == primary.incarnation)
         })
+    }
+
+    /// Whether all primaries have answered INFO.
+    pub(super) fn has_info(&self) -> bool {
+        self.primaries.values().all(|it| it.incarnation[0].is_some())
+    }
+
+    /// The slots of each shard that has any.
+    pub(super) fn shards(&self) -> Vec<SlotSet> {
+        self.picture.primaries().map(|it| it.slots.clone()).filter(|it| !it.is_empty()).collect()
+    }
+
+    /// Whether keys may have moved to another shard since `earlier`.
+    pub(super) fn has_moved_slots_since(&self, earlier: &Target) -> bool {
+        let (shards, earlier_shards) = (self.shards(), earlier.shards());
+        // A primary that has lost a slot and regained it has a new config epoch.
+        let has_new_epoch = self.picture.primaries().any(|now| {
+            earlier
+                .picture
+                .primaries()
+                .any(|it| it.id == now.id && it.config_epoch != now.config_epoch)
+        });
+        has_new_epoch
+            || shards.len() != earlier_shards.len()
+            || shards.iter().any(|slots| !earlier_shards.contains(slots))
+            || self
+                .picture
+                .primaries()
+                .chain(earlier.picture.primaries())
+                .any(|it| !it.open.is_empty())
+    }
+
+    /// The lineage of the primary that owns `slots`, unless it has restarted since `earlier`.
+    pub(super) fn lineage(&self, slots: &SlotSet, earlier: &Target) -> Option<Lineage> {
+        let id = self.picture.primaries().find(|it| it.slots == *slots)?.id;
+        let Primary { incarnation, previous, .. } = self.primaries.get(&id)?;
+        if earlier.primaries.get(&id).is_some_and(|it| it.incarnation[0] != incarnation[0]) {
+            return None;
+        }
+        Some(Lineage { id: incarnation[1].clone()?, previous: previous.clone() })
     }
 
     /// The number of keys that the primaries have evicted since `earlier`.

@@ -1,0 +1,114 @@
+//! Replication offsets of the restored keys, to tell which writes a failover may have lost.
+//!
+//! A missing key was either lost or deleted by a client. Only a write that the new primary has not
+//! replicated is repeated, so that a later change by a client stays. A key is identified by its
+//! *position*: its number in the order of the backup's files.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use crate::base::{Slot, SlotSet};
+use crate::tools::cluster::backup::{info_field, info_number};
+use crate::tools::cluster::deliver::router::Checkpoint;
+
+/// When a replication stream has so many spans, the older ones are merged.
+const SPANS_MAX: usize = 4096;
+
+/// Keys whose writes are in a replication stream up to `offset`.
+#[derive(Clone, Copy)]
+struct Span {
+    first: u64,
+    last: u64,
+    offset: u64,
+}
+
+impl Span {
+    fn merge(self, other: Span) -> Span {
+        Span {
+            first: self.first.min(other.first),
+            last: self.last.max(other.last),
+            offset: self.offset.max(other.offset),
+        }
+    }
+}
+
+/// The replication streams that a primary's dataset contains.
+#[derive(Clone)]
+pub(super) struct Lineage {
+    pub id: String,
+    /// The ID of the primary that it replaced, and the first offset that it did not replicate.
+    pub previous: Option<(String, u64)>,
+}
+
+impl Lineage {
+    fn contains(&self, id: &str, offset: u64) -> bool {
+        id == self.id || self.previous.as_ref().is_some_and(|it| id == it.0 && offset < it.1)
+    }
+}
+
+/// Keys that have to be written, by slot and position.
+pub(super) struct Unwritten(Vec<(SlotSet, RangeInclusive<u64>)>);
+
+impl Unwritten {
+    pub(super) fn all() -> Unwritten {
+        Unwritten(vec![(Slot::all().collect(), 0..=u64::MAX)])
+    }
+
+    pub(super) fn contains(&self, slot: Slot, position: u64) -> bool {
+        self.0
+            .iter()
+            .any(|(slots, positions)| slots.contains(slot) && positions.contains(&position))
+    }
+}
+
+/// The acknowledged writes, while no slot changes its shard.
+pub(super) struct Journal {
+    /// The slots of each shard.
+    shards: Vec<SlotSet>,
+    /// The spans by shard and replication ID. The ID is `None` if the node did not report it.
+    streams: BTreeMap<(usize, Option<String>), Vec<Span>>,
+}
+
+impl Journal {
+    pub(super) fn new(shards: Vec<SlotSet>) -> Journal {
+        Journal { shards, streams: BTreeMap::new() }
+    }
+
+    /// Records that a node has acknowledged its keys among these positions.
+    pub(super) fn record(&mut self, (first, last): (u64, u64), checkpoint: &Checkpoint) {
+        let Checkpoint { slot, info } = checkpoint;
+        let Some(shard) = self.shards.iter().position(|it| it.contains(*slot)) else { return };
+        // A node that has been demoted in the meantime reports the stream of its successor.
+        let offset = info_number(info, "master_repl_offset")
+            .filter(|_| info_field(info, "role") == Some("master"));
+        let id = offset.and(info_field(info, "master_replid")).map(str::to_owned);
+        let spans = self.streams.entry((shard, id)).or_default();
+        spans.push(Span { first, last, offset: offset.unwrap_or(0) });
+        if spans.len() >= SPANS_MAX {
+            let older = spans[..SPANS_MAX / 2].chunks_exact(2);
+            let merged: Vec<_> = older.map(|pair| pair[0].merge(pair[1])).collect();
+            spans.splice(..SPANS_MAX / 2, merged);
+        }
+    }
+
+    /// Removes and returns the writes that the current primaries may lack. `lineage` describes the
+    /// primary with the given slots, if it can be trusted.
+    pub(super) fn take_lost(&mut self, lineage: impl Fn(&SlotSet) -> Option<Lineage>) -> Unwritten {
+        let mut unwritten = Vec::new();
+        for ((shard, id), spans) in std::mem::take(&mut self.streams) {
+            let lineage = lineage(&self.shards[shard]);
+            let (kept, lost): (Vec<_>, Vec<_>) = spans.into_iter().partition(|span| {
+                lineage
+                    .as_ref()
+                    .zip(id.as_ref())
+                    .is_some_and(|(it, id)| it.contains(id, span.offset))
+            });
+            if let Some(Span { first, last, .. }) = lost.into_iter().reduce(Span::merge) {
+                unwritten.push((self.shards[shard].clone(), first..=last));
+            }
+            // A promoted replica continues the offsets under its own ID.
+            self.streams.entry((shard, lineage.map(|it| it.id))).or_default().extend(kept);
+        }
+        Unwritten(unwritten)
+    }
+}
