@@ -38,7 +38,10 @@ fn password_is_taken_from_a_url_an_option_the_input_or_the_environment() {
     let pongs = ["PONG"; 3];
     assert_eq!(call(&[&url, "PING"]), pongs);
     assert_eq!(call(&["-u", &url, "PING"]), pongs);
-    assert_eq!(call(&[&node, "PING", "-a", password, "--user", "default"]), pongs);
+    assert_eq!(call(&[&node, "PING", "--pass", password, "--user", "default"]), pongs);
+    assert_eq!(call(&[&node, "-a", password, "PING"]), pongs);
+    let echoed = run(&["call", &url, "UNKNOWN", password]);
+    assert!(echoed.out.contains("***") && !echoed.out.contains(password), "{echoed:?}");
     done(&["reshard", &url, "--to", &url, "--slots", "1", "--protocol", "classic", "--yes"]);
 
     let with_variable = |node: &str, value| {
@@ -90,17 +93,19 @@ fn errors_never_contain_the_password() {
 }
 
 #[test]
-fn call_takes_options_anywhere_and_passes_other_words_on() {
+fn call_takes_options_around_the_command_and_sends_its_arguments_unchanged() {
     let cluster = TestCluster::start(1);
     let node = address(&cluster.nodes[0]);
     assert_eq!(call(&[&node, "--only-primaries", "DBSIZE"]), [0]);
     assert!(call(&[&node, "DBSIZE", "--cluster-only-replicas"]).is_empty());
-    assert_eq!(call(&["DBSIZE", "-p", &cluster.nodes[0].port().to_string()]), [0]);
+    assert_eq!(call(&["-p", &cluster.nodes[0].port().to_string(), "DBSIZE"]), [0]);
     assert!(done(&["help", "call"]).contains("--only-primaries"));
     assert_eq!(run(&["call", &node, "--only-typos", "DBSIZE"]).code, 2);
 
-    call(&[&node, "RPUSH", "list", "-1", "-inf", "--other", "redis://a:b@c", "--", "-y", "--"]);
-    let expected = json!(["-1", "-inf", "--other", "redis://a:b@c", "-y", "--"]);
+    let elements = ["-inf", "--json", "redis://a:b@c", "--", "-p", "1", "--port", "1", "-y"];
+    call(&[&[&node, "RPUSH", "list"], &elements[..]].concat());
+    assert_eq!(call(&[&node, "--", "ECHO", "--json"]), ["--json"]);
+    let expected = json!(elements);
     assert_eq!(call(&[&node, "LRANGE", "list", "0", "-1"]), [expected]);
 }
 

@@ -12,6 +12,7 @@ mod move_failures;
 mod moves;
 mod rebalance;
 mod repair;
+mod safeguards;
 mod workload;
 
 use std::process::{Command, Stdio};

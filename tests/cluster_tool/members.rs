@@ -19,7 +19,7 @@ pub fn id(node: &TestServer) -> String {
 }
 
 /// The value of a field of INFO replication; empty if there is none.
-fn replication(node: &TestServer, field: &str) -> String {
+pub fn replication(node: &TestServer, field: &str) -> String {
     let info = node.client().run("INFO replication").text();
     let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
     value.unwrap_or_default().to_owned()

@@ -131,3 +131,20 @@ fn plan_file_without_its_options_is_resumed() {
     assert!(resumed.code == 0 && resumed.err.contains("are ignored"), "{resumed:?}");
     assert_eq!(slots_of(&cluster.nodes[1]), 8192 + 10);
 }
+
+#[test]
+fn slots_move_only_from_the_named_sources() {
+    let cluster = TestCluster::start(3);
+    let (nodes, directory) = (cluster.addresses(), tempfile::tempdir().expect("a directory"));
+    let plan = directory.path().join("plan.json").to_string_lossy().into_owned();
+    let [first, third] = [0, 2].map(|at| format!("{}=0", nodes[at]));
+    done(&["rebalance", &nodes[0], "--weight", &first, &third, "--plan", &plan, "--dry-run"]);
+
+    let range = ["--from", &nodes[0], "--to", &nodes[2], "--range", "5460-5461", "--yes"];
+    assert!(done(&[&["reshard", &nodes[0]], &range[..]].concat()).contains("5461 stay"));
+    assert_eq!(slots_of(&cluster.nodes[0]), 5460);
+    let before = slots_of(&cluster.nodes[1]);
+    let outdated = run(&["rebalance", &nodes[0], "--plan", &plan, "--yes"]);
+    assert!(outdated.code == 2 && outdated.err.contains("slot 5460 now belongs"), "{outdated:?}");
+    assert_eq!(slots_of(&cluster.nodes[1]), before);
+}

@@ -43,7 +43,7 @@ fn fix_completes_an_interrupted_migration() {
     done(&["fix", &nodes[0], "--yes"]);
     assert_eq!(run(&["check", &nodes[2]]).code, 0);
     assert_eq!(cluster.nodes[1].client().run("DBSIZE"), Value::Int(10), "the move is complete");
-    assert!(done(&["fix", &nodes[0]]).contains("nothing to mend"));
+    assert!(done(&["fix", &nodes[0]]).contains("nothing to repair"));
 }
 
 #[test]

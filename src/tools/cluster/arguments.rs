@@ -53,7 +53,7 @@ fn credentials(word: &str) -> Option<String> {
 /// Rewrites the words after `redpoll cluster` into a form that clap parses.
 fn normalize(cluster: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let mut line = Line { command: cluster, rewritten: Vec::new(), call: Vec::new() };
-    let mut words = words.into_iter().peekable();
+    let (mut words, mut has_entry) = (words.into_iter(), false);
     while let Some(word) = words.next() {
         let text = word.to_str().unwrap_or_default();
         if text == "--" {
@@ -64,23 +64,38 @@ fn normalize(cluster: &Command, words: Vec<OsString>) -> Vec<OsString> {
             break;
         }
         let option = find_option(line.command, text);
-        let takes_next = option.is_some_and(|(arg, spelling)| {
-            let is_required = arg.get_num_args().is_some_and(|count| count.min_values() > 0);
-            is_required && spelling != Spelling::WithValue && spelling != Spelling::ShortWithValue
-        });
-        // Within the command, only a complete option in its plain spelling is the tool's.
-        let is_plain = option.is_some_and(|(_, spelling)| {
-            matches!(spelling, Spelling::Plain | Spelling::WithValue)
-                && (!takes_next || words.peek().is_some())
-        });
+        let is_entry = option.is_some_and(|(arg, _)| names_entry(arg));
+        // A second entry node after the node of `call` is reported as an invalid command.
+        let starts_command = match text.starts_with('-') {
+            true => !line.call.is_empty() && (is_entry || option.is_none()),
+            false => line.is_call() && (has_entry || !line.call.is_empty()),
+        };
+        has_entry |= is_entry;
         match option {
-            _ if !line.call.is_empty() && !is_plain => line.call.push(word),
-            Some((arg, _)) if takes_next => line.option(arg, word, words.next()),
+            _ if starts_command => {
+                let mut arguments: Vec<OsString> = words.by_ref().collect();
+                let options = arguments.split_off(line.start_of_options(&arguments));
+                line.call.extend([word].into_iter().chain(arguments));
+                line.trailing_options(options);
+            }
+            Some((arg, spelling)) if takes_next(arg, spelling) => {
+                line.option(arg, word, words.next());
+            }
             _ if text.starts_with('-') => line.rewritten.push(word),
             _ => line.positional(word),
         }
     }
     line.finish()
+}
+
+fn names_entry(arg: &Arg) -> bool {
+    matches!(arg.get_long(), Some("host" | "port" | "url"))
+}
+
+/// Whether the next word is the value of this option.
+fn takes_next(arg: &Arg, spelling: Spelling) -> bool {
+    let is_required = arg.get_num_args().is_some_and(|count| count.min_values() > 0);
+    is_required && matches!(spelling, Spelling::Plain | Spelling::Grouped)
 }
 
 /// A command line that is being rewritten.
@@ -95,6 +110,37 @@ struct Line<'a> {
 impl Line<'_> {
     fn is_call(&self) -> bool {
         self.command.get_name() == "call"
+    }
+
+    /// Where the run of long options starts that ends the `arguments` of the command of `call`.
+    fn start_of_options(&self, arguments: &[OsString]) -> usize {
+        let length = |word: &OsString| {
+            let text = word.to_str().filter(|text| text.starts_with("--"))?;
+            let (arg, spelling) = find_option(self.command, text)?;
+            let is_valid = spelling == Spelling::Plain || arg.get_action().takes_values();
+            (is_valid && !names_entry(arg) && !arg.is_hide_set())
+                .then(|| 1 + usize::from(takes_next(arg, spelling)))
+        };
+        let is_run = |start: &usize| {
+            let mut at = *start;
+            while let Some(words) = arguments.get(at).and_then(length) {
+                at += words;
+            }
+            at == arguments.len()
+        };
+        (0..arguments.len()).find(is_run).unwrap_or(arguments.len())
+    }
+
+    fn trailing_options(&mut self, words: Vec<OsString>) {
+        let mut words = words.into_iter();
+        while let Some(word) = words.next() {
+            match find_option(self.command, word.to_str().unwrap_or_default()) {
+                Some((arg, spelling)) if takes_next(arg, spelling) => {
+                    self.option(arg, word, words.next());
+                }
+                _ => self.rewritten.push(word),
+            }
+        }
     }
 
     fn option(&mut self, arg: &Arg, name: OsString, value: Option<OsString>) {
@@ -202,7 +248,11 @@ mod tests {
     fn options_are_separated_from_the_command_of_call() {
         let cases = [
             ("call h:1 PING --cluster-only-masters", "call --cluster-only-masters -- h:1 PING"),
-            ("-a call call h:1 -y PING -p 7", "-a=call call -y -p 7 -- h:1 PING"),
+            ("-a call call h:1 -y PING -p 7", "-a=call call -y -- h:1 PING -p 7"),
+            ("call h:1 X --json a -y -- --port 7", "call -- h:1 X --json a -y -- --port 7"),
+            ("call h:1 X a --pass -p --json", "call --pass=-p --json -- h:1 X a"),
+            ("call h:1 X --json --user", "call -- h:1 X --json --user"),
+            ("-p 7 call ECHO -y", "-p 7 call -- ECHO -y"),
             ("help call", "help call"),
             ("call -yp 7 PING --user=u", "call -yp 7 --user=u -- PING"),
             ("call h:1 X -1 -inf -yes --x - -a", "call -- h:1 X -1 -inf -yes --x - -a"),

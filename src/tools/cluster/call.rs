@@ -20,8 +20,8 @@ pub(super) struct Options {
     /// Send the command to replicas only.
     #[arg(long, alias = "cluster-only-replicas", conflicts_with = "only_primaries")]
     only_replicas: bool,
-    /// Any node as HOST:PORT, unless -h, -p or -u names it; then the command. Options may follow
-    /// it. Every word after `--` belongs to the command.
+    /// Any node as HOST:PORT, unless -h, -p or -u names it; then the command. Long options may
+    /// end the line, unless `--` comes before the command.
     #[arg(required = true, value_name = "NODE COMMAND")]
     words: Vec<OsString>,
 }
@@ -51,6 +51,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let picture = session.survey(entry.as_ref())?;
     let (mut answers, mut failed) = (Vec::new(), Vec::new());
     let mut report = |node: &Address, reply: Value| {
+        let reply = without_password(reply, session.login.password.as_deref(), &command);
         if reply.error().is_some() {
             failed.push(node.to_string());
         }
@@ -72,6 +73,19 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     }
     let (count, all, failed) = (failed.len(), answers.len(), failed.join(", "));
     Err(ToolError::Failed(format!("the command failed on {count} of {all} nodes: {failed}")))
+}
+
+/// Masks the tool's password in an error that repeats the arguments of `command`.
+fn without_password(reply: Value, password: Option<&str>, command: &[&[u8]]) -> Value {
+    let is_sent = |password: &&str| {
+        !password.is_empty() && command.iter().any(|word| word.ends_with(password.as_bytes()))
+    };
+    match reply.error().zip(password.filter(is_sent)) {
+        Some((text, password)) => {
+            Value::Error(String::from_utf8_lossy(text).replace(password, "***").into())
+        }
+        None => reply,
+    }
 }
 
 /// Appends a reply, with each element on its own line: escaped for a terminal, otherwise raw.

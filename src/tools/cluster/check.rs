@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::address::Address;
 use super::error::ToolError;
-use super::health::{self, Finding, drift};
+use super::health::{self, Finding, drift, stranded};
 use super::member::Member;
 use super::picture::Picture;
 use super::status::{self, Info, Statuses};
@@ -64,8 +64,7 @@ pub(super) fn info(session: &Session, options: &Options) -> Result<(), ToolError
         Slot::COUNT
     ));
     if !session.show.json {
-        status::settle(&picture, &session.login, &mut statuses);
-        for finding in health::examine_all(&picture, &statuses) {
+        for finding in find_problems(session, &picture, &mut statuses) {
             session.show.say(headline(&finding));
         }
     }
@@ -139,22 +138,29 @@ fn row(line: &Line) -> Vec<String> {
 }
 
 fn headline(finding: &Finding) -> String {
-    if finding.trouble { show::bad(&finding.what) } else { show::warning(&finding.what) }
+    if finding.is_error { show::bad(&finding.what) } else { show::warning(&finding.what) }
 }
 
 /// Prints findings with their remedies.
 pub(super) fn report(session: &Session, findings: &[Finding]) {
     for finding in findings {
         session.show.say(headline(finding));
-        session.show.say(format!("      {}", finding.mend));
+        session.show.say(format!("      {}", finding.remedy));
     }
 }
 
 /// Reads the status of all nodes, and returns it with all findings.
 pub(super) fn diagnose(session: &Session, picture: &Picture) -> (Vec<Finding>, Statuses) {
     let mut statuses = status::fetch_all(picture, &session.login);
-    status::settle(picture, &session.login, &mut statuses);
-    (health::examine_all(picture, &statuses), statuses)
+    (find_problems(session, picture, &mut statuses), statuses)
+}
+
+fn find_problems(session: &Session, picture: &Picture, statuses: &mut Statuses) -> Vec<Finding> {
+    status::settle(picture, &session.login, statuses);
+    let mut findings = health::examine_all(picture, statuses);
+    findings.extend(stranded::find(picture, statuses, &session.login));
+    findings.sort_by_key(|finding| !finding.is_error);
+    findings
 }
 
 /// Reports the cluster's problems.
@@ -179,7 +185,7 @@ pub(super) fn check(session: &Session, options: &Options) -> Result<(), ToolErro
         session.show.say(show::good(&format!("All {} slots covered.", Slot::COUNT)));
     }
     session.show.result(&findings)?;
-    match findings.iter().filter(|finding| finding.trouble).count() {
+    match findings.iter().filter(|finding| finding.is_error).count() {
         0 => Ok(()),
         1 => Err(ToolError::Unsound("the check found 1 error".to_owned())),
         count => Err(ToolError::Unsound(format!("the check found {count} errors"))),

@@ -3,22 +3,45 @@
 
 use super::error::ToolError;
 use super::link::{Link, Words, words};
+use super::status;
 use crate::base::Slot;
 
 /// Database 0, and the others in which the node has keys.
 ///
 /// # Errors
-/// If the node does not answer, or has several databases and refuses INFO.
+/// If the node does not answer, or may have several databases and refuses INFO.
 pub(super) fn in_use(link: &mut Link) -> Result<Vec<u32>, ToolError> {
     let info = match link.text("INFO keyspace") {
         Err(refusal @ ToolError::Refused { .. }) => {
-            return if exists(link, 1)? { Err(refusal) } else { Ok(vec![0]) };
+            let advice = "it may have several databases, so the user needs INFO to find all keys";
+            return if may_have_several(link)? { Err(refusal.after(advice)) } else { Ok(vec![0]) };
         }
         info => info?,
     };
     let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse::<u32>().ok();
     let others = info.lines().filter_map(number).filter(|database| *database != 0);
     Ok([0].into_iter().chain(others).collect())
+}
+
+/// False if the node is known to have only database 0. The user may be denied SELECT and CONFIG,
+/// but not HELLO.
+fn may_have_several(link: &mut Link) -> Result<bool, ToolError> {
+    match link.select(1) {
+        Ok(()) => return link.select(0).map(|()| true),
+        Err(ToolError::Refused { answer, .. }) => {
+            if answer.contains("out of range") || answer.contains("not allowed in cluster mode") {
+                return Ok(false);
+            }
+        }
+        Err(error) => return Err(error),
+    }
+    if let Ok(settings) = status::settings(link, "cluster-databases") {
+        return Ok(settings.values().any(|count| count != "1"));
+    }
+    let hello = link.call(&["HELLO"])?;
+    let field = |name| status::field(&hello, name).map(status::lossy);
+    let major = field("version").and_then(|text| text.split('.').next()?.parse::<u32>().ok());
+    Ok(field("server").is_none_or(|name| name == "valkey" && major.is_none_or(|it| it >= 9)))
 }
 
 /// Whether the node has a database. The link is left in database 0.

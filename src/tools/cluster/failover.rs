@@ -9,7 +9,7 @@ use super::member::Member;
 use super::operation::Operation;
 use super::picture::{Node, Picture};
 use super::status::Info;
-use super::{Session, show, survey, sync};
+use super::{Session, member, promotion, show, survey, sync};
 
 #[derive(clap::Args)]
 pub(super) struct Options {
@@ -35,6 +35,8 @@ pub(super) enum Mode {
     Force,
     /// No other node is asked.
     Takeover,
+    /// As `Force`, in a shard that has lost its quorum: acknowledged writes may be lost.
+    GiveUpData,
 }
 
 /// A replica that has not been promoted after this time is asked again: servers abandon a manual
@@ -83,10 +85,11 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
             }));
         }
         (Mode::Coordinated, None) => {}
-        (Mode::Force, _) => check_majority(&picture)?,
+        (Mode::Force | Mode::GiveUpData, _) => check_majority(&picture)?,
         (Mode::Takeover, _) => {}
     }
     if mode != Mode::Coordinated {
+        promotion::check_quorum(session, &picture, replica)?;
         confirm_data_loss(session, &picture, replica, primary)?;
     }
     if mode == Mode::Takeover {
@@ -100,8 +103,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     session.show.result(&Promoted { node, id, instead_of: old })
 }
 
-/// Asks before a forced promotion of a replica that has no copy, or that is disconnected from a
-/// primary that still runs.
+/// Asks before a forced promotion of a replica that has no copy, or that was disconnected
+/// while its primary ran.
 fn confirm_data_loss(
     session: &Session,
     picture: &Picture,
@@ -111,7 +114,16 @@ fn confirm_data_loss(
     let old = primary.name();
     let problem = match Info::fetch(&replica.address, &session.login) {
         Err(why) => format!("may have no data, because it {why}"),
-        Ok(info) if info.has_copy() && picture.node(primary.id).is_none() => return Ok(()),
+        Ok(info) if promotion::has_foreign_data(picture, replica, &info) => {
+            format!(
+                "has {} keys and has synced with another node at its primary's address",
+                info.keys()
+            )
+        }
+        Ok(info) if info.has_copy() && picture.node(primary.id).is_none() => {
+            let Some(problem) = staleness(session, replica, primary, &info) else { return Ok(()) };
+            problem
+        }
         Ok(info) => match info.link_problem(&old) {
             Some(problem) => format!("has {} keys and {problem}", info.keys()),
             None => return Ok(()),
@@ -125,6 +137,24 @@ fn confirm_data_loss(
         session.show.say(show::warning(&format!("{} {problem}", replica.address)));
     }
     session.show.confirm(&question)
+}
+
+/// Describes a replica whose link broke well before its dead primary last answered on the bus.
+pub(super) fn staleness(
+    session: &Session,
+    replica: &Member,
+    primary: &Member,
+    info: &Info,
+) -> Option<String> {
+    const TOLERATED_SECONDS: u64 = 3;
+    let nodes = session.link(&replica.address).ok()?.text("CLUSTER NODES").ok()?;
+    // Both times are from the replica's clock.
+    let now = Some(info.number("server_time_usec") / 1_000_000).filter(|now| *now > 0)?;
+    let lost_at = now.saturating_sub(info.number("master_link_down_since_seconds"));
+    let seconds = (member::last_pong_millis(&nodes, primary.id)? / 1000).saturating_sub(lost_at);
+    (seconds > TOLERATED_SECONDS).then(|| {
+        format!("lost its replication link at least {seconds} s before {} failed", primary.name())
+    })
 }
 
 /// # Errors
@@ -163,6 +193,7 @@ pub(super) fn promote(
         }
         Mode::Force => command.push("FORCE"),
         Mode::Takeover => command.push("TAKEOVER"),
+        Mode::GiveUpData => command.push("GIVE-UP-DATA"),
     }
     operation.check_interrupt("the failover")?;
     let mut link = session.link(address)?;
@@ -213,7 +244,8 @@ pub(super) fn best_replica<'a>(
 ) -> Result<(&'a Member, bool), ToolError> {
     let ranked = picture.replicas(primary.id).map(|replica| {
         let info = Info::fetch(&replica.address, &session.login);
-        (replica, info.map_or((false, 0), |info| (info.has_copy(), info.offset())))
+        let rank = |info: Info| (promotion::has_copy(picture, replica, &info), info.offset());
+        (replica, info.map_or((false, 0), rank))
     });
     let best = ranked.max_by_key(|(_, rank)| *rank).map(|(replica, rank)| (replica, rank.0));
     best.ok_or_else(|| ToolError::Usage(format!("{} has no replica that answers", primary.name())))

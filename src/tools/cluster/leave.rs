@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::address::Address;
 use super::balance::{Share, evacuate};
 use super::error::ToolError;
-use super::member::Member;
+use super::member::{Mark, Member};
 use super::mover::{MoveOptions, carry_out};
 use super::operation::{Operation, RUN_AGAIN};
 use super::picture::Picture;
@@ -90,6 +90,10 @@ fn check_data(session: &Session, picture: &Picture, leaving: &Member) -> Result<
              --force`, or give up its keys with `fix --give-up-lost`"
         )));
     }
+    if leaving.slots.is_empty() && leaving.open.iter().any(|it| matches!(it.mark, Mark::From(_))) {
+        let what = format!("slots are migrating to {name}: wait, or run `fix` first");
+        return Err(ToolError::Unsound(what));
+    }
     let lost_primary = leaving.primary.and_then(|id| picture.silent(id));
     let Some(primary) = lost_primary.filter(|primary| !primary.seen.slots.is_empty()) else {
         return Ok(());
@@ -137,6 +141,10 @@ fn drain(
         carry_out(session, &picture, &begun, moving)?;
     }
     let picture = reshard::sound(session, Some(entry))?;
+    // The resumed migrations may have moved all of them.
+    if picture.member(leaving.id).is_none_or(|node| node.slots.is_empty()) {
+        return Ok(());
+    }
     // A primary without slots is a spare, or is about to leave as well.
     let takes = |primary: &&Member| primary.id == leaving.id || !primary.slots.is_empty();
     let share = |primary: &Member| Share {

@@ -72,6 +72,14 @@ pub(super) fn parse(text: &str) -> Option<Vec<Member>> {
     members.filter(|members| members.iter().any(|member| member.is_myself))
 }
 
+/// When the node that sent this reply to CLUSTER NODES last heard from `id`, as a Unix time.
+pub(super) fn last_pong_millis(text: &str, id: NodeId) -> Option<u64> {
+    let id = id.to_string();
+    let fields = text.lines().find(|line| line.starts_with(&id))?.split_ascii_whitespace().rev();
+    let mut fields = fields.skip_while(|field| !matches!(*field, "connected" | "disconnected"));
+    fields.nth(2)?.parse().ok()
+}
+
 fn parse_line(line: &str) -> Option<Member> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     // An announced address can contain spaces, so the fields are counted from the link state.
@@ -163,6 +171,7 @@ e7d1eecce10fd6bb5eb35b9f99a514335d9ba9ca :30001@31001 myself,master - 0 0 1 conn
         assert_eq!(suspected.address.host, "::1");
         assert_eq!((suspected.health, suspected.connected), (Health::Suspected, false));
         assert_eq!(suspected.slots.len(), 5463);
+        assert_eq!(last_pong_millis(TEXT, suspected.id), Some(1_426_238_316_232));
         assert!(myself.is_myself && myself.address.host.is_empty());
         assert_eq!(myself.open[0].mark, Mark::To(suspected.id));
         assert!(matches!(myself.open[1].mark, Mark::From(_)));

@@ -31,6 +31,7 @@ mod newcomer;
 mod operation;
 mod picture;
 mod plan;
+mod promotion;
 mod ranges;
 mod rebalance;
 mod replace;

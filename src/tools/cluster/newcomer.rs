@@ -77,6 +77,12 @@ impl Newcomer {
         sync::check_credentials(&mut self.link, primary)
     }
 
+    /// # Errors
+    /// If the node does not answer or refuses INFO.
+    pub(super) fn info(&mut self) -> Result<Info, ToolError> {
+        Info::read(&mut self.link)
+    }
+
     /// The value of a setting: empty if the node has no such setting, `None` if it does not say.
     pub(super) fn setting(&mut self, name: &str) -> Option<String> {
         Some(status::settings(&mut self.link, name).ok()?.remove(name).unwrap_or_default())

@@ -34,7 +34,7 @@ impl<'a> Operation<'a> {
         advice: &str,
         work: impl FnOnce(&Operation<'a>) -> Result<T, ToolError>,
     ) -> Result<T, ToolError> {
-        let interrupt = Interrupt::install("the current step")?;
+        let interrupt = Interrupt::install("the reply to the last request")?;
         let advice = RefCell::new(advice.to_owned());
         let operation = Operation { session, interrupt, changes: RefCell::default(), advice };
         work(&operation).map_err(|error| error.after(operation.summary()))

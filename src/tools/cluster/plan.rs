@@ -148,7 +148,8 @@ impl File {
     /// The moves that are still to be done.
     ///
     /// # Errors
-    /// If the plan is invalid, or has a target that is not in the cluster.
+    /// If the plan is invalid, has a target that is not in the cluster, or is outdated: one of its
+    /// slots belongs to neither its source nor its target.
     pub(super) fn remaining(&self, path: &Path, picture: &Picture) -> Result<Vec<Move>, ToolError> {
         let invalid = |what: String| {
             ToolError::Usage(format!("{}: {what}; delete the file to plan again", path.display()))
@@ -160,6 +161,8 @@ impl File {
                 line.to.parse().map_err(|_| invalid(format!("{} is not a node id", line.to)))?;
             let primary = picture.primary_of(to);
             let to = primary.ok_or_else(|| invalid(format!("{to} is not in the cluster")))?.id;
+            // After a failover, the source is the new primary of its shard.
+            let source = line.from.parse().ok().and_then(|id| picture.primary_of(id));
             // A move that had started when the plan was made may have been cancelled since.
             let reason = if line.reason < Reason::Asked { Reason::Balance } else { line.reason };
             for slot in ranges::parse(&line.slots).map_err(invalid)?.iter() {
@@ -167,9 +170,15 @@ impl File {
                     return Err(invalid(format!("slot {slot} is listed twice")));
                 }
                 seen.insert(slot);
-                // The source is the current owner, which may have changed by a failover.
-                let from = owners[slot.index()].filter(|from| *from != to);
-                moves.extend(from.map(|from| Move { slot, from, to, size: 1, reason }));
+                let Some(from) = owners[slot.index()].filter(|from| *from != to) else { continue };
+                if source.is_none_or(|source| source.id != from) {
+                    return Err(invalid(format!(
+                        "the plan is outdated: slot {slot} now belongs to {}, which is neither its \
+                         source nor its target",
+                        picture.name(from)
+                    )));
+                }
+                moves.push(Move { slot, from, to, size: 1, reason });
             }
         }
         Ok(moves)

@@ -29,7 +29,7 @@ pub(super) struct Options {
     #[arg(long = "slots", alias = "cluster-slots", value_name = "COUNT")]
     #[arg(required_unless_present = "range", conflicts_with = "range")]
     count: Option<usize>,
-    /// Which slots, such as 0-99,5461.
+    /// Which slots, such as 0-99,5461. With --from, only those that these nodes own.
     #[arg(long, value_parser = ranges::parse)]
     range: Option<SlotSet>,
     /// Only show what would move.
@@ -90,16 +90,21 @@ pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolEr
     let slots = measure(session, &picture, Measure::Slots)?;
     let mut moves = begun(session, &picture)?;
     let rest = without(&slots, &moves);
+    let sources = sources(&picture, &options.from)?;
     let asked = match &options.range {
         Some(range) => {
-            let wanted = rest.iter().filter(|owned| range.contains(owned.slot));
-            let wanted = wanted.filter(|owned| owned.owner != target.id);
-            wanted.map(|owned| moved(owned, target.id)).collect()
+            let wanted =
+                rest.iter().filter(|owned| range.contains(owned.slot) && owned.owner != target.id);
+            let (wanted, others): (Vec<&Owned>, _) =
+                wanted.partition(|owned| sources.contains(&owned.owner));
+            if !others.is_empty() {
+                let slots = ranges::show_short(&others.iter().map(|owned| owned.slot).collect());
+                let text = format!("the slots {slots} stay: --from does not name their owners");
+                session.show.say(show::warning(&text));
+            }
+            wanted.into_iter().map(|owned| moved(owned, target.id)).collect()
         }
-        None => {
-            let sources = sources(&picture, &options.from)?;
-            balance::take(&rest, &sources, target.id, options.count.unwrap_or(0))
-        }
+        None => balance::take(&rest, &sources, target.id, options.count.unwrap_or(0)),
     };
     moves.extend(asked);
     let mut outcome = Outcome::new(&picture, &moves);
@@ -125,15 +130,15 @@ fn sources(picture: &Picture, names: &[String]) -> Result<Vec<NodeId>, ToolError
 /// # Errors
 /// [`ToolError::Unsound`] with the problems that prevent it.
 pub(super) fn sound(session: &Session, entry: Option<&Address>) -> Result<Picture, ToolError> {
-    let is_sound = |picture: &Picture| !health::examine(picture).iter().any(|one| one.in_the_way);
+    let is_sound = |picture: &Picture| !health::examine(picture).iter().any(|one| one.blocks_moves);
     let picture = settled(&session.entry(entry), &session.login, is_sound)?;
     let findings = health::examine(&picture);
-    let in_the_way: Vec<String> =
-        findings.into_iter().filter(|one| one.in_the_way).map(|one| one.what).collect();
-    if in_the_way.is_empty() {
+    let blocks_moves: Vec<String> =
+        findings.into_iter().filter(|one| one.blocks_moves).map(|one| one.what).collect();
+    if blocks_moves.is_empty() {
         return Ok(picture);
     }
-    let problems = in_the_way.join("; ");
+    let problems = blocks_moves.join("; ");
     Err(ToolError::Unsound(format!("{problems}; `redpoll cluster check` shows how to repair this")))
 }
 

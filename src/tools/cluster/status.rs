@@ -89,8 +89,23 @@ impl Info {
 
     /// The number of keys in all databases.
     pub(super) fn keys(&self) -> u64 {
+        self.keyspace_total("keys=")
+    }
+
+    /// The number of keys with a TTL.
+    pub(super) fn volatile_keys(&self) -> u64 {
+        self.keyspace_total("expires=")
+    }
+
+    /// The number of keys without a TTL.
+    pub(super) fn persistent_keys(&self) -> u64 {
+        self.keys().saturating_sub(self.volatile_keys())
+    }
+
+    fn keyspace_total(&self, prefix: &str) -> u64 {
         let databases = self.0.iter().filter(|(name, _)| name.starts_with("db"));
-        let count = |line: &str| line.strip_prefix("keys=")?.split(',').next()?.parse().ok();
+        let count =
+            |line: &str| line.split(',').find_map(|it| it.strip_prefix(prefix)?.parse().ok());
         databases.filter_map(|(_, line)| count(line)).fold(0, u64::saturating_add)
     }
 
@@ -157,7 +172,7 @@ impl Info {
         self.members().any(|member| member == id)
     }
 
-    fn members(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
         self.text("shard_members").split(',').filter_map(|id| id.parse().ok())
     }
 

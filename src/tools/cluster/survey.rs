@@ -17,6 +17,8 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The reply timeout for a node that its peers already flag as PFAIL or FAIL.
 const FAILING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How the reason for a node's silence starts if another node has its address.
+pub(super) const ADDRESS_REUSED: &str = "another node answers there";
 const MAX_THREADS: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -133,7 +135,7 @@ fn ask_known(seen: &Member, login: &Login) -> Result<Node, ToolError> {
     };
     let node = ask(&mut Link::open(&seen.address, login, timeout)?)?;
     if node.me.id != seen.id {
-        return Err(ToolError::Failed(format!("another node answers there, {}", node.me.id)));
+        return Err(ToolError::Failed(format!("{ADDRESS_REUSED}, {}", node.me.id)));
     }
     Ok(node)
 }

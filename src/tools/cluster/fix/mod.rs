@@ -18,7 +18,9 @@ use super::mover::{MoveOptions, bring_home, carry_out};
 use super::operation::{Operation, RUN_AGAIN};
 use super::picture::{Picture, Silent};
 use super::survey::settled;
-use super::{Session, check, databases, failover, health, newcomer, ranges, reshard, show, survey};
+use super::{
+    Session, check, databases, failover, health, newcomer, promotion, ranges, reshard, show, survey,
+};
 use crate::base::{NodeId, Slot, SlotSet};
 
 #[derive(clap::Args)]
@@ -61,7 +63,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     for primary in &succeeded {
         let (replica, has_copy) = failover::best_replica(session, &whole, primary)?;
         lost += if has_copy { 0 } else { primary.slots.len() };
-        promotions.push(Promotion { primary, replica, has_copy });
+        let has_quorum = promotion::check_quorum(session, &whole, replica).is_ok();
+        promotions.push(Promotion { primary, replica, has_copy, has_quorum });
     }
     let repairs = plan(&picture, &strays(session, &picture)?);
     let moves = reshard::begun(session, &picture)?;
@@ -87,16 +90,9 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         return session.show.result(&lines);
     }
     if !lines.is_empty() {
-        session.show.confirm(&match lost {
-            0 => "Make these repairs?".to_owned(),
-            _ => format!("Make these repairs, and give up the keys of {lost} slots?"),
-        })?;
+        session.show.confirm(&question(lost, &promotions))?;
         Operation::run(session, RUN_AGAIN, |operation| {
-            let has_majority = failover::check_majority(&whole).is_ok();
-            let mode = if has_majority { Mode::Force } else { Mode::Takeover };
-            for Promotion { primary, replica, .. } in promotions {
-                failover::promote(operation, &whole, replica, primary, mode)?;
-            }
+            promotions.iter().try_for_each(|promotion| promotion.perform(operation, &whole))?;
             for (node, other) in strangers {
                 newcomer::meet(&mut session.link(&node.address)?, other)?;
                 operation.record(format!("introduced {} to {}", node.address, other.address));
@@ -115,6 +111,17 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         })?;
     }
     finish(session, &entry, options.give_up_lost, &lines)
+}
+
+fn question(lost_slots: usize, promotions: &[Promotion<'_>]) -> String {
+    let mut question = "Make these repairs".to_owned();
+    if promotions.iter().any(|promotion| !promotion.has_quorum) {
+        question += ", with GIVE-UP-DATA, which may lose acknowledged writes";
+    }
+    match lost_slots {
+        0 => format!("{question}?"),
+        _ => format!("{question}, and give up the keys of {lost_slots} slots?"),
+    }
 }
 
 /// Removes silent nodes from the topology, except primaries with slots and a replica. Returns those
@@ -143,11 +150,32 @@ struct Promotion<'a> {
     primary: &'a Member,
     replica: &'a Member,
     has_copy: bool,
+    /// False if too few members of a shard with `min-replicas-to-ack` are left to elect it.
+    has_quorum: bool,
 }
 
 impl Promotion<'_> {
+    fn perform(&self, operation: &Operation<'_>, picture: &Picture) -> Result<(), ToolError> {
+        let address = &self.replica.address;
+        let mode = match (failover::check_majority(picture).is_ok(), self.has_quorum) {
+            (true, true) => Mode::Force,
+            (true, false) => Mode::GiveUpData,
+            (false, true) => Mode::Takeover,
+            (false, false) => {
+                operation.session.link(address)?.ask(&["CLUSTER", "FAILOVER", "GIVE-UP-DATA"])?;
+                operation.record(format!("sent CLUSTER FAILOVER GIVE-UP-DATA to {address}"));
+                Mode::Takeover
+            }
+        };
+        failover::promote(operation, picture, self.replica, self.primary, mode).map(drop)
+    }
+
     fn line(&self) -> Line {
-        let caveat = if self.has_copy { "" } else { ", WITHOUT a copy of its data" };
+        let caveat = match (self.has_copy, self.has_quorum) {
+            (false, _) => ", WITHOUT a copy of its data",
+            (true, false) => ", WITHOUT a quorum (GIVE-UP-DATA): acknowledged writes may be lost",
+            (true, true) => "",
+        };
         Line {
             node: self.replica.name(),
             what: format!("takes the place of {}{caveat}", self.primary.name()),
@@ -165,18 +193,18 @@ fn finish(
 ) -> Result<(), ToolError> {
     let picture = settled(entry, &session.login, health::is_settled)?;
     // The nodes that were given up are expected to stay silent.
-    let is_left = |one: &health::Finding| one.trouble && (!gave_up || one.in_the_way);
+    let is_left = |one: &health::Finding| one.is_error && (!gave_up || one.blocks_moves);
     let left = health::examine(&picture).into_iter().filter(is_left);
-    let left: Vec<String> = left.map(|one| format!("{}: {}", one.what, one.mend)).collect();
+    let left: Vec<String> = left.map(|one| format!("{}: {}", one.what, one.remedy)).collect();
     if !left.is_empty() {
         let done = if lines.is_empty() { "nothing was changed" } else { "the repairs were made" };
         return Err(ToolError::Unsound(format!("{done}, and this is left: {}", left.join("; "))));
     }
-    let errors = check::diagnose(session, &picture).0.into_iter().filter(|one| one.trouble);
-    let warnings: Vec<_> = errors.map(|one| health::Finding { trouble: false, ..one }).collect();
+    let errors = check::diagnose(session, &picture).0.into_iter().filter(|one| one.is_error);
+    let warnings: Vec<_> = errors.map(|one| health::Finding { is_error: false, ..one }).collect();
     check::report(session, &warnings);
     session.show.say(show::good(match lines.is_empty() {
-        true => "there is nothing to mend in the assignment of slots",
+        true => "there is nothing to repair in the assignment of slots",
         false => "every slot has one owner, and all nodes that answer agree on it",
     }));
     session.show.result(&lines)

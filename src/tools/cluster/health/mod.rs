@@ -1,42 +1,45 @@
-//! Diagnosis of a cluster: its problems and their remedies. Pure functions of what the nodes
-//! reported.
+//! Diagnosis of a cluster: its problems and their remedies. Except for [`stranded`], pure
+//! functions of what the nodes reported.
 
 pub(super) mod drift;
 mod replication;
+pub(super) mod stranded;
 #[cfg(test)]
 mod tests;
 mod topology;
 
 use serde::Serialize;
 
+use super::member::Member;
 use super::picture::Picture;
-use super::status::Statuses;
+use super::status::{Status, Statuses};
 
 /// A problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Finding {
     /// True for an error, which makes `check` exit with 3; false for a warning.
-    pub trouble: bool,
+    #[serde(rename = "trouble")]
+    pub is_error: bool,
     /// Whether slots must not be moved while the problem exists.
     #[serde(skip)]
-    pub in_the_way: bool,
+    pub blocks_moves: bool,
     pub what: String,
-    /// The remedy.
-    pub mend: String,
+    #[serde(rename = "mend")]
+    pub remedy: String,
 }
 
 impl Finding {
     fn warning(what: String, remedy: impl Into<String>) -> Finding {
-        Finding { trouble: false, in_the_way: false, what, mend: remedy.into() }
+        Finding { is_error: false, blocks_moves: false, what, remedy: remedy.into() }
     }
 
     fn error(what: String, remedy: impl Into<String>) -> Finding {
-        Finding { trouble: true, ..Finding::warning(what, remedy) }
+        Finding { is_error: true, ..Finding::warning(what, remedy) }
     }
 
     /// An error that also prevents slot moves.
     fn blocker(what: String, remedy: impl Into<String>) -> Finding {
-        Finding { in_the_way: true, ..Finding::error(what, remedy) }
+        Finding { blocks_moves: true, ..Finding::error(what, remedy) }
     }
 
     /// A warning that an aspect is unknown for some nodes, each given with the reason.
@@ -53,24 +56,34 @@ impl Finding {
 
 /// The problems that CLUSTER NODES shows, worst first. Only these can prevent slot moves.
 pub(super) fn examine(picture: &Picture) -> Vec<Finding> {
-    topology::examine(picture)
+    topology::examine(picture, &Statuses::new())
 }
 
 /// All problems, errors first.
 pub(super) fn examine_all(picture: &Picture, statuses: &Statuses) -> Vec<Finding> {
-    let mut found = examine(picture);
-    let has_blocker = found.iter().any(|finding| finding.in_the_way);
+    let mut found = topology::examine(picture, statuses);
+    let has_blocker = found.iter().any(|finding| finding.blocks_moves);
     found.extend(replication::examine(picture, statuses, has_blocker));
     let nodes =
         picture.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
     found.extend(drift::examine(&nodes.collect::<Vec<_>>()));
-    found.sort_by_key(|finding| !finding.trouble);
+    found.sort_by_key(|finding| !finding.is_error);
     found
+}
+
+/// Why the shard of a primary refuses writes, and the remedy.
+pub(super) fn write_obstacle(
+    picture: &Picture,
+    primary: &Member,
+    status: &Status,
+) -> Option<String> {
+    let finding = replication::examine_shard(picture, primary, status)?;
+    finding.is_error.then(|| format!("{}: {}", finding.what, finding.remedy))
 }
 
 /// Whether no error is left that gossip could still resolve. It does not revive a silent node.
 pub(super) fn is_settled(picture: &Picture) -> bool {
-    let errors = examine(picture).into_iter().filter(|finding| finding.trouble);
+    let errors = examine(picture).into_iter().filter(|finding| finding.is_error);
     errors.count() == picture.silent.len()
 }
 

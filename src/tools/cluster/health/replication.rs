@@ -4,8 +4,8 @@
 use super::{Finding, list};
 use crate::tools::cluster::member::Member;
 use crate::tools::cluster::picture::Picture;
-use crate::tools::cluster::show;
 use crate::tools::cluster::status::{GRACE, Info, Status, Statuses};
+use crate::tools::cluster::{promotion, show};
 
 /// What the rules of this module look at.
 struct Cluster<'a> {
@@ -53,6 +53,16 @@ pub(super) fn examine(
     found
 }
 
+/// Whether the shard of a primary takes writes, and with which guarantee.
+pub(super) fn examine_shard(picture: &Picture, me: &Member, status: &Status) -> Option<Finding> {
+    match &status.info {
+        Ok(info) => Cluster { picture, statuses: &Statuses::new() }.shard(me, info, status),
+        Err(why) => {
+            Some(Finding::error(format!("{} gives no INFO: {why}", me.address), "see its log"))
+        }
+    }
+}
+
 impl Cluster<'_> {
     fn info(&self, member: &Member) -> Option<&Info> {
         self.statuses.get(&member.id)?.info.as_ref().ok()
@@ -71,11 +81,29 @@ impl Cluster<'_> {
             let what = format!("replica {name} has no primary in the cluster");
             return Some(Finding::error(what, "send it CLUSTER REPLICATE, or use `del-node`"));
         };
+        if promotion::has_foreign_data(self.picture, me, info) {
+            let what = format!(
+                "replica {name} has synced with another node at the address of its primary, and \
+                 has lost its copy ({} keys are left)",
+                info.keys()
+            );
+            return Some(Finding::error(
+                what,
+                "do not promote it: see the error about its primary",
+            ));
+        }
         if let Some(problem) = info.link_problem(&primary.name()) {
+            let reason = info.text("master_link_down_reason");
+            let is_about_login = ["AUTH", "WRONGPASS", "NOPERM", "masterauth", "password"]
+                .iter()
+                .any(|word| reason.contains(word));
             let remedy = match () {
                 () if self.picture.node(primary.id).is_none() => "see the error about its primary",
                 () if info.is_loading() || info.number("master_sync_in_progress") == 1 => {
                     "wait until it has finished; it cannot replace its primary before"
+                }
+                () if !reason.is_empty() && !is_about_login => {
+                    "remove the cause of that error; the replica retries by itself"
                 }
                 () if status.setting("masterauth") == Some("") => {
                     "its masterauth is not set: set it if the primary requires a password; \
@@ -84,6 +112,9 @@ impl Cluster<'_> {
                 () => "check its masteruser and masterauth, and see its log",
             };
             return Some(Finding::error(format!("replica {name} {problem}"), remedy));
+        }
+        if let Some(finding) = divergence(me, info, self.info(primary)?) {
+            return Some(finding);
         }
         let behind = self.info(primary)?.offset().checked_sub(info.offset()).filter(|n| *n > 0)?;
         let (seconds, bytes, primary) = (GRACE.as_secs(), show::bytes(behind), &primary.address);
@@ -130,9 +161,9 @@ impl Cluster<'_> {
             }
         }
         let remedy = match (info.text("shard_promise"), info.text("shard_awaits")) {
-            ("starting", "") => "it starts when enough replicas with the setting are in sync; one \
-                                 that got it by CONFIG SET needs CLIENT KILL TYPE master"
-                .to_owned(),
+            ("starting", "") => {
+                "it starts when enough replicas with the setting are in sync".into()
+            }
             ("starting", ids) => format!("it starts when {} are in sync", self.with_names(ids)),
             ("acknowledged", _) => "set min-replicas-to-ack on all its nodes, and \
                                     cluster-replica-no-failover on those that lack that setting"
@@ -161,6 +192,25 @@ impl Cluster<'_> {
             found.push(Finding::warning(what, "CLUSTER MIGRATION STATUS ALL shows it"));
         }
         found
+    }
+}
+
+/// Signs that a linked replica has other data than its primary. One alone may be harmless: the
+/// counter may predate the last full sync, and nodes delete some keys in the background.
+fn divergence(me: &Member, own: &Info, primary: &Info) -> Option<Finding> {
+    let (name, failed) = (&me.address, own.number("unexpected_error_replies"));
+    let missing = match own.offset() == primary.offset() {
+        true => primary.persistent_keys().saturating_sub(own.persistent_keys()),
+        false => 0,
+    };
+    let lacks = format!("lacks {missing} keys at its primary's offset");
+    let has_failed = format!("has failed to run {failed} replicated commands");
+    let remedy = "a failover to it may lose data: see its log, and use `replace-node`";
+    match (missing, failed) {
+        (0, 0) => None,
+        (_, 0) => Some(Finding::warning(format!("replica {name} {lacks}"), remedy)),
+        (0, _) => Some(Finding::warning(format!("replica {name} {has_failed}"), remedy)),
+        _ => Some(Finding::error(format!("replica {name} {has_failed}, and {lacks}"), remedy)),
     }
 }
 

@@ -29,7 +29,7 @@ fn all_see(a: &str, b: &str, c: &str) -> Picture {
 }
 
 fn troubles(picture: &Picture) -> Vec<String> {
-    let found = examine(picture).into_iter().filter(|finding| finding.trouble);
+    let found = examine(picture).into_iter().filter(|finding| finding.is_error);
     found.map(|finding| finding.what).collect()
 }
 
@@ -48,7 +48,7 @@ fn each_trouble_is_named() {
     lost.silent.push(Silent { seen, why: "no route".to_owned(), refused: false });
     assert_eq!(troubles(&lost)[0], "h:99, which owns 6383 slots, does not answer: no route");
     lost.silent[0].refused = true;
-    assert!(examine(&lost)[0].mend.contains("password"));
+    assert!(examine(&lost)[0].remedy.contains("password"));
 
     let both = all_see("0-5001", "5001-10000", "10001-16383");
     assert_eq!(troubles(&both)[0], "h:97 and h:98 both own the slots 5001");
@@ -85,8 +85,8 @@ fn findings(change: impl FnOnce(&mut [Status; 3])) -> Vec<String> {
     let topology = examine(&picture);
     let found = examine_all(&picture, &statuses).into_iter().filter(|one| !topology.contains(one));
     let show = |one: Finding| {
-        assert!(!one.in_the_way, "{one:?}");
-        format!("{}: {}", if one.trouble { "error" } else { "warning" }, one.what)
+        assert!(!one.blocks_moves, "{one:?}");
+        format!("{}: {}", if one.is_error { "error" } else { "warning" }, one.what)
     };
     found.map(show).collect()
 }
@@ -109,6 +109,9 @@ fn each_info_field_that_shows_a_problem_gives_one_finding() {
     let lacks = format!("shard_promise:waiting shard_lacks:{C}");
     for (node, fields, expected) in [
         (2, "slave_repl_offset:51", ""),
+        (2, "unexpected_error_replies:1", "warning: replica h:99 has failed to run 1"),
+        (0, "db0:keys=2,expires=2", ""),
+        (0, "db0:keys=2,expires=1", "warning: replica h:99 lacks 1 keys"),
         (2, "slave_repl_offset:49", "warning: replica h:99 lags behind h:97"),
         (
             2,

@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Finding, list};
 use crate::base::{NodeId, Slot, SlotSet};
-use crate::tools::cluster::member::{Health, Mark};
+use crate::tools::cluster::member::{Health, Mark, Member};
 use crate::tools::cluster::picture::Picture;
-use crate::tools::cluster::ranges;
+use crate::tools::cluster::status::Statuses;
+use crate::tools::cluster::{promotion, ranges};
 
-pub(super) fn examine(picture: &Picture) -> Vec<Finding> {
+/// `statuses` only refine the remedies, and may be empty.
+pub(super) fn examine(picture: &Picture, statuses: &Statuses) -> Vec<Finding> {
     let mut found = Vec::new();
     uncovered(picture, &mut found);
-    silent(picture, &mut found);
+    silent(picture, statuses, &mut found);
     several_owners(picture, &mut found);
     open_slots(picture, &mut found);
     disagreement(picture, &mut found);
@@ -32,20 +34,32 @@ fn uncovered(picture: &Picture, found: &mut Vec<Finding>) {
     }
 }
 
-fn silent(picture: &Picture, found: &mut Vec<Finding>) {
+fn silent(picture: &Picture, statuses: &Statuses, found: &mut Vec<Finding>) {
     for silent in &picture.silent {
         let seen = &silent.seen;
         let owns = match seen.slots.len() {
             0 => String::new(),
             count => format!(", which owns {count} slots,"),
         };
-        let mend = match picture.replicas(seen.id).next() {
+        let info = |node: &Member| statuses.get(&node.id)?.info.clone().ok();
+        let has_copy =
+            |node: &&Member| info(node).is_none_or(|it| promotion::has_copy(picture, node, &it));
+        let replica = picture.replicas(seen.id).find(has_copy);
+        let no_quorum = (picture.replicas(seen.id).filter(|_| !seen.slots.is_empty()))
+            .map(|replica| promotion::missing_quorum(picture, &info(replica)?, info))
+            .reduce(Option::and)
+            .flatten();
+        let remedy = match replica {
             _ if silent.why.contains("LOADING") => "wait until it has loaded its dataset",
             _ if silent.why.contains("BUSY") => "wait for its script, or send it SCRIPT KILL",
             _ if silent.refused => "all nodes must know the same user and password: --user, -a",
             _ if seen.slots.is_empty() => "start it, or use `replace-node` or `del-node`",
+            _ if no_quorum.is_some() => promotion::NO_QUORUM_REMEDY,
             Some(_) => "start it, or promote its replica with `failover --force` or `replace-node`",
-            None => "start it; if it is lost with its keys, `fix --give-up-lost`",
+            None => {
+                "no replica has its keys: start it with its data, or accept the loss with `fix \
+                 --give-up-lost`"
+            }
         };
         let (address, why) = (seen.name(), &silent.why);
         let what = match silent.refused {
@@ -53,7 +67,14 @@ fn silent(picture: &Picture, found: &mut Vec<Finding>) {
             false => format!("{address}{owns} does not answer: {why}"),
         };
         let kind = if seen.slots.is_empty() { Finding::error } else { Finding::blocker };
-        found.push(kind(what, mend.to_owned()));
+        found.push(kind(what, remedy.to_owned()));
+        if let Some(problem) = no_quorum {
+            let what = format!("the shard of {address} {problem}");
+            found.push(Finding::error(
+                what,
+                "no failover succeeds: see the error about its primary",
+            ));
+        }
     }
 }
 

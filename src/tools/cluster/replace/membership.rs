@@ -47,13 +47,24 @@ pub(super) fn wait_for_removal(
     })
 }
 
+/// What the user is told before [`restart_if_stuck`] acts.
+pub(super) fn restart_notice(primary: &Member) -> String {
+    format!(
+        "Too few members are left to admit a new one, so {} will get CLUSTER FAILOVER GIVE-UP-DATA \
+         as the elected primary; it has every acknowledged write.",
+        primary.address
+    )
+}
+
 /// A new member list needs a quorum of the old one, which a shard of two has lost with a member.
 /// The primary is then told to start a new list. It is the elected leader and intact, so it has
 /// every acknowledged write, and GIVE-UP-DATA gives up nothing. Returns whether it was told.
+/// `is_confirmed`: the user has already agreed to it.
 pub(super) fn restart_if_stuck(
     operation: &Operation<'_>,
     picture: &Picture,
     primary: &Member,
+    is_confirmed: bool,
 ) -> Result<bool, ToolError> {
     let mut link = operation.session.link(&primary.address)?;
     let info = Info::read(&mut link)?;
@@ -65,8 +76,14 @@ pub(super) fn restart_if_stuck(
     if !is_leader || !has_enough_replicas || !info.lacks_members(picture) {
         return Ok(false);
     }
+    if !is_confirmed {
+        let notice = restart_notice(primary);
+        let declined = |_| ToolError::Unsound(format!("not confirmed: {notice}"));
+        operation.session.show.confirm(&format!("{notice} Continue?")).map_err(declined)?;
+    }
     link.ask(&["CLUSTER", "FAILOVER", "GIVE-UP-DATA"])?;
-    operation.record(format!("started a new member list on {}", primary.address));
+    let address = &primary.address;
+    operation.record(format!("started a new member list on {address} with GIVE-UP-DATA"));
     Ok(true)
 }
 

@@ -2,12 +2,15 @@
 
 mod membership;
 mod plan;
+mod preflight;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 use serde::Serialize;
 
 use self::plan::{Facts, Plan};
+use self::verify::Baseline;
 use super::address::Address;
 use super::error::ToolError;
 use super::failover::{self, Mode};
@@ -16,7 +19,7 @@ use super::member::Member;
 use super::newcomer::{self, Copied, CopyOptions, Newcomer};
 use super::operation::{Operation, RUN_AGAIN};
 use super::picture::{Node, Picture};
-use super::status::{self, Info, Status};
+use super::status::{self, Info};
 use super::{Session, leave, show, survey, sync};
 use crate::base::NodeId;
 use crate::resp::Value;
@@ -55,6 +58,9 @@ struct Replacement<'a> {
     primary: &'a Member,
     /// The node whose users, functions and settings the new one should have.
     model: &'a Member,
+    /// The model's INFO before the replacement.
+    before: Info,
+    baseline: Baseline,
 }
 
 /// Replaces a node, or completes an interrupted replacement.
@@ -78,16 +84,25 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         Plan::Failover => (&new, old),
         Plan::Replica(primary) | Plan::Promote(primary) => (primary, primary),
     };
-    let replacement = Replacement { old, new: &new, plan, primary, model };
+    let before = Info::fetch(&model.address, &session.login).unwrap_or_default();
+    // What a node has lost as a replica counts, also if that was before this run.
+    let baseline =
+        if new.is_replica { Baseline::default() } else { Baseline::of(&newcomer.info()?) };
+    let replacement = Replacement { old, new: &new, plan, primary, model, before, baseline };
+    replacement.check_replica_count(&picture, &mut newcomer)?;
     replacement.check(session, &mut newcomer)?;
-    session.show.confirm(&replacement.question())?;
+    let will_restart = replacement.confirm(session, &picture)?;
     let (copied, picture) = Operation::run(session, RUN_AGAIN, |operation| {
         // A primary that has taken over has its shard's functions.
         let has_functions = plan != Plan::Primary || !new.slots.is_empty();
         let mut copied = newcomer.copy_from(operation, model, has_functions, &options.copy)?;
         copied.compare(session, &Member { is_replica: has_functions, ..new.clone() }, model);
         let picture = replacement.give_role(operation, &mut newcomer, &picture)?;
-        replacement.remove_old(operation, &picture)?;
+        replacement.remove_old(operation, &picture, will_restart)?;
+        if plan != Plan::Primary || !new.slots.is_empty() {
+            operation.advise(format!("repair that; {} has been replaced", old.name()));
+            verify::writable(operation, &picture, primary)?;
+        }
         Ok((copied, picture))
     })?;
     session.show.say(leave::farewell(session, &picture, old));
@@ -171,9 +186,17 @@ fn confirm_done(
     old: &str,
     new: &Member,
 ) -> Result<(), ToolError> {
-    if let Some(primary) = new.primary.and_then(|id| picture.member(id)) {
-        Operation::run(session, RUN_AGAIN, |it| sync::wait_for_sync(it, new, primary))?;
-    }
+    Operation::run(session, RUN_AGAIN, |operation| {
+        let Some(primary) = picture.primary_of(new.id) else { return Ok(()) };
+        if new.is_replica {
+            sync::wait_for_sync(operation, new, primary)?;
+        }
+        if primary.slots.is_empty() {
+            Ok(())
+        } else {
+            verify::writable(operation, picture, primary)
+        }
+    })?;
     let text = format!("nothing to do: {} is in the cluster, and {old} is not", new.address);
     session.show.say(show::good(&text));
     session.show.result(&Replaced {
@@ -227,60 +250,6 @@ fn shard_of(shards: &Value, id: NodeId) -> Vec<NodeId> {
 }
 
 impl Replacement<'_> {
-    /// The checks that need more than the topology. They change nothing.
-    fn check(&self, session: &Session, newcomer: &mut Newcomer) -> Result<(), ToolError> {
-        const ACKS: &str = "min-replicas-to-ack";
-        let (model, new) = (&self.model.address, &self.new.address);
-        let status = Status::fetch(model, &session.login);
-        if self.plan == Plan::Primary {
-            let has_keys = status.info.is_ok_and(|info| info.keys() > 0);
-            if has_keys && self.model.id == self.old.id && self.old.is_primary() {
-                let what =
-                    format!("{model} has keys but no slots: `fix` moves them to their owners");
-                return Err(ToolError::Unsound(what));
-            }
-            return Ok(());
-        }
-        newcomer.check_credentials(self.model)?;
-        let info = status.info.clone().unwrap_or_default();
-        if self.plan != Plan::Promote(self.model) && info.text("shard_promise") == "waiting" {
-            let lacks = info.text("shard_lacks");
-            let what = format!("the shard of {model} waits for votes ({lacks}): see `check`");
-            return Err(ToolError::Unsound(what));
-        }
-        let is_migrating = status.migrations.as_ref().is_ok_and(|running| !running.is_empty());
-        if self.plan == Plan::Failover && is_migrating {
-            let what = format!("slots are migrating from {model}: see `migrations`");
-            return Err(ToolError::Unsound(what));
-        }
-        let is_off = |value: &str| matches!(value, "" | "0");
-        match (status.setting(ACKS), newcomer.setting(ACKS)) {
-            (Some(wanted), Some(own)) if !is_off(wanted) && is_off(&own) => {
-                Err(ToolError::Failed(format!(
-                    "{model} has {ACKS} {wanted} and {new} does not, so the shard would lose its \
-                     guarantee: set it on {new} first"
-                )))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn question(&self) -> String {
-        let (old, new) = (self.old.name(), &self.new.address);
-        match self.plan {
-            Plan::Primary => format!("Use {new} as a primary, and remove {old} from the cluster?"),
-            Plan::Replica(primary) => {
-                format!("Make {new} a replica of {}, and remove {old}?", primary.address)
-            }
-            Plan::Failover => format!("Sync {new} with {old}, fail over to it, and remove {old}?"),
-            Plan::Promote(replica) => format!(
-                "{old} does not answer: writes that {0} has not received from it are lost. Promote \
-                 {0}, make {new} its replica, and remove {old}?",
-                replica.address
-            ),
-        }
-    }
-
     /// Brings the new node into the cluster in its final role. Returns the new topology.
     fn give_role(
         &self,
@@ -302,6 +271,12 @@ impl Replacement<'_> {
                 return Err(ToolError::Unsound(format!("{} answers again", old.address)));
             }
             picture = failover::promote(operation, &picture, replica, old, Mode::Force)?;
+            // A Redis replica syncs with whatever node answers at its primary's address.
+            let keys = Info::read(&mut operation.session.link(&replica.address)?)?.keys();
+            if keys == 0 && self.before.persistent_keys() > 0 {
+                let what = format!("{} has lost its keys during the failover", replica.address);
+                return Err(ToolError::Failed(what));
+            }
         }
         picture = newcomer.join(operation, &picture)?;
         newcomer::wait_until_up(operation, new, self.model)?;
@@ -313,11 +288,13 @@ impl Replacement<'_> {
         }
         if self.plan == Plan::Failover && !is_promoted(&picture) {
             picture = sync::attach(operation, &picture, new, old)?;
+            verify::replica(operation, old, new, self.baseline)?;
             membership::wait_for_member(operation, old, new)?;
             picture = failover::promote(operation, &picture, new, old, Mode::Coordinated)?;
         } else if primary.id != new.id {
             let current = picture.member(new.id).unwrap_or(new);
             picture = sync::attach(operation, &picture, current, primary)?;
+            verify::replica(operation, primary, new, self.baseline)?;
         }
         // After a failover the other replicas switch by themselves, but not always at once.
         let is_in_shard = |me: &&Member| {
@@ -334,13 +311,24 @@ impl Replacement<'_> {
     }
 
     /// Removes the old node. It keeps its data until the shard no longer relies on it.
-    fn remove_old(&self, operation: &Operation<'_>, picture: &Picture) -> Result<(), ToolError> {
+    fn remove_old(
+        &self,
+        operation: &Operation<'_>,
+        picture: &Picture,
+        may_restart: bool,
+    ) -> Result<(), ToolError> {
         let (old, new, primary) = (self.old, self.new, self.primary);
         let mut is_restarted = false;
         if picture.node(old.id).is_some() {
             membership::wait_for_member(operation, primary, new)?;
+            if primary.id == new.id && (self.plan == Plan::Failover || old.is_replica) {
+                let counts_evictions =
+                    self.plan == Plan::Failover && !verify::is_full_cache(&self.before);
+                let baseline = counts_evictions.then_some(self.baseline);
+                verify::successor(operation, new, old, baseline)?;
+            }
         } else if primary.id != new.id {
-            is_restarted = membership::restart_if_stuck(operation, picture, primary)?;
+            is_restarted = membership::restart_if_stuck(operation, picture, primary, may_restart)?;
         }
         leave::forget(operation, picture, old)?;
         if is_restarted {

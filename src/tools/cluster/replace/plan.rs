@@ -5,7 +5,7 @@ use crate::base::NodeId;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::member::{Mark, Member};
 use crate::tools::cluster::picture::Picture;
-use crate::tools::cluster::{failover, join, leave};
+use crate::tools::cluster::{failover, join, leave, promotion};
 
 /// What the driver found out beyond the topology.
 #[derive(Default)]
@@ -118,6 +118,10 @@ fn heir<'a>(picture: &Picture, old: &Member, facts: &Facts<'a>) -> Result<&'a Me
     let (name, count) = (old.name(), old.slots.len());
     let problem = match facts.best_replica {
         Some((replica, true)) => return failover::check_majority(picture).map(|()| replica),
+        Some((replica, false)) if promotion::is_address_reused(picture, old.id) => format!(
+            "its replica {} has no copy of its data (another node has taken its address)",
+            replica.name()
+        ),
         Some((replica, false)) => format!("its replica {} has not synced with it", replica.name()),
         None => "it has no replica that answers".to_owned(),
     };

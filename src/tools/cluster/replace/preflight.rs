@@ -1,0 +1,120 @@
+//! The checks and the question that precede a replacement. They change nothing.
+
+use super::plan::Plan;
+use super::{Replacement, membership};
+use crate::tools::cluster::error::ToolError;
+use crate::tools::cluster::newcomer::Newcomer;
+use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::status::Status;
+use crate::tools::cluster::{Session, failover, promotion, show};
+
+impl Replacement<'_> {
+    /// Refuses a new primary whose settings require more replicas than it will have.
+    pub(super) fn check_replica_count(
+        &self,
+        picture: &Picture,
+        newcomer: &mut Newcomer,
+    ) -> Result<(), ToolError> {
+        let (old, new) = (self.old, self.new);
+        if self.plan != Plan::Failover && (self.plan != Plan::Primary || new.slots.is_empty()) {
+            return Ok(());
+        }
+        let replicas = picture.replicas(old.id).chain(picture.replicas(new.id));
+        let left = replicas.filter(|replica| ![old.id, new.id].contains(&replica.id)).count();
+        for name in ["min-replicas-to-ack", "min-replicas-to-write"] {
+            let needed = newcomer.setting(name).and_then(|text| text.parse().ok()).unwrap_or(0);
+            // A maximum lag of 0 turns min-replicas-to-write off.
+            let is_off = name == "min-replicas-to-write"
+                && newcomer.setting("min-replicas-max-lag").as_deref() == Some("0");
+            if left < needed && !is_off {
+                return Err(ToolError::Failed(format!(
+                    "{} has {name} {needed} and would have {left} replicas, so it would refuse all \
+                     writes: lower the setting, or add replicas first",
+                    new.address
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// The checks that need more than the topology.
+    pub(super) fn check(
+        &self,
+        session: &Session,
+        newcomer: &mut Newcomer,
+    ) -> Result<(), ToolError> {
+        const ACKS: &str = "min-replicas-to-ack";
+        let (model, new) = (&self.model.address, &self.new.address);
+        let status = Status::fetch(model, &session.login);
+        if self.plan == Plan::Primary {
+            let has_keys = status.info.is_ok_and(|info| info.keys() > 0);
+            if has_keys && self.model.id == self.old.id && self.old.is_primary() {
+                let what =
+                    format!("{model} has keys but no slots: `fix` moves them to their owners");
+                return Err(ToolError::Unsound(what));
+            }
+            return Ok(());
+        }
+        newcomer.check_credentials(self.model)?;
+        let info = status.info.clone().unwrap_or_default();
+        if self.plan != Plan::Promote(self.model) && info.text("shard_promise") == "waiting" {
+            let lacks = info.text("shard_lacks");
+            let what = format!("the shard of {model} waits for votes ({lacks}): see `check`");
+            return Err(ToolError::Unsound(what));
+        }
+        let is_migrating = status.migrations.as_ref().is_ok_and(|running| !running.is_empty());
+        if self.plan == Plan::Failover && is_migrating {
+            let what = format!("slots are migrating from {model}: see `migrations`");
+            return Err(ToolError::Unsound(what));
+        }
+        let is_off = |value: &str| matches!(value, "" | "0");
+        match (status.setting(ACKS), newcomer.setting(ACKS)) {
+            (Some(wanted), Some(own)) if !is_off(wanted) && is_off(&own) => {
+                Err(ToolError::Failed(format!(
+                    "{model} has {ACKS} {wanted} and {new} does not, so the shard would lose its \
+                     guarantee: set it on {new} first"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn question(&self) -> String {
+        let (old, new) = (self.old.name(), &self.new.address);
+        match self.plan {
+            Plan::Primary => format!("Use {new} as a primary, and remove {old} from the cluster?"),
+            Plan::Replica(primary) => {
+                format!("Make {new} a replica of {}, and remove {old}?", primary.address)
+            }
+            Plan::Failover => format!("Sync {new} with {old}, fail over to it, and remove {old}?"),
+            Plan::Promote(replica) => format!(
+                "{old} does not answer: writes that {0} has not received from it are lost. Promote \
+                 {0}, make {new} its replica, and remove {old}?",
+                replica.address
+            ),
+        }
+    }
+
+    /// Asks the user. Returns whether the question included GIVE-UP-DATA.
+    pub(super) fn confirm(&self, session: &Session, picture: &Picture) -> Result<bool, ToolError> {
+        if let Plan::Promote(replica) = self.plan {
+            promotion::check_quorum(session, picture, replica)?;
+            let is_empty = self.before.keys() == 0;
+            let doubt = match is_empty && promotion::is_address_reused(picture, self.old.id) {
+                true => Some("has no keys, and may have synced with the node that took its primary's address".to_owned()),
+                false => failover::staleness(session, replica, self.old, &self.before),
+            };
+            if let Some(doubt) = doubt {
+                session.show.say(show::warning(&format!("{} {doubt}", replica.address)));
+            }
+        }
+        let will_restart = picture.node(self.old.id).is_none()
+            && self.primary.id != self.new.id
+            && self.before.lacks_members(picture);
+        let question = match will_restart {
+            true => format!("{} {}", membership::restart_notice(self.primary), self.question()),
+            false => self.question(),
+        };
+        session.show.confirm(&question).map(|()| will_restart)
+    }
+}

@@ -1,0 +1,145 @@
+//! The tool does not report success, or advise a step, where data would be lost.
+
+use support::Kind::{Redis, Redpoll, Valkey91};
+use support::{TestCluster, TestServer, Value, eventually};
+
+use crate::members::{id, ok, replication};
+use crate::moves::cluster_with;
+use crate::{address, done, has_redis, run};
+
+/// Runs the tool, which must exit with `code` and print `text`.
+#[track_caller]
+fn fails(args: &[&str], code: i32, text: &str) {
+    let run = run(args);
+    assert!(run.code == code && format!("{}{}", run.out, run.err).contains(text), "{run:?}");
+}
+
+fn keys(node: &TestServer) -> i64 {
+    node.client().run("DBSIZE").int()
+}
+
+#[test]
+fn replace_node_keeps_the_old_primary_until_the_new_one_is_fit() {
+    let (cluster, spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll]));
+    let (old, new) = (&cluster.nodes[0], &spare.nodes[0]);
+    let replace = ["replace-node", &address(old), &address(new), "--yes"];
+    ok(old, "SET {b} kept");
+
+    ok(new, "CONFIG SET min-replicas-to-write 1");
+    fails(&replace, 1, "would refuse all writes");
+    ok(new, "CONFIG SET min-replicas-to-write 0 maxmemory 1 maxmemory-policy allkeys-lru");
+    fails(&replace, 1, "raise its maxmemory");
+    ok(new, "CONFIG SET maxmemory 0");
+
+    // A writable replica stands in for one that has missed a command.
+    ok(new, "CONFIG SET replica-read-only no");
+    ok(new, "FLUSHALL");
+    fails(&replace, 1, "lacks 1 keys");
+    assert_eq!(old.client().run("GET {b}").text(), "kept");
+
+    ok(old, "SET {b} again");
+    done(&replace);
+    assert_eq!((keys(old), keys(new)), (0, 1));
+}
+
+#[test]
+fn replica_that_synced_with_another_node_is_not_promoted() {
+    if !has_redis() {
+        return;
+    }
+    let mut cluster = TestCluster::of(&[Redis, Redpoll, Redpoll]);
+    let spare = TestCluster::unjoined(&[Redis]);
+    let (nodes, replica, old) = (cluster.addresses(), &spare.nodes[0], id(&cluster.nodes[0]));
+    ok(&cluster.nodes[0], "CONFIG SET repl-diskless-sync-delay 0");
+    ok(&cluster.nodes[0], "SET {b} lost");
+    ok(replica, "CONFIG SET cluster-replica-no-failover yes");
+    done(&["add-node", &address(replica), &nodes[1], "--replica-of", &nodes[0]]);
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    std::fs::remove_file(node.directory().join("nodes.conf")).expect("the node's identity");
+    let _ = std::fs::remove_file(node.directory().join("dump.rdb"));
+    node.restart();
+    ok(node, "CONFIG SET repl-diskless-sync-delay 0");
+    eventually("the replica syncs with the empty node", || {
+        replica.client().run("DBSIZE") == Value::Int(0)
+            && replication(replica, "master_link_status") == "up"
+    });
+
+    let check = run(&["check", &nodes[1]]).out;
+    assert!(check.contains("lost its copy") && !check.contains("failover --force"), "{check}");
+    fails(&["replace-node", &nodes[1], &old, &nodes[0], "--yes"], 3, "would be lost");
+    fails(&["failover", &address(replica), "--force"], 4, "synced with another node");
+}
+
+#[test]
+fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
+    let (mut cluster, mut spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 3]));
+    let (nodes, news) = (cluster.addresses(), spare.addresses());
+    for node in spare.nodes.iter().chain(&cluster.nodes[..1]) {
+        ok(node, "CONFIG SET min-replicas-to-ack 1");
+    }
+    for replica in &news[..2] {
+        done(&["add-node", replica, &nodes[0], "--replica-of", &nodes[0]]);
+    }
+    eventually("the shard has three members", || {
+        replication(&spare.nodes[1], "shard_members").split(',').count() == 3
+            && replication(&spare.nodes[1], "shard_promise") == "kept"
+    });
+    spare.nodes[0].kill();
+    cluster.nodes[0].kill();
+
+    fails(&["check", &nodes[1]], 3, "has no quorum");
+    fails(&["failover", &news[1], "--force"], 3, "--give-up-lost");
+    fails(&["replace-node", &nodes[1], &nodes[0], &news[2], "--yes"], 3, "has no quorum");
+    fails(&["fix", &nodes[1], "--give-up-lost"], 4, "may lose acknowledged writes");
+    done(&["fix", &nodes[1], "--give-up-lost", "--yes"]);
+    assert_eq!(replication(&spare.nodes[1], "role"), "master");
+}
+
+#[test]
+fn check_finds_stranded_keys_and_del_node_finishes_started_migrations() {
+    let cluster = TestCluster::start(2);
+    let spare = TestCluster::unjoined(&[Redpoll]);
+    let (owner, other) = (&cluster.nodes[0], &spare.nodes[0]);
+    let (entry, name) = (address(owner), address(other));
+    done(&["add-node", &name, &entry]);
+    let open = |from: &TestServer, to: &TestServer| {
+        ok(to, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(from)));
+        ok(from, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(to)));
+    };
+    ok(owner, "SET {b} kept");
+    open(owner, other);
+    ok(owner, &format!("MIGRATE 127.0.0.1 {} {{b}} 0 5000", other.port()));
+    fails(&["del-node", &entry, &name, "--yes"], 3, "slots are migrating to");
+    for node in [owner, other] {
+        ok(node, "CLUSTER SETSLOT 3300 STABLE");
+    }
+    fails(&["check", &entry], 3, "1 keys that clients cannot reach");
+    done(&["fix", &entry, "--yes"]);
+    done(&["check", &entry]);
+
+    // The state after an interrupted `del-node`: all slots of the node are already migrating.
+    done(&["reshard", &entry, "--to", &name, "--range", "3300", "--yes"]);
+    open(other, owner);
+    done(&["del-node", &entry, &name, "--yes"]);
+    assert_eq!(owner.client().run("GET {b}").text(), "kept");
+}
+
+#[test]
+fn keys_do_not_move_if_the_databases_in_use_are_unknown() {
+    if !Valkey91.is_installed() {
+        return;
+    }
+    let nodes = cluster_with(&[(Valkey91, &["--cluster-databases", "2"][..]); 2], &[]);
+    let mut client = nodes[0].client();
+    assert!(client.run("SELECT 1").is_ok() && client.run("SET {b} kept").is_ok());
+    let [from, to] = [&nodes[0], &nodes[1]].map(address);
+    let reshard = ["reshard", &from, "--to", &to, "--range", "3300", "--protocol", "classic", "-y"];
+    for denied in ["-info -select", "-config"] {
+        for node in &nodes {
+            ok(node, &format!("ACL SETUSER default {denied}"));
+        }
+        fails(&reshard, 1, "may have several databases");
+    }
+    assert_eq!(client.run("GET {b}").text(), "kept");
+}
