@@ -27,8 +27,8 @@ fn picture(lines: &[(char, u64, &str)]) -> Picture {
 }
 
 fn shown(picture: &Picture, strays: &Strays) -> Vec<(Kind, NodeId, String)> {
-    let mends = plan(picture, strays).into_iter();
-    mends.map(|repair| (repair.kind, repair.node, super::ranges::show(&repair.slots))).collect()
+    let repairs = plan(picture, strays).into_iter();
+    repairs.map(|repair| (repair.kind, repair.node, super::ranges::show(&repair.slots))).collect()
 }
 
 fn stray(node: char, slot: u16, keys: u64) -> (NodeId, std::collections::BTreeMap<Slot, u64>) {
