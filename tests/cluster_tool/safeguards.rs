@@ -130,7 +130,7 @@ fn keys_do_not_move_if_the_databases_in_use_are_unknown() {
     if !Valkey91.is_installed() {
         return;
     }
-    let nodes = cluster_with(&[(Valkey91, &["--cluster-databases", "2"][..]); 2], &[]);
+    let nodes = cluster_with(&[(Valkey91, &["--cluster-databases", "2"][..]); 3], &[]);
     let mut client = nodes[0].client();
     assert!(client.run("SELECT 1").is_ok() && client.run("SET {b} kept").is_ok());
     let [from, to] = [&nodes[0], &nodes[1]].map(address);

@@ -62,9 +62,14 @@ pub(super) fn plan<'a>(
     if is_unused || is_resumed {
         return Ok(plan);
     }
+    // After the failover, replica migration may have moved the old node to another shard.
+    let advice = match old.is_replica && !new.slots.is_empty() {
+        true => "; if it has already taken over, `del-node` removes the old node",
+        false => "",
+    };
     let (new, old) = (new.name(), old.name());
     Err(ToolError::Failed(format!(
-        "{new} is part of this cluster already, not in the shard of {old}"
+        "{new} is part of this cluster already, not in the shard of {old}{advice}"
     )))
 }
 

@@ -89,10 +89,12 @@ pub(super) fn replica(
     baseline: Baseline,
 ) -> Result<(), ToolError> {
     let read = |node: &Member| Info::read(&mut operation.session.link(&node.address)?);
-    match replica_problem(&read(primary)?, &read(new)?, baseline) {
-        Some(problem) => Err(ToolError::Failed(format!("{} {problem}", new.address))),
-        None => compare_keys(operation, primary, new, Keeper::Replica),
-    }
+    let problem = match replica_problem(&read(primary)?, &read(new)?, baseline) {
+        Some(problem) => problem,
+        None if compare_keys(operation, primary, new, Keeper::Replica)? => return Ok(()),
+        None => format!("no longer replicates from {}", primary.address),
+    };
+    Err(ToolError::Failed(format!("{} {problem}", new.address)))
 }
 
 /// Verifies that `new`, which has taken over, has the keys of `old`, which is now its replica.
@@ -114,21 +116,14 @@ pub(super) fn successor(
             new.address
         )));
     }
-    // The old node may lack the credentials or the commands to replicate from the new one.
-    let until = Instant::now() + SETTLE_TIME;
-    let is_comparable = operation.wait(&format!("{} to replicate", old.address), || {
-        let info = read(old)?;
-        Ok(match info.link_problem(&new.name()) {
-            None => Poll::Done(Baseline::of(&info).failed_commands == 0),
-            Some(_) if Instant::now() > until => Poll::Done(false),
-            Some(reason) => Poll::Pending { progress: 0, reason },
-        })
-    })?;
-    if is_comparable {
-        return compare_keys(operation, new, old, Keeper::Primary);
+    // The old node may lack the credentials or the commands to replicate from the new one, or
+    // replica migration may move it to another shard.
+    let has_failed = Baseline::of(&read(old)?).failed_commands > 0;
+    if !has_failed && compare_keys(operation, new, old, Keeper::Primary)? {
+        return Ok(());
     }
     operation.session.show.say(show::warning(&format!(
-        "{} cannot replicate from {}, so their keys were not compared after the failover",
+        "{} does not replicate from {}, so their keys were not compared after the failover",
         old.address, new.address
     )));
     Ok(())
@@ -141,19 +136,37 @@ enum Keeper {
     Replica,
 }
 
+enum Sample {
+    /// INFO of the primary and of its replica, at the same offset.
+    Aligned(Info, Info),
+    /// The replica is behind or ahead, because the primary takes writes.
+    Unaligned,
+    /// The replica does not replicate from the primary.
+    Detached,
+}
+
+/// Returns false if the nodes cannot be compared, because the replica is detached.
 fn compare_keys(
     operation: &Operation<'_>,
     primary: &Member,
     replica: &Member,
     keeper: Keeper,
-) -> Result<(), ToolError> {
+) -> Result<bool, ToolError> {
+    let mut attached_at = Instant::now();
     let (mut misses, mut smallest) = (0, None::<(u64, Instant)>);
     let what = format!("the key counts of {} and {} to match", primary.address, replica.address);
     operation.wait(&what, || {
-        let Some((first, second)) = sample(operation, primary, replica, misses)? else {
-            misses += 1;
-            let reason = "they are never at the same replication offset".to_owned();
-            return Ok(Poll::Pending { progress: 0, reason });
+        let pending = |reason: &str| Ok(Poll::Pending { progress: 0, reason: reason.to_owned() });
+        let (first, second) = match sample(operation, primary, replica, misses)? {
+            Sample::Detached if attached_at.elapsed() > SETTLE_TIME => {
+                return Ok(Poll::Done(false));
+            }
+            Sample::Detached => return pending("the replication link is down"),
+            Sample::Unaligned => {
+                (misses, attached_at) = (misses + 1, Instant::now());
+                return pending("they are never at the same replication offset");
+            }
+            Sample::Aligned(first, second) => (first, second),
         };
         let ((source, theirs), (copy, own)) = match keeper {
             Keeper::Replica => ((primary, first), (replica, second)),
@@ -165,7 +178,7 @@ fn compare_keys(
             Keeper::Primary => theirs.persistent_keys().saturating_sub(own.persistent_keys()),
         };
         if missing == 0 {
-            return Ok(Poll::Done(()));
+            return Ok(Poll::Done(true));
         }
         smallest.take_if(|(least, _)| missing < *least);
         let (least, since) = *smallest.get_or_insert((missing, Instant::now()));
@@ -186,15 +199,14 @@ fn compare_keys(
     })
 }
 
-/// INFO of a primary and its replica at one offset; `None` if writes prevent that. After several
-/// `misses` the primary's writes are paused. The pause expires by itself: CLIENT UNPAUSE would also
-/// end an operator's pause.
+/// Reads INFO of both nodes. After several `misses` it pauses the primary's writes first. The pause
+/// expires by itself: CLIENT UNPAUSE would also end an operator's pause.
 fn sample(
     operation: &Operation<'_>,
     primary: &Member,
     replica: &Member,
     misses: u32,
-) -> Result<Option<(Info, Info)>, ToolError> {
+) -> Result<Sample, ToolError> {
     let session = operation.session;
     let (mut source, mut copy) = (session.link(&primary.address)?, session.link(&replica.address)?);
     let mut until = Instant::now();
@@ -208,13 +220,14 @@ fn sample(
     }
     loop {
         let (theirs, own) = (Info::read(&mut source)?, Info::read(&mut copy)?);
-        let is_attached =
-            own.is_linked() && own.text("master_replid") == theirs.text("master_replid");
-        if is_attached && own.offset() == theirs.offset() {
-            return Ok(Some((theirs, own)));
+        if !own.is_linked() || own.text("master_replid") != theirs.text("master_replid") {
+            return Ok(Sample::Detached);
+        }
+        if own.offset() == theirs.offset() {
+            return Ok(Sample::Aligned(theirs, own));
         }
         if Instant::now() >= until {
-            return Ok(None);
+            return Ok(Sample::Unaligned);
         }
         std::thread::sleep(Duration::from_millis(2));
     }
