@@ -143,3 +143,20 @@ fn keys_do_not_move_if_the_databases_in_use_are_unknown() {
     }
     assert_eq!(client.run("GET {b}").text(), "kept");
 }
+
+#[test]
+fn reshard_closes_a_slot_whose_source_was_not_told_of_its_new_owner() {
+    if !has_redis() {
+        return;
+    }
+    let cluster = TestCluster::of(&[Redis; 3]);
+    let (nodes, from, to) = (cluster.addresses(), &cluster.nodes[0], &cluster.nodes[2]);
+    ok(to, &format!("CLUSTER SETSLOT 0 IMPORTING {}", id(from)));
+    ok(from, &format!("CLUSTER SETSLOT 0 MIGRATING {}", id(to)));
+    ok(to, &format!("CLUSTER SETSLOT 0 NODE {}", id(to)));
+    eventually("gossip tells the source", || {
+        from.client().run("CLUSTER NODES").text().contains(" connected 1-")
+    });
+    done(&["reshard", &nodes[0], "--to", &nodes[2], "--range", "1", "--yes"]);
+    assert!(!from.client().run("CLUSTER NODES").text().contains('['), "no slot is open");
+}

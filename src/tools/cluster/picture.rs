@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::address::Address;
 use super::error::ToolError;
-use super::member::{Health, Mark, Member};
+use super::member::{Health, Mark, Member, OpenSlot};
 use crate::base::{NodeId, Slot, SlotSet};
 
 /// The replies of all nodes to CLUSTER NODES.
@@ -138,6 +138,16 @@ impl Picture {
             }
         }
         begun.into_values().flatten().collect()
+    }
+
+    /// The slots that a node still marks as migrating, although their target already owns them.
+    pub(super) fn arrived(&self, source: &Member) -> SlotSet {
+        let has_arrived = |open: &&OpenSlot| match open.mark {
+            Mark::To(to) => self.node(to).is_some_and(|it| it.me.slots.contains(open.slot)),
+            Mark::From(_) => false,
+        };
+        let slots = source.open.iter().filter(has_arrived).map(|open| open.slot);
+        slots.filter(|slot| !source.slots.contains(*slot)).collect()
     }
 
     /// The node with this address, ID or ID prefix.

@@ -113,7 +113,13 @@ fn open_slots(picture: &Picture, found: &mut Vec<Finding>) {
     for me in picture.nodes.iter().map(|node| &node.me) {
         let stale = me.open.iter().filter(|open| !begun.iter().any(|one| one.slot == open.slot));
         let (mut to, mut from) = (SlotSet::empty(), SlotSet::empty());
-        for open in stale {
+        let arrived = picture.arrived(me);
+        if !arrived.is_empty() {
+            let slots = ranges::show_short(&arrived);
+            let what = format!("{} has moved slots still in migrating state: {slots}", me.address);
+            found.push(Finding::error(what, "`fix` or the next slot move closes them"));
+        }
+        for open in stale.filter(|open| !arrived.contains(open.slot)) {
             match open.mark {
                 Mark::To(_) => to.insert(open.slot),
                 Mark::From(_) => from.insert(open.slot),

@@ -106,6 +106,7 @@ pub(super) fn carry_out(
 ) -> Result<usize, ToolError> {
     let mut links = session.links();
     steps::check_databases(&mut links, picture, moves)?;
+    steps::close_arrived(&mut links, picture)?;
     // Open slots come first, because a node with an open slot refuses atomic migrations.
     let phase = |wanted: Reason| {
         let is_wanted = |one: &&Move| one.reason.min(Reason::Asked) == wanted;

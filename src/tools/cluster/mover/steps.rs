@@ -121,3 +121,17 @@ pub(super) fn check_databases(
     }
     Ok(())
 }
+
+/// Clears the migrating state that is left when a run ends between telling the target and telling
+/// the source of a slot's new owner.
+///
+/// # Errors
+/// If a node refuses or does not answer.
+pub(super) fn close_arrived(links: &mut Links, picture: &Picture) -> Result<(), ToolError> {
+    for source in picture.primaries() {
+        for slot in picture.arrived(source).iter() {
+            links.to(&source.address)?.ask(&["CLUSTER", "SETSLOT", &slot.to_string(), "STABLE"])?;
+        }
+    }
+    Ok(())
+}

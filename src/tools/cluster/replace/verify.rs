@@ -164,7 +164,7 @@ fn compare_keys(
             Sample::Detached => return pending("the replication link is down"),
             Sample::Unaligned => {
                 (misses, attached_at) = (misses + 1, Instant::now());
-                return pending("they are never at the same replication offset");
+                return pending("the replica does not catch up, even while writes are paused");
             }
             Sample::Aligned(first, second) => (first, second),
         };
@@ -213,7 +213,7 @@ fn sample(
     if let Some(doublings) = misses.checked_sub(ATTEMPTS_WITHOUT_PAUSE) {
         let millis = (PAUSE_MILLIS.0 << doublings.min(16)).min(PAUSE_MILLIS.1);
         // The longest pause is not repeated at once, so that clients are served in between.
-        if millis < PAUSE_MILLIS.1 || misses.is_multiple_of(100) {
+        if doublings <= (PAUSE_MILLIS.1 / PAUSE_MILLIS.0).ilog2() || misses.is_multiple_of(100) {
             source.ask(&["CLIENT", "PAUSE", &millis.to_string(), "WRITE"])?;
             until = Instant::now() + Duration::from_millis(millis);
         }
