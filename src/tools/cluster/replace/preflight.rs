@@ -101,7 +101,7 @@ impl Replacement<'_> {
             promotion::check_quorum(session, picture, replica)?;
             let is_empty = self.before.keys() == 0;
             let doubt = match is_empty && promotion::is_address_reused(picture, self.old.id) {
-                true => Some("has no keys, and may have synced with the node that took its primary's address".to_owned()),
+                true => Some("has no keys: it may have synced with another node".to_owned()),
                 false => failover::staleness(session, replica, self.old, &self.before),
             };
             if let Some(doubt) = doubt {
