@@ -37,7 +37,7 @@ const SIZE_SETTING_MIN: usize = 1 << 20;
 const COMMAND_OVERHEAD: usize = 4096;
 
 /// A key to write or delete.
-pub(super) struct Parcel {
+pub(super) struct KeyWrite {
     pub key: Vec<u8>,
     /// The value as DUMP returns it. `None` deletes the key.
     pub payload: Option<Vec<u8>>,
@@ -45,7 +45,7 @@ pub(super) struct Parcel {
     pub expiry: Option<Millis>,
 }
 
-impl Parcel {
+impl KeyWrite {
     fn size(&self) -> usize {
         self.key.len() + self.payload.as_ref().map_or(0, Vec::len)
     }
@@ -87,7 +87,7 @@ pub(super) struct KeyWriter {
     router: Router,
     login: Login,
     /// Requests of a batch may be reordered, so it holds only the latest value of each key.
-    batch: BTreeMap<Vec<u8>, Parcel>,
+    batch: BTreeMap<Vec<u8>, KeyWrite>,
     batch_bytes: usize,
     replace: bool,
     /// Whether expiry times are sent unchanged. Otherwise they are converted to a TTL by the local
@@ -130,15 +130,15 @@ impl KeyWriter {
     ///
     /// # Errors
     /// As [`KeyWriter::flush`].
-    pub(super) fn send(&mut self, mut parcel: Parcel) -> Result<(), ToolError> {
-        if let (Some(dialect), Some(payload)) = (self.dialect, &mut parcel.payload)
+    pub(super) fn send(&mut self, mut write: KeyWrite) -> Result<(), ToolError> {
+        if let (Some(dialect), Some(payload)) = (self.dialect, &mut write.payload)
             && !payload::is_portable(payload)
             && let Some(converted) = payload::convert(payload, dialect, &self.limits)
         {
             *payload = converted;
         }
-        self.batch_bytes += parcel.size();
-        self.batch.insert(parcel.key.clone(), parcel);
+        self.batch_bytes += write.size();
+        self.batch.insert(write.key.clone(), write);
         if self.batch_bytes >= BATCH_BYTES || self.batch.len() >= BATCH_KEYS {
             self.flush()?;
         }
@@ -152,36 +152,34 @@ impl KeyWriter {
     /// batch may have been written.
     pub(super) fn flush(&mut self) -> Result<(), ToolError> {
         self.batch_bytes = 0;
-        let parcels = std::mem::take(&mut self.batch).into_values();
-        let (small, large): (Vec<_>, Vec<_>) = parcels.partition(|it| self.fits(it.size()));
+        let writes = std::mem::take(&mut self.batch).into_values();
+        let (small, large): (Vec<_>, Vec<_>) = writes.partition(|it| self.fits(it.size()));
         let (replace, absolute_expiry) = (self.replace, self.absolute_expiry);
         let disruptions = self.router.disruptions;
         let replies = self.router.run(&small, |it| it.request(replace, absolute_expiry))?;
         let outcomes = replies.into_iter().map(outcome_of).map(Some);
         let (mut existing, mut failure) = (Vec::new(), None);
-        for (mut parcel, outcome) in small.into_iter().zip(outcomes).chain(unsent(large)) {
+        for (mut write, outcome) in small.into_iter().zip(outcomes).chain(unsent(large)) {
             // After a failure, only the replies that have already arrived are counted.
             let outcome = match failure {
-                None => Some(self.complete(&mut parcel, outcome)),
+                None => Some(self.complete(&mut write, outcome)),
                 Some(_) => outcome,
             };
             match outcome {
-                Some(Ok(Outcome::Written)) => self.done.keys += u64::from(parcel.payload.is_some()),
-                Some(Ok(Outcome::Exists)) => existing.push(parcel),
-                Some(Err(error)) if failure.is_none() => {
-                    failure = Some(refused(&parcel.key, error))
-                }
+                Some(Ok(Outcome::Written)) => self.done.keys += u64::from(write.payload.is_some()),
+                Some(Ok(Outcome::Exists)) => existing.push(write),
+                Some(Err(error)) if failure.is_none() => failure = Some(refused(&write.key, error)),
                 _ => {}
             }
         }
         failure.map_or(Ok(()), Err)?;
         // A retry finds the keys that the first attempt wrote.
         let compares = self.accepts_equal_keys || self.router.disruptions != disruptions;
-        for parcels in existing.chunks(COMPARISON_KEYS) {
-            let equal = if compares { self.count_equal(parcels)? } else { 0 };
+        for writes in existing.chunks(COMPARISON_KEYS) {
+            let equal = if compares { self.count_equal(writes)? } else { 0 };
             self.done.keys += equal;
             self.done.equal += equal;
-            self.done.kept += parcels.len() as u64 - equal;
+            self.done.kept += writes.len() as u64 - equal;
         }
         Ok(())
     }
@@ -210,65 +208,63 @@ impl KeyWriter {
     ///
     /// # Errors
     /// If a node refuses EXISTS, or the cluster does not answer for a minute.
-    pub(super) fn exist(&mut self, parcels: &[Parcel]) -> Result<Vec<bool>, ToolError> {
-        let replies = self.router.run(parcels, |it| Request::new("EXISTS", &it.key, &[]))?;
+    pub(super) fn exist(&mut self, writes: &[KeyWrite]) -> Result<Vec<bool>, ToolError> {
+        let replies = self.router.run(writes, |it| Request::new("EXISTS", &it.key, &[]))?;
         replies.into_iter().map(|reply| Ok(reply?.as_int() == Some(1))).collect()
     }
 
     /// Writes a key that has no outcome yet, and tries other dialects if its version is refused.
     fn complete(
         &mut self,
-        parcel: &mut Parcel,
+        write: &mut KeyWrite,
         outcome: Option<Result<Outcome, ToolError>>,
     ) -> Result<Outcome, ToolError> {
-        let mut outcome = outcome.unwrap_or_else(|| self.write_one(parcel));
+        let mut outcome = outcome.unwrap_or_else(|| self.write_one(write));
         for dialect in [Dialect::Redis, Dialect::Valkey] {
-            let Some(old) = &parcel.payload else { break };
+            let Some(old) = &write.payload else { break };
             if !outcome.as_ref().is_err_and(is_unknown_format) {
                 break;
             }
             if let Some(new) = payload::convert(old, dialect, &self.limits).filter(|new| new != old)
             {
-                (parcel.payload, self.dialect) = (Some(new), Some(dialect));
-                outcome = self.write_one(parcel);
+                (write.payload, self.dialect) = (Some(new), Some(dialect));
+                outcome = self.write_one(write);
             }
         }
         outcome
     }
 
-    fn write_one(&mut self, parcel: &Parcel) -> Result<Outcome, ToolError> {
-        match &parcel.payload {
-            Some(payload) if !self.fits(parcel.size()) => {
-                LargeKey::new(self, &parcel.key, payload, parcel.expiry).write()
+    fn write_one(&mut self, write: &KeyWrite) -> Result<Outcome, ToolError> {
+        match &write.payload {
+            Some(payload) if !self.fits(write.size()) => {
+                LargeKey::new(self, &write.key, payload, write.expiry).write()
             }
-            _ => {
-                outcome_of(self.router.call(|| parcel.request(self.replace, self.absolute_expiry)))
-            }
+            _ => outcome_of(self.router.call(|| write.request(self.replace, self.absolute_expiry))),
         }
     }
 
-    /// Counts the keys that already have the value and the expiry of their parcel.
-    fn count_equal(&mut self, parcels: &[Parcel]) -> Result<u64, ToolError> {
+    /// Counts the keys that already have the value and the expiry of their write.
+    fn count_equal(&mut self, writes: &[KeyWrite]) -> Result<u64, ToolError> {
         /// The difference between clocks, plus the time that a reply takes.
         const EXPIRY_TOLERANCE: u64 = 5000;
-        let parcels: Vec<_> = parcels.iter().filter(|it| it.size() <= COMPARABLE_BYTES).collect();
+        let writes: Vec<_> = writes.iter().filter(|it| it.size() <= COMPARABLE_BYTES).collect();
         let before = unix_millis();
-        let replies = self.router.run(&parcels, |Parcel { key, .. }| {
+        let replies = self.router.run(&writes, |KeyWrite { key, .. }| {
             let commands = [b"DUMP", b"PTTL"].map(|name| encode_command(&[&name[..], key]));
             Request::transaction("DUMP", Slot::of(key), &commands)
         })?;
         let (now, mut equal) = (unix_millis(), 0);
-        for (parcel, reply) in parcels.into_iter().zip(replies) {
+        for (write, reply) in writes.into_iter().zip(replies) {
             let reply = reply?;
             let Some([dumped, ttl]) = reply.items() else { continue };
-            let same_expiry = match (parcel.expiry, ttl.as_int().map(u64::try_from)) {
+            let same_expiry = match (write.expiry, ttl.as_int().map(u64::try_from)) {
                 (Some(at), Some(Ok(ttl))) => {
                     at.since(now).0.abs_diff(ttl) <= EXPIRY_TOLERANCE + now.since(before).0
                 }
                 (None, Some(Err(_))) => true,
                 _ => false,
             };
-            let payloads = dumped.text().zip(parcel.payload.as_deref());
+            let payloads = dumped.text().zip(write.payload.as_deref());
             let same_value = |(one, other)| payload::are_equal(one, other, now, &self.limits);
             equal += u64::from(same_expiry && payloads.is_some_and(same_value));
         }
@@ -290,9 +286,9 @@ impl KeyWriter {
     }
 }
 
-/// Pairs each parcel with the absence of an outcome.
-fn unsent<T>(parcels: Vec<Parcel>) -> impl Iterator<Item = (Parcel, Option<T>)> {
-    parcels.into_iter().map(|parcel| (parcel, None))
+/// Pairs each write with the absence of an outcome.
+fn unsent<T>(writes: Vec<KeyWrite>) -> impl Iterator<Item = (KeyWrite, Option<T>)> {
+    writes.into_iter().map(|write| (write, None))
 }
 
 fn command_limit(link: &mut Link) -> Option<usize> {

@@ -11,7 +11,7 @@ use super::values::{self, Reading};
 use crate::base::{KeyHasher, Rng};
 use crate::engine::unix_millis;
 use crate::resp::Value;
-use crate::tools::cluster::deliver::{KeyWriter, Parcel};
+use crate::tools::cluster::deliver::{KeyWrite, KeyWriter};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::{Session, show};
 use crate::types::Limits;
@@ -342,7 +342,7 @@ impl<'a> Copier<'a> {
                 let Reading { payload, fingerprint, .. } = write.source;
                 let payload = (!fingerprint.is_absent()).then(|| payload.to_vec());
                 let key = write.key.to_vec();
-                writer.send(Parcel { key, payload, expiry: fingerprint.expiry() })?;
+                writer.send(KeyWrite { key, payload, expiry: fingerprint.expiry() })?;
             }
             writer.flush()?;
         }

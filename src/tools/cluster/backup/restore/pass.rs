@@ -11,7 +11,7 @@ use crate::persist::rdb::file::{Record, Sink};
 use crate::persist::rdb::{Fault, Loaded, Object, dump};
 use crate::tools::cluster::backup::open;
 use crate::tools::cluster::backup::verify::{Verified, fingerprint};
-use crate::tools::cluster::deliver::{KeyWriter, Parcel, payload};
+use crate::tools::cluster::deliver::{KeyWrite, KeyWriter, payload};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::interrupt::Interrupt;
 use crate::tools::cluster::snapshot;
@@ -70,7 +70,7 @@ pub(super) struct Pass<'a> {
     /// The database that the writer has selected.
     database: Option<u8>,
     /// Keys to check, each with the time at which it disappears by itself.
-    checks: Vec<Parcel>,
+    checks: Vec<KeyWrite>,
     counts: Counts,
     failure: Option<ToolError>,
 }
@@ -180,10 +180,10 @@ impl<'a> Pass<'a> {
             let entry = value.into_entry(b"", None, 0);
             let payload = Some(dump::write(Object::of(entry.view()), true));
             drop(entry);
-            return self.writer.send(Parcel { key, payload, expiry });
+            return self.writer.send(KeyWrite { key, payload, expiry });
         }
         let expiry = expiry.into_iter().chain(last_field_expiry(&value)).min();
-        self.checks.push(Parcel { key, payload: None, expiry });
+        self.checks.push(KeyWrite { key, payload: None, expiry });
         if self.checks.len() >= CHECKS_TOGETHER { self.flush() } else { Ok(()) }
     }
 
