@@ -4,7 +4,9 @@
 //! Works on text: comments and literals are blanked first, so a rule never fires on prose. Every
 //! rule has a test below that feeds it a violation.
 
+mod docs;
 mod source;
+mod terms;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -68,9 +70,7 @@ const UNSAFE_FILES: &[&str] = &[
     "src/keyspace/table",
     "src/types/blocks",
     "src/types/compact.rs",
-    "src/types/pack",
     "src/types/packed",
-    "src/main.rs",
 ];
 
 /// Connections are a matter of one room: what they run over is nobody else's business.
@@ -351,7 +351,7 @@ fn check(source: &Source) -> Vec<Breach> {
     breaches
 }
 
-fn files_under(directory: &Path, keep: fn(&Path) -> bool) -> Vec<PathBuf> {
+fn files_under(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let Ok(entries) = fs::read_dir(directory) else { return found };
     for entry in entries {
@@ -361,32 +361,37 @@ fn files_under(directory: &Path, keep: fn(&Path) -> bool) -> Vec<PathBuf> {
         });
         match path.is_dir() {
             _ if skipped => {}
-            true => found.extend(files_under(&path, keep)),
-            false if keep(&path) => found.push(path),
-            false => {}
+            true => found.extend(files_under(&path)),
+            false => found.push(path),
         }
     }
     found.sort();
     found
 }
 
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The paths of the project's sources and pages, relative to the repository's root.
+fn repository_files() -> Vec<String> {
+    let directories = ["src", "tests", "benches", "scripts", "docs", "configs", ".ci"];
+    let paths = directories.iter().flat_map(|name| files_under(&root().join(name)));
+    let relative = |path: PathBuf| path.strip_prefix(root()).unwrap().display().to_string();
+    let pages = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(String::from);
+    paths.map(relative).chain(pages).collect()
+}
+
 #[test]
-fn every_file_keeps_the_house_rules() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let name = |path: &Path| path.strip_prefix(root).unwrap().to_str().unwrap().to_string();
-    let is_rust = |path: &Path| path.extension().is_some_and(|ext| ext == "rs");
+fn every_file_passes_the_lint_rules() {
     let mut breaches = Vec::new();
-    for directory in ["src", "tests", "benches"] {
-        for path in files_under(&root.join(directory), is_rust) {
-            let text = fs::read_to_string(&path).unwrap();
-            breaches.extend(check(&Source::new(&name(&path), &text)));
+    for file in repository_files() {
+        let bytes = fs::read(root().join(&file)).unwrap();
+        let text = String::from_utf8_lossy(&bytes);
+        if file.ends_with(".rs") {
+            breaches.extend(check(&Source::new(&file, &text)));
         }
-    }
-    for directory in ["src", "tests", "benches", "scripts", "docs", "configs", ".ci"] {
-        for path in files_under(&root.join(directory), |_| true) {
-            let bytes = fs::read(&path).unwrap();
-            breaches.extend(check_words(&name(&path), &String::from_utf8_lossy(&bytes)));
-        }
+        breaches.extend(check_words(&file, &text));
     }
     let excepted = |b: &Breach, e: &(&str, &str)| b.rule == e.0 && b.path == e.1;
     for exception in EXCEPTIONS {
