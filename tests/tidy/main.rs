@@ -377,7 +377,7 @@ fn root() -> &'static Path {
 fn repository_files() -> Vec<String> {
     let directories = ["src", "tests", "benches", "scripts", "docs", "configs", ".ci"];
     let paths = directories.iter().flat_map(|name| files_under(&root().join(name)));
-    let relative = |path: PathBuf| path.strip_prefix(root()).unwrap().display().to_string();
+    let relative = |path: PathBuf| path.strip_prefix(root()).expect("inside").display().to_string();
     let pages = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(String::from);
     paths.map(relative).chain(pages).collect()
 }
