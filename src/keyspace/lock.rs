@@ -5,9 +5,9 @@
 //! line that no other thread writes. The exclusive lock takes all shards, in order, so two
 //! exclusive threads cannot deadlock. A thread holds one guard ([`KeyspaceGuard`]) at a time.
 //!
-//! Long work reserves its slots ([`super::claims`]), and the exclusive lock waits until there are
-//! no reservations. It checks for them while it holds the first shard, which every reserving thread
-//! has to acquire once.
+//! Long work reserves its slots ([`super::reservations`]), and the exclusive lock waits until there
+//! are no reservations. It checks for them while it holds the first shard, which every reserving
+//! thread has to acquire once.
 
 use parking_lot::{Mutex, MutexGuard};
 

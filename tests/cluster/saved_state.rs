@@ -1,4 +1,4 @@
-//! Nodes restart from the largest states that commands can give them.
+//! Nodes restart from the largest `nodes.conf` files that commands can produce.
 
 use support::Kind::Redpoll;
 use support::{TestCluster, TestServer, eventually};

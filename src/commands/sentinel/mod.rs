@@ -1,6 +1,6 @@
 //! A sentinel's commands: SENTINEL, and the commands that behave differently than on a data node.
 //!
-//! The control plane, which drives the sentinel machine, executes all of them.
+//! The control plane, which drives the sentinel state machine, executes all of them.
 
 mod ask;
 mod change;

@@ -123,7 +123,7 @@ impl<'a> EntryRef<'a> {
         self.0.head().kind()
     }
 
-    /// The 24 bits of LRU/LFU metadata; see [`super::history`].
+    /// The 24 bits of LRU/LFU metadata; see [`super::lru`].
     #[must_use]
     pub fn lru(self) -> u32 {
         self.0.head().lru()

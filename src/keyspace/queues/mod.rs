@@ -1,7 +1,7 @@
 //! The S3-FIFO queues of a keyspace, sharded by slot to reduce contention.
 //!
 //! An entry's LRU/LFU bits hold its use counter and the ticket of its queue item (see
-//! [`super::history`]). An item is stale if its entry has another ticket. Keys that predate the
+//! [`super::lru`]). An item is stale if its entry has another ticket. Keys that predate the
 //! queues are queued slot by slot, which is called *adopting* the slot. A new key is queued at once
 //! only if its slot has been adopted. Lock order: slot, then queue shard.
 

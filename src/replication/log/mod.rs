@@ -10,7 +10,7 @@
 //! that the AOF lacks are kept without a bound; the server refuses writes when the AOF falls too
 //! far behind.
 //!
-//! A replica's log holds only its primary's stream. [Replica-local writes](super::aside) are
+//! A replica's log holds only its primary's stream. [Replica-local writes](super::local_writes) are
 //! buffered separately, for the AOF.
 
 mod readers;
@@ -299,7 +299,7 @@ impl Log {
 /// Access to the replica-local writes.
 impl Log {
     /// The current write position. It closes the last piece of local writes, so later writes are
-    /// not part of the pieces [taken](Log::take_aside) up to this position.
+    /// not part of the pieces [taken](Log::take_local) up to this position.
     #[must_use]
     pub fn write_position(&self) -> WritePosition {
         let mut inner = self.inner.lock();

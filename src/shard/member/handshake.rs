@@ -17,8 +17,9 @@ const LINKS_MAX: usize = 1000;
 /// The leader asks an unknown node for its vote only while fewer nodes than this are queued for the
 /// next tick.
 const UNKNOWN_MAX: usize = 16;
-/// Terms count elections. A reported term is ignored if it exceeds the Unix time in milliseconds by
-/// more than this.
+/// Elections happen less than once per millisecond, so a real term stays below the Unix time in
+/// milliseconds. A reported term is ignored if it exceeds both that time plus this slack and the
+/// highest term seen.
 const REPORTED_TERM_SLACK: u64 = 1 << 20;
 
 /// The primary's reply to a replica's `REPLCONF shard-member`.

@@ -316,8 +316,8 @@ impl Zset {
         }
     }
 
-    /// Converts an empty set to the big form, with capacity for `members`. This bypasses the
-    /// listpack, in which a score of -0 would lose its sign.
+    /// Converts an empty sorted set to the encoding that Redis calls `skiplist`, with capacity for
+    /// `members`. This bypasses the listpack, in which a score of -0 would lose its sign.
     pub fn begin_big(&mut self, members: usize, limits: &Limits) {
         if self.is_empty() && matches!(self.0.shape(), Shape::Pack(_)) {
             self.spread(members, 0, limits);

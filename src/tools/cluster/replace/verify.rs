@@ -116,8 +116,8 @@ pub(super) fn successor(
             new.address
         )));
     }
-    // The old node may lack the credentials or the commands to replicate from the new one, or
-    // replica migration may move it to another shard.
+    // Only warn if the old node does not replicate from the new one: it may fail to authenticate or
+    // to execute replicated commands, or replica migration may have moved it to another shard.
     let has_failed = Baseline::of(&read(old)?).failed_commands > 0;
     if !has_failed && compare_keys(operation, new, old, Keeper::Primary)? {
         return Ok(());
