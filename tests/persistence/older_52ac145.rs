@@ -177,6 +177,8 @@ fn old_backup_is_restored_and_old_plan_is_resumed() {
     }
 
     let ids = owners.map(|owner| owner.client().run("CLUSTER MYID").text());
+    // In the cluster for which the plan was made, the second node had this slot.
+    tool(&["reshard", node, "--to", &ids[1], "--range", "10922"]);
     let renamed = PRIMARIES.iter().zip(&ids);
     let plan = renamed.fold(text("plan.json"), |plan, (old, new)| plan.replace(old, new));
     let path = owners[0].directory().join("plan.json");

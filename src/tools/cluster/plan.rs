@@ -161,8 +161,10 @@ impl File {
                 line.to.parse().map_err(|_| invalid(format!("{} is not a node id", line.to)))?;
             let primary = picture.primary_of(to);
             let to = primary.ok_or_else(|| invalid(format!("{to} is not in the cluster")))?.id;
-            // After a failover, the source is the new primary of its shard.
+            // After a failover, the source is the new primary of its shard. A source that is down
+            // or was removed does not name its successor, so the current owner is accepted instead.
             let source = line.from.parse().ok().and_then(|id| picture.primary_of(id));
+            let source = source.filter(|source| picture.is_reached(source.id));
             // A move that had started when the plan was made may have been cancelled since.
             let reason = if line.reason < Reason::Asked { Reason::Balance } else { line.reason };
             for slot in ranges::parse(&line.slots).map_err(invalid)?.iter() {
@@ -171,7 +173,7 @@ impl File {
                 }
                 seen.insert(slot);
                 let Some(from) = owners[slot.index()].filter(|from| *from != to) else { continue };
-                if source.is_none_or(|source| source.id != from) {
+                if source.is_some_and(|source| source.id != from) {
                     return Err(invalid(format!(
                         "the plan is outdated: slot {slot} now belongs to {}, which is neither its \
                          source nor its target",
