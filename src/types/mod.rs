@@ -6,6 +6,7 @@
 
 pub mod blocks;
 pub mod compact;
+pub mod defrag;
 pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
@@ -22,6 +23,7 @@ pub mod value;
 pub mod zset;
 
 use crate::base::Millis;
+pub use defrag::Defrag;
 pub use hash::Hash;
 pub use limits::{Limits, PackLimits};
 pub use list::{End, List};
@@ -102,6 +104,16 @@ pub trait Collection: Clone + Send + 'static {
 
     /// Removes up to `max` elements that have expired by `now`, and reports each to the callback.
     fn expire(&mut self, _now: Millis, _max: usize, _gone: &mut dyn FnMut(&[u8])) {}
+
+    /// Offers the collection's allocations to `defrag`, and compacts those that are mostly unused.
+    /// Starts at `cursor`, which is zero at first, and makes some progress even without a budget.
+    /// Returns the cursor to resume at, or zero when it has finished.
+    ///
+    /// The collection may change or be replaced between calls, so every cursor must be harmless.
+    /// Only [`Collection::heap_bytes`] may change: elements, order, encoding and scan cursors stay.
+    fn defragment(&mut self, _cursor: u64, _defrag: &mut Defrag) -> u64 {
+        0
+    }
 }
 
 #[cfg(test)]

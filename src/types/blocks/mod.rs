@@ -8,10 +8,15 @@
 //!
 //! A block's size is not stored. The caller that frees it passes the size that it requested.
 //!
+//! During a defragmentation pass, some slabs are draining. Thread caches then hold none of their
+//! blocks, because one cached block would keep a whole slab allocated. `relocate.rs` moves blocks.
+//!
 //! With the layout-checking allocator (`base/checked.rs`), every block comes directly from that
 //! allocator.
 #![expect(unsafe_code, reason = "blocks are raw memory")]
 
+mod jemalloc;
+mod relocate;
 mod slab;
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
@@ -75,13 +80,23 @@ struct Heap {
     slabs: [Slabs; CLASSES],
     /// The bytes of the free blocks that are in no thread cache.
     idle: AtomicU64,
+    pass: Pass,
+}
+
+/// The number of the running defragmentation pass, or zero. Every free reads it, so it has its own
+/// cache line.
+#[repr(align(64))]
+struct Pass {
+    running: AtomicU64,
+    started: AtomicU64,
 }
 
 static HEAP: Heap = Heap::new();
 
 impl Heap {
     const fn new() -> Heap {
-        Heap { slabs: [const { Slabs::new() }; CLASSES], idle: AtomicU64::new(0) }
+        let pass = Pass { running: AtomicU64::new(0), started: AtomicU64::new(0) };
+        Heap { slabs: [const { Slabs::new() }; CLASSES], idle: AtomicU64::new(0), pass }
     }
 
     fn take(&self, class: usize, count: usize, blocks: &mut Vec<NonNull<u8>>) {
@@ -96,12 +111,53 @@ impl Heap {
         let grown = unsafe { self.slabs[class].give(&SHAPES[class], blocks) };
         self.idle.fetch_add(grown, Ordering::Relaxed);
     }
+
+    /// Moves a block if its slab is draining or `is_forced`, and returns its new address.
+    ///
+    /// # Safety
+    /// As [`Slabs::relocate`].
+    #[inline]
+    unsafe fn relocate(
+        &self,
+        class: usize,
+        block: NonNull<u8>,
+        is_forced: bool,
+    ) -> Option<NonNull<u8>> {
+        // SAFETY: guaranteed by the caller.
+        let (moved, grown) = unsafe {
+            if !is_forced && !slab::is_draining(block) {
+                return None;
+            }
+            self.slabs[class].relocate(&SHAPES[class], block)?
+        };
+        if grown != 0 {
+            self.idle.fetch_add(grown, Ordering::Relaxed);
+        }
+        Some(moved)
+    }
+
+    fn start_draining(&self) {
+        self.slabs.iter().zip(&SHAPES).for_each(|(slabs, class)| slabs.start_draining(class));
+        let number = self.pass.started.fetch_add(1, Ordering::Relaxed) + 1;
+        self.pass.running.store(number, Ordering::Relaxed);
+    }
+
+    fn stop_draining(&self) {
+        self.pass.running.store(0, Ordering::Relaxed);
+        self.slabs.iter().for_each(Slabs::stop_draining);
+    }
+
+    fn reclaimable_bytes(&self) -> u64 {
+        self.slabs.iter().zip(&SHAPES).map(|(slabs, class)| slabs.reclaimable_bytes(class)).sum()
+    }
 }
 
 /// One thread's cache of free blocks, by size class.
 struct ThreadCache<'a> {
     heap: &'a Heap,
     blocks: [Vec<NonNull<u8>>; CLASSES],
+    /// The latest defragmentation pass for which the cache was flushed.
+    flushed_for: u64,
 }
 
 /// The number of blocks that a thread exchanges with the heap at a time. It caches at most twice as
@@ -117,7 +173,7 @@ const fn batch(size: usize) -> usize {
 
 impl<'a> ThreadCache<'a> {
     const fn new(heap: &'a Heap) -> ThreadCache<'a> {
-        ThreadCache { heap, blocks: [const { Vec::new() }; CLASSES] }
+        ThreadCache { heap, blocks: [const { Vec::new() }; CLASSES], flushed_for: 0 }
     }
 
     #[inline]
@@ -142,11 +198,42 @@ impl<'a> ThreadCache<'a> {
     #[inline]
     unsafe fn give(&mut self, block: NonNull<u8>, size: usize) {
         let class = class_of(size);
+        // SAFETY: guaranteed by the caller.
+        if self.heap.pass.running.load(Ordering::Relaxed) != 0
+            && unsafe { self.bypass(class, block) }
+        {
+            return;
+        }
         if self.blocks[class].len() >= 2 * batch(size) {
             // SAFETY: guaranteed by the callers that freed the cached blocks.
             unsafe { self.put_back(class, batch(size)) };
         }
         self.blocks[class].push(block);
+    }
+
+    /// Frees a block directly to the heap if its slab is draining. Returns whether it did.
+    ///
+    /// # Safety
+    /// As [`ThreadCache::give`].
+    #[cold]
+    unsafe fn bypass(&mut self, class: usize, block: NonNull<u8>) -> bool {
+        self.flush_for_pass();
+        // SAFETY: guaranteed by the caller.
+        unsafe {
+            let is_draining = slab::is_draining(block);
+            if is_draining {
+                self.heap.give(class, &[block]);
+            }
+            is_draining
+        }
+    }
+
+    /// Flushes the cache if a defragmentation pass has started since the last such flush.
+    fn flush_for_pass(&mut self) {
+        let pass = self.heap.pass.started.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.flushed_for, pass) != pass {
+            self.put_all_back();
+        }
     }
 
     /// Returns the `count` least recently used blocks of a class to the heap.
@@ -229,6 +316,28 @@ pub unsafe fn give(block: NonNull<u8>, bytes: usize) {
 pub fn flush_thread_cache() {
     // An exiting thread has already flushed its cache.
     let _ = CACHE.try_with(|cache| cache.borrow_mut().put_all_back());
+}
+
+/// Flushes the calling thread's cache once per defragmentation pass. A thread that frees blocks
+/// does this by itself; one that may be idle calls it periodically.
+pub fn flush_thread_cache_for_pass() {
+    let _ = CACHE.try_with(|cache| cache.borrow_mut().flush_for_pass());
+}
+
+/// Chooses the slabs that a defragmentation pass will empty. O(slabs with free blocks).
+pub fn start_draining() {
+    HEAP.start_draining();
+}
+
+/// Ends a defragmentation pass: the slabs that it has not emptied serve allocations again.
+pub fn stop_draining() {
+    HEAP.stop_draining();
+}
+
+/// The bytes of the slabs that defragmentation could free.
+#[must_use]
+pub fn reclaimable_bytes() -> u64 {
+    HEAP.reclaimable_bytes()
 }
 
 /// The bytes of free blocks that the global allocator counts as allocated.
