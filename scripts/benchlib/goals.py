@@ -1,5 +1,5 @@
 """redpoll beside several servers in one run: CPU per request, the floor below all of them, memory
-and latency, each with its goal."""
+and latency."""
 
 import random
 import statistics
@@ -20,28 +20,23 @@ WORKLOADS = {
     "ZADD": Workload(["ZADD", "zset", "__rand_int__", MEMBER]),
     "LRANGE 0 99": COLLECTIONS["LRANGE 0 99"],
 }
-# At most so much of the time that Valkey takes.
-CPU = {
-    ("SET", 1): 0.85,
-    ("GET", 1): 0.85,
-    ("SET", 16): 0.70,
-    ("GET", 16): 0.75,
-    ("GET", 64): 0.45,
-    ("INCR", 16): 0.70,
-    ("HSET", 16): 0.50,
-    ("MSET(10)", 16): 0.45,
-    ("LPUSH", 16): 0.70,
-    ("RPOP", 16): 0.60,
-    ("SADD", 16): 0.50,
-    ("ZADD", 16): 0.40,
-    ("LRANGE 0 99", 16): 0.55,
-}
-# At most so many times what a server takes that does nothing, by the length of the pipeline.
-FLOOR = {1: 1.15, 16: 1.3}
-# At most so much of the better of the others, by the length of the value.
-BYTES = {8: 0.80, 32: 0.90, 64: 0.90, 100: 0.85, 200: 0.85, 500: 0.95}
-# At most so many times the CPU per request that one worker takes.
-TWO_WORKERS = 1.1
+CPU = [
+    ("SET", 1),
+    ("GET", 1),
+    ("SET", 16),
+    ("GET", 16),
+    ("GET", 64),
+    ("INCR", 16),
+    ("HSET", 16),
+    ("MSET(10)", 16),
+    ("LPUSH", 16),
+    ("RPOP", 16),
+    ("SADD", 16),
+    ("ZADD", 16),
+    ("LRANGE 0 99", 16),
+]
+FLOOR = (1, 16)
+BYTES = (8, 32, 64, 100, 200, 500)
 RATE = 50_000
 CONNECTIONS = (50, 1000)
 SECONDS = 1
@@ -98,17 +93,16 @@ def cpu_table(results, others):
     lines = [
         "### CPU per request",
         "",
-        "Nanoseconds; beside the others' how much of them redpoll takes. The goal is for Valkey.",
+        "Nanoseconds; beside the others' how much of them redpoll takes.",
         "",
-        f"| command | pipeline | redpoll | {heads} | goal |",
-        "|---" * (len(others) + 4) + "|",
+        f"| command | pipeline | redpoll | {heads} |",
+        "|---" * (len(others) + 3) + "|",
     ]
     for (name, pipeline), cell in results.items():
         ours = load.median(cell["redpoll"], 0)
         share = lambda it: f"{load.ratio(cell['redpoll'], cell[it]):.2f} ({load.median(cell[it], 0):,.0f})"
         ratios = " | ".join(map(share, others))
-        goal = CPU[name, pipeline]
-        lines.append(f"| {name} | {pipeline} | {ours:,.0f} | {ratios} | {goal:.2f} |")
+        lines.append(f"| {name} | {pipeline} | {ours:,.0f} | {ratios} |")
     return lines + [""]
 
 
@@ -119,14 +113,14 @@ def floor_table(results):
         "GET, nanoseconds of CPU. The others count requests and answer them (`benches/net/floor`):",
         "with the system calls that every server makes, and with one for all connections.",
         "",
-        "| pipeline | epoll | io_uring | redpoll | of io_uring | goal |",
-        "|---|---|---|---|---|---|",
+        "| pipeline | epoll | io_uring | redpoll | of io_uring |",
+        "|---|---|---|---|---|",
     ]
     for (_, pipeline), cell in results.items():
         epoll, uring, ours = (load.median(cell[it], 0) for it in ("epoll", "io-uring", "redpoll"))
         lines.append(
             f"| {pipeline} | {epoll:,.0f} | {uring:,.0f} | {ours:,.0f} "
-            f"| {load.ratio(cell['redpoll'], cell['io-uring']):.2f} | {FLOOR[pipeline]} |"
+            f"| {load.ratio(cell['redpoll'], cell['io-uring']):.2f} |"
         )
     return lines + [""]
 
@@ -154,7 +148,6 @@ def latency_table(results):
         "### Latency at a fixed rate",
         "",
         f"{RATE:,} GETs a second, one at a time; microseconds from the moment at which each was due.",
-        "The goal is to be no worse than any other.",
         "",
         "| connections | server | p50 | p99 | p99.9 |",
         "|---|---|---|---|---|",
@@ -179,8 +172,8 @@ def workers(template, rounds, scale):
         "Nanoseconds of CPU, no server pinned: two workers share a core with the load. Who is followed has a replica and an",
         "append-only file. A turn is a thread's being given a core, after a sleep or after somebody else had it.",
         "",
-        "| command | pipeline | one worker | two | of one | goal | turns per 1,000 requests: one | two |",
-        "|---|---|---|---|---|---|---|---|",
+        "| command | pipeline | one worker | two | of one | turns per 1,000 requests: one | two |",
+        "|---|---|---|---|---|---|---|",
     ]
     sets = [request(["SET", f"key:{n:012}", VALUE]) for n in load.shuffled()]
     for followed in (False, True):
@@ -205,7 +198,7 @@ def workers(template, rounds, scale):
             one, two = (load.median(cell[count], 0) for count in ("1", "2"))
             share = load.ratio(cell["2"], cell["1"])
             turns = " | ".join(f"{1000 * load.median(cell[count], 3):.0f}" for count in ("1", "2"))
-            figures = f"{one:,.0f} | {two:,.0f} | {share:.2f} | {TWO_WORKERS} | {turns}"
+            figures = f"{one:,.0f} | {two:,.0f} | {share:.2f} | {turns}"
             lines.append(f"| {name} | {pipeline} | {figures} |")
     return lines + [""]
 
@@ -215,15 +208,15 @@ def lengths(templates, keys):
     lines = [
         "### Resident bytes per key",
         "",
-        f"{keys:,} keys of 16 bytes in a new server each time; the goal is for the others' best.",
+        f"{keys:,} keys of 16 bytes in a new server each time.",
         "",
-        f"| value | {' | '.join(names)} | of the best | goal |",
-        "|---" * (len(names) + 3) + "|",
+        f"| value | {' | '.join(names)} | of the best |",
+        "|---" * (len(names) + 2) + "|",
     ]
-    for length, goal in BYTES.items():
+    for length in BYTES:
         ours, *theirs = (bytes_per_key(*template, keys, length) for template in templates)
         cells = " | ".join(f"{one:.0f}" for one in (ours, *theirs))
-        lines.append(f"| {length} | {cells} | {ours / min(theirs):.2f} | {goal:.2f} |")
+        lines.append(f"| {length} | {cells} | {ours / min(theirs):.2f} |")
     return lines + [""]
 
 

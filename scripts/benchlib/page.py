@@ -1,4 +1,4 @@
-"""docs/benchmarks.md: one section per suite; a run replaces those that it measured."""
+"""The report of the suites: one section per suite; a run replaces those that it measured."""
 
 import datetime
 import pathlib
@@ -56,5 +56,5 @@ def write(path, sections):
         present[part.split("\n", 1)[0]] = "## " + part.strip("\n") + "\n"
     for title, body in sections.items():
         present[title] = body.strip("\n") + "\n"
-    path.parent.mkdir(exist_ok=True)
+    path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text("\n".join([HEAD, *present.values()]))

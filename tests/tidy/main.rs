@@ -4,6 +4,7 @@
 //! Works on text: comments and literals are blanked first, so a rule never fires on prose. Every
 //! rule has a test below that feeds it a violation.
 
+mod bench;
 mod docs;
 mod source;
 mod terms;

@@ -1,0 +1,174 @@
+"""The driver of `scripts/bench --publish`: finds the servers, runs sections and stores results."""
+
+import argparse
+import hashlib
+import multiprocessing
+import os
+import pathlib
+import platform
+import shlex
+import shutil
+import subprocess
+import sys
+import time
+from typing import Any
+
+from . import page, peers, published
+from .client import BenchError
+from .results import Origin, Results
+from .run import OURS, Run, Section, progress
+
+SECTIONS = {section.name: section for section in published.SECTIONS}
+PAGE = page.ROOT / "docs/benchmarks.md"
+STORE = page.ROOT / "target/bench"
+LOOPBACK = "--bind 127.0.0.1"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--publish", action="store_true", help="measure missing sections; write docs/benchmarks.md")
+    add("--binary", help="a release binary to measure, instead of building one")
+    add("--commit", help="with --publish: the commit of --binary (default HEAD)")
+    add("--fresh", action="store_true", help="with --publish: discard the stored results")
+    add("--render", action="store_true", help="with --publish: write the page without measuring")
+    add("--results", default=STORE, help="with --publish: the directory of the raw results")
+
+
+def server_template(binary: str) -> str:
+    return f"{shlex.quote(os.path.abspath(binary))} server --port {{port}} --dir {{dir}} --save ''"
+
+
+def peer_templates() -> list[str]:
+    """Commands that start the peers: those of the test tools if present, or downloaded ones."""
+    tools = pathlib.Path(os.environ.get("REDPOLL_TEST_TOOLS", page.ROOT / "target/test-tools"))
+    paths = [tools / f"{name}-{version}/bin/{name}" for name, version in peers.BUILDS.items()]
+    if all(path.exists() for path in paths):
+        return [f"{shlex.quote(str(path))} {peers.ARGUMENTS}" for path in paths]
+    return list(peers.fetch())
+
+
+def prepare(options: argparse.Namespace) -> Run:
+    for tool in ("redis-benchmark", "taskset"):
+        if not shutil.which(tool):
+            raise BenchError(f"{tool} is missing: apt-get install redis-tools util-linux")
+    if options.scale <= 0 or (options.rounds is not None and options.rounds < 1):
+        raise BenchError("--scale and --rounds must be positive")
+    if options.needs_build:
+        subprocess.run(["cargo", "build", "--release", "--quiet"], cwd=page.ROOT, check=True)
+    templates = {OURS: options.ours}
+    templates |= {peers.label(it): it for it in [*peer_templates(), *options.against]}
+    templates = {name: f"{it} {LOOPBACK}" for name, it in templates.items()}
+    return Run(templates, options.rounds or published.MIN_ROUNDS, options.scale, options.only)
+
+
+def find_origin(run: Run, commit: str | None, records: dict[str, Any]) -> Origin:
+    program = shlex.split(run.templates[OURS])[0]
+    digest = hashlib.sha256(pathlib.Path(shutil.which(program) or program).read_bytes()).hexdigest()
+    # A binary keeps its commit when HEAD moves on, for example by committing the page.
+    known = (it["origin"]["commit"] for it in records.values() if it["origin"]["binary"] == digest)
+    return {
+        "commit": commit or next(known, None) or page.commit(),
+        "binary": digest,
+        "machine": page.machine(),
+        "host": platform.node(),
+        "peers": list(run.templates)[1:],
+        "scale": run.scale,
+    }
+
+
+def measure_and_store(section: Section, run: Run, results: Results, origin: Origin) -> None:
+    start = time.monotonic()
+    progress(f"{section.name}: started")
+    try:
+        results.save(section.name, origin, run.rounds, section.measure(run))
+    except BenchError as error:
+        sys.exit(f"{section.name}: {error}")
+    progress(f"{section.name}: stored after {time.monotonic() - start:.0f} s")
+
+
+def measure_all(sections: list[Section], run: Run, results: Results, origin: Origin) -> list[str]:
+    """Runs each section in a process of its own; returns the names of those that failed."""
+    context = multiprocessing.get_context("fork")
+    stages = [[it] for it in sections if it.is_timed] + [[it for it in sections if not it.is_timed]]
+    failed = []
+    for stage in stages:
+        processes = [
+            context.Process(target=measure_and_store, name=it.name, args=(it, run, results, origin))
+            for it in stage
+        ]
+        for process in processes:
+            process.start()
+        for process in processes:
+            process.join()
+        failed += [process.name for process in processes if process.exitcode]
+    return failed
+
+
+def named_sections(names: list[str]) -> list[Section]:
+    if unknown := [name for name in names if name not in SECTIONS]:
+        raise BenchError(f"{unknown[0]} is not one of the sections {', '.join(SECTIONS)}")
+    return [SECTIONS[name] for name in names]
+
+
+def measure_page(options: argparse.Namespace, results: Results) -> list[str]:
+    sections = named_sections(options.suite.split(",") if options.suite else [])
+    run = prepare(options)
+    records = {} if options.fresh else results.load()
+    origin = find_origin(run, options.commit, records)
+    results.require_origin(records, origin)
+    if options.fresh:
+        results.clear()
+    missing = [it for it in SECTIONS.values() if it.name not in records and not it.is_optional]
+    return measure_all(sections or missing, run, results, origin)
+
+
+def publish(options: argparse.Namespace) -> None:
+    if options.only:
+        raise BenchError("--publish measures whole sections; it does not take --only")
+    is_trial = options.scale != 1 or (options.rounds or published.MIN_ROUNDS) < published.MIN_ROUNDS
+    if is_trial and not options.out:
+        raise BenchError("a trial with --scale or fewer than five --rounds needs --out")
+    results = Results(pathlib.Path(options.results))
+    failed = [] if options.render else measure_page(options, results)
+    records = results.load()
+    if not records:
+        raise BenchError(f"{results.directory} has no results; the page is unchanged")
+    path = pathlib.Path(options.out or PAGE)
+    published.write_page(path, records)
+    if not options.out:
+        published.write_readme_summary(page.ROOT / "README.md", records)
+    progress(f"written to {path}")
+    if failed:
+        raise BenchError(f"failed sections; repeat them with --publish --suite {','.join(failed)}")
+
+
+def print_sections(options: argparse.Namespace) -> None:
+    """Measures sections and prints them, without storing their results."""
+    sections = named_sections(options.suite.split(","))
+    run = prepare(options)
+    text = ""
+    for section in sections:
+        data = section.measure(run)
+        body = (section.render_all or section.render)(data)
+        lines = "\n".join([f"## {section.title}", "", *body, ""])
+        print(lines, flush=True)
+        text += lines
+        if options.out:
+            pathlib.Path(options.out).write_text(text)
+            published.write_chart(pathlib.Path(options.out).parent, section, data)
+
+
+def handles(options: argparse.Namespace) -> bool:
+    """Whether the command line asks for the published page or one of its sections."""
+    names = (options.suite or "").split(",")
+    return options.publish or options.render or any(name in SECTIONS for name in names)
+
+
+def main(options: argparse.Namespace) -> None:
+    try:
+        if options.publish or options.render:
+            publish(options)
+        else:
+            print_sections(options)
+    except (BenchError, OSError) as error:
+        sys.exit(f"scripts/bench: {error}")

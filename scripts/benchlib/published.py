@@ -1,0 +1,128 @@
+"""The text of docs/benchmarks.md and of the README's summary, rendered from stored results."""
+
+import pathlib
+import re
+from typing import Any
+
+from . import commands, cpu, defrag, drift, footprint, operations, probe, tables
+from .run import Section
+
+SECTIONS = [
+    cpu.SECTION,
+    commands.SECTION,
+    footprint.KEYS,
+    footprint.SECTION,
+    drift.SECTION,
+    defrag.SECTION,
+    operations.SNAPSHOT,
+    operations.FAILOVER,
+    operations.MIGRATION,
+]
+MIN_ROUNDS = 5
+README_SUMMARY = re.compile(r"(<!-- scripts/bench --publish -->\n).*?(<!-- end -->)", re.S)
+IN_README = ("cpu", "commands", "keys", "drift", "slots")
+NOT_MEASURED = "Not measured yet; `scripts/bench --publish` measures it."
+REPRODUCING = """## Running the benchmarks
+
+`scripts/bench --publish` builds a release binary, measures, and writes this page, its charts and the README's summary.
+Do not edit those. It takes about 18 minutes, and needs two idle cores, 4 GB of memory, and `redis-benchmark`. It uses
+the peers that `scripts/test` has installed (`REDPOLL_TEST_TOOLS`), or downloads them.
+
+The raw results of each section are stored in `target/bench`. A repeated run measures only the missing sections, and
+refuses to combine results of different commits, binaries or machines.
+
+| option of `--publish` | effect |
+|---|---|
+| `--binary PATH`, `--commit HASH` | measures an existing release binary, built from that commit (default: HEAD) |
+| `--suite NAME,…` | measures these sections again: SECTION_NAMES |
+| `--fresh` | discards the stored results first |
+| `--render` | writes the page from the stored results, without measuring |
+
+`scripts/bench --suite NAME` runs one of those sections or of the following suites without changing this page. The
+following suites compare with the `redis-server` on the PATH, and with `--peers` also with both peers.
+
+| command | what it measures |
+|---|---|
+| `scripts/bench --quick` | CPU time of SET and GET, as a quick check of a change |
+| `scripts/bench --suite strings,collections,scripts` | CPU time, throughput and p99 at several pipeline depths |
+| `scripts/bench --peers` | the overhead over a server that only makes the system calls; latency at a fixed rate; two workers |
+| `scripts/bench --suite instructions` | instructions per request under valgrind, for comparing builds on a busy machine |
+| `scripts/bench --suite memory,lengths` | bytes per element of large collections, and per key for more value lengths |
+| `scripts/bench --suite latency` | other clients' latency while a collection of ten million elements is deleted |
+| `scripts/bench --suite persistence` | saving, loading and a full sync of 2 GB |
+| `scripts/bench --suite synced` | writes with `appendfsync always`, on the disk of `TMPDIR` |
+| `scripts/bench --suite failover` | several node timeouts, several failed primaries, lost writes, key-by-key resharding |
+| `scripts/bench --suite migration,large-key` | the migration of a gigabyte, and of a sorted set with ten million members |
+
+Two deterministic simulations are described with their subjects: [hit ratios of the eviction policies](decisions/0006-eviction.md#hit-ratios)
+and [clusters of up to 2,000 nodes](decisions/0008-elections-and-leases.md#large-clusters).
+"""
+
+
+def summary(records: dict[str, Any], page: str = "") -> list[str]:
+    """One list item per measured section. With `page`, the README's selection, linked to it."""
+    items = []
+    for section in SECTIONS:
+        if section.name in records and (not page or section.name in IN_README):
+            link = f"[{section.title}]({page}#{section.title.lower().replace(' ', '-')})"
+            items.append(f"- {link}: {section.headline(records[section.name]['data'])}.")
+    return items
+
+
+def method(records: dict[str, Any]) -> list[str]:
+    origin = next(iter(records.values()))["origin"]
+    rounds = min(record["rounds"] for record in records.values())
+    lines = tables.paragraph(f"""
+        All figures are from commit {origin["commit"]}, measured on
+        {max(record["date"] for record in records.values())} on one machine: {origin["machine"]}.
+        All servers have their default settings without persistence, unless a section states
+        otherwise.""")
+    lines += tables.paragraph(f"""
+        A *ratio* is redpoll's figure divided by that of the better peer, so below 1 redpoll is
+        ahead. Timed figures are medians of {rounds} rounds in which the servers take turns, and
+        their ratio is the median of the rounds' ratios. The speed of a virtual machine varies, so
+        rely on ratios rather than on times: a ratio of CPU time can move by 0.1 between runs, and
+        a latency of a few milliseconds can be a stall of the machine. GET latency is measured at
+        {probe.RATE:,} requests a second, from the moment at which a request was due. The memory
+        sections run once, concurrently. An MB is 2^20 bytes.""")
+    if origin["scale"] != 1 or rounds < MIN_ROUNDS:
+        lines += [f"**Trial run** at scale {origin['scale']}: do not rely on these figures.", ""]
+    return lines
+
+
+def section_lines(section: Section, data: Any) -> list[str]:
+    return [f"## {section.title}", "", *(section.render(data) if data else [NOT_MEASURED, ""])]
+
+
+def page_text(records: dict[str, Any]) -> str:
+    lines = ["# Benchmarks", ""]
+    if records:
+        peers = " and ".join(next(iter(records.values()))["origin"]["peers"])
+        lines += [f"redpoll compared with its *peers*, {peers}:", "", *summary(records), ""]
+        lines += ["## Method", "", *method(records)]
+    for section in SECTIONS:
+        if section.name in records or not section.is_optional:
+            lines += section_lines(section, records.get(section.name, {}).get("data"))
+    names = (f"`{it.name}`{' (only on request)' * it.is_optional}" for it in SECTIONS)
+    return "\n".join([*lines, REPRODUCING.replace("SECTION_NAMES", ", ".join(names))])
+
+
+def write_chart(directory: pathlib.Path, section: Section, data: Any) -> None:
+    """Writes the section's chart, or removes an outdated one if the section has no results."""
+    path = directory / f"benchmarks-{section.name}.svg"
+    if section.chart and data:
+        path.write_text(section.chart(data))
+    else:
+        path.unlink(missing_ok=True)
+
+
+def write_page(path: pathlib.Path, records: dict[str, Any]) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(page_text(records))
+    for section in SECTIONS:
+        write_chart(path.parent, section, records.get(section.name, {}).get("data"))
+
+
+def write_readme_summary(path: pathlib.Path, records: dict[str, Any]) -> None:
+    items = "".join(f"{item}\n" for item in summary(records, "docs/benchmarks.md"))
+    path.write_text(README_SUMMARY.sub(lambda it: it[1] + items + it[2], path.read_text()))

@@ -1,0 +1,70 @@
+"""Tests of scripts/benchlib that start no server; `bench.rs` runs them."""
+
+import collections
+import pathlib
+import tempfile
+import unittest
+
+from benchlib import published, tables, workloads
+from benchlib.client import BenchError
+from benchlib.results import Results
+
+ORIGIN = {"commit": "abc", "binary": "1", "machine": "m", "peers": ["A", "B"], "scale": 1}
+KEYS = {"keys": 1000, "rows": {"8 bytes": {"redpoll": [40], "A": [80], "B": [50]}}}
+
+
+class Workloads(unittest.TestCase):
+    def test_every_command_has_a_workload_or_a_reason(self):
+        problems = workloads.coverage_problems(workloads.command_table())
+        self.assertFalse(problems, "edit scripts/benchlib/workloads.py")
+
+    def test_added_and_removed_commands_are_reported(self):
+        table = workloads.command_table() - {"GETDEL"} | {"XINFO NEW"}
+        problems = workloads.coverage_problems(table)
+        self.assertIn("XINFO NEW has neither a workload nor a reason", problems)
+        self.assertIn("GETDEL is not in the command table", problems)
+
+    def test_names_are_unique(self):
+        counts = collections.Counter(it.name for it in workloads.WORKLOADS)
+        self.assertEqual([name for name, count in counts.items() if count > 1], [])
+
+
+class Page(unittest.TestCase):
+    def setUp(self):
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.directory = pathlib.Path(directory.name)
+        self.results = Results(self.directory)
+        self.results.save("keys", ORIGIN, 5, KEYS)
+
+    def test_ratio_pairs_rounds_with_the_better_peer(self):
+        rounds = {"redpoll": [1, 6, 4], "A": [2, 3, 16], "B": [1, 9, 9]}
+        self.assertEqual(tables.ratio(rounds), 0.5)
+
+    def test_page_and_readme_are_rendered_from_stored_results(self):
+        text = published.page_text(self.results.load())
+        self.assertIn("| 8 bytes | 40.0 | 80.0 | 50.0 | **0.80** |", text)
+        self.assertNotIn("Trial run", text)
+        readme = self.directory / "README.md"
+        readme.write_text("a\n<!-- scripts/bench --publish -->\nold\n<!-- end -->\nb\n")
+        published.write_readme_summary(readme, self.results.load())
+        self.assertRegex(readme.read_text(), r"^a\n<!--.*\n- .*#bytes-per-key\): 0.80 .*\n<!--.*\nb\n$")
+
+    def test_fewer_than_five_rounds_are_marked_as_a_trial(self):
+        self.results.save("keys", ORIGIN, 4, KEYS)
+        self.assertIn("Trial run", published.page_text(self.results.load()))
+
+    def test_results_of_different_origins_are_refused(self):
+        for field in ORIGIN:
+            self.results.save("cpu", ORIGIN | {field: "other"}, 5, {})
+            with self.assertRaisesRegex(BenchError, f"measured with {field}"):
+                self.results.load()
+
+    def test_corrupt_results_are_reported(self):
+        (self.directory / "cpu.section.json").write_text("[]")
+        with self.assertRaisesRegex(BenchError, "corrupt"):
+            self.results.load()
+
+
+if __name__ == "__main__":
+    unittest.main()
