@@ -9,10 +9,9 @@ use super::frame::Message;
 use super::migration;
 use super::primary_identity::ExpectedPrimary;
 use super::settings::Settings;
-use super::shard_bridge::MemberOutput;
 use super::view::ClusterView;
 use crate::base::{JobId, Millis, NodeId, SlotSet};
-use crate::shard::{HardState, ShardMessage};
+use crate::shard;
 
 /// An event that the driver passes to the state machine.
 #[derive(Clone, Debug)]
@@ -66,7 +65,7 @@ pub enum Input {
     /// [`Action::PrimaryConfirmed`] follows, unless another request comes first.
     ConfirmPrimary(ExpectedPrimary),
     /// Output of this node's shard member, see [`crate::shard`].
-    Member(Box<MemberOutput>),
+    Member(Box<shard::Output>),
     /// Leadership transfer: a less up-to-date member asked this node to start a failover.
     LeadershipTransfer,
     /// [`Action::PauseWrites`] has taken effect. The replication log ends at `offset` until writes
@@ -134,23 +133,9 @@ pub enum Action {
         until: Millis,
     },
     ResumeWrites,
-    /// Notify the shard member that this hard state is now on disk.
-    HardStateSaved(HardState),
-    /// Pass a shard message from another member to the local member.
-    ShardMessage {
-        from: NodeId,
-        message: ShardMessage,
-    },
-    /// Have the shard member campaign: this replica needs shard votes before it can be elected.
-    RequestShardVotes {
-        is_called: bool,
-    },
-    /// Notify the shard member that this node has left its shard, and that its ID is now `me`.
-    LeftShard {
-        me: NodeId,
-    },
-    /// Have the shard member force a failover with the data it has, despite possible data loss.
-    GiveUpData,
+    /// Pass this input to [`Machine::drive_member`](super::Machine::drive_member), after the
+    /// remaining actions.
+    Member(shard::Input),
     /// An operation for an atomic slot migration from or to this node.
     Migration(migration::Order),
 }

@@ -10,32 +10,19 @@ use tracing::{info, warn};
 
 use super::flags::{MessageFlags, NodeFlags};
 use super::frame::{Body, Frame};
-use super::io::Action;
+use super::io::{Action, Input};
 use super::machine::Machine;
 use super::node::Node;
 use crate::base::{Millis, NodeId, SlotSet};
 use crate::shard::{
-    Environment, FailoverAuthority, HardState, LeaderEligibility, Peer, ShardMessage,
+    self, Environment, FailoverAuthority, HardState, Host, LeaderEligibility, Output, Peer,
+    RoleChanges, ShardMessage, Transport,
 };
-
-/// The output of one step of the local shard member: its state and its outgoing messages.
-#[derive(Clone, Debug, Default)]
-pub struct MemberOutput {
-    pub hard_state: HardState,
-    /// The hard state is already on disk.
-    pub is_persisted: bool,
-    pub messages: Vec<(NodeId, ShardMessage)>,
-    pub eligibility: LeaderEligibility,
-    /// Another member has asked this node to take over (leadership transfer).
-    pub is_called: bool,
-    /// A description of the missing voters, if this node owns slots but lacks a quorum.
-    pub lacks: Option<String>,
-}
 
 /// The state machine's knowledge of the local dataset and the local shard member.
 #[derive(Clone, Debug)]
 pub(super) struct ShardBridge {
-    pub output: MemberOutput,
+    pub output: Output,
     /// The latest hard state that was submitted for saving; `None` after a failed save.
     pub submitted: Option<HardState>,
     pub is_loaded: bool,
@@ -53,8 +40,7 @@ impl ShardBridge {
         } else {
             LeaderEligibility::Unrestricted
         };
-        let output =
-            MemberOutput { hard_state: hard_state.clone(), eligibility, ..MemberOutput::default() };
+        let output = Output { hard_state: hard_state.clone(), eligibility, ..Output::default() };
         ShardBridge {
             output,
             submitted: Some(hard_state.clone()),
@@ -65,11 +51,63 @@ impl ShardBridge {
     }
 }
 
+/// The member's transport for one input. Saves are asynchronous, so the [`shard::Input::Persisted`]
+/// that follows comes back later as an [`Action::Member`].
+struct ClusterTransport<'a> {
+    machine: &'a mut Machine,
+    now: Millis,
+    input: Option<shard::Input>,
+    actions: &'a mut Vec<Action>,
+}
+
+impl Transport for ClusterTransport<'_> {
+    fn next_input(&mut self) -> Option<shard::Input> {
+        self.input.take()
+    }
+
+    /// The member's view of the roles can be 100 ms old, so another node may own the slots now.
+    fn may_promote(&self) -> bool {
+        self.machine.table.me().is_voter()
+    }
+
+    fn submit(&mut self, output: Output) {
+        let start_failover = output.start_failover;
+        self.machine.step(self.now, Input::Member(Box::new(output)), self.actions);
+        if start_failover {
+            self.machine.step(self.now, Input::LeadershipTransfer, self.actions);
+        }
+    }
+}
+
 impl Machine {
-    /// The cluster facts that the shard member needs. The caller fills in `wanted` from the
-    /// settings.
+    /// Passes one input to the shard member, and the member's output to this state machine. The
+    /// caller starts the role changes, and then performs `actions`.
+    pub fn drive_member(
+        &mut self,
+        now: Millis,
+        host: &mut impl Host,
+        input: shard::Input,
+        actions: &mut Vec<Action>,
+    ) -> RoleChanges {
+        let mut transport = ClusterTransport { machine: self, now, input: Some(input), actions };
+        shard::drive(now, host, &mut transport)
+    }
+
+    /// The member's periodic input, or `None` if the durability guarantee is not in use. `wanted`
+    /// is `min-replicas-to-ack`.
     #[must_use]
-    pub fn shard_environment(&self) -> Environment {
+    pub fn member_tick(&self, wanted: usize) -> Option<shard::Input> {
+        (wanted > 0 || self.shard_hard_state().requires_quorum)
+            .then(|| shard::Input::Tick(self.shard_environment(wanted)))
+    }
+
+    /// At shutdown, takes the member's final hard state for the last save.
+    pub fn on_member_stopped(&mut self, now: Millis, hard_state: HardState) {
+        let output = Output { hard_state, ..Output::default() };
+        self.step(now, Input::Member(Box::new(output)), &mut Vec::new());
+    }
+
+    fn shard_environment(&self, wanted: usize) -> Environment {
         let me = self.table.me();
         let primary = self.table.primary_of(me);
         let in_shard = |node: &&Node| {
@@ -86,11 +124,11 @@ impl Machine {
             |node: &&Node| in_shard(node) || node.shard.is_some() && node.shard == me.shard;
         let replicas = self.table.iter().filter(|node| node.is_replica() && !node.is_me());
         Environment {
-            owns: me.is_voter(),
+            owns_slots: me.is_voter(),
             is_replica: me.is_replica(),
             has_primary: me.primary.is_some() && !primary.has(NodeFlags::FAIL),
             is_ready: self.bridge.is_loaded,
-            wanted: 0,
+            wanted,
             peers: peers
                 .map(|node| Peer { id: node.id, has_failed: node.has(NodeFlags::FAIL) })
                 .collect(),
@@ -107,17 +145,22 @@ impl Machine {
     }
 
     /// Handles the member's output. Its messages are sent only after its hard state is on disk.
-    pub(super) fn on_member_output(&mut self, mut output: MemberOutput) {
+    pub(super) fn on_member_output(&mut self, mut output: Output) {
         self.pending.state |= self.bridge.output.eligibility != output.eligibility;
-        if self.bridge.output.is_called && !output.is_called && self.table.me().is_replica() {
+        if self.bridge.output.has_pending_transfer
+            && !output.has_pending_transfer
+            && self.table.me().is_replica()
+        {
             self.end_manual_failover(); // the leadership transfer is over
         }
-        if output.lacks != self.bridge.output.lacks {
-            match &output.lacks {
-                Some(lacks) if super::failover::is_paused(self) => {
-                    info!(lacks, "manual failover: waiting for shard votes");
+        if output.waiting_for != self.bridge.output.waiting_for {
+            match &output.waiting_for {
+                Some(missing) if super::failover::is_paused(self) => {
+                    info!(lacks = missing, "manual failover: waiting for shard votes");
                 }
-                Some(lacks) => warn!(lacks, "cannot serve as primary: waiting for shard votes"),
+                Some(missing) => {
+                    warn!(lacks = missing, "cannot serve as primary: waiting for shard votes")
+                }
                 None => info!("no longer waiting for shard votes"),
             }
         }
@@ -127,7 +170,7 @@ impl Machine {
         if self.bridge.submitted.as_ref() != Some(hard_state) {
             let hard_state = hard_state.clone();
             self.bridge.submitted = Some(hard_state.clone());
-            self.defer_until_saved(Action::HardStateSaved(hard_state));
+            self.defer_until_saved(Action::Member(shard::Input::Persisted(hard_state)));
         }
         for (to, message) in messages {
             self.send_shard_message(to, message);
@@ -147,7 +190,7 @@ impl Machine {
                 ShardMessage::VoteGranted { .. } | ShardMessage::VoteRejected { .. }
             )
         {
-            self.outbox.push(Action::ShardMessage { from, message });
+            self.outbox.push(Action::Member(shard::Input::Received { from, message }));
         }
     }
 
@@ -183,10 +226,10 @@ impl Machine {
     }
 
     /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.
-    pub(super) fn ensure_shard_votes(&mut self, is_called: bool) -> bool {
+    pub(super) fn ensure_shard_votes(&mut self, is_forced: bool) -> bool {
         let has = self.bridge.output.eligibility != LeaderEligibility::Ineligible;
         if !has {
-            self.outbox.push(Action::RequestShardVotes { is_called });
+            self.outbox.push(Action::Member(shard::Input::Campaign { is_forced }));
         }
         has
     }

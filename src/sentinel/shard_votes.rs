@@ -182,7 +182,7 @@ impl Group {
         if message == ShardMessage::TransferLeadership && candidate == Some(sender) {
             self.nominate(cx, receiver);
         }
-        self.send_request(cx, receiver, &SentinelRequest::Message { from, letter: message });
+        self.send_request(cx, receiver, &SentinelRequest::Message { from, message });
     }
 
     /// Whether the server acts as the primary. It may be a replica that was promoted by FAILOVER,

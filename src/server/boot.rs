@@ -21,7 +21,7 @@ use super::control::{ControlError, ControlLoop};
 use super::cron::Cron;
 use super::file_writer::FileWriter;
 use super::listeners::Listeners;
-use super::membership::{HardStateError, HardStateFile, MemberDriver};
+use super::membership::{HardStateError, HardStateFile, StandaloneMember};
 use super::migrate_client::ConnectionPool;
 use super::net::listen::{self, ListenError};
 use super::replication::{self, ReplicationThread, Replicator};
@@ -40,7 +40,7 @@ use crate::config::Settings;
 use crate::engine::unix_millis;
 use crate::keyspace::Keyspace;
 use crate::state::conditions::Condition;
-use crate::state::{Control, Identity, Lane, Server, Shard, Stats};
+use crate::state::{Control, Identity, Lane, Server, Stats};
 
 /// Why a node could not start. Each leaves the machine as it was.
 #[derive(Debug, thiserror::Error)]
@@ -131,13 +131,13 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let server =
         Arc::new(build(settings, file.as_ref(), Control::default(), bus.as_ref(), is_sentinel));
     crash::attach(&server);
-    hard_state.iter().for_each(|file| drop(server.shard.set(Shard::new(file.member()))));
+    hard_state.iter().for_each(|file| drop(server.shard.set(file.member())));
     acl::load_at_start(&server, &server.settings())?;
     let loads_aof = server.settings.load().appendonly;
     set_initial_role(&server, loads_aof);
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let membership =
-        hard_state.map(|file| MemberDriver::new(&server, replication.replicator(), file));
+        hard_state.map(|file| StandaloneMember::new(&server, replication.replicator(), file));
     server.persistence.saves.lock().last_saved = server.identity.started;
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
@@ -279,7 +279,7 @@ fn build(
         Server::new(identity, settings, keyspace, stats, control, view, &Table::get().catalog);
     server.conditions.set(Condition::CLUSTER_DOWN, is_down);
     if let Some(bus) = bus {
-        drop(server.shard.set(Shard::new(bus.member())));
+        drop(server.shard.set(bus.member()));
     }
     server.memory.set_probe(resources::allocated);
     let installed = server.migrate_client.set(Box::new(ConnectionPool::default()));

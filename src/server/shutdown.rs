@@ -15,6 +15,7 @@ use crate::commands::GETACK;
 use crate::config::kind::ShutdownOn;
 use crate::engine::unix_millis;
 use crate::resp::Value;
+use crate::shard::MemberEvent;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::conditions::Condition;
 use crate::state::control::{ReplyHandle, Shutdown};
@@ -241,8 +242,9 @@ impl ControlLoop {
         }
         tracing::info!("Saving the final RDB snapshot before exiting");
         self.pauses.hold_for_shutdown(&server, true);
-        let history = server.replication.lock().identity.id;
-        server.with_member(|member, end| member.begin_shutdown(history, end));
+        if let Some(member) = server.member() {
+            member.begin_shutdown();
+        }
         self.saver.shut_down(&server, options.force);
         true
     }
@@ -278,7 +280,7 @@ impl ControlLoop {
             AfterSave::Continue => true,
             AfterSave::End => {
                 if is_saved {
-                    self.server.with_member(|member, _| member.on_snapshot_saved());
+                    self.server.notify_member(MemberEvent::SnapshotSaved);
                     self.server.aof.has_final_snapshot.store(true, Ordering::Release);
                 }
                 false
@@ -296,7 +298,7 @@ impl ControlLoop {
         let server = &self.server;
         server.shutdown_at.store(0, Ordering::Relaxed);
         server.aof.set_flush(Flush::Idle);
-        server.with_member(|member, _| member.cancel_shutdown());
+        server.notify_member(MemberEvent::ShutdownCancelled);
         self.pauses.hold_for_shutdown(server, false);
         server.conditions.set(Condition::SHUTTING_DOWN, false);
         server.clients.all().iter().for_each(|client| client.post(Mail::Wake));

@@ -28,18 +28,18 @@ pub struct CleanShutdown {
     /// ID.
     pub replid: Option<ReplId>,
     pub offset: u64,
-    pub record: MembershipEntry,
+    pub entry: MembershipEntry,
 }
 
 impl fmt::Display for HardState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bound = if self.requires_quorum { "bound" } else { "free" };
-        write!(f, "{};{bound}", format_optional(self.voted_term))?;
-        let Some(CleanShutdown { replid: history, offset, record }) = &self.clean_shutdown else {
+        let quorum = if self.requires_quorum { "bound" } else { "free" };
+        write!(f, "{};{quorum}", format_optional(self.voted_term))?;
+        let Some(CleanShutdown { replid, offset, entry }) = &self.clean_shutdown else {
             return Ok(());
         };
-        let history = history.map_or("-".to_owned(), |history| history.to_string());
-        write!(f, ";{history}@{offset};{record}")
+        let replid = replid.map_or("-".to_owned(), |replid| replid.to_string());
+        write!(f, ";{replid}@{offset};{entry}")
     }
 }
 
@@ -47,32 +47,24 @@ impl FromStr for HardState {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<HardState, ParseError> {
         let parts: Vec<&str> = text.split(';').take(5).collect();
-        let (voted_term, bound, sealed) = match parts[..] {
-            [voted_term, bound] => (voted_term, bound, None),
-            [voted_term, bound, point, record] => {
-                let (history, offset) = point.split_once('@').ok_or(ParseError)?;
-                let history = match history {
+        let (voted_term, quorum, clean_shutdown) = match parts[..] {
+            [voted_term, quorum] => (voted_term, quorum, None),
+            [voted_term, quorum, point, entry] => {
+                let (replid, offset) = point.split_once('@').ok_or(ParseError)?;
+                let replid = match replid {
                     "-" => None,
-                    history => Some(history.parse().map_err(|_| ParseError)?),
+                    replid => Some(replid.parse().map_err(|_| ParseError)?),
                 };
                 let offset = offset.parse().map_err(|_| ParseError)?;
-                (
-                    voted_term,
-                    bound,
-                    Some(CleanShutdown { replid: history, offset, record: record.parse()? }),
-                )
+                (voted_term, quorum, Some(CleanShutdown { replid, offset, entry: entry.parse()? }))
             }
             _ => return Err(ParseError),
         };
-        let requires_quorum = match bound {
+        let requires_quorum = match quorum {
             "bound" => true,
             "free" => false,
             _ => return Err(ParseError),
         };
-        Ok(HardState {
-            voted_term: parse_optional(voted_term)?,
-            requires_quorum,
-            clean_shutdown: sealed,
-        })
+        Ok(HardState { voted_term: parse_optional(voted_term)?, requires_quorum, clean_shutdown })
     }
 }

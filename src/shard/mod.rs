@@ -18,27 +18,31 @@
 //!
 //! [`Member`] is one node's state machine; it uses no clock, network or disk. Members exchange
 //! shard messages ([`ShardMessage`]) and persist their hard state ([`HardState`]). In a cluster the
-//! bus carries the messages. Elsewhere sentinels relay them ([`SentinelRequest`]).
+//! bus carries the messages. Elsewhere sentinels relay them ([`Relay`]). Both run the member
+//! through [`drive`].
 
+mod driver;
 mod entry;
 mod hard_state;
 mod member;
 mod membership;
 mod message;
+mod relay;
 mod sentinel_request;
 mod sentinels;
 mod term;
 
+pub use driver::{Host, Log, RoleChanges, Transport, drive};
 pub use entry::MembershipEntry;
 pub use hard_state::{CleanShutdown, HardState};
 pub use member::{
-    Action, Environment, FailoverAuthority, HandshakeReply, Input, LeaderEligibility, Member, Peer,
-    Report, StaleTerm,
+    Environment, FailoverAuthority, HandshakeReply, Input, LeaderEligibility, Member, MemberEvent,
+    Output, Peer, PrimaryRejected, Report, StaleTerm,
 };
 pub use membership::{JointMembership, Membership};
 pub use message::ShardMessage;
+pub use relay::{Relay, ServerStatus, Storage};
 pub use sentinel_request::{MemberStatus, SentinelPoll, SentinelRequest};
-pub use sentinels::Sentinels;
 pub use term::{LogPosition, Term};
 
 /// The error for text that is not a valid shard message, membership entry or saved state.

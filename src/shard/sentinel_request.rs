@@ -23,7 +23,7 @@ pub enum SentinelRequest {
     Campaign,
     Message {
         from: NodeId,
-        letter: ShardMessage,
+        message: ShardMessage,
     },
 }
 
@@ -48,21 +48,21 @@ impl fmt::Display for SentinelRequest {
                 sentinel,
                 sentinels,
                 all_require_votes,
-                term: word,
+                term: voted_term,
                 members,
             }) => {
                 let all_require_votes = u8::from(*all_require_votes);
                 write!(
                     f,
                     "visit {sentinel} {sentinels} {all_require_votes} {} ",
-                    format_optional(*word)
+                    format_optional(*voted_term)
                 )?;
                 let failed = |peer: &Peer| if peer.has_failed { "!" } else { "" };
                 let names = members.iter().map(|peer| format!("{}{}", peer.id, failed(peer)));
                 f.write_str(&names.collect::<Vec<_>>().join(","))
             }
             SentinelRequest::Campaign => f.write_str("stand"),
-            SentinelRequest::Message { from, letter: message } => {
+            SentinelRequest::Message { from, message } => {
                 write!(f, "letter {from} {message}")
             }
         }
@@ -77,11 +77,12 @@ impl FromStr for SentinelRequest {
             "stand" if rest.is_empty() => Ok(SentinelRequest::Campaign),
             "letter" => {
                 let (from, message) = rest.split_once(' ').ok_or(ParseError)?;
-                Ok(SentinelRequest::Message { from: id(from)?, letter: message.parse()? })
+                Ok(SentinelRequest::Message { from: id(from)?, message: message.parse()? })
             }
             "visit" => {
                 let tokens: Vec<&str> = rest.split(' ').take(6).collect();
-                let [sentinel, sentinels, all_require_votes, word, members] = tokens[..] else {
+                let [sentinel, sentinels, all_require_votes, voted_term, members] = tokens[..]
+                else {
                     return Err(ParseError);
                 };
                 let names = members.split(',').filter(|name| !name.is_empty()).take(NAMES_MAX);
@@ -93,7 +94,7 @@ impl FromStr for SentinelRequest {
                     sentinel: id(sentinel)?,
                     sentinels: sentinels.parse().map_err(|_| ParseError)?,
                     all_require_votes: flag(all_require_votes)?,
-                    term: parse_optional(word)?,
+                    term: parse_optional(voted_term)?,
                     members: names.map(peer).collect::<Result<_, ParseError>>()?,
                 }))
             }
@@ -122,9 +123,9 @@ pub struct MemberStatus {
 impl fmt::Display for MemberStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flags = [self.is_primary, self.requires_quorum, self.may_lead, self.is_intact];
-        let [primary, bound, leads, whole] = flags.map(u8::from);
-        let (me, word, list) = (self.me, format_optional(self.voted_term), &self.list);
-        write!(f, "{me} {primary} {bound} {leads} {whole} {word} {list}")
+        let [primary, quorum, leads, intact] = flags.map(u8::from);
+        let (me, voted_term, list) = (self.me, format_optional(self.voted_term), &self.list);
+        write!(f, "{me} {primary} {quorum} {leads} {intact} {voted_term} {list}")
     }
 }
 
@@ -132,16 +133,16 @@ impl FromStr for MemberStatus {
     type Err = ParseError;
     fn from_str(text: &str) -> Result<MemberStatus, ParseError> {
         let tokens: Vec<&str> = text.split(' ').take(8).collect();
-        let [me, primary, bound, leads, whole, word, list] = tokens[..] else {
+        let [me, primary, quorum, leads, intact, voted_term, list] = tokens[..] else {
             return Err(ParseError);
         };
         Ok(MemberStatus {
             me: id(me)?,
             is_primary: flag(primary)?,
-            requires_quorum: flag(bound)?,
+            requires_quorum: flag(quorum)?,
             may_lead: flag(leads)?,
-            is_intact: flag(whole)?,
-            voted_term: parse_optional(word)?,
+            is_intact: flag(intact)?,
+            voted_term: parse_optional(voted_term)?,
             list: list.parse()?,
         })
     }

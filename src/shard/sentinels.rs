@@ -16,7 +16,7 @@ const POLLS_TO_PERSIST: u32 = 2;
 #[derive(Clone, Debug)]
 struct LastPoll {
     at: Millis,
-    visit: SentinelPoll,
+    poll: SentinelPoll,
     /// The number of polls by this sentinel since the guarantee was turned on.
     polls: u32,
 }
@@ -36,8 +36,8 @@ impl Sentinels {
         self.seen.values_mut().for_each(|seen| seen.polls = 0);
     }
 
-    pub fn on_poll(&mut self, now: Millis, visit: SentinelPoll, requires_quorum: bool) {
-        let before = self.seen.remove(&visit.sentinel);
+    pub fn on_poll(&mut self, now: Millis, poll: SentinelPoll, requires_quorum: bool) {
+        let before = self.seen.remove(&poll.sentinel);
         if self.seen.len() >= SENTINELS_MAX
             && let Some(oldest) = self.seen.iter().min_by_key(|(_, seen)| seen.at)
         {
@@ -45,7 +45,7 @@ impl Sentinels {
             self.seen.remove(&oldest);
         }
         let polls = before.map_or(0, |seen| seen.polls).saturating_add(u32::from(requires_quorum));
-        self.seen.insert(visit.sentinel, LastPoll { at: now, visit, polls });
+        self.seen.insert(poll.sentinel, LastPoll { at: now, poll, polls });
         let knows = |seen: &LastPoll| seen.polls >= POLLS_TO_PERSIST;
         if self.have_all_polled(now) && self.recent(now).all(knows) {
             self.may_be_unaware = false;
@@ -58,7 +58,7 @@ impl Sentinels {
 
     /// Whether as many sentinels have polled recently as any of them knows of.
     fn have_all_polled(&self, now: Millis) -> bool {
-        let known = self.recent(now).map(|seen| seen.visit.sentinels).max();
+        let known = self.recent(now).map(|seen| seen.poll.sentinels).max();
         known.is_some_and(|known| self.recent(now).count() >= known)
     }
 
@@ -67,14 +67,14 @@ impl Sentinels {
     #[must_use]
     pub fn know_of_lost_state(&self, hard_state: &HardState) -> bool {
         !hard_state.requires_quorum
-            && self.seen.values().any(|seen| seen.visit.term > hard_state.voted_term)
+            && self.seen.values().any(|seen| seen.poll.term > hard_state.voted_term)
     }
 
     /// How far a server with this hard state can rely on the sentinels. Once on, the guarantee
     /// stays on until a sentinel reports that not all of them will honour it.
     #[must_use]
     pub fn authority(&self, now: Millis, hard_state: &HardState) -> FailoverAuthority {
-        let all_require_votes = self.recent(now).all(|seen| seen.visit.all_require_votes);
+        let all_require_votes = self.recent(now).all(|seen| seen.poll.all_require_votes);
         let may_begin = self.have_all_polled(now) && !self.know_of_lost_state(hard_state);
         if !all_require_votes || !hard_state.requires_quorum && !may_begin {
             return FailoverAuthority::IgnoresVotes;
@@ -92,7 +92,7 @@ impl Sentinels {
         let mut found = BTreeMap::new();
         let any = self.recent(now).next().is_some();
         for seen in self.seen.values().filter(|seen| !any || now.since(seen.at) < POLL_VALID_FOR) {
-            for peer in seen.visit.members.iter().filter(|peer| peer.id != me) {
+            for peer in seen.poll.members.iter().filter(|peer| peer.id != me) {
                 *found.entry(peer.id).or_insert(true) &= peer.has_failed;
             }
         }
@@ -108,7 +108,7 @@ mod tests {
         format!("{number:040x}").parse().expect("an id")
     }
 
-    fn visit(sentinel: u8, all_require_votes: bool, members: &[(u8, bool)]) -> SentinelPoll {
+    fn poll(sentinel: u8, all_require_votes: bool, members: &[(u8, bool)]) -> SentinelPoll {
         let peer =
             |(member, has_failed): &(u8, bool)| Peer { id: id(*member), has_failed: *has_failed };
         let members = members.iter().map(peer).collect();
@@ -124,49 +124,45 @@ mod tests {
     #[test]
     fn guarantee_starts_when_all_sentinels_support_it_and_holds_when_they_know() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
-        let (free, bound) =
+        let (off, on) =
             (HardState::default(), HardState { requires_quorum: true, ..HardState::default() });
-        sentinels.on_poll(now, visit(1, true, &[]), false);
+        sentinels.on_poll(now, poll(1, true, &[]), false);
         assert_eq!(
-            sentinels.authority(now, &free),
+            sentinels.authority(now, &off),
             FailoverAuthority::IgnoresVotes,
             "one has not polled"
         );
-        sentinels.on_poll(now, visit(2, true, &[]), false);
-        assert_eq!(sentinels.authority(now, &free), FailoverAuthority::RequiresVotes);
+        sentinels.on_poll(now, poll(2, true, &[]), false);
+        assert_eq!(sentinels.authority(now, &off), FailoverAuthority::RequiresVotes);
         sentinels.on_guarantee_started();
         for times in 0..2 {
             for sentinel in [1, 2] {
-                assert_eq!(
-                    sentinels.authority(now, &bound),
-                    FailoverAuthority::Learning,
-                    "{times}"
-                );
-                sentinels.on_poll(now, visit(sentinel, true, &[]), true);
+                assert_eq!(sentinels.authority(now, &on), FailoverAuthority::Learning, "{times}");
+                sentinels.on_poll(now, poll(sentinel, true, &[]), true);
             }
         }
-        assert_eq!(sentinels.authority(now, &bound), FailoverAuthority::RequiresVotes);
+        assert_eq!(sentinels.authority(now, &on), FailoverAuthority::RequiresVotes);
         let later = now + POLL_VALID_FOR;
         assert_eq!(
-            sentinels.authority(later, &bound),
+            sentinels.authority(later, &on),
             FailoverAuthority::RequiresVotes,
             "the guarantee stays on"
         );
-        assert_eq!(sentinels.authority(later, &free), FailoverAuthority::IgnoresVotes);
-        sentinels.on_poll(later, visit(2, false, &[]), true);
-        assert_eq!(sentinels.authority(later, &bound), FailoverAuthority::IgnoresVotes);
+        assert_eq!(sentinels.authority(later, &off), FailoverAuthority::IgnoresVotes);
+        sentinels.on_poll(later, poll(2, false, &[]), true);
+        assert_eq!(sentinels.authority(later, &on), FailoverAuthority::IgnoresVotes);
     }
 
     #[test]
     fn server_that_lost_its_hard_state_does_not_start_the_guarantee() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
-        let word = format!("3-{}", id(5)).parse().ok();
-        let told = SentinelPoll { sentinels: 1, term: word, ..visit(1, true, &[]) };
-        sentinels.on_poll(now, told, false);
-        let free = HardState::default();
-        assert!(sentinels.know_of_lost_state(&free));
-        assert_eq!(sentinels.authority(now, &free), FailoverAuthority::IgnoresVotes);
-        let ended = HardState { voted_term: word, ..free };
+        let voted_term = format!("3-{}", id(5)).parse().ok();
+        let poll = SentinelPoll { sentinels: 1, term: voted_term, ..poll(1, true, &[]) };
+        sentinels.on_poll(now, poll, false);
+        let off = HardState::default();
+        assert!(sentinels.know_of_lost_state(&off));
+        assert_eq!(sentinels.authority(now, &off), FailoverAuthority::IgnoresVotes);
+        let ended = HardState { voted_term, ..off };
         assert!(
             !sentinels.know_of_lost_state(&ended),
             "the server turned the guarantee off itself"
@@ -177,8 +173,8 @@ mod tests {
     #[test]
     fn member_reached_by_one_sentinel_has_not_failed() {
         let (mut sentinels, now) = (Sentinels::default(), Millis(1));
-        sentinels.on_poll(now, visit(1, true, &[(7, true), (8, true), (9, false)]), true);
-        sentinels.on_poll(now, visit(2, true, &[(7, false), (8, true)]), true);
+        sentinels.on_poll(now, poll(1, true, &[(7, true), (8, true), (9, false)]), true);
+        sentinels.on_poll(now, poll(2, true, &[(7, false), (8, true)]), true);
         let failed = |now| {
             let members = sentinels.members(now, id(9));
             members.iter().map(|peer| (peer.id, peer.has_failed)).collect::<Vec<_>>()
@@ -195,7 +191,7 @@ mod tests {
     fn number_of_remembered_sentinels_is_bounded() {
         let mut sentinels = Sentinels::default();
         for number in 0..=SENTINELS_MAX as u8 {
-            sentinels.on_poll(Millis(number.into()), visit(number, true, &[]), true);
+            sentinels.on_poll(Millis(number.into()), poll(number, true, &[]), true);
         }
         assert_eq!(sentinels.seen.len(), SENTINELS_MAX);
         assert!(!sentinels.seen.contains_key(&id(0)));

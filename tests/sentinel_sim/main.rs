@@ -15,6 +15,8 @@ mod hosts;
 mod misconfiguration;
 mod scenarios;
 mod server;
+#[path = "../sim/store.rs"]
+mod store;
 mod world;
 
 use faults::Faults;

@@ -2,6 +2,7 @@
 
 use redpoll::base::{Millis, ReplId, Rng};
 use redpoll::resp::Value;
+use redpoll::shard::MemberEvent;
 
 use crate::data::Data;
 use crate::hosts::Hosts;
@@ -146,9 +147,9 @@ impl Server {
                 let primary = Some(hosts.place(host).expect("a host of this world"));
                 self.primary_host = Some((*host).to_owned());
                 if let Some(data) = self.data.as_mut().filter(|_| self.follows != primary) {
-                    data.member.on_primary_named();
+                    data.store.notify(MemberEvent::PrimaryNamed);
                     data.link = None;
-                    data.waiting.clear();
+                    data.store.waiting.clear();
                 }
                 self.follows = primary;
                 self.is_in_sync = false;
@@ -187,7 +188,7 @@ impl Server {
                 lines.push(format!("slave_repl_offset:{}", self.offset));
             }
         }
-        if let Some(promise) = self.data.as_ref().and_then(Data::promise) {
+        if let Some(promise) = self.data.as_ref().and_then(|data| data.store.guarantee()) {
             lines.push(format!("shard_promise:{promise}"));
         }
         for (number, replica) in self.replicas.iter().enumerate() {

@@ -16,6 +16,7 @@ mod loading;
 mod network;
 mod scale;
 mod scenarios;
+mod store;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

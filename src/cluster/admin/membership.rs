@@ -9,6 +9,7 @@ use crate::cluster::io::Action;
 use crate::cluster::machine::Machine;
 use crate::cluster::node::Address;
 use crate::resp::Value;
+use crate::shard;
 
 impl Machine {
     pub(super) fn meet(&mut self, ip: &str, port: u16, bus_port: u16) -> Value {
@@ -97,7 +98,7 @@ impl Machine {
             return Err(AdminError::NoGuarantee);
         }
         warn!("GIVE-UP-DATA: forcing a failover, acknowledged writes may be lost");
-        self.outbox.push(Action::GiveUpData);
+        self.outbox.push(Action::Member(shard::Input::ForceLead));
         Ok(Value::ok())
     }
 
@@ -148,7 +149,7 @@ impl Machine {
             self.persisted.reset();
             info!(node = %self.my_id(), "hard reset: this node has a new ID");
         }
-        self.outbox.push(Action::LeftShard { me: self.my_id() });
+        self.outbox.push(Action::Member(shard::Input::LeftShard { me: self.my_id() }));
         self.save_durably();
         self.pending.state = true;
         Ok(Value::ok())

@@ -60,8 +60,8 @@ impl Machine {
             self.current_epoch,
             self.table.primary_of(self.table.me()).config_epoch,
         );
-        if let Some(lacks) = &self.bridge.output.lacks {
-            let _ = write!(text, "cluster_shard_lacks:{lacks}\r\n");
+        if let Some(missing) = &self.bridge.output.waiting_for {
+            let _ = write!(text, "cluster_shard_lacks:{missing}\r\n");
         }
         push_counters(&mut text, &self.stats.sent, "sent");
         push_counters(&mut text, &self.stats.received, "received");

@@ -44,11 +44,11 @@ fn moves(rng: &mut Rng, peer: NodeId) -> ImportStates {
 fn hard_state(rng: &mut Rng, ids: &[NodeId]) -> HardState {
     let term = Term { number: counter(rng), leader: ids[0] };
     let now = Membership { members: ids.iter().copied().collect(), needed: 1 };
-    let record = MembershipEntry {
+    let entry = MembershipEntry {
         term,
         lists: JointMembership { next: rng.chance(0.5).then(|| now.clone()), current: now },
     };
-    let sealed = CleanShutdown { replid: Some(ReplId::random(rng)), offset: counter(rng), record };
+    let sealed = CleanShutdown { replid: Some(ReplId::random(rng)), offset: counter(rng), entry };
     HardState {
         voted_term: Some(term),
         requires_quorum: rng.chance(0.5),

@@ -269,12 +269,14 @@ fn only_a_node_of_the_shard_may_ask_for_a_shard_vote() {
         let term = Term { number: 9, leader: id(sender) };
         let rank = LogPosition { term: Some(term), offset: 0 };
         for message in [
-            ShardMessage::RequestVote { term, position: rank, is_called: true },
+            ShardMessage::RequestVote { term, position: rank, is_forced: true },
             ShardMessage::TransferLeadership,
         ] {
             let mut fixture = Fixture::with(&text, Settings::default());
             fixture.receive(fixture.header_of(sender), Body::ShardMessage(message));
-            let is_message = |action: &Action| matches!(action, Action::ShardMessage { .. });
+            let is_message = |action: &Action| {
+                matches!(action, Action::Member(crate::shard::Input::Received { .. }))
+            };
             assert_eq!(fixture.actions.iter().any(is_message), is_passed_on, "{sender}");
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::acl::DEFAULT_USER;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Proto;
-use crate::shard::MembershipEntry;
+use crate::shard::{MemberEvent, MembershipEntry};
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
 use crate::state::ClientFlags;
 
@@ -52,7 +52,7 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 #[cold]
 fn apply_membership_entry(cx: &Ctx<'_>, message: &[u8]) {
     match std::str::from_utf8(message).ok().and_then(|text| text.parse().ok()) {
-        Some(record) => drop(cx.server.with_member(|member, _| member.apply_entry(record))),
+        Some(entry) => cx.server.notify_member(MemberEvent::EntryReceived(entry)),
         None => tracing::warn!("cannot parse a shard membership entry: written by a later version"),
     }
 }

@@ -106,31 +106,25 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// its node ID and voted term.
 fn greet(cx: &mut Ctx<'_>, value: &[u8]) -> CmdResult<Reply> {
     let text = std::str::from_utf8(value).ok().and_then(|text| text.split_once(' '));
-    let (id, word) = text.ok_or(CmdError::Syntax)?;
+    let (id, vote) = text.ok_or(CmdError::Syntax)?;
     let id: NodeId = id.parse().map_err(|_| CmdError::Syntax)?;
-    let word = if word == "-" { None } else { Some(word.parse().map_err(|_| CmdError::Syntax)?) };
+    let vote = if vote == "-" { None } else { Some(vote.parse().map_err(|_| CmdError::Syntax)?) };
     let now = cx.now;
     // Sentinels know a new replica only after it has connected: they cannot confirm its vote.
     let is_trusted = cx.view.is_none() && permission::may_run_one_of(ROLE_COMMANDS, cx.client);
-    let greeting = cx.server.with_member(|member, end| {
-        let greeting = match is_trusted {
-            true => member.on_handshake(now, (id, word), end),
-            false => member.on_untrusted_handshake(now, (id, word), end),
-        };
-        (greeting, end, member.hard_state().voted_term)
-    });
-    let (term, answer) = match greeting {
-        Some((HandshakeReply::Leads(term), end, _)) => (Some(term), format!("LEADS {term} {end}")),
-        Some((HandshakeReply::Later, ..)) => {
-            return Err(CmdError::text(
-                "NOTLEADING This node is not the elected leader of its shard",
-            ));
-        }
-        Some((HandshakeReply::GuaranteeOff, _, Some(word))) => (None, format!("FREE {word}")),
-        Some((HandshakeReply::GuaranteeOff, ..)) | None => (None, "FREE".to_owned()),
+    let reply = match cx.server.member() {
+        Some(member) => member.on_handshake(now, (id, vote), is_trusted),
+        None => Some(HandshakeReply::GuaranteeOff(None)),
     };
-    cx.client.announced.member = Some((id, term));
-    cx.out.simple(&answer);
+    let Some(reply) = reply else {
+        return Err(CmdError::text("NOTLEADING This node is not the elected leader of its shard"));
+    };
+    cx.client.announced.member = Some((id, reply.term()));
+    cx.out.simple(&match reply {
+        HandshakeReply::Leads(term, end) => format!("LEADS {term} {end}"),
+        HandshakeReply::GuaranteeOff(Some(voted_term)) => format!("FREE {voted_term}"),
+        HandshakeReply::GuaranteeOff(None) => "FREE".to_owned(),
+    });
     Ok(Reply::Written)
 }
 

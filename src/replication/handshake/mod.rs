@@ -14,7 +14,7 @@
 use super::journal::encode;
 use super::replid::is_offset;
 use crate::base::{Millis, NodeId, ReplId};
-use crate::shard::Term;
+use crate::shard::{HandshakeReply, Term};
 
 /// Timeout for each reply before the reply to PSYNC.
 pub const REPLY_LIMIT: Millis = Millis(5_000);
@@ -57,7 +57,7 @@ pub enum Action {
     /// The cluster bus must confirm the peer's node ID before any further action is performed.
     ConfirmPrimary,
     /// The shard member must accept this primary before any further action is performed.
-    Bind(ShardReply),
+    Bind(HandshakeReply),
     /// Partial resync: the stream continues where it stopped, under a new replication ID if there
     /// is one.
     PartialResync {
@@ -73,15 +73,6 @@ pub enum Action {
     /// Discard the cached replication ID and offset, which this primary cannot use.
     DiscardCachedId,
     Fail(Failure),
-}
-
-/// A primary's reply to `REPLCONF shard-member`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ShardReply {
-    /// The primary leads this term, and its log ends at this offset.
-    Term(Term, u64),
-    /// The primary's durability guarantee is off. The value is the highest term that it has seen.
-    GuaranteeOff(Option<Term>),
 }
 
 /// The reason why a handshake failed.
@@ -151,14 +142,14 @@ fn command(args: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Parses the reply to `REPLCONF shard-member`. Any other reply means that the guarantee is off.
-fn parse_shard_reply(line: &[u8]) -> ShardReply {
+fn parse_shard_reply(line: &[u8]) -> HandshakeReply {
     let text = std::str::from_utf8(line).unwrap_or_default();
     let leads = || {
         let (term, end) = text.strip_prefix("+LEADS ")?.split_once(' ')?;
-        Some(ShardReply::Term(term.parse().ok()?, end.parse().ok()?))
+        Some(HandshakeReply::Leads(term.parse().ok()?, end.parse().ok()?))
     };
-    let word = || text.strip_prefix("+FREE ")?.parse().ok();
-    leads().unwrap_or_else(|| ShardReply::GuaranteeOff(word()))
+    let voted_term = || text.strip_prefix("+FREE ")?.parse().ok();
+    leads().unwrap_or_else(|| HandshakeReply::GuaranteeOff(voted_term()))
 }
 
 impl Handshake {

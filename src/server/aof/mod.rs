@@ -30,6 +30,7 @@ use crate::base::error::with_causes;
 use crate::commands::server::info;
 use crate::config::{SetError, Settings};
 use crate::server::snapshot;
+use crate::shard::MemberEvent;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -110,7 +111,7 @@ fn begin(server: &Arc<Server>, writer: &mut Writer, quit: &AtomicBool) -> Result
     };
     let manifest = match loaded {
         Some(manifest) => {
-            server.with_member(|member, _| member.loaded(None));
+            server.notify_member(MemberEvent::Loaded(None));
             manifest
         }
         None => first::begin(server, &writer.dir, quit)?,

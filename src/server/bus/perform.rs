@@ -16,7 +16,6 @@ use crate::cluster::state::State;
 use crate::cluster::{Action, ClusterView, ExpectedPrimary, Input};
 use crate::engine::unix_millis;
 use crate::server::replication::{ClusterPrimary, Order};
-use crate::shard;
 use crate::state::conditions::Condition;
 use crate::state::{Mail, Server, clients::pubsub};
 
@@ -79,20 +78,8 @@ impl Bus {
                     tokio::task::spawn_local(report_paused(paused, self.sender.clone()));
                 }
                 Action::ResumeWrites => self.order(Order::ResumeWrites),
-                Action::HardStateSaved(notes) => {
-                    self.for_member.push_back(shard::Input::Persisted(notes))
-                }
-                Action::ShardMessage { from, message: letter } => {
-                    self.for_member.push_back(shard::Input::Received { from, letter });
-                }
-                Action::RequestShardVotes { is_called } => {
-                    self.for_member.push_back(shard::Input::Campaign { is_called });
-                }
-                Action::LeftShard { me } => {
-                    self.for_member.push_back(shard::Input::LeftShard { me });
-                }
+                Action::Member(input) => self.for_member.push_back(input),
                 Action::Migration(order) => self.perform_migration(order),
-                Action::GiveUpData => self.for_member.push_back(shard::Input::ForceLead),
             }
         }
     }

@@ -23,7 +23,7 @@ use super::cron::Cron;
 use super::file_writer::FileWriter;
 use super::listeners::Listeners;
 use super::logging::Logging;
-use super::membership::MemberDriver;
+use super::membership::StandaloneMember;
 use super::replication::{self, Replicator};
 use super::sentinel::SentinelDriver;
 use super::shutdown::PendingShutdown;
@@ -67,7 +67,7 @@ pub(super) struct ControlLoop {
     /// `None` when cluster mode is off.
     pub bus: Option<Bus>,
     /// `None` in clusters, and on a sentinel.
-    pub membership: Option<MemberDriver>,
+    pub membership: Option<StandaloneMember>,
     /// `None` on a server.
     pub watch: Option<SentinelDriver>,
     pub pauses: Pauses,
@@ -150,7 +150,7 @@ impl ControlLoop {
         if let Some(bus) = &mut self.bus {
             bus.tick(now);
         }
-        self.membership.iter_mut().for_each(MemberDriver::tick);
+        self.membership.iter_mut().for_each(StandaloneMember::tick);
         self.cron.tick(&self.server, now);
         self.tender.tick(&self.server, now);
         self.supervisor.tick(&self.server, self.ending.is_some(), now);
@@ -189,7 +189,7 @@ impl ControlLoop {
             }
             Request::PersistHardState => {
                 self.bus.iter_mut().for_each(Bus::tick_member);
-                self.membership.iter_mut().for_each(MemberDriver::tick);
+                self.membership.iter_mut().for_each(StandaloneMember::tick);
             }
             Request::SentinelRequest(request) => answer_to(
                 waiting,
@@ -199,7 +199,7 @@ impl ControlLoop {
                 },
             ),
             Request::GiveUpData => {
-                self.membership.iter_mut().for_each(MemberDriver::give_up_data);
+                self.membership.iter_mut().for_each(StandaloneMember::give_up_data);
                 answer_to(waiting, Ok(Value::ok()));
             }
             Request::Snapshot(request) => self.serve_snapshots(request, waiting)?,

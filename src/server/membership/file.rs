@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use crate::base::{NodeId, Rng};
 use crate::config::Settings;
 use crate::server::replace::{New, replace};
-use crate::shard::HardState;
+use crate::shard::{HardState, Storage};
+use crate::state::Shard;
 
 /// Why a server cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +39,7 @@ pub(in crate::server) struct HardStateFile {
     path: PathBuf,
     exists: bool,
     pub me: NodeId,
-    pub hard_state: HardState,
+    hard_state: HardState,
     is_failing: bool,
 }
 
@@ -68,6 +69,11 @@ impl HardStateFile {
         Ok(file)
     }
 
+    /// Restores the member from its hard state.
+    pub(in crate::server) fn member(&self) -> Shard {
+        Shard::open(self.me, self.hard_state.clone(), Rng::from_entropy())
+    }
+
     /// Recreates the file after the working directory has changed.
     pub(super) fn moved(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.exists) { self.ensure_exists() } else { Ok(()) }
@@ -84,10 +90,15 @@ impl HardStateFile {
         }
         Ok(())
     }
+}
 
-    /// Saves the hard state durably. Returns false on failure, and logs only the first of
-    /// consecutive failures.
-    pub(super) fn save(&mut self, hard_state: &HardState) -> bool {
+impl Storage for HardStateFile {
+    fn saved(&self) -> &HardState {
+        &self.hard_state
+    }
+
+    /// Logs only the first of consecutive failures.
+    fn save(&mut self, hard_state: &HardState) -> bool {
         if self.hard_state == *hard_state {
             return true;
         }
@@ -125,7 +136,7 @@ mod tests {
 
     #[test]
     fn hard_state_round_trips_and_damage_is_rejected() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("member");
         let me = NodeId::random(&mut Rng::from_seed(1));
         let voted_term = format!("7-{me}").parse().ok();

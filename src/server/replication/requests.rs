@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Order, Replicator};
 use crate::config::Settings;
 use crate::config::kind::PrimaryAddress;
+use crate::shard::MemberEvent;
 use crate::state::Server;
 use crate::state::control::{ReplicationRequest, ReplyHandle};
 
@@ -18,7 +19,7 @@ pub(in crate::server) fn serve(
     match request {
         ReplicationRequest::ReplicaOf(primary) => {
             if primary.is_some() && primary != followed(server) {
-                server.with_member(|member, _| member.on_primary_named());
+                server.notify_member(MemberEvent::PrimaryNamed);
             }
             note_primary(server, primary.as_ref());
             replicator.order(match primary {

@@ -4,6 +4,7 @@ use crate::base::{Millis, ReplId};
 use crate::engine::unix_millis;
 use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Action, Input};
+use crate::shard::MemberEvent;
 use crate::state::conditions::Condition;
 use crate::state::control::ReplicationRequest;
 use crate::state::replication::ReplPosition;
@@ -71,16 +72,10 @@ pub(super) fn promote(server: &Server, name: ReplId) {
         }
         change_within(server, &guard, Input::Promote { name, end });
     }
-    server.with_member(|member, _| {
-        if let Some(record) = member.lead() {
-            if !was_replica {
-                change_within(server, &guard, Input::BeginTerm { name, end });
-            }
-            server.durability.begin_term();
-            server.append_membership_entry(member, &record);
-        } else if was_replica && member.hard_state().requires_quorum {
-            server.durability.begin_term();
-            member.on_promoted_without_votes(end);
+    let Some(member) = server.member() else { return };
+    member.promote(was_replica, end, || {
+        if !was_replica {
+            change_within(server, &guard, Input::BeginTerm { name, end });
         }
     });
 }
@@ -104,7 +99,7 @@ pub(in crate::server) fn restore(server: &Server, point: ReplPosition, new_name:
     let guard = server.keyspace.keyspace_lock().exclusive();
     server.log.restart(offset);
     change_within(server, &guard, Input::Restored { id, offset, new_name });
-    server.with_member(|member, _| member.loaded(Some((id, offset))));
+    server.notify_member(MemberEvent::Loaded(Some((id, offset))));
     let as_replica = server.replication.is_replica();
     if as_replica {
         server.log.set_db(Some(db));

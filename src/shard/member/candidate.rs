@@ -2,21 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Action, Member, State};
+use super::{Member, Output, State};
 use crate::base::{Millis, NodeId};
 use crate::shard::{JointMembership, LogPosition, Membership, ShardMessage, Term};
 
 /// Interval at which the vote request is repeated to members that have not granted it.
-const ASK_AGAIN: Millis = Millis(200);
+const REQUEST_INTERVAL: Millis = Millis(200);
 /// After a rejection that names a higher term, the candidate waits this long, plus jitter, before
 /// it campaigns in a new term.
-const TRY_AGAIN: Millis = Millis(50);
-const TRY_AGAIN_JITTER: u64 = 250;
+const RETRY_DELAY: Millis = Millis(50);
+const RETRY_JITTER: u64 = 250;
 /// How long a candidate that has found a more up-to-date member waits for the remaining replies
 /// before it transfers leadership.
 const TRANSFER_AFTER: Millis = Millis(300);
 /// A replica ends its campaign if the cluster has not repeated its request for this long.
-const WANTED_FOR: Millis = Millis(1000);
+const CAMPAIGN_TIMEOUT: Millis = Millis(1000);
 
 /// The state of one campaign.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Candidacy {
     /// No votes are needed, because the guarantee was off before or the operator has accepted data
     /// loss.
     pub needs_no_votes: bool,
-    is_called: bool,
+    is_forced: bool,
     pub votes: BTreeSet<NodeId>,
     pub rejections: BTreeMap<NodeId, Rejection>,
     started_at: Millis,
@@ -42,7 +42,7 @@ pub(super) struct Candidacy {
 /// The state of a member that has rejected the vote request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rejection {
-    pub rank: LogPosition,
+    pub position: LogPosition,
     pub is_intact: bool,
 }
 
@@ -50,7 +50,7 @@ impl Candidacy {
     /// Whether the candidate has all the votes that it needs. The candidate need not be a member: a
     /// node that was just removed from the list may have the most up-to-date log, and then no other
     /// node could get its vote.
-    pub fn has_enough(&self) -> bool {
+    pub fn has_quorum(&self) -> bool {
         let by_votes = |lists: &JointMembership| lists.is_off() || lists.has_quorum(&self.votes);
         self.lists.as_ref().is_some_and(|lists| self.needs_no_votes || by_votes(lists))
     }
@@ -58,31 +58,30 @@ impl Candidacy {
 
 impl Member {
     /// Whether this node is a candidate that has enough votes and has persisted its term.
-    #[must_use]
-    pub fn is_elected(&self) -> bool {
+    pub(super) fn is_elected(&self) -> bool {
         let State::Candidate(candidacy) = &self.state else { return false };
-        self.has_persisted(candidacy.term) && candidacy.has_enough()
+        self.has_persisted(candidacy.term) && candidacy.has_quorum()
     }
 
     pub(super) fn on_campaign_request(
         &mut self,
         now: Millis,
         end: u64,
-        is_called: bool,
-        out: &mut Vec<Action>,
+        is_forced: bool,
+        out: &mut Output,
     ) {
         let is_bootstrap = matches!(&self.state, State::Leader(leadership) if leadership.is_first);
-        let begins = is_bootstrap && self.commit_offset().is_none();
+        let is_starting = is_bootstrap && self.commit_offset().is_none();
         match &mut self.state {
             // The first entry is not committed, so possibly no other node has it. No member could
             // then vote for this node in a further term.
-            _ if begins => {}
+            _ if is_starting => {}
             State::Candidate(candidacy) => {
                 candidacy.requested_at = now;
-                candidacy.is_called |= is_called;
+                candidacy.is_forced |= is_forced;
                 self.campaign(now, end, out);
             }
-            _ if self.record.is_some() => self.start_election(now, end, is_called, out),
+            _ if self.entry.is_some() => self.start_election(now, end, is_forced, out),
             _ => {}
         }
     }
@@ -92,8 +91,8 @@ impl Member {
         &mut self,
         now: Millis,
         end: u64,
-        is_called: bool,
-        out: &mut Vec<Action>,
+        is_forced: bool,
+        out: &mut Output,
     ) {
         if now < self.backoff_until {
             return;
@@ -101,10 +100,10 @@ impl Member {
         // If the saved state requires a quorum but the last membership entry in the log turned the
         // guarantee off, this node has missed the entry that turned it on again.
         let is_past = |lists: &JointMembership| lists.is_off() && self.hard_state.requires_quorum;
-        let lists = self.record.as_ref().map(|it| it.lists.clone()).filter(|it| !is_past(it));
+        let lists = self.entry.as_ref().map(|it| it.lists.clone()).filter(|it| !is_past(it));
         self.become_candidate(now, lists, false, out);
         if let State::Candidate(candidacy) = &mut self.state {
-            candidacy.is_called = is_called;
+            candidacy.is_forced = is_forced;
         }
         self.campaign(now, end, out);
     }
@@ -114,7 +113,7 @@ impl Member {
         now: Millis,
         lists: Option<JointMembership>,
         needs_no_votes: bool,
-        out: &mut Vec<Action>,
+        out: &mut Output,
     ) {
         self.leave(out);
         let term = self.next_term();
@@ -129,7 +128,7 @@ impl Member {
             term,
             lists,
             needs_no_votes,
-            is_called: true,
+            is_forced: true,
             votes: self.is_intact.then_some(self.me).into_iter().collect(),
             rejections: BTreeMap::new(),
             started_at: now,
@@ -140,7 +139,7 @@ impl Member {
     }
 
     /// Turns the durability guarantee on, if enough replicas have caught up.
-    pub(super) fn bootstrap(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
+    pub(super) fn bootstrap(&mut self, now: Millis, end: u64, out: &mut Output) {
         let list = self.wanted_list(&Membership::default());
         if list.members.is_empty() {
             return;
@@ -156,30 +155,30 @@ impl Member {
 
     /// Forced failover with data loss: this node leads with its own data, whatever the other
     /// members have. The guarantee then starts again from an empty member list.
-    pub(super) fn give_up(&mut self, now: Millis, out: &mut Vec<Action>) {
+    pub(super) fn force_lead(&mut self, now: Millis, out: &mut Output) {
         self.become_candidate(now, Some(JointMembership::default()), true, out);
-        if !self.environment.owns {
-            out.push(Action::StartFailover);
+        if !self.environment.owns_slots {
+            out.start_failover = true;
         }
     }
 
     /// Takes the next step of the campaign: lead, give up, retry, transfer leadership or request
     /// votes.
-    pub(super) fn campaign(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
-        let owns = self.environment.owns;
+    pub(super) fn campaign(&mut self, now: Millis, end: u64, out: &mut Output) {
+        let owns_slots = self.environment.owns_slots;
         if self.is_elected() {
-            out.extend(owns.then_some(Action::Lead));
+            out.role.promote |= owns_slots;
             return;
         }
         let mine = self.position_for_votes(end);
         let State::Candidate(candidacy) = &mut self.state else { return };
-        if !owns && now.since(candidacy.requested_at) > WANTED_FOR {
+        if !owns_slots && now.since(candidacy.requested_at) > CAMPAIGN_TIMEOUT {
             self.state = State::Idle;
             return;
         }
-        let is_called = candidacy.is_called || owns;
+        let is_forced = candidacy.is_forced || owns_slots;
         if candidacy.retry_at.is_some_and(|retry_at| now >= retry_at) {
-            return self.start_election(now, end, is_called, out);
+            return self.start_election(now, end, is_forced, out);
         }
         if candidacy.needs_no_votes {
             return;
@@ -189,11 +188,11 @@ impl Member {
             return;
         }
         let State::Candidate(candidacy) = &mut self.state else { return };
-        if candidacy.asked_at.is_none_or(|asked_at| now.since(asked_at) >= ASK_AGAIN) {
+        if candidacy.asked_at.is_none_or(|asked_at| now.since(asked_at) >= REQUEST_INTERVAL) {
             candidacy.asked_at = Some(now);
             let message =
-                ShardMessage::RequestVote { term: candidacy.term, position: mine, is_called };
-            out.extend(missing.into_iter().map(|to| Action::Send { to, letter: message.clone() }));
+                ShardMessage::RequestVote { term: candidacy.term, position: mine, is_forced };
+            out.messages.extend(missing.into_iter().map(|to| (to, message.clone())));
         }
     }
 
@@ -202,9 +201,9 @@ impl Member {
     /// from that term's leader. If this node was that leader and is intact, no member has more of
     /// the term, and the request names the maximum offset.
     fn position_for_votes(&self, end: u64) -> LogPosition {
-        let rank = self.log_position(end);
-        let has_all = self.is_intact && self.led.is_some() && self.led == rank.term;
-        if has_all { LogPosition { offset: u64::MAX, ..rank } } else { rank }
+        let position = self.log_position(end);
+        let has_all = self.is_intact && self.led.is_some() && self.led == position.term;
+        if has_all { LogPosition { offset: u64::MAX, ..position } } else { position }
     }
 
     /// The nodes that have not voted for this candidate.
@@ -225,24 +224,24 @@ impl Member {
         now: Millis,
         mine: LogPosition,
         missing: &BTreeSet<NodeId>,
-        out: &mut Vec<Action>,
+        out: &mut Output,
     ) -> bool {
         let State::Candidate(candidacy) = &self.state else { return false };
         let rejections = &candidacy.rejections;
-        let best = rejections.iter().max_by_key(|(_, rejection)| rejection.rank);
+        let best = rejections.iter().max_by_key(|(_, rejection)| rejection.position);
         // Offsets of logs without a known term cannot be compared.
-        let is_ahead = |rank: LogPosition| rank > mine && rank.term.is_some();
-        let best = best.filter(|(_, rejection)| is_ahead(rejection.rank));
+        let is_ahead = |position: LogPosition| position > mine && position.term.is_some();
+        let best = best.filter(|(_, rejection)| is_ahead(rejection.position));
         let Some((&to, _)) = best else { return false };
         let has_failed = |id: &NodeId| {
             self.environment.peers.iter().any(|peer| peer.id == *id && peer.has_failed)
         };
         let is_silent = |id: &&NodeId| !rejections.contains_key(*id) && !has_failed(id);
-        let all_answered = missing.iter().find(is_silent).is_none();
-        if !all_answered && now.since(candidacy.started_at) < TRANSFER_AFTER {
+        let all_replied = missing.iter().find(is_silent).is_none();
+        if !all_replied && now.since(candidacy.started_at) < TRANSFER_AFTER {
             return false;
         }
-        out.push(Action::Send { to, letter: ShardMessage::TransferLeadership });
+        out.messages.push((to, ShardMessage::TransferLeadership));
         self.keeps_leading = false;
         self.state = State::Idle;
         self.back_off(now);
@@ -255,7 +254,7 @@ impl Member {
         now: Millis,
         end: u64,
         (from, term): (NodeId, Term),
-        out: &mut Vec<Action>,
+        out: &mut Output,
     ) {
         if let State::Candidate(candidacy) = &mut self.state
             && candidacy.term == term
@@ -266,7 +265,7 @@ impl Member {
         }
     }
 
-    /// Handles a rejected vote request. `word` is the highest term in which the sender has voted.
+    /// Handles a rejected vote request. `voted_term` is the sender's.
     pub(super) fn on_rejection(
         &mut self,
         now: Millis,
@@ -274,7 +273,7 @@ impl Member {
         voted_term: Option<Term>,
         rejection: Rejection,
     ) {
-        let wait = TRY_AGAIN + Millis(self.rng.below(TRY_AGAIN_JITTER));
+        let wait = RETRY_DELAY + Millis(self.rng.below(RETRY_JITTER));
         if let State::Candidate(candidacy) = &mut self.state
             && candidacy.term == term
             && !candidacy.votes.contains(&from)

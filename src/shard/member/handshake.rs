@@ -7,7 +7,7 @@
 //! knows.
 
 use super::leader::Link;
-use super::{Action, Member, State};
+use super::{Member, Output, State};
 use crate::base::{Millis, NodeId};
 use crate::shard::{LogPosition, ShardMessage, Term};
 
@@ -25,66 +25,68 @@ const REPORTED_TERM_SLACK: u64 = 1 << 20;
 /// The primary's reply to a replica's `REPLCONF shard-member`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeReply {
-    /// This node leads that term.
-    Leads(Term),
-    /// The durability guarantee is off here.
-    GuaranteeOff,
-    /// It is not known yet whether this node leads.
-    Later,
+    /// The primary leads this term, and its log ends at this offset.
+    Leads(Term, u64),
+    /// The primary's durability guarantee is off. The value is its voted term.
+    GuaranteeOff(Option<Term>),
+}
+
+impl HandshakeReply {
+    /// The term in which the link is opened.
+    #[must_use]
+    pub fn term(self) -> Option<Term> {
+        match self {
+            HandshakeReply::Leads(term, _) => Some(term),
+            HandshakeReply::GuaranteeOff(_) => None,
+        }
+    }
 }
 
 impl Member {
-    /// Handles the handshake of a trusted client, which is allowed to change this node's role
-    /// anyway. `end` is the log's end offset.
+    /// Handles a replica's handshake. A client `is_trusted` if it may change this node's role
+    /// anyway. `end` is the log's end offset. Returns `None` while it is not known whether this
+    /// node leads.
     pub fn on_handshake(
         &mut self,
         now: Millis,
         (from, vote): (NodeId, Option<Term>),
+        is_trusted: bool,
         end: u64,
-    ) -> HandshakeReply {
-        let credible = self.credible(now, vote);
-        if let State::Leader(leadership) = &mut self.state
+    ) -> Option<HandshakeReply> {
+        let (credible, is_known) = (self.credible(now, vote), self.knows(from));
+        if is_trusted
+            && let State::Leader(leadership) = &mut self.state
             && let Some(vote) = credible.filter(|vote| *vote > leadership.term)
         {
             self.seen = self.seen.max(vote.number);
             leadership.stale_since.get_or_insert(now);
-            return HandshakeReply::Later;
+            return None;
         }
-        self.on_untrusted_handshake(now, (from, vote), end)
-    }
-
-    /// Handles the handshake of any client that may replicate. `end` is the log's end offset.
-    pub fn on_untrusted_handshake(
-        &mut self,
-        now: Millis,
-        (from, vote): (NodeId, Option<Term>),
-        end: u64,
-    ) -> HandshakeReply {
-        let (credible, is_known) = (self.credible(now, vote), self.knows(from));
         let term = match &mut self.state {
             State::Leader(leadership) if vote > Some(leadership.term) => {
                 if is_known || leadership.to_ask.len() < UNKNOWN_MAX {
                     leadership.to_ask.insert(from);
                 }
-                return HandshakeReply::Later;
+                return None;
             }
             State::Leader(leadership) => Some(leadership.term),
             _ => {
                 // Without a leader the report forces nothing: the next term is merely higher.
                 self.seen = self.seen.max(credible.map_or(0, |vote| vote.number));
                 if self.hard_state.requires_quorum {
-                    return HandshakeReply::Later;
+                    return None;
                 }
                 // The guarantee was ended here, which holds whichever replica campaigned meanwhile.
                 // A node that has only lost its saved state lacks that entry, and is not trusted.
-                if self.record.as_ref().is_some_and(|record| record.lists.is_off()) {
+                if self.entry.as_ref().is_some_and(|entry| entry.lists.is_off()) {
                     self.hard_state.voted_term = self.hard_state.voted_term.max(credible);
                 }
                 None
             }
         };
         self.link(from, Link::new(term, end));
-        term.map_or(HandshakeReply::GuaranteeOff, HandshakeReply::Leads)
+        let off = HandshakeReply::GuaranteeOff(self.hard_state.voted_term);
+        Some(term.map_or(off, |term| HandshakeReply::Leads(term, end)))
     }
 
     /// The reported vote, if elections can have reached its term.
@@ -97,7 +99,7 @@ impl Member {
     fn knows(&self, id: NodeId) -> bool {
         self.environment.peers.iter().any(|peer| peer.id == id)
             || self.environment.electable.contains(&id)
-            || self.record.as_ref().is_some_and(|record| record.lists.members().contains(&id))
+            || self.entry.as_ref().is_some_and(|entry| entry.lists.members().contains(&id))
     }
 
     /// Adds a link. When the table is full, the links of unknown nodes are dropped, so that they
@@ -114,14 +116,14 @@ impl Member {
     /// Asks replicas for the votes that clients have reported. The request names an empty log, so
     /// it wins no new vote: a replica that has voted in a higher term rejects it and names that
     /// term.
-    pub(super) fn ask_for_reported_votes(&mut self, out: &mut Vec<Action>) {
+    pub(super) fn ask_for_reported_votes(&mut self, out: &mut Output) {
         let State::Leader(leadership) = &mut self.state else { return };
-        let rank = LogPosition { term: None, offset: 0 };
+        let position = LogPosition { term: None, offset: 0 };
         let message =
-            ShardMessage::RequestVote { term: leadership.term, position: rank, is_called: false };
+            ShardMessage::RequestVote { term: leadership.term, position, is_forced: false };
         for to in std::mem::take(&mut leadership.to_ask) {
             leadership.has_asked = true;
-            out.push(Action::Send { to, letter: message.clone() });
+            out.messages.push((to, message.clone()));
         }
     }
 

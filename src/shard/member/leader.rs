@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Action, FailoverAuthority, Member, State};
+use super::{FailoverAuthority, Member, Output, State};
 use crate::base::{Millis, NodeId};
-use crate::shard::{JointMembership, Membership, MembershipEntry, Term};
+use crate::shard::{JointMembership, Log, Membership, MembershipEntry, Term};
 
 /// How long a leader waits to be replaced, after a replica has voted in a higher term, before it
 /// campaigns again.
@@ -16,9 +16,9 @@ pub(super) struct Leadership {
     pub term: Term,
     /// The offset just after the membership entry that started the term, or that turned the
     /// guarantee on in this term.
-    begins: Option<u64>,
+    first_entry_end: Option<u64>,
     /// The offset just after the latest membership entry.
-    listed: Option<u64>,
+    last_entry_end: Option<u64>,
     /// When the leader learned that a replica has voted in a higher term.
     pub stale_since: Option<Millis>,
     /// The guarantee was off before this term.
@@ -52,21 +52,41 @@ impl Link {
 }
 
 impl Member {
-    /// Starts the term that this node has won. Call it when the node owns the slots and no write is
-    /// running. The returned entry must be the first under the new replication ID; append it, then
-    /// call [`Member::on_entry_appended`]. Returns `None` if the node lacks votes or already leads.
-    pub fn lead(&mut self) -> Option<MembershipEntry> {
-        if !self.is_elected() {
-            return None;
+    /// Records that the node has become a primary, and starts its term if it has won the election.
+    /// Call it while no write is running; `end` is the log's end at the promotion.
+    ///
+    /// If earlier acknowledgements stop counting, `prepare` runs first. Its argument says whether a
+    /// term starts, whose membership entry must be the first under a new replication ID.
+    pub fn promote(
+        &mut self,
+        was_replica: bool,
+        end: u64,
+        log: &mut dyn Log,
+        prepare: impl FnOnce(bool),
+    ) {
+        if self.start_term() {
+            prepare(true);
+            self.append_entry(log);
+        } else if was_replica && self.hard_state.requires_quorum {
+            prepare(false);
+            // The node lacks shard votes, so whatever it appends belongs to no term.
+            if !matches!(self.state, State::Leader(_)) {
+                self.term_end.get_or_insert(end);
+            }
         }
-        let State::Candidate(candidacy) = &self.state else { return None };
-        let record = MembershipEntry { term: candidacy.term, lists: candidacy.lists.clone()? };
-        let term = record.term;
-        let is_first = candidacy.needs_no_votes;
+    }
+
+    /// Becomes the leader. Returns false if the node lacks votes or already leads.
+    fn start_term(&mut self) -> bool {
+        let State::Candidate(candidacy) = &self.state else { return false };
+        let Some(lists) = candidacy.lists.clone().filter(|_| self.is_elected()) else {
+            return false;
+        };
+        let (term, is_first) = (candidacy.term, candidacy.needs_no_votes);
         self.state = State::Leader(Leadership {
             term,
-            begins: None,
-            listed: None,
+            first_entry_end: None,
+            last_entry_end: None,
             stale_since: None,
             is_first,
             to_ask: BTreeSet::new(),
@@ -76,34 +96,26 @@ impl Member {
         self.led = Some(term);
         self.has_pending_transfer = false;
         self.links.clear();
-        self.record = Some(record.clone());
-        Some(record)
+        self.entry = Some(MembershipEntry { term, lists });
+        true
     }
 
-    /// Records that the latest membership entry has been appended. `end` is the offset just after
-    /// it.
-    pub fn on_entry_appended(&mut self, end: u64) {
-        let State::Leader(leadership) = &mut self.state else { return };
-        leadership.begins.get_or_insert(end);
-        leadership.listed = Some(end);
-        if self.record.as_ref().is_some_and(|record| record.lists.is_off()) {
+    /// Appends the latest membership entry to the log, if this node leads.
+    pub(super) fn append_entry(&mut self, log: &mut dyn Log) {
+        let (State::Leader(leadership), Some(entry)) = (&mut self.state, &self.entry) else {
+            return;
+        };
+        let end = log.append(entry);
+        leadership.first_entry_end.get_or_insert(end);
+        leadership.last_entry_end = Some(end);
+        if entry.lists.is_off() {
             // From now on, the node that the cluster elects needs no shard votes.
             self.hard_state.requires_quorum = false;
             self.state = State::Idle;
         }
     }
 
-    /// Records that the cluster has made this node a primary without shard votes. Whatever is
-    /// appended after `end` belongs to no term.
-    pub fn on_promoted_without_votes(&mut self, end: u64) {
-        if self.hard_state.requires_quorum && !matches!(self.state, State::Leader(_)) {
-            self.term_end.get_or_insert(end);
-        }
-    }
-
-    /// Records a member's acknowledgement of `offset`, received on a link that was opened in
-    /// `term`.
-    pub fn acknowledged(&mut self, from: NodeId, term: Option<Term>, offset: u64) {
+    pub(super) fn on_acknowledged(&mut self, from: NodeId, term: Option<Term>, offset: u64) {
         if let Some(link) = self.links.get_mut(&from).filter(|link| link.term == term) {
             link.acknowledged = link.acknowledged.max(offset);
         }
@@ -119,50 +131,60 @@ impl Member {
         if self.shutdown.is_some() {
             return None; // a write acknowledged now might miss the final save
         }
-        let (State::Leader(leadership), Some(record)) = (&self.state, &self.record) else {
+        let (State::Leader(leadership), Some(entry)) = (&self.state, &self.entry) else {
             return None;
         };
         let has = |id: &NodeId| self.links.get(id).map_or(0, |link| link.acknowledged);
-        let quorum_offset = record.lists.acknowledged(self.me, has);
-        leadership.begins.filter(|begins| quorum_offset >= *begins).map(|_| quorum_offset)
+        let quorum_offset = entry.lists.acknowledged(self.me, has);
+        leadership
+            .first_entry_end
+            .filter(|first_entry_end| quorum_offset >= *first_entry_end)
+            .map(|_| quorum_offset)
     }
 
-    /// The membership entry to append when a member has connected. `None` unless this node leads.
+    /// The term that this node leads, if any.
     #[must_use]
-    pub fn leader_entry(&self) -> Option<&MembershipEntry> {
-        self.record.as_ref().filter(|_| matches!(self.state, State::Leader(_)))
+    pub fn leader_term(&self) -> Option<Term> {
+        let State::Leader(leadership) = &self.state else { return None };
+        Some(leadership.term)
     }
 
     /// The leader's periodic work. It campaigns again if a replica has voted in a higher term, and
     /// otherwise changes the membership, one change at a time.
-    pub(super) fn tick_leader(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
+    pub(super) fn tick_leader(
+        &mut self,
+        now: Millis,
+        end: u64,
+        log: &mut dyn Log,
+        out: &mut Output,
+    ) {
         self.ask_for_reported_votes(out);
         let State::Leader(leadership) = &self.state else { return };
         if leadership.stale_since.is_some_and(|since| now.since(since) >= STALE_TERM_GRACE) {
             return self.start_election(now, end, true, out);
         }
-        let Some(MembershipEntry { term, lists: before }) = &self.record else { return };
-        let is_settled =
-            leadership.listed.is_some_and(|listed| self.commit_offset() >= Some(listed));
-        let (term, begins) = (*term, before.starting().is_some());
-        let Some(lists) = self.next_lists(before, is_settled) else { return };
+        let Some(MembershipEntry { term, lists: before }) = &self.entry else { return };
+        let is_committed = leadership
+            .last_entry_end
+            .is_some_and(|last_entry_end| self.commit_offset() >= Some(last_entry_end));
+        let (term, is_starting) = (*term, before.starting().is_some());
+        let Some(lists) = self.next_lists(before, is_committed) else { return };
         if let State::Leader(leadership) = &mut self.state {
-            leadership.listed = None;
+            leadership.last_entry_end = None;
             // A new leader that lacks this entry may abandon turning the guarantee on, so nothing
             // is committed before the entry is.
-            leadership.begins.take_if(|_| begins);
+            leadership.first_entry_end.take_if(|_| is_starting);
         }
-        let record = MembershipEntry { term, lists };
-        self.record = Some(record.clone());
-        out.push(Action::Write(record));
+        self.entry = Some(MembershipEntry { term, lists });
+        self.append_entry(log);
     }
 
-    /// The member lists that should follow `lists`, if a change is due. `is_settled` says whether
+    /// The member lists that should follow `lists`, if a change is due. `is_committed` says whether
     /// the entry with `lists` is committed.
-    fn next_lists(&self, lists: &JointMembership, is_settled: bool) -> Option<JointMembership> {
+    fn next_lists(&self, lists: &JointMembership, is_committed: bool) -> Option<JointMembership> {
         let alone = |list: &Membership| JointMembership { current: list.clone(), next: None };
         if let Some(first) = lists.starting() {
-            if is_settled && self.awaited().is_empty() {
+            if is_committed && self.pending_replicas().is_empty() {
                 return Some(alone(first));
             }
             // The guarantee does not hold yet, so an outdated first list is dropped, and the leader
@@ -171,7 +193,7 @@ impl Member {
             let fits = wanted.needed == first.needed && wanted.members.is_superset(&first.members);
             return (!fits).then(JointMembership::default);
         }
-        if !is_settled {
+        if !is_committed {
             return None;
         }
         if let Some(next) = &lists.next {
@@ -184,14 +206,15 @@ impl Member {
 
     /// The replicas that must still acknowledge before the guarantee starts. A replica without an
     /// entry of this term could be elected without shard votes.
-    pub(super) fn awaited(&self) -> Vec<NodeId> {
-        let (State::Leader(leadership), Some(record)) = (&self.state, &self.record) else {
+    pub(super) fn pending_replicas(&self) -> Vec<NodeId> {
+        let (State::Leader(leadership), Some(entry)) = (&self.state, &self.entry) else {
             return Vec::new();
         };
-        let Some(begins) = record.lists.starting().and(leadership.begins) else {
+        let Some(first_entry_end) = entry.lists.starting().and(leadership.first_entry_end) else {
             return Vec::new();
         };
-        let knows = |id: &NodeId| self.links.get(id).is_some_and(|it| it.acknowledged >= begins);
+        let knows =
+            |id: &NodeId| self.links.get(id).is_some_and(|it| it.acknowledged >= first_entry_end);
         self.environment.electable.iter().copied().filter(|id| !knows(id)).collect()
     }
 

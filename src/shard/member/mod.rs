@@ -1,4 +1,4 @@
-//! The shard member state machine: its state, inputs, actions and voting rule.
+//! The shard member state machine: its state, its entry points and its voting rule.
 //!
 //! Several threads of a node share the member under one lock. The control thread steps it, the
 //! replication thread reports role changes, and the threads that serve replicas report their
@@ -8,6 +8,7 @@
 mod candidate;
 mod follower;
 mod handshake;
+mod io;
 mod leader;
 mod report;
 mod shutdown;
@@ -17,114 +18,21 @@ mod tests;
 use std::collections::BTreeMap;
 
 use self::candidate::{Candidacy, Rejection};
-pub use self::follower::StaleTerm;
+pub use self::follower::{PrimaryRejected, StaleTerm};
 pub use self::handshake::HandshakeReply;
+pub use self::io::{
+    Environment, FailoverAuthority, Input, LeaderEligibility, MemberEvent, Output, Peer,
+};
 use self::leader::{Leadership, Link};
 pub use self::report::Report;
 use self::shutdown::ShuttingDown;
-use super::{CleanShutdown, HardState, LogPosition, MembershipEntry, ShardMessage, Term};
+use super::{CleanShutdown, HardState, Log, LogPosition, MembershipEntry, ShardMessage, Term};
 use crate::base::epoch::ceiling;
 use crate::base::{Millis, NodeId, Rng};
 
 /// After voting or transferring leadership, a member does not campaign for this long, plus jitter.
 const BACKOFF: Millis = Millis(1000);
 const BACKOFF_JITTER: u64 = 500;
-
-/// Another node of the shard that can be a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Peer {
-    pub id: NodeId,
-    pub has_failed: bool,
-}
-
-/// The failover authority (a cluster's primaries or a group's sentinels, which decide where clients
-/// go), by how it treats shard votes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum FailoverAuthority {
-    /// It promotes a node only after that node has won the shard votes.
-    #[default]
-    RequiresVotes,
-    /// It will do so, but some sentinels may not know yet that the guarantee is on.
-    Learning,
-    /// A part of it may promote any replica, so the guarantee cannot hold.
-    IgnoresVotes,
-}
-
-/// The member's environment, according to the settings and to the cluster or the sentinels.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Environment {
-    /// This node owns the shard's slots.
-    pub owns: bool,
-    pub is_replica: bool,
-    /// This node is a replica whose primary has not failed.
-    pub has_primary: bool,
-    /// This node has loaded its data.
-    pub is_ready: bool,
-    /// `min-replicas-to-ack`.
-    pub wanted: usize,
-    pub peers: Vec<Peer>,
-    /// Replicas that cannot be members but that the cluster may still elect.
-    pub non_members: Vec<NodeId>,
-    /// Replicas, including failed ones, that failover votes alone can elect until they learn that
-    /// the guarantee is on. Sentinels track the guarantee themselves and never promote such a
-    /// replica.
-    pub electable: Vec<NodeId>,
-    pub authority: FailoverAuthority,
-}
-
-/// An event for [`Member::step`].
-#[derive(Clone, Debug)]
-pub enum Input {
-    /// The periodic tick, with the current environment.
-    Tick(Environment),
-    Received {
-        from: NodeId,
-        letter: ShardMessage,
-    },
-    /// The cluster wants this replica to campaign, and repeats the input for as long as it does.
-    /// `is_called` is set if the primary has not failed.
-    Campaign {
-        is_called: bool,
-    },
-    /// An operator forces this node to lead with the data that it has (`GIVE-UP-DATA`).
-    ForceLead,
-    /// This node has left its shard. `me` is its node ID from now on.
-    LeftShard {
-        me: NodeId,
-    },
-    /// This hard state has been persisted.
-    Persisted(HardState),
-}
-
-/// An effect that the driver performs, in order. The driver must not send a message before the
-/// current [`Member::hard_state`] have been persisted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
-    Send {
-        to: NodeId,
-        letter: ShardMessage,
-    },
-    /// Append this entry to the log before releasing the member's lock, then call
-    /// [`Member::on_entry_appended`].
-    Write(MembershipEntry),
-    /// This node owns the slots and has won the election. Call [`Member::lead`] as soon as no write
-    /// is running.
-    Lead,
-    /// Close the link to the primary.
-    Unlink,
-    /// Start a cluster failover for this replica, even if the primary has not failed.
-    StartFailover,
-}
-
-/// Whether this node may lead the shard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LeaderEligibility {
-    /// The guarantee is off, so the cluster alone decides.
-    #[default]
-    Unrestricted,
-    Eligible,
-    Ineligible,
-}
 
 #[derive(Clone, Debug)]
 enum State {
@@ -151,9 +59,9 @@ pub struct Member {
     persisted: HardState,
     /// The clean-shutdown mark, kept here until the data is loaded. Loading may take long, and the
     /// mark is removed from the disk meanwhile because the node is running.
-    sealed: Option<CleanShutdown>,
+    clean_shutdown: Option<CleanShutdown>,
     /// The latest membership entry in the log. `None` if the origin of the data is unknown.
-    record: Option<MembershipEntry>,
+    entry: Option<MembershipEntry>,
     /// Whether the node is intact: it has everything that it ever acknowledged.
     is_intact: bool,
     state: State,
@@ -190,7 +98,7 @@ impl Member {
     #[must_use]
     pub fn open(me: NodeId, mut hard_state: HardState, rng: Rng) -> Member {
         let persisted = hard_state.clone();
-        let sealed = hard_state.clean_shutdown.take();
+        let clean_shutdown = hard_state.clean_shutdown.take();
         let term_at_start = hard_state.voted_term.map_or(0, |voted_term| voted_term.number);
         Member {
             me,
@@ -201,8 +109,8 @@ impl Member {
             now: Millis::ZERO,
             hard_state,
             persisted,
-            sealed,
-            record: None,
+            clean_shutdown,
+            entry: None,
             is_intact: false,
             state: State::Idle,
             term_end: None,
@@ -217,27 +125,27 @@ impl Member {
         }
     }
 
-    /// The hard state. It must be persisted before any action that depends on it.
+    /// Whether this node may lead only with a quorum of shard votes.
     #[must_use]
-    pub fn hard_state(&self) -> &HardState {
-        &self.hard_state
+    pub fn requires_quorum(&self) -> bool {
+        self.hard_state.requires_quorum
     }
 
-    /// Handles one input and appends the resulting actions to `out`. `end` is the log's end offset.
-    pub fn step(&mut self, now: Millis, end: u64, input: Input, out: &mut Vec<Action>) {
+    /// Handles one input. Only [`drive`](super::drive) calls this.
+    pub(super) fn step(&mut self, now: Millis, input: Input, log: &mut dyn Log) -> Output {
+        let (end, mut output) = (log.end(), Output::default());
+        let out = &mut output;
         self.now = now;
         self.recover(end);
         match input {
             Input::Tick(environment) => {
                 self.environment = environment;
-                self.tick(now, end, out);
+                self.tick(now, end, log, out);
             }
-            Input::Received { from, letter: message } => {
-                self.on_message(now, end, (from, message), out)
-            }
-            Input::Campaign { is_called } => self.on_campaign_request(now, end, is_called, out),
-            Input::ForceLead => self.give_up(now, out),
-            Input::LeftShard { me } => self.depart(me, out),
+            Input::Received { from, message } => self.on_message(now, end, (from, message), out),
+            Input::Campaign { is_forced } => self.on_campaign_request(now, end, is_forced, out),
+            Input::ForceLead => self.force_lead(now, out),
+            Input::LeftShard { me } => self.leave_shard(me, out),
             Input::Persisted(hard_state) => {
                 self.persisted = hard_state;
                 if matches!(self.state, State::Candidate(_)) {
@@ -245,20 +153,48 @@ impl Member {
                 }
             }
         }
+        Output {
+            hard_state: self.hard_state.clone(),
+            is_persisted: self.is_persisted(),
+            eligibility: self.eligibility(),
+            has_pending_transfer: self.has_pending_transfer,
+            waiting_for: self.waiting_for(),
+            ..output
+        }
     }
 
-    fn tick(&mut self, now: Millis, end: u64, out: &mut Vec<Action>) {
-        let owns = self.environment.owns;
+    /// Handles a report from the node's replication, loading or shutdown code.
+    pub fn on_event(&mut self, event: MemberEvent, log: &mut dyn Log) {
+        match event {
+            MemberEvent::Loaded(point) => self.on_loaded(point),
+            MemberEvent::PrimaryNamed => self.is_primary_named = true,
+            MemberEvent::ConnectingAsNonMember => self.follow_without_guarantee(),
+            MemberEvent::PartialResync => self.term_end = None,
+            MemberEvent::FullSync => self.on_full_sync(),
+            MemberEvent::EntryReceived(entry) => self.apply_entry(entry),
+            MemberEvent::ReplicaConnected => self.append_entry(log),
+            MemberEvent::Acknowledged { from, term, offset } => {
+                self.on_acknowledged(from, term, offset)
+            }
+            MemberEvent::ShutdownStarted(replid) => self.begin_shutdown(replid, log.end()),
+            MemberEvent::SnapshotSaved => self.on_snapshot_saved(),
+            MemberEvent::AofSynced => self.on_aof_synced(),
+            MemberEvent::ShutdownCancelled => self.shutdown = None,
+        }
+    }
+
+    fn tick(&mut self, now: Millis, end: u64, log: &mut dyn Log, out: &mut Output) {
+        let owns_slots = self.environment.owns_slots;
         match &self.state {
-            State::Leader(_) if !owns => self.state = State::Idle,
-            State::Leader(_) => self.tick_leader(now, end, out),
+            State::Leader(_) if !owns_slots => self.state = State::Idle,
+            State::Leader(_) => self.tick_leader(now, end, log, out),
             State::Candidate(_) => self.campaign(now, end, out),
-            _ if !owns || !self.environment.is_ready => {}
+            _ if !owns_slots || !self.environment.is_ready => {}
             _ if self.hard_state.requires_quorum => self.start_election(now, end, true, out),
             _ => self.bootstrap(now, end, out),
         }
-        self.keeps_leading &= owns;
-        self.has_linked &= !owns;
+        self.keeps_leading &= owns_slots;
+        self.has_linked &= !owns_slots;
     }
 
     fn on_message(
@@ -266,17 +202,15 @@ impl Member {
         now: Millis,
         end: u64,
         (from, message): (NodeId, ShardMessage),
-        out: &mut Vec<Action>,
+        out: &mut Output,
     ) {
         if message.highest_term().is_some_and(|term| !self.is_plausible(term)) {
             return;
         }
         match message {
-            ShardMessage::RequestVote { term, position: rank, is_called }
-                if term.leader == from =>
-            {
+            ShardMessage::RequestVote { term, position, is_forced } if term.leader == from => {
                 self.seen = self.seen.max(term.number);
-                let message = match self.should_grant_vote(end, term, rank, is_called) {
+                let message = match self.should_grant_vote(end, term, position, is_forced) {
                     true => {
                         self.grant_vote(now, term, out);
                         ShardMessage::VoteGranted { term }
@@ -288,35 +222,43 @@ impl Member {
                         is_intact: self.is_intact,
                     },
                 };
-                out.push(Action::Send { to: from, letter: message });
+                out.messages.push((from, message));
             }
             ShardMessage::RequestVote { .. } => {}
             ShardMessage::VoteGranted { term } => self.on_vote(now, end, (from, term), out),
-            ShardMessage::VoteRejected { term, voted_term, position: rank, is_intact } => {
+            ShardMessage::VoteRejected { term, voted_term, position, is_intact } => {
                 self.seen = self.seen.max(voted_term.map_or(0, |voted_term| voted_term.number));
                 self.confirm_vote(now, term, voted_term);
-                self.on_rejection(now, (from, term), voted_term, Rejection { rank, is_intact });
+                self.on_rejection(now, (from, term), voted_term, Rejection { position, is_intact });
             }
-            ShardMessage::TransferLeadership if self.record.is_some() && !self.environment.owns => {
+            ShardMessage::TransferLeadership
+                if self.entry.is_some() && !self.environment.owns_slots =>
+            {
                 (self.backoff_until, self.has_pending_transfer) = (now, true);
-                out.push(Action::StartFailover);
+                out.start_failover = true;
             }
             ShardMessage::TransferLeadership => {}
         }
     }
 
     /// Whether this member votes for the candidate.
-    fn should_grant_vote(&self, end: u64, term: Term, rank: LogPosition, is_called: bool) -> bool {
+    fn should_grant_vote(
+        &self,
+        end: u64,
+        term: Term,
+        position: LogPosition,
+        is_forced: bool,
+    ) -> bool {
         if Some(term) <= self.hard_state.voted_term {
             return self.hard_state.voted_term == Some(term); // a repeat of a granted request
         }
-        let has_live_primary = self.environment.has_primary || self.environment.owns;
-        self.is_intact && rank >= self.log_position(end) && (is_called || !has_live_primary)
+        let has_live_primary = self.environment.has_primary || self.environment.owns_slots;
+        self.is_intact && position >= self.log_position(end) && (is_forced || !has_live_primary)
     }
 
     /// Votes in `term`. From now on the member does not acknowledge, lead or campaign in a lower
     /// term.
-    fn grant_vote(&mut self, now: Millis, term: Term, out: &mut Vec<Action>) {
+    fn grant_vote(&mut self, now: Millis, term: Term, out: &mut Output) {
         if self.hard_state.voted_term == Some(term) {
             return;
         }
@@ -325,7 +267,7 @@ impl Member {
         self.back_off(now);
     }
 
-    fn depart(&mut self, me: NodeId, out: &mut Vec<Action>) {
+    fn leave_shard(&mut self, me: NodeId, out: &mut Output) {
         self.leave(out);
         self.on_full_sync();
         self.links.clear();
@@ -334,9 +276,9 @@ impl Member {
     }
 
     /// Stops leading, campaigning or replicating.
-    fn leave(&mut self, out: &mut Vec<Action>) {
+    fn leave(&mut self, out: &mut Output) {
         if matches!(self.state, State::Follower { .. }) {
-            out.push(Action::Unlink);
+            out.role.disconnect = true;
         }
         self.state = State::Idle;
     }
@@ -346,14 +288,12 @@ impl Member {
     }
 
     /// This node's log position. `end` is the log's end offset.
-    #[must_use]
-    pub fn log_position(&self, end: u64) -> LogPosition {
-        let term = self.record.as_ref().map(|record| record.term);
+    fn log_position(&self, end: u64) -> LogPosition {
+        let term = self.entry.as_ref().map(|entry| entry.term);
         LogPosition { term, offset: self.term_end.unwrap_or(end) }
     }
 
-    #[must_use]
-    pub fn eligibility(&self) -> LeaderEligibility {
+    pub(super) fn eligibility(&self) -> LeaderEligibility {
         if !self.hard_state.requires_quorum {
             // The replica has not yet learned from a primary whether the guarantee is on.
             let is_new =
@@ -375,12 +315,6 @@ impl Member {
     /// Whether the persisted state has a vote in `term` or higher, and no clean-shutdown mark.
     fn has_persisted(&self, term: Term) -> bool {
         self.persisted.voted_term >= Some(term) && self.persisted.clean_shutdown.is_none()
-    }
-
-    /// Whether a leadership transfer to this node is pending.
-    #[must_use]
-    pub fn has_pending_transfer(&self) -> bool {
-        self.has_pending_transfer
     }
 
     /// A term above every term that this node has seen.

@@ -28,10 +28,10 @@ impl Member {
         if !self.hard_state.requires_quorum && self.environment.wanted == 0 {
             return None;
         }
-        let lists = self.record.as_ref().map(|record| &record.lists);
+        let lists = self.entry.as_ref().map(|entry| &entry.lists);
         let list = lists.map(|lists| lists.first().clone()).unwrap_or_default();
-        let lacks = self.lacks();
-        let promise = match (&self.state, lacks.is_some()) {
+        let waiting_for = self.waiting_for();
+        let guarantee = match (&self.state, waiting_for.is_some()) {
             (_, true) => "waiting",
             _ if self.environment.authority == FailoverAuthority::IgnoresVotes => "acknowledged",
             // One electable non-member is enough, even if the other replicas can be members.
@@ -46,39 +46,34 @@ impl Member {
         };
         Some(Report {
             term: self.hard_state.voted_term,
-            guarantee: promise,
+            guarantee,
             is_intact: self.is_intact,
             members: list.members.into_iter().collect(),
             needed: list.needed,
-            waiting_for: lacks,
-            pending_replicas: self.awaited(),
+            waiting_for,
+            pending_replicas: self.pending_replicas(),
         })
     }
 
     /// The status that is sent to a sentinel.
-    #[must_use]
-    pub fn status(&self) -> MemberStatus {
+    pub(in crate::shard) fn status(&self) -> MemberStatus {
         MemberStatus {
             me: self.me,
-            is_primary: self.environment.owns,
+            is_primary: self.environment.owns_slots,
             requires_quorum: self.hard_state.requires_quorum,
             may_lead: self.eligibility() == LeaderEligibility::Eligible,
             is_intact: self.is_intact,
             voted_term: self.hard_state.voted_term,
-            list: self
-                .record
-                .as_ref()
-                .map(|record| record.lists.current.clone())
-                .unwrap_or_default(),
+            list: self.entry.as_ref().map(|entry| entry.lists.current.clone()).unwrap_or_default(),
         }
     }
 
     /// What this node is waiting for, if it owns the slots but may not lead.
-    fn lacks(&self) -> Option<String> {
+    pub(super) fn waiting_for(&self) -> Option<String> {
         let needs_none =
             matches!(&self.state, State::Candidate(candidacy) if candidacy.needs_no_votes);
         let leads = matches!(self.state, State::Leader(_)) || self.is_elected() || needs_none;
-        if !self.environment.owns || !self.hard_state.requires_quorum || leads {
+        if !self.environment.owns_slots || !self.hard_state.requires_quorum || leads {
             return None;
         }
         let State::Candidate(candidacy) = &self.state else {

@@ -8,39 +8,34 @@ use crate::shard::{CleanShutdown, HardState};
 #[derive(Clone, Debug)]
 pub(super) struct ShuttingDown {
     /// The member's position when it stopped acknowledging, if it was intact.
-    sealed: Option<CleanShutdown>,
+    clean_shutdown: Option<CleanShutdown>,
     has_saved: bool,
 }
 
 impl Member {
     /// Stops acknowledging, because the node is about to save its data for the last time. The saved
-    /// data will have the replication ID `history` and reach at least `end`.
-    pub fn begin_shutdown(&mut self, history: ReplId, end: u64) {
+    /// data will have the replication ID `replid` and reach at least `end`.
+    pub(super) fn begin_shutdown(&mut self, replid: ReplId, end: u64) {
         self.recover(end);
-        let record = self.record.clone().filter(|_| self.is_intact && self.term_end.is_none());
-        let history = Some(history);
-        let sealed = record.map(|record| CleanShutdown { replid: history, offset: end, record });
-        self.shutdown = Some(ShuttingDown { sealed, has_saved: false });
+        let entry = self.entry.clone().filter(|_| self.is_intact && self.term_end.is_none());
+        let replid = Some(replid);
+        let clean_shutdown = entry.map(|entry| CleanShutdown { replid, offset: end, entry });
+        self.shutdown = Some(ShuttingDown { clean_shutdown, has_saved: false });
     }
 
     /// Records that the final snapshot has been saved.
-    pub fn on_snapshot_saved(&mut self) {
+    pub(super) fn on_snapshot_saved(&mut self) {
         if let Some(shutdown) = &mut self.shutdown {
             shutdown.has_saved = true;
         }
     }
 
     /// Records that the append-only file has all the data and will be loaded at the next start.
-    pub fn on_aof_synced(&mut self) {
+    pub(super) fn on_aof_synced(&mut self) {
         if let Some(shutdown) = &mut self.shutdown {
             shutdown.has_saved = true;
-            shutdown.sealed.iter_mut().for_each(|sealed| sealed.replid = None);
+            shutdown.clean_shutdown.iter_mut().for_each(|mark| mark.replid = None);
         }
-    }
-
-    /// Records that the shutdown was cancelled.
-    pub fn cancel_shutdown(&mut self) {
-        self.shutdown = None;
     }
 
     /// The hard state to persist at exit. It has the clean-shutdown mark if the data was saved.
@@ -48,7 +43,7 @@ impl Member {
     pub fn final_hard_state(&self) -> HardState {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_saved);
         HardState {
-            clean_shutdown: shutdown.and_then(|it| it.sealed.clone()),
+            clean_shutdown: shutdown.and_then(|it| it.clean_shutdown.clone()),
             ..self.hard_state.clone()
         }
     }
@@ -56,14 +51,14 @@ impl Member {
     /// Records that the data has been loaded, and makes the member intact if the data matches the
     /// clean-shutdown mark. `point` is the snapshot's replication ID and offset, or `None` for the
     /// append-only file.
-    pub fn loaded(&mut self, point: Option<(ReplId, u64)>) {
-        let Some(CleanShutdown { replid: history, offset, record }) = self.sealed.take() else {
+    pub(super) fn on_loaded(&mut self, point: Option<(ReplId, u64)>) {
+        let Some(CleanShutdown { replid, offset, entry }) = self.clean_shutdown.take() else {
             return;
         };
         let (found, end) = point.unzip();
         let end = end.unwrap_or(offset);
-        if found == history && end >= offset && matches!(self.state, State::Idle) {
-            (self.record, self.is_intact, self.term_end) = (Some(record), true, Some(end));
+        if found == replid && end >= offset && matches!(self.state, State::Idle) {
+            (self.entry, self.is_intact, self.term_end) = (Some(entry), true, Some(end));
         }
     }
 }

@@ -6,8 +6,12 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::base::{Millis, NodeId, Rng};
 use crate::replication::journal::encode;
-use crate::shard::{Member, MembershipEntry};
+use crate::shard::{
+    HandshakeReply, HardState, Host, Log, Member, MemberEvent, MembershipEntry, PrimaryRejected,
+    Report, StaleTerm, Term,
+};
 use crate::state::Server;
 
 /// The shard member behind a mutex, with a notification for when its hard state is persisted.
@@ -18,21 +22,131 @@ pub struct Shard {
 }
 
 impl Shard {
+    /// Restores the member from its saved hard state.
     #[must_use]
-    pub fn new(member: Member) -> Shard {
-        Shard { member: Mutex::new(member), persisted: Notify::new() }
+    pub fn open(me: NodeId, hard_state: HardState, rng: Rng) -> Shard {
+        Shard { member: Mutex::new(Member::open(me, hard_state, rng)), persisted: Notify::new() }
+    }
+}
+
+impl Server {
+    /// This node's shard member. A sentinel has none.
+    #[must_use]
+    pub fn member(&self) -> Option<MemberHandle<'_>> {
+        Some(MemberHandle { server: self, shard: self.shard.get()? })
     }
 
-    /// Wakes the tasks that wait for the member's hard state to be persisted.
-    pub fn notify_persisted(&self) {
-        self.persisted.notify_waiters();
+    /// Reports an event to this node's shard member, if there is one.
+    pub fn notify_member(&self, event: MemberEvent) {
+        if let Some(handle) = self.member() {
+            handle.lock(|member, log| member.on_event(event, log));
+        }
+    }
+}
+
+/// The server's interface to its shard member. Each method takes the member's mutex once.
+#[derive(Clone, Copy)]
+pub struct MemberHandle<'a> {
+    server: &'a Server,
+    shard: &'a Shard,
+}
+
+impl MemberHandle<'_> {
+    /// Runs `work` under the member's mutex, then publishes the commit offset.
+    fn lock<R>(self, work: impl FnOnce(&mut Member, &mut dyn Log) -> R) -> R {
+        let mut member = self.shard.member.lock();
+        let result = work(&mut member, &mut ServerLog(self.server));
+        if let Some(offset) = member.commit_offset() {
+            self.server.durability.commit(offset);
+        }
+        result
+    }
+
+    /// See [`Member::report`].
+    #[must_use]
+    pub fn report(self) -> Option<Report> {
+        self.lock(|member, _| member.report())
+    }
+
+    /// See [`Member::promote`]. If a term starts, `before_term` runs before its entry is appended.
+    pub fn promote(self, was_replica: bool, end: u64, before_term: impl FnOnce()) {
+        let prepare = |starts_term| {
+            if starts_term {
+                before_term();
+            }
+            self.server.durability.begin_term();
+        };
+        self.lock(|member, log| member.promote(was_replica, end, log, prepare));
+    }
+
+    /// See [`Member::on_handshake`].
+    #[must_use]
+    pub fn on_handshake(
+        self,
+        now: Millis,
+        identity: (NodeId, Option<Term>),
+        is_trusted: bool,
+    ) -> Option<HandshakeReply> {
+        self.lock(|member, log| member.on_handshake(now, identity, is_trusted, log.end()))
+    }
+
+    /// See [`Member::handshake_identity`].
+    #[must_use]
+    pub fn handshake_identity(self, is_wanted: bool) -> Option<(NodeId, Option<Term>)> {
+        self.lock(|member, _| member.handshake_identity(is_wanted))
+    }
+
+    /// Prepares to replicate from a primary. Returns whether the hard state is persisted already.
+    ///
+    /// # Errors
+    /// See [`Member::accept_primary`].
+    pub fn accept_primary(self, reply: HandshakeReply) -> Result<bool, PrimaryRejected> {
+        let is_identified = self.server.cluster.is_some();
+        self.lock(|member, _| {
+            member.accept_primary(reply, is_identified).map(|()| member.is_persisted())
+        })
+    }
+
+    /// Whether this replica may acknowledge its log.
+    ///
+    /// # Errors
+    /// See [`Member::acknowledges`].
+    pub fn acknowledges(self) -> Result<bool, StaleTerm> {
+        self.lock(|member, log| member.acknowledges(log.end()))
+    }
+
+    /// See [`Member::requires_quorum`].
+    #[must_use]
+    pub fn requires_quorum(self) -> bool {
+        self.lock(|member, _| member.requires_quorum())
+    }
+
+    /// Stops acknowledging before the last save. Returns an offset that covers every write that
+    /// this node has acknowledged.
+    pub fn begin_shutdown(self) -> u64 {
+        let replid = self.server.replication.lock().identity.id;
+        self.lock(|member, log| {
+            member.on_event(MemberEvent::ShutdownStarted(replid), log);
+            log.end()
+        })
+    }
+
+    /// See [`Member::final_hard_state`].
+    #[must_use]
+    pub fn final_hard_state(self) -> HardState {
+        self.lock(|member, _| member.final_hard_state())
+    }
+
+    /// Makes the tasks in [`MemberHandle::wait_until_persisted`] check again.
+    pub fn notify_persisted(self) {
+        self.shard.persisted.notify_waiters();
     }
 
     /// Waits until the member's hard state is persisted.
-    pub async fn wait_until_persisted(&self) {
+    pub async fn wait_until_persisted(self) {
         loop {
-            let persisted = self.persisted.notified();
-            if self.member.lock().is_persisted() {
+            let persisted = self.shard.persisted.notified();
+            if self.shard.member.lock().is_persisted() {
                 return;
             }
             persisted.await;
@@ -40,33 +154,25 @@ impl Shard {
     }
 }
 
-impl Server {
-    /// Runs `work` with the member and the log's end offset, then publishes the commit offset.
-    /// Returns `None` if this process has no member.
-    pub fn with_member<R>(&self, work: impl FnOnce(&mut Member, u64) -> R) -> Option<R> {
-        let mut member = self.shard.get()?.member.lock();
-        let result = work(&mut member, self.log.end());
-        if let Some(offset) = member.commit_offset() {
-            self.durability.commit(offset);
-        }
-        Some(result)
+impl Host for MemberHandle<'_> {
+    fn with_member<R>(&mut self, work: impl FnOnce(&mut Member, &mut dyn Log) -> R) -> R {
+        self.lock(work)
+    }
+}
+
+/// The server's replication log, in which a membership entry is the argument of a PING.
+struct ServerLog<'a>(&'a Server);
+
+impl Log for ServerLog<'_> {
+    fn end(&self) -> u64 {
+        self.0.log.end()
     }
 
-    /// Appends a membership entry to the replication log. The caller holds the member's mutex.
-    pub fn append_membership_entry(&self, member: &mut Member, record: &MembershipEntry) {
-        let (mut command, text) = (Vec::new(), record.to_string());
+    fn append(&mut self, entry: &MembershipEntry) -> u64 {
+        let (mut command, text) = (Vec::new(), entry.to_string());
         encode(&mut command, [&b"PING"[..], text.as_bytes()].into_iter());
-        let end = self.log.append_if_active(&command);
-        tracing::info!(%record, end, "shard membership entry appended");
-        member.on_entry_appended(end);
-    }
-
-    /// Appends the current membership entry again, so that a newly connected replica receives it.
-    pub fn repeat_membership_entry(&self) {
-        self.with_member(|member, _| {
-            if let Some(record) = member.leader_entry().cloned() {
-                self.append_membership_entry(member, &record);
-            }
-        });
+        let end = self.0.log.append_if_active(&command);
+        tracing::info!(%entry, end, "shard membership entry appended");
+        end
     }
 }

@@ -1,14 +1,12 @@
 //! Client writes and replication, for servers with the durability guarantee.
 
 use redpoll::base::{Millis, NodeId};
-use redpoll::shard::{HandshakeReply, Term};
+use redpoll::shard::{MemberEvent, Term};
 
 use super::{Event, Kind, World};
-use crate::data::{Data, Entry, Link};
+use crate::data::Data;
 use crate::server::Place;
-
-/// The most entries that a replica receives at once.
-const TAKEN_MAX: usize = 8;
+use crate::store::{Entry, Link};
 
 impl World {
     pub(super) fn data(&mut self, place: Place) -> Option<&mut Data> {
@@ -30,11 +28,8 @@ impl World {
         let Some(data) = self.data(place) else { return };
         data.step(now, follows.is_none(), None);
         match follows {
-            None if data.serves() => {
-                data.log.push(Entry::Write(write));
-                data.waiting.insert(write, data.log.len());
-            }
-            None if write.is_multiple_of(8) => data.log.push(Entry::Ping(write)),
+            None if data.serves() => data.store.write(write),
+            None if write.is_multiple_of(8) => data.store.log.push(Entry::Ping(write)),
             None => {}
             Some(primary) => self.copy(place, primary),
         }
@@ -42,7 +37,7 @@ impl World {
         let is_linked = self.data(place).is_some_and(|data| data.link.is_some());
         let Kind::Server(server) = &mut self.nodes[place].kind else { return };
         let data = server.data.as_ref().expect("looked up above");
-        (server.offset, server.is_in_sync) = (data.log.len() as u64, is_linked);
+        (server.offset, server.is_in_sync) = (data.store.log.len() as u64, is_linked);
         server.lost = if is_linked { None } else { server.lost.or(Some(now)) };
     }
 
@@ -60,22 +55,16 @@ impl World {
             None if passes && serves => self.link(place, primary),
             None => None,
         };
-        let stream = self.data(primary).expect("all have data").log.clone();
+        let at = self.data(place).expect("it has data").store.end();
+        let batch = self.data(primary).expect("all have data").store.batch_after(at);
         let data = self.data(place).expect("it has data");
         data.link = link;
         let Some(link) = link.filter(|_| passes) else { return };
-        let at = data.log.len();
-        for entry in stream.into_iter().skip(at).take(TAKEN_MAX) {
-            if let Entry::Record(record) = &entry {
-                data.member.apply_entry(record.clone());
-            }
-            data.log.push(entry);
-        }
-        let (from, offset) = (data.me, data.log.len() as u64);
-        if data.member.acknowledges(offset).is_err() {
+        let Some(offset) = data.store.receive(batch) else {
             data.link = None;
             return;
-        }
+        };
+        let from = data.me;
         let after = self.now + Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
         let (to, term) = (primary, link.term);
         self.at(after, Event::Acknowledged { to, incarnation, from, term, offset });
@@ -84,64 +73,35 @@ impl World {
     /// Opens a replication link, if both members accept the handshake.
     fn link(&mut self, place: Place, primary: Place) -> Option<Link> {
         let (now, incarnation) = (self.now, self.nodes[primary].incarnation);
-        let introduction = self.data(place)?.member.handshake_identity(true)?;
-        let there = self.data(primary)?;
-        let end = there.log.len() as u64;
-        let greeting = there.member.on_handshake(now, introduction, end);
-        let (word, stream) = (there.member.hard_state().voted_term, there.log.clone());
+        let identity = self.data(place)?.store.member.handshake_identity(true)?;
+        let store = &mut self.data(primary)?.store;
+        let reply = store.member.on_handshake(now, identity, true, store.log.len() as u64)?;
+        let stream = store.log.clone();
         let data = self.data(place)?;
-        let term = match greeting {
-            HandshakeReply::Leads(term) => Some(term),
-            HandshakeReply::GuaranteeOff if data.member.trusts(word) => None,
-            HandshakeReply::GuaranteeOff | HandshakeReply::Later => return None,
-        };
-        data.member.follow(term.map(|term| (term, end))).ok()?;
+        data.store.member.accept_primary(reply, false).ok()?;
         data.step(now, false, None); // persists the hard state
-        if stream.starts_with(&data.log) {
-            data.member.on_partial_resync();
-        } else {
-            data.member.on_full_sync();
-            data.log = stream;
-        }
-        let there = self.data(primary)?;
-        if let Some(record) = there.member.leader_entry().cloned() {
-            there.append(record);
-        }
-        Some(Link { primary, incarnation, term })
+        data.store.sync(stream);
+        self.data(primary)?.store.notify(MemberEvent::ReplicaConnected);
+        Some(Link { primary, incarnation, term: reply.term() })
     }
 
     /// Handles a replica's acknowledgement, and acknowledges the writes that are now committed.
-    pub(super) fn acknowledged(
-        &mut self,
-        place: Place,
-        (from, term): (NodeId, Option<Term>),
-        offset: u64,
-    ) {
+    pub(super) fn acknowledged(&mut self, place: Place, link: (NodeId, Option<Term>), offset: u64) {
         let Some(data) = self.data(place) else { return };
-        data.member.acknowledged(from, term, offset);
-        let is_promised = data.promise() == Some("kept");
-        let (Some(record), Some(kept)) = (data.member.leader_entry(), data.member.commit_offset())
-        else {
-            return;
-        };
-        let term = record.term;
-        let is_answered = |at: usize| at as u64 <= kept;
-        let waiting = data.waiting.iter().filter(|(_, at)| is_answered(**at));
-        let answered: Vec<u64> = waiting.map(|(write, _)| *write).collect();
-        data.waiting.retain(|_, at| !is_answered(*at));
-        if is_promised {
-            self.checkers.answered(term, &answered);
+        let Some((term, writes)) = data.store.on_acknowledged(link, offset) else { return };
+        if data.store.guarantee() == Some("kept") {
+            self.checkers.answered(term, &writes);
         }
     }
 
     /// Checks, once per term, that a new primary has every write that was acknowledged before.
     pub(super) fn check_leader(&mut self, place: Place) {
         let Some(data) = self.data(place) else { return };
-        let Some(term) = data.member.leader_entry().map(|record| record.term) else { return };
+        let Some(term) = data.store.member.leader_term() else { return };
         if data.seen_in.replace(term) == Some(term) {
             return;
         }
-        let log = data.log.clone();
+        let log = data.store.log.clone();
         self.log.push((self.now, place, format!("leads {term}")));
         let has = |write| log.contains(&Entry::Write(write));
         if let Err(lost) = self.checkers.leads(term, has) {
@@ -158,7 +118,8 @@ impl World {
             .filter(|place| self.server(*place).follows.is_none())
             .collect();
         // A primary that serves may still be unable to acknowledge writes.
-        let is_stuck = |data: &Data| !data.serves() || data.promise() == Some("waiting");
+        let is_stuck =
+            |data: &mut Data| !data.serves() || data.store.guarantee() == Some("waiting");
         if primaries.iter().any(|place| !is_stuck(self.data(*place).expect("all have data"))) {
             return;
         }
@@ -172,11 +133,11 @@ impl World {
     /// Whether exactly one primary reports the guarantee as active and acknowledges writes.
     pub fn is_guarantee_active(&mut self) -> bool {
         let servers = self.servers();
-        let is_kept = |world: &mut World, place: Place| {
+        let is_active = |world: &mut World, place: Place| {
             let leads = world.server(place).follows.is_none();
             let data = world.data(place).expect("all have data");
-            leads && data.promise() == Some("kept") && data.waiting.len() < 20
+            leads && data.store.guarantee() == Some("kept") && data.store.waiting.len() < 20
         };
-        servers.into_iter().filter(|place| is_kept(self, *place)).count() == 1
+        servers.into_iter().filter(|place| is_active(self, *place)).count() == 1
     }
 }

@@ -278,10 +278,10 @@ impl World {
             let Server { follows, data, dataset, .. } = self.server(place);
             let ip = self.hosts.ip(place);
             eprintln!("server {place} at {ip} follows {follows:?}, {dataset:?}");
-            let Some(Data { member, log, link, waiting, .. }) = data else { continue };
-            let (end, waiting) = (log.len(), waiting.len());
+            let Some(Data { store, link, .. }) = data else { continue };
+            let (end, waiting) = (store.end(), store.waiting.len());
             eprintln!("    {link:?}, up to {end}, {waiting} wait");
-            eprintln!("    {member:?}");
+            eprintln!("    {:?}", store.member);
         }
     }
 

@@ -2,7 +2,6 @@
 
 use redpoll::base::Millis;
 use redpoll::cluster::{Action, Input};
-use redpoll::shard;
 
 use super::saving::Save;
 use super::{Event, World};
@@ -46,17 +45,7 @@ impl World {
                     let incarnation = self.nodes[node].incarnation;
                     self.schedule(Millis(1), Event::Promoted { node, incarnation });
                 }
-                Action::HardStateSaved(hard_state) => {
-                    self.data(node).hear(shard::Input::Persisted(hard_state))
-                }
-                Action::ShardMessage { from, message } => {
-                    self.data(node).hear(shard::Input::Received { from, letter: message });
-                }
-                Action::RequestShardVotes { is_called } => {
-                    self.data(node).hear(shard::Input::Campaign { is_called });
-                }
-                Action::LeftShard { me } => self.data(node).hear(shard::Input::LeftShard { me }),
-                Action::GiveUpData => self.data(node).hear(shard::Input::ForceLead),
+                Action::Member(input) => self.data(node).for_member.push_back(input),
                 Action::PauseWrites { .. } => {
                     let incarnation = self.nodes[node].incarnation;
                     self.schedule(Millis(1), Event::Paused { node, incarnation });
@@ -75,7 +64,7 @@ impl World {
     /// tick, and a replica that reaches its primary has the same offset.
     pub(super) fn report_replication(&mut self, node: usize) {
         if self.keeps_data > 0 {
-            let offset = self.data(node).log.len() as u64;
+            let offset = self.data(node).store.end();
             self.nodes[node].offset = offset;
             self.step(node, Input::Replication { offset, data_age: Millis::ZERO });
             return;

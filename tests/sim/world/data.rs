@@ -4,75 +4,43 @@
 //! It is used only in runs where writes wait for replicas (`World::keeps_data`). Other runs model
 //! only offsets and the age of the data.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use redpoll::base::{Millis, NodeId, ReplId, Rng};
-use redpoll::cluster::shard_bridge::MemberOutput;
 use redpoll::cluster::state::State;
-use redpoll::cluster::{Admin, Input, Machine};
-use redpoll::shard::{self, Action, Environment, HandshakeReply, Member, MembershipEntry, Term};
+use redpoll::cluster::{Admin, Machine};
+use redpoll::shard::{self, MemberEvent, Term};
 
 use super::{Event, World};
+use crate::store::{Entry, Link, Store};
 
 /// How often clients write and replicas read.
 const EVERY: Millis = Millis(20);
-/// The most entries that a replica receives at once.
-const TAKEN_MAX: usize = 8;
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum Entry {
-    Write(u64),
-    Record(MembershipEntry),
-    /// An entry that a primary appends without a client's write.
-    Ping(u64),
-}
-
-/// A replication link: the primary, its incarnation, and the term that it named in the handshake.
-#[derive(Clone, Copy, Debug)]
-struct Link {
-    primary: usize,
-    incarnation: u64,
-    term: Option<Term>,
-}
 
 pub struct Data {
-    pub member: Member,
-    pub log: Vec<Entry>,
+    pub store: Store,
     /// The node has the primary role, so clients' writes go into its log.
     is_primary: bool,
     link: Option<Link>,
-    for_member: VecDeque<shard::Input>,
-    /// Writes that are not acknowledged yet, and the log offset of each.
-    waiting: BTreeMap<u64, usize>,
+    pub for_member: VecDeque<shard::Input>,
     /// The node was shut down cleanly and saved its whole log.
     was_shut_down_cleanly: bool,
 }
 
 /// The replication ID of every log. The simulator compares the logs themselves to find a prefix.
-fn history() -> ReplId {
+fn replid() -> ReplId {
     ReplId::random(&mut Rng::from_seed(1))
 }
 
 impl Data {
     pub fn new(machine: &Machine, rng: Rng) -> Data {
         Data {
-            member: Member::open(machine.my_id(), machine.shard_hard_state().clone(), rng),
-            log: Vec::new(),
+            store: Store::open(machine.my_id(), machine.shard_hard_state().clone(), rng),
             is_primary: machine.table().me().is_primary(),
             link: None,
             for_member: VecDeque::new(),
-            waiting: BTreeMap::new(),
             was_shut_down_cleanly: false,
         }
-    }
-
-    pub fn hear(&mut self, input: shard::Input) {
-        self.for_member.push_back(input);
-    }
-
-    fn append(&mut self, record: MembershipEntry) {
-        self.log.push(Entry::Record(record));
-        self.member.on_entry_appended(self.log.len() as u64);
     }
 }
 
@@ -83,13 +51,18 @@ impl World {
         let machine = self.nodes[node].machine.as_ref().expect("it starts");
         let mut data = Data::new(machine, rng);
         if let Some(before) = self.nodes[node].data.take() {
-            data.log = before.log;
+            data.store.log = before.store.log;
             if before.was_shut_down_cleanly {
-                data.member.loaded(Some((history(), data.log.len() as u64)));
+                let end = data.store.end();
+                data.store.notify(MemberEvent::Loaded(Some((replid(), end))));
             } else {
                 // After a crash, the node has its whole log or an older prefix.
-                let kept = self.rng.index(data.log.len() + 1);
-                data.log.truncate(if self.rng.chance(0.3) { data.log.len() } else { kept });
+                let kept = self.rng.index(data.store.log.len() + 1);
+                data.store.log.truncate(if self.rng.chance(0.3) {
+                    data.store.log.len()
+                } else {
+                    kept
+                });
             }
         }
         self.nodes[node].data = Some(data);
@@ -103,53 +76,41 @@ impl World {
     pub fn shut_down_for(&mut self, node: usize, span: Millis) {
         self.note(format!("node {node} is shut down"));
         let data = self.data(node);
-        data.member.begin_shutdown(history(), data.log.len() as u64);
-        data.member.on_snapshot_saved();
-        let hard_state = data.member.final_hard_state();
+        data.store.notify(MemberEvent::ShutdownStarted(replid()));
+        data.store.notify(MemberEvent::SnapshotSaved);
+        let hard_state = data.store.member.final_hard_state();
         data.was_shut_down_cleanly = true;
         let now = self.local_now(node);
         let machine = self.nodes[node].machine.as_mut().expect("it runs");
-        machine.step(
-            now,
-            Input::Member(Box::new(MemberOutput { hard_state, ..MemberOutput::default() })),
-            &mut vec![],
-        );
+        machine.on_member_stopped(now, hard_state);
         let text = machine.saved_text();
         self.nodes[node].disk.write(text, true);
         self.crash_for(node, span);
     }
 }
 
-/// The wiring between the shard member and the cluster state machine, as in the server.
+/// The calls to the shard member, through the same wiring as in the server. Role changes take
+/// effect at once.
 impl World {
     pub(super) fn tick_member(&mut self, node: usize) {
-        if self.keeps_data == 0 {
-            return;
-        }
         let Some(machine) = &self.nodes[node].machine else { return };
-        let facts = Environment { wanted: self.keeps_data, ..machine.shard_environment() };
-        self.data(node).hear(shard::Input::Tick(facts));
+        let Some(tick) = machine.member_tick(self.keeps_data) else { return };
+        self.data(node).for_member.push_back(tick);
         self.step_member(node);
     }
 
     pub(super) fn step_member(&mut self, node: usize) {
         while self.nodes[node].machine.is_some() {
             let Some(input) = self.data(node).for_member.pop_front() else { return };
-            let now = self.local_now(node);
-            let (output, follow_ups) = step(self.data(node), now, input);
-            let owns = self.machine(node).shard_environment().owns;
-            for request in &follow_ups {
-                match request {
-                    Action::Lead if owns => self.lead(node),
-                    Action::Unlink => self.data(node).link = None,
-                    _ => {}
-                }
+            let (now, mut actions) = (self.local_now(node), Vec::new());
+            let sim = &mut self.nodes[node];
+            let (Some(machine), Some(data)) = (&mut sim.machine, &mut sim.data) else { return };
+            let changes = machine.drive_member(now, &mut data.store, input, &mut actions);
+            if changes.disconnect {
+                data.link = None;
             }
-            let Some(machine) = &mut self.nodes[node].machine else { return };
-            let mut actions = Vec::new();
-            machine.step(now, Input::Member(Box::new(output)), &mut actions);
-            if follow_ups.contains(&Action::StartFailover) {
-                machine.step(now, Input::LeadershipTransfer, &mut actions);
+            if changes.promote {
+                self.lead(node);
             }
             self.perform(node, actions);
         }
@@ -160,17 +121,10 @@ impl World {
         let Some(data) = &mut self.nodes[node].data else { return };
         let was_replica = !std::mem::replace(&mut data.is_primary, true);
         data.link = None;
-        let end = data.log.len() as u64;
-        match data.member.lead() {
-            Some(record) => {
-                let term = record.term;
-                data.append(record);
-                self.note(format!("node {node} leads term {term}"));
-                self.tally.terms += 1;
-                self.check_data(node);
-            }
-            None if was_replica => data.member.on_promoted_without_votes(end),
-            None => {}
+        if let Some(term) = data.store.promote(was_replica) {
+            self.note(format!("node {node} leads term {term}"));
+            self.tally.terms += 1;
+            self.check_data(node);
         }
     }
 
@@ -178,7 +132,7 @@ impl World {
     pub(super) fn follow_data(&mut self, node: usize) {
         if let Some(data) = &mut self.nodes[node].data {
             (data.is_primary, data.link) = (false, None);
-            data.waiting.clear();
+            data.store.waiting.clear();
         }
     }
 
@@ -189,34 +143,12 @@ impl World {
         else {
             return;
         };
-        let Some(record) = data.member.leader_entry() else { return };
-        let has = |write| data.log.contains(&Entry::Write(write));
-        if let Err(lost) = self.checkers.answers.see(shard, record.term, has) {
+        let Some(term) = data.store.member.leader_term() else { return };
+        let has = |write| data.store.log.contains(&Entry::Write(write));
+        if let Err(lost) = self.checkers.answers.see(shard, term, has) {
             self.fail(&format!("node {node}: {lost}"));
         }
     }
-}
-
-fn step(data: &mut Data, now: Millis, input: shard::Input) -> (MemberOutput, Vec<Action>) {
-    let (mut actions, mut messages) = (Vec::new(), Vec::new());
-    let end = data.log.len() as u64;
-    data.member.step(now, end, input, &mut actions);
-    actions.retain(|action| match action {
-        Action::Send { to, letter: message } => {
-            messages.push((*to, message.clone()));
-            false
-        }
-        Action::Write(record) => {
-            data.append(record.clone());
-            false
-        }
-        _ => true,
-    });
-    let lacks = data.member.report().and_then(|report| report.waiting_for);
-    let (hard_state, eligibility) = (data.member.hard_state().clone(), data.member.eligibility());
-    let is_called = data.member.has_pending_transfer();
-    let is_persisted = data.member.is_persisted();
-    (MemberOutput { hard_state, is_persisted, messages, eligibility, is_called, lacks }, actions)
 }
 
 /// Client writes and replication.
@@ -246,10 +178,9 @@ impl World {
         let write = self.writes;
         let data = self.data(node);
         if serves && owns {
-            data.log.push(Entry::Write(write));
-            data.waiting.insert(write, data.log.len());
+            data.store.write(write);
         } else if write.is_multiple_of(16) {
-            data.log.push(Entry::Ping(write));
+            data.store.log.push(Entry::Ping(write));
         }
     }
 
@@ -271,21 +202,13 @@ impl World {
         let there = &self.nodes[link.primary];
         let is_silent =
             there.paused_until >= self.now || !self.network.can_pass(link.primary, node);
-        let at = self.data(node).log.len();
-        let stream = &self.nodes[link.primary].data.as_ref().expect("it runs").log;
-        let news: Vec<Entry> = stream.iter().skip(at).take(TAKEN_MAX).cloned().collect();
+        let at = self.data(node).store.end();
+        let batch = if is_silent { vec![] } else { self.data(link.primary).store.batch_after(at) };
         let data = self.data(node);
-        for entry in news.into_iter().filter(|_| !is_silent) {
-            if let Entry::Record(record) = &entry {
-                data.member.apply_entry(record.clone());
-            }
-            data.log.push(entry);
-        }
-        let end = data.log.len() as u64;
-        if data.member.acknowledges(end).is_err() {
+        let Some(end) = data.store.receive(batch) else {
             data.link = None;
             return;
-        }
+        };
         if self.network.can_pass(node, link.primary) {
             let after = Millis(1 + self.rng.below(self.faults.delay_max.0 + 1));
             let (to, incarnation, from, term) =
@@ -305,65 +228,34 @@ impl World {
             return None;
         }
         let (incarnation, now) = (there.incarnation, self.local_now(primary));
-        let introduction = self.data(node).member.handshake_identity(true)?;
-        let data = self.data(primary);
-        let end = data.log.len() as u64;
-        let term = match data.member.on_untrusted_handshake(now, introduction, end) {
-            HandshakeReply::Leads(term) => Some(term),
-            HandshakeReply::GuaranteeOff => None,
-            HandshakeReply::Later => return None,
-        };
-        self.data(node).member.follow(term.map(|term| (term, end))).ok()?;
+        let identity = self.data(node).store.member.handshake_identity(true)?;
+        let store = &mut self.data(primary).store;
+        let reply = store.member.on_handshake(now, identity, false, store.log.len() as u64)?;
+        self.data(node).store.member.accept_primary(reply, true).ok()?;
         self.tick_member(node); // persists the hard state
-        if self.nodes[node].machine.is_none() || !self.data(node).member.is_persisted() {
+        if self.nodes[node].machine.is_none() || !self.data(node).store.member.is_persisted() {
             return None;
         }
-        let stream = self.data(primary).log.clone();
-        let data = self.data(node);
-        if stream.starts_with(&data.log) {
-            data.member.on_partial_resync();
-        } else {
-            data.member.on_full_sync();
-            data.log = stream;
-        }
-        let link = Link { primary, incarnation, term };
-        data.link = Some(link);
-        let data = self.data(primary);
-        if let Some(record) = data.member.leader_entry().cloned() {
-            data.append(record);
-        }
+        let stream = self.data(primary).store.log.clone();
+        self.data(node).store.sync(stream);
+        let link = Link { primary, incarnation, term: reply.term() };
+        self.data(node).link = Some(link);
+        self.data(primary).store.notify(MemberEvent::ReplicaConnected);
         Some(link)
     }
 
     /// Handles a replica's acknowledgement, and acknowledges the writes that are now committed.
-    pub(super) fn acknowledged(
-        &mut self,
-        node: usize,
-        (from, term): (NodeId, Option<Term>),
-        offset: u64,
-    ) {
+    pub(super) fn acknowledged(&mut self, node: usize, link: (NodeId, Option<Term>), offset: u64) {
         let shard = self.machine(node).table().me().shard;
-        let data = self.data(node);
-        data.member.acknowledged(from, term, offset);
-        let (Some(record), Some(kept)) = (data.member.leader_entry(), data.member.commit_offset())
-        else {
-            return;
-        };
-        let term = record.term;
-        let is_kept = data.member.report().is_some_and(|report| report.guarantee == "kept");
-        let answered: Vec<u64> = data
-            .waiting
-            .iter()
-            .filter(|(_, at)| **at as u64 <= kept)
-            .map(|(write, _)| *write)
-            .collect();
-        data.waiting.retain(|write, _| !answered.contains(write));
-        self.tally.answers += answered.len() as u64;
+        let store = &mut self.data(node).store;
+        let Some((term, writes)) = store.on_acknowledged(link, offset) else { return };
+        let is_active = store.guarantee() == Some("kept");
+        self.tally.answers += writes.len() as u64;
         let Some(shard) = shard else { return };
-        if is_kept {
+        if is_active {
             self.checkers.answers.promise(shard);
         }
-        if let Err(violation) = self.checkers.answers.give(shard, term, answered, self.writes) {
+        if let Err(violation) = self.checkers.answers.give(shard, term, writes, self.writes) {
             self.fail(&format!("node {node}: {violation}"));
         }
     }
@@ -371,7 +263,7 @@ impl World {
     /// The primaries that lack shard votes.
     pub fn stuck_owners(&self) -> Vec<usize> {
         let is_stuck = |node: &usize| {
-            let member = &self.nodes[*node].data.as_ref().expect("it runs").member;
+            let member = &self.nodes[*node].data.as_ref().expect("it runs").store.member;
             member.report().is_some_and(|report| report.waiting_for.is_some())
         };
         self.running().into_iter().filter(is_stuck).collect()
@@ -395,8 +287,7 @@ impl World {
         owners.peek().is_some()
             && owners.all(|node| {
                 let data = self.nodes[node].data.as_ref().expect("it runs");
-                let report = data.member.report();
-                data.waiting.len() < 20 && report.is_some_and(|report| report.guarantee == "kept")
+                data.store.waiting.len() < 20 && data.store.guarantee() == Some("kept")
             })
     }
 }

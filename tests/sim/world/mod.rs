@@ -231,7 +231,7 @@ impl World {
             let machine = self.machine(node);
             let (epoch, ok) = (machine.current_epoch(), machine.is_ok());
             report += &format!("node {node}, epoch {epoch}, ok {ok}:\n{}", machine.saved_text());
-            let member = self.nodes[node].data.as_ref().map(|data| &data.member);
+            let member = self.nodes[node].data.as_ref().map(|data| &data.store.member);
             report += &member.map_or(String::new(), |member| format!("{member:?}\n"));
         }
         panic!("{report}");
@@ -407,7 +407,7 @@ impl World {
         let sim = &mut self.nodes[node];
         let Some(machine) = &sim.machine else { return };
         let mut slots = machine.table().me().slots.clone();
-        let has_writes = sim.data.as_ref().is_some_and(|data| !data.log.is_empty());
+        let has_writes = sim.data.as_ref().is_some_and(|data| !data.store.log.is_empty());
         let is_gone = if self.keeps_data > 0 { !has_writes } else { lost || !sim.keeps_data };
         if is_gone {
             (sim.offset, slots) = (0, SlotSet::empty());

@@ -220,7 +220,7 @@ struct SyncProgress {
 impl ReplicationStatus {
     pub(super) fn read(reading: &Reading<'_>) -> ReplicationStatus {
         let (server, now) = (reading.server, reading.now);
-        let shard = server.with_member(|member, _| member.report()).flatten();
+        let shard = server.member().and_then(|member| member.report());
         let role = server.replication.lock();
         let end = server.log.end();
         let upstream = role.upstream.clone();

@@ -18,6 +18,7 @@ use crate::server::replication::async_load::{self, AsyncLoad, Loaded, LoadingGua
 use crate::server::replication::load;
 use crate::server::replication::receive::{LinkError, Wire};
 use crate::server::replication::role::{change, change_within};
+use crate::shard::MemberEvent;
 use crate::state::Mail;
 
 impl PrimaryLink {
@@ -96,7 +97,7 @@ impl PrimaryLink {
         let _replacing = server.replacing.lock();
         let total = file.metadata()?.len();
         let shown = LoadingGuard::new(&server, WhileLoading::Nothing, total);
-        server.with_member(|member, _| member.on_full_sync());
+        server.notify_member(MemberEvent::FullSync);
         change(&server, |_| Input::Dropped);
         load::flush(&server);
         let filled = load::fill_from(&server, file);
@@ -115,7 +116,7 @@ impl PrimaryLink {
         let server = Arc::clone(&self.server);
         let _replacing = server.replacing.lock();
         let guard = server.keyspace.keyspace_lock().exclusive();
-        server.with_member(|member, _| member.on_full_sync());
+        server.notify_member(MemberEvent::FullSync);
         load::replace(&server, &guard, loaded.keyspace);
         self.adopt_position(&guard, id, offset, loaded.copied.db);
         drop(guard);

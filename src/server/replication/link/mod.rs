@@ -22,6 +22,7 @@ use crate::replication::Handshake;
 use crate::replication::handshake::{Action, Failure, HandshakeParams, Input, REPLY_LIMIT};
 use crate::replication::role::{self, Failover, LinkStatus, Role};
 use crate::server::net::{Dialer, Source};
+use crate::shard::MemberEvent;
 use crate::state::conditions::Condition;
 use crate::state::{Lane, Server};
 
@@ -227,7 +228,7 @@ impl PrimaryLink {
     /// Continues the replication stream after a successful partial resync.
     fn resume(&self, id: Option<ReplId>) {
         change(&self.server, |end| role::Input::Resumed { id, end });
-        self.server.with_member(|member, _| member.on_partial_resync());
+        self.server.notify_member(MemberEvent::PartialResync);
         let (replid, offset) = (id.map(tracing::field::display), self.server.log.end());
         tracing::info!(replid, offset, "Successful partial resynchronization with primary");
     }

@@ -11,6 +11,7 @@ use crate::engine::unix_millis;
 use crate::replication::sync::{Phase, Replica, SyncRequest};
 use crate::resp::RawRequest;
 use crate::server::net::Stream;
+use crate::shard::MemberEvent;
 
 impl ReplicaSender<'_> {
     /// Reads the replica's acknowledgements until the connection ends.
@@ -117,8 +118,12 @@ impl ReplicaSender<'_> {
         });
         if let Some((Phase::Online, applied, on_disk)) = told {
             self.server.durability.acknowledged(self.client.id, applied, on_disk);
-            if let Some((id, term)) = self.announced.member {
-                self.server.with_member(|member, _| member.acknowledged(id, term, applied));
+            if let Some((from, term)) = self.announced.member {
+                self.server.notify_member(MemberEvent::Acknowledged {
+                    from,
+                    term,
+                    offset: applied,
+                });
             }
         }
     }

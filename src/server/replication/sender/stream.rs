@@ -11,6 +11,7 @@ use crate::commands::cluster::propagate_open_slots;
 use crate::replication::LogReader;
 use crate::replication::lag_limits::Lag;
 use crate::server::net::Stream;
+use crate::shard::MemberEvent;
 
 /// The most bytes that may be written but still in socket buffers. With Linux's default settings,
 /// the buffers at both ends hold up to 36 MiB.
@@ -30,7 +31,7 @@ impl ReplicaSender<'_> {
         self.place.replace(Some(reader.clone()));
         self.lag.set(Lag::of_stream(self.behind()));
         if self.announced.member.is_some() {
-            self.server.repeat_membership_entry();
+            self.server.notify_member(MemberEvent::ReplicaConnected);
         }
         if self.announced.is_redpoll || self.announced.version > 0 {
             propagate_open_slots(self.server);

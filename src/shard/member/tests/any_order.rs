@@ -47,19 +47,19 @@ fn random_event(world: &mut World) {
             }
         }
         16 if world.rng.chance(0.3) => {
-            let is_called = world.rng.chance(0.7);
-            world.step(node, Input::Campaign { is_called });
+            let is_forced = world.rng.chance(0.7);
+            world.step(node, Input::Campaign { is_forced });
         }
         // The cluster promotes the winner of the shard votes, and occasionally any other node.
         17 if world.nodes[node].member.is_elected() || world.rng.chance(0.02) => {
             world.lead(node);
             for other in (0..count).filter(|other| *other != node) {
-                world.nodes[other].member.environment.owns &= world.rng.chance(0.3);
+                world.nodes[other].member.environment.owns_slots &= world.rng.chance(0.3);
             }
         }
         18 if world.rng.chance(0.2) => {
             let leads = world.leads(node);
-            world.nodes[node].member.environment.owns = leads || world.rng.chance(0.3);
+            world.nodes[node].member.environment.owns_slots = leads || world.rng.chance(0.3);
         }
         19 if world.rng.chance(0.05) => {
             let kept = world.rng.index(world.nodes[node].log.len() + 1);
@@ -92,21 +92,21 @@ fn search(seed: u64, steps: usize, without: Without) -> (usize, Option<String>) 
         random_event(&mut world);
         if let Some(lost) = world.lost() {
             let trace = world.trace.join("\n");
-            return (world.answered.len(), Some(format!("seed {seed}: {trace}\nLOST: {lost}")));
+            return (world.acknowledged.len(), Some(format!("seed {seed}: {trace}\nLOST: {lost}")));
         }
     }
-    (world.answered.len(), None)
+    (world.acknowledged.len(), None)
 }
 
 #[test]
 fn no_order_of_events_loses_an_acknowledged_write() {
-    let mut answered = 0;
+    let mut acknowledged = 0;
     for seed in seeds(300) {
         let (count, lost) = search(seed, 600, Without::Nothing);
         assert!(lost.is_none(), "{}", lost.unwrap_or_default());
-        answered += count;
+        acknowledged += count;
     }
-    assert!(answered > seeds(300).count(), "{answered}: nothing was tested");
+    assert!(acknowledged > seeds(300).count(), "{acknowledged}: nothing was tested");
 }
 
 /// Each rule comes with a seed that quickly loses a write when the rule is omitted.

@@ -29,7 +29,7 @@ fn follow(world: &mut World, replicas: &[usize]) {
     }
 }
 
-fn promise(world: &World, node: usize) -> &'static str {
+fn guarantee(world: &World, node: usize) -> &'static str {
     world.nodes[node].member.report().expect("the guarantee is configured").guarantee
 }
 
@@ -39,16 +39,16 @@ fn guarantee_waits_while_a_replica_is_electable_without_shard_votes() {
     assert!(world.link(B, P));
     follow(&mut world, &[A]);
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Unrestricted);
-    assert_eq!([promise(&world, P), promise(&world, A)], ["starting"; 2]);
+    assert_eq!([guarantee(&world, P), guarantee(&world, A)], ["starting"; 2]);
     assert_eq!(
         world.nodes[P].member.report().expect("the guarantee is on").pending_replicas,
         [id(B)]
     );
     world.handshake(B, P);
     follow(&mut world, &[A]);
-    assert_eq!(promise(&world, P), "starting", "B has nothing of this term");
+    assert_eq!(guarantee(&world, P), "starting", "B has nothing of this term");
     follow(&mut world, &[A, B]);
-    assert_eq!([promise(&world, P), promise(&world, A)], ["kept"; 2]);
+    assert_eq!([guarantee(&world, P), guarantee(&world, A)], ["kept"; 2]);
 }
 
 #[test]
@@ -57,9 +57,9 @@ fn a_replica_that_is_forgotten_is_not_waited_for() {
     follow(&mut world, &[A]);
     world.nodes[P].member.environment.electable = vec![id(A)];
     world.tick(P);
-    assert_eq!(promise(&world, P), "starting", "a new leader might lack the entry");
+    assert_eq!(guarantee(&world, P), "starting", "a new leader might lack the entry");
     world.pull(A, ALL);
-    assert_eq!(promise(&world, P), "kept");
+    assert_eq!(guarantee(&world, P), "kept");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_new_leader_waits_for_the_same_replica() {
         world.pull(P, ALL);
         world.tick(A);
     }
-    assert_eq!(promise(&world, A), "starting");
+    assert_eq!(guarantee(&world, A), "starting");
 }
 
 #[test]
@@ -90,8 +90,8 @@ fn replica_that_replays_an_old_off_entry_still_needs_a_quorum() {
     follow(&mut world, &[A]);
     let write = world.write(P);
     world.pull(A, ALL);
-    assert!(world.answered.contains_key(&write) && world.link(B, P));
-    while !world.nodes[B].member.record.as_ref().is_some_and(|it| it.lists.is_off()) {
+    assert!(world.acknowledged.contains_key(&write) && world.link(B, P));
+    while !world.nodes[B].member.entry.as_ref().is_some_and(|it| it.lists.is_off()) {
         world.pull(B, 1);
     }
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
@@ -110,7 +110,7 @@ fn demoted_primary_is_electable_only_after_a_handshake() {
     world.lead(B);
     world.tick(B);
     let environment = &mut world.nodes[B].member.environment;
-    (environment.owns, environment.is_replica) = (false, true);
+    (environment.owns_slots, environment.is_replica) = (false, true);
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
     assert!(world.link(B, P));
     assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Unrestricted);

@@ -3,6 +3,7 @@
 
 mod any_order;
 mod bootstrap;
+mod relay;
 mod reported_terms;
 mod scenarios;
 mod texts;

@@ -1,7 +1,7 @@
 //! Tests of which terms a member accepts from clients and peers.
 
 use super::super::{HandshakeReply, State};
-use super::world::{Without, World, id, record};
+use super::world::{Without, World, entry, id};
 use crate::base::epoch::ceiling;
 use crate::shard::{HardState, LogPosition, ShardMessage, Term};
 
@@ -14,7 +14,7 @@ fn shard() -> World {
 }
 
 fn vote(world: &World, node: usize) -> Option<Term> {
-    world.nodes[node].member.hard_state().voted_term
+    world.nodes[node].member.hard_state.voted_term
 }
 
 /// Lets the primary act on the reports, and delivers its messages and the replies.
@@ -38,15 +38,15 @@ fn a_false_report_of_a_vote_starts_no_election() {
             let (before, now, end) = (vote(&world, PRIMARY), world.now, world.end(PRIMARY));
             let report = (id(sender), Some(Term { number, leader: id(sender) }));
             let leader = &mut world.nodes[PRIMARY].member;
-            assert_eq!(leader.on_untrusted_handshake(now, report, end), HandshakeReply::Later);
+            assert_eq!(leader.on_handshake(now, report, false, end), None);
             if number > 2 {
-                assert_eq!(leader.on_handshake(now, report, end), HandshakeReply::Later);
+                assert_eq!(leader.on_handshake(now, report, true, end), None);
             }
             settle(&mut world);
             assert_eq!(vote(&world, PRIMARY), before, "{sender} {number}");
             let write = world.write(PRIMARY);
             world.pull(REPLICA, usize::MAX);
-            assert!(world.answered.contains_key(&write));
+            assert!(world.acknowledged.contains_key(&write));
         }
     }
 }
@@ -62,7 +62,7 @@ fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
         world.nodes[REPLICA].disk = saved.parse().expect("the saved state loads");
         world.restart(REPLICA, 0);
         let (now, end) = (world.now, world.end(PRIMARY));
-        world.nodes[PRIMARY].member.on_untrusted_handshake(now, (id(REPLICA), voted), end);
+        world.nodes[PRIMARY].member.on_handshake(now, (id(REPLICA), voted), false, end);
         settle(&mut world);
         assert!(vote(&world, PRIMARY) > voted && world.leads(PRIMARY), "{number}");
         assert!(world.link(REPLICA, PRIMARY));
@@ -73,20 +73,20 @@ fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
 fn no_message_raises_a_term_above_the_ceiling() {
     let mut world = shard();
     let term = Term { number: ceiling(0, world.now) + 1, leader: id(2) };
-    let rank = LogPosition { term: Some(term), offset: u64::MAX };
+    let position = LogPosition { term: Some(term), offset: u64::MAX };
     let (own, before) = (vote(&world, REPLICA), world.nodes[REPLICA].member.next_term());
-    world.arrive(2, REPLICA, ShardMessage::RequestVote { term, position: rank, is_called: true });
+    world.arrive(2, REPLICA, ShardMessage::RequestVote { term, position, is_forced: true });
     let rejected = ShardMessage::VoteRejected {
         term: before,
         voted_term: Some(term),
-        position: rank,
+        position,
         is_intact: true,
     };
     world.arrive(2, REPLICA, rejected);
     let member = &mut world.nodes[REPLICA].member;
-    member.apply_entry(record(term.number, &[0, 1, 2], None));
-    assert!(member.follow(Some((term, 0))).is_err());
-    assert_eq!((member.hard_state().voted_term, member.next_term()), (own, before));
+    member.apply_entry(entry(term.number, &[0, 1, 2], None));
+    assert!(member.accept_primary(HandshakeReply::Leads(term, 0), true).is_err());
+    assert_eq!((member.hard_state.voted_term, member.next_term()), (own, before));
 }
 
 #[test]
@@ -96,11 +96,11 @@ fn unknown_names_cannot_keep_a_member_from_linking() {
     let leader = &mut world.nodes[PRIMARY].member;
     leader.links.clear(); // as after an election
     for unknown in 100..3000 {
-        leader.on_untrusted_handshake(now, (id(unknown), None), end);
+        leader.on_handshake(now, (id(unknown), None), false, end);
     }
     assert!(leader.links.len() <= 1000);
     assert!(world.link(REPLICA, PRIMARY));
     let write = world.write(PRIMARY);
     world.pull(REPLICA, usize::MAX);
-    assert!(world.answered.contains_key(&write));
+    assert!(world.acknowledged.contains_key(&write));
 }

@@ -29,7 +29,7 @@ fn shard() -> World {
 fn request_vote(world: &mut World, node: usize, other: usize) {
     world.wait();
     world.messages.clear();
-    world.step(node, Input::Campaign { is_called: true });
+    world.step(node, Input::Campaign { is_forced: true });
     let is_it = |(from, to, _): &(usize, usize, _)| (*from, *to) == (node, other);
     let at = world.messages.iter().position(is_it).expect("a vote request");
     world.deliver(at);
@@ -41,11 +41,11 @@ fn isolated_node_does_not_lead_and_the_others_continue() {
     assert!(!world.elect(B, &[]));
     let write = world.write(P);
     world.pull(A, ALL);
-    assert!(world.answered.contains_key(&write));
+    assert!(world.acknowledged.contains_key(&write));
     assert!(world.elect(A, &[B]), "now the primary is isolated");
     let late = world.write(P);
     [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
-    assert!(!world.answered.contains_key(&late) && world.lost().is_none());
+    assert!(!world.acknowledged.contains_key(&late) && world.lost().is_none());
 }
 
 /// P has removed A from the member list. A still replicates, and is more up to date than B.
@@ -79,10 +79,10 @@ fn non_member_leader_does_not_count_toward_the_write_quorum() {
     let write = world.write(A);
     assert!(world.link(B, A));
     world.pull(B, ALL);
-    assert!(!world.answered.contains_key(&write), "P could lead by its own vote");
+    assert!(!world.acknowledged.contains_key(&write), "P could lead by its own vote");
     assert!(world.link(P, A));
     world.pull(P, ALL);
-    assert!(world.answered.contains_key(&write));
+    assert!(world.acknowledged.contains_key(&write));
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn old_primary_acknowledges_nothing_while_another_is_elected() {
     request_vote(&mut world, A, B);
     let write = world.write(P);
     world.pull(B, ALL);
-    assert!(!world.answered.contains_key(&write));
+    assert!(!world.acknowledged.contains_key(&write));
     world.exchange_messages(A, &[B]);
     world.lead(A);
     assert!(world.leads(A));
@@ -113,14 +113,14 @@ fn primary_that_restarts_with_less_data_transfers_leadership() {
         let mut world = shard();
         let write = world.write(P);
         world.pull(A, ALL);
-        assert!(world.answered.contains_key(&write));
+        assert!(world.acknowledged.contains_key(&write));
         world.restart(P, kept);
         assert_eq!(world.nodes[P].member.eligibility(), LeaderEligibility::Ineligible);
         world.tick(P);
         world.exchange_messages(P, &[A, B]);
         world.tick(P);
         world.exchange_messages(P, &[A, B]);
-        assert!(world.nodes[A].seeks && !world.nodes[B].seeks, "{kept}");
+        assert!(world.nodes[A].wants_failover && !world.nodes[B].wants_failover, "{kept}");
         assert!(!world.leads(P) && world.elect(A, &[B]));
         assert!(world.lost().is_none());
     }
@@ -131,7 +131,7 @@ fn primary_that_restarts_with_less_data_transfers_leadership() {
 fn leader_that_campaigns_again_gets_the_votes_of_its_replicas() {
     let mut world = shard();
     world.wait();
-    world.step(P, Input::Campaign { is_called: true });
+    world.step(P, Input::Campaign { is_forced: true });
     for _ in 0..3 {
         world.write(P);
         [A, B].into_iter().for_each(|replica| world.pull(replica, ALL));
@@ -260,7 +260,7 @@ fn shard_resumes_after_an_elected_candidate_dies() {
     assert!(world.leads(P) && world.link(B, P));
     let write = world.write(P);
     world.pull(B, ALL);
-    assert!(world.answered.contains_key(&write));
+    assert!(world.acknowledged.contains_key(&write));
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn member_is_intact_after_a_clean_shutdown() {
     [P, A, B].into_iter().for_each(|node| world.restart_cleanly(node));
     world.tick(P);
     world.exchange_messages(P, &[A]);
-    assert!(world.leads(P) && world.answered.contains_key(&write));
+    assert!(world.leads(P) && world.acknowledged.contains_key(&write));
     world.restart(P, ALL);
     world.wait();
     world.tick(P);
@@ -307,7 +307,7 @@ fn operator_can_force_a_failover_with_data_loss() {
     assert!(world.leads(P), "the guarantee starts again");
     let write = world.write(P);
     world.pull(B, ALL);
-    assert!(world.answered.contains_key(&write));
+    assert!(world.acknowledged.contains_key(&write));
 }
 
 /// B has campaigned without success. It would otherwise wait for a primary that knows of that term.
@@ -323,11 +323,9 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
         let (now, end) = (world.now, world.end(P));
         let voted_term = world.nodes[B].member.hard_state.voted_term;
         let primary = &mut world.nodes[P].member;
-        assert_eq!(
-            primary.on_handshake(now, (id(B), voted_term), end),
-            HandshakeReply::GuaranteeOff
-        );
+        let reply = primary.on_handshake(now, (id(B), voted_term), true, end);
         let known = primary.hard_state.voted_term;
+        assert_eq!(reply, Some(HandshakeReply::GuaranteeOff(known)));
         world.nodes[B].member.trusts(known)
     };
     assert!(

@@ -1,6 +1,6 @@
 //! Tests of the text forms: valid values round-trip, and malformed text is rejected.
 
-use super::world::{id, rank, record, sealed};
+use super::world::{clean_shutdown, entry, id, position};
 use crate::shard::{
     CleanShutdown, HardState, MemberStatus, Membership, MembershipEntry, Peer, SentinelPoll,
     SentinelRequest, ShardMessage, Term,
@@ -9,16 +9,16 @@ use crate::shard::{
 #[test]
 fn entries_messages_and_hard_state_round_trip() {
     let term = Term { number: 7, leader: id(2) };
-    for record in [record(1, &[], None), record(2, &[0, 1], None), record(3, &[0, 1], Some(&[]))] {
-        let text = record.to_string();
+    for entry in [entry(1, &[], None), entry(2, &[0, 1], None), entry(3, &[0, 1], Some(&[]))] {
+        let text = entry.to_string();
         assert!(MembershipEntry::has_prefix(text.as_bytes()));
-        assert_eq!(text.parse(), Ok(record.clone()));
-        let sealed = sealed(record);
-        for sealed in [CleanShutdown { replid: None, ..sealed.clone() }, sealed] {
+        assert_eq!(text.parse(), Ok(entry.clone()));
+        let mark = clean_shutdown(entry);
+        for mark in [CleanShutdown { replid: None, ..mark.clone() }, mark] {
             let hard_state = HardState {
                 voted_term: Some(term),
                 requires_quorum: true,
-                clean_shutdown: Some(sealed),
+                clean_shutdown: Some(mark),
             };
             assert_eq!(hard_state.to_string().parse(), Ok(hard_state.clone()));
             assert!(!hard_state.to_string().contains(' '), "it is one token of nodes.conf");
@@ -26,18 +26,18 @@ fn entries_messages_and_hard_state_round_trip() {
     }
     assert_eq!(HardState::default().to_string().parse(), Ok(HardState::default()));
     let messages = [
-        ShardMessage::RequestVote { term, position: rank(3, 99), is_called: true },
+        ShardMessage::RequestVote { term, position: position(3, 99), is_forced: true },
         ShardMessage::VoteGranted { term },
         ShardMessage::VoteRejected {
             term,
             voted_term: None,
-            position: rank(1, 0),
+            position: position(1, 0),
             is_intact: false,
         },
         ShardMessage::VoteRejected {
             term,
             voted_term: Some(term),
-            position: rank(1, 0),
+            position: position(1, 0),
             is_intact: true,
         },
         ShardMessage::TransferLeadership,
@@ -51,7 +51,7 @@ fn entries_messages_and_hard_state_round_trip() {
 fn sentinel_requests_and_replies_round_trip() {
     let term = Term { number: 7, leader: id(2) };
     let peers = [false, true].map(|has_failed| Peer { id: id(3), has_failed });
-    let visit = |members: &[Peer], voted_term| SentinelPoll {
+    let poll = |members: &[Peer], voted_term| SentinelPoll {
         sentinel: id(1),
         sentinels: 3,
         all_require_votes: true,
@@ -59,10 +59,10 @@ fn sentinel_requests_and_replies_round_trip() {
         members: members.to_vec(),
     };
     let commands = [
-        SentinelRequest::Poll(visit(&[], None)),
-        SentinelRequest::Poll(visit(&peers, Some(term))),
+        SentinelRequest::Poll(poll(&[], None)),
+        SentinelRequest::Poll(poll(&peers, Some(term))),
         SentinelRequest::Campaign,
-        SentinelRequest::Message { from: id(1), letter: ShardMessage::VoteGranted { term } },
+        SentinelRequest::Message { from: id(1), message: ShardMessage::VoteGranted { term } },
     ];
     for request in commands {
         assert_eq!(request.to_string().parse(), Ok(request));
@@ -72,7 +72,7 @@ fn sentinel_requests_and_replies_round_trip() {
     for (list, (is_primary, may_lead)) in [Membership::default(), list].into_iter().zip(flags) {
         let (requires_quorum, is_intact) = (!is_primary, may_lead);
         let me = id(1);
-        let answer = MemberStatus {
+        let status = MemberStatus {
             me,
             is_primary,
             requires_quorum,
@@ -81,7 +81,7 @@ fn sentinel_requests_and_replies_round_trip() {
             voted_term: Some(term),
             list,
         };
-        assert_eq!(answer.to_string().parse(), Ok(answer));
+        assert_eq!(status.to_string().parse(), Ok(status));
     }
     let one = id(1);
     for wrong in ["", "visit", "stand up", "letter x take-over", &format!("visit {one} 1 2 - ")] {

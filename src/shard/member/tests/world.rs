@@ -2,13 +2,13 @@
 //!
 //! Single rules of the protocol can be omitted ([`Without`]) to show that each is necessary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use super::super::{Action, Environment, HandshakeReply, Input, Member, Peer, State};
+use super::super::{Environment, HandshakeReply, Input, Member, MemberEvent, Output, Peer, State};
 use crate::base::{Millis, NodeId, Rng};
 use crate::shard::{
-    CleanShutdown, HardState, JointMembership, LogPosition, Membership, MembershipEntry,
-    ShardMessage, Term,
+    CleanShutdown, HardState, Host, JointMembership, Log, LogPosition, Membership, MembershipEntry,
+    ShardMessage, Term, Transport, drive,
 };
 
 /// The rule that a simulation omits.
@@ -33,7 +33,7 @@ pub enum Without {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     Write(u32),
-    Record(MembershipEntry),
+    Membership(MembershipEntry),
     /// A PING that a primary appends on its own.
     Ping(u32),
 }
@@ -43,9 +43,45 @@ pub struct Node {
     pub log: Vec<Entry>,
     pub disk: HardState,
     pub follows: Option<(usize, Option<Term>)>,
-    pub seeks: bool,
+    pub wants_failover: bool,
     /// Whether the node's log takes its own writes rather than a primary's stream.
     pub is_primary: bool,
+}
+
+impl Log for Vec<Entry> {
+    fn end(&self) -> u64 {
+        self.len() as u64
+    }
+
+    fn append(&mut self, entry: &MembershipEntry) -> u64 {
+        self.push(Entry::Membership(entry.clone()));
+        self.end()
+    }
+}
+
+impl Host for Node {
+    fn with_member<R>(&mut self, work: impl FnOnce(&mut Member, &mut dyn Log) -> R) -> R {
+        work(&mut self.member, &mut self.log)
+    }
+}
+
+/// A transport that saves at once, and collects the outputs of one run of the driver.
+struct Recorder {
+    inputs: VecDeque<Input>,
+    outputs: Vec<Output>,
+}
+
+impl Transport for Recorder {
+    fn next_input(&mut self) -> Option<Input> {
+        self.inputs.pop_front()
+    }
+
+    fn submit(&mut self, output: Output) {
+        if !output.is_persisted {
+            self.inputs.push_back(Input::Persisted(output.hard_state.clone()));
+        }
+        self.outputs.push(output);
+    }
 }
 
 pub struct World {
@@ -53,7 +89,7 @@ pub struct World {
     pub now: Millis,
     pub nodes: Vec<Node>,
     pub messages: Vec<(usize, usize, ShardMessage)>,
-    pub answered: BTreeMap<u32, Term>,
+    pub acknowledged: BTreeMap<u32, Term>,
     pub without: Without,
     pub trace: Vec<String>,
     written: u32,
@@ -72,7 +108,7 @@ impl World {
             log: Vec::new(),
             disk: HardState::default(),
             follows: None,
-            seeks: false,
+            wants_failover: false,
             is_primary: node == 0,
         };
         let nodes = (0..count).map(open).collect();
@@ -81,14 +117,18 @@ impl World {
             now: Millis(1_000_000),
             nodes,
             messages: Vec::new(),
-            answered: BTreeMap::new(),
+            acknowledged: BTreeMap::new(),
             without,
             trace: Vec::new(),
             written: 0,
         };
         for node in 0..count {
-            let environment =
-                Environment { wanted, owns: node == 0, is_ready: true, ..world.environment(node) };
+            let environment = Environment {
+                wanted,
+                owns_slots: node == 0,
+                is_ready: true,
+                ..world.environment(node)
+            };
             world.step(node, Input::Tick(environment));
         }
         // The first round turns the guarantee on. In the second, the replicas reconnect in the new
@@ -116,7 +156,7 @@ impl World {
     }
 
     pub fn leads(&self, node: usize) -> bool {
-        self.nodes[node].member.leader_entry().is_some()
+        self.nodes[node].member.leader_term().is_some()
     }
 
     fn note(&mut self, text: String) {
@@ -124,62 +164,49 @@ impl World {
     }
 
     pub fn step(&mut self, node: usize, input: Input) {
-        let (now, end, mut out) = (self.now, self.end(node), Vec::new());
-        self.nodes[node].member.step(now, end, input, &mut out);
-        self.save(node);
-        out.into_iter().for_each(|action| self.perform(node, action));
-    }
-
-    /// Persists the node's hard state before anything else happens.
-    fn save(&mut self, node: usize) {
-        let (now, end, mut out) = (self.now, self.end(node), Vec::new());
-        let Node { member, disk, .. } = &mut self.nodes[node];
-        if *disk != *member.hard_state() {
-            disk.clone_from(member.hard_state());
-            let persisted = Input::Persisted(disk.clone());
-            member.step(now, end, persisted, &mut out);
-            out.into_iter().for_each(|action| self.perform(node, action));
-        }
-    }
-
-    fn perform(&mut self, node: usize, action: Action) {
-        match action {
-            Action::Send { to, letter: message } => {
+        let mut recorder = Recorder { inputs: [input].into(), outputs: Vec::new() };
+        let changes = drive(self.now, &mut self.nodes[node], &mut recorder);
+        for output in recorder.outputs {
+            self.nodes[node].disk = output.hard_state;
+            self.nodes[node].wants_failover |= output.start_failover;
+            for (to, message) in output.messages {
                 let to = (0..self.nodes.len()).find(|node| id(*node) == to).expect("a node");
                 self.note(format!("{node} to {to}: {message}"));
                 self.messages.push((node, to, message));
             }
-            Action::Write(mut record) => {
-                if self.without == Without::JointConsensus
-                    && let Some(next) = record.lists.next.take()
-                {
-                    record.lists.current = next;
-                    self.nodes[node].member.record = Some(record.clone());
-                }
-                self.append(node, record);
-            }
-            Action::Lead => self.lead(node),
-            Action::Unlink => self.nodes[node].follows = None,
-            Action::StartFailover => self.nodes[node].seeks = true,
+        }
+        let Node { member, log, follows, .. } = &mut self.nodes[node];
+        if self.without == Without::JointConsensus
+            && let Some(Entry::Membership(entry)) = log.last_mut()
+            && let Some(next) = entry.lists.next.take()
+        {
+            entry.lists.current = next;
+            member.entry = Some(entry.clone());
+        }
+        follows.take_if(|_| changes.disconnect);
+        if changes.promote {
+            self.lead(node);
         }
     }
 
-    fn append(&mut self, node: usize, record: MembershipEntry) {
-        self.note(format!("{node} writes {record}"));
-        self.nodes[node].log.push(Entry::Record(record));
-        let end = self.end(node);
-        self.nodes[node].member.on_entry_appended(end);
+    /// Persists the node's hard state before anything else happens.
+    fn save(&mut self, node: usize) {
+        let Node { member, disk, .. } = &self.nodes[node];
+        if *disk != member.hard_state {
+            self.step(node, Input::Persisted(member.hard_state.clone()));
+        }
+    }
+
+    fn notify(&mut self, node: usize, event: MemberEvent) {
+        self.nodes[node].with_member(|member, log| member.on_event(event, log));
     }
 
     /// The cluster promotes this node, with or without shard votes.
     pub fn lead(&mut self, node: usize) {
         (self.nodes[node].follows, self.nodes[node].is_primary) = (None, true);
-        self.nodes[node].member.environment.owns = true;
-        let end = self.end(node);
-        match self.nodes[node].member.lead() {
-            Some(record) => self.append(node, record),
-            None => self.nodes[node].member.on_promoted_without_votes(end),
-        }
+        self.nodes[node].member.environment.owns_slots = true;
+        self.nodes[node].with_member(|member, log| member.promote(true, log.end(), log, |_| {}));
+        self.note(format!("{node} is promoted in {:?}", self.nodes[node].member.leader_term()));
     }
 
     pub fn tick(&mut self, node: usize) {
@@ -209,14 +236,14 @@ impl World {
     pub fn handshake(&mut self, node: usize, primary: usize) -> Option<Option<Term>> {
         let (now, end) = (self.now, self.end(primary));
         let voted_term = self.nodes[node].member.hard_state.voted_term;
-        let greeting = self.nodes[primary].member.on_handshake(now, (id(node), voted_term), end);
-        let led = match greeting {
-            HandshakeReply::Later => return None,
-            HandshakeReply::GuaranteeOff => None,
-            HandshakeReply::Leads(term) => Some(term),
-        };
-        let goal = if self.without == Without::IntactAtGoal { 0 } else { end };
-        self.nodes[node].member.follow(led.map(|term| (term, goal))).ok()?;
+        let identity = (id(node), voted_term);
+        let mut reply = self.nodes[primary].member.on_handshake(now, identity, true, end)?;
+        if let (Without::IntactAtGoal, HandshakeReply::Leads(_, goal)) = (self.without, &mut reply)
+        {
+            *goal = 0;
+        }
+        let led = reply.term();
+        self.nodes[node].member.accept_primary(reply, true).ok()?;
         self.save(node);
         (self.nodes[node].follows, self.nodes[node].is_primary) = (None, false);
         self.note(format!("{node} greets {primary} in {led:?}"));
@@ -232,19 +259,17 @@ impl World {
         there.follows = Some((primary, led));
         let is_part = data.starts_with(&there.log);
         if is_part {
-            there.member.on_partial_resync();
+            self.notify(node, MemberEvent::PartialResync);
         } else {
-            there.member.on_full_sync();
             there.log = data;
+            self.notify(node, MemberEvent::FullSync);
         }
         if self.without == Without::TermInLog {
-            let record = self.nodes[primary].member.record.clone();
-            self.nodes[node].member.record = record;
+            let entry = self.nodes[primary].member.entry.clone();
+            self.nodes[node].member.entry = entry;
         }
         self.note(format!("{node} links to {primary} in {led:?}, from its end: {is_part}"));
-        if let Some(record) = self.nodes[primary].member.leader_entry().cloned() {
-            self.append(primary, record);
-        }
+        self.notify(primary, MemberEvent::ReplicaConnected);
         true
     }
 
@@ -256,8 +281,8 @@ impl World {
         let fits = stream.len() >= at && stream[..at] == self.nodes[node].log[..];
         let stream: Vec<Entry> = if fits { stream[at..].to_vec() } else { Vec::new() };
         for entry in stream.into_iter().take(count) {
-            if let Entry::Record(record) = &entry {
-                self.nodes[node].member.apply_entry(record.clone());
+            if let Entry::Membership(entry) = &entry {
+                self.notify(node, MemberEvent::EntryReceived(entry.clone()));
                 self.save(node);
             }
             self.nodes[node].log.push(entry);
@@ -268,30 +293,29 @@ impl World {
             return;
         }
         self.note(format!("{node} acknowledges {end} to {primary}"));
-        self.nodes[primary].member.acknowledged(id(node), led, end);
-        self.answer(primary);
+        self.notify(primary, MemberEvent::Acknowledged { from: id(node), term: led, offset: end });
+        self.acknowledge_writes(primary);
     }
 
-    fn answer(&mut self, primary: usize) {
+    fn acknowledge_writes(&mut self, primary: usize) {
         let Node { member, log, .. } = &self.nodes[primary];
-        let Some(record) = member.leader_entry() else { return };
-        let kept = match self.without {
+        let (Some(term), Some(entry)) = (member.leader_term(), &member.entry) else { return };
+        let committed = match self.without {
             Without::OwnTermFirst => {
                 let has = |id: &NodeId| member.links.get(id).map_or(0, |link| link.acknowledged);
-                Some(record.lists.acknowledged(member.me, has))
+                Some(entry.lists.acknowledged(member.me, has))
             }
             _ => member.commit_offset(),
         };
-        let kept = log.len().min(kept.unwrap_or(0) as usize);
-        let term = record.term;
-        let writes = log[..kept].iter().filter_map(|entry| match entry {
+        let committed = log.len().min(committed.unwrap_or(0) as usize);
+        let writes = log[..committed].iter().filter_map(|entry| match entry {
             Entry::Write(write) => Some(*write),
             _ => None,
         });
         for write in writes.collect::<Vec<_>>() {
-            if !self.answered.contains_key(&write) {
+            if !self.acknowledged.contains_key(&write) {
                 self.note(format!("{primary} acknowledges write {write}"));
-                self.answered.insert(write, term);
+                self.acknowledged.insert(write, term);
             }
         }
     }
@@ -307,12 +331,12 @@ impl World {
         let member = &self.nodes[to].member;
         let before = (member.hard_state.voted_term, self.nodes[to].follows, member.state.clone());
         if self.without == Without::TermBeforeOffset
-            && let ShardMessage::RequestVote { position: rank, .. } = &mut message
+            && let ShardMessage::RequestVote { position, .. } = &mut message
         {
-            rank.term = member.log_position(end).term;
+            position.term = member.log_position(end).term;
         }
         let is_request = matches!(message, ShardMessage::RequestVote { .. });
-        self.step(to, Input::Received { from: id(from), letter: message });
+        self.step(to, Input::Received { from: id(from), message });
         let (voted_term, follows, state) = before;
         if self.without == Without::VoteFencesLowerTerms && is_request {
             // The member only drops the link to its current primary.
@@ -327,10 +351,10 @@ impl World {
 
     /// Delivers all messages between `node` and `others`, including the replies.
     pub fn exchange_messages(&mut self, node: usize, others: &[usize]) {
-        let is_heard = |(from, to, _): &(usize, usize, ShardMessage)| {
+        let is_between = |(from, to, _): &(usize, usize, ShardMessage)| {
             (*from == node && others.contains(to)) || (*to == node && others.contains(from))
         };
-        while let Some(at) = self.messages.iter().position(is_heard) {
+        while let Some(at) = self.messages.iter().position(is_between) {
             self.deliver(at);
         }
     }
@@ -341,7 +365,7 @@ impl World {
         self.messages.clear();
         for _ in 0..3 {
             self.wait();
-            self.step(node, Input::Campaign { is_called: true });
+            self.step(node, Input::Campaign { is_forced: true });
             self.exchange_messages(node, others);
         }
         self.lead(node);
@@ -360,31 +384,30 @@ impl World {
         }
         let there = &mut self.nodes[node];
         there.log.truncate(kept);
-        (there.follows, there.seeks) = (None, false);
+        (there.follows, there.wants_failover) = (None, false);
         if self.without == Without::VotePersisted {
-            there.disk.voted_term = last_record(&there.log).map(|record| record.term);
+            there.disk.voted_term = last_entry(&there.log).map(|entry| entry.term);
         }
         there.member = Member::open(id(node), there.disk.clone(), rng);
         there.member.environment = environment;
         if matches!(self.without, Without::RecoveringDoesNotVote | Without::VotePersisted) {
-            there.member.record = last_record(&there.log).cloned();
+            there.member.entry = last_entry(&there.log).cloned();
             there.member.is_intact = true;
         }
     }
 
     /// Shuts a node down cleanly and restarts it with all its data.
     pub fn restart_cleanly(&mut self, node: usize) {
-        let history = format!("{:040x}", 7).parse().expect("an id");
+        let replid = format!("{:040x}", 7).parse().expect("an id");
         let offset = self.end(node);
-        let member = &mut self.nodes[node].member;
-        member.begin_shutdown(history, offset);
-        member.on_snapshot_saved();
+        self.notify(node, MemberEvent::ShutdownStarted(replid));
+        self.notify(node, MemberEvent::SnapshotSaved);
         self.nodes[node].disk = self.nodes[node].member.final_hard_state();
         self.restart(node, usize::MAX);
         // Loading takes a while, and the cluster keeps ticking meanwhile.
         let environment = Environment { is_ready: false, ..self.environment(node) };
         self.step(node, Input::Tick(environment));
-        self.nodes[node].member.loaded(Some((history, offset)));
+        self.notify(node, MemberEvent::Loaded(Some((replid, offset))));
         self.nodes[node].member.environment.is_ready = true;
     }
 
@@ -392,11 +415,10 @@ impl World {
     /// is one.
     pub fn lost(&self) -> Option<String> {
         for (at, node) in self.nodes.iter().enumerate() {
-            let Some(record) = node.member.leader_entry() else { continue };
-            let earlier = self.answered.iter().filter(|(_, term)| **term <= record.term);
+            let Some(leads) = node.member.leader_term() else { continue };
+            let earlier = self.acknowledged.iter().filter(|(_, term)| **term <= leads);
             for (write, term) in earlier {
                 if !node.log.contains(&Entry::Write(*write)) {
-                    let leads = record.term;
                     return Some(format!("leader {at} of {leads} lacks write {write} of {term}"));
                 }
             }
@@ -405,15 +427,15 @@ impl World {
     }
 }
 
-fn last_record(log: &[Entry]) -> Option<&MembershipEntry> {
+fn last_entry(log: &[Entry]) -> Option<&MembershipEntry> {
     log.iter().rev().find_map(|entry| match entry {
-        Entry::Record(record) => Some(record),
+        Entry::Membership(entry) => Some(entry),
         _ => None,
     })
 }
 
 /// A sample entry for the tests of the text forms.
-pub fn record(number: u64, members: &[usize], next: Option<&[usize]>) -> MembershipEntry {
+pub fn entry(number: u64, members: &[usize], next: Option<&[usize]>) -> MembershipEntry {
     let list = |members: &[usize]| Membership {
         members: members.iter().map(|node| id(*node)).collect(),
         needed: usize::from(!members.is_empty()),
@@ -422,10 +444,10 @@ pub fn record(number: u64, members: &[usize], next: Option<&[usize]>) -> Members
     MembershipEntry { term: Term { number, leader: id(0) }, lists }
 }
 
-pub fn rank(number: u64, offset: u64) -> LogPosition {
+pub fn position(number: u64, offset: u64) -> LogPosition {
     LogPosition { term: Some(Term { number, leader: id(1) }), offset }
 }
 
-pub fn sealed(record: MembershipEntry) -> CleanShutdown {
-    CleanShutdown { replid: format!("{:040x}", 7).parse().ok(), offset: 77, record }
+pub fn clean_shutdown(entry: MembershipEntry) -> CleanShutdown {
+    CleanShutdown { replid: format!("{:040x}", 7).parse().ok(), offset: 77, entry }
 }

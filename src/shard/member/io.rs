@@ -1,0 +1,137 @@
+//! The inputs, events and output of the shard member.
+
+use crate::base::{NodeId, ReplId};
+use crate::shard::{HardState, MembershipEntry, RoleChanges, ShardMessage, Term};
+
+/// Another node of the shard that can be a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Peer {
+    pub id: NodeId,
+    pub has_failed: bool,
+}
+
+/// The failover authority (a cluster's primaries or a group's sentinels, which decide where clients
+/// go), by how it treats shard votes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FailoverAuthority {
+    /// It promotes a node only after that node has won the shard votes.
+    #[default]
+    RequiresVotes,
+    /// It will do so, but some sentinels may not know yet that the guarantee is on.
+    Learning,
+    /// A part of it may promote any replica, so the guarantee cannot hold.
+    IgnoresVotes,
+}
+
+/// The member's environment, according to the settings and to the cluster or the sentinels.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Environment {
+    /// This node owns the shard's slots.
+    pub owns_slots: bool,
+    pub is_replica: bool,
+    /// This node is a replica whose primary has not failed.
+    pub has_primary: bool,
+    /// This node has loaded its data.
+    pub is_ready: bool,
+    /// `min-replicas-to-ack`.
+    pub wanted: usize,
+    pub peers: Vec<Peer>,
+    /// Replicas that cannot be members but that the cluster may still elect.
+    pub non_members: Vec<NodeId>,
+    /// Replicas, including failed ones, that failover votes alone can elect until they learn that
+    /// the guarantee is on. Sentinels track the guarantee themselves and never promote such a
+    /// replica.
+    pub electable: Vec<NodeId>,
+    pub authority: FailoverAuthority,
+}
+
+/// An input that the driver passes to the member.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// The periodic tick, with the current environment.
+    Tick(Environment),
+    Received {
+        from: NodeId,
+        message: ShardMessage,
+    },
+    /// The cluster wants this replica to campaign, and repeats the input for as long as it does.
+    /// `is_forced` is set if the primary has not failed.
+    Campaign {
+        is_forced: bool,
+    },
+    /// An operator forces this node to lead with the data that it has (`GIVE-UP-DATA`).
+    ForceLead,
+    /// This node has left its shard. `me` is its node ID from now on.
+    LeftShard {
+        me: NodeId,
+    },
+    /// This hard state has been persisted.
+    Persisted(HardState),
+}
+
+/// A report from the node's replication, loading or shutdown code, for [`Member::on_event`].
+/// Unlike an [`Input`] it produces no output, so any thread may deliver it.
+///
+/// [`Member::on_event`]: super::Member::on_event
+#[derive(Clone, Debug)]
+pub enum MemberEvent {
+    /// The dataset has been loaded, from a snapshot with this replication ID and offset, or from
+    /// the append-only file (`None`).
+    Loaded(Option<(ReplId, u64)>),
+    /// An operator or a sentinel has named the primary. The member then accepts that primary even
+    /// if it offers no guarantee.
+    PrimaryNamed,
+    /// This replica connects without being a member, because it is never promoted.
+    ConnectingAsNonMember,
+    /// The primary's stream continues at the end of this node's log.
+    PartialResync,
+    /// A full sync is about to replace this node's data.
+    FullSync,
+    /// The primary's stream contains this membership entry.
+    EntryReceived(MembershipEntry),
+    /// The stream to a member has started. A leader appends its membership entry again, so that
+    /// the member receives it.
+    ReplicaConnected,
+    /// A member has acknowledged `offset`, on a link that was opened in `term`.
+    Acknowledged {
+        from: NodeId,
+        term: Option<Term>,
+        offset: u64,
+    },
+    /// The node is about to save its data for the last time, under this replication ID. The member
+    /// stops acknowledging.
+    ShutdownStarted(ReplId),
+    /// The final snapshot has been saved.
+    SnapshotSaved,
+    /// The append-only file has all the data, and will be loaded at the next start.
+    AofSynced,
+    ShutdownCancelled,
+}
+
+/// The result of one [`Input`]: the member's requests, and its state afterwards.
+#[derive(Clone, Debug, Default)]
+pub struct Output {
+    pub hard_state: HardState,
+    /// The hard state is already on disk.
+    pub is_persisted: bool,
+    /// The messages to send, once the hard state is on disk.
+    pub messages: Vec<(NodeId, ShardMessage)>,
+    pub role: RoleChanges,
+    /// Start a failover for this replica, even if the primary has not failed.
+    pub start_failover: bool,
+    pub eligibility: LeaderEligibility,
+    /// Another member has asked this node to take over (leadership transfer).
+    pub has_pending_transfer: bool,
+    /// A description of the missing voters, if this node owns slots but lacks a quorum.
+    pub waiting_for: Option<String>,
+}
+
+/// Whether this node may lead the shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LeaderEligibility {
+    /// The guarantee is off, so the cluster alone decides.
+    #[default]
+    Unrestricted,
+    Eligible,
+    Ineligible,
+}
