@@ -4,7 +4,7 @@ import html
 import math
 from collections.abc import Mapping, Sequence
 
-WIDTH, LEFT, RIGHT, TOP, BOTTOM = 760, 84, 670, 56, 270
+WIDTH, LEFT, RIGHT, TOP, BOTTOM = 780, 84, 670, 56, 270
 GREY, BLUE, ORANGE, GREEN = "#78828c", "#2f81f7", "#d9701a", "#2a9d78"
 
 
@@ -70,6 +70,7 @@ def memory_over_time(
 
 def ratio_distribution(ratios: Sequence[float]) -> str:
     """One bar per ratio, in ascending order, from the line of 1 on a logarithmic scale."""
+    ratios = [max(it, 1 / 16) for it in ratios]
     low = min(-1, math.floor(math.log2(min(ratios))))
     high = max(1, math.ceil(math.log2(max(ratios))))
 
@@ -90,5 +91,5 @@ def ratio_distribution(ratios: Sequence[float]) -> str:
     parts += reference_line(y(0), "better peer")
     parts.append(text(LEFT, 40, f"{len(ratios) - slower} workloads take less (blue)"))
     parts.append(text(RIGHT, 40, f"{slower} take more (orange)", "end"))
-    parts.append(text((LEFT + RIGHT) / 2, BOTTOM + 22, "workloads, sorted by ratio", "middle"))
+    parts.append(text((LEFT + RIGHT) / 2, BOTTOM + 22, "workloads, sorted by ratio; bars end at 1/16", "middle"))
     return document("CPU time of redpoll relative to the better peer", BOTTOM + 32, parts)

@@ -73,7 +73,11 @@ class Client:
 LOOP = """
 local call = redis.call
 local function scatter(n) return n * 0.6180339887498949 % 1 end
-local function text(length) return string.rep('v', length) end
+local filler = 'v'
+local function text(length)
+    while #filler < length do filler = filler..filler end
+    return filler:sub(1, length)
+end
 local function padded(prefix, n) return string.format('%s:%012d', prefix, n) end
 for i = tonumber(ARGV[1]), tonumber(ARGV[2]) do BODY end
 """

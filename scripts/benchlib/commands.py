@@ -200,7 +200,8 @@ def headline(data: Any) -> str:
     ratios = tables.ratios(data["rows"].values())
     return (
         f"{statistics.geometric_mean(ratios):.2f} of the better peer's CPU time, as the geometric "
-        f"mean of {len(ratios)} workloads; {sum(it > 1 for it in ratios)} of them are above 1.0"
+        f"mean of {len(ratios)} workloads (median {statistics.median(ratios):.2f}); "
+        f"{sum(it > 1 for it in ratios)} of them are above 1.0"
     )
 
 
@@ -214,7 +215,8 @@ def render(data: Any) -> list[str]:
             every data command on small and large inputs, and the commands that clients and
             exporters poll. The server has one core, and up to {CONNECTIONS} connections send
             pipelines of up to {PIPELINE} operations. Lazy freeing counts; restoring the input after
-            a batch does not. A workload fails on an error reply, or if its replies drift.
+            a batch does not. The lowest ratios are those of COPY, because redpoll shares a large
+            collection until one side changes it. A workload fails on an error reply, or if its replies drift.
             `scripts/bench --suite commands` prints all ratios in about 15 minutes, and
             `--only 'ZADD;bitmap'` selects workloads by name."""),
         *(tables.comparison("above 1.0, nanoseconds per operation", slower) if slower else []),

@@ -1,11 +1,14 @@
 """Latency while a server defragments a gigabyte of memory."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 from . import probe, tables
 from .client import BenchError, Client
 from .run import MB, Rounds, Run, Section, progress, resident_bytes, rotated
+from .server import Server
 
 VALUE_BYTES = 700
 BASELINE_SECONDS, WINDOW_SECONDS, START_SECONDS = 2, 4, 10
@@ -27,11 +30,14 @@ def wait_for_start(client: Client) -> None:
             raise BenchError(f"{client.name} did not start to defragment in {START_SECONDS} s")
 
 
-def one_round(run: Run, name: str, keys: int) -> dict[str, float]:
-    options = "--activedefrag no --active-defrag-ignore-bytes 10mb"
-    with run.server(name, options) as server, Client(server) as client:
+def fragment(keys: int, server: Server) -> None:
+    with Client(server) as client:
         client.repeat(keys, f"call('SET', padded('key', i), text({VALUE_BYTES}))")
         client.repeat(keys, "if scatter(i) < 0.5 then call('DEL', padded('key', i)) end")
+
+
+def measure_server(server: Server, keys: int) -> dict[str, float]:
+    with Client(server) as client:
         with probe.probing(server, keys) as before:
             for _ in range(int(BASELINE_SECONDS / POLL_SECONDS)):
                 poll(client)
@@ -57,8 +63,13 @@ def measure(run: Run) -> Any:
     rows: dict[str, Rounds] = {}
     for number in range(run.rounds):
         progress(f"defrag: round {number + 1}")
-        for name in rotated(list(run.templates), number):
-            tables.record(rows, name, one_round(run, name, keys))
+        with run.servers("--activedefrag no --active-defrag-ignore-bytes 10mb") as servers:
+            with ThreadPoolExecutor(len(servers)) as pool:
+                list(pool.map(partial(fragment, keys), servers))
+            for server in rotated(servers, number):
+                tables.record(rows, server.name, measure_server(server, keys))
+                # It may still be defragmenting, which would disturb the next server.
+                server.stop()
     return {"keys": keys, "rows": rows}
 
 

@@ -25,7 +25,7 @@ NOT_MEASURED = "Not measured yet; `scripts/bench --publish` measures it."
 REPRODUCING = """## Running the benchmarks
 
 `scripts/bench --publish` builds a release binary, measures, and writes this page, its charts and the README's summary.
-Do not edit those. It takes about 18 minutes, and needs two idle cores, 4 GB of memory, and `redis-benchmark`. It uses
+Do not edit those. It takes about 18 minutes, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
 the peers that `scripts/test` has installed (`REDPOLL_TEST_TOOLS`), or downloads them.
 
 The raw results of each section are stored in `target/bench`. A repeated run measures only the missing sections, and
