@@ -557,14 +557,15 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
 #[test]
 fn hidden_fields_are_visible_to_commands_from_the_primary() {
     let (keyspace, limits) = (keyspace(), limits());
-    let many: Vec<String> = (0..500).map(|number| number.to_string()).collect();
+    let many: Vec<String> = (0..600).map(|number| number.to_string()).collect();
     with_key(&keyspace, NOW, |locked, key| {
         let mut hash = locked.get_or_create::<Hash>(key).expect("a hash");
         hash.insert(b"live", b"value", &limits);
         for field in &many {
             hash.insert(field.as_bytes(), b"value", &limits);
-            hash.set_expiry(field.as_bytes(), Some(NOW + Millis(5)));
+            hash.set_expiry(field.as_bytes(), Some(NOW + Millis(4)));
         }
+        hash.set_expiry(many[499].as_bytes(), Some(NOW + Millis(5)));
     });
     let len = |locked: &mut LockedSlots<'_>, key: &Key<'_>| {
         locked.get::<Hash>(key).expect("a hash").map(Collection::len)
@@ -578,6 +579,6 @@ fn hidden_fields_are_visible_to_commands_from_the_primary() {
     with_key(&keyspace, NOW + Millis(6), |locked, key| {
         locked.expiry = Expiry::Show;
         let left = len(locked, key).expect("it is there");
-        assert!((200..400).contains(&left), "{left}");
+        assert!((300..500).contains(&left), "{left}");
     });
 }

@@ -101,7 +101,7 @@ impl CommandEncoder {
         });
         for (field, at) in hash.expiring() {
             self.words(&[b"HPEXPIREAT", key]).number(at.0 as i64);
-            self.words(&[b"FIELDS", b"1", field]).end(pause);
+            self.words(&[b"FIELDS", b"1", &field]).end(pause);
         }
     }
 

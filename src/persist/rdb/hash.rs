@@ -20,7 +20,7 @@ use crate::types::{Collection, ELEMENT_EXPIRY_MAX, Hash, Limits, ValueRef};
 const NEVER: i64 = -1;
 
 pub(super) fn write(writer: &mut Writer, hash: &Hash, pause: &mut Pause<'_>) {
-    if let Some((_, first)) = hash.expiring().next() {
+    if let Some(first) = hash.first_expiry() {
         return match writer.dialect {
             Dialect::Redis => write_timed(writer, hash, first, pause),
             Dialect::Valkey => write_timed_valkey(writer, hash, pause),
@@ -39,26 +39,22 @@ pub(super) fn write(writer: &mut Writer, hash: &Hash, pause: &mut Pause<'_>) {
 }
 
 fn write_timed(writer: &mut Writer, hash: &Hash, first: Millis, pause: &mut Pause<'_>) {
+    // The format reserves the time 0 for no expiry. The time 1 is equally in the past.
+    let first = first.0.max(1);
+    writer.out.extend(first.to_le_bytes());
     if hash.encoding() != "hashtable" {
-        writer.out.extend(first.0.to_le_bytes());
+        let mut fields: Vec<_> = hash.fields().collect();
+        fields.sort_by_key(|(_, _, at)| at.unwrap_or(Millis::MAX));
         let mut pack = Pack::empty_listpack();
-        let mut push = |field: ValueRef<'_>, value: ValueRef<'_>, at: u64| {
+        for (field, value, at) in fields {
+            let at = at.map_or(0, |at| at.0.max(first));
             listpack::push(&mut pack, &[field, value, ValueRef::Int(at as i64)]);
-        };
-        for (field, at) in hash.expiring() {
-            let value = hash.get(field).expect("an expiring field is there");
-            push(ValueRef::of(field), value, at.0);
-        }
-        for (field, value) in hash.iter().filter(|(field, _)| time_of(hash, *field) == 0) {
-            push(field, value, 0);
         }
         return writer.string(pack.bytes());
     }
-    writer.out.extend(first.0.to_le_bytes());
     writer.length(hash.len() as u64);
-    for (field, value) in hash.iter() {
-        let at = time_of(hash, field);
-        writer.length(if at == 0 { 0 } else { at - first.0 + 1 });
+    for (field, value, at) in hash.fields() {
+        writer.length(at.map_or(0, |at| at.0.saturating_sub(first) + 1));
         writer.value(field);
         writer.value(value);
         writer.flush_if_long(pause);
@@ -67,19 +63,12 @@ fn write_timed(writer: &mut Writer, hash: &Hash, first: Millis, pause: &mut Paus
 
 fn write_timed_valkey(writer: &mut Writer, hash: &Hash, pause: &mut Pause<'_>) {
     writer.length(hash.len() as u64);
-    for (field, value) in hash.iter() {
+    for (field, value, at) in hash.fields() {
         writer.value(field);
         writer.value(value);
-        let at = Some(time_of(hash, field)).filter(|&at| at > 0);
-        writer.out.extend(at.map_or(NEVER, |at| at as i64).to_le_bytes());
+        writer.out.extend(at.map_or(NEVER, |at| at.0 as i64).to_le_bytes());
         writer.flush_if_long(pause);
     }
-}
-
-/// When a field expires; 0 if it does not.
-fn time_of(hash: &Hash, field: ValueRef<'_>) -> u64 {
-    let at = hash.expiry(field.text(&mut itoa::Buffer::new())).flatten();
-    at.map_or(0, |at| at.0)
 }
 
 pub(super) fn read_timed_pairs<R: Read>(

@@ -213,13 +213,11 @@ fn value_type(object: Object<'_>, dialect: Dialect) -> ValueType {
         Object::Set(_) => ValueType::Set,
         Object::Zset(zset) if zset.as_listpack().is_some() => ValueType::ZsetListpack,
         Object::Zset(_) => ValueType::Zset,
-        Object::Hash(hash) if hash.expiring().next().is_some() => {
-            match (dialect, hash.encoding()) {
-                (Dialect::Valkey, _) => ValueType::HashTimedValkey,
-                (Dialect::Redis, "hashtable") => ValueType::HashTimed,
-                (Dialect::Redis, _) => ValueType::HashListpackTimed,
-            }
-        }
+        Object::Hash(hash) if hash.first_expiry().is_some() => match (dialect, hash.encoding()) {
+            (Dialect::Valkey, _) => ValueType::HashTimedValkey,
+            (Dialect::Redis, "hashtable") => ValueType::HashTimed,
+            (Dialect::Redis, _) => ValueType::HashListpackTimed,
+        },
         Object::Hash(hash) if hash.as_listpack().is_some() => ValueType::HashListpack,
         Object::Hash(_) => ValueType::Hash,
         Object::Stream(stream) if stream.is_extended() => ValueType::Stream5,

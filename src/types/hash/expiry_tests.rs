@@ -9,9 +9,68 @@ use super::*;
 use crate::base::{KeyHasher, Rng};
 
 fn limits() -> Limits {
-    let mut limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)));
-    limits.hash.entries = 8;
-    limits
+    Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1)))
+}
+
+/// A hash of `fields` fields, which expire one second apart.
+fn expiring(fields: u64) -> Hash {
+    let (mut hash, limits) = (Hash::default(), limits());
+    for number in 0..fields {
+        let field = format!("f{number}");
+        hash.insert(field.as_bytes(), b"value", &limits);
+        hash.set_expiry(field.as_bytes(), Some(Millis(1_800_000_000_000 + number * 1000)));
+    }
+    hash
+}
+
+fn is_packed(hash: &Hash) -> bool {
+    matches!(hash.0.shape(), Shape::Pack(_))
+}
+
+#[test]
+fn expiring_fields_stay_packed_up_to_the_limit_and_take_little_memory() {
+    let cases = [(10, "listpackex", 16), (512, "listpackex", 20), (513, "hashtable", 56)];
+    for (fields, encoding, bytes_per_field) in cases {
+        let hash = expiring(fields);
+        hash.check();
+        assert_eq!((hash.encoding(), is_packed(&hash)), (encoding, fields <= 512));
+        assert!(hash.heap_bytes() as u64 <= fields * bytes_per_field, "{}", hash.heap_bytes());
+        assert_eq!(hash.expiring().count() as u64, fields);
+    }
+}
+
+#[test]
+fn packed_times_survive_every_width_of_their_offsets() {
+    for bits in [8, 16, 24, 32, 40] {
+        for distance in [(1 << bits) - 2, (1 << bits) - 1, 1 << bits] {
+            let mut hash = expiring(2);
+            hash.set_expiry(b"f0", Some(Millis(0)));
+            hash.set_expiry(b"f1", Some(Millis(1)));
+            hash.set_expiry(b"f1", Some(Millis(distance)));
+            hash.check();
+            assert!(hash.expiring().map(|(_, at)| at.0).eq([0, distance]));
+        }
+    }
+}
+
+#[test]
+fn a_scan_returns_fields_whose_expiry_changes_meanwhile() {
+    for every in [1, 2, 50] {
+        let (mut hash, mut seen, mut cursor) = (expiring(3000), BTreeSet::new(), 0);
+        let mut rng = Rng::from_seed(every);
+        loop {
+            cursor = hash.scan(cursor, 10, |field, _| seen.extend([field.to_vec()]));
+            if cursor == 0 {
+                break;
+            }
+            for _ in 0..60 {
+                let at = Some(Millis(9)).filter(|_| rng.next_u64().is_multiple_of(every));
+                assert!(hash.set_expiry(format!("f{}", rng.index(3000)).as_bytes(), at));
+            }
+        }
+        assert_eq!(seen.len(), 3000);
+        hash.check();
+    }
 }
 
 #[test]
@@ -21,7 +80,7 @@ fn expiry_support_adds_no_size_to_a_plain_hash() {
 }
 
 #[test]
-fn a_hash_is_wrapped_only_while_a_field_expires() {
+fn a_hash_has_times_only_while_a_field_expires() {
     let (limits, at) = (limits(), Millis(5));
     let mut hash = Hash::default();
     hash.insert(b"a", b"1", &limits);
@@ -51,16 +110,29 @@ enum Op {
     Expire(u64, usize),
 }
 
+/// Times are far enough apart to need several widths in a packed hash.
+fn time() -> impl Strategy<Value = u64> + Clone {
+    prop_oneof![8 => 0..50_u64, 2 => 200..70_000_u64, 1 => 0..=crate::types::ELEMENT_EXPIRY_MAX.0]
+}
+
 fn op() -> impl Strategy<Value = Op> {
     let field = || 0..24_u8;
     prop_oneof![
         4 => (field(), any::<u8>()).prop_map(|(field, value)| Op::Insert(field, value)),
         2 => (field(), any::<u8>()).prop_map(|(field, value)| Op::Update(field, value)),
         2 => field().prop_map(Op::Remove),
-        6 => (field(), prop::option::weighted(0.8, 0..50_u64))
+        6 => (field(), prop::option::weighted(0.8, time()))
             .prop_map(|(field, at)| Op::SetExpiry(field, at)),
         1 => (0..50_u64, 0..6_usize).prop_map(|(now, max)| Op::Expire(now, max)),
     ]
+}
+
+/// A value that is an integer or a string of up to `longest` bytes.
+fn value_of(value: u8, longest: usize) -> Vec<u8> {
+    match value % 4 {
+        0 => value.to_string().into_bytes(),
+        _ => vec![value; usize::from(value) * longest / 255],
+    }
 }
 
 type Fields = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
@@ -75,7 +147,8 @@ struct Model {
 }
 
 impl Model {
-    /// Advances the time. Up to `max` expired fields are removed, and the others are hidden.
+    /// Advances the time. A packed hash removes all expired fields. A big one removes up to `max`,
+    /// and hides the others.
     fn expire(&mut self, hash: &mut Hash, now: u64, max: usize) {
         self.now = self.now.max(now);
         let times = self.fields.iter().filter_map(|(field, (_, at))| Some((field.clone(), (*at)?)));
@@ -84,8 +157,9 @@ impl Model {
             self.fields.remove(&field);
             self.hidden.insert(field, at);
         }
-        let all_at_once = self.fields.is_empty() && self.hidden.len() > max;
-        let expected = if all_at_once { 0 } else { self.hidden.len().min(max) };
+        let max_removed = if is_packed(hash) { usize::MAX } else { max };
+        let all_at_once = self.fields.is_empty() && self.hidden.len() > max_removed;
+        let expected = if all_at_once { 0 } else { self.hidden.len().min(max_removed) };
         let mut gone = 0;
         hash.expire(Millis(self.now), max, &mut |field| {
             let at = self.hidden.remove(field).expect("a removed field was hidden");
@@ -100,6 +174,18 @@ impl Model {
         self.fields.insert(field, (value, at)).is_none()
     }
 
+    /// Asserts that every way to list the hash's times agrees with the model.
+    fn check_times(&self, hash: &Hash) {
+        let times =
+            self.fields.iter().filter_map(|(field, (_, at))| Some((field.clone(), Millis((*at)?))));
+        let times: BTreeMap<_, _> = times.collect();
+        assert_eq!(hash.first_expiry(), times.values().min().copied());
+        assert!(hash.expiring().map(|(_, at)| at).is_sorted());
+        assert_eq!(hash.expiring().collect::<BTreeMap<_, _>>(), times);
+        let listed = hash.fields().filter_map(|(field, _, at)| Some((field.to_vec(), at?)));
+        assert_eq!(listed.collect::<BTreeMap<_, _>>(), times);
+    }
+
     fn first(&self) -> Option<u64> {
         let times = self.fields.values().filter_map(|(_, at)| *at);
         times.chain(self.hidden.values().copied()).min()
@@ -108,19 +194,23 @@ impl Model {
 
 proptest! {
     #[test]
-    fn fields_expire_as_in_a_map_of_times(ops in vec(op(), 0..200)) {
+    fn fields_expire_as_in_a_map_of_times(
+        ops in vec(op(), 0..200),
+        // The hash stays narrow, becomes wide, becomes a table late, or becomes one early.
+        longest in prop::sample::select(vec![8, 100, 700, 9000]),
+    ) {
         let limits = limits();
         let (mut hash, mut model) = (Hash::default(), Model::default());
-        let name = |field: u8| format!("field{field}").into_bytes();
+        let name = |field: u8| format!("{}{field}", &"f"[usize::from(field % 2)..]).into_bytes();
         for op in ops {
             match op {
                 Op::Insert(field, value) => {
-                    let (field, value) = (name(field), vec![value; 3]);
+                    let (field, value) = (name(field), value_of(value, longest));
                     let new = hash.insert(&field, &value, &limits);
                     prop_assert_eq!(new, model.insert(field, value, None));
                 }
                 Op::Update(field, value) => {
-                    let (field, value) = (name(field), vec![value; 3]);
+                    let (field, value) = (name(field), value_of(value, longest));
                     let at = model.fields.get(&field).and_then(|(_, at)| *at);
                     let new = hash.update(&field, &value, &limits);
                     prop_assert_eq!(new, model.insert(field, value, at));
@@ -161,6 +251,7 @@ proptest! {
             prop_assert_eq!(found.as_ref(), Some(value));
             prop_assert_eq!(hash.expiry(field), Some(at.map(Millis)));
         }
+        model.check_times(&hash);
         let listed = hash.clone();
         let listed = listed.iter().map(|(field, value)| (field.to_vec(), value.to_vec()));
         let listed: BTreeMap<_, _> = listed.collect();

@@ -1,6 +1,8 @@
 //! Iterators over a hash.
 
-use super::timed::Times;
+use super::Field;
+use super::timed::{self, Timed};
+use crate::base::Millis;
 use crate::types::packed::listpack;
 use crate::types::{ValueRef, table};
 
@@ -17,14 +19,42 @@ impl<'a> Iterator for Pairs<'a> {
     }
 }
 
+/// The fields of a big hash with expiring fields, without the hidden ones.
+#[derive(Clone)]
+pub struct TimedIter<'a> {
+    lasting: table::Iter<'a>,
+    expiring: table::Iter<'a>,
+    horizon: Millis,
+}
+
+impl<'a> TimedIter<'a> {
+    pub(super) fn new(timed: &'a Timed) -> TimedIter<'a> {
+        let (lasting, expiring) = (timed.lasting.iter(), timed.expiring.iter());
+        TimedIter { lasting, expiring, horizon: timed.horizon }
+    }
+}
+
+impl<'a> Iterator for TimedIter<'a> {
+    type Item = Field<'a>;
+
+    fn next(&mut self) -> Option<Field<'a>> {
+        if let Some((field, value)) = self.lasting.next() {
+            return Some((ValueRef::Bytes(field), ValueRef::Bytes(value), None));
+        }
+        self.expiring.find_map(|(field, stored)| {
+            let (at, value) = timed::split(stored);
+            let entry = (ValueRef::Bytes(field), ValueRef::Bytes(value), Some(at));
+            (!at.is_over(self.horizon)).then_some(entry)
+        })
+    }
+}
+
 /// Fields of a [`Hash`] with their values.
 #[derive(Clone)]
 pub enum Iter<'a> {
     Pack(Pairs<'a>),
     Table(table::Iter<'a>),
-    /// Skips the expired fields that are hidden.
-    #[expect(private_interfaces, reason = "nobody else makes one")]
-    Timed(Box<Iter<'a>>, &'a Times),
+    Timed(Box<TimedIter<'a>>),
 }
 
 impl<'a> Iterator for Iter<'a> {
@@ -38,10 +68,7 @@ impl<'a> Iterator for Iter<'a> {
                 let (field, value) = elements.next()?;
                 Some((ValueRef::Bytes(field), ValueRef::Bytes(value)))
             }
-            Iter::Timed(all, times) => {
-                let mut digits = itoa::Buffer::new();
-                all.find(|(field, _)| !times.hides(field.text(&mut digits)))
-            }
+            Iter::Timed(fields) => fields.next().map(|(field, value, _)| (field, value)),
         }
     }
 }

@@ -5,13 +5,15 @@
 //! would have converted it. It is then reported as "hashtable" but uses less memory (see
 //! [`admission`]).
 //!
-//! Fields may expire. The hash is then wrapped together with the expiry times, and unwrapped when
-//! the last one is removed, so a hash without expiring fields pays nothing for the feature. A hash
-//! has no clock: an expired field remains until the caller calls [`Collection::expire`]. That call
-//! hides all expired fields and removes some of them. A hidden field is invisible but still uses
-//! memory.
+//! Fields may expire. A listpack then has an extra entry with the times (`packed.rs`), and a table
+//! gets a second table and an index (`timed.rs`). Both go with the last expiry, so a hash without
+//! expiring fields pays nothing for the feature. A hash has no clock: an expired field remains
+//! until the caller calls [`Collection::expire`]. A packed hash then removes all expired fields. A
+//! big one hides all and removes some. A hidden field is invisible but still uses memory.
 
+mod expiry;
 mod iter;
+mod packed;
 mod timed;
 
 use std::collections::BTreeSet;
@@ -22,16 +24,20 @@ use super::packed::listpack::{self, Listpack};
 use super::packed::{Form, Malformed, Pack, admission};
 use super::sample::Selection;
 use super::table::Table;
-use super::{Collection, Kind, Limits, Needle, ValueRef};
+use super::{Collection, Kind, Limits, ValueRef};
 use crate::base::{Millis, Rng};
-pub use iter::{Iter, Pairs};
-use timed::{Timed, Times};
+pub use iter::{Iter, Pairs, TimedIter};
+use packed::{Times, find};
+use timed::Timed;
+
+/// A field's name, value and expiry.
+pub type Field<'a> = (ValueRef<'a>, ValueRef<'a>, Option<Millis>);
 
 /// A hash, one word wide.
 ///
 /// # Invariants (asserted by [`Hash::check`])
-/// - A packed hash's listpack has an even number of entries, and no field twice.
-/// - A timed hash has expiring fields, all of which are in the hash it wraps, which is not timed.
+/// - A packed hash's listpack has no field twice.
+/// - A timed hash has expiring fields.
 #[derive(Clone)]
 pub struct Hash(PackOr<Big>);
 
@@ -39,7 +45,7 @@ pub struct Hash(PackOr<Big>);
 /// hidden.
 const LIVE_TRIES: usize = 100;
 
-/// The boxed form, for a hash that is too large for a pack or has expiring fields.
+/// The boxed form, for a hash that is too large for a pack.
 #[derive(Clone)]
 enum Big {
     Table(Table),
@@ -61,7 +67,7 @@ impl Collection for Hash {
         match self.0.shape() {
             Shape::Pack(pack) => Listpack::of(pack).len() / 2,
             Shape::Big(Big::Table(table)) => table.len(),
-            Shape::Big(Big::Timed(timed)) => timed.plain.len() - timed.times.hidden(),
+            Shape::Big(Big::Timed(timed)) => timed.len(),
         }
     }
 
@@ -71,16 +77,16 @@ impl Collection for Hash {
             Shape::Pack(pack) => pack.heap_bytes(),
             Shape::Big(Big::Table(table)) => allocated(size_of::<Big>()) + table.heap_bytes(),
             Shape::Big(Big::Timed(timed)) => {
-                let inner = timed.plain.heap_bytes() + timed.times.heap_bytes();
-                allocated(size_of::<Big>()) + allocated(size_of::<Timed>()) + inner
+                allocated(size_of::<Big>()) + allocated(size_of::<Timed>()) + timed.heap_bytes()
             }
         }
     }
 
     fn encoding(&self) -> &'static str {
         match self.0.shape() {
-            Shape::Pack(pack) if pack.form() == Form::Listpack => "listpack",
-            Shape::Big(Big::Timed(timed)) if timed.plain.as_listpack().is_some() => "listpackex",
+            Shape::Pack(pack) if pack.form() == Form::Listpack => {
+                if Times::of(Listpack::of(pack)).is_some() { "listpackex" } else { "listpack" }
+            }
             Shape::Pack(_) | Shape::Big(_) => "hashtable",
         }
     }
@@ -88,8 +94,9 @@ impl Collection for Hash {
     #[inline]
     fn next_expiry(&self) -> Millis {
         match self.0.shape() {
-            Shape::Big(Big::Timed(timed)) => timed.times.first().map_or(Millis::MAX, |(at, _)| at),
-            _ => Millis::MAX,
+            Shape::Pack(pack) => Times::of(Listpack::of(pack)).map_or(Millis::MAX, Times::first),
+            Shape::Big(Big::Table(_)) => Millis::MAX,
+            Shape::Big(Big::Timed(timed)) => timed.first(),
         }
     }
 
@@ -98,27 +105,18 @@ impl Collection for Hash {
         let Some(step) = step.checked_sub(1) else { return self.0.prefetch() };
         match self.0.shape() {
             Shape::Big(Big::Table(table)) => table.prefetch(step, hashes),
-            _ => false,
+            Shape::Big(Big::Timed(timed)) => {
+                timed.expiring.prefetch(step, hashes) | timed.lasting.prefetch(step, hashes)
+            }
+            Shape::Pack(_) => false,
         }
     }
 
     fn expire(&mut self, now: Millis, max: usize, gone: &mut dyn FnMut(&[u8])) {
-        let ShapeMut::Big(Big::Timed(timed)) = self.0.shape_mut() else { return };
-        timed.times.hide(now);
-        if timed.times.hidden() == timed.plain.len() && timed.plain.len() > max {
-            return; // All expired fields can be removed at once.
+        match self.0.shape_mut() {
+            ShapeMut::Pack(pack) => packed::expire(pack, now, gone),
+            _ => _ = self.edit_timed(|timed| timed.expire(now, max, gone)),
         }
-        for _ in 0..max {
-            let Some((at, name)) = timed.times.first() else { break };
-            if !at.is_over(now) {
-                break;
-            }
-            let name = std::sync::Arc::clone(name);
-            timed.times.set(&name, None);
-            timed.plain.remove(&name);
-            gone(&name);
-        }
-        self.unwrap_if_timeless();
     }
 }
 
@@ -135,10 +133,7 @@ impl Hash {
                 Some(value)
             }
             Shape::Big(Big::Table(table)) => table.get(field).map(ValueRef::Bytes),
-            Shape::Big(Big::Timed(timed)) => match timed.times.hides(field) {
-                true => None,
-                false => timed.plain.get(field),
-            },
+            Shape::Big(Big::Timed(timed)) => Some(ValueRef::Bytes(timed.get(field)?.0)),
         }
     }
 
@@ -155,12 +150,20 @@ impl Hash {
 
     /// Sets the field's value and clears its expiry. Returns true if the field is new.
     pub fn insert(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
+        self.put(field, value, false, limits)
+    }
+
+    /// As `insert`, but keeps the field's expiry.
+    pub fn update(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
+        self.put(field, value, true, limits)
+    }
+
+    fn put(&mut self, field: &[u8], value: &[u8], keeps_expiry: bool, limits: &Limits) -> bool {
         let pack = match self.0.shape_mut() {
             ShapeMut::Big(Big::Table(table)) => return table.insert(field, value),
-            ShapeMut::Big(Big::Timed(_)) => {
-                self.remove_if_expired(field);
-                self.set_expiry(field, None);
-                return self.update(field, value, limits);
+            ShapeMut::Big(Big::Timed(timed)) => {
+                let at = keeps_expiry.then(|| timed.get(field)?.1).flatten();
+                return self.edit_timed(|timed| timed.put(field, value, at)) == Some(true);
             }
             ShapeMut::Pack(pack) => pack,
         };
@@ -168,87 +171,20 @@ impl Hash {
         let found = find(list, field);
         let fields = list.len() / 2 + usize::from(found.is_none());
         let (longest, added) = (field.len().max(value.len()), field.len() + value.len());
-        match admission::admit(pack, fields, longest, added, limits.hash) {
-            Some(form) => {
-                pack.set_form(form);
-                match found {
-                    Some(at) => listpack::replace(pack, at, ValueRef::of(value)),
-                    None => listpack::push(pack, &[field, value].map(ValueRef::of)),
-                }
-                found.is_none()
-            }
-            None => self.spread(fields, added, limits).insert(field, value),
+        let Some(form) = admission::admit(pack, fields, longest, added, limits.hash) else {
+            self.spread(fields, added, limits);
+            return self.put(field, value, keeps_expiry, limits);
+        };
+        pack.set_form(form);
+        let Some(at) = found else {
+            packed::push(pack, field, value);
+            return true;
+        };
+        listpack::replace(pack, at, ValueRef::of(value));
+        if !keeps_expiry && Times::of(Listpack::of(pack)).is_some() {
+            packed::set_expiry(pack, field, None);
         }
-    }
-
-    /// As `insert`, but keeps the field's expiry.
-    pub fn update(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
-        self.remove_if_expired(field);
-        match self.0.shape_mut() {
-            ShapeMut::Big(Big::Timed(timed)) => timed.plain.insert(field, value, limits),
-            _ => self.insert(field, value, limits),
-        }
-    }
-
-    /// Whether there are hidden fields, which have expired and await removal.
-    #[must_use]
-    pub fn has_hidden_fields(&self) -> bool {
-        self.times().is_some_and(|times| times.hidden() > 0)
-    }
-
-    /// Removes the field only if it has expired. Returns whether it did.
-    pub fn remove_if_expired(&mut self, field: &[u8]) -> bool {
-        match self.0.shape_mut() {
-            ShapeMut::Big(Big::Timed(timed)) if timed.times.hides(field) => {
-                timed.times.set(field, None);
-                timed.plain.remove(field);
-                self.unwrap_if_timeless();
-                true
-            }
-            _ => false,
-        }
-    }
-
-    /// The field's expiry: `None` if the field does not exist, `Some(None)` if it has no expiry.
-    #[must_use]
-    pub fn expiry(&self, field: &[u8]) -> Option<Option<Millis>> {
-        self.contains(field).then(|| self.times().and_then(|times| times.get(field)))
-    }
-
-    /// Sets or clears the field's expiry. Returns false if the field does not exist.
-    pub fn set_expiry(&mut self, field: &[u8], at: Option<Millis>) -> bool {
-        if !self.contains(field) {
-            return false;
-        }
-        if at.is_some() && self.times().is_none() {
-            let timed = Timed { plain: std::mem::take(self), times: Times::default() };
-            self.0 = PackOr::big(Box::new(Big::Timed(Box::new(timed))));
-        }
-        if let ShapeMut::Big(Big::Timed(timed)) = self.0.shape_mut() {
-            timed.times.set(field, at);
-            self.unwrap_if_timeless();
-        }
-        true
-    }
-
-    /// The expiring fields, in order of expiry time.
-    pub fn expiring(&self) -> impl Iterator<Item = (&[u8], Millis)> {
-        self.times().into_iter().flat_map(Times::iter)
-    }
-
-    fn times(&self) -> Option<&Times> {
-        match self.0.shape() {
-            Shape::Big(Big::Timed(timed)) => Some(&timed.times),
-            _ => None,
-        }
-    }
-
-    fn unwrap_if_timeless(&mut self) {
-        if let ShapeMut::Big(Big::Timed(timed)) = self.0.shape_mut()
-            && timed.times.is_empty()
-        {
-            *self = std::mem::take(&mut timed.plain);
-        }
+        false
     }
 
     /// Sets the value of a field that does not exist yet; false if it does.
@@ -259,53 +195,43 @@ impl Hash {
     /// Removes the field; true if it was there.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         match self.0.shape_mut() {
-            ShapeMut::Pack(pack) => {
-                let list = Listpack::of(pack);
-                let Some(value) = find(list, field) else { return false };
-                let at = list.previous(value).expect("a field precedes every value");
-                listpack::remove(pack, at, 2);
-                true
-            }
+            ShapeMut::Pack(pack) => packed::remove(pack, field),
             ShapeMut::Big(Big::Table(table)) => table.remove(field),
-            ShapeMut::Big(Big::Timed(timed)) => {
-                if timed.times.hides(field) {
-                    return false;
-                }
-                self.set_expiry(field, None);
-                match self.0.shape_mut() {
-                    ShapeMut::Big(Big::Timed(timed)) => timed.plain.remove(field),
-                    _ => self.remove(field),
-                }
+            ShapeMut::Big(Big::Timed(_)) => {
+                self.edit_timed(|timed| !timed.hides(field) && timed.remove(field)) == Some(true)
             }
         }
     }
 
     /// Converts the listpack to a table with capacity for `fields` fields and `added` more bytes.
-    fn spread(&mut self, fields: usize, added: usize, limits: &Limits) -> &mut Table {
-        if let Shape::Pack(pack) = self.0.shape() {
+    #[cold]
+    fn spread(&mut self, fields: usize, added: usize, limits: &Limits) {
+        let Shape::Pack(pack) = self.0.shape() else { return };
+        let list = Listpack::of(pack);
+        let mut buffers = (itoa::Buffer::new(), itoa::Buffer::new());
+        let big = if Times::of(list).is_some() {
+            let mut timed = Timed::new(Table::new(limits.hasher.clone(), 0, 0));
+            for (field, value, at) in packed::entries(list) {
+                timed.put(field.text(&mut buffers.0), value.text(&mut buffers.1), at);
+            }
+            Big::Timed(Box::new(timed))
+        } else {
             let mut table = Table::new(limits.hasher.clone(), fields, pack.total() + added);
-            let mut buffers = (itoa::Buffer::new(), itoa::Buffer::new());
-            for (field, value) in Pairs(Listpack::of(pack).iter()) {
+            for (field, value) in Pairs(list.iter()) {
                 table.insert(field.text(&mut buffers.0), value.text(&mut buffers.1));
             }
-            self.0 = PackOr::big(Box::new(Big::Table(table)));
-        }
-        match self.0.shape_mut() {
-            ShapeMut::Big(Big::Table(table)) => table,
-            _ => unreachable!("just made big"),
-        }
+            Big::Table(table)
+        };
+        self.0 = PackOr::big(Box::new(big));
     }
 
     /// Fields and values: a packed hash's in order of insertion, a big one's in no order.
     #[must_use]
     pub fn iter(&self) -> Iter<'_> {
         match self.0.shape() {
-            Shape::Pack(pack) => Iter::Pack(Pairs(Listpack::of(pack).iter())),
+            Shape::Pack(pack) => Iter::Pack(packed::pairs(Listpack::of(pack))),
             Shape::Big(Big::Table(table)) => Iter::Table(table.iter()),
-            Shape::Big(Big::Timed(timed)) if timed.times.hidden() == 0 => timed.plain.iter(),
-            Shape::Big(Big::Timed(timed)) => {
-                Iter::Timed(Box::new(timed.plain.iter()), &timed.times)
-            }
+            Shape::Big(Big::Timed(timed)) => Iter::Timed(Box::new(TimedIter::new(timed))),
         }
     }
 
@@ -325,15 +251,9 @@ impl Hash {
             Shape::Big(Big::Table(table)) => table.scan(cursor, count, |field, value| {
                 emit(ValueRef::Bytes(field), ValueRef::Bytes(value));
             }),
-            Shape::Big(Big::Timed(timed)) => {
-                let mut digits = itoa::Buffer::new();
-                let mut emit = |field: ValueRef<'_>, value: ValueRef<'_>| {
-                    if !timed.times.hides(field.text(&mut digits)) {
-                        emit(field, value);
-                    }
-                };
-                timed.plain.scan_dyn(cursor, count, &mut emit)
-            }
+            Shape::Big(Big::Timed(timed)) => timed.scan(cursor, count, |field, value| {
+                emit(ValueRef::Bytes(field), ValueRef::Bytes(value));
+            }),
         }
     }
 
@@ -348,11 +268,9 @@ impl Hash {
                 Some((ValueRef::Bytes(field), ValueRef::Bytes(value)))
             }
             Shape::Big(Big::Timed(timed)) => {
-                let mut digits = itoa::Buffer::new();
-                let mut draw = || timed.plain.random(rng);
-                let is_live =
-                    |(field, _): &(ValueRef<'_>, _)| !timed.times.hides(field.text(&mut digits));
-                let drawn = (0..LIVE_TRIES).map_while(|_| draw()).find(is_live);
+                let drawn = (0..LIVE_TRIES).find_map(|_| timed.random(rng));
+                let drawn =
+                    drawn.map(|(field, value)| (ValueRef::Bytes(field), ValueRef::Bytes(value)));
                 drawn.or_else(|| self.iter().nth(rng.index(self.len().max(1))))
             }
         }
@@ -366,8 +284,10 @@ impl Hash {
         mut emit: impl FnMut(ValueRef<'_>, ValueRef<'_>),
     ) {
         match self.0.shape() {
-            Shape::Big(Big::Timed(timed)) if timed.times.hidden() == 0 => {
-                timed.plain.sample_dyn(count, rng, &mut emit);
+            Shape::Big(Big::Timed(timed)) if timed.hidden() == 0 => {
+                timed.sample(count, rng, |field, value| {
+                    emit(ValueRef::Bytes(field), ValueRef::Bytes(value));
+                });
             }
             Shape::Pack(_) | Shape::Big(Big::Timed(_)) => {
                 let mut selection = Selection::new(count, self.len());
@@ -380,31 +300,11 @@ impl Hash {
         }
     }
 
-    /// As `scan` and `sample`, for the hash inside a timed one. Generic closures would cause
-    /// infinitely recursive instantiation.
-    fn scan_dyn(
-        &self,
-        cursor: u64,
-        count: usize,
-        emit: &mut dyn FnMut(ValueRef<'_>, ValueRef<'_>),
-    ) -> u64 {
-        self.scan(cursor, count, emit)
-    }
-
-    fn sample_dyn(
-        &self,
-        count: usize,
-        rng: &mut Rng,
-        emit: &mut dyn FnMut(ValueRef<'_>, ValueRef<'_>),
-    ) {
-        self.sample(count, rng, emit);
-    }
-
     /// The listpack bytes to dump, if the hash is reported as a listpack.
     #[must_use]
     pub fn as_listpack(&self) -> Option<&[u8]> {
         match self.0.shape() {
-            Shape::Pack(pack) if pack.form() == Form::Listpack => Some(pack.bytes()),
+            Shape::Pack(pack) if self.encoding() == "listpack" => Some(pack.bytes()),
             Shape::Pack(_) | Shape::Big(_) => None,
         }
     }
@@ -428,9 +328,7 @@ impl Hash {
         let mut hash = Hash(PackOr::pack(pack));
         match (form, hash.0.shape_mut()) {
             (Some(form), ShapeMut::Pack(pack)) => pack.set_form(form),
-            _ => {
-                hash.spread(fields.len(), 0, limits);
-            }
+            _ => hash.spread(fields.len(), 0, limits),
         }
         Ok(hash)
     }
@@ -442,26 +340,17 @@ impl Hash {
                 assert_ne!(pack.form(), Form::Intset);
                 let list = Listpack::of(pack);
                 list.check();
-                assert_eq!(list.len() % 2, 0, "a value for every field");
+                Times::of(list).inspect(|times| times.check(self.len()));
                 let fields: BTreeSet<_> = self.iter().map(|(field, _)| field.to_vec()).collect();
                 assert_eq!(fields.len(), self.len(), "fields are unique");
             }
             Shape::Big(Big::Table(table)) => table.check(),
             Shape::Big(Big::Timed(timed)) => {
-                assert!(timed.plain.times().is_none() && !timed.times.is_empty());
-                assert!(timed.times.iter().all(|(field, _)| timed.plain.contains(field)));
-                timed.times.check();
-                timed.plain.check();
+                assert!(!timed.expiring.is_empty());
+                timed.check();
             }
         }
     }
-}
-
-/// The offset of the field's value.
-#[inline]
-fn find(list: Listpack<'_>, field: &[u8]) -> Option<usize> {
-    let at = list.find(list.start(), 1, &Needle::new(field))?;
-    Some(list.entry(at)?.1)
 }
 
 #[cfg(test)]

@@ -51,6 +51,20 @@ pub struct Table {
 }
 
 impl Table {
+    /// The number of bits of a scan position.
+    pub const POSITION_BITS: u32 = POSITION_BITS;
+
+    /// A key's scan position. It is the same in all tables with the same hasher.
+    #[must_use]
+    pub fn position(&self, key: &[u8]) -> u64 {
+        self.hasher.hash(key) >> (64 - POSITION_BITS)
+    }
+
+    #[must_use]
+    pub fn hasher(&self) -> &KeyHasher {
+        &self.hasher
+    }
+
     /// An empty table with room for about `count` keys of `bytes` bytes in all.
     #[must_use]
     pub fn new(hasher: KeyHasher, count: usize, bytes: usize) -> Table {

@@ -18,7 +18,7 @@ fn elements(entry: EntryRef<'_>) -> Vec<Vec<u8>> {
         Object::Set(set) => set.iter().map(|member| member.to_vec()).collect(),
         Object::Hash(hash) => {
             let pairs = hash.iter().map(|(f, v)| pair(&f.to_vec(), &v.to_vec()));
-            let times = hash.expiring().map(|(f, at)| pair(f, at.0.to_string().as_bytes()));
+            let times = hash.expiring().map(|(f, at)| pair(&f, at.0.to_string().as_bytes()));
             pairs.chain(times).collect()
         }
         Object::Zset(zset) => {

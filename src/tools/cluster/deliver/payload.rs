@@ -45,7 +45,7 @@ pub(in crate::tools::cluster) fn without_expired_fields(
 ) -> Option<Loaded> {
     let Loaded::Hash(hash) = &mut value else { return Some(value) };
     let expired = hash.expiring().filter(|(_, at)| at.is_over(now));
-    let expired: Vec<Vec<u8>> = expired.map(|(field, _)| field.to_vec()).collect();
+    let expired: Vec<Vec<u8>> = expired.map(|(field, _)| field).collect();
     for field in &expired {
         hash.remove(field);
     }
@@ -69,7 +69,7 @@ fn canonical_form(payload: &[u8], now: Millis, limits: &Limits) -> Option<Vec<u8
             let mut expiring: Vec<_> = hash.expiring().collect();
             expiring.sort_unstable();
             for (field, at) in expiring {
-                form.extend_from_slice(field);
+                form.extend(field);
                 form.extend(at.0.to_le_bytes());
             }
         }
