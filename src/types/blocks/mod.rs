@@ -198,10 +198,9 @@ impl<'a> ThreadCache<'a> {
     #[inline]
     unsafe fn give(&mut self, block: NonNull<u8>, size: usize) {
         let class = class_of(size);
+        let is_in_pass = self.heap.pass.running.load(Ordering::Relaxed) != 0;
         // SAFETY: guaranteed by the caller.
-        if self.heap.pass.running.load(Ordering::Relaxed) != 0
-            && unsafe { self.bypass(class, block) }
-        {
+        if is_in_pass && unsafe { self.bypass(class, block) } {
             return;
         }
         if self.blocks[class].len() >= 2 * batch(size) {
