@@ -94,6 +94,10 @@ fn main() -> ExitCode {
     let mode = |is_sentinel| Mode { is_sentinel, may_daemonize: product != "redpoll" };
     let Arguments { command } = match arguments.get(1) {
         Some(tool) if tool == "cluster" => redpoll::tools::cluster::parse(arguments),
+        // Building the parser of all subcommands would stay in the server's resident memory.
+        Some(tool) if tool == "server" && !arguments.iter().any(is_for_parser) => {
+            Arguments { command: Command::Server { arguments: arguments.split_off(2) } }
+        }
         _ => Arguments::parse_from(arguments),
     };
     if !matches!(command, Command::Server { .. } | Command::Sentinel { .. } | Command::Cluster(_)) {
@@ -115,6 +119,13 @@ fn main() -> ExitCode {
             redpoll::tools::manual::pages(Arguments::command(), &directory)
         }
     }
+}
+
+/// Whether the parser may treat an argument of `redpoll server` specially, instead of passing it
+/// on.
+fn is_for_parser(argument: &OsString) -> bool {
+    let bytes = argument.as_encoded_bytes();
+    bytes == b"--" || bytes.starts_with(b"-h") || bytes.starts_with(b"--help")
 }
 
 /// An executable named `PRODUCT-TOOL` runs the subcommand `TOOL`.

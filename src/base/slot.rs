@@ -24,6 +24,16 @@ impl Slot {
         Slot(crc16(hash_tag(key).unwrap_or(key)) % Slot::COUNT as u16)
     }
 
+    /// The slot of every key that matches a glob pattern, if the pattern determines one: it has a
+    /// hash tag before its first special character, or has no special character.
+    #[must_use]
+    pub fn of_pattern(pattern: &[u8]) -> Option<Slot> {
+        match pattern.iter().position(|byte| b"*?[\\".contains(byte)) {
+            Some(special) => hash_tag(&pattern[..special]).map(|_| Slot::of(pattern)),
+            None => Some(Slot::of(pattern)),
+        }
+    }
+
     #[must_use]
     pub const fn number(self) -> u16 {
         self.0
@@ -251,6 +261,16 @@ mod tests {
         ];
         for &(key, slot) in cases {
             assert_eq!(Slot::of(key).number(), slot, "{key:?}");
+        }
+    }
+
+    #[test]
+    fn pattern_has_a_slot_if_its_tag_precedes_all_special_characters() {
+        for (pattern, key) in [("{a}*", "a"), ("x{a}?{b}", "a"), ("plain", "plain"), ("{}", "{}")] {
+            assert_eq!(Slot::of_pattern(pattern.as_bytes()), Some(Slot::of(key.as_bytes())));
+        }
+        for pattern in ["*", "*{a}", "{a*}", "{a?}", "[{]a}", "{a\\}b}", "{}{a}*", "{a*", "\\{a}"] {
+            assert_eq!(Slot::of_pattern(pattern.as_bytes()), None, "{pattern}");
         }
     }
 

@@ -165,6 +165,12 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
+    /// The slot of all keys that match the MATCH pattern, if it determines one.
+    #[must_use]
+    pub fn pattern_slot(&self) -> Option<Slot> {
+        self.pattern.and_then(Slot::of_pattern)
+    }
+
     /// Whether the element matches the MATCH pattern.
     #[inline]
     #[must_use]

@@ -2,22 +2,17 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use parking_lot::Mutex;
-
+use super::cells::Cells;
 use super::occupancy::Occupancy;
 use super::schedule::ExpirySchedule;
-use super::slot_store::SlotStore;
-use crate::base::Slot;
+use crate::base::{Rng, Slot};
 
 /// The key counts are sharded over this many cache lines, so that workers rarely contend.
 const SHARDS: usize = 16;
 
-/// A slot with its lock. It fills exactly one cache line, which avoids false sharing.
-#[repr(align(64))]
-#[derive(Default)]
-struct Cell(Mutex<SlotStore>);
-
-const _: () = assert!(size_of::<Cell>() == 64);
+/// The number of random cells that are tried before the occupied slots are counted. It is enough if
+/// one cell in four has keys.
+const DRAWS: usize = 8;
 
 #[repr(align(128))]
 #[derive(Default)]
@@ -27,8 +22,9 @@ struct Shard {
 }
 
 /// The slots of one database, with its key counts and expiry schedule.
+#[derive(Default)]
 pub(super) struct Database {
-    slots: Box<[Cell]>,
+    pub cells: Cells,
     shards: [Shard; SHARDS],
     /// The slots that have keys. `expiring` is those that have keys with an expiry.
     occupied: Occupancy,
@@ -36,28 +32,26 @@ pub(super) struct Database {
     pub schedule: ExpirySchedule,
 }
 
-impl Default for Database {
-    fn default() -> Database {
-        Database {
-            slots: (0..Slot::COUNT).map(|_| Cell::default()).collect(),
-            shards: Default::default(),
-            occupied: Occupancy::default(),
-            expiring: Occupancy::default(),
-            schedule: ExpirySchedule::default(),
-        }
-    }
-}
-
 impl Database {
-    #[inline]
-    pub(super) fn slot(&self, slot: Slot) -> &Mutex<SlotStore> {
-        &self.slots[slot.index()].0
-    }
-
     /// Records whether a slot has keys, and keys with an expiry. The caller holds the slot's lock.
     pub(super) fn occupy(&self, slot: Slot, keys: bool, expires: bool) {
         self.occupied.set(slot, keys);
         self.expiring.set(slot, expires);
+        if !keys {
+            self.cells.emptied(slot);
+        }
+    }
+
+    /// A uniformly random slot that has keys or, with `expiring`, keys with an expiry.
+    pub(super) fn random_slot(&self, expiring: bool, rng: &mut Rng) -> Option<Slot> {
+        let slots = self.occupancy(expiring);
+        let drawn = (0..DRAWS).find_map(|_| self.cells.draw(rng).filter(|it| slots.contains(*it)));
+        drawn.or_else(|| slots.random(rng))
+    }
+
+    /// Whether the database has far more cells than it needs.
+    pub(super) fn is_oversized(&self) -> bool {
+        self.cells.is_oversized(self.occupied.len())
     }
 
     /// The slots that have keys or, with `expiring`, keys with an expiry.

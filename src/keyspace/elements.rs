@@ -11,21 +11,19 @@
 
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;
-use crate::base::{Millis, Slot};
+use crate::base::Millis;
 
 /// The number of buckets that are searched each time a slot is locked.
 const BUCKETS_PER_LOCK: usize = 64;
 
 impl Keyspace {
     /// Whether any collection has elements with an expiry. Other threads may write meanwhile.
-    /// `lane` is the calling thread's shard of the keyspace lock. O(slots), plus O(keys) of the
-    /// slots that ever had such a collection, up to the first match.
+    /// `lane` is the calling thread's shard of the keyspace lock. O(non-empty slots), plus O(keys)
+    /// of the slots that ever had such a collection, up to the first match.
     #[must_use]
     pub fn has_expiring_elements(&self, lane: usize) -> bool {
-        let databases = (0..self.databases()).map(|db| db as u8);
-        let mut places = databases
-            .filter(|&db| self.is_allocated(db))
-            .flat_map(|db| Slot::all().map(move |slot| Place { db, slot }));
+        let places = |db| self.occupied(db).map(move |slot| Place { db, slot });
+        let mut places = self.database_numbers().flat_map(places);
         places.any(|place| self.has_expiring_elements_in(place, lane))
     }
 
@@ -64,6 +62,7 @@ fn search_buckets(store: &SlotStore, mut position: u64) -> (bool, Option<u64>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::Slot;
     use crate::base::{KeyHasher, Rng};
     use crate::keyspace::{Encode, EntryRef, Key, LockedSlots, SnapshotIter};
     use crate::types::{Hash, Limits};

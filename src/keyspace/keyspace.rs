@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwapOption, Guard};
-use parking_lot::Mutex;
 
 use super::access::Expiry;
 use super::accounting::MemoryAccounting;
@@ -22,6 +21,7 @@ use super::lock::KeyspaceLock;
 use super::lru::LruMode;
 use super::queues::Queues;
 use super::slot_store::SlotStore;
+use super::slots::CellPins;
 use super::snapshot::Snapshots;
 use super::table::Table;
 use crate::base::{KeyHasher, Millis, Rng, Slot, SlotSet};
@@ -58,6 +58,7 @@ pub struct Keyspace {
     /// The slots whose keys clients must not see yet.
     hidden: HiddenSlots,
     pub(super) snapshots: Snapshots,
+    pub(super) pins: CellPins,
 }
 
 impl fmt::Debug for Keyspace {
@@ -87,6 +88,7 @@ impl Keyspace {
             queues: ArcSwapOption::empty(),
             hidden: HiddenSlots::default(),
             snapshots: Snapshots::default(),
+            pins: CellPins::default(),
         }
     }
 
@@ -138,15 +140,10 @@ impl Keyspace {
         self.cell(db).get_or_init(Box::default)
     }
 
-    /// A slot with its lock. Changes to its number of keys must be counted, so prefer
-    /// [`Keyspace::with_slot`] or [`super::LockedSlots`].
-    ///
-    /// # Panics
-    /// If there is no such database.
+    /// A database, unless it was never used.
     #[inline]
-    #[must_use]
-    pub(super) fn slot(&self, place: Place) -> &Mutex<SlotStore> {
-        self.database(place.db).slot(place.slot)
+    pub(super) fn allocated(&self, db: u8) -> Option<&Database> {
+        self.cell(db).get().map(|database| &**database)
     }
 
     /// Whether a slot is reserved for long work. Active expiry and eviction skip such slots.
@@ -192,7 +189,7 @@ impl Keyspace {
 
     /// A random slot that has keys or, with `expiring`, keys with an expiry.
     pub(super) fn random_slot(&self, db: u8, expiring: bool, rng: &mut Rng) -> Option<Slot> {
-        self.cell(db).get()?.occupancy(expiring).random(rng)
+        self.cell(db).get()?.random_slot(expiring, rng)
     }
 
     /// The mean number of keys (with `expiring`, of keys with an expiry) in the slots that have
@@ -245,7 +242,9 @@ impl Keyspace {
     /// Prefetches the cache line with a slot's lock and header.
     #[inline]
     pub fn prefetch_slot(&self, place: Place) {
-        crate::types::compact::prefetch(self.slot(place));
+        if let Some(database) = self.allocated(place.db) {
+            database.cells.prefetch(place.slot);
+        }
     }
 
     /// (keys, keys with an expiry) of a database. O(1), and exact when no thread is writing.
@@ -272,7 +271,9 @@ impl Keyspace {
     #[must_use]
     pub fn visible_counts(&self, db: u8) -> (usize, usize) {
         let (mut keys, mut expires) = self.counts(db);
+        let mut pin = None;
         for slot in self.hidden.iter().filter(|_| self.is_allocated(db)) {
+            pin.get_or_insert_with(|| self.pin_cells());
             if let Some(store) = self.slot(Place { db, slot }).try_lock() {
                 self.hidden.record(slot, &store);
             }

@@ -9,6 +9,8 @@
 //! are no reservations. It checks for them while it holds the first shard, which every reserving
 //! thread has to acquire once.
 
+use std::time::Duration;
+
 use parking_lot::{Mutex, MutexGuard};
 
 use super::reservations::{Reservation, ReservationRequest, ReservationScope, Reservations};
@@ -109,6 +111,20 @@ impl KeyspaceLock {
         }
         let others = others.iter().map(|lane| lane.0.lock());
         Ok(KeyspaceGuard::Exclusive(std::iter::once(first).chain(others).collect()))
+    }
+
+    /// Takes the exclusive lock, unless there is a reservation or a shard stays locked for
+    /// `timeout`.
+    #[cold]
+    pub fn try_exclusive(&self, timeout: Duration) -> Option<KeyspaceGuard<'_>> {
+        let lanes = self.lanes.iter().map(|lane| lane.0.try_lock_for(timeout));
+        let lanes = lanes.collect::<Option<_>>()?;
+        self.reservations.first().is_none().then_some(KeyspaceGuard::Exclusive(lanes))
+    }
+
+    /// Whether any thread holds a shard.
+    pub(super) fn is_held(&self) -> bool {
+        self.lanes.iter().any(|lane| lane.0.is_locked())
     }
 
     /// Reserves the requested slots for long work on `thread`, once no other reservation overlaps

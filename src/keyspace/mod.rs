@@ -7,6 +7,7 @@
 
 pub mod access;
 mod accounting;
+mod cells;
 mod database;
 mod elements;
 pub mod entry;
@@ -25,6 +26,7 @@ pub mod scan;
 mod schedule;
 mod shape;
 pub mod slot_store;
+mod slots;
 pub mod snapshot;
 pub mod string;
 pub mod sweep;
@@ -35,6 +37,7 @@ pub use access::{
     SideEffectKind, WrongType,
 };
 pub use accounting::MemoryAccounting;
+pub use cells::Shrinker;
 pub use entry::{Entry, EntryMut, EntryRef};
 pub use evict::{Criteria, Eviction, Evictor, Order};
 pub use keyspace::{Keyspace, Place};

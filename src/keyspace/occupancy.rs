@@ -1,14 +1,10 @@
-//! A bitmap of a database's non-empty slots, so that a random one is found quickly even if there
-//! are few.
+//! A bitmap of a database's non-empty slots, so that iterations and random draws skip the others.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::{Rng, Slot};
 
 const WORDS: usize = Slot::COUNT / 64;
-/// The number of random slots that are tried before the occupied ones are counted. It is enough if
-/// one slot in four is occupied.
-const TRIES: usize = 8;
 
 /// A set of slots. A thread changes a slot's bit only under that slot's lock.
 pub(super) struct Occupancy([AtomicU64; WORDS]);
@@ -23,9 +19,9 @@ impl Occupancy {
     pub(super) fn set(&self, slot: Slot, occupied: bool) {
         let (word, bit) = (&self.0[slot.index() / 64], 1 << (slot.index() % 64));
         if occupied {
-            word.fetch_or(bit, Ordering::Relaxed);
+            word.fetch_or(bit, Ordering::Release);
         } else {
-            word.fetch_and(!bit, Ordering::Relaxed);
+            word.fetch_and(!bit, Ordering::Release);
         }
     }
 
@@ -37,14 +33,27 @@ impl Occupancy {
         self.0.iter().for_each(|word| word.store(0, Ordering::Relaxed));
     }
 
+    /// The first slot in the set whose number is at least `from`.
+    #[inline]
+    pub(super) fn next(&self, from: usize) -> Option<Slot> {
+        let mut index = from / 64;
+        let mut bits = self.0.get(index)?.load(Ordering::Acquire) & u64::MAX << (from % 64);
+        while bits == 0 {
+            index += 1;
+            bits = self.0.get(index)?.load(Ordering::Acquire);
+        }
+        Slot::new((index * 64) as u16 + bits.trailing_zeros() as u16)
+    }
+
     /// The slots in the set, ascending.
     pub(super) fn iter(&self) -> impl Iterator<Item = Slot> {
-        Slot::all().filter(|slot| self.contains(*slot))
+        std::iter::successors(self.next(0), |slot| self.next(slot.index() + 1))
     }
 
     /// Number of slots in the set.
     pub(super) fn len(&self) -> usize {
-        self.0.iter().map(|word| word.load(Ordering::Relaxed).count_ones() as usize).sum()
+        let words = self.0.iter().map(|word| word.load(Ordering::Relaxed));
+        words.filter(|word| *word != 0).map(|word| word.count_ones() as usize).sum()
     }
 
     /// Whether no slot is in the set.
@@ -52,17 +61,10 @@ impl Occupancy {
         self.0.iter().all(|word| word.load(Ordering::Relaxed) == 0)
     }
 
-    /// A uniformly random slot of the set. O(1) if many are occupied; otherwise 256 words are read.
+    /// A uniformly random slot of the set. It reads all 256 words.
     pub(super) fn random(&self, rng: &mut Rng) -> Option<Slot> {
-        for _ in 0..TRIES {
-            let slot = Slot::new(rng.below(Slot::COUNT as u64) as u16)?;
-            if self.contains(slot) {
-                return Some(slot);
-            }
-        }
-        let ones = |word: &AtomicU64| u64::from(word.load(Ordering::Relaxed).count_ones());
-        let total: u64 = self.0.iter().map(ones).sum();
-        let mut skipped = if total > 0 { rng.below(total) } else { return None };
+        let total = self.len();
+        let mut skipped = if total > 0 { rng.index(total) } else { return None };
         let mut last = None;
         for (index, word) in self.0.iter().enumerate() {
             let mut bits = word.load(Ordering::Relaxed);
@@ -89,6 +91,7 @@ mod tests {
         assert_eq!(bits.random(&mut rng), None);
         let slots: Vec<Slot> = [0, 1, 63, 64, 9000, 16383].map(|n| Slot::new(n).unwrap()).into();
         slots.iter().for_each(|&slot| bits.set(slot, true));
+        assert!(bits.iter().eq(slots.iter().copied()));
         let mut seen = vec![0; slots.len()];
         for _ in 0..6000 {
             let slot = bits.random(&mut rng).expect("some are occupied");

@@ -3,7 +3,6 @@
 use super::access::Garbage;
 use super::keyspace::{Keyspace, Place};
 use super::lock::KeyspaceGuard;
-use crate::base::Slot;
 
 impl Keyspace {
     /// Creates a temporary keyspace with the same number of databases and the same hash function.
@@ -28,11 +27,7 @@ impl Keyspace {
         );
         let mut garbage = Vec::new();
         for db in 0..=(self.databases() - 1) as u8 {
-            if !self.is_allocated(db) && !other.is_allocated(db) {
-                continue;
-            }
-            for slot in Slot::all() {
-                let place = Place { db, slot };
+            for place in self.occupied(db).map(|slot| Place { db, slot }) {
                 let (table, bytes) = self.with_slot(place, |store| {
                     let bytes = store.bytes();
                     (self.empty_slot(place, store), bytes)
@@ -40,11 +35,11 @@ impl Keyspace {
                 if !table.is_empty() {
                     garbage.push(Garbage::Table(table, bytes));
                 }
-                if other.is_allocated(db) {
-                    let new = std::mem::take(&mut *other.slot(place).lock());
-                    let walk = self.snapshot_epoch();
-                    self.with_slot(place, |store| store.replace(new, walk));
-                }
+            }
+            for place in other.occupied(db).map(|slot| Place { db, slot }) {
+                let new = std::mem::take(&mut *other.slot(place).lock());
+                let epoch = self.snapshot_epoch();
+                self.with_slot(place, |store| store.replace(new, epoch));
             }
         }
         self.reset_queues();
@@ -55,7 +50,7 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{KeyHasher, Millis, Rng};
+    use crate::base::{KeyHasher, Millis, Rng, Slot};
     use crate::keyspace::{Entry, Key, LockedSlots, NewStr};
 
     fn put(keyspace: &Keyspace, db: u8, name: &str, value: &str) {

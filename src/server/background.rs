@@ -17,7 +17,7 @@ use crate::cluster::ClusterView;
 use crate::commands::Observers;
 use crate::commands::observers;
 use crate::engine::{EvictionContext, EvictionDriver};
-use crate::keyspace::{LockedSlots, Table};
+use crate::keyspace::{LockedSlots, Shrinker, Table};
 use crate::state::{Lane, Server};
 
 /// The interval of active expiry cycles. Each cycle uses only a share of it.
@@ -47,6 +47,7 @@ impl BackgroundThread {
                 let lane = server.lane(Lane::Background);
                 let (mut sweep, mut driver) = (ActiveExpiry::new(lane), EvictionDriver::default());
                 let (mut rng, mut is_full) = (Rng::from_entropy(), false);
+                let mut shrinker = Shrinker::default();
                 let mut thread_cache = ThreadCache::default();
                 let mut round = sweep.clock().read();
                 while !stopped.load(Ordering::Acquire) {
@@ -56,6 +57,7 @@ impl BackgroundThread {
                     let now = sweep.clock().read();
                     if now >= round {
                         sweep.cycle(&server, ROUND);
+                        shrinker.tick(&server.keyspace);
                         thread_cache.tick();
                         round = now + ROUND;
                     }

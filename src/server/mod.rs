@@ -5,6 +5,7 @@ mod accept;
 mod acl;
 mod active_expiry;
 mod aof;
+mod arenas;
 mod argv;
 mod background;
 mod boot;

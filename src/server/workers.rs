@@ -56,6 +56,7 @@ pub(super) fn spawn(
     let (sender, receiver) = unbounded_channel();
     let (report, started) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
+        super::arenas::bind_worker(index);
         // A local runtime must be built on its own thread. It saves each request the queue of a
         // `LocalSet`.
         let built = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());

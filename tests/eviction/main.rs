@@ -2,6 +2,7 @@
 //! policy, and refusals are those of redis-server.
 
 mod memory_release;
+mod small_databases;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

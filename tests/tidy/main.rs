@@ -62,11 +62,13 @@ const NOT_IN_COMMANDS: &[&str] = &["Held::new", "Held::lock", "Held::whole", "He
 const UNSAFE_FILES: &[&str] = &[
     "src/base/checked.rs",
     "benches/net/floor/uring.rs",
+    "src/server/arenas.rs",
     "src/server/crash/allocator.rs",
     "src/server/crash/signals.rs",
     "src/server/process.rs",
     "src/server/resources.rs",
     "src/script/lua",
+    "src/keyspace/cells",
     "src/keyspace/entry",
     "src/keyspace/table",
     "src/types/blocks",

@@ -1,6 +1,6 @@
 //! Keyspace iteration: KEYS, SCAN and RANDOMKEY.
 
-use crate::base::glob;
+use crate::base::{Slot, glob};
 use crate::commands::scan::{Extra, Options, Page, read_cursor};
 use crate::commands::{Args, Command, Ctx, Reply, observers};
 use crate::keyspace::EntryRef;
@@ -37,12 +37,17 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let begun = cx.out.begin_deferred();
     let mut found = 0;
     let out = &mut *cx.out;
-    cx.db.all_slots(args.plan())?.each_key(|entry| {
+    let show = |entry: EntryRef<'_>| {
         if pattern == b"*" || glob::matches(pattern, entry.key(), false) {
             out.bulk(entry.key());
             found += 1;
         }
-    });
+    };
+    let slots = cx.db.all_slots(args.plan())?;
+    match Slot::of_pattern(pattern) {
+        Some(slot) => slots.scan_slot(slot, usize::MAX, show),
+        None => slots.each_key(show),
+    }
     cx.out.end_array(begun, found);
     Ok(Reply::Written)
 }
@@ -86,7 +91,11 @@ fn scan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
     };
     let expired = |place, key: &[u8]| observers::removed(server, place, key, Event::EXPIRED);
-    let next = cx.db.all_slots(args.plan())?.scan(cursor, options.count, show, expired);
+    let mut slots = cx.db.all_slots(args.plan())?;
+    let next = match options.pattern_slot() {
+        Some(slot) => slots.scan_only(slot, cursor, options.count, show, expired),
+        None => slots.scan(cursor, options.count, show, expired),
+    };
     page.finish(next, cx.out);
     Ok(Reply::Written)
 }

@@ -6,7 +6,6 @@
 
 use sha1::{Digest as _, Sha1};
 
-use crate::base::Slot;
 use crate::base::number::format_double;
 use crate::commands::{Args, Ctx, Reply};
 use crate::keyspace::EntryRef;
@@ -50,14 +49,12 @@ pub(super) fn digest(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
         }
         all.mix(&u32::from(db).to_be_bytes());
         slots.select(db);
-        for slot in Slot::all() {
-            slots.scan_slot(slot, usize::MAX, |entry| {
-                let mut one = Digest::default();
-                one.mix(entry.key());
-                add_value(&mut one, entry);
-                all.add(&one.0);
-            });
-        }
+        slots.each_key(|entry| {
+            let mut one = Digest::default();
+            one.mix(entry.key());
+            add_value(&mut one, entry);
+            all.add(&one.0);
+        });
     }
     cx.out.simple(&all.hex());
     Ok(Reply::Written)

@@ -3,24 +3,23 @@
 use std::collections::BTreeMap;
 
 use super::{Garbage, LockedSlots};
-use crate::base::Slot;
 use crate::keyspace::keyspace::Place;
 use crate::keyspace::slot_store::SlotStore;
 
+/// A flush frees up to this many bytes itself, which is cheaper than waking the background thread.
+const FREED_AT_ONCE_MAX: u64 = 16 * 1024;
+
 impl LockedSlots<'_> {
-    /// Empties a database and moves its tables to the garbage list. Returns the number of keys
-    /// removed.
+    /// Empties a database and moves most of its tables to the garbage list. Returns the number
+    /// of keys removed.
     ///
     /// # Panics
     /// Outside exclusive mode.
     pub fn flush(&mut self, db: u8) -> usize {
         assert!(self.is_exclusive(), "the exclusive keyspace lock is required");
-        if !self.keyspace.is_allocated(db) {
-            return 0;
-        }
-        self.keyspace.reset_queues();
-        let mut keys = 0;
-        for slot in Slot::all() {
+        let (mut keys, mut freed, mut from) = (0, 0, 0);
+        while let Some(slot) = self.next_slot(db, from) {
+            from = slot.index() + 1;
             let place = Place { db, slot };
             let keyspace = self.keyspace;
             let take = |store: &mut SlotStore| {
@@ -31,9 +30,13 @@ impl LockedSlots<'_> {
                 None => keyspace.with_slot(place, take),
             };
             keys += count;
-            if !table.is_empty() {
+            freed += bytes;
+            if freed > FREED_AT_ONCE_MAX && !table.is_empty() {
                 self.garbage.push(Garbage::Table(table, bytes));
             }
+        }
+        if keys > 0 {
+            self.keyspace.reset_queues();
         }
         keys
     }

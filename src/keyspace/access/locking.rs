@@ -358,6 +358,17 @@ impl<'k> LockedSlots<'k> {
         Some(&self.guards[lock? as usize].store)
     }
 
+    /// The first slot of a database that may have keys and whose number is at least `from`. The
+    /// occupancy bitmap lacks this batch's own changes, so its locked slots count too.
+    #[inline]
+    pub(in crate::keyspace) fn next_slot(&self, db: u8, from: usize) -> Option<Slot> {
+        let occupied = self.keyspace.next_occupied(db, from);
+        let Some(index) = &self.index else { return occupied };
+        let first = Place { db, slot: Slot::new(from as u16)? };
+        let locked = index.range(first..).next().filter(|(place, _)| place.db == db);
+        occupied.into_iter().chain(locked.map(|(place, _)| place.slot)).min()
+    }
+
     /// Whether further slots can be locked without risk of deadlock: no other thread runs, or the
     /// batch holds no slot.
     pub(in crate::keyspace) fn may_lock_more(&self) -> bool {

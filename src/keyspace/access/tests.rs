@@ -178,7 +178,7 @@ fn exclusive_mode_reaches_the_whole_keyspace() {
     locked.all_slots(crate::spec::Plan::Exclusive).unwrap().each_key(|_| names += 1);
     assert_eq!(names, 1);
     assert_eq!(locked.flush(1), 300);
-    assert!(locked.garbage.len() > 250);
+    assert!((50..200).contains(&locked.garbage.len()), "only the first tables are freed at once");
     locked.release();
     assert_eq!((keyspace.counts(0), keyspace.counts(1)), ((1, 0), (0, 0)));
     drop(guard);

@@ -31,8 +31,12 @@ impl OversizedSlots {
     /// Checks the next few slots. With `expiring`, only keys with an expiry count.
     pub(super) fn check_next(&mut self, keyspace: &Keyspace, expiring: bool) {
         for _ in 0..CHECKS_PER_ROUND {
-            let slot = Slot::new(self.slot).filter(|_| keyspace.is_allocated(self.db));
-            let Some(slot) = slot else {
+            let (db, from) = (self.db, usize::from(self.slot));
+            let next = keyspace.next_occupied(db, from);
+            // The skipped slots are empty now.
+            let skipped = from..next.map_or(Slot::COUNT, Slot::index);
+            self.found.retain(|(it, _)| it.db != db || !skipped.contains(&it.slot.index()));
+            let Some(slot) = next else {
                 self.slot = 0;
                 let next = usize::from(self.db) + 1;
                 self.db = if next < keyspace.databases() { next as u8 } else { 0 };
@@ -41,7 +45,7 @@ impl OversizedSlots {
             if self.slot == 0 {
                 self.threshold = keyspace.mean_of_slots(self.db, expiring) * TIMES_MEAN + MORE_THAN;
             }
-            self.slot += 1;
+            self.slot = slot.number() + 1;
             self.check_slot(keyspace, Place { db: self.db, slot }, expiring);
         }
     }

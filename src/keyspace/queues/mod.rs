@@ -107,17 +107,16 @@ impl Queues {
         let mut next = self.next.lock();
         while *next < self.adopted.len() * Slot::COUNT {
             let db = (*next / Slot::COUNT) as u8;
-            if !keyspace.is_allocated(db) {
+            let Some(slot) = keyspace.next_in_use(db, *next % Slot::COUNT..Slot::COUNT) else {
                 // The thread that adds the first key to a slot marks that slot as adopted.
                 *next = (usize::from(db) + 1) * Slot::COUNT;
                 continue;
-            }
-            let slot = Slot::new((*next % Slot::COUNT) as u16).expect("below the count");
+            };
             let place = Place { db, slot };
             if keyspace.is_reserved(place) {
                 return false; // later
             }
-            *next += 1;
+            *next = usize::from(db) * Slot::COUNT + slot.index() + 1;
             let is_new = !self.adopted[usize::from(db)].contains(slot);
             if is_new && keyspace.with_slot(place, |store| self.adopt_slot(keyspace, place, store))
             {

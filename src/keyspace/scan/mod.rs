@@ -19,13 +19,9 @@ use super::table::{POSITION_BITS, Table};
 use crate::base::{Millis, Rng, Slot};
 use crate::spec::{CmdError, Plan};
 
-/// Maximum number of slots that one call visits. It is all of them, at about 30 ns for an empty
-/// slot, because clients expect a small database in one reply.
-const SLOTS_PER_CALL_MAX: usize = Slot::COUNT;
 /// Maximum number of buckets that one call visits per requested key, as in Redis.
 const BUCKETS_PER_KEY_MAX: usize = 10;
-/// The number of random slots that RANDOMKEY tries before it falls back to a linear search. With
-/// 100 keys, this many tries succeed 19 times in 20.
+/// The number of random cells that RANDOMKEY tries before it lists the slots that have keys.
 const RANDOM_TRIES: usize = 512;
 /// How often RANDOMKEY may draw an expired key that it cannot delete.
 const LIVE_TRIES: usize = 100;
@@ -62,6 +58,7 @@ impl<'k> LockedSlots<'k> {
         db: u8,
         work: impl FnOnce(&mut AllSlots<'_, 'k>) -> R,
     ) -> R {
+        let _pin = keyspace.pin_cells();
         work(&mut AllSlots(&mut LockedSlots::new(keyspace, db, Millis::ZERO)))
     }
 }
@@ -97,6 +94,19 @@ impl AllSlots<'_, '_> {
             .map_or(0, |(slot, position)| pack(slot, position))
     }
 
+    /// Like [`AllSlots::scan`], but visits only one slot.
+    pub fn scan_only(
+        &mut self,
+        slot: Slot,
+        cursor: u64,
+        count: usize,
+        each: impl FnMut(EntryRef<'_>),
+        gone: impl FnMut(Place, &[u8]),
+    ) -> u64 {
+        self.scan_slots(unpack(cursor).max((slot, 0)), slot, count, each, gone)
+            .map_or(0, |(slot, position)| pack(slot, position))
+    }
+
     /// Like [`AllSlots::scan`], from a slot and a position up to and including the slot `last`.
     /// Returns where to continue, or `None` at the end.
     pub fn scan_slots(
@@ -117,19 +127,16 @@ impl AllSlots<'_, '_> {
     /// `expired` instead of deleting them.
     fn walk(
         &self,
-        (mut slot, position): (Slot, u64),
+        (first, position): (Slot, u64),
         last: Slot,
         count: usize,
         mut each: impl FnMut(EntryRef<'_>),
         expired: &mut Vec<Box<[u8]>>,
     ) -> Option<(Slot, u64)> {
-        let mut position = position & POSITION_MASK;
-        if self.keyspace.counts(self.db()).0 == 0 && !self.is_exclusive() {
-            return None;
-        }
         let mut seen = 0;
         let mut buckets = count.saturating_mul(BUCKETS_PER_KEY_MAX);
-        for _ in 0..SLOTS_PER_CALL_MAX {
+        for slot in self.slots_from(self.db(), first.index()).take_while(|slot| *slot <= last) {
+            let position = if slot == first { position & POSITION_MASK } else { 0 };
             let next = self.look(slot, |store| {
                 let is_there = !store.is_empty() && !self.keyspace.is_hidden(slot);
                 let mut next = is_there.then_some(position);
@@ -150,13 +157,14 @@ impl AllSlots<'_, '_> {
             if let Some(position) = next {
                 return Some((slot, position));
             }
-            let following = Slot::new(slot.number() + 1).filter(|next| *next <= last)?;
-            (slot, position) = (following, 0);
-            if seen >= count || buckets == 0 {
-                break;
-            }
         }
-        Some((slot, 0))
+        None
+    }
+
+    /// The slots of a database that may have keys, ascending from the number `from`.
+    fn slots_from(&self, db: u8, from: usize) -> impl Iterator<Item = Slot> {
+        let next = move |from| self.next_slot(db, from);
+        std::iter::successors(next(from), move |slot| next(slot.index() + 1))
     }
 
     /// Calls `each` for up to `count` keys of a slot.
@@ -185,7 +193,7 @@ impl AllSlots<'_, '_> {
     /// Number of keys in a slot, and the bytes that they take.
     #[must_use]
     pub fn slot_size(&self, slot: Slot) -> (usize, u64) {
-        if !self.keyspace.is_allocated(self.db()) {
+        if !self.may_have_keys(slot) {
             return (0, 0);
         }
         self.look(slot, |store| (store.len(), store.bytes()))
@@ -194,9 +202,8 @@ impl AllSlots<'_, '_> {
     /// Number of keys in all databases, and the bytes that they take.
     #[must_use]
     pub fn total_size(&self) -> (usize, u64) {
-        let databases =
-            self.keyspace.database_numbers().filter(|db| self.keyspace.is_allocated(*db));
-        let places = databases.flat_map(|db| Slot::all().map(move |slot| Place { db, slot }));
+        let places = |db| self.slots_from(db, 0).map(move |slot| Place { db, slot });
+        let places = self.keyspace.database_numbers().flat_map(places);
         let sizes = places.map(|place| self.look_at(place, |store| (store.len(), store.bytes())));
         sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
     }
@@ -227,7 +234,7 @@ impl AllSlots<'_, '_> {
 
     /// Calls `each` for every key of the database. O(keys).
     pub fn each_key(&self, mut each: impl FnMut(EntryRef<'_>)) {
-        for slot in Slot::all() {
+        for slot in self.slots_from(self.db(), 0) {
             self.scan_slot(slot, usize::MAX, &mut each);
         }
     }
@@ -301,22 +308,36 @@ impl AllSlots<'_, '_> {
         // Rejection sampling: a slot with n keys is accepted with probability n / `bound`. Fuller
         // slots are underrepresented, which matters only if the keys are concentrated in a few
         // slots.
-        let mean = self.keyspace.counts(self.db()).0 / Slot::COUNT;
-        let bound = 2 * mean as u64 + 4;
-        for _ in 0..RANDOM_TRIES {
-            let slot = Slot::new(rng.below(Slot::COUNT as u64) as u16)?;
-            let accept = rng.below(bound);
-            if self.look(slot, |store| store.len() as u64) > accept
-                && !self.keyspace.is_hidden(slot)
-            {
-                return Some(slot);
+        let database = self.keyspace.allocated(self.db())?;
+        let cells = database.cells.count();
+        let bound = 2 * (database.counts().0 / cells.max(1)) + 4;
+        let len = |slot: Slot| match self.may_have_keys(slot) && !self.keyspace.is_hidden(slot) {
+            true => self.look(slot, SlotStore::len),
+            false => 0,
+        };
+        for _ in 0..RANDOM_TRIES.min(cells) {
+            let slot = database.cells.draw(rng).filter(|slot| len(*slot) > rng.index(bound));
+            if slot.is_some() {
+                return slot;
             }
         }
-        let start = rng.index(Slot::COUNT);
-        let occupied = |slot: &Slot| {
-            !self.keyspace.is_hidden(*slot) && self.look(*slot, |store| !store.is_empty())
-        };
-        Slot::all().skip(start).find(occupied).or_else(|| Slot::all().take(start).find(occupied))
+        // Weighted reservoir sampling, which is exact.
+        let (mut keys, mut chosen) = (0, None);
+        for slot in self.slots_from(self.db(), 0) {
+            let len = len(slot);
+            keys += len;
+            if len > 0 && rng.index(keys) < len {
+                chosen = Some(slot);
+            }
+        }
+        chosen
+    }
+
+    /// False if the slot is known to be empty without locking it.
+    fn may_have_keys(&self, slot: Slot) -> bool {
+        let database = self.keyspace.allocated(self.db());
+        database.is_some_and(|database| database.occupancy(false).contains(slot))
+            || self.held(Place { db: self.db(), slot }).is_some()
     }
 
     fn show(&self, entry: EntryRef<'_>, each: &mut impl FnMut(EntryRef<'_>)) -> bool {

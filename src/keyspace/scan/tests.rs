@@ -140,6 +140,38 @@ fn a_lone_key_is_scanned_and_drawn() {
 }
 
 #[test]
+fn random_keys_are_about_equally_likely_in_slots_of_different_sizes() {
+    let keyspace = keyspace();
+    let tagged = (0..10).map(|number| format!("{{tag}}{number}"));
+    let names: Vec<String> = tagged.chain((0..3).map(|number| number.to_string())).collect();
+    names.iter().for_each(|name| set(&keyspace, name, Lifetime::Forever));
+    let (mut locked, mut rng) = (LockedSlots::lock(&keyspace, 0, &mut [], NOW), Rng::from_seed(4));
+    let mut draw = || AllSlots(&mut locked).random_key(&mut rng, |_, _| ()).expect("a key");
+    let drawn: Vec<Vec<u8>> = (0..400 * names.len()).map(|_| draw()).collect();
+    for name in names {
+        let count = drawn.iter().filter(|key| *key == name.as_bytes()).count();
+        assert!((300..500).contains(&count), "{name}: {count}");
+    }
+}
+
+#[test]
+fn scan_of_one_slot_continues_at_its_cursor() {
+    let (keyspace, slot) = (with_expired(100), Slot::of(b"tag"));
+    (0..200).for_each(|number| set(&keyspace, &format!("{{tag}}{number}"), Lifetime::Forever));
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
+    let (mut seen, mut cursor, mut calls) = (Vec::new(), 0, 0);
+    while calls == 0 || cursor != 0 {
+        let show = |entry: EntryRef<'_>| seen.push(name(entry));
+        cursor = AllSlots(&mut locked).scan_only(slot, cursor, 10, show, |_, _| ());
+        calls += 1;
+    }
+    assert!(calls > 5 && seen.iter().all(|name| name.starts_with("{tag}")));
+    assert_eq!(seen.len(), 200);
+    let show = |_: EntryRef<'_>| panic!("the cursor is past the slot");
+    assert_eq!(AllSlots(&mut locked).scan_only(slot, u64::MAX, 10, show, |_, _| ()), 0);
+}
+
+#[test]
 fn all_slots_needs_the_declaration_and_no_slot_locks() {
     let keyspace = keyspace();
     let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);

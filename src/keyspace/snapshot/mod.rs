@@ -331,10 +331,8 @@ impl Keyspace {
 
     /// (keys, keys with an expiry) in some slots of a database.
     fn counts_of(&self, db: u8, slots: &SlotSet) -> (usize, usize) {
-        if !self.is_allocated(db) {
-            return (0, 0);
-        }
-        slots.iter().fold((0, 0), |(keys, expires), slot| {
+        let occupied = self.occupied(db).filter(|slot| slots.contains(*slot));
+        occupied.fold((0, 0), |(keys, expires), slot| {
             let store = self.slot(Place { db, slot }).lock();
             (keys + store.len(), expires + store.expires())
         })
@@ -349,8 +347,11 @@ impl Keyspace {
     /// Clears all epoch marks, so that the epochs can be reused. O(buckets), once in 65,534
     /// snapshots.
     fn clear_epochs(&self) {
-        for database in (0..self.databases()).filter_map(|index| self.by_index(index)) {
-            Slot::all().for_each(|slot| database.slot(slot).lock().clear_epochs());
+        for db in self.database_numbers() {
+            let next = |from| self.next_in_use(db, from..Slot::COUNT);
+            for slot in std::iter::successors(next(0), |slot| next(slot.index() + 1)) {
+                self.slot(Place { db, slot }).lock().clear_epochs();
+            }
         }
     }
 

@@ -103,12 +103,20 @@ impl SnapshotIter {
         while visits > 0 && self.own.encoder.out().len() < CHUNK_BYTES {
             let Some(&(db, index)) = self.todo.last() else { return false };
             let database = keyspace.by_index(index).expect("it was in use");
-            if !self.active.covers(self.slot) || !database.occupancy(false).contains(self.slot) {
-                // If the slot had keys at the start, they were captured before they were removed.
+            // If a skipped slot had keys at the start, they were captured before they were removed.
+            match database.occupancy(false).next(self.slot.index()) {
+                Some(slot) if slot != self.slot => (self.slot, self.position) = (slot, 0),
+                Some(_) => {}
+                None => {
+                    self.next_database();
+                    continue;
+                }
+            }
+            if !self.active.covers(self.slot) {
                 self.next_slot();
                 continue;
             }
-            let mut store = database.slot(self.slot).lock();
+            let mut store = database.cells.lock(self.slot);
             visits -= 1;
             let (epoch, own) = (self.active.epoch, &mut self.own);
             let mut next = (!store.is_captured(epoch)).then_some(self.position);
@@ -129,11 +137,15 @@ impl SnapshotIter {
     }
 
     fn next_slot(&mut self) {
-        self.position = 0;
-        self.slot = Slot::new(self.slot.number() + 1).unwrap_or_else(|| {
-            self.todo.pop();
-            Slot::new(0).expect("slot 0")
-        });
+        match Slot::new(self.slot.number() + 1) {
+            Some(next) => (self.slot, self.position) = (next, 0),
+            None => self.next_database(),
+        }
+    }
+
+    fn next_database(&mut self) {
+        self.todo.pop();
+        (self.slot, self.position) = (Slot::new(0).expect("slot 0"), 0);
     }
 
     /// Collects what writers have captured, and emits the full chunks.

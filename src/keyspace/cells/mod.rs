@@ -1,0 +1,163 @@
+//! The cells of a database. A cell is one slot's lock and table, in one cache line.
+//!
+//! A small database has cells only for the slots that have keys or are locked ([`sparse`]). When it
+//! needs more than [`sparse::CELLS_MAX`], it moves to an array with a cell for every slot, which
+//! takes 1 MB and needs no lookup. No thread waits for that move: a cell that is locked at the time
+//! moves later. [`Cells::shrink`] frees the cells that a database no longer needs.
+#![expect(unsafe_code, reason = "the exclusive keyspace lock guards the freeing of cells")]
+
+mod sparse;
+
+use std::cell::UnsafeCell;
+use std::ops::Range;
+use std::ptr;
+use std::sync::atomic::{AtomicPtr, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+use sparse::{Array, Sparse};
+
+use super::slot_store::SlotStore;
+use crate::base::{Rng, Slot};
+use crate::types::compact::prefetch;
+
+/// The array is freed when at most this many slots have keys. The distance to the size at which it
+/// is allocated keeps a database from moving back and forth.
+const OCCUPIED_MIN: usize = sparse::CELLS_MAX / 4;
+/// A small database keeps this many spare cells, and one more for each slot that has keys.
+const SPARE_CELLS: usize = if cfg!(test) { 8 } else { 128 };
+
+/// A slot with its lock. It fills exactly one cache line, which avoids false sharing.
+#[repr(align(64))]
+#[derive(Default)]
+struct Cell(Mutex<SlotStore>);
+
+const _: () = assert!(size_of::<Cell>() == 64);
+
+/// The cells of one database.
+#[derive(Default)]
+pub(super) struct Cells {
+    /// The array that `sparse` owns, once every slot has moved there. Null until then.
+    dense: AtomicPtr<Array>,
+    sparse: UnsafeCell<Sparse>,
+}
+
+// SAFETY: `Sparse` is `Sync`. Only `shrink` mutates it, and its caller excludes all other access.
+unsafe impl Sync for Cells {}
+
+impl Cells {
+    #[inline]
+    fn dense(&self) -> Option<&Array> {
+        // SAFETY: the pointer is null or refers to the array, which only `shrink` frees, after
+        // clearing the pointer and while no reference exists.
+        unsafe { self.dense.load(Ordering::Acquire).as_ref() }
+    }
+
+    #[inline]
+    fn sparse(&self) -> &Sparse {
+        // SAFETY: only `shrink` borrows it mutably, while no other reference exists.
+        unsafe { &*self.sparse.get() }
+    }
+
+    /// Locks a slot, whether or not it has keys.
+    #[inline(always)]
+    pub(super) fn lock(&self, slot: Slot) -> MutexGuard<'_, SlotStore> {
+        match self.dense() {
+            Some(array) => array[slot.index()].0.lock(),
+            None => self.lock_sparse(slot),
+        }
+    }
+
+    #[inline(never)]
+    fn lock_sparse(&self, slot: Slot) -> MutexGuard<'_, SlotStore> {
+        let sparse = self.sparse();
+        let store = sparse.lock(slot);
+        if let Some(array) = sparse.continue_move() {
+            self.dense.store(ptr::from_ref(array).cast_mut(), Ordering::Release);
+        }
+        store
+    }
+
+    /// Locks a slot, unless that would wait or the slot has no cell.
+    pub(super) fn try_lock(&self, slot: Slot) -> Option<MutexGuard<'_, SlotStore>> {
+        match self.dense() {
+            Some(array) => array[slot.index()].0.try_lock(),
+            None => self.sparse().try_lock(slot),
+        }
+    }
+
+    /// Prefetches a slot's cell in a large database. It needs no keyspace lock.
+    #[inline]
+    pub(super) fn prefetch(&self, slot: Slot) {
+        let first = self.dense.load(Ordering::Relaxed).cast::<Cell>();
+        if !first.is_null() {
+            prefetch(first.wrapping_add(slot.index()));
+        }
+    }
+
+    /// The first of these slots that has a cell. Those before it were empty and unlocked.
+    pub(super) fn next_in_use(&self, slots: Range<usize>) -> Option<Slot> {
+        let mut slots = slots.map_while(|number| Slot::new(u16::try_from(number).ok()?));
+        if self.dense().is_some() { slots.next() } else { self.sparse().first_in_use(slots) }
+    }
+
+    /// The number of cells that [`Cells::draw`] chooses from.
+    pub(super) fn count(&self) -> usize {
+        let sparse = self.sparse();
+        if sparse.has_array() { Slot::COUNT } else { sparse.count() }
+    }
+
+    /// The slot of a uniformly random cell. It may be empty.
+    pub(super) fn draw(&self, rng: &mut Rng) -> Option<Slot> {
+        match self.count() {
+            0 => None,
+            Slot::COUNT => Slot::new(rng.index(Slot::COUNT) as u16),
+            count => self.sparse().slot_of(rng.index(count)),
+        }
+    }
+
+    /// Allows the reuse of a slot's cell. The caller has emptied the slot and holds its lock.
+    #[inline]
+    pub(super) fn emptied(&self, slot: Slot) {
+        if self.dense().is_none() {
+            self.sparse().offer(slot);
+        }
+    }
+
+    /// Whether [`Cells::shrink`] would free enough, given the number of slots that have keys.
+    pub(super) fn is_oversized(&self, occupied: usize) -> bool {
+        let sparse = self.sparse();
+        match sparse.has_array() {
+            true => occupied <= OCCUPIED_MIN || sparse.count() > 0,
+            false => sparse.count() > 2 * occupied + SPARE_CELLS,
+        }
+    }
+
+    /// Frees the cells that are not needed. `occupied` lists all slots that have keys.
+    ///
+    /// # Safety
+    /// No guard of a cell exists, and no other thread calls any method but [`Cells::prefetch`]
+    /// meanwhile.
+    pub(super) unsafe fn shrink(&self, occupied: &[Slot]) {
+        self.dense.store(ptr::null_mut(), Ordering::Release);
+        // SAFETY: the caller guarantees that no other reference exists.
+        let sparse = unsafe { &mut *self.sparse.get() };
+        let old = std::mem::take(sparse);
+        if old.has_array() && occupied.len() > OCCUPIED_MIN {
+            *sparse = old.without_cells();
+        } else {
+            for &slot in occupied {
+                *sparse.lock(slot) = std::mem::take(&mut *old.lock(slot));
+            }
+        }
+        if let Some(array) = self.sparse().continue_move() {
+            self.dense.store(ptr::from_ref(array).cast_mut(), Ordering::Release);
+        }
+    }
+}
+
+mod shrink;
+
+pub use shrink::Shrinker;
+
+#[cfg(test)]
+mod tests;
