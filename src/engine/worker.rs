@@ -1,9 +1,11 @@
 //! Per-thread state of a worker.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use arc_swap::{ArcSwap, Cache};
 
+use super::expiry::{self, ExpiryAssist};
 use super::stage::{LockDuration, View, WorkerRefs};
 use super::{Clock, EvictionDriver, evict_clients};
 use crate::base::Rng;
@@ -24,6 +26,7 @@ pub struct Worker {
     pub rng: Rng,
     pub(super) lock_duration: LockDuration,
     eviction: EvictionDriver,
+    expiry: ExpiryAssist,
     settings: Cache<Arc<ArcSwap<Settings>>, Arc<Settings>>,
     view: Option<View>,
 }
@@ -39,6 +42,7 @@ impl Worker {
             rng,
             lock_duration: LockDuration::Short,
             eviction: EvictionDriver::default(),
+            expiry: ExpiryAssist::default(),
             settings: Cache::new(Arc::clone(&server.settings)),
             view: server.cluster.as_ref().map(|view| Cache::new(Arc::clone(view))),
             server,
@@ -66,6 +70,17 @@ impl Worker {
             stay: self.lock_duration,
         };
         (&mut self.eviction, refs)
+    }
+
+    /// Helps active expiry after a batch that began at `began`, if that has a backlog.
+    #[inline]
+    pub(super) fn assist_expiry(&mut self, began: Instant) {
+        if let Some(growth) = self.expiry.report(&self.server, self.index)
+            // A long-script thread is not covered by the barrier of slot reservations.
+            && self.lock_duration == LockDuration::Short
+        {
+            expiry::assist(&self.server, self.index, &self.clock, began, growth);
+        }
     }
 
     /// Whether the current cluster view differs from `seen`.

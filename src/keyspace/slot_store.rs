@@ -107,6 +107,12 @@ impl SlotStore {
         self.tally.bytes + self.table.bytes() as u64
     }
 
+    /// Bytes of entries and values, without the table.
+    #[inline]
+    pub(super) fn entry_bytes(&self) -> u64 {
+        self.tally.bytes
+    }
+
     /// A lower bound for the expiry of any key or element. [`Millis::MAX`] if none expires.
     #[inline]
     #[must_use]

@@ -1,16 +1,30 @@
 //! Active expiry: deleting expired keys and elements that no command looks up.
 //!
-//! A sweeper cycles through the slots of all databases, and skips those that the expiry schedule
-//! ([`super::schedule`]) shows as not due. Each slot has a lower bound for its expiries, so a slot
-//! without expired keys costs one check. The others are scanned bucket by bucket. The caller bounds
-//! the work per call, and so decides how much CPU it takes. Only primaries run active expiry.
+//! A *round* visits the slots of all databases, and skips the blocks of slots that the expiry
+//! schedule ([`super::schedule`]) shows as not due. Each slot has a lower bound for its expiries,
+//! so a slot without expired keys costs one check. The others are scanned bucket by bucket.
+//!
+//! Any number of threads work on one round, each in a different block. A thread that stops in the
+//! middle of a block leaves its position for the next one. The caller bounds the work per call, and
+//! [`Pacer`] tells it how much work is needed. Only primaries run active expiry.
+
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use super::access::Garbage;
 use super::entry::Entry;
 use super::keyspace::{Keyspace, Place};
+use super::pacer::{Pacer, Progress};
 use super::schedule::BLOCK;
 use super::slot_store::{SlotStore, SlotSweep};
+use super::table::POSITION_BITS;
 use crate::base::{Millis, Slot};
+
+/// The longest wait for another thread to leave the last blocks of a round.
+const WAIT_MAX: Duration = Duration::from_micros(200);
+/// The pacer counts the locking of a slot like the scan of this many bytes.
+const SLOT_BYTES: u64 = 128;
 
 /// The number of buckets by which each visit advances a resize, so that the resize ends even
 /// without writes.
@@ -34,15 +48,34 @@ pub enum Removed<'a> {
     Emptied(&'a [u8]),
 }
 
-/// The cursor of active expiry.
-#[derive(Debug)]
+/// The state of active expiry, which all threads share.
+#[derive(Debug, Default)]
 pub struct Sweeper {
-    db: u8,
-    /// The index of database `db` when the sweeper last stopped. SWAPDB changes it.
+    round: Mutex<Round>,
+    /// Signalled when a thread leaves a block.
+    left: Condvar,
+    pub pacer: Pacer,
+}
+
+/// The progress of a round. A round ends only when all its blocks are finished, so two threads
+/// never sweep the same slot.
+#[derive(Debug, Default)]
+struct Round {
+    /// The database and the first slot of the next block to check.
+    db: usize,
+    slot: usize,
+    /// The unfinished blocks that no thread is in.
+    suspended: Vec<BlockSweep>,
+    /// The number of blocks that threads are in.
+    running: usize,
+}
+
+/// The position within a due block of slots.
+#[derive(Debug)]
+struct BlockSweep {
+    place: Place,
+    /// The index of the database when the block was taken. SWAPDB changes it.
     index: usize,
-    slot: Slot,
-    /// Whether the current block of slots was due and is being visited.
-    is_in_block: bool,
     walk: SlotSweep,
     /// Whether all buckets of the slot were visited.
     walk_ended: bool,
@@ -56,138 +89,183 @@ pub struct Swept {
     pub removed: usize,
     /// The number of buckets and slots visited.
     pub visited: usize,
-    /// The last slot of the last database was reached; the next call starts from the first.
+    pub progress: Progress,
+    /// The round has ended; the next call starts another.
     pub round_ended: bool,
 }
 
-impl Default for Sweeper {
-    fn default() -> Sweeper {
-        Sweeper {
-            db: 0,
-            index: 0,
-            slot: Slot::new(0).expect("slot 0"),
-            is_in_block: false,
-            walk: SlotSweep::default(),
-            walk_ended: false,
-            due: Vec::new(),
-        }
+/// The arguments and the result of one call of [`Sweeper::run`].
+struct Step<'a, F> {
+    keyspace: &'a Keyspace,
+    now: Millis,
+    visits: usize,
+    garbage: &'a mut Vec<Garbage>,
+    removed: F,
+    swept: Swept,
+}
+
+impl<F> Step<'_, F> {
+    fn has_visits_left(&self) -> bool {
+        self.swept.visited < self.visits
     }
 }
 
 impl Sweeper {
     /// Visits about `visits` buckets and slots. `removed` is called for each deletion under the
     /// slot's lock, so that the caller propagates deletions in order. The caller must hold the
-    /// keyspace lock.
+    /// keyspace lock, and no slot lock.
     pub fn run(
-        &mut self,
+        &self,
         keyspace: &Keyspace,
         now: Millis,
         visits: usize,
         garbage: &mut Vec<Garbage>,
-        mut removed: impl FnMut(Place, Removed<'_>),
+        removed: impl FnMut(Place, Removed<'_>),
     ) -> Swept {
-        if keyspace.index_of(self.db) != self.index {
-            // After SWAPDB, the progress within the slot belongs to another database.
-            (self.walk, self.walk_ended) = (SlotSweep::default(), false);
-            self.due.clear();
-        }
-        let mut swept = Swept::default();
-        while swept.visited < visits {
-            let place = Place { db: self.db, slot: self.slot };
-            let schedule =
-                keyspace.is_allocated(self.db).then(|| &keyspace.database(self.db).schedule);
-            let schedule =
-                schedule.filter(|schedule| self.is_in_block || schedule.take(self.slot, now));
-            self.is_in_block = schedule.is_some();
-            let is_free = !keyspace.is_hidden(self.slot) && !keyspace.is_reserved(place);
-            let ended = if self.is_in_block && is_free {
-                keyspace.with_slot(place, |store| {
-                    let left = visits - swept.visited;
-                    let mut report = |what: Removed<'_>| removed(place, what);
-                    self.visit(store, keyspace, now, left, garbage, &mut swept, &mut report)
-                })
-            } else {
-                // A slot that cannot be visited now is scheduled for the next round.
-                schedule.inspect(|schedule| schedule.note(self.slot, Millis::ZERO));
-                true
-            };
-            swept.visited += 1;
-            if ended && self.advance(keyspace) {
-                swept.round_ended = true;
+        let mut step = Step { keyspace, now, visits, garbage, removed, swept: Swept::default() };
+        let mut round = self.round.lock();
+        while step.has_visits_left() {
+            let Some(mut block) = round.suspended.pop().or_else(|| round.take_block(&mut step))
+            else {
                 break;
-            }
-        }
-        self.index = keyspace.index_of(self.db);
-        swept
-    }
-
-    /// Sweeps one slot, for up to `visits` buckets. Returns whether the slot is finished.
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "what a visit reads, and the three it reports to"
-    )]
-    fn visit(
-        &mut self,
-        store: &mut SlotStore,
-        keyspace: &Keyspace,
-        now: Millis,
-        visits: usize,
-        garbage: &mut Vec<Garbage>,
-        swept: &mut Swept,
-        report: &mut impl FnMut(Removed<'_>),
-    ) -> bool {
-        let place = Place { db: self.db, slot: self.slot };
-        keyspace.before_steps(place, store, STEP_BUCKETS);
-        store.step(STEP_BUCKETS, keyspace.hasher());
-        if let Some(key) = self.due.last() {
-            let (removed, is_more) =
-                expire_elements(store, (keyspace, place), key, now, garbage, report);
-            swept.visited += removed / ELEMENTS_PER_VISIT;
-            if !is_more {
-                self.due.pop();
-            }
-            return self.due.is_empty() && self.walk_ended;
-        }
-        if self.walk.is_new() && !store.next_expiry().is_over(now) {
-            return true;
-        }
-        for _ in 0..visits {
-            swept.visited += 1;
-            keyspace.before_sweep(place, store, self.walk.position());
-            let taken = |entry: Entry| {
-                report(Removed::Key(entry.view().key()));
-                swept.removed += 1;
-                garbage.extend(Garbage::if_heavy(entry));
             };
-            self.walk_ended = store.sweep_bucket(&mut self.walk, now, taken, &mut self.due);
-            if !self.due.is_empty() {
-                return false;
+            round.running += 1;
+            drop(round);
+            let is_finished = block.run(&mut step);
+            round = self.round.lock();
+            round.running -= 1;
+            round.suspended.extend((!is_finished).then_some(block));
+            self.left.notify_one();
+        }
+        self.pacer.record(step.swept.progress);
+        if round.db == keyspace.databases() && round.suspended.is_empty() {
+            if round.running == 0 {
+                (round.db, step.swept.round_ended) = (0, true);
+                self.pacer.end_round();
+            } else if step.swept.visited == 0 {
+                // Backpressure: writers must not outrun the one thread that sweeps a huge slot.
+                self.left.wait_for(&mut round, WAIT_MAX);
             }
-            if self.walk_ended {
-                keyspace.before_steps(place, store, STEP_BUCKETS);
-                store.step(STEP_BUCKETS, keyspace.hasher());
-                return true;
+        }
+        step.swept
+    }
+}
+
+impl Round {
+    /// Takes the next due block from the schedule. Each block that is not due counts as a visit.
+    fn take_block<F>(&mut self, step: &mut Step<'_, F>) -> Option<BlockSweep> {
+        let keyspace = step.keyspace;
+        while self.db < keyspace.databases() && step.has_visits_left() {
+            let slot = Slot::new(self.slot as u16).expect("the cursor is within the database");
+            let place = Place { db: self.db as u8, slot };
+            let is_allocated = keyspace.is_allocated(place.db);
+            self.slot += BLOCK;
+            if !is_allocated || self.slot == Slot::COUNT {
+                (self.db, self.slot) = (self.db + 1, 0);
+            }
+            if is_allocated && keyspace.database(place.db).schedule.take(slot, step.now) {
+                let (index, walk) = (keyspace.index_of(place.db), SlotSweep::default());
+                return Some(BlockSweep { place, index, walk, walk_ended: false, due: Vec::new() });
+            }
+            step.swept.visited += 1;
+        }
+        None
+    }
+}
+
+impl BlockSweep {
+    /// Sweeps until the step has no visits left. Returns whether the block is finished.
+    fn run(&mut self, step: &mut Step<'_, impl FnMut(Place, Removed<'_>)>) -> bool {
+        let keyspace = step.keyspace;
+        if keyspace.index_of(self.place.db) != self.index {
+            return true; // SWAPDB has marked all blocks of both databases as due.
+        }
+        while step.has_visits_left() {
+            let place = self.place;
+            let ended = if keyspace.is_hidden(place.slot) || keyspace.is_reserved(place) {
+                // A slot that cannot be visited now is scheduled for the next round.
+                keyspace.database(place.db).schedule.note(place.slot, Millis::ZERO);
+                true
+            } else {
+                keyspace.with_slot(place, |store| self.visit_measured(store, step))
+            };
+            step.swept.visited += 1;
+            if ended {
+                step.swept.progress.scanned += SLOT_BYTES;
+                let next = place.slot.index() + 1;
+                let next = Slot::new(next as u16).filter(|_| !next.is_multiple_of(BLOCK));
+                let Some(next) = next else { return true };
+                (self.place.slot, self.walk, self.walk_ended) = (next, SlotSweep::default(), false);
+                self.due.clear();
             }
         }
         false
     }
 
-    /// Moves to the next slot of a due block, or to the next block. Returns whether that wrapped
-    /// around to the first database.
-    fn advance(&mut self, keyspace: &Keyspace) -> bool {
-        (self.walk, self.walk_ended) = (SlotSweep::default(), false);
-        let next = self.slot.index() + 1;
-        let next = if self.is_in_block { next } else { next.next_multiple_of(BLOCK) };
-        self.is_in_block &= !next.is_multiple_of(BLOCK);
-        if keyspace.is_allocated(self.db)
-            && let Some(next) = Slot::new(next as u16)
-        {
-            self.slot = next;
-            return false;
+    /// Like [`BlockSweep::visit`], and records the bytes that were freed and scanned.
+    fn visit_measured(
+        &mut self,
+        store: &mut SlotStore,
+        step: &mut Step<'_, impl FnMut(Place, Removed<'_>)>,
+    ) -> bool {
+        let (bytes, from) = (store.entry_bytes(), self.passed());
+        let ended = self.visit(store, step);
+        let progress = &mut step.swept.progress;
+        progress.freed += bytes.saturating_sub(store.entry_bytes());
+        // Entries are spread evenly over the hash space, so their sizes need not be read.
+        let share = u128::from(self.passed().saturating_sub(from));
+        progress.scanned += ((u128::from(store.entry_bytes()) * share) >> POSITION_BITS) as u64;
+        ended
+    }
+
+    /// The number of the slot's hash positions that were scanned.
+    fn passed(&self) -> u64 {
+        if self.walk_ended { 1 << POSITION_BITS } else { self.walk.position() }
+    }
+
+    /// Sweeps one slot until the step has no visits left. Returns whether the slot is finished.
+    fn visit(
+        &mut self,
+        store: &mut SlotStore,
+        step: &mut Step<'_, impl FnMut(Place, Removed<'_>)>,
+    ) -> bool {
+        let (keyspace, now, place) = (step.keyspace, step.now, self.place);
+        let resize = |store: &mut SlotStore| {
+            keyspace.before_steps(place, store, STEP_BUCKETS);
+            store.step(STEP_BUCKETS, keyspace.hasher());
+        };
+        if store.table().has_steps_left() {
+            resize(store);
         }
-        (self.slot, self.is_in_block) = (Slot::new(0).expect("slot 0"), false);
-        self.db = if usize::from(self.db) + 1 < keyspace.databases() { self.db + 1 } else { 0 };
-        self.db == 0
+        if self.walk.is_new() && self.due.is_empty() && !store.next_expiry().is_over(now) {
+            return true;
+        }
+        let Step { garbage, removed, swept, visits, .. } = step;
+        let mut report = |what: Removed<'_>| removed(place, what);
+        while swept.visited < *visits {
+            if let Some(key) = self.due.last() {
+                let (count, is_more) =
+                    expire_elements(store, (keyspace, place), key, now, garbage, &mut report);
+                swept.visited += count.div_ceil(ELEMENTS_PER_VISIT);
+                if !is_more {
+                    self.due.pop();
+                }
+            } else {
+                swept.visited += 1;
+                keyspace.before_sweep(place, store, self.walk.position());
+                let taken = |entry: Entry| {
+                    report(Removed::Key(entry.view().key()));
+                    swept.removed += 1;
+                    garbage.extend(Garbage::if_heavy(entry));
+                };
+                self.walk_ended = store.sweep_bucket(&mut self.walk, now, taken, &mut self.due);
+            }
+            if self.walk_ended && self.due.is_empty() {
+                resize(store);
+                return true;
+            }
+        }
+        false
     }
 }
 

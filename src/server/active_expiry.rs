@@ -1,34 +1,33 @@
-//! Active expiry: deletes expired keys that no client accesses, with a bounded share of CPU time.
+//! Active expiry on the background thread: a small share of one core, and all of it while there is
+//! a backlog. Workers help with the backlog that their writes cause (`engine/expiry/`).
 
 use std::time::Duration;
 
 use crate::base::{Millis, Slot};
 use crate::commands::observers;
-use crate::engine::Clock;
-use crate::keyspace::sweep::{Removed, Sweeper};
+use crate::engine::{Clock, expire_step};
 use crate::keyspace::{Expiry, Key, LockedSlots, Place};
 use crate::spec::Event;
 use crate::state::Server;
 use crate::state::clients::watches::Name;
 use crate::state::conditions::Condition;
 
-/// The share of one core that active expiry may use, per unit of `active-expire-effort`.
+/// The share of one core that active expiry may use without a backlog, per unit of
+/// `active-expire-effort`.
 const SHARE_PERCENT: u32 = 5;
-/// The buckets and slots visited between two clock readings: about 10 microseconds of work. The
-/// keyspace lock and a slot's lock are held for at most that long.
-const VISITS: usize = 256;
+/// The time after which work on a backlog is interrupted for the thread's other jobs.
+const CATCH_UP: Duration = Duration::from_millis(2);
 
 /// The state of active expiry.
 pub(super) struct ActiveExpiry {
     /// The thread's shard of the keyspace lock, which also indexes its counters.
     lane: usize,
     clock: Clock,
-    sweeper: Sweeper,
 }
 
 impl ActiveExpiry {
     pub(super) fn new(lane: usize) -> ActiveExpiry {
-        ActiveExpiry { lane, clock: Clock::new(), sweeper: Sweeper::default() }
+        ActiveExpiry { lane, clock: Clock::new() }
     }
 
     /// The thread's clock.
@@ -36,62 +35,53 @@ impl ActiveExpiry {
         &self.clock
     }
 
-    /// Runs one cycle. It continues where the last one stopped, until it has visited every slot or
-    /// used its share of `every`.
-    pub(super) fn cycle(&mut self, server: &Server, every: Duration) {
+    /// Runs one cycle, until the round has ended or the cycle has used its share of `every`.
+    /// Returns whether a backlog remains.
+    pub(super) fn cycle(&mut self, server: &Server, every: Duration) -> bool {
         self.clock.resync();
-        const RESTING: Condition =
-            Condition::NO_ACTIVE_EXPIRE.union(Condition::CRON_PAUSED).union(Condition::LOADING);
-        if server.conditions.load().intersects(RESTING) {
-            return;
-        }
+        server.sweeper.pacer.drop_credit();
         let effort = server.settings.load().active_expire_effort;
-        let share = every * SHARE_PERCENT * effort / 100;
-        let started = self.clock.read();
-        let stats = server.stats.worker(self.lane);
+        self.run(server, every * SHARE_PERCENT * effort / 100)
+    }
+
+    /// Works on the backlog for a short time. Returns whether some of it remains.
+    pub(super) fn catch_up(&self, server: &Server) -> bool {
+        self.run(server, CATCH_UP)
+    }
+
+    /// Works until the round has ended or `time` has passed. Returns whether a backlog remains.
+    fn run(&self, server: &Server, time: Duration) -> bool {
+        let until = self.clock.read() + time;
         loop {
             let reading = self.clock.read();
-            if reading - started > share {
-                return;
+            let is_replica = server.conditions.load().contains(Condition::REPLICA);
+            if reading > until {
+                return is_replica || server.sweeper.pacer.has_backlog();
             }
-            let now = self.clock.unix(reading);
-            let mut garbage = Vec::new();
-            let guard = server.keyspace.keyspace_lock().enter(self.lane, false);
-            let conditions = server.conditions.load();
-            if conditions.contains(Condition::REPLICA) {
+            if is_replica {
                 // A replica deletes only keys with a replica-local expiry. Its primary expires the
                 // others.
-                match self.expire_local(server, now) {
-                    true => continue,
-                    false => return,
+                if !self.expire_local(server, self.clock.unix(reading)) {
+                    return false;
                 }
+                continue;
             }
-            // Check again under the lock: a load or a pause may have begun since this cycle
-            // started.
-            if conditions.intersects(Condition::FROZEN.union(Condition::LOADING)) {
-                return;
-            }
-            let lapsed = |place: Place, removed: Removed<'_>| match removed {
-                Removed::Key(key) => observers::removed(server, place, key, Event::EXPIRED),
-                Removed::Elements { key, elements } => {
-                    observers::elements_expired(server, place, key, elements);
-                }
-                Removed::Emptied(key) => observers::emptied(server, place, key),
-            };
-            let swept = self.sweeper.run(&server.keyspace, now, VISITS, &mut garbage, lapsed);
-            drop(guard);
-            stats.expired_keys.add(swept.removed as u64);
-            drop(garbage);
-            if swept.round_ended {
-                return;
+            match expire_step(server, self.lane, &self.clock) {
+                None => return false,
+                Some(swept) if swept.round_ended => return server.sweeper.pacer.has_backlog(),
+                Some(_) => {}
             }
         }
     }
 
     /// Checks one key with a replica-local expiry, and deletes it if it has expired. The deletion
-    /// goes to the AOF but not to sub-replicas. Returns whether a key was checked. The caller holds
-    /// the keyspace lock.
+    /// goes to the AOF but not to sub-replicas. Returns whether a key was checked.
     fn expire_local(&self, server: &Server, now: Millis) -> bool {
+        let _guard = server.keyspace.keyspace_lock().enter(self.lane, false);
+        let conditions = server.conditions.load();
+        if !conditions.contains(Condition::REPLICA) || conditions.intersects(Condition::NO_EXPIRY) {
+            return false;
+        }
         let Some(Name { db, key: name }) = server.own_expiries.take_due(now) else { return false };
         let keyspace = &server.keyspace;
         let mut keys = [Key::new(&name, keyspace.hash(&name), Slot::of(&name))];
@@ -141,5 +131,23 @@ mod tests {
         }
         sweep.cycle(&local.server, long);
         local.check("DBSIZE => :0");
+    }
+
+    #[test]
+    fn keys_that_expire_together_are_a_backlog_until_they_are_gone() {
+        let mut local = Local::default();
+        let script = "for i = 1, 20000 do redis.call('SET', i, string.rep('v', 1000), 'PX', 1) end";
+        local.run(&["EVAL", script, "0"]);
+        assert!(
+            !local.server.sweeper.pacer.has_backlog(),
+            "nothing was due when they were written"
+        );
+        let mut sweep = ActiveExpiry::new(3);
+        let keys = || local.server.keyspace.counts(0).0;
+        while !sweep.cycle(&local.server, Duration::from_millis(1)) {
+            assert!(keys() > 15_000, "the backlog is noticed early");
+        }
+        while sweep.catch_up(&local.server) {}
+        assert_eq!(keys(), 0);
     }
 }

@@ -20,7 +20,7 @@ use crate::engine::{EvictionContext, EvictionDriver};
 use crate::keyspace::{LockedSlots, Shrinker, Table};
 use crate::state::{Lane, Server};
 
-/// The interval of active expiry cycles. Each cycle uses only a share of it.
+/// The interval of active expiry cycles. Without a backlog, a cycle uses only a share of it.
 const ROUND: Duration = Duration::from_millis(100);
 /// While lost slots are emptied, the exclusive lock is released after the deletion of this many
 /// keys has been reported.
@@ -48,18 +48,25 @@ impl BackgroundThread {
                 let (mut sweep, mut driver) = (ActiveExpiry::new(lane), EvictionDriver::default());
                 let (mut rng, mut is_full) = (Rng::from_entropy(), false);
                 let mut shrinker = Shrinker::default();
+                let mut is_behind = false;
                 let mut thread_cache = ThreadCache::default();
                 let mut round = sweep.clock().read();
                 while !stopped.load(Ordering::Acquire) {
                     let left = round.saturating_duration_since(sweep.clock().read());
-                    run_lazy_free(&server, if is_full { Duration::ZERO } else { left });
+                    run_lazy_free(
+                        &server,
+                        if is_full || is_behind { Duration::ZERO } else { left },
+                    );
                     // Lazy-free work may wake this thread often, which must not add expiry cycles.
                     let now = sweep.clock().read();
                     if now >= round {
-                        sweep.cycle(&server, ROUND);
                         shrinker.tick(&server.keyspace);
+                        is_behind = sweep.cycle(&server, ROUND);
                         thread_cache.tick();
                         round = now + ROUND;
+                    } else if is_behind {
+                        yield_core();
+                        is_behind = sweep.catch_up(&server);
                     }
                     is_full = driver.evict_in_background(EvictionContext {
                         server: &server,

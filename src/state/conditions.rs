@@ -61,6 +61,9 @@ bitflags! {
         /// Any of these freezes the dataset: no key is removed by expiry or eviction.
         const FROZEN =
             Self::WRITES_WAIT.bits() | Self::PAUSE_WRITES.bits() | Self::PAUSE_ALL.bits();
+        /// Any of these turns active expiry off.
+        const NO_EXPIRY =
+            Self::NO_ACTIVE_EXPIRE.bits() | Self::CRON_PAUSED.bits() | Self::LOADING.bits();
     }
 }
 

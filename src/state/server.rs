@@ -21,7 +21,7 @@ use crate::cluster::ClusterView;
 use crate::cluster::migration::PausedSlots;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
-use crate::keyspace::{Keyspace, LruMode};
+use crate::keyspace::{Keyspace, LruMode, Sweeper};
 use crate::replication::Log;
 
 /// Facts about the process that never change.
@@ -55,6 +55,8 @@ pub struct Server {
     pub shutdown_at: AtomicU64,
     pub control: Control,
     pub garbage: LazyFree,
+    /// The position and the backlog of active expiry.
+    pub sweeper: Sweeper,
     /// How far the replication log is durable.
     pub durability: Durability,
     /// The replication log, which replicas and the AOF read.
@@ -132,6 +134,7 @@ impl Server {
             shutdown_at: AtomicU64::new(0),
             control,
             garbage: LazyFree::default(),
+            sweeper: Sweeper::default(),
             log,
             shard: OnceLock::new(),
             own_expiries: OwnExpiries::default(),

@@ -79,7 +79,8 @@ macro_rules! memory {
             /// lowers it.
             lfu_decay_time: u32 = 1, Int(0..=INT_MAX), AtRuntime;
 
-            /// How much CPU time active expiry may use, from 1 (least) to 10 (most).
+            /// How much CPU time active expiry may use while few keys have expired, in steps of 5
+            /// percent of one core. A backlog of expired keys gets as much as it needs.
             active_expire_effort: u32 = 1, Int(1..=10), AtRuntime;
 
             /// Free evicted values on another thread.

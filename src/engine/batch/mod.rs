@@ -161,7 +161,7 @@ fn conclude(
     ran: BatchOutcome,
     effects: &mut Effects,
 ) -> usize {
-    let (taken, view) = (ran.taken, ran.view);
+    let (taken, view, began) = (ran.taken, ran.view, ran.began);
     // Pushes and deferred replies are checked against the limit when they are sent.
     session.out.set_limit(usize::MAX);
     if session.out.is_over_limit() {
@@ -174,6 +174,9 @@ fn conclude(
     }
     if !ready.is_empty() {
         serve::separately(worker, ready);
+    }
+    if !session.client.is_trusted() {
+        worker.assist_expiry(began);
     }
     taken
 }

@@ -48,6 +48,8 @@ struct SlotGuard<'k> {
     place: Place,
     keys: u32,
     expires: u32,
+    /// The low bits of [`SlotStore::entry_bytes`].
+    bytes: u32,
     store: MutexGuard<'k, SlotStore>,
 }
 
@@ -342,7 +344,8 @@ impl<'k> LockedSlots<'k> {
         if self.metered {
             self.grown -= store.bytes() as i64;
         }
-        self.guards.push(SlotGuard { place, keys, expires, store });
+        let bytes = store.entry_bytes() as u32;
+        self.guards.push(SlotGuard { place, keys, expires, bytes, store });
         if let Some(index) = &mut self.index {
             index.insert(place, lock);
         }
@@ -458,6 +461,10 @@ impl<'k> LockedSlots<'k> {
             self.keyspace.note_changes(guard.place, before, &guard.store);
             keys += after.0 as i64 - before.0 as i64;
             expires += after.1 as i64 - before.1 as i64;
+            if guard.store.next_expiry() < Millis::MAX {
+                let growth = (guard.store.entry_bytes() as u32).wrapping_sub(guard.bytes);
+                self.counters.expiring_growth += i64::from(growth as i32);
+            }
             if self.metered {
                 self.grown += guard.store.bytes() as i64;
             }

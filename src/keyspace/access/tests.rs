@@ -193,7 +193,7 @@ fn a_sweep_deletes_what_has_expired_and_then_has_nothing_to_do() {
         _ => Lifetime::Until(NOW + Millis(5000)),
     });
     assert_eq!(keyspace.counts(0), (3000, 2000));
-    let (mut sweeper, mut garbage, mut names) = (Sweeper::default(), Vec::new(), BTreeSet::new());
+    let (sweeper, mut garbage, mut names) = (Sweeper::default(), Vec::new(), BTreeSet::new());
     let mut removed = 0;
     loop {
         let swept = sweeper.run(&keyspace, NOW + Millis(6), 100, &mut garbage, |place, removed| {
@@ -414,7 +414,7 @@ fn a_sweep_removes_expired_fields() {
         drop(hash);
         locked.slot(&keys[0]).check(keyspace.hasher());
     }
-    let (mut sweeper, mut garbage) = (Sweeper::default(), Vec::new());
+    let (sweeper, mut garbage) = (Sweeper::default(), Vec::new());
     let mut round = |now: Millis| {
         let (mut fields, mut keys) = (0, 0);
         while !sweeper
@@ -446,7 +446,7 @@ fn fields_that_expire_later_are_swept_later() {
     drop(hash);
     locked.set_string(&keys[1], NewStr::Bytes(b"v"), Lifetime::Until(NOW + Millis(5)));
     locked.release();
-    let (mut sweeper, mut garbage) = (Sweeper::default(), Vec::new());
+    let (sweeper, mut garbage) = (Sweeper::default(), Vec::new());
     // The first pass visits the slot for the string, and must remember the field's expiry.
     for (after, left) in [(6, 1), (50, 1), (51, 0)] {
         let now = NOW + Millis(after);
@@ -465,7 +465,7 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
     };
     (0..2).for_each(|db| put(db, b"stays", Lifetime::Forever));
     put(0, b"goes", Lifetime::Until(NOW + Millis(5)));
-    let (mut sweeper, mut garbage) = (Sweeper::default(), Vec::new());
+    let (sweeper, mut garbage) = (Sweeper::default(), Vec::new());
     let mut run = |after, visits| {
         sweeper.run(&keyspace, NOW + Millis(after), visits, &mut garbage, |_, _| ())
     };
@@ -536,7 +536,7 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
             len
         });
         assert_eq!(len, (live > 0).then_some(live));
-        let (mut sweeper, mut garbage, mut gone) = (Sweeper::default(), Vec::new(), 0);
+        let (sweeper, mut garbage, mut gone) = (Sweeper::default(), Vec::new(), 0);
         loop {
             let on_removed = |_, removed: Removed<'_>| {
                 let Removed::Elements { elements, .. } = removed else { panic!("{removed:?}") };

@@ -67,6 +67,11 @@ pub struct WorkerStats {
     pub hits: Counter,
     pub misses: Counter,
     pub expired_keys: Counter,
+    /// The bytes by which this thread's writes grew the slots that have expiries, as a wrapping
+    /// signed sum. It paces active expiry, and is never reset.
+    pub expiring_growth: Counter,
+    /// The time spent in active expiry.
+    pub expiry_nanos: Counter,
     pub net_in_bytes: Counter,
     pub net_out_bytes: Counter,
     pub reads: Counter,

@@ -35,7 +35,14 @@ pub(super) const FIGURES: &[Field] = &[
     by_workers("expired_keys", "Keys deleted because they expired.", |it| &it.expired_keys),
     always("expired_stale_perc", "0.00"),
     always("expired_time_cap_reached_count", "0"),
-    always("expire_cycle_cpu_milliseconds", "0"),
+    Field {
+        name: "expire_cycle_cpu_milliseconds",
+        help: "Total milliseconds that all threads have spent in active expiry.",
+        source: Source::Counted {
+            read: |it| (it.server.stats.sum(|it| &it.expiry_nanos) / 1_000_000).into(),
+            clear: |server| server.stats.workers().iter().for_each(|it| it.expiry_nanos.reset()),
+        },
+    },
     counter("evicted_keys", "Keys evicted because of `maxmemory`.", |it| &it.stats.evicted_keys),
     counter("evicted_clients", "Clients evicted because of `maxmemory-clients`.", |it| {
         &it.stats.evicted_clients

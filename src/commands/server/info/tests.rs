@@ -83,6 +83,7 @@ fn raise(local: &mut Local) {
     }
     let server = &local.server;
     server.persistence.saves.lock().count = 7;
+    server.stats.worker(1).expiry_nanos.add(7_000_000);
     server.aof.delayed_syncs.store(7, Ordering::Relaxed);
     server.memory.note_exceeded(true, Millis(1));
     let mut rates = server.stats.rates.lock();
