@@ -15,10 +15,10 @@ mod container {
 }
 
 pub(super) fn write(writer: &mut Writer, list: &List, pause: &mut Pause<'_>) {
-    writer.length(list.listpacks().count() as u64);
+    writer.length(list.listpacks().len() as u64);
     for listpack in list.listpacks() {
         writer.length(container::PACKED);
-        writer.string(listpack);
+        writer.string(&listpack);
         writer.flush_if_long(pause);
     }
 }

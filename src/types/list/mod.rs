@@ -2,9 +2,12 @@
 //!
 //! A list is one listpack while `list-max-listpack-size` allows it, and a deque of listpacks
 //! ([`Nodes`]) beyond that. A list that shrinks to half a node becomes a single listpack again.
+//! A list begins as a forward listpack, and gets back lengths when it is too long to be searched
+//! from the front for its last element.
 
 mod nodes;
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use super::compact::{PackOr, Shape, ShapeMut};
@@ -14,10 +17,16 @@ use super::packed::{Form, Malformed, Pack};
 use super::{Collection, Kind, Limits, Needle, ValueRef};
 use nodes::{Nodes, fits};
 
+/// The most elements and bytes of a forward listpack. The bytes are far below any node limit, so
+/// the missing back lengths do not change where a node ends.
+const FORWARD_ELEMENTS: usize = 16;
+const FORWARD_BYTES: usize = 1024;
+
 /// A list, one word wide.
 ///
 /// # Invariants (asserted by [`List::check`])
 /// - No node of a long list is empty, and each knows its length.
+/// - Only a short list is a forward listpack.
 #[derive(Clone)]
 pub struct List(PackOr<Nodes>);
 
@@ -30,7 +39,7 @@ pub enum End {
 
 impl Default for List {
     fn default() -> List {
-        List(PackOr::pack(Pack::empty_listpack()))
+        List(PackOr::pack(Pack::empty_forward_listpack()))
     }
 }
 
@@ -66,9 +75,23 @@ impl Collection for List {
 }
 
 impl List {
+    /// The list's representation, with back lengths if it would no longer be short with `element`.
+    #[inline]
+    fn shape_for(&mut self, element: &[u8]) -> ShapeMut<'_, Nodes> {
+        let mut shape = self.0.shape_mut();
+        if let ShapeMut::Pack(pack) = &mut shape
+            && let list = Listpack::of(pack)
+            && list.is_forward()
+            && (list.len() >= FORWARD_ELEMENTS || pack.total() + element.len() > FORWARD_BYTES)
+        {
+            **pack = with_back_lengths(pack);
+        }
+        shape
+    }
+
     pub fn push(&mut self, end: End, element: &[u8], limits: &Limits) {
         let value = ValueRef::of(element);
-        match self.0.shape_mut() {
+        match self.shape_for(element) {
             ShapeMut::Pack(pack) if fits(pack, value, limits) => {
                 let list = Listpack::of(pack);
                 let at = if end == End::Front { list.start() } else { list.end() };
@@ -137,7 +160,7 @@ impl List {
             return false;
         }
         let value = ValueRef::of(element);
-        match self.0.shape_mut() {
+        match self.shape_for(element) {
             ShapeMut::Pack(pack) if fits(pack, value, limits) || Listpack::of(pack).len() == 1 => {
                 let at = Listpack::of(pack).seek(index).expect("an index below the length");
                 listpack::replace(pack, at, value);
@@ -155,7 +178,7 @@ impl List {
     pub fn insert(&mut self, index: usize, element: &[u8], limits: &Limits) {
         assert!(index <= self.len(), "an index in the list");
         let value = ValueRef::of(element);
-        match self.0.shape_mut() {
+        match self.shape_for(element) {
             ShapeMut::Pack(pack) if fits(pack, value, limits) => {
                 let list = Listpack::of(pack);
                 let at = list.seek(index).unwrap_or(list.end());
@@ -197,7 +220,7 @@ impl List {
         match self.0.shape_mut() {
             ShapeMut::Pack(pack) => nodes::remove_equal(pack, &needle, end, count),
             ShapeMut::Big(nodes) => {
-                let removed = nodes.remove_equal(&needle, end, count);
+                let removed = nodes.remove_equal(&needle, end, count, limits);
                 self.gather(limits);
                 removed
             }
@@ -261,12 +284,12 @@ impl List {
     }
 
     /// The listpacks that a dump holds, in order.
-    pub fn listpacks(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn listpacks(&self) -> impl ExactSizeIterator<Item = Cow<'_, [u8]>> {
         let count = match self.0.shape() {
             Shape::Pack(_) => 1,
             Shape::Big(nodes) => nodes.count(),
         };
-        (0..count).map(|node| self.pack(node).bytes())
+        (0..count).map(|node| Listpack::of(self.pack(node)).dump())
     }
 
     /// Appends the elements of a dump's listpack.
@@ -276,11 +299,14 @@ impl List {
     pub fn push_listpack(&mut self, bytes: &[u8], limits: &Limits) -> Result<(), Malformed> {
         let list = Listpack::parse(bytes)?;
         if nodes::is_node(&list, self.is_empty(), limits) {
-            let pack = Pack::from_bytes(Form::Listpack, bytes);
+            let pack = || Pack::from_bytes(Form::Listpack, bytes);
+            let is_short = list.len() <= FORWARD_ELEMENTS && bytes.len() <= FORWARD_BYTES;
             match self.0.shape_mut() {
-                ShapeMut::Pack(own) if Listpack::of(own).is_empty() => *own = pack,
-                ShapeMut::Pack(_) => self.spread().append(pack),
-                ShapeMut::Big(nodes) => nodes.append(pack),
+                ShapeMut::Pack(own) if Listpack::of(own).is_empty() => {
+                    *own = if is_short { listpack::to_forward(list, Form::Listpack) } else { pack() };
+                }
+                ShapeMut::Pack(_) => self.spread().append(pack()),
+                ShapeMut::Big(nodes) => nodes.append(pack()),
             }
             return Ok(());
         }
@@ -295,7 +321,10 @@ impl List {
     /// Converts the single listpack to the first node of a deque.
     fn spread(&mut self) -> &mut Nodes {
         if let ShapeMut::Pack(pack) = self.0.shape_mut() {
-            let first = std::mem::replace(pack, Pack::empty_listpack());
+            let first = match Listpack::of(pack).is_forward() {
+                true => with_back_lengths(pack),
+                false => std::mem::replace(pack, Pack::empty_listpack()),
+            };
             self.0 = PackOr::big(Box::new(Nodes::new(first)));
         }
         match self.0.shape_mut() {
@@ -318,11 +347,18 @@ impl List {
         match self.0.shape() {
             Shape::Pack(pack) => {
                 assert_eq!(pack.form(), Form::Listpack);
-                Listpack::of(pack).check();
+                let list = Listpack::of(pack);
+                list.check();
+                assert!(!list.is_forward() || list.len() <= FORWARD_ELEMENTS);
             }
             Shape::Big(nodes) => nodes.check(),
         }
     }
+}
+
+#[cold]
+fn with_back_lengths(pack: &Pack) -> Pack {
+    Pack::from_bytes(Form::Listpack, &Listpack::of(pack).dump())
 }
 
 /// Elements of a [`List`] between two indexes, from either end.

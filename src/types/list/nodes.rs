@@ -180,13 +180,17 @@ impl Nodes {
         let (node, index) = self.locate(index).expect("an index below the length");
         let fits = fits(&self.nodes[node].pack, value, limits);
         if fits || self.nodes[node].len == 1 {
+            let before = self.nodes[node].pack.total();
             self.edit(node, |pack| listpack::replace(pack, seek(pack, index), value));
+            if self.nodes[node].pack.total() < before {
+                self.merge_around(node..node + 1, limits);
+            }
             return;
         }
         self.split(node, index);
         self.edit(node + 1, |pack| listpack::remove(pack, Listpack::of(pack).start(), 1));
         self.place_between(node, value, limits);
-        self.drop_empty_nodes(node);
+        self.merge_around(node..node + 3, limits);
     }
 
     /// Inserts before element `index`, or at the end.
@@ -256,29 +260,60 @@ impl Nodes {
         }
     }
 
-    pub fn remove_equal(&mut self, needle: &Needle<'_>, end: End, count: usize) -> usize {
-        let mut removed = 0;
-        let places: Vec<usize> = match end {
-            End::Front => (0..self.nodes.len()).collect(),
-            End::Back => (0..self.nodes.len()).rev().collect(),
-        };
-        for place in places {
-            if removed < count {
-                removed +=
-                    self.edit(place, |pack| remove_equal(pack, needle, end, count - removed));
+    pub fn remove_equal(
+        &mut self,
+        needle: &Needle<'_>,
+        end: End,
+        count: usize,
+        limits: &Limits,
+    ) -> usize {
+        let (mut removed, nodes) = (0, self.nodes.len());
+        let (mut first, mut last) = (nodes, 0);
+        for step in 0..nodes {
+            if removed == count {
+                break;
+            }
+            let place = if end == End::Front { step } else { nodes - 1 - step };
+            let doomed = find_equal(&self.nodes[place].pack, needle, end, count - removed);
+            if !doomed.is_empty() {
+                removed += self.edit(place, |pack| remove_all(pack, &doomed));
+                (first, last) = (first.min(place), last.max(place));
             }
         }
-        self.len = 0;
-        self.nodes.retain(|node| {
-            self.len += node.len as usize;
-            self.pack_bytes -= if node.len == 0 { node.heap_bytes() } else { 0 };
-            node.len > 0
-        });
-        self.shrink_capacity();
-        if self.nodes.is_empty() {
-            self.add_node(0, Pack::empty_listpack());
+        if removed > 0 {
+            self.merge_around(first..last + 1, limits);
         }
         removed
+    }
+
+    /// Drops the empty nodes among `changed`, and merges those nodes and their two neighbours
+    /// wherever half a node can hold the result.
+    fn merge_around(&mut self, changed: Range<usize>, limits: &Limits) {
+        let (entries, bytes) = node_limits(limits);
+        let (mut kept, end) = (changed.start.saturating_sub(1), self.nodes.len().min(changed.end + 1));
+        for next in kept + 1..end {
+            let (left, right) = (&self.nodes[kept], &self.nodes[next]);
+            if right.len == 0 {
+                continue;
+            }
+            if left.len > 0 {
+                let is_sparse = (left.len + right.len) as usize <= entries / 2
+                    && left.pack.total() + right.pack.total() <= bytes / 2;
+                if is_sparse {
+                    let right = Arc::clone(&right.pack);
+                    let values: Vec<_> = Listpack::of(&right).iter().collect();
+                    self.edit(kept, |pack| listpack::push(pack, &values));
+                    continue;
+                }
+                kept += 1;
+            }
+            self.nodes.swap(kept, next);
+        }
+        for node in self.nodes.drain(kept + 1..end) {
+            self.len -= node.len as usize;
+            self.pack_bytes -= node.heap_bytes();
+        }
+        self.shrink_capacity();
     }
 
     /// The only node's listpack, if half a node could hold it.
@@ -299,6 +334,7 @@ impl Nodes {
         for node in &self.nodes {
             let list = Listpack::of(&node.pack);
             list.check();
+            assert!(!list.is_forward());
             assert_eq!(list.len(), node.len as usize);
             assert!(node.len > 0 || self.nodes.len() == 1, "an empty node");
             len += list.len();
@@ -347,6 +383,12 @@ pub(super) fn pop<R>(pack: &mut Pack, end: End, show: impl FnOnce(ValueRef<'_>) 
 
 /// Removes up to `count` elements of one listpack that equal the needle.
 pub(super) fn remove_equal(pack: &mut Pack, needle: &Needle<'_>, end: End, count: usize) -> usize {
+    let doomed = find_equal(pack, needle, end, count);
+    remove_all(pack, &doomed)
+}
+
+/// The ascending offsets of up to `count` elements that equal the needle, those nearest to `end`.
+fn find_equal(pack: &Pack, needle: &Needle<'_>, end: End, count: usize) -> Vec<usize> {
     let list = Listpack::of(pack);
     let mut equal = Vec::new();
     let mut from = list.start();
@@ -355,10 +397,15 @@ pub(super) fn remove_equal(pack: &mut Pack, needle: &Needle<'_>, end: End, count
         from = list.entry(at).expect("just found").1;
     }
     let surplus = equal.len().saturating_sub(count);
-    let doomed = match end {
-        End::Front => &equal[..equal.len() - surplus],
-        End::Back => &equal[surplus..],
-    };
+    match end {
+        End::Front => equal.truncate(count),
+        End::Back => drop(equal.drain(..surplus)),
+    }
+    equal
+}
+
+/// Removes the elements at these ascending offsets, and returns their number.
+fn remove_all(pack: &mut Pack, doomed: &[usize]) -> usize {
     // Backwards, so that the offsets before stay valid.
     for &at in doomed.iter().rev() {
         listpack::remove(pack, at, 1);

@@ -23,7 +23,7 @@ fn nodes_have_the_bytes_of_redis() {
     for element in [b"a", b"b", b"c"] {
         list.push(End::Back, element, &limits);
     }
-    let packs: Vec<&[u8]> = list.listpacks().collect();
+    let packs: Vec<_> = list.listpacks().collect();
     let expected: [&[u8]; 2] =
         [b"\x0d\0\0\0\x02\0\x81a\x02\x81b\x02\xff", b"\x0a\0\0\0\x01\0\x81c\x02\xff"];
     assert_eq!(packs, expected);

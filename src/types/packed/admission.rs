@@ -9,6 +9,8 @@ use crate::types::PackLimits;
 const WIDE_ELEMENTS: usize = 64;
 /// The maximum size of a wide pack, which bounds the bytes that an edit moves.
 const WIDE_BYTES: usize = 4096;
+/// An upper bound on the back lengths that a dump adds to one element of a forward listpack.
+const FRAMING_MAX: usize = 16;
 
 /// The form of `pack` once it holds `elements` elements and `added` more bytes, where `longest` is
 /// the longest new value. `None` if it cannot stay packed. A wide pack never becomes narrow again,
@@ -23,8 +25,10 @@ pub fn admit(
     limits: PackLimits,
 ) -> Option<Form> {
     let total = pack.total().saturating_add(added);
-    let narrow =
-        elements <= limits.entries && longest <= limits.value_bytes && total <= listpack::MAX_BYTES;
+    let dumped = total.saturating_add(elements.saturating_mul(FRAMING_MAX));
+    let narrow = elements <= limits.entries
+        && longest <= limits.value_bytes
+        && dumped <= listpack::MAX_BYTES;
     if narrow && pack.form() == Form::Listpack {
         return Some(Form::Listpack);
     }

@@ -1,10 +1,11 @@
 //! A growable byte string behind one thin, tagged pointer.
 //!
 //! # Invariants
-//! - The bytes begin with their own total length (4 bytes, little endian), as a listpack's do;
-//!   only this module writes those four.
+//! - The bytes begin with their own total length (31 bits, little endian), as a listpack's do, and
+//!   the bit that marks a forward listpack. Only this module writes those four bytes.
 //! - The block's size follows from the form and that length (`block_bytes`), so that no capacity is
-//!   stored. The one exception is the shared empty listpack, which is never written or freed.
+//!   stored. The exceptions are the shared empty listpacks, which are never written or freed.
+//! - A block of up to [`SMALL_MAX`] bytes is from the slabs, a larger one from the global allocator.
 //! - The pointer's low three bits are the [`Form`] and never zero; zero is left to
 //!   `compact::PackOr`.
 #![expect(
@@ -16,6 +17,7 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::ptr::{NonNull, copy, copy_nonoverlapping};
 use std::slice;
 
+use crate::types::blocks::{self, SMALL_MAX};
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 
@@ -36,12 +38,19 @@ pub enum Form {
 /// Above this size, a growing pack uses the normal size classes.
 const GROWING_MAX: usize = 8192;
 
-/// The size of a pack's block: the allocator's size class for its bytes or, for a growing pack, the
-/// next power of two.
+/// The size of a pack's block. A pack moves when it leaves its size class, so the classes are
+/// further apart where a move copies more. A growing pack doubles once it is no longer tiny.
 #[inline]
 fn block_bytes(form: Form, total: usize) -> usize {
-    match form {
-        Form::Growing if total <= GROWING_MAX => total.next_power_of_two(),
+    // The steps are powers of two.
+    let round = |step: usize| (total + step - 1) & !(step - 1);
+    match total {
+        0..=256 if form == Form::Growing => round(32),
+        0..=GROWING_MAX if form == Form::Growing => total.next_power_of_two(),
+        0..=256 => round(8),
+        257..=512 => round(16),
+        513..=1024 => round(64),
+        1025..=SMALL_MAX => round(128),
         _ => allocated(total),
     }
 }
@@ -50,17 +59,20 @@ pub(in crate::types) const TAG_MASK: usize = 0b111;
 const LENGTH_BYTES: usize = 4;
 const ALIGN: usize = 8;
 
-#[repr(align(8))]
-struct Aligned([u8; 8]);
-/// A listpack without entries (7 bytes, then padding).
-static EMPTY: Aligned = Aligned([7, 0, 0, 0, 0, 0, 0xff, 0]);
+/// The bit of the length word that marks a forward listpack.
+pub(super) const FORWARD: u32 = 1 << 31;
+
+#[repr(align(16))]
+struct Aligned([[u8; 8]; 2]);
+/// A listpack and a forward listpack without entries (7 and 6 bytes, then padding).
+static EMPTY: Aligned = Aligned([[7, 0, 0, 0, 0, 0, 0xff, 0], [6, 0, 0, 0x80, 0, 0, 0, 0]]);
 
 /// An owned, length-prefixed byte string: a pointer to its block, with the [`Form`] in the low
 /// bits.
 #[repr(transparent)]
 pub struct Pack(NonNull<u8>);
 
-// SAFETY: a Pack owns its block alone; the shared empty one is only read.
+// SAFETY: a Pack owns its block alone; the shared empty ones are only read.
 unsafe impl Send for Pack {}
 // SAFETY: `&Pack` only reads.
 unsafe impl Sync for Pack {}
@@ -69,7 +81,13 @@ impl Pack {
     /// A listpack without entries, which takes no memory.
     #[must_use]
     pub fn empty_listpack() -> Pack {
-        Pack(NonNull::from(&EMPTY.0).cast()).tagged(Form::Listpack)
+        Pack(NonNull::from(&EMPTY.0[0]).cast()).tagged(Form::Listpack)
+    }
+
+    /// As `empty_listpack`, in the [forward format](super::listpack).
+    #[must_use]
+    pub fn empty_forward_listpack() -> Pack {
+        Pack(NonNull::from(&EMPTY.0[1]).cast()).tagged(Form::Listpack)
     }
 
     /// As `empty_listpack`, growing.
@@ -81,14 +99,19 @@ impl Pack {
     /// A copy of `bytes`, whose first four are replaced by the length.
     ///
     /// # Panics
-    /// If there are fewer than four bytes or more than a `u32` counts.
+    /// If there are fewer than four bytes or 2 GiB or more.
     #[must_use]
     pub fn from_bytes(form: Form, bytes: &[u8]) -> Pack {
         assert!(bytes.len() >= LENGTH_BYTES, "a pack begins with its length");
+        Pack::copy_of(form, bytes, length_word(bytes.len()))
+    }
+
+    /// A copy of `bytes`, whose first four are replaced by `word`, which holds their length.
+    fn copy_of(form: Form, bytes: &[u8], word: u32) -> Pack {
         let mut pack = Pack(allocate(block_bytes(form, bytes.len()))).tagged(form);
         // SAFETY: the new block is at least bytes.len() long and is not `bytes`.
         unsafe { copy_nonoverlapping(bytes.as_ptr(), pack.base(), bytes.len()) };
-        pack.set_len(bytes.len());
+        pack.set_word(word);
         pack
     }
 
@@ -126,10 +149,13 @@ impl Pack {
 
     /// Converts a growing pack to a normal listpack and shrinks its block to fit.
     pub fn seal(&mut self) {
-        if self.form() == Form::Growing {
-            let total = self.total();
-            self.move_to(block_bytes(Form::Growing, total), allocated(total));
+        if self.form() != Form::Growing {
+            return;
+        }
+        if block_bytes(Form::Listpack, self.total()) == self.heap_bytes() {
             self.tag(Form::Listpack);
+        } else {
+            *self = Pack::copy_of(Form::Listpack, self.bytes(), self.word());
         }
     }
 
@@ -138,23 +164,28 @@ impl Pack {
         self.0.as_ptr().map_addr(|addr| addr & !TAG_MASK)
     }
 
+    #[inline]
     fn is_shared(&self) -> bool {
-        std::ptr::eq(self.base(), EMPTY.0.as_ptr())
+        self.0.addr().get() & !(size_of::<Aligned>() - 1) == (&raw const EMPTY).addr()
     }
 
     /// Total length in bytes, its own four included.
     #[inline]
     #[must_use]
     pub fn total(&self) -> usize {
-        // SAFETY: every block holds at least its length.
-        let length: [u8; LENGTH_BYTES] = unsafe { self.base().cast::<[u8; LENGTH_BYTES]>().read() };
-        u32::from_le_bytes(length) as usize
+        (self.word() & !FORWARD) as usize
     }
 
-    fn set_len(&mut self, total: usize) {
-        let length = u32::try_from(total).expect("callers bound a pack's length");
+    #[inline]
+    fn word(&self) -> u32 {
+        // SAFETY: every block holds at least its length.
+        u32::from_le_bytes(unsafe { self.base().cast::<[u8; LENGTH_BYTES]>().read() })
+    }
+
+    #[inline]
+    fn set_word(&mut self, word: u32) {
         // SAFETY: callers own the block, which holds at least its length.
-        unsafe { self.base().cast::<[u8; LENGTH_BYTES]>().write(length.to_le_bytes()) };
+        unsafe { self.base().cast::<[u8; LENGTH_BYTES]>().write(word.to_le_bytes()) };
     }
 
     #[inline]
@@ -173,8 +204,10 @@ impl Pack {
 
     /// Everything after the length.
     pub fn body_mut(&mut self) -> &mut [u8] {
-        self.own(0);
-        // SAFETY: as in `bytes`; the block is ours alone after `own`.
+        if self.is_shared() {
+            *self = Pack::copy_of(self.form(), self.bytes(), self.word());
+        }
+        // SAFETY: as in `bytes`; the block is not a shared one.
         unsafe {
             slice::from_raw_parts_mut(self.base().add(LENGTH_BYTES), self.total() - LENGTH_BYTES)
         }
@@ -190,34 +223,16 @@ impl Pack {
     /// Replaces `removed` bytes from `at` on by the concatenation of `parts`.
     ///
     /// # Panics
-    /// If the range is outside the bytes after the length, or the total would exceed a `u32`.
+    /// If the range is outside the bytes after the length, or the total would reach 2 GiB.
     pub fn splice(&mut self, at: usize, removed: usize, parts: &[&[u8]]) {
-        let old = self.total();
-        let end = at + removed;
-        assert!(at >= LENGTH_BYTES && end <= old, "a splice within the pack");
-        let added: usize = parts.iter().map(|part| part.len()).sum();
-        let new = old - removed + added;
-        let mut class = self.own(new);
-        if new > old {
-            class = self.resize(class, new);
-        }
-        // SAFETY: the block now holds max(old, new) bytes: the tail [end, old) moves to
-        // [at + added, new), then the parts fill [at, at + added). `parts` borrow other memory,
-        // since self is borrowed mutably.
-        unsafe {
-            let base = self.base();
-            if removed != added {
-                copy(base.add(end), base.add(at + added), old - end);
-            }
-            let mut to = base.add(at);
-            for part in parts {
+        let mut to = self.make_gap(at, removed, parts.iter().map(|part| part.len()).sum());
+        for part in parts {
+            // SAFETY: the gap is as long as all parts. They borrow other memory, since self is
+            // borrowed mutably.
+            unsafe {
                 copy_nonoverlapping(part.as_ptr(), to, part.len());
                 to = to.add(part.len());
             }
-        }
-        self.set_len(new);
-        if new < old {
-            self.resize(class, new);
         }
     }
 
@@ -227,65 +242,73 @@ impl Pack {
     /// As `splice`.
     #[inline]
     pub fn open_gap(&mut self, at: usize, added: usize) -> &mut [u8] {
-        let old = self.total();
-        assert!(at >= LENGTH_BYTES && at <= old, "a gap within the pack");
-        let new = old + added;
-        let class = self.own(new);
-        self.resize(class, new);
-        // SAFETY: the block holds `new` bytes; the tail [at, old) moves behind the gap, which is
-        // then initialised. The slice borrows self mutably.
-        let gap = unsafe {
-            let gap = self.base().add(at);
-            copy(gap, gap.add(added), old - at);
+        let gap = self.make_gap(at, 0, added);
+        // SAFETY: the gap has `added` bytes, which are initialised first. The slice borrows self
+        // mutably.
+        unsafe {
             gap.write_bytes(0, added);
             slice::from_raw_parts_mut(gap, added)
-        };
-        self.set_len(new);
-        gap
-    }
-
-    /// Replaces the shared empty listpack by an owned block with capacity for `room` bytes. An
-    /// owned block is left as it is. Returns the block's size class.
-    fn own(&mut self, room: usize) -> usize {
-        let (form, total) = (self.form(), self.total());
-        if !self.is_shared() {
-            return block_bytes(form, total);
         }
-        let class = block_bytes(form, room.max(total));
-        let block = allocate(class);
-        // SAFETY: both blocks hold `total` bytes and differ.
-        unsafe { copy_nonoverlapping(self.base(), block.as_ptr(), total) };
-        *self = Pack(block).tagged(form);
-        class
     }
 
-    /// Moves from a block of size class `from` to the class of `total` bytes, which it returns.
-    fn resize(&mut self, from: usize, total: usize) -> usize {
-        let to = block_bytes(self.form(), total);
-        self.move_to(from, to);
-        to
-    }
-
-    /// Moves from a block of `from` bytes to one of `to` bytes.
-    fn move_to(&mut self, from: usize, to: usize) {
-        if from != to {
-            let form = self.form();
-            // SAFETY: the block was allocated with the size `from` and this alignment.
-            let moved = unsafe { realloc(self.base(), layout(from), to) };
-            let Some(block) = NonNull::new(moved) else { handle_alloc_error(layout(to)) };
-            self.0 = block;
-            self.tag(form);
+    /// Replaces `removed` bytes from `at` on by a gap of `added` bytes, which the caller must
+    /// initialise. Moves the pack to a block of the right size if necessary.
+    #[inline]
+    fn make_gap(&mut self, at: usize, removed: usize, added: usize) -> *mut u8 {
+        let (form, old, end) = (self.form(), self.total(), at + removed);
+        assert!(at >= LENGTH_BYTES && end <= old, "a splice within the pack");
+        let new = old - removed + added;
+        let word = length_word(new) | self.word() & FORWARD;
+        let (from, to) = (self.heap_bytes(), block_bytes(form, new));
+        if from != to && from.min(to) <= SMALL_MAX {
+            let moved = Pack(allocate(to)).tagged(form);
+            // SAFETY: the new block holds `new` bytes, and differs from the old one.
+            unsafe {
+                copy_nonoverlapping(self.base(), moved.base(), at);
+                copy_nonoverlapping(self.base().add(end), moved.base().add(at + added), old - end);
+            }
+            *self = moved;
+        } else {
+            if to > from {
+                self.reallocate(from, to);
+            }
+            if removed != added {
+                // SAFETY: the block is not a shared one, whose size is 0. It holds max(old, new)
+                // bytes: the tail [end, old) moves to [at + added, new).
+                unsafe { copy(self.base().add(end), self.base().add(at + added), old - end) };
+            }
+            if to < from {
+                self.reallocate(from, to);
+            }
         }
+        self.set_word(word);
+        self.base().wrapping_add(at)
+    }
+
+    /// Resizes a block of the global allocator from `from` to `to` bytes, both above `SMALL_MAX`.
+    fn reallocate(&mut self, from: usize, to: usize) {
+        let form = self.form();
+        // SAFETY: the block was allocated with the size `from` and this alignment.
+        let moved = unsafe { realloc(self.base(), layout(from), to) };
+        self.0 = NonNull::new(moved).unwrap_or_else(|| handle_alloc_error(layout(to)));
+        self.tag(form);
+    }
+
+    fn block(&self) -> NonNull<u8> {
+        NonNull::new(self.base()).expect("a block's address is not zero")
     }
 }
 
 impl Drop for Pack {
+    #[inline]
     fn drop(&mut self) {
-        if !self.is_shared() {
-            // SAFETY: by the invariant the block was allocated with the size of its form and
-            // length.
-            unsafe {
-                dealloc(self.base(), layout(block_bytes(self.form(), self.total())));
+        // SAFETY: by the invariants the block was allocated there, with the size of its form and
+        // length.
+        unsafe {
+            match self.heap_bytes() {
+                0 => {}
+                bytes @ ..=SMALL_MAX => blocks::give(self.block(), bytes),
+                bytes => dealloc(self.base(), layout(bytes)),
             }
         }
     }
@@ -293,8 +316,14 @@ impl Drop for Pack {
 
 impl Clone for Pack {
     fn clone(&self) -> Pack {
-        Pack::from_bytes(self.form(), self.bytes())
+        Pack::copy_of(self.form(), self.bytes(), self.word())
     }
+}
+
+#[inline]
+fn length_word(total: usize) -> u32 {
+    assert!(total < FORWARD as usize, "callers bound a pack's length");
+    total as u32
 }
 
 fn layout(class: usize) -> Layout {
@@ -302,7 +331,11 @@ fn layout(class: usize) -> Layout {
 }
 
 /// A block of `bytes` (at least one) bytes.
+#[inline]
 fn allocate(bytes: usize) -> NonNull<u8> {
+    if bytes <= SMALL_MAX {
+        return blocks::take(bytes);
+    }
     let layout = layout(bytes);
     // SAFETY: the size is not zero.
     let block = unsafe { alloc(layout) };
@@ -339,7 +372,7 @@ mod tests {
             blocks.push(pack.heap_bytes());
         }
         blocks.dedup();
-        assert_eq!(blocks, [64, 128, 256, 512, 1024, 2048, 4096]);
+        assert_eq!(blocks, [64, 128, 160, 224, 512, 1024, 2048, 4096]);
         let bytes = pack.bytes().to_vec();
         let copy = pack.clone();
         pack.seal();
@@ -349,10 +382,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn block_sizes_are_size_classes_that_waste_little() {
+        for total in LENGTH_BYTES..=SMALL_MAX + 1 {
+            let [fitted, growing] = [Form::Listpack, Form::Growing].map(|it| block_bytes(it, total));
+            assert_eq!([fitted, growing].map(blocks::rounded), [fitted, growing]);
+            assert!(total <= fitted && total <= growing);
+            assert!(total > SMALL_MAX || fitted - total < 8.max(total / 8), "{total}");
+        }
+    }
+
     proptest! {
         #[test]
         fn splices_agree_with_a_vec(
-            splices in vec((index(), 0..300_usize, vec(any::<u8>(), 0..300)), 0..40),
+            splices in vec((index(), 0..900_usize, vec(any::<u8>(), 0..1200)), 0..40),
         ) {
             let mut pack = Pack::empty_listpack();
             let mut model = pack.bytes().to_vec();

@@ -1,10 +1,11 @@
 //! Sets: unique members.
 //!
-//! A small set of integers is an intset. Any other small set is a listpack in insertion order. Past
-//! the limits a set becomes a [`Table`] without values, permanently. In between, it may stay a
-//! listpack although Redis would have converted it. It is then reported as "hashtable" (see
-//! [`admission`]).
+//! A small set of integers is an intset. Any other small set is a forward listpack in insertion
+//! order. Past the limits a set becomes a [`Table`] without values. In between, and after a table
+//! has shrunk to a few members, it is a listpack although Redis would have a table. It is then
+//! reported as "hashtable" (see [`admission`]).
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
@@ -32,7 +33,7 @@ pub type Popped = SmallVec<[u8; 64]>;
 
 impl Default for Set {
     fn default() -> Set {
-        Set(PackOr::pack(Pack::empty_listpack()))
+        Set(PackOr::pack(Pack::empty_forward_listpack()))
     }
 }
 
@@ -154,7 +155,7 @@ impl Set {
     fn unpack_integers(&mut self, added: usize, limits: &Limits) {
         let ShapeMut::Pack(pack) = self.0.shape_mut() else { unreachable!("an intset is packed") };
         let set = Intset::of(pack);
-        let mut list = Pack::empty_listpack();
+        let mut list = Pack::empty_forward_listpack();
         let ends = [0, set.len().saturating_sub(1)].map(|rank| set.get(rank).unwrap_or(0));
         let longest = ends.map(|value| ValueRef::Int(value).len()).into_iter().max().unwrap_or(0);
         // Check the limits before building the listpack, since filling a long one is slow.
@@ -183,7 +184,13 @@ impl Set {
                 listpack::remove(pack, at, 1);
                 true
             }
-            ShapeMut::Big(table) => table.remove(member),
+            ShapeMut::Big(table) => {
+                let removed = table.remove(member);
+                if removed && table.is_tiny() {
+                    self.0 = PackOr::pack(repack(table));
+                }
+                removed
+            }
         }
     }
 
@@ -281,9 +288,9 @@ impl Set {
 
     /// The bytes of a set that is reported as a listpack.
     #[must_use]
-    pub fn as_listpack(&self) -> Option<&[u8]> {
+    pub fn as_listpack(&self) -> Option<Cow<'_, [u8]>> {
         match self.0.shape() {
-            Shape::Pack(pack) if pack.form() == Form::Listpack => Some(pack.bytes()),
+            Shape::Pack(pack) if pack.form() == Form::Listpack => Some(Listpack::of(pack).dump()),
             Shape::Pack(_) | Shape::Big(_) => None,
         }
     }
@@ -310,7 +317,7 @@ impl Set {
         if members.len() != list.len() {
             return Err(Malformed);
         }
-        let pack = Pack::from_bytes(Form::Listpack, bytes);
+        let pack = listpack::to_forward(list, Form::Listpack);
         let longest = members.iter().map(Vec::len).max().unwrap_or(0);
         let form = admission::admit(&pack, members.len(), longest, 0, limits.set);
         let mut set = Set(PackOr::pack(pack));
@@ -335,6 +342,16 @@ impl Set {
             Shape::Big(table) => table.check(),
         }
     }
+}
+
+/// The members of a tiny table as a wide pack.
+#[cold]
+fn repack(table: &Table) -> Pack {
+    let members: Vec<_> = table.iter().map(|(member, _)| ValueRef::of(member)).collect();
+    let mut pack = Pack::empty_forward_listpack();
+    pack.set_form(Form::Wide);
+    listpack::push(&mut pack, &members);
+    pack
 }
 
 #[inline]

@@ -33,7 +33,7 @@ fn small_sets_have_the_bytes_of_redis() {
     assert_eq!(Set::from_intset(dump, &limits).map(|set| set.len()), Ok(4));
     let mixed = set_of(&["a", "12"], &limits);
     let bytes = b"\x0c\0\0\0\x02\0\x81a\x02\x0c\x01\xff";
-    assert_eq!((mixed.encoding(), mixed.as_listpack()), ("listpack", Some(&bytes[..])));
+    assert_eq!((mixed.encoding(), mixed.as_listpack()), ("listpack", Some(bytes[..].into())));
     assert_eq!(Set::from_listpack(bytes, &limits).map(|set| set.len()), Ok(2));
     assert!(Set::from_listpack(b"\x0c\0\0\0\x02\0\x81a\x02\x81a\x02\xff", &limits).is_err());
 }

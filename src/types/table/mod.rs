@@ -28,6 +28,10 @@ use crate::types::packed::Shared;
 use crate::types::sample::Selection;
 use segment::{Found, INLINE_MAX, MERGE_COUNT, POSITION_BITS, Segment};
 
+/// The most elements and heap bytes of a [tiny](Table::is_tiny) table.
+const TINY_LEN: usize = 16;
+const TINY_BYTES: usize = 2560;
+
 /// A big hash's fields with their values, or a big set's members.
 ///
 /// A clone shares the segments (copy-on-write): it increments one reference count per segment, and
@@ -97,6 +101,14 @@ impl Table {
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         self.segment_bytes + self.directory_bytes
+    }
+
+    /// Whether the table has shrunk so far that a wide pack should replace it. The limits are well
+    /// below those of a wide pack, so that a collection does not alternate between the two.
+    #[inline]
+    #[must_use]
+    pub fn is_tiny(&self) -> bool {
+        self.len <= TINY_LEN && self.heap_bytes() <= TINY_BYTES
     }
 
     /// Which segment covers `hash`.
@@ -226,9 +238,8 @@ impl Table {
         self.segment_bytes = self.segment_bytes - before + after;
         if removed {
             self.len -= 1;
-            if sparse {
-                self.merge(index);
-            }
+            // A merge may enable the next one, and no later removal reaches an empty segment.
+            while sparse && self.merge(self.home(hash)) {}
         }
         removed
     }
@@ -260,18 +271,18 @@ impl Table {
     }
 
     /// Merges the segment at `index` with its buddy if both are sparse. Halves the directory if no
-    /// segment needs its full depth.
-    fn merge(&mut self, index: usize) {
+    /// segment needs its full depth. Returns whether it merged them.
+    fn merge(&mut self, index: usize) -> bool {
         if self.segment(index).depth() == 0 {
-            return;
+            return false;
         }
         let (low, high) = (index & !self.span(index), index | self.span(index));
         let [Some(one), Some(two)] = [low, high].map(|place| self.segments[place].as_deref())
         else {
-            return;
+            return false;
         };
         if one.depth() != two.depth() || !one.fits_with(two) {
-            return;
+            return false;
         }
         let depth = one.depth();
         let [one, two] = [low, high].map(|place| self.segments[place].take());
@@ -292,6 +303,7 @@ impl Table {
             self.deepest =
                 self.segments.iter().flatten().filter(|one| one.depth() == self.depth).count();
         }
+        true
     }
 
     /// Calls `emit` with the elements from hash position `cursor` on until at least `count` were

@@ -25,6 +25,8 @@ pub(super) const INLINE_MAX: usize = 384;
 const BUCKETS_MIN: usize = 8;
 /// Less garbage than this does not trigger a compaction by itself.
 const GARBAGE_MIN: usize = 512;
+/// The bytes of garbage per live element that justify copying the element.
+const GARBAGE_PER_ELEMENT: usize = 32;
 /// The number of a chain's elements to prefetch. Few chains are longer.
 const PREFETCHED_ELEMENTS: usize = 2;
 /// The maximum number of bytes to prefetch per element.
@@ -174,15 +176,32 @@ impl Segment {
             self.rebuild(self.heads.len() * 3 / 2, size, hasher);
         }
         self.append(hash, key, value);
+        // Shorter values take long to fill the arena, which is when `make_room` compacts it.
+        if self.garbage >= GARBAGE_MIN && self.garbage * 2 >= self.arena.len() {
+            self.compact(hasher);
+        }
         true
     }
 
     pub fn remove(&mut self, hash: u64, key: &[u8], hasher: &KeyHasher) -> bool {
         let removed = self.unlink(hash, key);
-        if removed && self.garbage >= GARBAGE_MIN && self.garbage * 2 >= self.arena.len() {
-            self.rebuild(self.heads.len().min(self.count() + self.count() / 2), 0, hasher);
+        if removed && self.is_worth_compacting() {
+            self.compact(hasher);
         }
         removed
+    }
+
+    /// Whether half of the arena is garbage, or a quarter if the elements are long. A compaction
+    /// costs time per element, so long elements repay it sooner.
+    #[inline]
+    fn is_worth_compacting(&self) -> bool {
+        let parts = if self.garbage >= self.count() * GARBAGE_PER_ELEMENT { 4 } else { 2 };
+        self.garbage >= GARBAGE_MIN && self.garbage * parts >= self.arena.len()
+    }
+
+    /// Drops the garbage, the spare capacity and the surplus buckets.
+    fn compact(&mut self, hasher: &KeyHasher) {
+        self.rebuild(self.heads.len().min(self.count() + self.count() / 2), 0, hasher);
     }
 
     #[inline]

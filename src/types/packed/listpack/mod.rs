@@ -7,18 +7,28 @@
 //! back length = size of encoding and data in 7-bit groups, read backwards
 //! ```
 //!
+//! A *forward* listpack has neither back lengths nor the terminator, and the top bit of its total is
+//! set. That saves a tenth of a typical small hash or set, which is only read from the front. Every
+//! function here accepts both formats, but a step backwards in a forward listpack is O(n).
+//! [`Listpack::dump`] restores Redis' bytes exactly.
+//!
 //! An entry is identified by its offset, `at`. An offset stays valid until an earlier part changes.
 //! Untrusted bytes must pass [`Listpack::parse`] first; after that a malformed entry is a broken
 //! invariant.
 
 mod encoding;
+mod forward;
+
+use std::borrow::Cow;
 
 use smallvec::SmallVec;
 
+use super::pack::FORWARD;
 use super::{Malformed, Pack};
 use crate::types::value::{Needle, ValueRef};
 pub use encoding::encoded_len;
 use encoding::{BackLength, Head, back_length_size, body, decode};
+pub use forward::to_forward;
 
 const LENGTH_BYTES: usize = 4;
 const HEADER: usize = 6;
@@ -68,9 +78,22 @@ impl<'a> Listpack<'a> {
         }
     }
 
+    /// The stored bytes, which are in Redis' format unless the listpack is a forward one.
     #[must_use]
     pub fn bytes(&self) -> &'a [u8] {
         self.0
+    }
+
+    /// The bytes in Redis' format.
+    #[must_use]
+    pub fn dump(&self) -> Cow<'a, [u8]> {
+        if self.is_forward() { forward::expand(*self).into() } else { self.0.into() }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn is_forward(&self) -> bool {
+        self.0[LENGTH_BYTES - 1] & (FORWARD >> 24) as u8 != 0
     }
 
     fn count_field(&self) -> usize {
@@ -89,7 +112,7 @@ impl<'a> Listpack<'a> {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.len() <= HEADER + 1
+        self.end() <= HEADER
     }
 
     /// Where the first entry is, or [`Listpack::end`].
@@ -102,7 +125,7 @@ impl<'a> Listpack<'a> {
     #[inline]
     #[must_use]
     pub fn end(&self) -> usize {
-        self.0.len() - 1
+        self.0.len() - usize::from(!self.is_forward())
     }
 
     /// The entry at `at` and where the next one is; None at the end.
@@ -113,7 +136,7 @@ impl<'a> Listpack<'a> {
             return None;
         }
         let (value, size) = decode(self.0, at).expect("a listpack's entries are complete");
-        Some((value, at + size + back_length_size(size)))
+        Some((value, at + size + if self.is_forward() { 0 } else { back_length_size(size) }))
     }
 
     /// Where the entry before `at` is; None if `at` is the first.
@@ -122,6 +145,9 @@ impl<'a> Listpack<'a> {
     pub fn previous(&self, at: usize) -> Option<usize> {
         if at <= HEADER {
             return None;
+        }
+        if self.is_forward() {
+            return forward::previous(*self, at);
         }
         let (mut size, mut back) = (0, at);
         loop {
@@ -142,7 +168,7 @@ impl<'a> Listpack<'a> {
             return None;
         }
         let mut at = HEADER;
-        if index <= len / 2 {
+        if index <= len / 2 || self.is_forward() {
             for _ in 0..index {
                 at = self.entry(at)?.1;
             }
@@ -164,6 +190,9 @@ impl<'a> Listpack<'a> {
     #[inline]
     #[must_use]
     pub fn find(&self, from: usize, skip: usize, needle: &Needle<'_>) -> Option<usize> {
+        if self.is_forward() {
+            return forward::find(*self, from, skip, needle);
+        }
         let mut at = from;
         while let Some((value, mut next)) = self.entry(at) {
             if needle.is(value) {
@@ -190,7 +219,7 @@ impl<'a> Listpack<'a> {
 
     /// Asserts that the bytes are well formed.
     pub fn check(&self) {
-        assert!(Listpack::parse(self.0).is_ok(), "malformed listpack {:?}", self.0);
+        assert!(Listpack::parse(&self.dump()).is_ok(), "malformed listpack {:?}", self.0);
     }
 }
 
@@ -307,6 +336,9 @@ impl Visitor for Writer<'_> {
 #[inline]
 pub fn append(pack: &mut Pack, values: &impl Values) {
     let list = Listpack::of(pack);
+    if list.is_forward() {
+        return values.visit(&mut forward::Pusher(pack));
+    }
     let (end, counted) = (list.end(), list.count_field());
     let mut measure = Measure::default();
     values.visit(&mut measure);
@@ -343,7 +375,8 @@ pub fn remove(pack: &mut Pack, at: usize, count: usize) -> usize {
 
 /// Replaces `removed` = (entries, bytes) from `at` on by `values`, in one move of what follows.
 fn splice(pack: &mut Pack, at: usize, removed: (usize, usize), values: &[ValueRef<'_>]) {
-    let counted = Listpack::of(pack).count_field();
+    let list = Listpack::of(pack);
+    let (counted, is_forward) = (list.count_field(), list.is_forward());
     let encoded: SmallVec<[(Head, BackLength); 2]> = values
         .iter()
         .map(|&value| {
@@ -354,7 +387,10 @@ fn splice(pack: &mut Pack, at: usize, removed: (usize, usize), values: &[ValueRe
         .collect();
     let mut parts: SmallVec<[&[u8]; 6]> = SmallVec::new();
     for (&value, (head, back)) in values.iter().zip(&encoded) {
-        parts.extend([head.bytes(), body(value), back.bytes()]);
+        parts.extend([head.bytes(), body(value)]);
+        if !is_forward {
+            parts.push(back.bytes());
+        }
     }
     pack.splice(at, removed.1, &parts);
     if counted != UNCOUNTED {

@@ -159,6 +159,30 @@ proptest! {
         prop_assert_eq!(met, model);
     }
 
+    #[test]
+    fn a_forward_listpack_dumps_the_bytes_of_a_listpack(ops in vec(op(), 0..60)) {
+        let (mut pack, mut forward) = (Pack::empty_listpack(), Pack::empty_forward_listpack());
+        let mut model = Vec::new();
+        for op in ops {
+            apply(op.clone(), &mut pack, &mut model.clone());
+            apply(op, &mut forward, &mut model);
+            prop_assert_eq!(&*Listpack::of(&forward).dump(), pack.bytes());
+            prop_assert!(forward.total() + model.len() < pack.total());
+        }
+        let (loaded, copy) = (to_forward(Listpack::of(&pack), Form::Wide), forward.clone());
+        prop_assert_eq!((loaded.bytes(), loaded.form()), (copy.bytes(), Form::Wide));
+        let list = Listpack::of(&forward);
+        prop_assert!(Listpack::parse(list.bytes()).is_err(), "no dump has this format");
+        prop_assert_eq!(list.is_empty(), model.is_empty());
+        let backwards: Vec<_> = list.iter().rev().map(|value| value.to_vec()).collect();
+        prop_assert!(backwards.iter().eq(model.iter().rev()));
+        for needle in &model {
+            let every_second = model.iter().step_by(2).position(|value| value == needle);
+            let found = list.find(HEADER, 1, &Needle::new(needle));
+            prop_assert_eq!(found, every_second.and_then(|index| list.seek(index * 2)));
+        }
+    }
+
     /// Parsing arbitrary bytes never panics, and an accepted listpack can be iterated.
     #[test]
     fn foreign_bytes_never_panic(

@@ -1,0 +1,91 @@
+//! The forward listpack, which has no back lengths: its search, and its conversion from and to
+//! Redis' format.
+
+use super::encoding::{BackLength, decode};
+use super::{END, HEADER, LENGTH_BYTES, Listpack, Visitor};
+use crate::types::packed::{Form, Pack};
+use crate::types::{Needle, ValueRef};
+
+/// A forward listpack with the entries of `list`, each in the encoding that it has there.
+#[must_use]
+pub fn to_forward(list: Listpack<'_>, form: Form) -> Pack {
+    let mut pack = Pack::empty_forward_listpack();
+    pack.set_form(form);
+    let mut gap = pack.open_gap(HEADER, encodings(list).map(<[u8]>::len).sum());
+    for entry in encodings(list) {
+        let (here, rest) = gap.split_at_mut(entry.len());
+        here.copy_from_slice(entry);
+        gap = rest;
+    }
+    pack.body_mut()[..HEADER - LENGTH_BYTES].copy_from_slice(&list.0[LENGTH_BYTES..HEADER]);
+    pack
+}
+
+/// The bytes of a listpack in Redis' format.
+pub(super) fn expand(list: Listpack<'_>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(list.0.len() + 2 * list.count_field() + 1);
+    bytes.extend_from_slice(&list.0[..HEADER]);
+    for entry in encodings(list) {
+        bytes.extend_from_slice(entry);
+        match entry.len() {
+            short @ 0..=127 => bytes.push(short as u8),
+            long => bytes.extend_from_slice(BackLength::of(long).bytes()),
+        }
+    }
+    bytes.push(END);
+    let total = u32::try_from(bytes.len()).expect("callers bound a listpack's length");
+    bytes[..LENGTH_BYTES].copy_from_slice(&total.to_le_bytes());
+    bytes
+}
+
+/// The encoding and data of each entry, without its back length.
+fn encodings(list: Listpack<'_>) -> impl Iterator<Item = &[u8]> {
+    let mut at = HEADER;
+    std::iter::from_fn(move || {
+        let (_, next) = list.entry(at)?;
+        let start = std::mem::replace(&mut at, next);
+        let size = if list.is_forward() { next - start } else { decode(list.0, start)?.1 };
+        Some(&list.0[start..start + size])
+    })
+}
+
+/// As [`Listpack::previous`].
+pub(super) fn previous(list: Listpack<'_>, at: usize) -> Option<usize> {
+    let mut here = HEADER;
+    loop {
+        let (_, next) = list.entry(here)?;
+        if next >= at {
+            return Some(here);
+        }
+        here = next;
+    }
+}
+
+/// As [`Listpack::find`].
+#[inline]
+pub(super) fn find(
+    list: Listpack<'_>,
+    mut at: usize,
+    skip: usize,
+    needle: &Needle<'_>,
+) -> Option<usize> {
+    loop {
+        let (value, size) = decode(list.0, at)?;
+        if needle.is(value) {
+            return Some(at);
+        }
+        at += size;
+        for _ in 0..skip {
+            at += decode(list.0, at)?.1;
+        }
+    }
+}
+
+/// A visitor that pushes the values one by one.
+pub(super) struct Pusher<'a>(pub &'a mut Pack);
+
+impl Visitor for Pusher<'_> {
+    fn value(&mut self, value: ValueRef<'_>) {
+        super::push(self.0, &[value]);
+    }
+}
