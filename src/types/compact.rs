@@ -2,10 +2,12 @@
 //! word.
 #![expect(unsafe_code, reason = "a tagged pointer: an enum of the two would take two words")]
 
+use std::alloc::Layout;
 use std::marker::PhantomData;
 use std::mem::{ManuallyDrop, align_of};
 use std::ptr::NonNull;
 
+use super::Defrag;
 use super::packed::Pack;
 use super::packed::pack::TAG_MASK;
 
@@ -97,6 +99,27 @@ impl<T> PackOr<T> {
             } else {
                 ShapeMut::Big(self.word.cast::<T>().as_mut())
             }
+        }
+    }
+
+    /// A step of [`Collection::defragment`](super::Collection::defragment): offers the pack, or
+    /// the box and then, through `contents`, the allocations inside it.
+    pub fn defragment(
+        &mut self,
+        cursor: u64,
+        defrag: &mut Defrag,
+        contents: impl FnOnce(&mut T, u64, &mut Defrag) -> u64,
+    ) -> u64 {
+        if cursor == 0 && !self.is_pack() {
+            // SAFETY: the word owns a Box<T>, which has this layout, and keeps only the result.
+            self.word = unsafe { defrag.allocation(self.word, Layout::new::<T>()) };
+        }
+        match self.shape_mut() {
+            ShapeMut::Pack(pack) => {
+                pack.defragment(defrag);
+                0
+            }
+            ShapeMut::Big(big) => contents(big, cursor, defrag),
         }
     }
 }

@@ -14,6 +14,7 @@ pub mod limits;
 pub mod list;
 pub mod memory;
 pub mod packed;
+mod resume;
 pub mod sample;
 pub mod set;
 mod sorted;

@@ -14,7 +14,7 @@ use super::compact::{PackOr, Shape, ShapeMut};
 use super::memory::allocated;
 use super::packed::listpack::{self, Listpack};
 use super::packed::{Form, Malformed, Pack};
-use super::{Collection, Kind, Limits, Needle, ValueRef};
+use super::{Collection, Defrag, Kind, Limits, Needle, ValueRef};
 use nodes::{Nodes, fits};
 
 /// The most elements and bytes of a forward listpack. The bytes are far below any node limit, so
@@ -66,6 +66,10 @@ impl Collection for List {
     fn prefetch(&self, _step: usize, _hashes: &[u64]) -> bool {
         self.0.prefetch();
         false
+    }
+
+    fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        self.0.defragment(cursor, defrag, Nodes::defragment)
     }
 
     /// Redis 7.0 reports even a single listpack as a quicklist.
@@ -303,7 +307,8 @@ impl List {
             let is_short = list.len() <= FORWARD_ELEMENTS && bytes.len() <= FORWARD_BYTES;
             match self.0.shape_mut() {
                 ShapeMut::Pack(own) if Listpack::of(own).is_empty() => {
-                    *own = if is_short { listpack::to_forward(list, Form::Listpack) } else { pack() };
+                    *own =
+                        if is_short { listpack::to_forward(list, Form::Listpack) } else { pack() };
                 }
                 ShapeMut::Pack(_) => self.spread().append(pack()),
                 ShapeMut::Big(nodes) => nodes.append(pack()),

@@ -8,7 +8,8 @@ use super::End;
 use crate::types::memory::allocated;
 use crate::types::packed::Pack;
 use crate::types::packed::listpack::{self, Listpack};
-use crate::types::{Limits, Needle, ValueRef};
+use crate::types::resume::each_part;
+use crate::types::{Defrag, Limits, Needle, ValueRef};
 
 /// The byte limit of a node whose configured limit is an entry count.
 const BYTES_SAFE: usize = 8192;
@@ -290,7 +291,8 @@ impl Nodes {
     /// wherever half a node can hold the result.
     fn merge_around(&mut self, changed: Range<usize>, limits: &Limits) {
         let (entries, bytes) = node_limits(limits);
-        let (mut kept, end) = (changed.start.saturating_sub(1), self.nodes.len().min(changed.end + 1));
+        let (mut kept, end) =
+            (changed.start.saturating_sub(1), self.nodes.len().min(changed.end + 1));
         for next in kept + 1..end {
             let (left, right) = (&self.nodes[kept], &self.nodes[next]);
             if right.len == 0 {
@@ -326,6 +328,19 @@ impl Nodes {
         let small = node.len as usize <= entries / 2 && node.pack.total() <= bytes / 2;
         (small || node.len == 0)
             .then(|| std::mem::replace(Arc::make_mut(&mut node.pack), Pack::empty_listpack()))
+    }
+
+    /// A step of defragmentation. The cursor is a node's index.
+    pub fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        if cursor == 0 {
+            defrag.deque(&mut self.nodes);
+        }
+        each_part(cursor, 0, self.nodes.len(), defrag, |index, _, defrag| {
+            if let Some(pack) = defrag.arc(&mut self.nodes[index].pack) {
+                pack.defragment(defrag);
+            }
+            0
+        })
     }
 
     /// Asserts the invariants.

@@ -3,6 +3,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{KeyHasher, Rng};
+use crate::types::resume::testing;
 
 fn limits(list_node: i64) -> Limits {
     Limits { list_node, ..Limits::new(KeyHasher::seeded(&mut Rng::from_seed(1))) }
@@ -94,6 +95,62 @@ fn a_dump_is_loaded_node_by_node() {
     let expected: [&[&[u8]]; 3] = [&[b"a"], &[b"b", b"7", b"c", b"d"], &[b"e", b"f", b"g", b"h"]];
     let expected: Vec<Vec<u8>> = expected.into_iter().map(node).collect();
     assert_eq!(list.listpacks().collect::<Vec<_>>(), expected);
+}
+
+fn list_of(elements: impl IntoIterator<Item = Vec<u8>>, limits: &Limits) -> List {
+    let mut list = List::default();
+    elements.into_iter().for_each(|element| list.push(End::Back, &element, limits));
+    list
+}
+
+#[test]
+fn only_a_short_list_has_no_back_lengths() {
+    let limits = limits(-2);
+    for (count, len, is_forward) in
+        [(16, 5, true), (17, 5, false), (1, 1018, true), (1, 1019, false)]
+    {
+        let list = list_of(vec![vec![b'x'; len]; count], &limits);
+        assert_eq!(Listpack::of(list.pack(0)).is_forward(), is_forward, "{count} of {len}");
+        let mut expected = Pack::empty_listpack();
+        listpack::push(&mut expected, &vec![ValueRef::Bytes(&vec![b'x'; len]); count]);
+        assert_eq!(list.listpacks().collect::<Vec<_>>(), [expected.bytes()]);
+    }
+    let (list, mut loaded) = (list_of(vec![b"element".to_vec(); 5], &limits), List::default());
+    list.listpacks().for_each(|pack| loaded.push_listpack(&pack, &limits).expect("well formed"));
+    assert_eq!((list.heap_bytes(), loaded.heap_bytes()), (48, 48));
+}
+
+#[test]
+fn nodes_merge_if_half_a_node_holds_them() {
+    let limits = limits(8);
+    for (kept, nodes) in [([2, 2], 1), ([2, 3], 2), ([0, 7], 1), ([0, 0], 1)] {
+        let node = |kept| (0..8).map(move |at| vec![if at < kept { b'k' } else { b'x' }]);
+        let mut list = list_of(kept.into_iter().flat_map(node), &limits);
+        list.remove_equal(b"x", End::Back, usize::MAX, &limits);
+        list.check();
+        assert_eq!((list.len(), list.listpacks().len()), (kept[0] + kept[1], nodes));
+    }
+}
+
+#[test]
+fn a_thinned_list_is_about_as_small_as_a_new_one() {
+    let limits = limits(-2);
+    let element = |number: u32| vec![if number.is_multiple_of(100) { b'k' } else { b'x' }; 100];
+    let mut thinned = list_of((0..20_000).map(element), &limits);
+    assert_eq!(thinned.remove_equal(&element(1), End::Front, usize::MAX, &limits), 19_800);
+    let mut shortened = list_of(vec![vec![b'x'; 9000]; 200], &limits);
+    (0..200).for_each(|index| assert!(shortened.set(index, &element(0), &limits)));
+    for list in [thinned, shortened] {
+        list.check();
+        assert!(list.heap_bytes() < 200 * 125, "{}", list.heap_bytes());
+    }
+}
+
+#[test]
+fn defragmentation_moves_every_unshared_node_in_short_steps() {
+    let mut list = list_of(vec![b"element".to_vec(); 1000], &limits(2));
+    assert_eq!(testing::moves_while_shared(&mut list), 2, "the box and the deque");
+    assert_eq!(testing::assert_short_steps(&mut list), 2 + 2 * 500);
 }
 
 #[derive(Clone, Debug)]
@@ -192,7 +249,7 @@ fn apply(op: Op, list: &mut List, model: &mut Vec<Vec<u8>>, limits: &Limits) {
 proptest! {
     #[test]
     fn a_list_agrees_with_a_vec(
-        ops in vec(op(), 0..200),
+        ops in vec((op(), testing::step()), 0..200),
         list_node in prop_oneof![-2..5_i64, Just(-1)],
         ends in (0..60_usize, 0..60_usize),
     ) {
@@ -200,11 +257,13 @@ proptest! {
         let (mut list, mut model) = (List::default(), Vec::new());
         let half = ops.len() / 2;
         let mut frozen = (list.clone(), model.clone());
-        for (step, op) in ops.into_iter().enumerate() {
+        let mut cursor = 0;
+        for (step, (op, defragment)) in ops.into_iter().enumerate() {
             if step == half {
                 frozen = (list.clone(), model.clone());
             }
             apply(op, &mut list, &mut model, &limits);
+            defragment.run_on(&mut cursor, &mut list);
             list.check();
             prop_assert_eq!(list.len(), model.len());
         }

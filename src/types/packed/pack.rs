@@ -5,7 +5,8 @@
 //!   the bit that marks a forward listpack. Only this module writes those four bytes.
 //! - The block's size follows from the form and that length (`block_bytes`), so that no capacity is
 //!   stored. The exceptions are the shared empty listpacks, which are never written or freed.
-//! - A block of up to [`SMALL_MAX`] bytes is from the slabs, a larger one from the global allocator.
+//! - A block of up to [`SMALL_MAX`] bytes is from the slabs, a larger one from the global
+//!   allocator.
 //! - The pointer's low three bits are the [`Form`] and never zero; zero is left to
 //!   `compact::PackOr`.
 #![expect(
@@ -17,6 +18,7 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::ptr::{NonNull, copy, copy_nonoverlapping};
 use std::slice;
 
+use crate::types::Defrag;
 use crate::types::blocks::{self, SMALL_MAX};
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
@@ -294,6 +296,20 @@ impl Pack {
         self.tag(form);
     }
 
+    /// Offers the block to `defrag`.
+    pub fn defragment(&mut self, defrag: &mut Defrag) {
+        let form = self.form();
+        // SAFETY: the block was allocated there with this size, and only the result is kept.
+        self.0 = unsafe {
+            match self.heap_bytes() {
+                0 => return,
+                bytes @ ..=SMALL_MAX => defrag.block(self.block(), bytes),
+                bytes => defrag.allocation(self.block(), layout(bytes)),
+            }
+        };
+        self.tag(form);
+    }
+
     fn block(&self) -> NonNull<u8> {
         NonNull::new(self.base()).expect("a block's address is not zero")
     }
@@ -385,7 +401,8 @@ mod tests {
     #[test]
     fn block_sizes_are_size_classes_that_waste_little() {
         for total in LENGTH_BYTES..=SMALL_MAX + 1 {
-            let [fitted, growing] = [Form::Listpack, Form::Growing].map(|it| block_bytes(it, total));
+            let [fitted, growing] =
+                [Form::Listpack, Form::Growing].map(|it| block_bytes(it, total));
             assert_eq!([fitted, growing].map(blocks::rounded), [fitted, growing]);
             assert!(total <= fitted && total <= growing);
             assert!(total > SMALL_MAX || fitted - total < 8.max(total / 8), "{total}");

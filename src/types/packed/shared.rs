@@ -10,6 +10,7 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::{NonNull, copy_nonoverlapping};
 use std::sync::atomic::{AtomicU32, Ordering, fence};
 
+use crate::types::Defrag;
 use crate::types::memory::allocated;
 
 #[repr(C)]
@@ -70,6 +71,21 @@ impl Shared {
     pub fn heap_bytes(&self) -> usize {
         allocated(HEAD + self.head().len as usize)
     }
+
+    /// Offers the block to `defrag`, if `holders` are all of its holders.
+    pub fn defragment<const N: usize>(holders: [&mut Shared; N], defrag: &mut Defrag) {
+        let (block, head) = (holders[0].0, holders[0].head());
+        // Acquire, as in `Arc::get_mut`: reads through dropped references come before the move.
+        let is_unshared = head.references.load(Ordering::Acquire) as usize == N;
+        if !is_unshared || holders.iter().any(|holder| holder.0 != block) {
+            return defrag.record_miss();
+        }
+        let layout = layout(head.len as usize);
+        // SAFETY: the layout is that of `new`. Every reference to the block is borrowed mutably
+        // here, and gets the new address.
+        let moved = unsafe { defrag.allocation(block.cast(), layout) };
+        holders.into_iter().for_each(|holder| holder.0 = moved.cast());
+    }
 }
 
 impl Clone for Shared {
@@ -111,5 +127,18 @@ mod tests {
         assert_eq!((reader, one.bytes()), (100, &[7; 100][..]));
         drop(one);
         assert_eq!(Shared::new(b"").bytes(), b"");
+    }
+
+    #[test]
+    fn a_string_moves_only_with_all_of_its_holders() {
+        let mut defrag = Defrag::moving_everything(usize::MAX);
+        let (mut one, mut other) = (Shared::new(b"one"), Shared::new(b"other"));
+        let (mut two, before) = (one.clone(), one.bytes().as_ptr());
+        Shared::defragment([&mut one], &mut defrag);
+        Shared::defragment([&mut one, &mut other], &mut defrag);
+        assert_eq!((defrag.hits, one.bytes().as_ptr()), (0, before));
+        Shared::defragment([&mut one, &mut two], &mut defrag);
+        assert_ne!(one.bytes().as_ptr(), before);
+        assert_eq!((one.bytes().as_ptr(), one.bytes()), (two.bytes().as_ptr(), &b"one"[..]));
     }
 }

@@ -17,7 +17,7 @@ use super::packed::listpack::{self, Listpack};
 use super::packed::{Form, Malformed, Pack, admission};
 use super::sample::Selection;
 use super::table::{self, Table};
-use super::{Collection, Kind, Limits, Needle, ValueRef};
+use super::{Collection, Defrag, Kind, Limits, Needle, ValueRef};
 use crate::base::Rng;
 use crate::base::number::parse_i64;
 
@@ -64,6 +64,10 @@ impl Collection for Set {
             Shape::Big(table) => table.prefetch(step, hashes),
             Shape::Pack(_) => false,
         }
+    }
+
+    fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        self.0.defragment(cursor, defrag, Table::defragment)
     }
 
     fn encoding(&self) -> &'static str {

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::base::{KeyHasher, Rng};
 use crate::types::PackLimits;
+use crate::types::resume::testing;
 
 fn limits(integers: usize, entries: usize, value_bytes: usize) -> Limits {
     let hasher = KeyHasher::seeded(&mut Rng::from_seed(1));
@@ -82,6 +83,35 @@ fn popping_empties_a_set_of_any_form() {
     }
 }
 
+#[test]
+fn a_table_of_sixteen_members_is_packed_again_during_a_scan() {
+    let limits = limits(512, 128, 64);
+    let mut set = Set::default();
+    (0..1000).for_each(|number| assert!(set.insert(format!("{number}").as_bytes(), &limits)));
+    let cursor = set.scan(0, 500, |_| {});
+    for number in (16..1000).rev() {
+        assert!(matches!(set.0.shape(), Shape::Big(_)), "{number}");
+        assert!(set.remove(format!("{number}").as_bytes()));
+    }
+    set.check();
+    assert_eq!((set.encoding(), set.heap_bytes()), ("hashtable", 24));
+    let mut seen = BTreeSet::new();
+    assert_eq!(set.scan(cursor, 1, |member| assert!(seen.insert(member.as_i64()))), 0);
+    assert!(cursor != 0 && seen.into_iter().eq((0..16).map(Some)));
+}
+
+#[test]
+fn defragmentation_moves_a_set_of_any_form() {
+    let limits = limits(512, 128, 64);
+    let long = "x".repeat(3000);
+    for (members, moves) in [(&[][..], 0), (&["1"], 1), (&["a"], 1), (&[long.as_str()], 1)] {
+        assert_eq!(testing::assert_short_steps(&mut set_of(members, &limits)), moves);
+    }
+    let mut set = Set::default();
+    (0..200_u32).for_each(|number| assert!(set.insert(&number.to_le_bytes(), &limits)));
+    assert_eq!(testing::assert_short_steps(&mut set), 6, "box, directory and segment");
+}
+
 fn member() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         6 => (-60..60_i64).prop_map(|number| number.to_string().into()),
@@ -94,14 +124,19 @@ fn member() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #[test]
     fn a_set_agrees_with_a_set(
-        ops in vec((member(), prop::bool::weighted(0.6)), 0..300),
+        ops in vec((member(), prop::bool::weighted(0.6), testing::step()), 0..300),
         only_integers in 0..100_usize,
         integers in 0..30_usize,
         entries in 0..40_usize,
     ) {
         let limits = limits(integers, entries, 64);
         let (mut set, mut model) = (Set::default(), BTreeSet::new());
-        for (step, (member, add)) in ops.into_iter().enumerate() {
+        let (mut frozen, mut cursor) = ((set.clone(), model.clone()), 0);
+        for (step, (member, add, defragment)) in ops.into_iter().enumerate() {
+            if step == 200 {
+                frozen = (set.clone(), model.clone());
+            }
+            defragment.run_on(&mut cursor, &mut set);
             if step < only_integers && parse_i64(&member).is_none() {
                 continue;
             }
@@ -119,6 +154,7 @@ proptest! {
             }
         }
         prop_assert_eq!(&contents(&set).into_iter().collect::<BTreeSet<_>>(), &model);
+        prop_assert_eq!(contents(&frozen.0).into_iter().collect::<BTreeSet<_>>(), frozen.1);
         for member in &model {
             prop_assert!(set.contains(member));
         }

@@ -11,11 +11,18 @@
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+
+use super::Defrag;
+use super::resume::each_part;
 
 /// The maximum number of entries per chunk. An insertion in the middle of a chunk moves half of
 /// them, about 1 KB.
 const CHUNK_MAX: usize = if cfg!(test) { 8 } else { 128 };
+
+/// The bits of an index within a chunk.
+pub const ENTRY_BITS: u32 = CHUNK_MAX.ilog2();
 
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
 
@@ -30,6 +37,43 @@ pub struct SortedMap<K, V> {
 impl<K, V> Default for SortedMap<K, V> {
     fn default() -> SortedMap<K, V> {
         SortedMap { chunks: Vec::new(), len: 0 }
+    }
+}
+
+/// A [`SortedMap`] that takes one machine word until it is first borrowed mutably.
+#[derive(Clone, Debug)]
+pub struct LazyMap<K, V>(Option<Box<SortedMap<K, V>>>);
+
+impl<K, V> Default for LazyMap<K, V> {
+    fn default() -> LazyMap<K, V> {
+        LazyMap(None)
+    }
+}
+
+impl<K: 'static, V: 'static> Deref for LazyMap<K, V> {
+    type Target = SortedMap<K, V>;
+
+    #[inline]
+    fn deref(&self) -> &SortedMap<K, V> {
+        self.0.as_deref().unwrap_or(const { &SortedMap { chunks: Vec::new(), len: 0 } })
+    }
+}
+
+impl<K: 'static, V: 'static> DerefMut for LazyMap<K, V> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut SortedMap<K, V> {
+        self.0.get_or_insert_default()
+    }
+}
+
+impl<K, V> LazyMap<K, V> {
+    /// The map, if it exists. Offers its box to `defrag` if the map's `cursor` is at the start.
+    pub fn offer(&mut self, cursor: u64, defrag: &mut Defrag) -> Option<&mut SortedMap<K, V>> {
+        let map = self.0.as_mut()?;
+        if cursor == 0 {
+            defrag.boxed(map);
+        }
+        Some(map)
     }
 }
 
@@ -104,7 +148,12 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
                     (chunk, at) = (chunk + 1, at - CHUNK_MAX / 2);
                 }
             }
-            None => self.chunks.push((key.clone(), Arc::default())),
+            // Many maps never have a second entry.
+            None => {
+                self.chunks.reserve_exact(1);
+                self.chunks
+                    .push((key.clone(), Arc::new(Vec::with_capacity(first_capacity::<(K, V)>()))));
+            }
         }
         Arc::make_mut(&mut self.chunks[chunk].1).insert(at, (key, value));
         None
@@ -119,28 +168,99 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         let entries = Arc::make_mut(&mut self.chunks[chunk].1);
         let removed = entries.remove(at);
         let left = entries.len();
+        shrink(entries);
         if left == 0 {
             self.chunks.remove(chunk);
-        } else if left < CHUNK_MAX / 4 {
-            self.join(chunk);
+        } else if left < CHUNK_MAX / 4 && !self.join(chunk) && chunk > 0 {
+            self.join(chunk - 1);
         }
+        shrink(&mut self.chunks);
         Some(removed)
     }
 
-    /// Joins a small chunk with the next one, if that is not large.
-    fn join(&mut self, chunk: usize) {
-        let Some((_, next)) = self.chunks.get(chunk + 1) else { return };
-        if next.len() <= CHUNK_MAX / 2 {
-            let (_, next) = self.chunks.remove(chunk + 1);
-            let next = Arc::try_unwrap(next).unwrap_or_else(|shared| (*shared).clone());
-            Arc::make_mut(&mut self.chunks[chunk].1).extend(next);
+    /// Joins a chunk with the next one, if the result is far from full. Returns whether it did.
+    fn join(&mut self, chunk: usize) -> bool {
+        let Some([(_, own), (_, next)]) = self.chunks.get(chunk..chunk + 2) else { return false };
+        if own.len() + next.len() >= CHUNK_MAX * 3 / 4 {
+            return false;
         }
+        let mut next = Arc::unwrap_or_clone(self.chunks.remove(chunk + 1).1);
+        let own = Arc::make_mut(&mut self.chunks[chunk].1);
+        own.reserve_exact(next.len());
+        own.append(&mut next);
+        true
+    }
+
+    /// Calls `change` with every entry, in order. It copies the chunks that a clone shares.
+    pub fn change_each(&mut self, mut change: impl FnMut(&K, &mut V)) {
+        for (_, entries) in &mut self.chunks {
+            Arc::make_mut(entries).iter_mut().for_each(|(key, value)| change(key, value));
+        }
+    }
+
+    /// A step of [`Collection::defragment`](super::Collection::defragment) for a map whose entries
+    /// own no allocations. It skips the chunks that a clone shares. The cursor is a chunk's index.
+    pub fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        self.defragment_chunks(cursor, 0, defrag, |_, _| {}, |_, _, _| 0)
+    }
+
+    /// As `defragment`, and lets `key` and `value` offer the allocations that they own. `value`
+    /// resumes at a cursor of `bits` bits; the entry takes [`ENTRY_BITS`] more, then the chunk.
+    pub fn defragment_with(
+        &mut self,
+        (cursor, bits): (u64, u32),
+        defrag: &mut Defrag,
+        key: impl Fn(&mut K, &mut Defrag),
+        mut value: impl FnMut(&mut V, u64, &mut Defrag) -> u64,
+    ) -> u64 {
+        self.defragment_chunks(
+            cursor,
+            bits + ENTRY_BITS,
+            defrag,
+            &key,
+            |entries, cursor, defrag| {
+                each_part(cursor, bits, entries.len(), defrag, |at, cursor, defrag| {
+                    if cursor == 0 {
+                        key(&mut entries[at].0, defrag);
+                    }
+                    value(&mut entries[at].1, cursor, defrag)
+                })
+            },
+        )
+    }
+
+    fn defragment_chunks(
+        &mut self,
+        cursor: u64,
+        bits: u32,
+        defrag: &mut Defrag,
+        key: impl Fn(&mut K, &mut Defrag),
+        mut contents: impl FnMut(&mut [(K, V)], u64, &mut Defrag) -> u64,
+    ) -> u64 {
+        if cursor == 0 {
+            defrag.vec(&mut self.chunks);
+        }
+        each_part(cursor, bits, self.chunks.len(), defrag, |index, cursor, defrag| {
+            let (bound, chunk) = &mut self.chunks[index];
+            if cursor == 0 {
+                key(bound, defrag);
+                defrag.arc(chunk).into_iter().for_each(|entries| defrag.vec(entries));
+            }
+            Arc::get_mut(chunk).map_or(0, |entries| contents(entries, cursor, defrag))
+        })
     }
 
     #[must_use]
     pub fn first(&self) -> Option<(&K, &V)> {
         let (_, entries) = self.chunks.first()?;
         entries.first().map(|(key, value)| (key, value))
+    }
+
+    /// The last entry whose key is at most `key`.
+    #[must_use]
+    pub fn last_up_to(&self, key: &K) -> Option<(&K, &V)> {
+        let back = self.find(key).map_or_else(|spot| spot, |(chunk, at)| (chunk, at + 1));
+        Iter { chunks: &self.chunks, front: (0, 0), back }.next_back()
     }
 
     /// The number of keys in `start..end`. O(chunks between them).
@@ -179,6 +299,12 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         Iter { chunks: &self.chunks, front: (0, 0), back }
     }
 
+    /// As `iter`, with a known length.
+    pub fn counted(&self) -> impl ExactSizeIterator<Item = (&K, &V)> {
+        let mut entries = self.iter();
+        (0..self.len).map(move |_| entries.next().expect("`len` counts the entries"))
+    }
+
     /// Asserts the invariants.
     pub fn check(&self) {
         let mut len = 0;
@@ -193,6 +319,21 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
             }
         }
         assert_eq!(self.len, len);
+    }
+}
+
+/// The capacity of a new map's chunk: a few small entries, or a single large one.
+const fn first_capacity<T>() -> usize {
+    if size_of::<T>() <= 64 { 4 } else { 1 }
+}
+
+/// Halves the capacity of a vector that is at most a quarter full.
+#[inline]
+fn shrink<T>(vec: &mut Vec<T>) {
+    /// Less capacity than this is not worth a reallocation.
+    const BYTES_MIN: usize = 512;
+    if vec.len() * 4 <= vec.capacity() && vec.capacity() * size_of::<T>() >= BYTES_MIN {
+        vec.shrink_to(vec.len() * 2);
     }
 }
 

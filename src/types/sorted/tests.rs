@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::types::resume::testing::{self, Step};
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -10,6 +11,7 @@ enum Op {
     Append(u8),
     Remove(u16),
     Change(u16, u8),
+    Defragment(Step),
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -19,11 +21,13 @@ fn op() -> impl Strategy<Value = Op> {
         2 => any::<u8>().prop_map(Op::Append),
         4 => key().prop_map(Op::Remove),
         1 => (key(), any::<u8>()).prop_map(|(key, value)| Op::Change(key, value)),
+        1 => testing::step().prop_map(Op::Defragment),
     ]
 }
 
 fn apply(op: &Op, map: &mut SortedMap<u16, u8>, model: &mut BTreeMap<u16, u8>) {
     match *op {
+        Op::Defragment(step) => step.run(&mut 0, |cursor, defrag| map.defragment(cursor, defrag)),
         Op::Insert(key, value) => assert_eq!(map.insert(key, value), model.insert(key, value)),
         Op::Append(value) => {
             let key = model.last_key_value().map_or(0, |(key, _)| key + 1);
@@ -59,6 +63,7 @@ proptest! {
         prop_assert!(copy.iter().eq(copied_model.iter()));
         prop_assert!(map.iter().rev().eq(model.iter().rev()));
         prop_assert_eq!(map.first(), model.first_key_value());
+        prop_assert_eq!(map.last_up_to(&start), model.range(..=start).next_back());
         let between = if start <= end { model.range(start..end).count() } else { 0 };
         prop_assert_eq!(map.count(&start, &end), between);
         let expected = if start <= end { model.range(start..=end).collect() } else { vec![] };
@@ -82,4 +87,19 @@ fn a_copy_shares_all_but_the_chunk_that_changes() {
     let shared = map.chunks.iter().zip(&copy.chunks);
     let shared = shared.filter(|((_, own), (_, other))| Arc::ptr_eq(own, other)).count();
     assert_eq!(shared, map.chunks.len() - 1);
+}
+
+#[test]
+fn a_thinned_map_releases_its_chunks_in_either_direction() {
+    for is_ascending in [true, false] {
+        let mut map = SortedMap::default();
+        (0..8000).for_each(|key| assert!(map.insert(key, [0_u8; 100]).is_none()));
+        let keys = (0..8000).map(|key| if is_ascending { key } else { 7999 - key });
+        keys.filter(|key| key % 8 != 0).for_each(|key| assert!(map.remove(&key).is_some()));
+        map.check();
+        let capacity: usize = map.chunks.iter().map(|(_, entries)| entries.capacity()).sum();
+        assert!(map.chunks.len() <= 500 && capacity <= 3000, "{} {capacity}", map.chunks.len());
+        (1..1000).for_each(|key| assert!(map.remove(&(key * 8)).is_some()));
+        assert!(map.chunks.capacity() <= 32);
+    }
 }

@@ -4,6 +4,8 @@
 use super::StreamId;
 use super::extended::Token;
 use super::group::{RELEASED, Slot};
+use crate::types::Defrag;
+use crate::types::resume::each_part;
 use crate::types::sorted::SortedMap;
 
 /// Approximate size of an entry in either index.
@@ -75,6 +77,14 @@ impl ClaimOrder {
     pub(super) fn heap_bytes(&self) -> usize {
         let entries = self.released.len() + self.delivered.as_ref().map_or(0, SortedMap::len);
         size_of::<ClaimOrder>() + entries * ENTRY_BYTES
+    }
+
+    /// A step of defragmentation, with a cursor below 2^24.
+    pub(super) fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        each_part(cursor, 23, 2, defrag, |part, cursor, defrag| match part {
+            0 => self.released.defragment(cursor, defrag),
+            _ => self.delivered.as_mut().map_or(0, |index| index.defragment(cursor, defrag)),
+        })
     }
 
     /// Asserts that the indexes hold exactly the group's pending entries.

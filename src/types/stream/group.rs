@@ -1,17 +1,20 @@
 //! Consumer groups and their pending entries lists.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::claim_order::ClaimOrder;
 use super::{Ids, StreamId};
 use crate::base::Millis;
+use crate::types::Defrag;
+use crate::types::resume::each_part;
 use crate::types::sorted::SortedMap;
 
 /// The approximate size of a pending entry in the two maps that index it.
 const PENDING_BYTES: usize = 80;
 /// The approximate size of a consumer, without its name.
 const CONSUMER_BYTES: usize = 160;
+/// The bits of a defragmentation cursor within one map.
+const MAP_BITS: u32 = 24;
 /// [`Slot::consumer`] of an entry that XNACK has released.
 pub(super) const RELEASED: u32 = u32::MAX;
 
@@ -31,7 +34,7 @@ pub struct Group {
     /// The unused indexes of `consumers`.
     free: Vec<usize>,
     /// The indexes in `consumers` by name, in the order that replies list them.
-    names: BTreeMap<Box<[u8]>, usize>,
+    names: SortedMap<Box<[u8]>, usize>,
     claim_order: Option<Box<ClaimOrder>>,
 }
 
@@ -117,6 +120,9 @@ impl Consumer {
 }
 
 impl Group {
+    /// The bits of a defragmentation cursor: a map or a consumer, and a position in it.
+    pub(super) const CURSOR_BITS: u32 = 20 + MAP_BITS;
+
     #[must_use]
     pub fn new(last_delivered: StreamId, entries_read: Option<u64>) -> Group {
         let entries_read = entries_read.map(|read| read.min(Ids::COUNTER_MAX));
@@ -138,7 +144,7 @@ impl Group {
 
     /// Consumers in the order of their names.
     pub fn consumers(&self) -> impl ExactSizeIterator<Item = &Consumer> {
-        self.names.values().map(|&place| self.at(place))
+        self.names.counted().map(|(_, &place)| self.at(place))
     }
 
     fn at(&self, place: usize) -> &Consumer {
@@ -161,7 +167,7 @@ impl Group {
 
     /// Adds a consumer, seen `now`; false if there is one of that name.
     pub fn add_consumer(&mut self, name: &[u8], now: Millis) -> bool {
-        if self.names.contains_key(name) {
+        if self.names.get(name).is_some() {
             return false;
         }
         let consumer =
@@ -177,9 +183,12 @@ impl Group {
 
     /// Removes a consumer and its pending entries. Returns the number of those entries.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
-        let place = self.names.remove(name)?;
+        let (_, place) = self.names.remove(name)?;
         let consumer = self.consumers[place].take()?;
         self.free.push(place);
+        if self.names.len() == 0 {
+            (self.consumers, self.free) = Default::default();
+        }
         for id in consumer.pending() {
             if let Some((_, slot)) = self.pending.remove(&id)
                 && let Some(order) = &mut self.claim_order
@@ -324,9 +333,33 @@ impl Group {
             + self.claim_order.as_ref().map_or(0, |order| order.heap_bytes())
     }
 
+    /// A step of defragmentation: the group's three indexes, then each consumer.
+    pub(super) fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        if cursor == 0 {
+            defrag.vec(&mut self.consumers);
+            defrag.vec(&mut self.free);
+            self.claim_order.iter_mut().for_each(|order| defrag.boxed(order));
+        }
+        let name = |name: &mut Box<[u8]>, defrag: &mut Defrag| defrag.boxed_slice(name);
+        let parts = 3 + self.consumers.len();
+        each_part(cursor, MAP_BITS, parts, defrag, |part, cursor, defrag| match part {
+            0 => self.pending.defragment(cursor, defrag),
+            1 => self.names.defragment_with((cursor, 0), defrag, name, |_, _, _| 0),
+            2 => self.claim_order.as_mut().map_or(0, |order| order.defragment(cursor, defrag)),
+            _ => {
+                defrag.spend(1);
+                let Some(consumer) = &mut self.consumers[part - 3] else { return 0 };
+                if cursor == 0 {
+                    name(&mut consumer.name, defrag);
+                }
+                consumer.pending.defragment(cursor, defrag)
+            }
+        })
+    }
+
     /// Asserts the invariants.
     pub fn check(&self) {
-        for (name, &place) in &self.names {
+        for (name, &place) in self.names.iter() {
             assert_eq!(*name, self.at(place).name);
         }
         assert_eq!(self.names.len(), self.consumers.iter().flatten().count());

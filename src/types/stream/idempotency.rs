@@ -13,6 +13,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 use super::extended::Token;
 use super::{Added, StreamId};
 use crate::base::Millis;
+use crate::types::Defrag;
+use crate::types::resume::each_part;
 use crate::types::sorted::SortedMap;
 
 /// Approximate sizes, without the names.
@@ -214,6 +216,21 @@ impl Idempotency {
 
     pub(super) fn heap_bytes(&self) -> usize {
         size_of::<Idempotency>() + self.bytes
+    }
+
+    /// A step of defragmentation. It leaves the records, which are short-lived, where they are.
+    pub(super) fn defragment(self: &mut Box<Self>, cursor: u64, defrag: &mut Defrag) -> u64 {
+        if cursor == 0 {
+            defrag.boxed(self);
+        }
+        let offer = |producer: &mut Arc<Producer>, _, defrag: &mut Defrag| {
+            defrag.arc(producer).into_iter().for_each(|it| defrag.deque(&mut it.queue));
+            0
+        };
+        each_part(cursor, 48, 2, defrag, |part, cursor, defrag| match part {
+            0 => self.producers.defragment_with((cursor, 0), defrag, |_, _| {}, offer),
+            _ => self.by_age.defragment(cursor, defrag),
+        })
     }
 
     /// Asserts that the indexes and totals agree with the records.

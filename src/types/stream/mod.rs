@@ -9,26 +9,33 @@ mod group;
 mod id;
 mod idempotency;
 mod node;
+mod nodes;
+mod range;
 mod trim;
 
-use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
 
 use super::compact::prefetch;
 use super::memory::allocated;
 use super::packed::{Form, Malformed, Pack};
-use super::{Collection, Kind, Limits};
+use super::resume::each_part;
+use super::sorted::{ENTRY_BITS, LazyMap};
+use super::{Collection, Defrag, Kind, Limits};
 use crate::base::Millis;
 pub use extended::any_extended;
 pub use group::{Consumer, Delivery, Group, Pending};
 pub use id::{IdText, Ids, StreamId};
 pub use idempotency::{Idempotency, IdmpLimits, content_id};
 pub use node::{Added, Fields, is_deleted_node};
-use node::{Node, Place, Summary};
+use node::{Node, Summary};
+use nodes::Nodes;
+use range::range;
+pub use range::{Range, RangeBack};
 pub use trim::{Keep, Trim};
 
-/// The approximate size of a node, without its listpack.
-const NODE_BYTES: usize = 64;
+/// The bits of a defragmentation cursor within the nodes, the groups or the idempotency state.
+const PART_BITS: u32 = 62;
+const _: () = assert!(Group::CURSOR_BITS + ENTRY_BITS + 10 <= PART_BITS, "1024 chunks of groups");
 /// The approximate size of a group in the map of groups.
 const GROUP_BYTES: usize = 200;
 
@@ -44,12 +51,11 @@ pub struct Stream(Box<Inner>);
 
 #[derive(Clone, Default)]
 struct Inner {
-    /// Clones share the nodes until one of them changes one.
-    nodes: BTreeMap<StreamId, Arc<Pack>>,
+    nodes: Nodes,
     len: usize,
     bytes: usize,
     ids: Ids,
-    groups: BTreeMap<Box<[u8]>, Group>,
+    groups: LazyMap<Box<[u8]>, Group>,
     idempotency: Option<Box<Idempotency>>,
 }
 
@@ -74,7 +80,7 @@ impl Collection for Stream {
     fn heap_bytes(&self) -> usize {
         allocated(size_of::<Inner>())
             + self.0.bytes
-            + self.0.nodes.len() * NODE_BYTES
+            + self.0.nodes.heap_bytes()
             + self.0.groups.len() * GROUP_BYTES
     }
 
@@ -82,6 +88,24 @@ impl Collection for Stream {
     fn prefetch(&self, _step: usize, _hashes: &[u64]) -> bool {
         prefetch(&*self.0);
         false
+    }
+
+    fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        if cursor == 0 {
+            defrag.boxed(&mut self.0);
+        }
+        let Inner { nodes, groups, idempotency, .. } = &mut *self.0;
+        each_part(cursor, PART_BITS, 3, defrag, |part, cursor, defrag| match part {
+            0 => nodes.defragment(cursor, defrag),
+            1 => groups.offer(cursor, defrag).map_or(0, |groups| {
+                let name = |name: &mut Box<[u8]>, defrag: &mut Defrag| defrag.boxed_slice(name);
+                let cursor = (cursor, Group::CURSOR_BITS);
+                groups.defragment_with(cursor, defrag, name, Group::defragment)
+            }),
+            _ => idempotency
+                .as_mut()
+                .map_or(0, |state| Idempotency::defragment(state, cursor, defrag)),
+        })
     }
 
     fn encoding(&self) -> &'static str {
@@ -126,7 +150,7 @@ impl Stream {
             let mut pack = node::new(fields);
             node::append(&mut pack, Summary { id, live: 0, same: true }, id, fields);
             inner.bytes += pack.heap_bytes();
-            inner.nodes.insert(id, Arc::new(pack));
+            inner.nodes.push(id, pack);
         }
         if inner.len == 0 {
             inner.ids.first = id;
@@ -146,7 +170,7 @@ impl Stream {
     /// Deletes an entry; false if there is no live one with that id.
     pub fn remove(&mut self, id: StreamId) -> bool {
         let inner = &mut *self.0;
-        let Some((&node_id, pack)) = inner.nodes.range(..=id).next_back() else {
+        let Some((&node_id, pack)) = inner.nodes.containing(id) else {
             return false;
         };
         let place = Node::of(node_id, pack).places().find(|place| place.id == id && !place.deleted);
@@ -154,6 +178,10 @@ impl Stream {
             return false;
         };
         inner.delete(node_id, &[at]);
+        // The last node's deleted entries count toward its limits, as in Redis.
+        if inner.nodes.last().is_some_and(|(&last, _)| last > node_id) {
+            inner.purge(node_id);
+        }
         inner.ids.max_deleted = inner.ids.max_deleted.max(id);
         if id == inner.ids.first {
             inner.find_first();
@@ -170,7 +198,7 @@ impl Stream {
     /// As `range`, the newest first.
     #[must_use]
     pub fn range_back(&self, start: StreamId, end: StreamId) -> RangeBack<'_> {
-        RangeBack(self.range(start, end))
+        self.range(start, end).backwards()
     }
 
     /// The last live entry.
@@ -236,7 +264,7 @@ impl Stream {
 
     /// Groups in the order of their names.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
-        self.0.groups.iter().map(|(name, group)| (&**name, group))
+        self.0.groups.counted().map(|(name, group)| (&**name, group))
     }
 
     #[must_use]
@@ -260,18 +288,18 @@ impl Stream {
 
     /// Adds a group; false if there is one of that name.
     pub fn add_group(&mut self, name: &[u8], group: Group) -> bool {
-        let btree_map::Entry::Vacant(place) = self.0.groups.entry(name.into()) else {
+        if self.group(name).is_some() {
             return false;
-        };
+        }
         self.0.bytes += group.heap_bytes();
-        place.insert(group);
+        self.0.groups.insert(name.into(), group);
         true
     }
 
     /// Removes a group; false if there is none of that name.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let removed = self.0.groups.remove(name);
-        self.0.bytes -= removed.as_ref().map_or(0, Group::heap_bytes);
+        self.0.bytes -= removed.as_ref().map_or(0, |(_, group)| group.heap_bytes());
         removed.is_some()
     }
 
@@ -298,7 +326,7 @@ impl Stream {
     /// released entries. O(groups).
     #[must_use]
     pub fn is_extended(&self) -> bool {
-        self.0.idempotency.is_some() || self.0.groups.values().any(|group| group.released_len() > 0)
+        self.0.idempotency.is_some() || self.groups().any(|(_, group)| group.released_len() > 0)
     }
 
     /// The nodes that a dump holds, in order.
@@ -314,13 +342,13 @@ impl Stream {
     pub fn push_node(&mut self, id: StreamId, bytes: &[u8]) -> Result<(), Malformed> {
         let (live, last) = node::parse(id, bytes)?;
         let inner = &mut *self.0;
-        if !inner.nodes.is_empty() && id <= inner.ids.last {
+        if inner.nodes.last().is_some() && id <= inner.ids.last {
             return Err(Malformed);
         }
         let pack = Pack::from_bytes(Form::Listpack, bytes);
         inner.len += live;
         inner.bytes += pack.heap_bytes();
-        inner.nodes.insert(id, Arc::new(pack));
+        inner.nodes.push(id, pack);
         inner.ids.last = last;
         inner.ids.entries_added += live as u64;
         inner.find_first();
@@ -344,7 +372,7 @@ impl Stream {
     pub fn check(&self) {
         let inner = &*self.0;
         let (mut len, mut bytes, mut last, mut first) = (0, 0, None, None);
-        for (&id, pack) in &inner.nodes {
+        for (&id, pack) in inner.nodes.iter() {
             let (live, node_last) = node::parse(id, pack.bytes()).expect("a well formed node");
             assert!(last.is_none_or(|last| last < id), "nodes ascend");
             let here = Node::of(id, pack).places().find(|place| !place.deleted);
@@ -353,12 +381,12 @@ impl Stream {
             len += live;
             bytes += pack.heap_bytes();
         }
-        bytes += inner.groups.values().map(Group::heap_bytes).sum::<usize>();
+        bytes += self.groups().map(|(_, group)| group.heap_bytes()).sum::<usize>();
         bytes += self.idempotency().map_or(0, Idempotency::heap_bytes);
         assert_eq!((len, bytes), (inner.len, inner.bytes));
         assert_eq!(first.unwrap_or_default(), inner.ids.first);
         assert!(last.is_none_or(|last| last <= inner.ids.last));
-        inner.groups.values().for_each(Group::check);
+        self.groups().for_each(|(_, group)| group.check());
         self.idempotency().into_iter().for_each(Idempotency::check);
     }
 }
@@ -367,32 +395,38 @@ impl Inner {
     /// Appends an entry to the last node. Returns false if the node is full, and shrinks it to fit.
     #[inline]
     fn append_to_last(&mut self, id: StreamId, fields: Added<'_>, limits: &Limits) -> bool {
-        let Some(mut last) = self.nodes.last_entry() else { return false };
-        let room = Node::of(*last.key(), last.get()).room(fields, limits);
-        let before = last.get().heap_bytes();
-        let after = match room {
-            Some(node) => {
-                let pack = Arc::make_mut(last.get_mut());
-                node::append(pack, node, id, fields);
-                pack.heap_bytes()
-            }
+        let Some((node_id, last)) = self.nodes.last_mut() else { return false };
+        let room = Node::of(node_id, last).room(fields, limits);
+        let before = last.heap_bytes();
+        match room {
+            Some(node) => node::append(Arc::make_mut(last), node, id, fields),
             // A shared node is not copied just to shrink it, which wastes a little space.
-            None => Arc::get_mut(last.get_mut()).map_or(before, |pack| {
-                pack.seal();
-                pack.heap_bytes()
-            }),
-        };
-        self.bytes = self.bytes - before + after;
+            None => Arc::get_mut(last).into_iter().for_each(Pack::seal),
+        }
+        self.bytes = self.bytes - before + last.heap_bytes();
+        if room.is_none() && self.ids.max_deleted >= node_id {
+            self.purge(node_id);
+        }
         room.is_some()
+    }
+
+    /// Rewrites a node, if it still exists, without its deleted entries once they are most of it.
+    /// Nodes never merge: their boundaries decide how much an approximate trim removes.
+    fn purge(&mut self, node_id: StreamId) {
+        let Some(pack) = self.nodes.get_mut(node_id) else { return };
+        if let Some(purged) = Node::of(node_id, pack).purged() {
+            self.bytes = self.bytes - pack.heap_bytes() + purged.heap_bytes();
+            *pack = Arc::new(purged);
+        }
     }
 
     /// Marks entries of one node as deleted, or drops the node if no live entry is left.
     fn delete(&mut self, node_id: StreamId, places: &[usize]) {
-        let pack = self.nodes.get_mut(&node_id).expect("entries are deleted from a node");
+        let pack = self.nodes.get_mut(node_id).expect("entries are deleted from a node");
         self.len -= places.len();
         self.bytes -= pack.heap_bytes();
         if Node::of(node_id, pack).live == places.len() {
-            self.nodes.remove(&node_id);
+            self.nodes.remove(node_id);
         } else {
             node::delete(Arc::make_mut(pack), node_id, places);
             self.bytes += pack.heap_bytes();
@@ -401,75 +435,11 @@ impl Inner {
 
     /// Updates the ID of the first entry.
     fn find_first(&mut self) {
-        let node = self.nodes.first_key_value();
+        let node = self.nodes.first();
         let first = node.and_then(|(&id, pack)| {
             Node::of(id, pack).places().find(|place| !place.deleted).map(|place| place.id)
         });
         self.ids.first = first.unwrap_or_default();
-    }
-}
-
-/// Live entries between two ids, both included.
-fn range(nodes: &BTreeMap<StreamId, Arc<Pack>>, start: StreamId, end: StreamId) -> Range<'_> {
-    let first = nodes.range(..=start).next_back().map_or(start, |(&id, _)| id);
-    let ids = if start <= end { first..=end } else { StreamId::MAX..=StreamId::MAX };
-    let end = if start <= end { end } else { StreamId::MIN };
-    Range { nodes: nodes.range(ids), here: None, start, end }
-}
-
-/// Live entries of a [`Stream`] between two ids.
-#[derive(Clone)]
-pub struct Range<'a> {
-    nodes: btree_map::Range<'a, StreamId, Arc<Pack>>,
-    /// The node that was reached, and how far it was read: from the front, or from the back.
-    here: Option<(Node<'a>, usize)>,
-    start: StreamId,
-    end: StreamId,
-}
-
-impl<'a> Iterator for Range<'a> {
-    type Item = Entry<'a>;
-
-    fn next(&mut self) -> Option<Entry<'a>> {
-        loop {
-            let Some((node, at)) = self.here else {
-                let (&id, pack) = self.nodes.next()?;
-                let node = Node::of(id, pack);
-                self.here = Some((node, node.start()));
-                continue;
-            };
-            let place = node.place(at).filter(|place| place.id <= self.end || place.deleted);
-            self.here = place.as_ref().map(|place| (node, place.next));
-            let wanted = place.filter(|place| place.id >= self.start && !place.deleted);
-            if let Some(Place { id, fields, .. }) = wanted {
-                return Some(Entry { id, fields });
-            }
-        }
-    }
-}
-
-/// Live entries of a [`Stream`] between two ids, the newest first.
-#[derive(Clone)]
-pub struct RangeBack<'a>(Range<'a>);
-
-impl<'a> Iterator for RangeBack<'a> {
-    type Item = Entry<'a>;
-
-    fn next(&mut self) -> Option<Entry<'a>> {
-        loop {
-            let Some((node, at)) = self.0.here else {
-                let (&id, pack) = self.0.nodes.next_back()?;
-                let node = Node::of(id, pack);
-                self.0.here = Some((node, node.end()));
-                continue;
-            };
-            let place = node.place_before(at).filter(|place| place.id >= self.0.start);
-            self.0.here = place.as_ref().map(|place| (node, place.at));
-            let wanted = place.filter(|place| place.id <= self.0.end && !place.deleted);
-            if let Some(Place { id, fields, .. }) = wanted {
-                return Some(Entry { id, fields });
-            }
-        }
     }
 }
 

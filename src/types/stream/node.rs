@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The master entry has the node's id and the fields of the first entry ever put in. Flags: 1 =
-//! deleted, 2 = same fields. A deleted entry stays until all of its node are.
+//! deleted, 2 = same fields. A deleted entry stays until its node is dropped or
+//! [purged](Node::purged).
 
 use super::StreamId;
 use crate::types::packed::listpack::{self, Listpack, Values, Visitor};
@@ -19,6 +20,8 @@ const SAME_FIELDS: i64 = 2;
 /// Elements of an entry besides its fields and values.
 const OVERHEAD_SAME: usize = 3;
 const OVERHEAD_OTHER: usize = 4;
+/// Fewer bytes of deleted entries than this are not worth rewriting a node.
+const PURGE_BYTES_MIN: usize = 256;
 /// Nothing may make a node larger.
 const BYTES_MAX: usize = listpack::MAX_BYTES;
 
@@ -178,6 +181,17 @@ impl<'a> Node<'a> {
         Some(Summary { id: self.id, live: self.live, same })
     }
 
+    /// A copy without the deleted entries, if they are at least half of the entries and their
+    /// estimated size is worth it. A purge therefore copies at most one entry per deleted one.
+    pub fn purged(&self) -> Option<Pack> {
+        let bytes = self.list.bytes().len() * self.deleted / (self.live + self.deleted);
+        (self.deleted >= self.live && bytes >= PURGE_BYTES_MIN).then(|| {
+            let mut pack = Pack::empty_listpack();
+            listpack::append(&mut pack, &Live(*self));
+            pack
+        })
+    }
+
     /// The id of the last live entry.
     pub fn last_id(&self) -> StreamId {
         self.places().filter(|place| !place.deleted).last().map_or(self.id, |place| place.id)
@@ -203,6 +217,20 @@ impl Values for Master<'_> {
         [0, 0, self.0.len() as i64].into_iter().for_each(|n| visitor.value(ValueRef::Int(n)));
         self.0.iter().for_each(|(name, _)| visitor.value(ValueRef::of(name)));
         visitor.value(ValueRef::Int(0));
+    }
+}
+
+/// A node's master entry and live entries.
+struct Live<'a>(Node<'a>);
+
+impl Values for Live<'_> {
+    fn visit(&self, visitor: &mut impl Visitor) {
+        let Node { list, live, fields, fields_at, entries_at, .. } = self.0;
+        [live, 0, fields].into_iter().for_each(|n| visitor.value(ValueRef::Int(n as i64)));
+        let entries = self.0.places().filter(|place| !place.deleted).map(|it| (it.at, it.next));
+        for (from, to) in [(fields_at, entries_at)].into_iter().chain(entries) {
+            list.iter_between(from, to).for_each(|value| visitor.value(value));
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{KeyHasher, Millis, Rng};
+use crate::types::resume::testing;
 
 fn limits(entries: usize, bytes: usize) -> Limits {
     let hasher = KeyHasher::seeded(&mut Rng::from_seed(1));
@@ -167,6 +168,59 @@ fn a_pending_entry_has_one_owner() {
     group.check();
 }
 
+fn filled(count: u64, value: &[u8], limits: &Limits) -> Stream {
+    let mut stream = Stream::default();
+    (1..=count).for_each(|ms| assert!(stream.append(id(ms, 0), &[(b"f", value)], limits)));
+    stream
+}
+
+#[test]
+fn a_node_is_purged_when_half_of_its_entries_and_enough_bytes_are_deleted() {
+    let limits = limits(10, 0);
+    let deleted = |stream: &Stream| -> Vec<_> {
+        stream.0.nodes.iter().map(|(&id, pack)| Node::of(id, pack).deleted).collect()
+    };
+    for (len, removed, left) in [(100, 4, 4), (100, 5, 0), (30, 5, 5), (30, 7, 0)] {
+        let mut stream = filled(20, &vec![b'x'; len], &limits);
+        let mut expected = listed(stream.range(StreamId::MIN, StreamId::MAX));
+        (1..=removed)
+            .for_each(|ms| assert!(stream.remove(id(ms, 0)) && stream.remove(id(10 + ms, 0))));
+        assert_eq!(deleted(&stream), [left, removed as usize], "the last node stays as it is");
+        expected.retain(|(id, _)| (id.ms - 1) % 10 >= removed);
+        assert_eq!(listed(stream.range(StreamId::MIN, StreamId::MAX)), expected);
+        stream.append(id(21, 0), &[(b"f", b"v")], &limits);
+        assert_eq!(deleted(&stream), [left, left, 0], "until it is full");
+        stream.check();
+    }
+}
+
+#[test]
+fn a_short_stream_has_little_overhead() {
+    assert_eq!(filled(5, b"1", &limits(100, 4096)).heap_bytes(), 128 + 32 + 96);
+}
+
+#[test]
+fn defragmentation_moves_nodes_groups_and_pending_entries_in_short_steps() {
+    let mut stream = filled(800, b"value", &limits(2, 4096));
+    let nodes = testing::assert_short_steps(&mut stream);
+    assert!(nodes > 2 * 400, "{nodes}");
+    assert_eq!(testing::moves_while_shared(&mut stream), 3, "two boxes and the map's directory");
+    for name in 0..10 {
+        stream.add_group(&[name], Group::default());
+        stream.change_group(&[name], |group| {
+            (0..20).for_each(|consumer| assert!(group.add_consumer(&[consumer], Millis(1))));
+            group.index_deliveries();
+        });
+        stream.deliver(&[name], Some(&[7]), StreamId::MIN, 800, Millis(1), |_| {});
+    }
+    // Three maps of 100 chunks in each group, and two allocations per chunk.
+    let groups = testing::assert_short_steps(&mut stream);
+    assert!(groups > nodes + 10 * 3 * 100 * 2, "{groups}");
+    stream.change_idempotency(IdmpLimits::DEFAULT, |state| state.record(b"p", b"i", id(1, 0)));
+    assert!(testing::assert_short_steps(&mut stream) > groups);
+    stream.check();
+}
+
 #[derive(Clone, Debug)]
 enum Op {
     Append(u64, u64, Pairs),
@@ -236,7 +290,7 @@ fn apply(op: Op, stream: &mut Stream, model: &mut Model, limits: &Limits) {
 proptest! {
     #[test]
     fn a_stream_agrees_with_a_map(
-        ops in vec(op(), 0..250),
+        ops in vec((op(), testing::step()), 0..250),
         entries in 0..12_usize,
         bytes in prop_oneof![Just(0_usize), Just(300)],
         bounds in (0..40_u64, 0..3_u64, 0..40_u64, 0..3_u64),
@@ -245,14 +299,23 @@ proptest! {
         let (mut stream, mut model) = (Stream::default(), Model::new());
         let half = ops.len() / 2;
         let mut frozen = (stream.clone(), model.clone());
-        for (step, op) in ops.into_iter().enumerate() {
+        let mut cursor = 0;
+        stream.add_group(b"g", Group::default());
+        stream.change_group(b"g", |group| group.add_consumer(b"c", Millis(1)));
+        let mut delivered = Vec::new();
+        for (step, (op, defragment)) in ops.into_iter().enumerate() {
             if step == half {
                 frozen = (stream.clone(), model.clone());
             }
             apply(op, &mut stream, &mut model, &limits);
+            let after = delivered.last().copied().unwrap_or_default();
+            stream.deliver(b"g", Some(b"c"), after, 1, Millis(1), |it| delivered.push(it.id));
+            defragment.run_on(&mut cursor, &mut stream);
             stream.check();
             prop_assert_eq!(stream.len(), model.len());
         }
+        let consumer = stream.group(b"g").and_then(|group| group.consumer(b"c"));
+        prop_assert!(consumer.is_some_and(|consumer| consumer.pending().eq(delivered)));
         frozen.0.check();
         let unchanged: Vec<_> = frozen.1.into_iter().collect();
         prop_assert_eq!(listed(frozen.0.range(StreamId::MIN, StreamId::MAX)), unchanged);

@@ -39,10 +39,10 @@ impl Stream {
     /// entry, which are deleted as by [`Stream::remove`]. O(entries up to the last that all groups
     /// have read).
     pub fn trim_acknowledged(&mut self, trim: Trim) -> (usize, Vec<StreamId>) {
-        let Some(read) = self.0.groups.values().map(|group| group.last_delivered).min() else {
+        let Some(read) = self.groups().map(|(_, group)| group.last_delivered).min() else {
             return (self.trim(trim), Vec::new());
         };
-        let pending = self.0.groups.values().filter_map(|group| group.first_pending());
+        let pending = self.groups().filter_map(|(_, group)| group.first_pending());
         let needed = pending.chain(read.next()).min();
         let oldest = self.0.trim(trim, needed, None);
         if trim.whole_nodes {
@@ -63,26 +63,29 @@ impl Stream {
 
     /// Whether some group has yet to acknowledge the entry.
     fn is_pending(&self, id: StreamId) -> bool {
-        self.0.groups.values().any(|group| group.pending_entry(id).is_some())
+        self.groups().any(|(_, group)| group.pending_entry(id).is_some())
     }
 
     /// Whether some group has yet to be given the entry, or to acknowledge it. O(groups).
     #[must_use]
     pub fn is_needed(&self, id: StreamId) -> bool {
-        self.0.groups.values().any(|group| group.last_delivered < id) || self.is_pending(id)
+        self.groups().any(|(_, group)| group.last_delivered < id) || self.is_pending(id)
     }
 
     /// Removes an entry, whether or not it still exists, from all pending entries lists. Calls
     /// `each` with the name of every group that had it. O(groups).
     pub fn forget(&mut self, id: StreamId, mut each: impl FnMut(&[u8])) {
         let inner = &mut *self.0;
-        for (name, group) in &mut inner.groups {
+        if inner.groups.len() == 0 {
+            return;
+        }
+        inner.groups.change_each(|name, group| {
             let before = group.heap_bytes();
             if group.acknowledge(id) {
                 each(name);
             }
             inner.bytes = inner.bytes - before + group.heap_bytes();
-        }
+        });
     }
 }
 
@@ -96,7 +99,7 @@ impl Inner {
     ) -> usize {
         let Trim { keep, whole_nodes, limit } = trim;
         let before = self.len;
-        while let Some((&node_id, pack)) = self.nodes.first_key_value() {
+        while let Some((&node_id, pack)) = self.nodes.first() {
             let node = Node::of(node_id, pack);
             let enough = match keep {
                 Keep::Newest(count) => self.len <= count,
@@ -118,7 +121,7 @@ impl Inner {
                 }
                 self.len -= node.live;
                 self.bytes -= pack.heap_bytes();
-                self.nodes.pop_first();
+                self.nodes.remove(node_id);
                 self.find_first();
                 continue;
             }

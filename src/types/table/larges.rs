@@ -1,7 +1,9 @@
 //! Out-of-line storage for keys and values that are too long for a segment's arena.
 
+use crate::types::Defrag;
 use crate::types::memory::allocated;
 use crate::types::packed::Shared;
+use crate::types::resume::each_part;
 
 /// A slab of separately allocated strings, addressed by slot number.
 #[derive(Clone, Default)]
@@ -27,6 +29,10 @@ impl OutOfLine {
         self.slots[usize::from(slot)].as_ref().expect("an element refers to a used slot")
     }
 
+    pub fn get_mut(&mut self, slot: u16) -> &mut Shared {
+        self.slots[usize::from(slot)].as_mut().expect("an element refers to a used slot")
+    }
+
     pub fn take(&mut self, slot: u16) -> Shared {
         let large = self.slots[usize::from(slot)].take().expect("an element refers to a used slot");
         self.block_bytes -= large.heap_bytes();
@@ -43,6 +49,20 @@ impl OutOfLine {
         self.block_bytes
             + allocated(self.slots.capacity() * size_of::<Option<Shared>>())
             + allocated(self.free.capacity() * size_of::<u16>())
+    }
+
+    /// A step of defragmentation. The cursor is a slot.
+    pub fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        if cursor == 0 {
+            defrag.vec(&mut self.slots);
+            defrag.vec(&mut self.free);
+        }
+        each_part(cursor, 0, self.slots.len(), defrag, |slot, _, defrag| {
+            if let Some(large) = &mut self.slots[slot] {
+                Shared::defragment([large], defrag);
+            }
+            0
+        })
     }
 
     /// Asserts that `count` slots are in use and that the byte total is correct.

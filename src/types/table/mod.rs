@@ -14,6 +14,7 @@
 //!   space, which does not depend on how the table is divided. A key that is present during a whole
 //!   scan is therefore returned at least once, despite any splits, merges and growth.
 
+mod defragment;
 mod element;
 mod larges;
 mod segment;

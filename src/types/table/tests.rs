@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::Rng;
+use crate::types::resume::testing::{self, Step};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -21,6 +22,7 @@ enum Op {
     /// Inserts a run of consecutive keys with values of the given length.
     Insert(u16, u16, usize),
     Remove(u16, u16),
+    Defragment(Step),
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -28,6 +30,7 @@ fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         3 => (0..6000_u16, 1..600_u16, length).prop_map(|(from, n, len)| Op::Insert(from, n, len)),
         2 => (0..6000_u16, 1..1500_u16).prop_map(|(from, count)| Op::Remove(from, count)),
+        2 => testing::step().prop_map(Op::Defragment),
     ]
 }
 
@@ -42,6 +45,12 @@ fn key(number: u16) -> Vec<u8> {
 
 fn apply(op: &Op, table: &mut Table, model: &mut Model) {
     match *op {
+        Op::Defragment(step) => {
+            let mut cursor = 0;
+            for _ in 0..3 {
+                step.run(&mut cursor, |cursor, defrag| table.defragment(cursor, defrag));
+            }
+        }
         Op::Insert(from, count, len) => {
             for number in from..from + count {
                 let (key, value) = (key(number), vec![number as u8; len]);
@@ -182,4 +191,69 @@ fn long_elements_leave_the_arena() {
     assert_eq!(table.get(b"key"), Some(&b"short"[..]));
     assert!(table.heap_bytes() < 1000, "{}", table.heap_bytes());
     table.check();
+}
+
+fn filled(count: u32, value: &[u8]) -> Table {
+    let mut table = table(7);
+    (0..count).for_each(|number| assert!(table.insert(&number.to_le_bytes(), value)));
+    table
+}
+
+#[test]
+fn defragmentation_moves_every_unshared_allocation_in_short_steps() {
+    let mut table = filled(3000, &[1; 400]);
+    let addresses = |table: &Table| -> Vec<_> {
+        table.iter().flat_map(|(key, value)| [key.as_ptr(), value.as_ptr()]).collect()
+    };
+    let pass = |table: &mut Table| testing::pass(50, |at, defrag| table.defragment(at, defrag));
+    let (clone, before) = (table.clone(), addresses(&table));
+    assert_eq!((pass(&mut table).0, addresses(&table)), (2, before.clone()), "only the directory");
+    drop(clone);
+    let (moves, most) = pass(&mut table);
+    assert!((3000..3100).contains(&moves) && most <= 20, "{moves} moves, {most} at once");
+    assert!(addresses(&table).iter().zip(&before).all(|(now, before)| now != before));
+    table.check();
+}
+
+#[test]
+fn a_thinned_table_is_about_as_small_as_a_new_one() {
+    for (value, kept, percent) in [(8, 10, 220), (300, 10, 150), (8, 1000, 220)] {
+        let value = vec![7; value];
+        let mut table = filled(20_000, &value);
+        for number in (0..20_000_u32).filter(|number| number % kept != 0) {
+            table.remove(&number.to_le_bytes());
+        }
+        table.check();
+        let (bytes, new) = (table.heap_bytes(), filled(20_000 / kept, &value).heap_bytes());
+        assert!(bytes * 100 <= new * percent, "{bytes} against {new}");
+    }
+}
+
+/// No removal follows in a segment that has become empty.
+#[test]
+fn segments_merge_after_removals_in_scan_order() {
+    let mut table = filled(20_000, b"");
+    let keys: Vec<_> = table.iter().map(|(key, _)| key.to_vec()).collect();
+    for key in keys[..19_800].iter().rev() {
+        table.remove(key);
+    }
+    table.check();
+    let segments = table.segments.iter().flatten().count();
+    assert!(segments <= table.depth as usize + 1, "{segments} segments");
+    keys[19_800..19_999].iter().for_each(|key| assert!(table.remove(key)));
+    assert_eq!(table.depth, 0);
+}
+
+#[test]
+fn shorter_values_release_the_arena() {
+    let mut table = filled(5000, &[1; 300]);
+    (0..5000_u32).for_each(|number| assert!(!table.insert(&number.to_le_bytes(), b"x")));
+    table.check();
+    assert!(table.heap_bytes() < 5000 * 40, "{}", table.heap_bytes());
+}
+
+#[test]
+fn a_table_is_tiny_with_few_and_short_elements() {
+    assert!(filled(16, b"value").is_tiny() && !filled(17, b"value").is_tiny());
+    assert!(filled(1, &[0; 2000]).is_tiny() && !filled(1, &[0; 2500]).is_tiny());
 }

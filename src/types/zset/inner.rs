@@ -3,6 +3,9 @@
 //! The separator scores, the subtree counts and the child pointers are separate arrays inside the
 //! node. A search among 62 children therefore reads only a few cache lines of scores, and a rank
 //! computation sums eight cache lines of counts.
+//!
+//! The root's arrays are separate allocations that grow with it, because most sorted sets have only
+//! a few leaves.
 
 use std::sync::Arc;
 
@@ -10,6 +13,7 @@ use smallvec::SmallVec;
 
 use super::leaf::Entry;
 use super::tree::Node;
+use crate::types::Defrag;
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 
@@ -22,11 +26,17 @@ const COUNTS: usize = 2 * size_of::<usize>();
 
 /// Children in order, each with its separator and the number of entries below it.
 #[derive(Clone, Default)]
-pub(super) struct Inner {
-    scores: SmallVec<[f64; ROOM]>,
-    lens: SmallVec<[usize; ROOM]>,
-    below: SmallVec<[(Box<[u8]>, Node); ROOM]>,
+pub(super) struct Inner<const INLINE: usize = ROOM> {
+    scores: SmallVec<[f64; INLINE]>,
+    lens: SmallVec<[usize; INLINE]>,
+    below: SmallVec<[Below; INLINE]>,
 }
+
+/// The root of the tree.
+pub(super) type Root = Inner<0>;
+
+/// The member part of a child's separator, and the child.
+pub(super) type Below = (Box<[u8]>, Node);
 
 /// A child with its separator and count, while it is not part of a node.
 pub(super) struct Child {
@@ -65,12 +75,6 @@ impl Separator {
 impl Inner {
     pub const BLOCK_BYTES: usize = allocated(COUNTS + size_of::<Inner>());
 
-    pub fn of(children: impl IntoIterator<Item = Child>) -> Arc<Inner> {
-        let mut inner = Inner::default();
-        children.into_iter().for_each(|child| inner.insert(inner.len(), child));
-        Arc::new(inner)
-    }
-
     /// Prefetches the scores that `child_of` compares, and the reference counts that a writer
     /// checks.
     #[inline]
@@ -83,8 +87,63 @@ impl Inner {
 
     /// The heap bytes of the node and its separators, excluding its children.
     pub fn heap_bytes(&self) -> usize {
-        let separators: usize = self.below.iter().map(|(member, _)| allocated(member.len())).sum();
-        Inner::BLOCK_BYTES + separators
+        Self::BLOCK_BYTES + self.separator_bytes()
+    }
+}
+
+impl Root {
+    /// The heap bytes of the three arrays.
+    #[inline]
+    pub fn array_bytes(&self) -> usize {
+        allocated(self.scores.capacity() * size_of::<f64>())
+            + allocated(self.lens.capacity() * size_of::<usize>())
+            + allocated(self.below.capacity() * size_of::<Below>())
+    }
+
+    /// Releases the spare capacity, if that is most of it.
+    #[inline]
+    pub fn shrink(&mut self) {
+        if self.len() * 4 < self.below.capacity() {
+            self.scores.shrink_to_fit();
+            self.lens.shrink_to_fit();
+            self.below.shrink_to_fit();
+        }
+    }
+
+    /// Offers the three arrays to `defrag`.
+    pub fn defragment(&mut self, defrag: &mut Defrag) {
+        fn offer<T>(array: &mut SmallVec<[T; 0]>, defrag: &mut Defrag) {
+            let mut vec = std::mem::take(array).into_vec();
+            defrag.vec(&mut vec);
+            *array = SmallVec::from_vec(vec);
+        }
+        offer(&mut self.scores, defrag);
+        offer(&mut self.lens, defrag);
+        offer(&mut self.below, defrag);
+    }
+}
+
+impl<const INLINE: usize> Inner<INLINE> {
+    /// The same children as a root, or as a node below it.
+    pub fn convert<const OTHER: usize>(self) -> Inner<OTHER> {
+        Inner {
+            scores: self.scores.into_iter().collect(),
+            lens: self.lens.into_iter().collect(),
+            below: self.below.into_iter().collect(),
+        }
+    }
+
+    pub fn separator_bytes(&self) -> usize {
+        self.below.iter().map(|(member, _)| allocated(member.len())).sum()
+    }
+
+    #[inline]
+    pub fn children(&self) -> &[Below] {
+        &self.below
+    }
+
+    pub fn child_mut(&mut self, index: usize) -> &mut Below {
+        &mut self.below[index]
     }
 
     #[inline]
@@ -165,7 +224,7 @@ impl Inner {
 
     /// Splits off the children from `index` onward. Returns their separator and their new node.
     pub fn split(&mut self, index: usize) -> (Separator, Inner) {
-        let mut right = Inner {
+        let mut right: Inner = Inner {
             scores: self.scores.drain(index..).collect(),
             lens: self.lens.drain(index..).collect(),
             below: self.below.drain(index..).collect(),

@@ -10,8 +10,10 @@
 
 use std::cmp::Ordering;
 
+use crate::types::Defrag;
 use crate::types::memory::allocated;
 use crate::types::packed::{Form, Pack, Shared};
+use crate::types::table::Table;
 
 /// Where the first entry is.
 pub(super) const HEADER: usize = 8;
@@ -53,11 +55,6 @@ pub(super) struct New<'a> {
 }
 
 impl Leaf {
-    /// A temporary placeholder for a node.
-    pub fn nothing() -> Leaf {
-        Leaf { pack: Pack::empty_listpack(), long: None }
-    }
-
     pub fn total(&self) -> usize {
         self.pack.total()
     }
@@ -73,6 +70,16 @@ impl Leaf {
     #[inline]
     pub fn prefetch(&self, bytes: usize) {
         self.pack.prefetch(bytes);
+    }
+
+    /// Offers the leaf's allocations to `defrag`, including the strings shared with `members`.
+    pub fn defragment(&mut self, members: &mut Table, defrag: &mut Defrag) {
+        self.pack.defragment(defrag);
+        if let Some(long) = &mut self.long {
+            defrag.boxed(long);
+            defrag.vec(&mut long.0);
+            long.0.iter_mut().for_each(|member| members.defragment_shared_key(member, defrag));
+        }
     }
 
     /// Adds a long member to the list and returns its index.

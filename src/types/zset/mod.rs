@@ -4,8 +4,9 @@
 //! is a [`Table`] from member to score, plus a [`Tree`] of (score, member) that supports ranks. The
 //! tree holds a second copy of short members. Two copies of a short string take less memory than a
 //! shared one with two pointers, and a range can be read without a cache miss per member. The table
-//! and the tree share long members.
+//! and the tree share long members. A big set that shrinks to a few members is packed again.
 
+mod big;
 mod inner;
 mod leaf;
 mod lex;
@@ -23,19 +24,15 @@ use super::packed::listpack::{self, Listpack};
 use super::packed::{Form, Malformed, Pack, admission};
 use super::sample::Selection;
 use super::table::Table;
-use super::{Collection, Kind, Limits, ValueRef};
+use super::{Collection, Defrag, Kind, Limits, ValueRef};
 use crate::base::Rng;
 use crate::base::number::{DoubleText, format_double};
-use leaf::New;
+use big::{Big, SHORT_MAX, stored};
 pub use lex::LexBound;
 use packed::{SCORE_BYTES, find, insert_packed, pairs, parse_score};
 use tree::Tree;
 use walk::Source;
 pub use walk::Walk;
-
-/// Longer members are shared, and shorter ones are stored twice. A shared string with its two
-/// pointers has about 30 bytes of overhead, which is less than a second copy from this length on.
-const SHORT_MAX: usize = 48;
 
 /// A sorted set, one word wide.
 ///
@@ -44,12 +41,6 @@ const SHORT_MAX: usize = 48;
 /// - A big set's table and tree hold the same members with the same scores.
 #[derive(Clone)]
 pub struct Zset(PackOr<Big>);
-
-#[derive(Clone)]
-struct Big {
-    members: Table,
-    tree: Tree,
-}
 
 impl Default for Zset {
     fn default() -> Zset {
@@ -85,6 +76,10 @@ impl Collection for Zset {
             Shape::Big(big) => big.members.prefetch(step, hashes),
             Shape::Pack(_) => false,
         }
+    }
+
+    fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        self.0.defragment(cursor, defrag, Big::defragment)
     }
 
     fn encoding(&self) -> &'static str {
@@ -165,7 +160,13 @@ impl Zset {
                 listpack::remove(pack, found.at, 2);
                 Some(found.score)
             }
-            ShapeMut::Big(big) => big.remove(member),
+            ShapeMut::Big(big) => {
+                let score = big.remove(member)?;
+                if big.members.is_tiny() {
+                    self.0 = PackOr::pack(big.repack());
+                }
+                Some(score)
+            }
         }
     }
 
@@ -441,45 +442,8 @@ impl Zset {
     }
 }
 
-impl Big {
-    #[inline]
-    fn score(&self, member: &[u8]) -> Option<f64> {
-        self.members.get(member).map(stored)
-    }
-
-    #[inline]
-    fn update(&mut self, member: &[u8], next: impl FnOnce(Option<f64>) -> Option<f64>) {
-        let (mut old, mut new) = (None, None);
-        self.members.update(member, |was| {
-            old = was.map(stored);
-            new = next(old).filter(|score| old != Some(*score));
-            new.inspect(|score| assert!(!score.is_nan(), "a score is a number"))
-                .map(f64::to_le_bytes)
-        });
-        let Some(score) = new else { return };
-        if let Some(old) = old {
-            self.tree.remove((old, member));
-        }
-        let is_shared = member.len() > SHORT_MAX;
-        let shared = if is_shared { self.members.shared_key(member) } else { None };
-        self.tree.insert(New { entry: (score, member), shared });
-    }
-
-    fn remove(&mut self, member: &[u8]) -> Option<f64> {
-        let score = self.score(member)?;
-        self.members.remove(member);
-        self.tree.remove((score, member));
-        Some(score)
-    }
-}
-
 fn order(one: &(f64, Vec<u8>), other: &(f64, Vec<u8>)) -> std::cmp::Ordering {
     leaf::order((one.0, &one.1), (other.0, &other.1))
-}
-
-/// Decodes a score from a table value.
-fn stored(score: &[u8]) -> f64 {
-    f64::from_le_bytes(*score.first_chunk().expect("the table holds scores"))
 }
 
 #[cfg(test)]

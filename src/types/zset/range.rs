@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::inner::Inner;
+use super::inner::Below;
 use super::leaf::{self, Entry, Leaf};
 use super::tree::{Node, Tree};
 
@@ -18,9 +18,9 @@ pub(super) struct Walk<'a> {
     back: Option<Back<'a>>,
 }
 
-/// The path from the root to a leaf: the inner nodes, each with the index of the chosen child.
+/// The path from the root to a leaf: the children of each inner node, and the chosen one's index.
 #[derive(Clone)]
-struct Path<'a>(SmallVec<[(&'a Inner, usize); 4]>);
+struct Path<'a>(SmallVec<[(&'a [Below], usize); 4]>);
 
 /// The front cursor. It points before an entry, which may be in the next leaf.
 #[derive(Clone)]
@@ -51,26 +51,25 @@ impl<'a> Path<'a> {
     /// Descends to the entry with this rank, which must exist. Returns the path, the leaf and the
     /// entry's index.
     fn to(tree: &'a Tree, mut rank: usize) -> (Path<'a>, &'a Leaf, usize) {
-        let (mut node, mut path) = (&tree.root, SmallVec::new());
+        let (mut children, mut lens) = (tree.root.children(), tree.root.lens());
+        let mut path = SmallVec::new();
         loop {
-            match node {
+            let mut index = 0;
+            while rank >= lens[index] {
+                rank -= lens[index];
+                index += 1;
+            }
+            path.push((children, index));
+            match &children[index].1 {
                 Node::Leaf(leaf) => return (Path(path), leaf, rank),
-                Node::Inner(inner) => {
-                    let mut index = 0;
-                    while rank >= inner.lens()[index] {
-                        rank -= inner.lens()[index];
-                        index += 1;
-                    }
-                    path.push((&**inner, index));
-                    node = inner.node(index);
-                }
+                Node::Inner(inner) => (children, lens) = (inner.children(), inner.lens()),
             }
         }
     }
 
     /// Moves to the adjacent leaf, which must exist. It ascends until `step` finds another child,
     /// then descends along that child's near edge.
-    fn step_to_leaf(&mut self, step: impl Fn(&Inner, usize) -> Option<usize>) -> &'a Leaf {
+    fn step_to_leaf(&mut self, step: impl Fn(&[Below], usize) -> Option<usize>) -> &'a Leaf {
         let (inner, index, other) = loop {
             let (inner, index) = self.0.pop().expect("there is a neighbouring leaf");
             if let Some(other) = step(inner, index) {
@@ -78,13 +77,13 @@ impl<'a> Path<'a> {
             }
         };
         self.0.push((inner, other));
-        let mut node = inner.node(other);
+        let mut node = &inner[other].1;
         loop {
             match node {
                 Node::Leaf(leaf) => return leaf,
                 Node::Inner(below) => {
                     let edge = if other > index { 0 } else { below.len() - 1 };
-                    self.0.push((&**below, edge));
+                    self.0.push((below.children(), edge));
                     node = below.node(edge);
                 }
             }
@@ -104,7 +103,7 @@ impl<'a> Front<'a> {
     #[inline]
     fn advance(&mut self) -> Entry<'a> {
         if self.at == self.leaf.total() {
-            let next = |inner: &Inner, index| Some(index + 1).filter(|&i| i < inner.len());
+            let next = |inner: &[Below], index| Some(index + 1).filter(|&i| i < inner.len());
             (self.leaf, self.at) = (self.path.step_to_leaf(next), leaf::HEADER);
         }
         let (entry, next) = leaf::entry(self.leaf, self.at).expect("a leaf's entries are complete");

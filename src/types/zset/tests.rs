@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::base::{KeyHasher, Rng};
 use crate::types::PackLimits;
+use crate::types::resume::testing;
 
 fn limits(entries: usize, value_bytes: usize) -> Limits {
     let hasher = KeyHasher::seeded(&mut Rng::from_seed(1));
@@ -148,11 +149,68 @@ fn a_large_tree_keeps_its_invariants() {
             let mut removed = 0;
             zset.remove_range(from..to, |_, _| removed += 1);
             assert_eq!(removed, expected);
+            testing::pass(500, |cursor, defrag| zset.defragment(cursor, defrag));
             zset.check();
         }
         frozen.check();
         assert_eq!(frozen.len(), model.len(), "a clone is not touched");
     }
+}
+
+fn filled(count: u32, len: usize) -> Zset {
+    let (mut zset, limits) = (Zset::default(), limits(128, 64));
+    for number in 0..count {
+        zset.insert(format!("{number:0len$}").as_bytes(), f64::from(number / 2), &limits);
+    }
+    zset
+}
+
+#[test]
+fn defragmentation_moves_long_members_for_both_the_table_and_the_tree() {
+    let mut zset = filled(3000, 60);
+    let addresses = |zset: &Zset| -> Vec<_> {
+        let Shape::Big(big) = zset.0.shape() else { panic!("a tree") };
+        let both = big.tree.walk(0..usize::MAX).map(|(_, member)| {
+            let shared = big.members.shared_key(member).expect("a long member");
+            assert_eq!(shared.bytes().as_ptr(), member.as_ptr(), "one copy");
+            member.as_ptr()
+        });
+        both.collect()
+    };
+    let before = addresses(&zset);
+    assert!(testing::moves_while_shared(&mut zset) < 20, "only the root and the directory");
+    assert_eq!(addresses(&zset), before);
+    testing::pass(50, |cursor, defrag| zset.defragment(cursor, defrag));
+    assert!(addresses(&zset).iter().zip(&before).all(|(now, before)| now != before));
+    assert!(testing::assert_short_steps(&mut zset) > 3000 + 3 * 3000 / 32);
+    zset.check();
+}
+
+#[test]
+fn a_tree_with_few_leaves_has_a_small_root() {
+    let bytes = filled(200, 9).heap_bytes();
+    assert!(bytes < 200 * 56, "{bytes}");
+}
+
+#[test]
+fn a_thinned_sorted_set_shrinks_and_is_packed_again_at_sixteen_members() {
+    let mut zset = filled(10_000, 9);
+    let remove = |zset: &mut Zset, number: u32| zset.remove(format!("{number:09}").as_bytes());
+    (0..10_000).filter(|number| number % 10 != 0).for_each(|it| _ = remove(&mut zset, it));
+    assert!(zset.heap_bytes() < 2 * filled(1000, 9).heap_bytes(), "{}", zset.heap_bytes());
+    (15..1000).for_each(|number| _ = remove(&mut zset, number * 10));
+    assert!(matches!(zset.0.shape(), Shape::Pack(_)));
+
+    let mut zset = filled(200, 9);
+    zset.insert(b"zero", -0.0, &limits(128, 64));
+    zset.insert(b"tenth", 0.1, &limits(128, 64));
+    (15..200).for_each(|number| _ = remove(&mut zset, number));
+    assert!(zset.len() == 17 && matches!(zset.0.shape(), Shape::Big(_)));
+    let mut expected = contents(zset.iter());
+    assert_eq!(zset.pop_last().map(|(member, score)| (score, member)), expected.pop());
+    assert!(matches!(zset.0.shape(), Shape::Pack(_)));
+    assert_eq!((zset.encoding(), contents(zset.iter())), ("skiplist", expected));
+    assert!(zset.score(b"zero").is_some_and(f64::is_sign_negative));
 }
 
 #[derive(Clone, Debug)]
@@ -208,14 +266,23 @@ fn apply(op: Op, zset: &mut Zset, model: &mut Model, limits: &Limits) {
 
 proptest! {
     #[test]
-    fn a_sorted_set_agrees_with_a_sorted_vec(ops in vec(op(), 0..400), entries in 0..100_usize) {
+    fn a_sorted_set_agrees_with_a_sorted_vec(
+        ops in vec((op(), testing::step()), 0..400),
+        entries in 0..100_usize,
+    ) {
         let limits = limits(entries, 200);
         let (mut zset, mut model) = (Zset::default(), Model::default());
-        for op in ops {
+        let (mut frozen, mut cursor) = ((zset.clone(), Vec::new()), 0);
+        for (step, (op, defragment)) in ops.into_iter().enumerate() {
+            if step == 250 {
+                frozen = (zset.clone(), model.0.clone());
+            }
             apply(op, &mut zset, &mut model, &limits);
+            defragment.run_on(&mut cursor, &mut zset);
             zset.check();
             prop_assert_eq!(zset.len(), model.0.len());
         }
+        prop_assert_eq!(contents(frozen.0.iter()), frozen.1);
         let copy = zset.clone();
         copy.check();
         prop_assert_eq!(&contents(copy.iter()), &model.0);

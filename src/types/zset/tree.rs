@@ -1,21 +1,25 @@
 //! A B+ tree of (score, member) that counts its subtrees, so that ranks are found on the way down.
-//! A clone shares the inner nodes (copy-on-write).
+//! A clone shares the inner nodes below the root (copy-on-write).
 //!
 //! # Invariants (asserted by [`Tree::check`])
 //! - Entries ascend by score, then by the member's bytes; none is there twice.
 //! - A child's separator is at most its first entry and greater than its left neighbour's last;
 //!   the first child's counts as less than anything. It holds no more of the member than it needs.
-//! - A child's `len` is the number of entries below it, never zero.
+//! - A child's `len` is the number of entries below it. It is zero only for the single leaf of an
+//!   empty tree.
 
 use std::sync::Arc;
 
-use super::inner::{CHILDREN_MAX, Child, Inner, Separator};
+use super::inner::{CHILDREN_MAX, Child, Inner, Root, Separator};
 use super::leaf::{self, Entry, Leaf, New, order};
+use crate::types::Defrag;
+use crate::types::table::Table;
 
 #[derive(Clone)]
 pub(super) struct Tree {
-    pub(super) root: Node,
+    pub(super) root: Root,
     len: usize,
+    /// All but the root's arrays, whose capacity a clone does not keep.
     heap_bytes: usize,
 }
 
@@ -30,7 +34,7 @@ const _: () = assert!(size_of::<Node>() == 16, "the block of an inner node is fu
 /// Prefetches the part of a child that a search for `entry` will read, assuming members of similar
 /// length.
 #[inline]
-fn prefetch_child(inner: &Inner, index: usize, entry: Entry<'_>) {
+fn prefetch_child<const N: usize>(inner: &Inner<N>, index: usize, entry: Entry<'_>) {
     match inner.node(index) {
         Node::Leaf(pack) => pack.prefetch(leaf::usual_bytes(inner.lens()[index], entry)),
         Node::Inner(inner) => inner.prefetch(),
@@ -39,8 +43,10 @@ fn prefetch_child(inner: &Inner, index: usize, entry: Entry<'_>) {
 
 impl Default for Tree {
     fn default() -> Tree {
-        let root = leaf::new();
-        Tree { heap_bytes: root.heap_bytes(), root: Node::Leaf(root), len: 0 }
+        let (mut root, leaf) = (Root::default(), leaf::new());
+        let heap_bytes = leaf.heap_bytes();
+        root.insert(0, Child { separator: Separator::lowest(), len: 0, node: Node::Leaf(leaf) });
+        Tree { root, len: 0, heap_bytes }
     }
 }
 
@@ -50,40 +56,71 @@ impl Tree {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.heap_bytes
+        self.heap_bytes + self.root.array_bytes()
     }
 
     /// Adds an entry that is not there.
     pub fn insert(&mut self, new: New<'_>) {
-        if let Some(right) = insert(&mut self.root, new, &mut self.heap_bytes) {
-            let left = std::mem::replace(&mut self.root, Node::Leaf(Leaf::nothing()));
-            let (separator, len) = (Separator::lowest(), self.len + 1 - right.len);
-            let left = Child { separator, len, node: left };
-            self.heap_bytes += Inner::BLOCK_BYTES;
-            self.root = Node::Inner(Inner::of([left, right]));
-        }
+        insert_below(&mut self.root, new, &mut self.heap_bytes);
         self.len += 1;
+        if self.root.len() > CHILDREN_MAX {
+            self.split_root();
+        }
+    }
+
+    /// Moves the root's children into two new nodes below it.
+    #[cold]
+    fn split_root(&mut self) {
+        let right = split(&mut self.root, &mut self.heap_bytes);
+        let node = Node::Inner(Arc::new(std::mem::take(&mut self.root).convert()));
+        self.heap_bytes += <Inner>::BLOCK_BYTES;
+        let left = Child { separator: Separator::lowest(), len: self.len - right.len, node };
+        self.root.insert(0, left);
+        self.root.insert(1, right);
     }
 
     /// Removes exactly this entry. Returns false if it does not exist.
     pub fn remove(&mut self, entry: Entry<'_>) -> bool {
-        if !remove(&mut self.root, entry, &mut self.heap_bytes) {
+        if !remove_below(&mut self.root, entry, &mut self.heap_bytes) {
             return false;
         }
         self.len -= 1;
-        while let Node::Inner(inner) = &mut self.root
-            && inner.len() == 1
-        {
-            self.heap_bytes -= inner.heap_bytes();
-            self.root = Arc::make_mut(inner).remove(0).node;
+        if self.len == 0 {
+            *self = Tree::default();
         }
+        while let [(_, Node::Inner(_))] = self.root.children() {
+            self.collapse_root();
+        }
+        self.root.shrink();
         true
+    }
+
+    /// Replaces the root by its only child, an inner node.
+    #[cold]
+    fn collapse_root(&mut self) {
+        let Child { separator, node: Node::Inner(only), .. } = self.root.remove(0) else {
+            unreachable!("the caller has seen an inner node");
+        };
+        self.heap_bytes -= separator.heap_bytes() + <Inner>::BLOCK_BYTES;
+        self.root = Arc::unwrap_or_clone(only).convert();
+    }
+
+    /// A step of defragmentation, which skips the subtrees that a clone shares. The cursor is the
+    /// rank of a leaf's first entry.
+    pub fn defragment(&mut self, cursor: u64, members: &mut Table, defrag: &mut Defrag) -> u64 {
+        if cursor == 0 {
+            self.root.defragment(defrag);
+        }
+        let from = usize::try_from(cursor).unwrap_or(usize::MAX);
+        let next = defragment(&mut self.root, from, members, defrag);
+        if next < self.len { next as u64 } else { 0 }
     }
 
     /// The rank of the first entry for which `before` is false. `before` must be true for a prefix
     /// of the entries and false for the rest.
     pub fn partition_point(&self, mut before: impl FnMut(Entry<'_>) -> bool) -> usize {
-        let (mut node, mut rank) = (&self.root, 0);
+        let index = self.root.child_where(&mut before);
+        let (mut node, mut rank) = (self.root.node(index), self.root.len_before(index));
         loop {
             match node {
                 Node::Leaf(pack) => return rank + leaf::partition_point(pack, before).0,
@@ -98,7 +135,9 @@ impl Tree {
 
     /// How many entries come before this one.
     pub fn rank(&self, entry: Entry<'_>) -> usize {
-        let (mut node, mut rank) = (&self.root, 0);
+        let index = self.root.child_of(entry);
+        prefetch_child(&self.root, index, entry);
+        let (mut node, mut rank) = (self.root.node(index), self.root.len_before(index));
         loop {
             match node {
                 Node::Leaf(pack) => {
@@ -117,7 +156,8 @@ impl Tree {
     /// Asserts the invariants.
     pub fn check(&self) {
         let mut last = None;
-        let (len, heap_bytes) = check(&self.root, true, &mut last);
+        let (len, heap_bytes) = check_children(&self.root, &mut last);
+        assert!(!matches!(self.root.children(), [(_, Node::Inner(_))]), "a useless root");
         assert_eq!((len, heap_bytes), (self.len, self.heap_bytes), "entries and bytes");
     }
 }
@@ -133,22 +173,32 @@ fn insert(node: &mut Node, new: New<'_>, heap: &mut usize) -> Option<Child> {
         }
         Node::Inner(inner) => {
             let inner = Arc::make_mut(inner);
-            let index = inner.child_of(new.entry);
-            prefetch_child(inner, index, new.entry);
-            let right = insert(inner.node_mut(index), new, heap);
-            *inner.len_mut(index) += 1;
-            let right = right?;
-            *inner.len_mut(index) -= right.len;
-            inner.insert(index + 1, right);
-            if inner.len() <= CHILDREN_MAX {
-                return None;
-            }
-            let (separator, right) = inner.split(CHILDREN_MAX / 2);
-            *heap += Inner::BLOCK_BYTES;
-            let len = right.lens().iter().sum();
-            Some(Child { separator, len, node: Node::Inner(Arc::new(right)) })
+            insert_below(inner, new, heap);
+            (inner.len() > CHILDREN_MAX).then(|| split(inner, heap))
         }
     }
+}
+
+/// Adds an entry to one of the node's children, which may split.
+#[inline]
+fn insert_below<const N: usize>(inner: &mut Inner<N>, new: New<'_>, heap: &mut usize) {
+    let index = inner.child_of(new.entry);
+    prefetch_child(inner, index, new.entry);
+    let right = insert(inner.node_mut(index), new, heap);
+    *inner.len_mut(index) += 1;
+    if let Some(right) = right {
+        *inner.len_mut(index) -= right.len;
+        inner.insert(index + 1, right);
+    }
+}
+
+/// Splits off the second half of an overfull node.
+#[cold]
+fn split<const N: usize>(inner: &mut Inner<N>, heap: &mut usize) -> Child {
+    let (separator, right) = inner.split(CHILDREN_MAX / 2);
+    *heap += <Inner>::BLOCK_BYTES;
+    let len = right.lens().iter().sum();
+    Child { separator, len, node: Node::Inner(Arc::new(right)) }
 }
 
 /// A new leaf that was split off `left`.
@@ -168,22 +218,61 @@ fn remove(node: &mut Node, entry: Entry<'_>, heap: &mut usize) -> bool {
             *heap += pack.heap_bytes();
             removed
         }
-        Node::Inner(inner) => {
-            let inner = Arc::make_mut(inner);
-            let index = inner.child_of(entry);
-            prefetch_child(inner, index, entry);
-            if !remove(inner.node_mut(index), entry, heap) {
-                return false;
-            }
-            *inner.len_mut(index) -= 1;
-            rebalance(inner, index, heap);
-            true
-        }
+        Node::Inner(inner) => remove_below(Arc::make_mut(inner), entry, heap),
     }
 }
 
+/// Removes an entry from one of the node's children, which may merge.
+#[inline]
+fn remove_below<const N: usize>(inner: &mut Inner<N>, entry: Entry<'_>, heap: &mut usize) -> bool {
+    let index = inner.child_of(entry);
+    prefetch_child(inner, index, entry);
+    if !remove(inner.node_mut(index), entry, heap) {
+        return false;
+    }
+    *inner.len_mut(index) -= 1;
+    rebalance(inner, index, heap);
+    true
+}
+
+/// Defragments the node's children from the one with rank `from` on, at least one, until the budget
+/// is spent. Returns the rank at which it stopped. Both ranks count from the node's first entry.
+fn defragment<const N: usize>(
+    inner: &mut Inner<N>,
+    from: usize,
+    members: &mut Table,
+    defrag: &mut Defrag,
+) -> usize {
+    let mut end = 0;
+    for index in 0..inner.len() {
+        let start = end;
+        end += inner.lens()[index];
+        if end <= from {
+            continue;
+        }
+        let (from, (separator, node)) = (from.saturating_sub(start), inner.child_mut(index));
+        if from == 0 {
+            defrag.boxed_slice(separator);
+        }
+        let mut reached = end;
+        match node {
+            Node::Leaf(leaf) => leaf.defragment(members, defrag),
+            Node::Inner(below) => {
+                let below = if from == 0 { defrag.arc(below) } else { Arc::get_mut(below) };
+                if let Some(below) = below {
+                    reached = start + defragment(below, from, members, defrag);
+                }
+            }
+        }
+        if defrag.is_exhausted() {
+            return reached;
+        }
+    }
+    end
+}
+
 /// Drops an empty child, or joins a sparse one with a neighbour.
-fn rebalance(inner: &mut Inner, index: usize, heap: &mut usize) {
+fn rebalance<const N: usize>(inner: &mut Inner<N>, index: usize, heap: &mut usize) {
     if inner.lens()[index] == 0 {
         let empty = inner.remove(index);
         *heap -= empty.separator.heap_bytes();
@@ -209,7 +298,7 @@ fn rebalance(inner: &mut Inner, index: usize, heap: &mut usize) {
         (Node::Inner(one), Node::Inner(two)) => {
             let (one, two) = (Arc::make_mut(one), Arc::unwrap_or_clone(two));
             // The right node's separator in the parent becomes the separator of its first child.
-            *heap -= Inner::BLOCK_BYTES + two.first_separator_bytes();
+            *heap -= <Inner>::BLOCK_BYTES + two.first_separator_bytes();
             one.join(separator, two);
         }
         _ => unreachable!("children of one node are of one level"),
@@ -218,7 +307,7 @@ fn rebalance(inner: &mut Inner, index: usize, heap: &mut usize) {
 
 /// Whether child `right` can merge with its left neighbour. `known` is the one that was just
 /// changed. The other is read only if necessary, since that is likely a cache miss.
-fn fits(inner: &Inner, right: usize, known: usize) -> bool {
+fn fits<const N: usize>(inner: &Inner<N>, right: usize, known: usize) -> bool {
     let left = right - 1;
     match inner.node(known) {
         Node::Leaf(_) if !leaf::may_fit(inner.lens()[left] + inner.lens()[right]) => return false,
@@ -233,7 +322,7 @@ fn fits(inner: &Inner, right: usize, known: usize) -> bool {
 }
 
 /// Checks a subtree whose entries follow `last`; returns how many they are and its heap bytes.
-fn check(node: &Node, is_root: bool, last: &mut Option<(f64, Vec<u8>)>) -> (usize, usize) {
+fn check(node: &Node, last: &mut Option<(f64, Vec<u8>)>) -> (usize, usize) {
     match node {
         Node::Leaf(pack) => {
             for at in leaf::offsets(pack) {
@@ -245,30 +334,38 @@ fn check(node: &Node, is_root: bool, last: &mut Option<(f64, Vec<u8>)>) -> (usiz
             }
             assert_eq!(leaf::len(pack), leaf::offsets(pack).count());
             pack.check();
-            assert!(is_root || leaf::len(pack) > 0, "an empty leaf");
             (leaf::len(pack), pack.heap_bytes())
         }
         Node::Inner(inner) => {
-            assert!(inner.len() > usize::from(is_root), "a useless node");
-            assert!(inner.len() <= CHILDREN_MAX);
-            let (mut len, mut heap_bytes) = (0, inner.heap_bytes());
-            for index in 0..inner.len() {
-                let separator = inner.separator(index);
-                if index > 0
-                    && let Some(last) = last
-                {
-                    assert!(order((last.0, &last.1), separator).is_lt(), "after the left child");
-                }
-                let first = first(inner.node(index));
-                assert!(index == 0 || order(separator, first).is_le(), "before its own");
-                let (below, bytes) = check(inner.node(index), false, last);
-                assert_eq!(below, inner.lens()[index], "a child's count");
-                len += below;
-                heap_bytes += bytes;
-            }
-            (len, heap_bytes)
+            let (len, heap_bytes) = check_children(&**inner, last);
+            assert!(len > 0, "an empty node");
+            (len, heap_bytes + <Inner>::BLOCK_BYTES)
         }
     }
+}
+
+/// As `check`, for the children and separators of a node.
+fn check_children<const N: usize>(
+    inner: &Inner<N>,
+    last: &mut Option<(f64, Vec<u8>)>,
+) -> (usize, usize) {
+    assert!((1..=CHILDREN_MAX).contains(&inner.len()));
+    let (mut len, mut heap_bytes) = (0, inner.separator_bytes());
+    for index in 0..inner.len() {
+        let separator = inner.separator(index);
+        if index > 0
+            && let Some(last) = last
+        {
+            assert!(order((last.0, &last.1), separator).is_lt(), "after the left child");
+        }
+        assert!(index == 0 || order(separator, first(inner.node(index))).is_le(), "before its own");
+        let (below, bytes) = check(inner.node(index), last);
+        assert_eq!(below, inner.lens()[index], "a child's count");
+        assert!(below > 0 || inner.len() == 1, "an empty child");
+        len += below;
+        heap_bytes += bytes;
+    }
+    (len, heap_bytes)
 }
 
 fn first(node: &Node) -> Entry<'_> {

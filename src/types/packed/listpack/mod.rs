@@ -7,9 +7,9 @@
 //! back length = size of encoding and data in 7-bit groups, read backwards
 //! ```
 //!
-//! A *forward* listpack has neither back lengths nor the terminator, and the top bit of its total is
-//! set. That saves a tenth of a typical small hash or set, which is only read from the front. Every
-//! function here accepts both formats, but a step backwards in a forward listpack is O(n).
+//! A *forward* listpack has neither back lengths nor the terminator, and the top bit of its total
+//! is set. That saves a tenth of a typical small hash or set, which is only read from the front.
+//! Every function here accepts both formats, but a step backwards in a forward listpack is O(n).
 //! [`Listpack::dump`] restores Redis' bytes exactly.
 //!
 //! An entry is identified by its offset, `at`. An offset stays valid until an earlier part changes.

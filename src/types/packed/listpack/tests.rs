@@ -2,6 +2,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::types::packed::Form;
 
 fn texts(pack: &Pack) -> Vec<Vec<u8>> {
     Listpack::of(pack).iter().map(|value| value.to_vec()).collect()

@@ -5,15 +5,21 @@
 //! chain. Long keys and values are stored in [`OutOfLine`]. Replaced and removed elements remain as
 //! garbage until there is enough to justify compacting the arena.
 
+mod chain;
+
 use super::element::{self, Element, Part};
 use super::larges::OutOfLine;
 use crate::base::{KeyHasher, same_bytes};
+use crate::types::Defrag;
 use crate::types::compact::prefetch;
 use crate::types::memory::allocated;
 use crate::types::packed::Shared;
+pub(super) use chain::Chain;
 
 /// A segment splits beyond this count, which bounds the cost of one insertion.
 const COUNT_MAX: usize = 1024;
+/// The bits of an out-of-line slot number: each element may have two, and a replacement adds none.
+pub(super) const SLOT_BITS: u32 = (2 * COUNT_MAX).ilog2();
 /// Below this count, a removal checks whether the segment can merge with its buddy.
 pub(super) const MERGE_COUNT: usize = COUNT_MAX / 8;
 /// Links are 16 bits wide, and one value is reserved for the end of a chain.
@@ -231,6 +237,21 @@ impl Segment {
         }
     }
 
+    pub fn shared_key_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Shared> {
+        let Part::Outside(slot) = self.read(self.find(hash, key)?.at).key else { return None };
+        self.larges.as_deref_mut().map(|larges| larges.get_mut(slot))
+    }
+
+    /// A step of defragmentation. The cursor is an out-of-line slot.
+    pub fn defragment(&mut self, cursor: u64, defrag: &mut Defrag) -> u64 {
+        if cursor == 0 {
+            defrag.boxed_slice(&mut self.heads);
+            defrag.vec(&mut self.arena);
+            self.larges.iter_mut().for_each(|larges| defrag.boxed(larges));
+        }
+        self.larges.as_mut().map_or(0, |larges| larges.defragment(cursor, defrag))
+    }
+
     /// Overwrites the old value in place if it is in the arena and has the same length.
     #[inline]
     pub fn overwrite_inline(&mut self, found: Found, value: &[u8]) -> bool {
@@ -435,27 +456,6 @@ impl Segment {
             Some(slab) => slab.check(larges),
             None => assert_eq!(larges, 0),
         }
-    }
-}
-
-/// The elements of one bucket.
-#[derive(Clone)]
-pub(super) struct Chain<'a> {
-    segment: &'a Segment,
-    link: u16,
-}
-
-impl<'a> Iterator for Chain<'a> {
-    type Item = (&'a [u8], &'a [u8]);
-
-    #[inline]
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.link == 0 {
-            return None;
-        }
-        let element = self.segment.read(usize::from(self.link) - 1);
-        self.link = element.next;
-        Some((self.segment.resolve(element.key), self.segment.resolve(element.value)))
     }
 }
 
