@@ -1,8 +1,8 @@
 //! The forward listpack, which has no back lengths: its search, and its conversion from and to
 //! Redis' format.
 
-use super::encoding::{BackLength, decode};
-use super::{END, HEADER, LENGTH_BYTES, Listpack, Visitor};
+use super::encoding::{BackLength, Head, body, decode};
+use super::{END, HEADER, LENGTH_BYTES, Listpack, Measure, Values, Visitor, Writer};
 use crate::types::packed::{Form, Pack};
 use crate::types::{Needle, ValueRef};
 
@@ -81,11 +81,28 @@ pub(super) fn find(
     }
 }
 
-/// A visitor that pushes the values one by one.
-pub(super) struct Pusher<'a>(pub &'a mut Pack);
+/// Visitors that measure and write entries without back lengths.
+struct Forward<V>(V);
 
-impl Visitor for Pusher<'_> {
+impl Visitor for Forward<Measure> {
     fn value(&mut self, value: ValueRef<'_>) {
-        super::push(self.0, &[value]);
+        self.0.entries += 1;
+        self.0.bytes += Head::of(value).bytes().len() + body(value).len();
     }
+}
+
+impl Visitor for Forward<Writer<'_>> {
+    fn value(&mut self, value: ValueRef<'_>) {
+        self.0.put(Head::of(value).bytes());
+        self.0.put(body(value));
+    }
+}
+
+/// As [`super::append`], without the count. Returns the number of new entries.
+pub(super) fn append(pack: &mut Pack, values: &impl Values) -> usize {
+    let mut measure = Forward(Measure::default());
+    values.visit(&mut measure);
+    let bytes = pack.open_gap(pack.total(), measure.0.bytes);
+    values.visit(&mut Forward(Writer { bytes, at: 0 }));
+    measure.0.entries
 }

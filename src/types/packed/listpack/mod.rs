@@ -336,15 +336,17 @@ impl Visitor for Writer<'_> {
 #[inline]
 pub fn append(pack: &mut Pack, values: &impl Values) {
     let list = Listpack::of(pack);
-    if list.is_forward() {
-        return values.visit(&mut forward::Pusher(pack));
-    }
     let (end, counted) = (list.end(), list.count_field());
-    let mut measure = Measure::default();
-    values.visit(&mut measure);
-    values.visit(&mut Writer { bytes: pack.open_gap(end, measure.bytes), at: 0 });
+    let entries = if list.is_forward() {
+        forward::append(pack, values)
+    } else {
+        let mut measure = Measure::default();
+        values.visit(&mut measure);
+        values.visit(&mut Writer { bytes: pack.open_gap(end, measure.bytes), at: 0 });
+        measure.entries
+    };
     if counted != UNCOUNTED {
-        set_count(pack, counted + measure.entries);
+        set_count(pack, counted + entries);
     }
 }
 

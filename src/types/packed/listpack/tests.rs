@@ -98,6 +98,12 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
+impl Values for [ValueRef<'_>; 2] {
+    fn visit(&self, visitor: &mut impl Visitor) {
+        self.iter().for_each(|&value| visitor.value(value));
+    }
+}
+
 fn apply(op: Op, pack: &mut Pack, model: &mut Vec<Vec<u8>>) {
     let end = Listpack::of(pack).end();
     let seek = |pack: &Pack, index| Listpack::of(pack).seek(index).unwrap_or(end);
@@ -109,7 +115,12 @@ fn apply(op: Op, pack: &mut Pack, model: &mut Vec<Vec<u8>>) {
             model.insert(index, value);
         }
         Op::PushTwo(one, two) => {
-            push(pack, &[ValueRef::of(&one), ValueRef::of(&two)]);
+            let values = [ValueRef::of(&one), ValueRef::of(&two)];
+            if one.len() % 2 == 0 {
+                push(pack, &values)
+            } else {
+                append(pack, &values)
+            }
             model.extend([one, two]);
         }
         Op::Replace(at, value) if !model.is_empty() => {
