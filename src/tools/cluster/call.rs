@@ -48,7 +48,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let what = "expected a known option or a command after the node: call HOST:PORT COMMAND";
         return Err(ToolError::Usage(what.to_owned()));
     }
-    let picture = session.survey(entry.as_ref())?;
+    let topology = session.fetch_topology(entry.as_ref())?;
     let (mut answers, mut failed) = (Vec::new(), Vec::new());
     let mut report = |node: &Address, reply: Value| {
         let reply = without_password(reply, session.login.password.as_deref(), &command);
@@ -60,11 +60,11 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         session.show.say_raw(&line);
         answers.push(json!({ "node": node.to_string(), "answer": to_json(&reply) }));
     };
-    for me in picture.nodes.iter().map(|node| &node.me).filter(|me| options.includes(me)) {
+    for me in topology.nodes.iter().map(|node| &node.me).filter(|me| options.includes(me)) {
         let reply = session.link(&me.address).and_then(|mut link| link.call(&command));
         report(&me.address, reply.unwrap_or_else(|error| Value::Error(with_causes(&error).into())));
     }
-    for silent in picture.silent.iter().filter(|silent| options.includes(&silent.seen)) {
+    for silent in topology.silent.iter().filter(|silent| options.includes(&silent.seen)) {
         report(&silent.seen.address, Value::Error(silent.why.clone().into()));
     }
     session.show.result(&answers)?;

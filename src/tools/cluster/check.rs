@@ -6,8 +6,8 @@ use super::address::Address;
 use super::error::ToolError;
 use super::health::{self, Finding, drift, stranded};
 use super::member::Member;
-use super::picture::Picture;
 use super::status::{self, Info, Statuses};
+use super::topology::Topology;
 use super::{Session, ranges, show};
 use crate::base::{NodeId, Slot};
 
@@ -47,24 +47,24 @@ struct Line {
 /// # Errors
 /// If the entry node does not answer. Other nodes are shown as down.
 pub(super) fn info(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let picture = session.survey(options.node.as_ref())?;
-    let mut statuses = status::fetch_all(&picture, &session.login);
-    let members = in_shard_order(&picture).into_iter();
-    let lines: Vec<Line> = members.map(|member| describe(&picture, &statuses, member)).collect();
+    let topology = session.fetch_topology(options.node.as_ref())?;
+    let mut statuses = status::fetch_all(&topology, &session.login);
+    let members = in_shard_order(&topology).into_iter();
+    let lines: Vec<Line> = members.map(|member| describe(&topology, &statuses, member)).collect();
     let rows: Vec<Vec<String>> = lines.iter().map(row).collect();
     let head = ["node", "role", "keys", "memory", "id", "version", "replication", "slots"];
     session.show.say(show::table(&head, &rows));
     let primaries = || lines.iter().filter(|line| line.role == PRIMARY);
     let keys = primaries().map(|line| line.keys).fold(0, u64::saturating_add);
     let shards = primaries().filter(|line| line.slot_count > 0).count();
-    let covered = Slot::COUNT - picture.uncovered().len();
+    let covered = Slot::COUNT - topology.uncovered().len();
     let nodes = lines.len();
     session.show.say(format!(
         "{keys} keys in {shards} shards of {nodes} nodes; {covered} of {} slots have an owner",
         Slot::COUNT
     ));
     if !session.show.json {
-        for finding in find_problems(session, &picture, &mut statuses) {
+        for finding in find_problems(session, &topology, &mut statuses) {
             session.show.say(headline(&finding));
         }
     }
@@ -74,10 +74,10 @@ pub(super) fn info(session: &Session, options: &Options) -> Result<(), ToolError
 const PRIMARY: &str = "primary";
 
 /// Each primary followed by its replicas, by first slot; then replicas without a known primary.
-fn in_shard_order(picture: &Picture) -> Vec<&Member> {
-    let mut members: Vec<&Member> = picture.everybody().collect();
+fn in_shard_order(topology: &Topology) -> Vec<&Member> {
+    let mut members: Vec<&Member> = topology.all_members().collect();
     members.sort_by_cached_key(|member| {
-        let primary = picture.primary_of(member.id).filter(|primary| primary.is_primary());
+        let primary = topology.primary_of(member.id).filter(|primary| primary.is_primary());
         let slot = primary.and_then(|primary| primary.slots.iter().next());
         let shard = primary.map(|primary| (primary.address.clone(), primary.id));
         (primary.is_none(), slot.is_none(), slot, shard, member.is_replica)
@@ -85,10 +85,10 @@ fn in_shard_order(picture: &Picture) -> Vec<&Member> {
     members
 }
 
-fn describe(picture: &Picture, statuses: &Statuses, member: &Member) -> Line {
+fn describe(topology: &Topology, statuses: &Statuses, member: &Member) -> Line {
     let info_of = |id: NodeId| statuses.get(&id)?.info.as_ref().ok();
     let (status, info) = (statuses.get(&member.id), info_of(member.id));
-    let silence = picture.silent(member.id).map(|silent| silent.why.clone());
+    let silence = topology.silent(member.id).map(|silent| silent.why.clone());
     let replica = info.filter(|_| member.is_replica);
     let lag = |own: &Info| Some(info_of(member.primary?)?.offset().saturating_sub(own.offset()));
     let promise = info.map(|info| info.text("shard_promise").to_owned());
@@ -96,7 +96,7 @@ fn describe(picture: &Picture, statuses: &Statuses, member: &Member) -> Line {
         node: member.address.to_string(),
         id: member.id.to_string(),
         role: if member.is_primary() { PRIMARY } else { "replica" },
-        primary: member.primary.map(|primary| picture.name(primary)),
+        primary: member.primary.map(|primary| topology.name(primary)),
         slots: ranges::show(&member.slots),
         slot_count: member.slots.len(),
         keys: info.map_or(0, Info::keys),
@@ -150,15 +150,15 @@ pub(super) fn report(session: &Session, findings: &[Finding]) {
 }
 
 /// Reads the status of all nodes, and returns it with all findings.
-pub(super) fn diagnose(session: &Session, picture: &Picture) -> (Vec<Finding>, Statuses) {
-    let mut statuses = status::fetch_all(picture, &session.login);
-    (find_problems(session, picture, &mut statuses), statuses)
+pub(super) fn diagnose(session: &Session, topology: &Topology) -> (Vec<Finding>, Statuses) {
+    let mut statuses = status::fetch_all(topology, &session.login);
+    (find_problems(session, topology, &mut statuses), statuses)
 }
 
-fn find_problems(session: &Session, picture: &Picture, statuses: &mut Statuses) -> Vec<Finding> {
-    status::settle(picture, &session.login, statuses);
-    let mut findings = health::examine_all(picture, statuses);
-    findings.extend(stranded::find(picture, statuses, &session.login));
+fn find_problems(session: &Session, topology: &Topology, statuses: &mut Statuses) -> Vec<Finding> {
+    status::settle(topology, &session.login, statuses);
+    let mut findings = health::examine_all(topology, statuses);
+    findings.extend(stranded::find(topology, statuses, &session.login));
     findings.sort_by_key(|finding| !finding.is_error);
     findings
 }
@@ -166,28 +166,29 @@ fn find_problems(session: &Session, picture: &Picture, statuses: &mut Statuses) 
 /// Reports the cluster's problems.
 ///
 /// # Errors
-/// [`ToolError::Unsound`] if one of them is an error.
+/// [`ToolError::Unhealthy`] if one of them is an error.
 pub(super) fn check(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let picture = session.survey(options.node.as_ref())?;
-    let (findings, statuses) = diagnose(session, &picture);
+    let topology = session.fetch_topology(options.node.as_ref())?;
+    let (findings, statuses) = diagnose(session, &topology);
     report(session, &findings);
     let nodes =
-        picture.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
+        topology.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
     if let Some(note) = drift::mixed_products(&nodes.collect::<Vec<_>>()) {
         session.show.say(format!("[NOTE] {note}"));
     }
-    if picture.agrees() {
-        let nodes = if picture.silent.is_empty() { "nodes" } else { "nodes that answer" };
+    if topology.agrees() {
+        let nodes = if topology.silent.is_empty() { "nodes" } else { "nodes that answer" };
         session.show.say(show::good(&format!("All {nodes} agree about slots configuration.")));
     }
-    if picture.uncovered().is_empty() && picture.silent.iter().all(|one| one.seen.slots.is_empty())
+    if topology.uncovered().is_empty()
+        && topology.silent.iter().all(|one| one.seen.slots.is_empty())
     {
         session.show.say(show::good(&format!("All {} slots covered.", Slot::COUNT)));
     }
     session.show.result(&findings)?;
     match findings.iter().filter(|finding| finding.is_error).count() {
         0 => Ok(()),
-        1 => Err(ToolError::Unsound("the check found 1 error".to_owned())),
-        count => Err(ToolError::Unsound(format!("the check found {count} errors"))),
+        1 => Err(ToolError::Unhealthy("the check found 1 error".to_owned())),
+        count => Err(ToolError::Unhealthy(format!("the check found {count} errors"))),
     }
 }

@@ -8,9 +8,9 @@ use super::layout::{self, Place};
 use super::link::words;
 use super::member::Member;
 use super::operation::Operation;
-use super::picture::{Node, Picture};
 use super::status::{self, Info};
-use super::{Session, newcomer, ranges, show, sync};
+use super::topology::{Node, Topology};
+use super::{Session, new_node, ranges, show, sync};
 use crate::base::SlotSet;
 
 #[derive(clap::Args)]
@@ -63,20 +63,20 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     for (replica, primary) in replicas(&candidates, &plan) {
         sync::check_credentials(&mut session.link(&replica.address)?, primary)?;
     }
-    tell(session, &candidates, &plan);
+    print_plan(session, &candidates, &plan);
     session.show.confirm("Create this cluster?")?;
     let advice = "send CLUSTER RESET HARD to each node, and run the same command again";
     Operation::run(session, advice, |operation| {
-        let picture = join(operation, &candidates, &plan)?;
+        let topology = join(operation, &candidates, &plan)?;
         let replicas = replicas(&candidates, &plan);
         for (replica, primary) in &replicas {
             sync::replicate(operation, replica, primary)?;
         }
         for (replica, primary) in &replicas {
             sync::wait_for_sync(operation, replica, primary)?;
-            sync::wait_for_role(operation, &picture, replica, primary)?;
+            sync::wait_for_role(operation, &topology, replica, primary)?;
         }
-        wait_until_up(operation, &picture)
+        wait_until_up(operation, &topology)
     })?;
     session.show.say(show::good(&format!(
         "the cluster is up: redis-cli -c -h {} -p {}",
@@ -88,7 +88,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 fn examine(session: &Session, address: &Address) -> Result<Candidate, ToolError> {
     const ZONE: &str = "availability-zone";
     let mut link = session.link_soon(address)?;
-    let me = newcomer::check_new(&mut link, &Picture::default())?.me;
+    let me = new_node::check_new(&mut link, &Topology::default())?.me;
     // Only some products have zones.
     let zone = status::settings(&mut link, ZONE).ok().and_then(|mut found| found.remove(ZONE));
     let place = Place { zone: zone.unwrap_or_default(), host: address.host.clone() };
@@ -118,7 +118,7 @@ fn plan(candidates: &[Candidate], replicas: usize) -> Result<Vec<Planned>, ToolE
     Ok(planned.collect())
 }
 
-fn tell(session: &Session, candidates: &[Candidate], plan: &[Planned]) {
+fn print_plan(session: &Session, candidates: &[Candidate], plan: &[Planned]) {
     let row = |shard: &Planned| {
         vec![shard.slots.clone(), shard.primary.clone(), shard.replicas.join(", ")]
     };
@@ -150,7 +150,7 @@ fn join(
     operation: &Operation<'_>,
     candidates: &[Candidate],
     plan: &[Planned],
-) -> Result<Picture, ToolError> {
+) -> Result<Topology, ToolError> {
     let session = operation.session;
     for shard in plan {
         let mut link = session.link(&candidates[shard.nodes[0]].me.address)?;
@@ -167,19 +167,19 @@ fn join(
     }
     operation.record("started introducing the nodes to each other".to_owned());
     for node in &candidates[1..] {
-        newcomer::meet(&mut session.link(&node.me.address)?, &candidates[0].me)?;
+        new_node::meet(&mut session.link(&node.me.address)?, &candidates[0].me)?;
     }
     let nodes = candidates.iter().map(|node| Node { me: node.me.clone(), others: Vec::new() });
-    let all = Picture { nodes: nodes.collect(), silent: Vec::new() };
-    operation.wait_for_views(&all, "all nodes to know each other", |picture| {
-        picture.nodes.iter().find_map(|node| {
-            candidates.iter().find_map(|other| newcomer::missing_link(node, &other.me))
+    let all = Topology { nodes: nodes.collect(), silent: Vec::new() };
+    operation.wait_for_views(&all, "all nodes to know each other", |topology| {
+        topology.nodes.iter().find_map(|node| {
+            candidates.iter().find_map(|other| new_node::missing_link(node, &other.me))
         })
     })
 }
 
 /// Waits until all nodes agree on the slots and see the cluster as up.
-fn wait_until_up(operation: &Operation<'_>, picture: &Picture) -> Result<(), ToolError> {
+fn wait_until_up(operation: &Operation<'_>, topology: &Topology) -> Result<(), ToolError> {
     let obstacle = |node: &Node| {
         let address = &node.me.address;
         match Info::fetch(address, &operation.session.login) {
@@ -188,10 +188,11 @@ fn wait_until_up(operation: &Operation<'_>, picture: &Picture) -> Result<(), Too
             Err(why) => Some(format!("{address} does not answer: {why}")),
         }
     };
-    let up =
-        operation.wait_for_views(picture, "all nodes to be up", |picture| match picture.agrees() {
-            true => picture.nodes.iter().find_map(obstacle),
+    let up = operation.wait_for_views(topology, "all nodes to be up", |topology| {
+        match topology.agrees() {
+            true => topology.nodes.iter().find_map(obstacle),
             false => Some("they disagree about the owners of slots".to_owned()),
-        });
+        }
+    });
     up.map(drop)
 }

@@ -33,7 +33,7 @@ pub(super) enum ToolError {
     #[error("{0}")]
     Usage(String),
     #[error("{0}")]
-    Unsound(String),
+    Unhealthy(String),
     #[error("not confirmed, so nothing was changed; `--yes` answers all questions")]
     Declined,
     #[error("stopped: {0}")]
@@ -84,7 +84,7 @@ impl ToolError {
     pub(super) fn exit_code(&self) -> u8 {
         match self {
             ToolError::Usage(_) => 2,
-            ToolError::Unsound(_) => 3,
+            ToolError::Unhealthy(_) => 3,
             ToolError::Declined => 4,
             ToolError::Interrupted(_) => 130,
             ToolError::Partial { error, .. } => error.exit_code(),
@@ -104,7 +104,7 @@ impl ToolError {
     }
 
     /// Whether the error is transient, as during a failover, so that a retry may succeed.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         /// Replies during a role change, or while a replica is slow.
         const PASSING: [&str; 10] = [
             "LOADING",

@@ -7,9 +7,9 @@ use serde::Serialize;
 use super::error::ToolError;
 use super::member::Member;
 use super::operation::Operation;
-use super::picture::{Node, Picture};
 use super::status::Info;
-use super::{Session, member, promotion, show, survey, sync};
+use super::topology::{Node, Topology};
+use super::{Session, discovery, member, promotion, show, sync};
 
 #[derive(clap::Args)]
 pub(super) struct Options {
@@ -55,12 +55,12 @@ struct Promoted {
 /// # Errors
 /// If there is no suitable replica, or it is not promoted.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let (picture, name) = session.survey_for(&options.nodes)?;
-    let replica = match picture.find(&name)? {
-        member if member.is_primary() => best_replica(session, &picture, member)?.0,
+    let (topology, name) = session.topology_for(&options.nodes)?;
+    let replica = match topology.find(&name)? {
+        member if member.is_primary() => best_replica(session, &topology, member)?.0,
         replica => replica,
     };
-    if let Some(silent) = picture.silent(replica.id) {
+    if let Some(silent) = topology.silent(replica.id) {
         return Err(ToolError::Failed(format!(
             "{} does not answer: {}",
             replica.name(),
@@ -68,8 +68,10 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         )));
     }
     let address = &replica.address;
-    let primary = replica.primary.and_then(|id| picture.member(id)).ok_or_else(|| {
-        ToolError::Unsound(format!("{address} has no primary in the cluster that it could replace"))
+    let primary = replica.primary.and_then(|id| topology.member(id)).ok_or_else(|| {
+        ToolError::Unhealthy(format!(
+            "{address} has no primary in the cluster that it could replace"
+        ))
     })?;
     let old = primary.name();
     let mode = match (options.takeover, options.force) {
@@ -77,27 +79,27 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         (_, true) => Mode::Force,
         _ => Mode::Coordinated,
     };
-    match (mode, picture.silent(primary.id)) {
+    match (mode, topology.silent(primary.id)) {
         (Mode::Coordinated, Some(silent)) => {
-            return Err(ToolError::Unsound(match silent.refused {
+            return Err(ToolError::Unhealthy(match silent.refused {
                 true => format!("{old} {}", silent.why),
                 false => format!("{old} does not answer; --force promotes {address} without it"),
             }));
         }
         (Mode::Coordinated, None) => {}
-        (Mode::Force | Mode::GiveUpData, _) => check_majority(&picture)?,
+        (Mode::Force | Mode::GiveUpData, _) => check_majority(&topology)?,
         (Mode::Takeover, _) => {}
     }
     if mode != Mode::Coordinated {
-        promotion::check_quorum(session, &picture, replica)?;
-        confirm_data_loss(session, &picture, replica, primary)?;
+        promotion::check_quorum(session, &topology, replica)?;
+        confirm_data_loss(session, &topology, replica, primary)?;
     }
     if mode == Mode::Takeover {
         let question = format!("Is {old} gone for good? Otherwise both nodes would take writes.");
         session.show.confirm(&question)?;
     }
     let advice = "run `redpoll cluster info` to see which node is the primary now";
-    Operation::run(session, advice, |it| promote(it, &picture, replica, primary, mode))?;
+    Operation::run(session, advice, |it| promote(it, &topology, replica, primary, mode))?;
     session.show.say(show::good(&format!("{address} is now the primary in place of {old}")));
     let (node, id) = (address.to_string(), replica.id.to_string());
     session.show.result(&Promoted { node, id, instead_of: old })
@@ -107,20 +109,20 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 /// while its primary ran.
 fn confirm_data_loss(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     replica: &Member,
     primary: &Member,
 ) -> Result<(), ToolError> {
     let old = primary.name();
     let problem = match Info::fetch(&replica.address, &session.login) {
         Err(why) => format!("may have no data, because it {why}"),
-        Ok(info) if promotion::has_foreign_data(picture, replica, &info) => {
+        Ok(info) if promotion::has_foreign_data(topology, replica, &info) => {
             format!(
                 "has {} keys and has synced with another node at its primary's address",
                 info.keys()
             )
         }
-        Ok(info) if info.has_copy() && picture.node(primary.id).is_none() => {
+        Ok(info) if info.has_copy() && topology.node(primary.id).is_none() => {
             let Some(problem) = staleness(session, replica, primary, &info) else { return Ok(()) };
             problem
         }
@@ -159,14 +161,14 @@ pub(super) fn staleness(
 
 /// # Errors
 /// If too few of the primaries that own slots answer for an election.
-pub(super) fn check_majority(picture: &Picture) -> Result<(), ToolError> {
+pub(super) fn check_majority(topology: &Topology) -> Result<(), ToolError> {
     let votes = |member: &&Member| member.is_primary() && !member.slots.is_empty();
-    let all = picture.everybody().filter(votes).count();
-    let answering = picture.primaries().filter(votes).count();
+    let all = topology.all_members().filter(votes).count();
+    let answering = topology.primaries().filter(votes).count();
     if answering > all / 2 {
         return Ok(());
     }
-    Err(ToolError::Unsound(format!(
+    Err(ToolError::Unhealthy(format!(
         "only {answering} of {all} primaries answer, too few for an election: start some, or \
          promote the replica with `failover --takeover`"
     )))
@@ -178,18 +180,18 @@ pub(super) fn check_majority(picture: &Picture) -> Result<(), ToolError> {
 /// If the replica refuses, or is not promoted.
 pub(super) fn promote(
     operation: &Operation<'_>,
-    picture: &Picture,
+    topology: &Topology,
     replica: &Member,
     primary: &Member,
     mode: Mode,
-) -> Result<Picture, ToolError> {
+) -> Result<Topology, ToolError> {
     let (session, address) = (operation.session, &replica.address);
     let mut command = vec!["CLUSTER", "FAILOVER"];
     match mode {
         Mode::Coordinated => {
             sync::wait_for_sync(operation, replica, primary)?;
             // The primaries vote only for a node that they know as a replica.
-            sync::wait_for_role(operation, picture, replica, primary)?;
+            sync::wait_for_role(operation, topology, replica, primary)?;
         }
         Mode::Force => command.push("FORCE"),
         Mode::Takeover => command.push("TAKEOVER"),
@@ -198,13 +200,13 @@ pub(super) fn promote(
     operation.check_interrupt("the failover")?;
     let mut link = session.link(address)?;
     // An automatic failover may have been faster.
-    if survey::ask(&mut link)?.me.is_replica {
+    if discovery::ask(&mut link)?.me.is_replica {
         link.ask(&command)?;
         operation.record(format!("started a failover from {} to {address}", primary.name()));
     }
     let mut asked = Instant::now();
-    operation.wait_for_views(picture, &format!("{address} to become the primary"), |picture| {
-        let me = &picture.node(replica.id)?.me;
+    operation.wait_for_views(topology, &format!("{address} to become the primary"), |topology| {
+        let me = &topology.node(replica.id)?.me;
         if me.is_replica {
             if asked.elapsed() > RETRY_INTERVAL && me.primary == Some(primary.id) {
                 asked = Instant::now();
@@ -216,7 +218,7 @@ pub(super) fn promote(
         let is_unaware = |node: &&Node| {
             node.view_of(replica.id).is_none_or(|seen| seen.is_replica || seen.slots != me.slots)
         };
-        let unaware = picture.nodes.iter().find(is_unaware)?;
+        let unaware = topology.nodes.iter().find(is_unaware)?;
         Some(format!("{} does not list it as the owner of its slots", unaware.me.address))
     })
 }
@@ -239,12 +241,12 @@ fn why_not_promoted(session: &Session, replica: &Member, primary: &Member) -> St
 /// If no replica answers.
 pub(super) fn best_replica<'a>(
     session: &Session,
-    picture: &'a Picture,
+    topology: &'a Topology,
     primary: &Member,
 ) -> Result<(&'a Member, bool), ToolError> {
-    let ranked = picture.replicas(primary.id).map(|replica| {
+    let ranked = topology.replicas(primary.id).map(|replica| {
         let info = Info::fetch(&replica.address, &session.login);
-        let rank = |info: Info| (promotion::has_copy(picture, replica, &info), info.offset());
+        let rank = |info: Info| (promotion::has_copy(topology, replica, &info), info.offset());
         (replica, info.map_or((false, 0), rank))
     });
     let best = ranked.max_by_key(|(_, rank)| *rank).map(|(replica, rank)| (replica, rank.0));

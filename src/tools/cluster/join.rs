@@ -5,9 +5,9 @@ use serde::Serialize;
 use super::address::Address;
 use super::error::ToolError;
 use super::member::Member;
-use super::newcomer::{self, Copied, CopyOptions, Newcomer};
+use super::new_node::{self, Copied, CopyOptions, NewNode};
 use super::operation::{Operation, RUN_AGAIN};
-use super::picture::Picture;
+use super::topology::Topology;
 use super::{Session, show, sync};
 use crate::base::NodeId;
 
@@ -42,16 +42,16 @@ struct Added {
 /// If the node is not suitable, or a node refuses.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let entry = session.entry(options.node.as_ref());
-    let picture = session.survey(Some(&entry))?;
-    let mut newcomer = Newcomer::open(session, &options.new, &picture)?;
-    let mut new = newcomer.node.me.clone();
-    let others = picture.nodes.iter().map(|node| &node.me).filter(|me| me.id != new.id);
+    let topology = session.fetch_topology(Some(&entry))?;
+    let mut new_node = NewNode::open(session, &options.new, &topology)?;
+    let mut new = new_node.node.me.clone();
+    let others = topology.nodes.iter().map(|node| &node.me).filter(|me| me.id != new.id);
     let model = others.min_by_key(|me| (me.is_replica, me.slots.is_empty(), me.address != entry));
     let Some(model) = model.filter(|_| entry != options.new) else {
         let what = "name the new node and one of the cluster: add-node NEW NODE".to_owned();
         return Err(ToolError::Usage(what));
     };
-    let primary = chosen_primary(&picture, options, &new)?;
+    let primary = chosen_primary(&topology, options, &new)?;
     let has_other_role = match primary {
         Some(primary) if new.is_replica => new.primary != Some(primary.id),
         _ => new.is_replica || !new.slots.is_empty(),
@@ -60,13 +60,13 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let what = format!("{} is part of this cluster already, in another role", new.address);
         return Err(ToolError::Failed(what));
     }
-    primary.map(|primary| newcomer.check_credentials(primary)).transpose()?;
+    primary.map(|primary| new_node.check_credentials(primary)).transpose()?;
     let model = primary.unwrap_or(model);
     let mut copied = Operation::run(session, RUN_AGAIN, |operation| {
-        let copied = newcomer.copy_from(operation, model, primary.is_some(), &options.copy)?;
-        let picture = newcomer.join(operation, &picture)?;
-        newcomer::wait_until_up(operation, &new, model)?;
-        primary.map(|primary| sync::attach(operation, &picture, &new, primary)).transpose()?;
+        let copied = new_node.copy_from(operation, model, primary.is_some(), &options.copy)?;
+        let topology = new_node.join(operation, &topology)?;
+        new_node::wait_until_up(operation, &new, model)?;
+        primary.map(|primary| sync::attach(operation, &topology, &new, primary)).transpose()?;
         Ok(copied)
     })?;
     new.is_replica = primary.is_some();
@@ -86,36 +86,38 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 
 /// The primary that the new node is to replicate from, if any.
 fn chosen_primary<'a>(
-    picture: &'a Picture,
+    topology: &'a Topology,
     options: &Options,
     new: &Member,
 ) -> Result<Option<&'a Member>, ToolError> {
     let primary = match &options.replica_of {
-        Some(name) => picture.find(name)?,
+        Some(name) => topology.find(name)?,
         None if options.replica => {
-            let current = new.primary.and_then(|id| picture.member(id));
-            current.or_else(|| fewest_replicas(picture, new.id)).ok_or_else(|| {
-                ToolError::Unsound("no primary that owns slots answers".to_owned())
+            let current = new.primary.and_then(|id| topology.member(id));
+            current.or_else(|| fewest_replicas(topology, new.id)).ok_or_else(|| {
+                ToolError::Unhealthy("no primary that owns slots answers".to_owned())
             })?
         }
         None => return Ok(None),
     };
-    check_primary(picture, primary).map(|()| Some(primary))
+    check_primary(topology, primary).map(|()| Some(primary))
 }
 
 /// # Errors
 /// If a node cannot get a new replica, because it is a replica or does not answer.
-pub(super) fn check_primary(picture: &Picture, primary: &Member) -> Result<(), ToolError> {
+pub(super) fn check_primary(topology: &Topology, primary: &Member) -> Result<(), ToolError> {
     let name = primary.name();
-    match picture.silent(primary.id) {
+    match topology.silent(primary.id) {
         _ if primary.is_replica => Err(ToolError::Usage(format!("{name} is a replica itself"))),
-        Some(silent) => Err(ToolError::Unsound(format!("{name} does not answer: {}", silent.why))),
+        Some(silent) => {
+            Err(ToolError::Unhealthy(format!("{name} does not answer: {}", silent.why)))
+        }
         None => Ok(()),
     }
 }
 
 /// The primary with slots, other than `except`, that has the fewest replicas.
-pub(super) fn fewest_replicas(picture: &Picture, except: NodeId) -> Option<&Member> {
-    let primaries = picture.primaries().filter(|one| one.id != except && !one.slots.is_empty());
-    primaries.min_by_key(|primary| picture.replicas(primary.id).count())
+pub(super) fn fewest_replicas(topology: &Topology, except: NodeId) -> Option<&Member> {
+    let primaries = topology.primaries().filter(|one| one.id != except && !one.slots.is_empty());
+    primaries.min_by_key(|primary| topology.replicas(primary.id).count())
 }

@@ -8,11 +8,11 @@ use super::error::ToolError;
 use super::member::{Mark, Member};
 use super::mover::{MoveOptions, carry_out};
 use super::operation::{Operation, RUN_AGAIN};
-use super::picture::Picture;
 use super::sizes::{Measure, measure};
 use super::status::Info;
+use super::topology::Topology;
 use super::wait::Poll;
-use super::{Session, join, newcomer, plan, reshard, show, survey, sync};
+use super::{Session, discovery, join, new_node, plan, reshard, show, sync};
 use crate::base::NodeId;
 
 #[derive(clap::Args)]
@@ -37,42 +37,42 @@ struct Removed {
 /// # Errors
 /// If data would be lost, or a node refuses.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let (picture, name) = session.survey_for(&options.nodes)?;
-    let leaving = picture.find(&name)?.clone();
+    let (topology, name) = session.topology_for(&options.nodes)?;
+    let leaving = topology.find(&name)?.clone();
     let name = leaving.name();
-    let others = picture.nodes.iter().map(|node| &node.me).find(|me| me.id != leaving.id);
+    let others = topology.nodes.iter().map(|node| &node.me).find(|me| me.id != leaving.id);
     let Some(other) = others.map(|me| me.address.clone()) else {
         return Err(ToolError::Usage(format!("no node but {name} answers in this cluster")));
     };
-    check_others(&picture, leaving.id)?;
-    check_data(session, &picture, &leaving)?;
-    warn_about_writes(session, &picture, &leaving);
+    check_others(&topology, leaving.id)?;
+    check_data(session, &topology, &leaving)?;
+    warn_about_writes(session, &topology, &leaving);
     let count = leaving.slots.len();
     session.show.confirm(&match count {
         0 => format!("Remove {name} from the cluster?"),
         _ => format!("Move {count} slots from {name}, and remove it from the cluster?"),
     })?;
     Operation::run(session, RUN_AGAIN, |operation| {
-        let mut picture = picture.clone();
+        let mut topology = topology.clone();
         if count > 0 {
             drain(operation, &other, &leaving, &options.moving)?;
-            picture = session.survey(Some(&other))?;
+            topology = session.fetch_topology(Some(&other))?;
         }
-        wait_until_empty(operation, &picture, leaving.id)?;
-        let picture = reassign_replicas(operation, picture, leaving.id)?;
-        forget(operation, &picture, &leaving)?;
-        reset(operation, &picture, &leaving)
+        wait_until_empty(operation, &topology, leaving.id)?;
+        let topology = reassign_replicas(operation, topology, leaving.id)?;
+        forget(operation, &topology, &leaving)?;
+        reset(operation, &topology, &leaving)
     })?;
-    session.show.say(show::good(&farewell(session, &picture, &leaving)));
+    session.show.say(show::good(&removal_message(session, &topology, &leaving)));
     let (node, id) = (leaving.address.to_string(), leaving.id.to_string());
     session.show.result(&Removed { node, id, slots_moved: count })
 }
 
 /// # Errors
 /// If another node runs but refuses the tool: it would not forget the leaving node.
-pub(super) fn check_others(picture: &Picture, leaving: NodeId) -> Result<(), ToolError> {
-    match picture.silent.iter().find(|silent| silent.refused && silent.seen.id != leaving) {
-        Some(silent) => Err(ToolError::Unsound(format!(
+pub(super) fn check_others(topology: &Topology, leaving: NodeId) -> Result<(), ToolError> {
+    match topology.silent.iter().find(|silent| silent.refused && silent.seen.id != leaving) {
+        Some(silent) => Err(ToolError::Unhealthy(format!(
             "{} {}, so it cannot be told to forget a node",
             silent.seen.name(),
             silent.why
@@ -82,19 +82,19 @@ pub(super) fn check_others(picture: &Picture, leaving: NodeId) -> Result<(), Too
 }
 
 /// Refuses to remove an owner of slots that cannot hand them over, or a shard's last copy.
-fn check_data(session: &Session, picture: &Picture, leaving: &Member) -> Result<(), ToolError> {
+fn check_data(session: &Session, topology: &Topology, leaving: &Member) -> Result<(), ToolError> {
     let name = leaving.name();
-    if picture.node(leaving.id).is_none() && !leaving.slots.is_empty() {
-        return Err(ToolError::Unsound(format!(
+    if topology.node(leaving.id).is_none() && !leaving.slots.is_empty() {
+        return Err(ToolError::Unhealthy(format!(
             "{name} does not answer and owns slots: first promote a replica with `failover \
              --force`, or give up its keys with `fix --give-up-lost`"
         )));
     }
     if leaving.slots.is_empty() && leaving.open.iter().any(|it| matches!(it.mark, Mark::From(_))) {
         let what = format!("slots are migrating to {name}: wait, or run `fix` first");
-        return Err(ToolError::Unsound(what));
+        return Err(ToolError::Unhealthy(what));
     }
-    let lost_primary = leaving.primary.and_then(|id| picture.silent(id));
+    let lost_primary = leaving.primary.and_then(|id| topology.silent(id));
     let Some(primary) = lost_primary.filter(|primary| !primary.seen.slots.is_empty()) else {
         return Ok(());
     };
@@ -102,8 +102,8 @@ fn check_data(session: &Session, picture: &Picture, leaving: &Member) -> Result<
         let info = Info::fetch(&replica.address, &session.login);
         info.is_ok_and(|info| info.has_copy() || info.keys() > 0)
     };
-    match picture.replicas(primary.seen.id).filter(has_copy).collect::<Vec<_>>().as_slice() {
-        [only] if only.id == leaving.id => Err(ToolError::Unsound(format!(
+    match topology.replicas(primary.seen.id).filter(has_copy).collect::<Vec<_>>().as_slice() {
+        [only] if only.id == leaving.id => Err(ToolError::Unhealthy(format!(
             "{name} has the last copy of the data of {}, which does not answer: promote it with \
              `failover --force`",
             primary.seen.name()
@@ -112,10 +112,10 @@ fn check_data(session: &Session, picture: &Picture, leaving: &Member) -> Result<
     }
 }
 
-fn warn_about_writes(session: &Session, picture: &Picture, leaving: &Member) {
-    let Some(primary) = leaving.primary.and_then(|id| picture.node(id)) else { return };
+fn warn_about_writes(session: &Session, topology: &Topology, leaving: &Member) {
+    let Some(primary) = leaving.primary.and_then(|id| topology.node(id)) else { return };
     let info = Info::fetch(&primary.me.address, &session.login).unwrap_or_default();
-    let left = picture.replicas(primary.me.id).filter(|replica| replica.id != leaving.id).count();
+    let left = topology.replicas(primary.me.id).filter(|replica| replica.id != leaving.id).count();
     let needed = info.number("shard_acks_needed");
     if (left as u64) < needed {
         session.show.say(show::warning(&format!(
@@ -134,15 +134,15 @@ fn drain(
     moving: &MoveOptions,
 ) -> Result<(), ToolError> {
     let session = operation.session;
-    let picture = reshard::sound(session, Some(entry))?;
-    let begun = reshard::begun(session, &picture)?;
-    if !begun.is_empty() {
+    let topology = reshard::healthy_topology(session, Some(entry))?;
+    let unfinished = reshard::unfinished_moves(session, &topology)?;
+    if !unfinished.is_empty() {
         operation.record("resumed unfinished slot migrations".to_owned());
-        carry_out(session, &picture, &begun, moving)?;
+        carry_out(session, &topology, &unfinished, moving)?;
     }
-    let picture = reshard::sound(session, Some(entry))?;
+    let topology = reshard::healthy_topology(session, Some(entry))?;
     // The resumed migrations may have moved all of them.
-    if picture.member(leaving.id).is_none_or(|node| node.slots.is_empty()) {
+    if topology.member(leaving.id).is_none_or(|node| node.slots.is_empty()) {
         return Ok(());
     }
     // A primary without slots is a spare, or is about to leave as well.
@@ -151,29 +151,29 @@ fn drain(
         node: primary.id,
         weight: if primary.id == leaving.id { 0.0 } else { 1.0 },
     };
-    let shares: Vec<Share> = picture.primaries().filter(takes).map(share).collect();
-    let moves = evacuate(&measure(session, &picture, Measure::Slots)?, &shares);
+    let shares: Vec<Share> = topology.primaries().filter(takes).map(share).collect();
+    let moves = evacuate(&measure(session, &topology, Measure::Slots)?, &shares);
     if moves.is_empty() {
         let what = format!("no other node could take the slots of {}", leaving.address);
         return Err(ToolError::Usage(what));
     }
-    plan::tell(session, &picture, &moves, "slots");
+    plan::print_plan(session, &topology, &moves, "slots");
     operation.record(format!("started moving the slots of {}", leaving.address));
-    carry_out(session, &picture, &moves, moving).map(drop)
+    carry_out(session, &topology, &moves, moving).map(drop)
 }
 
 /// Attaches each replica of the leaving node to the primary that has the fewest.
 fn reassign_replicas(
     operation: &Operation<'_>,
-    mut picture: Picture,
+    mut topology: Topology,
     leaving: NodeId,
-) -> Result<Picture, ToolError> {
+) -> Result<Topology, ToolError> {
     loop {
-        let Some(replica) = picture.replicas(leaving).next() else { return Ok(picture) };
-        let primary = join::fewest_replicas(&picture, leaving).ok_or_else(|| {
-            ToolError::Unsound(format!("no primary could take the replica {}", replica.address))
+        let Some(replica) = topology.replicas(leaving).next() else { return Ok(topology) };
+        let primary = join::fewest_replicas(&topology, leaving).ok_or_else(|| {
+            ToolError::Unhealthy(format!("no primary could take the replica {}", replica.address))
         })?;
-        picture = sync::attach(operation, &picture, replica, primary)?;
+        topology = sync::attach(operation, &topology, replica, primary)?;
     }
 }
 
@@ -184,13 +184,13 @@ fn reassign_replicas(
 /// If it keeps keys: no other node has them, so they would be lost.
 fn wait_until_empty(
     operation: &Operation<'_>,
-    picture: &Picture,
+    topology: &Topology,
     id: NodeId,
 ) -> Result<(), ToolError> {
-    let Some(node) = picture.node(id).filter(|node| node.me.is_primary()) else { return Ok(()) };
+    let Some(node) = topology.node(id).filter(|node| node.me.is_primary()) else { return Ok(()) };
     let (address, mut link) = (&node.me.address, operation.session.link(&node.me.address)?);
     let result = operation.wait(&format!("{address} to be empty"), || {
-        let me = survey::ask(&mut link)?.me;
+        let me = discovery::ask(&mut link)?.me;
         let (slots, keys) = (me.slots.len(), Info::read(&mut link)?.keys());
         // A primary that loses its last slot may become a replica of the new owner.
         if me.is_replica || (slots, keys) == (0, 0) {
@@ -203,7 +203,7 @@ fn wait_until_empty(
         Ok(Poll::Pending { progress: keys, reason })
     });
     result.map_err(|error| match error {
-        ToolError::Stalled { .. } => ToolError::Unsound(error.to_string()),
+        ToolError::Stalled { .. } => ToolError::Unhealthy(error.to_string()),
         other => other,
     })
 }
@@ -214,15 +214,15 @@ fn wait_until_empty(
 /// If the node owns slots, or another node refuses.
 pub(super) fn forget(
     operation: &Operation<'_>,
-    picture: &Picture,
+    topology: &Topology,
     leaving: &Member,
 ) -> Result<(), ToolError> {
     let (id, name) = (leaving.id.to_string(), leaving.name());
     operation.check_interrupt(&format!("the removal of {name}"))?;
-    let mut others = picture.clone();
+    let mut others = topology.clone();
     others.nodes.retain(|node| node.me.id != leaving.id);
-    operation.wait_for_views(&others, &format!("{name} to own no slots"), |picture| {
-        let mut nodes = picture.nodes.iter();
+    operation.wait_for_views(&others, &format!("{name} to own no slots"), |topology| {
+        let mut nodes = topology.nodes.iter();
         let node = nodes.find(|node| node.claims().contains_key(&leaving.id))?;
         Some(format!("{} lists it as an owner", node.me.address))
     })?;
@@ -237,8 +237,8 @@ pub(super) fn forget(
         }
     }
     let what = format!("all nodes to forget {name}");
-    let verified = operation.wait_for_views(&others, &what, |picture| {
-        let node = picture.nodes.iter().find(|node| node.view_of(leaving.id).is_some())?;
+    let verified = operation.wait_for_views(&others, &what, |topology| {
+        let node = topology.nodes.iter().find(|node| node.view_of(leaving.id).is_some())?;
         Some(format!("{} still lists it", node.me.address))
     });
     verified.map(drop)
@@ -250,26 +250,26 @@ pub(super) fn forget(
 /// If it refuses.
 pub(super) fn reset(
     operation: &Operation<'_>,
-    picture: &Picture,
+    topology: &Topology,
     leaving: &Member,
 ) -> Result<(), ToolError> {
-    let Some(address) = picture.node(leaving.id).map(|node| &node.me.address) else {
+    let Some(address) = topology.node(leaving.id).map(|node| &node.me.address) else {
         return Ok(());
     };
-    operation.advise(format!("run {}", newcomer::reset(address)));
+    operation.advise(format!("run {}", new_node::reset(address)));
     let mut link = operation.session.link(address)?;
     link.ask(&["CLUSTER", "RESET", "SOFT"])?;
     operation.record(format!("reset {address}"));
     operation.wait_until(&format!("{address} to be empty"), || match Info::read(&mut link) {
         Ok(info) if info.keys() == 0 && !info.is_replica() => None,
         Ok(info) => Some(format!("it has {} keys", info.keys())),
-        Err(error) => Some(survey::reason(&error)),
+        Err(error) => Some(discovery::reason(&error)),
     })
 }
 
 /// Warns about nodes that still know the removed node, and describes that node's state.
-pub(super) fn farewell(session: &Session, picture: &Picture, leaving: &Member) -> String {
-    for silent in picture.silent.iter().filter(|silent| silent.seen.id != leaving.id) {
+pub(super) fn removal_message(session: &Session, topology: &Topology, leaving: &Member) -> String {
+    for silent in topology.silent.iter().filter(|silent| silent.seen.id != leaving.id) {
         session.show.say(show::warning(&format!(
             "{} does not answer; if it comes back, run `del-node` for {} again",
             silent.seen.name(),
@@ -277,8 +277,8 @@ pub(super) fn farewell(session: &Session, picture: &Picture, leaving: &Member) -
         )));
     }
     let name = leaving.name();
-    let is_address_reused = picture.nodes.iter().any(|node| node.me.address == leaving.address);
-    match picture.node(leaving.id) {
+    let is_address_reused = topology.nodes.iter().any(|node| node.me.address == leaving.address);
+    match topology.node(leaving.id) {
         Some(_) => format!("{name} has left the cluster and is empty; it still runs"),
         None if is_address_reused || !leaving.has_address() => {
             format!("node {} has left the cluster", leaving.id)
@@ -286,7 +286,7 @@ pub(super) fn farewell(session: &Session, picture: &Picture, leaving: &Member) -
         None => format!(
             "{name} has left the cluster without being told: if it is started again, {} makes it \
              forget the others",
-            newcomer::reset(&leaving.address)
+            new_node::reset(&leaving.address)
         ),
     }
 }

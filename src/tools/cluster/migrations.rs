@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::address::Address;
 use super::error::ToolError;
 use super::mover::{Job, describe};
-use super::picture::Picture;
+use super::topology::Topology;
 use super::{Session, show};
 
 #[derive(clap::Args)]
@@ -67,12 +67,12 @@ struct Line {
 /// # Errors
 /// If a node refuses.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let picture = session.survey(options.node.as_ref())?;
+    let topology = session.fetch_topology(options.node.as_ref())?;
     if let Some(action) = options.action {
-        act(session, &picture, action, &options.name)?;
+        act(session, &topology, action, &options.name)?;
     }
     loop {
-        let lines = list(session, &picture, options.all)?;
+        let lines = list(session, &topology, options.all)?;
         let is_over = lines.iter().all(|line| line.is_over);
         if lines.is_empty() {
             session.show.say("no migrations are running");
@@ -98,9 +98,9 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 }
 
 /// The migrations that their sources report. A node without the command has none.
-fn list(session: &Session, picture: &Picture, all: bool) -> Result<Vec<Line>, ToolError> {
+fn list(session: &Session, topology: &Topology, all: bool) -> Result<Vec<Line>, ToolError> {
     let mut lines = Vec::new();
-    for primary in picture.primaries() {
+    for primary in topology.primaries() {
         let mut link = session.link(&primary.address)?;
         let jobs = match Job::list(&mut link) {
             Err(ToolError::Refused { .. }) => continue,
@@ -111,7 +111,7 @@ fn list(session: &Session, picture: &Picture, all: bool) -> Result<Vec<Line>, To
             name: job.text("name"),
             from: primary.address.to_string(),
             to: match job.text("target_node").parse() {
-                Ok(id) => picture.name(id),
+                Ok(id) => topology.name(id),
                 Err(_) => String::new(),
             },
             slots: job.text("slot_ranges"),
@@ -137,7 +137,7 @@ fn list(session: &Session, picture: &Picture, all: bool) -> Result<Vec<Line>, To
 
 fn act(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     action: Action,
     names: &[String],
 ) -> Result<(), ToolError> {
@@ -146,7 +146,7 @@ fn act(
         Action::Resume => "RESUMESLOTMIGRATIONS",
         Action::Cancel => "CANCELSLOTMIGRATIONS",
     };
-    let running = list(session, picture, false)?;
+    let running = list(session, topology, false)?;
     for name in names {
         if !running.iter().any(|line| line.name.starts_with(name.as_str())) {
             return Err(ToolError::Usage(format!("no migration {name} is running")));

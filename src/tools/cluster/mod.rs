@@ -1,6 +1,6 @@
 //! `redpoll cluster`: creates and administers clusters of redpoll, Redis 7 or later, and Valkey.
 //!
-//! Each command fetches the topology ([`survey`]), derives a plan from that [`picture`] with pure
+//! Each command fetches the [`topology`] (see [`discovery`]), derives a plan from it with pure
 //! functions (`layout`, `balance`, `health`), and performs it.
 
 mod address;
@@ -13,6 +13,7 @@ mod connection;
 mod create;
 mod databases;
 mod deliver;
+mod discovery;
 mod error;
 mod failover;
 mod fix;
@@ -27,9 +28,8 @@ mod link;
 mod member;
 mod migrations;
 mod mover;
-mod newcomer;
+mod new_node;
 mod operation;
-mod picture;
 mod plan;
 mod promotion;
 mod ranges;
@@ -41,8 +41,8 @@ mod sizes;
 mod slots;
 mod snapshot;
 mod status;
-mod survey;
 mod sync;
+mod topology;
 mod users;
 mod wait;
 
@@ -56,8 +56,8 @@ pub use self::arguments::parse;
 use self::connection::ConnectionOptions;
 use self::error::{EXIT_CODES, ToolError};
 use self::link::{Link, Links, Login};
-use self::picture::Picture;
 use self::show::Show;
+use self::topology::Topology;
 use crate::base::error::with_causes;
 
 /// Create and administer a cluster, and move slots between its nodes.
@@ -186,7 +186,7 @@ impl Session {
 
     /// The topology, and the name of the node that a command is about. `words` are the entry node
     /// and that node; a single address serves as both.
-    fn survey_for(&self, words: &[String]) -> Result<(Picture, String), ToolError> {
+    fn topology_for(&self, words: &[String]) -> Result<(Topology, String), ToolError> {
         let (entry, name) = match words {
             [entry, name, ..] => (Some(entry), name),
             [name] if self.common.has_entry() => (None, name),
@@ -196,14 +196,14 @@ impl Session {
         let entry: Option<Address> =
             entry.map(|entry| entry.parse()).transpose().map_err(ToolError::Usage)?;
         let alone = words.len() == 1 && !self.common.has_entry();
-        let picture = self.survey(entry.as_ref()).map_err(|error| match error {
+        let topology = self.fetch_topology(entry.as_ref()).map_err(|error| match error {
             ToolError::Unreachable { .. } if alone => {
                 let why = with_causes(&error);
                 ToolError::Failed(format!("{why}; name a node that answers before it"))
             }
             error => error,
         })?;
-        Ok((picture, name.clone()))
+        Ok((topology, name.clone()))
     }
 
     /// Splits `words` into the entry node, unless options name it, and one other argument.
@@ -215,8 +215,8 @@ impl Session {
         }
     }
 
-    fn survey(&self, named: Option<&Address>) -> Result<Picture, ToolError> {
-        survey::survey(&self.entry(named), &self.login)
+    fn fetch_topology(&self, named: Option<&Address>) -> Result<Topology, ToolError> {
+        discovery::fetch_topology(&self.entry(named), &self.login)
     }
 
     /// Connections on which a reply may take long.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::error::ToolError;
 use super::interrupt::Interrupt;
-use super::picture::Picture;
+use super::topology::Topology;
 use super::wait::{self, Poll};
-use super::{Session, survey};
+use super::{Session, discovery};
 
 /// How long a wait may go without progress.
 const STALL_LIMIT: Duration = Duration::from_secs(60);
@@ -114,20 +114,20 @@ impl<'a> Operation<'a> {
     /// As [`Operation::wait_until`].
     pub(super) fn wait_for_views(
         &self,
-        known: &Picture,
+        known: &Topology,
         what: &str,
-        mut obstacle: impl FnMut(&Picture) -> Option<String>,
-    ) -> Result<Picture, ToolError> {
-        let mut picture = Picture::default();
+        mut obstacle: impl FnMut(&Topology) -> Option<String>,
+    ) -> Result<Topology, ToolError> {
+        let mut topology = Topology::default();
         self.wait_until(what, || {
-            picture = survey::refresh(known, &self.session.login);
+            topology = discovery::refresh(known, &self.session.login);
             let mut members = known.nodes.iter().map(|node| &node.me);
-            let Some(lost) = members.find(|me| picture.node(me.id).is_none()) else {
-                return obstacle(&picture);
+            let Some(lost) = members.find(|me| topology.node(me.id).is_none()) else {
+                return obstacle(&topology);
             };
-            let why = picture.silent(lost.id).map(|silent| format!(": {}", silent.why));
+            let why = topology.silent(lost.id).map(|silent| format!(": {}", silent.why));
             Some(format!("{} no longer answers{}", lost.address, why.unwrap_or_default()))
         })?;
-        Ok(picture)
+        Ok(topology)
     }
 }

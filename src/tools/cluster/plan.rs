@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Session;
 use super::balance::{Move, Reason, by_pair};
 use super::error::ToolError;
-use super::picture::Picture;
+use super::topology::Topology;
 use super::{ranges, show};
 use crate::base::{NodeId, SlotSet};
 
@@ -50,18 +50,18 @@ pub(super) struct File {
 const VERSION: u32 = 1;
 
 /// Groups the moves by reason, source and target.
-pub(super) fn lines(picture: &Picture, moves: &[Move]) -> Vec<Line> {
+pub(super) fn lines(topology: &Topology, moves: &[Move]) -> Vec<Line> {
     let mut reasons: Vec<Reason> = moves.iter().map(|one| one.reason).collect();
     reasons.sort_unstable();
     reasons.dedup();
     let for_reason = |reason| -> Vec<Line> {
         let moves: Vec<Move> = moves.iter().filter(|one| one.reason == reason).copied().collect();
-        lines_for(picture, &moves, reason)
+        lines_for(topology, &moves, reason)
     };
     reasons.into_iter().flat_map(for_reason).collect()
 }
 
-fn lines_for(picture: &Picture, moves: &[Move], reason: Reason) -> Vec<Line> {
+fn lines_for(topology: &Topology, moves: &[Move], reason: Reason) -> Vec<Line> {
     let pairs = by_pair(moves).into_iter();
     let line = |(from, to, slots): (NodeId, NodeId, SlotSet)| {
         let own = moves.iter().filter(|one| (one.from, one.to) == (from, to));
@@ -73,15 +73,15 @@ fn lines_for(picture: &Picture, moves: &[Move], reason: Reason) -> Vec<Line> {
             count: slots.len(),
             size,
             reason,
-            addresses: [picture.name(from), picture.name(to)],
+            addresses: [topology.name(from), topology.name(to)],
         }
     };
     pairs.map(line).collect()
 }
 
 /// Prints the moves as a table. `what` is the unit of their sizes.
-pub(super) fn tell(session: &Session, picture: &Picture, moves: &[Move], what: &str) {
-    let lines = lines(picture, moves);
+pub(super) fn print_plan(session: &Session, topology: &Topology, moves: &[Move], what: &str) {
+    let lines = lines(topology, moves);
     let row = |line: &Line| {
         let [from, to] = line.addresses.clone();
         let slots = ranges::parse(&line.slots).unwrap_or_default();
@@ -110,12 +110,12 @@ pub(super) fn tell(session: &Session, picture: &Picture, moves: &[Move], what: &
 /// If the file cannot be written.
 pub(super) fn write(
     path: &Path,
-    picture: &Picture,
+    topology: &Topology,
     request: &Request,
     moves: &[Move],
 ) -> Result<(), ToolError> {
     let file =
-        File { version: VERSION, request: Some(request.clone()), moves: lines(picture, moves) };
+        File { version: VERSION, request: Some(request.clone()), moves: lines(topology, moves) };
     let temporary = with_suffix(path, ".new");
     let written = fs::File::create(&temporary).and_then(|mut out| {
         out.write_all((serde_json::to_string_pretty(&file)? + "\n").as_bytes())?;
@@ -150,21 +150,25 @@ impl File {
     /// # Errors
     /// If the plan is invalid, has a target that is not in the cluster, or is outdated: one of its
     /// slots belongs to neither its source nor its target.
-    pub(super) fn remaining(&self, path: &Path, picture: &Picture) -> Result<Vec<Move>, ToolError> {
+    pub(super) fn remaining(
+        &self,
+        path: &Path,
+        topology: &Topology,
+    ) -> Result<Vec<Move>, ToolError> {
         let invalid = |what: String| {
             ToolError::Usage(format!("{}: {what}; delete the file to plan again", path.display()))
         };
-        let owners = picture.owners();
+        let owners = topology.owners();
         let (mut moves, mut seen) = (Vec::new(), SlotSet::empty());
         for line in &self.moves {
             let to: NodeId =
                 line.to.parse().map_err(|_| invalid(format!("{} is not a node id", line.to)))?;
-            let primary = picture.primary_of(to);
+            let primary = topology.primary_of(to);
             let to = primary.ok_or_else(|| invalid(format!("{to} is not in the cluster")))?.id;
             // After a failover, the source is the new primary of its shard. A source that is down
             // or was removed does not name its successor, so the current owner is accepted instead.
-            let source = line.from.parse().ok().and_then(|id| picture.primary_of(id));
-            let source = source.filter(|source| picture.is_reached(source.id));
+            let source = line.from.parse().ok().and_then(|id| topology.primary_of(id));
+            let source = source.filter(|source| topology.is_reached(source.id));
             // A move that had started when the plan was made may have been cancelled since.
             let reason = if line.reason < Reason::Asked { Reason::Balance } else { line.reason };
             for slot in ranges::parse(&line.slots).map_err(invalid)?.iter() {
@@ -177,7 +181,7 @@ impl File {
                     return Err(invalid(format!(
                         "the plan is outdated: slot {slot} now belongs to {}, which is neither its \
                          source nor its target",
-                        picture.name(from)
+                        topology.name(from)
                     )));
                 }
                 moves.push(Move { slot, from, to, size: 1, reason });

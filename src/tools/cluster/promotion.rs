@@ -1,11 +1,11 @@
 //! Whether a replica can take over from a primary that does not answer.
 
 use super::Session;
+use super::discovery::ADDRESS_REUSED;
 use super::error::ToolError;
 use super::member::{Health, Member};
-use super::picture::Picture;
 use super::status::Info;
-use super::survey::ADDRESS_REUSED;
+use super::topology::Topology;
 use crate::base::NodeId;
 
 /// The remedy for a shard that cannot elect a primary.
@@ -14,39 +14,39 @@ pub(super) const NO_QUORUM_REMEDY: &str = "start the missing members with their 
     which may lose acknowledged writes";
 
 /// Whether another node has answered at the address of this silent one.
-pub(super) fn is_address_reused(picture: &Picture, id: NodeId) -> bool {
-    let silent = picture.silent(id);
+pub(super) fn is_address_reused(topology: &Topology, id: NodeId) -> bool {
+    let silent = topology.silent(id);
     silent.is_some_and(|it| it.seen.health == Health::Unknown || it.why.starts_with(ADDRESS_REUSED))
 }
 
 /// Whether a replica has synced with another node that runs at the address of its primary.
-pub(super) fn has_foreign_data(picture: &Picture, replica: &Member, info: &Info) -> bool {
-    info.is_linked() && replica.primary.is_some_and(|id| is_address_reused(picture, id))
+pub(super) fn has_foreign_data(topology: &Topology, replica: &Member, info: &Info) -> bool {
+    info.is_linked() && replica.primary.is_some_and(|id| is_address_reused(topology, id))
 }
 
 /// Whether a replica has a complete, though possibly outdated, copy of its own primary's data.
-pub(super) fn has_copy(picture: &Picture, replica: &Member, info: &Info) -> bool {
-    info.has_copy() && !has_foreign_data(picture, replica, info)
+pub(super) fn has_copy(topology: &Topology, replica: &Member, info: &Info) -> bool {
+    info.has_copy() && !has_foreign_data(topology, replica, info)
 }
 
 /// Why the shard of the replica that reported `info` cannot elect a primary, as a predicate. `None`
 /// if it can, or has no `min-replicas-to-ack`. `info_of` is called for the members that answer.
 pub(super) fn missing_quorum(
-    picture: &Picture,
+    topology: &Topology,
     info: &Info,
     info_of: impl Fn(&Member) -> Option<Info>,
 ) -> Option<String> {
     if !matches!(info.text("shard_promise"), "kept" | "waiting") {
         return None;
     }
-    let may_vote = |id: &NodeId| match picture.node(*id) {
+    let may_vote = |id: &NodeId| match topology.node(*id) {
         Some(node) => info_of(&node.me).is_none_or(|own| own.text("shard_whole") != "0"),
-        None => picture.is_reached(*id),
+        None => topology.is_reached(*id),
     };
     let (voters, missing): (Vec<NodeId>, Vec<NodeId>) = info.members().partition(may_vote);
     let members = (voters.len() + missing.len()) as u64;
     let needed = members.saturating_sub(info.number("shard_acks_needed"));
-    let missing: Vec<String> = missing.into_iter().map(|id| picture.name(id)).collect();
+    let missing: Vec<String> = missing.into_iter().map(|id| topology.name(id)).collect();
     ((voters.len() as u64) < needed).then(|| {
         format!(
             "has no quorum: an election needs {needed} of its {members} members, and these are \
@@ -60,12 +60,12 @@ pub(super) fn missing_quorum(
 /// If the shard of `replica` has too few members left to elect it.
 pub(super) fn check_quorum(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     replica: &Member,
 ) -> Result<(), ToolError> {
     let fetch = |node: &Member| Info::fetch(&node.address, &session.login).ok();
-    match fetch(replica).and_then(|info| missing_quorum(picture, &info, fetch)) {
-        Some(problem) => Err(ToolError::Unsound(format!(
+    match fetch(replica).and_then(|info| missing_quorum(topology, &info, fetch)) {
+        Some(problem) => Err(ToolError::Unhealthy(format!(
             "the shard of {} {problem}; {NO_QUORUM_REMEDY}",
             replica.address
         ))),

@@ -9,10 +9,10 @@ use super::address::Address;
 use super::balance::{self, Move, Precision, Share};
 use super::error::ToolError;
 use super::mover::MoveOptions;
-use super::picture::Picture;
 use super::plan::{self, Request};
-use super::reshard::{Outcome, begun, propose, sound};
+use super::reshard::{Outcome, healthy_topology, propose, unfinished_moves};
 use super::sizes::{Measure, measure};
+use super::topology::Topology;
 use super::{Session, show};
 use crate::base::{NodeId, Slot, SlotSet};
 
@@ -72,24 +72,25 @@ impl Options {
     }
 
     /// The nodes and weights of `--weight`.
-    fn weights(&self, picture: &Picture) -> Result<BTreeMap<NodeId, f64>, ToolError> {
+    fn weights(&self, topology: &Topology) -> Result<BTreeMap<NodeId, f64>, ToolError> {
         let parse = |text: &String| -> Result<(NodeId, f64), ToolError> {
             let invalid =
                 || ToolError::Usage(format!("{text:?} is not NODE=WEIGHT, such as a1b2=0.5"));
             let (node, weight) = text.rsplit_once('=').ok_or_else(invalid)?;
             let weight = weight.parse().ok().filter(|it: &f64| *it >= 0.0 && it.is_finite());
-            Ok((picture.find(node)?.id, weight.ok_or_else(invalid)?))
+            Ok((topology.find(node)?.id, weight.ok_or_else(invalid)?))
         };
         self.weight.iter().map(parse).collect()
     }
 
-    fn shares(&self, picture: &Picture) -> Result<Vec<Share>, ToolError> {
-        let mut weights = self.weights(picture)?;
+    fn shares(&self, topology: &Topology) -> Result<Vec<Share>, ToolError> {
+        let mut weights = self.weights(topology)?;
         let share = |node| Share { node, weight: weights.remove(&node).unwrap_or(1.0) };
-        let shares: Vec<Share> = picture.primaries().map(|primary| primary.id).map(share).collect();
+        let shares: Vec<Share> =
+            topology.primaries().map(|primary| primary.id).map(share).collect();
         if let Some(node) = weights.keys().next() {
             let what =
-                format!("{} is not a primary, so it cannot have a weight", picture.name(*node));
+                format!("{} is not a primary, so it cannot have a weight", topology.name(*node));
             return Err(ToolError::Usage(what));
         }
         if shares.iter().all(|share| share.weight == 0.0) {
@@ -101,8 +102,8 @@ impl Options {
         Ok(shares)
     }
 
-    fn request(&self, picture: &Picture) -> Result<Request, ToolError> {
-        let weights = self.weights(picture)?.into_iter().filter(|(_, weight)| *weight != 1.0);
+    fn request(&self, topology: &Topology) -> Result<Request, ToolError> {
+        let weights = self.weights(topology)?.into_iter().filter(|(_, weight)| *weight != 1.0);
         Ok(Request {
             by: self.by().name().to_owned(),
             weights: weights.map(|(node, weight)| (node.to_string(), weight.to_string())).collect(),
@@ -116,30 +117,30 @@ impl Options {
 /// # Errors
 /// If the cluster is unhealthy, the user declines, or a node refuses.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let picture = sound(session, options.node.as_ref())?;
-    let request = options.request(&picture)?;
-    let saved = saved_moves(session, &picture, options, &request)?;
+    let topology = healthy_topology(session, options.node.as_ref())?;
+    let request = options.request(&topology)?;
+    let saved = saved_moves(session, &topology, options, &request)?;
     let is_resumed = saved.is_some();
-    let mut moves = begun(session, &picture)?;
+    let mut moves = unfinished_moves(session, &topology)?;
     let (planned, oversized_slots) = match saved {
         Some(saved) => (saved, Vec::new()),
-        None => new_moves(session, &picture, &moves, options)?,
+        None => new_moves(session, &topology, &moves, options)?,
     };
     let started: SlotSet = moves.iter().map(|one| one.slot).collect();
     moves.extend(planned.into_iter().filter(|one| !started.contains(one.slot)));
 
     let by = if is_resumed { Measure::Slots } else { options.by() };
-    let proposed = propose(session, &picture, &moves, by, options.dry_run);
+    let proposed = propose(session, &topology, &moves, by, options.dry_run);
     // A new plan is saved only now, so that neither "no" nor Ctrl-C at the prompt leaves it behind.
     match (&options.plan, &proposed) {
         (Some(path), Err(ToolError::Declined)) if is_resumed => plan::set_aside(path)?,
         (Some(path), Ok(_)) if !is_resumed && moves.is_empty() => plan::remove(path)?,
-        (Some(path), Ok(_)) if !is_resumed => plan::write(path, &picture, &request, &moves)?,
+        (Some(path), Ok(_)) if !is_resumed => plan::write(path, &topology, &request, &moves)?,
         _ => {}
     }
-    let mut outcome = Outcome::new(&picture, &moves);
+    let mut outcome = Outcome::new(&topology, &moves);
     if proposed? {
-        outcome.perform(session, &picture, &moves, &options.moving)?;
+        outcome.perform(session, &topology, &moves, &options.moving)?;
     }
     if let Some(path) = options.plan.as_ref().filter(|_| !options.dry_run) {
         plan::remove(path).map_err(|error| error.after("all slots of the plan have moved"))?;
@@ -150,7 +151,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 /// The rest of the plan in the file, unless the options ask for a different plan.
 fn saved_moves(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     options: &Options,
     request: &Request,
 ) -> Result<Option<Vec<Move>>, ToolError> {
@@ -171,18 +172,18 @@ fn saved_moves(
         }
     }
     session.show.say(format!("resuming the plan in {name}"));
-    file.remaining(path, picture).map(Some)
+    file.remaining(path, topology).map(Some)
 }
 
 /// Measures the slots and plans the moves. Warns of slots that make an even result impossible.
 fn new_moves(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     started: &[Move],
     options: &Options,
 ) -> Result<(Vec<Move>, Vec<Oversized>), ToolError> {
-    let (by, threshold, shares) = (options.by(), options.threshold(), options.shares(picture)?);
-    let mut slots = measure(session, picture, by)?;
+    let (by, threshold, shares) = (options.by(), options.threshold(), options.shares(topology)?);
+    let mut slots = measure(session, topology, by)?;
     // A slot that is already moving counts for its target.
     let targets: BTreeMap<Slot, NodeId> = started.iter().map(|one| (one.slot, one.to)).collect();
     for owned in &mut slots {
@@ -192,7 +193,7 @@ fn new_moves(
     let moves = balance::balance(&slots, &shares, Precision { threshold, target });
     let mut oversized = Vec::new();
     for owned in balance::oversized(&slots, &shares, &moves, threshold) {
-        let (slot, node, size) = (owned.slot.number(), picture.name(owned.owner), owned.size);
+        let (slot, node, size) = (owned.slot.number(), topology.name(owned.owner), owned.size);
         session.show.say(show::warning(&format!(
             "slot {slot} has {size} {} and cannot be split, so {node} stays above its share",
             by.name()

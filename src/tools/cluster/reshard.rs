@@ -6,12 +6,12 @@ use serde::Serialize;
 
 use super::address::Address;
 use super::balance::{self, Move, Owned, Reason};
+use super::discovery::settled;
 use super::error::ToolError;
 use super::health;
 use super::mover::{MoveOptions, carry_out, travelling};
-use super::picture::Picture;
 use super::sizes::{Measure, measure};
-use super::survey::settled;
+use super::topology::Topology;
 use super::{Session, plan, ranges, show};
 use crate::base::{NodeId, SlotSet};
 
@@ -51,8 +51,8 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    pub(super) fn new(picture: &Picture, moves: &[Move]) -> Outcome {
-        let lines = plan::lines(picture, moves);
+    pub(super) fn new(topology: &Topology, moves: &[Move]) -> Outcome {
+        let lines = plan::lines(topology, moves);
         Outcome { moved: false, slots: moves.len(), keys: 0, seconds: 0.0, moves: lines }
     }
 
@@ -63,12 +63,12 @@ impl Outcome {
     pub(super) fn perform(
         &mut self,
         session: &Session,
-        picture: &Picture,
+        topology: &Topology,
         moves: &[Move],
         moving: &MoveOptions,
     ) -> Result<(), ToolError> {
         let started = Instant::now();
-        self.keys = carry_out(session, picture, moves, moving)?;
+        self.keys = carry_out(session, topology, moves, moving)?;
         self.moved = true;
         self.seconds = (started.elapsed().as_secs_f64() * 1000.0).round() / 1000.0;
         session.show.say(show::good(&format!("{} slots moved in {} s", self.slots, self.seconds)));
@@ -81,16 +81,16 @@ impl Outcome {
 /// # Errors
 /// If the cluster is unhealthy, or a node refuses.
 pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let picture = sound(session, options.node.as_ref())?;
-    let target = picture.find(&options.to)?;
+    let topology = healthy_topology(session, options.node.as_ref())?;
+    let target = topology.find(&options.to)?;
     if !target.is_primary() {
         let what = format!("{} is a replica; only primaries own slots", target.address);
         return Err(ToolError::Usage(what));
     }
-    let slots = measure(session, &picture, Measure::Slots)?;
-    let mut moves = begun(session, &picture)?;
+    let slots = measure(session, &topology, Measure::Slots)?;
+    let mut moves = unfinished_moves(session, &topology)?;
     let rest = without(&slots, &moves);
-    let sources = sources(&picture, &options.from)?;
+    let sources = sources(&topology, &options.from)?;
     let asked = match &options.range {
         Some(range) => {
             let wanted =
@@ -107,9 +107,9 @@ pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolEr
         None => balance::take(&rest, &sources, target.id, options.count.unwrap_or(0)),
     };
     moves.extend(asked);
-    let mut outcome = Outcome::new(&picture, &moves);
-    if propose(session, &picture, &moves, Measure::Slots, options.dry_run)? {
-        outcome.perform(session, &picture, &moves, &options.moving)?;
+    let mut outcome = Outcome::new(&topology, &moves);
+    if propose(session, &topology, &moves, Measure::Slots, options.dry_run)? {
+        outcome.perform(session, &topology, &moves, &options.moving)?;
     }
     session.show.result(&outcome)
 }
@@ -118,37 +118,46 @@ fn moved(owned: &Owned, to: NodeId) -> Move {
     Move { slot: owned.slot, from: owned.owner, to, size: owned.size, reason: Reason::Asked }
 }
 
-fn sources(picture: &Picture, names: &[String]) -> Result<Vec<NodeId>, ToolError> {
+fn sources(topology: &Topology, names: &[String]) -> Result<Vec<NodeId>, ToolError> {
     if names.iter().any(|name| name == "all") {
-        return Ok(picture.primaries().map(|primary| primary.id).collect());
+        return Ok(topology.primaries().map(|primary| primary.id).collect());
     }
-    names.iter().map(|name| Ok(picture.find(name)?.id)).collect()
+    names.iter().map(|name| Ok(topology.find(name)?.id)).collect()
 }
 
 /// The cluster, if slots can be moved in it.
 ///
 /// # Errors
-/// [`ToolError::Unsound`] with the problems that prevent it.
-pub(super) fn sound(session: &Session, entry: Option<&Address>) -> Result<Picture, ToolError> {
-    let is_sound = |picture: &Picture| !health::examine(picture).iter().any(|one| one.blocks_moves);
-    let picture = settled(&session.entry(entry), &session.login, is_sound)?;
-    let findings = health::examine(&picture);
+/// [`ToolError::Unhealthy`] with the problems that prevent it.
+pub(super) fn healthy_topology(
+    session: &Session,
+    entry: Option<&Address>,
+) -> Result<Topology, ToolError> {
+    let is_healthy =
+        |topology: &Topology| !health::examine(topology).iter().any(|one| one.blocks_moves);
+    let topology = settled(&session.entry(entry), &session.login, is_healthy)?;
+    let findings = health::examine(&topology);
     let blocks_moves: Vec<String> =
         findings.into_iter().filter(|one| one.blocks_moves).map(|one| one.what).collect();
     if blocks_moves.is_empty() {
-        return Ok(picture);
+        return Ok(topology);
     }
     let problems = blocks_moves.join("; ");
-    Err(ToolError::Unsound(format!("{problems}; `redpoll cluster check` shows how to repair this")))
+    Err(ToolError::Unhealthy(format!(
+        "{problems}; `redpoll cluster check` shows how to repair this"
+    )))
 }
 
 /// The moves that are running or were left unfinished.
 ///
 /// # Errors
 /// If a node does not answer.
-pub(super) fn begun(session: &Session, picture: &Picture) -> Result<Vec<Move>, ToolError> {
-    let begun = picture.begun().into_iter();
-    let moves = begun.map(|one| Move {
+pub(super) fn unfinished_moves(
+    session: &Session,
+    topology: &Topology,
+) -> Result<Vec<Move>, ToolError> {
+    let unfinished = topology.unfinished_moves().into_iter();
+    let moves = unfinished.map(|one| Move {
         slot: one.slot,
         from: one.from,
         to: one.to,
@@ -156,7 +165,7 @@ pub(super) fn begun(session: &Session, picture: &Picture) -> Result<Vec<Move>, T
         reason: Reason::Begun,
     });
     let mut moves: Vec<Move> = moves.collect();
-    moves.extend(travelling(session, picture)?);
+    moves.extend(travelling(session, topology)?);
     Ok(moves)
 }
 
@@ -171,7 +180,7 @@ fn without(slots: &[Owned], moves: &[Move]) -> Vec<Owned> {
 /// If the user declines.
 pub(super) fn propose(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     moves: &[Move],
     by: Measure,
     dry_run: bool,
@@ -180,7 +189,7 @@ pub(super) fn propose(
         session.show.say(show::good("nothing to move"));
         return Ok(false);
     }
-    plan::tell(session, picture, moves, by.name());
+    plan::print_plan(session, topology, moves, by.name());
     if dry_run {
         session.show.say(format!("{} slots would move", moves.len()));
         return Ok(false);

@@ -8,7 +8,7 @@ use super::balance::Owned;
 use super::error::ToolError;
 use super::link::{Link, words};
 use super::member::Member;
-use super::picture::Picture;
+use super::topology::Topology;
 use super::{Session, databases};
 use crate::base::Slot;
 
@@ -52,13 +52,13 @@ impl Measure {
 /// If a primary does not answer, or does not report the measure.
 pub(super) fn measure(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     measure: Measure,
 ) -> Result<Vec<Owned>, ToolError> {
-    let owners = picture.owners();
+    let owners = topology.owners();
     let mut sizes: BTreeMap<Slot, u64> = BTreeMap::new();
     if measure != Measure::Slots {
-        for primary in picture.primaries().filter(|primary| !primary.slots.is_empty()) {
+        for primary in topology.primaries().filter(|primary| !primary.slots.is_empty()) {
             let mut link = session.link(&primary.address)?;
             sizes.extend(match measure {
                 Measure::Keys => count_keys(&mut link, primary)?,

@@ -47,8 +47,8 @@ struct Heavy {
 /// # Errors
 /// If a node does not answer, or cannot tell.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
-    let picture = session.survey(options.node.as_ref())?;
-    let mut slots = measure(session, &picture, options.by)?;
+    let topology = session.fetch_topology(options.node.as_ref())?;
+    let mut slots = measure(session, &topology, options.by)?;
     let owner = |member: &super::member::Member| {
         let own = slots.iter().filter(|owned| owned.owner == member.id);
         let set: SlotSet = own.clone().map(|owned| owned.slot).collect();
@@ -60,14 +60,14 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
             size: own.map(|owned| owned.size).sum(),
         }
     };
-    let owners: Vec<Owner> = picture.primaries().map(owner).collect();
+    let owners: Vec<Owner> = topology.primaries().map(owner).collect();
     slots.sort_by_key(|owned| (std::cmp::Reverse(owned.size), owned.slot));
     let heavy = slots.iter().filter(|owned| owned.size > 0 && options.by != Measure::Slots);
     let heaviest: Vec<Heavy> = heavy
         .take(options.top)
         .map(|owned| Heavy {
             slot: owned.slot.number(),
-            node: picture.name(owned.owner),
+            node: topology.name(owned.owner),
             size: owned.size,
         })
         .collect();

@@ -9,8 +9,8 @@ use super::address::Address;
 use super::error::ToolError;
 use super::link::{Link, Login, words};
 use super::mover::Job;
-use super::picture::{Node, Picture};
-use super::{survey, users};
+use super::topology::{Node, Topology};
+use super::{discovery, users};
 use crate::base::NodeId;
 use crate::resp::Value;
 
@@ -66,8 +66,8 @@ impl Info {
 
     /// [`Info::read`] on a new connection with a short timeout.
     pub(super) fn fetch(address: &Address, login: &Login) -> Probed<Info> {
-        let link = Link::open(address, login, survey::REPLY_TIMEOUT);
-        link.and_then(|mut link| Info::read(&mut link)).map_err(|error| survey::reason(&error))
+        let link = Link::open(address, login, discovery::REPLY_TIMEOUT);
+        link.and_then(|mut link| Info::read(&mut link)).map_err(|error| discovery::reason(&error))
     }
 
     /// A field's value; empty if the node does not report the field.
@@ -178,8 +178,8 @@ impl Info {
 
     /// Whether so many members of this primary's shard are gone that the rest can neither
     /// acknowledge a write nor agree on a new member list.
-    pub(super) fn lacks_members(&self, picture: &Picture) -> bool {
-        let answering = self.members().filter(|id| picture.node(*id).is_some()).count();
+    pub(super) fn lacks_members(&self, topology: &Topology) -> bool {
+        let answering = self.members().filter(|id| topology.node(*id).is_some()).count();
         self.members().next().is_some() && answering as u64 <= self.number("shard_acks_needed")
     }
 
@@ -192,8 +192,8 @@ impl Info {
 impl Status {
     /// Reads a node's status. Never waits for a node that is loading.
     pub(super) fn fetch(address: &Address, login: &Login) -> Status {
-        let mut link = Link::open(address, login, survey::REPLY_TIMEOUT)
-            .map_err(|error| survey::reason(&error));
+        let mut link = Link::open(address, login, discovery::REPLY_TIMEOUT)
+            .map_err(|error| discovery::reason(&error));
         let info = probe(&mut link, Info::read);
         let is_loading = info.as_ref().is_ok_and(Info::is_loading);
         Status {
@@ -217,20 +217,20 @@ fn probe<T>(
 ) -> Probed<T> {
     let result = read(link.as_mut().map_err(|why| why.clone())?);
     if let Err(error @ ToolError::Unreachable { .. }) = &result {
-        *link = Err(survey::reason(error));
+        *link = Err(discovery::reason(error));
     }
-    result.map_err(|error| survey::reason(&error))
+    result.map_err(|error| discovery::reason(&error))
 }
 
 /// Reads the status of every node that answered.
-pub(super) fn fetch_all(picture: &Picture, login: &Login) -> Statuses {
+pub(super) fn fetch_all(topology: &Topology, login: &Login) -> Statuses {
     let fetch = |node: &Node| (node.me.id, Status::fetch(&node.me.address, login));
-    survey::in_parallel(&picture.nodes, fetch).into_iter().collect()
+    discovery::in_parallel(&topology.nodes, fetch).into_iter().collect()
 }
 
 /// Re-reads INFO, for [`GRACE`] at most, of nodes that are disconnected, behind, or see the cluster
 /// as down. A replica that is then still behind its primary's first offset lags by that long.
-pub(super) fn settle(picture: &Picture, login: &Login, statuses: &mut Statuses) {
+pub(super) fn settle(topology: &Topology, login: &Login, statuses: &mut Statuses) {
     let until = Instant::now() + GRACE;
     while Instant::now() < until {
         let info = |id| statuses.get(&id).and_then(|status: &Status| status.info.as_ref().ok());
@@ -242,13 +242,13 @@ pub(super) fn settle(picture: &Picture, login: &Login, statuses: &mut Statuses) 
                         .is_some_and(|other| !own.is_linked() || own.offset() < other.offset())
             })
         };
-        let unsettled: Vec<&Node> = picture.nodes.iter().filter(is_unsettled).collect();
+        let unsettled: Vec<&Node> = topology.nodes.iter().filter(is_unsettled).collect();
         if unsettled.is_empty() {
             return;
         }
         std::thread::sleep(Duration::from_millis(100));
         let fetch = |node: &&Node| (node.me.id, Info::fetch(&node.me.address, login));
-        for (id, info) in survey::in_parallel(&unsettled, fetch) {
+        for (id, info) in discovery::in_parallel(&unsettled, fetch) {
             statuses.entry(id).and_modify(|status| status.info = info);
         }
     }

@@ -1,13 +1,13 @@
 //! Attaching a replica to a primary, and waiting until it has the primary's data.
 
 use super::Session;
+use super::discovery;
 use super::error::ToolError;
 use super::link::{Link, Login};
 use super::member::Member;
 use super::operation::Operation;
-use super::picture::Picture;
 use super::status::{self, Info, Named};
-use super::survey;
+use super::topology::Topology;
 use super::wait::Poll;
 
 /// Tries the replication credentials among a node's `settings` at its primary. Returns why the
@@ -17,7 +17,7 @@ pub(super) fn credentials_problem(settings: &Named, primary: &Member) -> Option<
     // Without the setting, nothing is known about the credentials.
     settings.get("masterauth")?;
     let login = Login { user: setting("masteruser"), password: setting("masterauth") };
-    let link = Link::open(&primary.address, &login, survey::REPLY_TIMEOUT);
+    let link = Link::open(&primary.address, &login, discovery::REPLY_TIMEOUT);
     let Err(ToolError::Refused { answer, command, .. }) =
         link.and_then(|mut link| status::query(&mut link, "PING"))
     else {
@@ -50,13 +50,13 @@ pub(super) fn check_credentials(replica: &mut Link, primary: &Member) -> Result<
 /// If the node refuses, or the sync stalls.
 pub(super) fn attach(
     operation: &Operation<'_>,
-    picture: &Picture,
+    topology: &Topology,
     replica: &Member,
     primary: &Member,
-) -> Result<Picture, ToolError> {
+) -> Result<Topology, ToolError> {
     replicate(operation, replica, primary)?;
     wait_for_sync(operation, replica, primary)?;
-    wait_for_role(operation, picture, replica, primary)
+    wait_for_role(operation, topology, replica, primary)
 }
 
 /// Sends CLUSTER REPLICATE, unless the node already replicates from `primary`.
@@ -82,13 +82,13 @@ pub(super) fn replicate(
 /// If a node does not learn it.
 pub(super) fn wait_for_role(
     operation: &Operation<'_>,
-    picture: &Picture,
+    topology: &Topology,
     replica: &Member,
     primary: &Member,
-) -> Result<Picture, ToolError> {
+) -> Result<Topology, ToolError> {
     let role = format!("{} as a replica of {}", replica.address, primary.address);
-    operation.wait_for_views(picture, &format!("all nodes to list {role}"), |picture| {
-        let unaware = picture.nodes.iter().find(|node| {
+    operation.wait_for_views(topology, &format!("all nodes to list {role}"), |topology| {
+        let unaware = topology.nodes.iter().find(|node| {
             node.view_of(replica.id).is_none_or(|seen| seen.primary != Some(primary.id))
         });
         Some(format!("{} does not list {role}", unaware?.me.address))
@@ -107,7 +107,7 @@ pub(super) fn wait_for_sync(
 ) -> Result<(), ToolError> {
     let session: &Session = operation.session;
     let (name, source) = (&replica.address, primary.name());
-    let (mut meter, mut goal, mut are_credentials_checked) = (Meter::default(), None, false);
+    let (mut meter, mut goal, mut are_credentials_checked) = (RateMeter::default(), None, false);
     operation.wait(&format!("{name} to sync with {source}"), || {
         let fetch = |node: &Member| {
             let info = Info::fetch(&node.address, &session.login);
@@ -147,7 +147,7 @@ pub(super) fn wait_for_sync(
 /// Turns the counters of a sync into one progress value. A sync that keeps failing and restarting
 /// moves its counters forever, so only the first few restarts count as progress.
 #[derive(Default)]
-struct Meter {
+struct RateMeter {
     progress: u64,
     counters: [Counter; 4],
 }
@@ -158,7 +158,7 @@ struct Counter {
     restarts: u8,
 }
 
-impl Meter {
+impl RateMeter {
     const MAX_RESTARTS: u8 = 3;
 
     fn observe(&mut self, values: [u64; 4]) {
@@ -166,7 +166,7 @@ impl Meter {
             if value > counter.highest {
                 counter.highest = value;
                 self.progress += 1;
-            } else if value < counter.highest && counter.restarts < Meter::MAX_RESTARTS {
+            } else if value < counter.highest && counter.restarts < RateMeter::MAX_RESTARTS {
                 *counter = Counter { highest: value, restarts: counter.restarts + 1 };
             }
         }
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_sync_that_restarts_forever_stops_counting_as_progress() {
-        let mut meter = Meter::default();
+        let mut meter = RateMeter::default();
         let mut attempt = |bytes: u64| {
             let before = meter.progress;
             [0, bytes / 2, bytes].into_iter().for_each(|read| meter.observe([0, read, 0, 0]));

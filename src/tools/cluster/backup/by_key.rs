@@ -26,7 +26,7 @@ use crate::tools::cluster::deliver::router::read_reply;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::Link;
 use crate::tools::cluster::member::{Mark, Member};
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::{Session, databases, ranges};
 
 /// Keys that are requested together. The node buffers their values.
@@ -37,12 +37,12 @@ const KEYS_TOGETHER: usize = 32;
 /// # Errors
 /// If a node fails or refuses, or a file cannot be written.
 pub(super) fn save_keys(
-    (session, directory, picture): (&Session, &Directory, &Picture),
+    (session, directory, topology): (&Session, &Directory, &Topology),
     holders: &Holders,
     names: &[String],
     slots: &SlotSet,
 ) -> Result<Saved, ToolError> {
-    let member = |id| &picture.node(id).expect("the plan names nodes that answered").me;
+    let member = |id| &topology.node(id).expect("the plan names nodes that answered").me;
     let nodes: Vec<&Member> =
         [holders.owner].into_iter().chain(holders.target).map(member).collect();
     let before = nodes.iter().map(|node| Observation::before(session, &node.address));

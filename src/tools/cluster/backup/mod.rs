@@ -1,6 +1,6 @@
 //! `backup`: saves every slot from a node that provably held all of its keys at that time.
 //!
-//! The backup works in rounds. Each round surveys the cluster, [plans](plan) where the unsaved
+//! The backup works in rounds. Each round fetches the topology, [plans](plan) where the unsaved
 //! slots are, and reads them from [snapshots](save) or [key by key](by_key). A slot counts as saved
 //! only if the [observations](observation) around the read agree; the others wait for the next
 //! round. The [manifest] lists the slots that each file is valid for.
@@ -31,7 +31,7 @@ use self::save::Saved;
 use super::address::Address;
 use super::deliver::router::{assigned_slots, is_temporary};
 use super::error::ToolError;
-use super::picture::Picture;
+use super::topology::Topology;
 use super::{Session, ranges, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, Slot, SlotSet};
@@ -54,9 +54,9 @@ pub(super) struct BackupOptions {
 /// If some slots cannot be saved, or a file cannot be written. The directory has no backup then.
 pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), ToolError> {
     let (entry, path) = session.entry_and(&options.words)?;
-    let picture = session.survey(entry.as_ref())?;
-    if assigned_slots(&picture).is_empty() {
-        return Err(ToolError::Unsound("no node owns slots, so there is nothing to save".into()));
+    let topology = session.fetch_topology(entry.as_ref())?;
+    if assigned_slots(&topology).is_empty() {
+        return Err(ToolError::Unhealthy("no node owns slots, so there is nothing to save".into()));
     }
     let directory = Directory::lock(Path::new(&path))?;
     let mut backup = Backup {
@@ -68,8 +68,8 @@ pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), T
         file_counts: BTreeMap::new(),
         reads_by_key: false,
     };
-    let unsaved_keys = keys_without_slots(session, &picture);
-    backup.save_all(picture).map_err(|error| error.after("no backup was made"))?;
+    let unsaved_keys = keys_without_slots(session, &topology);
+    backup.save_all(topology).map_err(|error| error.after("no backup was made"))?;
     backup.bar.finish_and_clear();
     let unassigned = Slot::all().collect::<SlotSet>().without(&backup.saved);
     let manifest = Manifest::new(backup.snapshots);
@@ -93,7 +93,7 @@ pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), T
 }
 
 /// A warning for each primary that has keys but no slots. The backup takes no snapshot of it.
-fn keys_without_slots(session: &Session, picture: &Picture) -> Vec<String> {
+fn keys_without_slots(session: &Session, topology: &Topology) -> Vec<String> {
     let warning = |node: &Address| {
         let before = Observation::before(session, node).ok()?;
         let keys = session.link(node).ok()?.call(&["DBSIZE"]).ok()?.as_int()?;
@@ -102,7 +102,7 @@ fn keys_without_slots(session: &Session, picture: &Picture) -> Vec<String> {
             format!("{node} owns no slots but has {keys} stray keys, which were not saved")
         })
     };
-    let primaries = picture.primaries().filter(|it| it.slots.is_empty());
+    let primaries = topology.primaries().filter(|it| it.slots.is_empty());
     primaries.filter_map(|it| warning(&it.address)).collect()
 }
 
@@ -128,14 +128,14 @@ struct Job {
 }
 
 impl Backup<'_> {
-    fn save_all(&mut self, mut picture: Picture) -> Result<(), ToolError> {
+    fn save_all(&mut self, mut topology: Topology) -> Result<(), ToolError> {
         let mut wanted = SlotSet::empty();
         let mut stall = Stall::default();
         loop {
-            let open = picture.primaries().flat_map(|it| &it.open).map(|open| open.slot);
-            wanted = wanted.iter().chain(assigned_slots(&picture).iter()).chain(open).collect();
+            let open = topology.primaries().flat_map(|it| &it.open).map(|open| open.slot);
+            wanted = wanted.iter().chain(assigned_slots(&topology).iter()).chain(open).collect();
             let saved_before = self.saved.len();
-            let obstacle = self.round(&picture, &wanted.without(&self.saved))?;
+            let obstacle = self.round(&topology, &wanted.without(&self.saved))?;
             if self.saved == wanted {
                 return Ok(());
             }
@@ -147,27 +147,27 @@ impl Backup<'_> {
             let Obstacle { reason, limit } =
                 obstacle.unwrap_or_else(|| Obstacle::temporary("slots keep moving".to_owned()));
             let Some(pause) = stall.retry_after(limit, Instant::now()) else {
-                return Err(ToolError::Unsound(reason));
+                return Err(ToolError::Unhealthy(reason));
             };
             self.bar.set_message(reason);
             std::thread::sleep(pause);
-            picture = survey_again(self.session, &picture)?;
+            topology = refetch_topology(self.session, &topology)?;
         }
     }
 
     /// Runs the reads for `unsaved` concurrently. Returns why some slots remain unsaved.
     fn round(
         &mut self,
-        picture: &Picture,
+        topology: &Topology,
         unsaved: &SlotSet,
     ) -> Result<Option<Obstacle>, ToolError> {
-        let mut plan = Plan::new(picture, unsaved);
+        let mut plan = Plan::new(topology, unsaved);
         let reads = std::mem::take(&mut plan.reads).into_iter();
         let jobs: Vec<Job> = reads.map(|(holders, slots)| self.job(holders, slots)).collect();
         let results: Vec<_> = std::thread::scope(|scope| {
             let backup = &*self;
             let threads: Vec<_> =
-                jobs.iter().map(|job| scope.spawn(move || backup.read(picture, job))).collect();
+                jobs.iter().map(|job| scope.spawn(move || backup.read(topology, job))).collect();
             threads
                 .into_iter()
                 .map(|thread| thread.join().expect("a read does not panic"))
@@ -207,25 +207,25 @@ impl Backup<'_> {
         Job { is_snapshot: holders.is_owner_only() && !is_few, holders, slots, names }
     }
 
-    fn read(&self, picture: &Picture, job: &Job) -> Result<Saved, ToolError> {
+    fn read(&self, topology: &Topology, job: &Job) -> Result<Saved, ToolError> {
         let Backup { session, directory, bar, .. } = self;
         let Job { holders, slots, names, .. } = job;
-        match picture.node(holders.owner) {
+        match topology.node(holders.owner) {
             Some(owner) if job.is_snapshot => {
                 save::save_snapshot((session, directory, bar), &owner.me, &names[0], slots)
             }
-            _ => by_key::save_keys((session, directory, picture), holders, names, slots),
+            _ => by_key::save_keys((session, directory, topology), holders, names, slots),
         }
     }
 }
 
-/// Surveys the cluster through the first node of an earlier survey that answers.
-fn survey_again(session: &Session, earlier: &Picture) -> Result<Picture, ToolError> {
+/// Fetches the topology again, from the first node of an earlier one that answers.
+fn refetch_topology(session: &Session, earlier: &Topology) -> Result<Topology, ToolError> {
     let mut result = Err(ToolError::Failed("no node of the cluster answers".to_owned()));
     for node in &earlier.nodes {
-        result = session.survey(Some(&node.me.address));
+        result = session.fetch_topology(Some(&node.me.address));
         // A node that was removed from the cluster knows no slots.
-        if result.as_ref().is_ok_and(|picture| !assigned_slots(picture).is_empty()) {
+        if result.as_ref().is_ok_and(|topology| !assigned_slots(topology).is_empty()) {
             break;
         }
     }

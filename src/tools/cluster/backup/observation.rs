@@ -11,7 +11,7 @@ use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::Link;
 use crate::tools::cluster::member::{Mark, Member};
-use crate::tools::cluster::{Session, ranges, survey};
+use crate::tools::cluster::{Session, discovery, ranges};
 
 /// A node's own view of its slots, and its counters.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ impl Observation {
     pub(super) fn before(session: &Session, node: &Address) -> Result<Observation, ToolError> {
         let mut link = session.link(node)?;
         let info = link.call(&["INFO", "all"])?;
-        let (migrating, me) = (migrating_slots(&mut link)?, survey::ask(&mut link)?.me);
+        let (migrating, me) = (migrating_slots(&mut link)?, discovery::ask(&mut link)?.me);
         Ok(Observation { migrating, ..Observation::new(me, info.text().unwrap_or_default()) })
     }
 
@@ -45,7 +45,7 @@ impl Observation {
     /// If the node does not answer.
     pub(super) fn after(session: &Session, node: &Address) -> Result<Observation, ToolError> {
         let mut link = session.link(node)?;
-        let (migrating, me) = (migrating_slots(&mut link)?, survey::ask(&mut link)?.me);
+        let (migrating, me) = (migrating_slots(&mut link)?, discovery::ask(&mut link)?.me);
         let info = link.call(&["INFO", "all"])?;
         Ok(Observation { migrating, ..Observation::new(me, info.text().unwrap_or_default()) })
     }

@@ -1,4 +1,4 @@
-//! Decides from a survey of the cluster where each unsaved slot is read.
+//! Decides from the cluster's topology where each unsaved slot is read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::cluster::deliver::router::STALL_LIMIT;
 use crate::tools::cluster::member::{Health, Mark};
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::topology::Topology;
 
 /// Migration marks that disagree for so long are not in the middle of a change.
 const BROKEN_MIGRATION_LIMIT: Duration = Duration::from_secs(5);
@@ -83,25 +83,25 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn new(picture: &Picture, unsaved: &SlotSet) -> Plan {
+    pub(super) fn new(topology: &Topology, unsaved: &SlotSet) -> Plan {
         let mut marks: BTreeMap<Slot, Vec<(NodeId, Mark)>> = BTreeMap::new();
-        for primary in picture.primaries() {
+        for primary in topology.primaries() {
             for open in &primary.open {
                 marks.entry(open.slot).or_default().push((primary.id, open.mark));
             }
         }
         let mut plan = Plan::default();
-        let (owners, mut readable) = (picture.owners(), BTreeMap::new());
+        let (owners, mut readable) = (topology.owners(), BTreeMap::new());
         for slot in unsaved.iter() {
             let Some(owner) = owners[slot.index()] else {
                 plan.report(Obstacle::temporary(format!("no node claims slot {slot}")));
                 continue;
             };
             let is_readable = readable.entry(owner).or_insert_with(|| {
-                check_owner(picture, owner).map_err(|obstacle| plan.report(obstacle)).is_ok()
+                check_owner(topology, owner).map_err(|obstacle| plan.report(obstacle)).is_ok()
             });
             if *is_readable {
-                match holders(picture, slot, owner, marks.get(&slot).map_or(&[], Vec::as_slice)) {
+                match holders(topology, slot, owner, marks.get(&slot).map_or(&[], Vec::as_slice)) {
                     Ok(holders) => plan.reads.entry(holders).or_default().insert(slot),
                     Err(obstacle) => plan.report(obstacle),
                 }
@@ -118,9 +118,9 @@ impl Plan {
 }
 
 /// Checks that a primary answers, and that no replica is about to replace it.
-fn check_owner(picture: &Picture, owner: NodeId) -> Result<(), Obstacle> {
-    let (name, has_replica) = (picture.name(owner), picture.replicas(owner).next().is_some());
-    if let Some(silent) = picture.silent.iter().find(|silent| silent.seen.id == owner) {
+fn check_owner(topology: &Topology, owner: NodeId) -> Result<(), Obstacle> {
+    let (name, has_replica) = (topology.name(owner), topology.replicas(owner).next().is_some());
+    if let Some(silent) = topology.silent.iter().find(|silent| silent.seen.id == owner) {
         let reason = format!("{name} has slots and does not answer: {}", silent.why);
         let limit = match (silent.refused, has_replica) {
             (false, true) => STALL_LIMIT,
@@ -130,7 +130,7 @@ fn check_owner(picture: &Picture, owner: NodeId) -> Result<(), Obstacle> {
         return Err(Obstacle { reason, limit });
     }
     // A primary that has restarted without its data still claims its slots during the election.
-    let mut views = picture.nodes.iter().flat_map(|node| &node.others);
+    let mut views = topology.nodes.iter().flat_map(|node| &node.others);
     if has_replica && views.any(|seen| seen.id == owner && seen.health == Health::Failed) {
         return Err(Obstacle::temporary(format!("{name} is marked as failed")));
     }
@@ -138,7 +138,7 @@ fn check_owner(picture: &Picture, owner: NodeId) -> Result<(), Obstacle> {
 }
 
 fn holders(
-    picture: &Picture,
+    topology: &Topology,
     slot: Slot,
     owner: NodeId,
     marks: &[(NodeId, Mark)],
@@ -153,11 +153,11 @@ fn holders(
     }
     match holders.target {
         Some(target) if !holders.bystanders.remove(&target) => {
-            let (owner, name) = (picture.name(owner), picture.name(target));
+            let (owner, name) = (topology.name(owner), topology.name(target));
             let detail = format!("{owner} sends its keys to {name}, which is not importing it");
             let obstacle = Obstacle::broken_migration(slot, &detail);
             // The replica that replaces a failed target may take over the migration.
-            let limit = if picture.node(target).is_some() { obstacle.limit } else { STALL_LIMIT };
+            let limit = if topology.node(target).is_some() { obstacle.limit } else { STALL_LIMIT };
             Err(Obstacle { limit, ..obstacle })
         }
         _ => Ok(holders),

@@ -72,8 +72,8 @@ pub(super) fn save_snapshot(
     }
     file.sync_all().map_err(unwritable)?;
     let mut strays = SlotSet::empty();
-    let scan = Scan::of(&path, &slots, |_, key, facts| {
-        if !facts.is_in_slots && !facts.is_copy && interval.is_foreign(Slot::of(key)) {
+    let scan = Scan::of(&path, &slots, |_, key, info| {
+        if !info.is_in_slots && !info.is_copy && interval.is_foreign(Slot::of(key)) {
             strays.insert(Slot::of(key));
         }
     })?;

@@ -28,7 +28,7 @@ pub(super) struct Scan {
 
 /// What [`Scan::of`] reports about a key.
 #[derive(Clone, Copy)]
-pub(super) struct KeyFacts<'a> {
+pub(super) struct KeyInfo<'a> {
     pub is_in_slots: bool,
     /// Whether Valkey has marked it as part of an unfinished atomic migration.
     pub is_copy: bool,
@@ -44,7 +44,7 @@ impl Scan {
     pub(super) fn of(
         path: &Path,
         slots: &SlotSet,
-        visit: impl FnMut(u8, &[u8], KeyFacts<'_>),
+        visit: impl FnMut(u8, &[u8], KeyInfo<'_>),
     ) -> Result<Scan, ToolError> {
         let mut file = Hashing { file: open(path)?, hash: Sha256::new(), bytes: 0 };
         let mut scanner =
@@ -81,17 +81,17 @@ struct Scanner<'a, F> {
     visit: F,
 }
 
-impl<F: FnMut(u8, &[u8], KeyFacts<'_>)> Scanner<'_, F> {
+impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Scanner<'_, F> {
     fn count(&mut self, database: u8, key: &[u8], unsupported: Option<&str>) {
         let slot = Slot::of(key);
         let (is_in_slots, is_copy) = (self.slots.contains(slot), self.importing.contains(slot));
         self.scan.keys += 1;
         self.scan.outside += u64::from(!is_in_slots);
-        (self.visit)(database, key, KeyFacts { is_in_slots, is_copy, unsupported });
+        (self.visit)(database, key, KeyInfo { is_in_slots, is_copy, unsupported });
     }
 }
 
-impl<F: FnMut(u8, &[u8], KeyFacts<'_>)> Sink for Scanner<'_, F> {
+impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Sink for Scanner<'_, F> {
     fn key(&mut self, record: Record) -> Result<(), Fault> {
         self.count(record.db, &record.key, None);
         Ok(())

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::manifest::{self, ListedFile, MANIFEST, Snapshot};
-use super::scan::{KeyFacts, Scan};
+use super::scan::{KeyInfo, Scan};
 use crate::base::{Slot, SlotSet};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::{Session, ranges, show};
@@ -95,15 +95,15 @@ pub(super) fn verify(path: &Path) -> Result<Verified, ToolError> {
     // The databases of the keys outside the slots of their file, unless these are known copies.
     let mut foreign = BTreeMap::new();
     for file in &listing.files {
-        let scan = Scan::of(&file.path, &file.slots, |database, key, facts| {
-            if facts.is_in_slots {
+        let scan = Scan::of(&file.path, &file.slots, |database, key, info| {
+            if info.is_in_slots {
                 *verified.databases.entry(database).or_default() += 1;
-            } else if file.stray_slots.contains(Slot::of(key)) && !facts.is_copy {
+            } else if file.stray_slots.contains(Slot::of(key)) && !info.is_copy {
                 foreign.insert(fingerprint(database, key), database);
             } else {
                 return;
             }
-            if let Some(type_name) = facts.unsupported.map(str::to_owned) {
+            if let Some(type_name) = info.unsupported.map(str::to_owned) {
                 verified.unsupported.push(Unsupported { database, key: key.to_vec(), type_name });
             }
         })?;
@@ -156,8 +156,8 @@ impl Verified {
     fn find_strays(&mut self, mut foreign: BTreeMap<u128, u8>) -> Result<(), ToolError> {
         let count = foreign.len();
         for file in self.files.iter().filter(|_| count > 0) {
-            Scan::of(&file.path, &file.slots, |database, key, facts: KeyFacts<'_>| {
-                if facts.is_in_slots {
+            Scan::of(&file.path, &file.slots, |database, key, info: KeyInfo<'_>| {
+                if info.is_in_slots {
                     foreign.remove(&fingerprint(database, key));
                 }
             })?;

@@ -55,16 +55,16 @@ fn set_targets(accounts: &mut [Account]) -> bool {
 fn transfer(accounts: &mut [Account], percent: f64) -> bool {
     let mut order: Vec<usize> = (0..accounts.len()).collect();
     order.sort_by(|a, b| accounts[*a].surplus().total_cmp(&accounts[*b].surplus()));
-    let mut givers = order.iter().rev().filter(|index| accounts[**index].surplus() > 0.0);
-    let chosen = givers.find_map(|from| {
-        let giver = &accounts[*from];
+    let mut donors = order.iter().rev().filter(|index| accounts[**index].surplus() > 0.0);
+    let chosen = donors.find_map(|from| {
+        let donor = &accounts[*from];
         let to = *order.iter().find(|index| {
-            let taker = &accounts[**index];
-            taker.surplus() < 0.0 && (giver.is_off_by(percent) || taker.is_off_by(percent))
+            let recipient = &accounts[**index];
+            recipient.surplus() < 0.0 && (donor.is_off_by(percent) || recipient.is_off_by(percent))
         })?;
-        let mut slots = fitting_ranges(giver, &accounts[to], percent);
+        let mut slots = fitting_ranges(donor, &accounts[to], percent);
         if slots.is_empty() {
-            slots.extend(improving_slot(giver, &accounts[to]));
+            slots.extend(improving_slot(donor, &accounts[to]));
         }
         (!slots.is_empty()).then_some((*from, to, slots))
     });
@@ -89,20 +89,21 @@ fn neighbours(account: &Account, slot: Slot) -> usize {
 ///
 /// Ranges next to the taker's come first, then short ones, and each is taken from one end. A slot
 /// that does not fit is skipped, unless the result is within `percent` without it.
-fn fitting_ranges(giver: &Account, taker: &Account, percent: f64) -> Vec<SizedSlot> {
-    let mut room = giver.surplus().min(-taker.surplus()) as u64;
-    let tolerance = (giver.wants.min(taker.wants) * percent / 100.0) as u64;
-    let mut slots: Vec<SizedSlot> = giver.slots.iter().map(|(slot, size)| (*slot, *size)).collect();
+fn fitting_ranges(donor: &Account, recipient: &Account, percent: f64) -> Vec<SizedSlot> {
+    let mut room = donor.surplus().min(-recipient.surplus()) as u64;
+    let tolerance = (donor.wants.min(recipient.wants) * percent / 100.0) as u64;
+    let mut slots: Vec<SizedSlot> = donor.slots.iter().map(|(slot, size)| (*slot, *size)).collect();
     let mut ranges: Vec<&mut [SizedSlot]> =
         slots.chunk_by_mut(|a, b| a.0.index() + 1 == b.0.index()).collect();
     for range in &mut ranges {
-        let touches = |end: Option<&SizedSlot>| end.is_some_and(|end| neighbours(taker, end.0) > 0);
+        let touches =
+            |end: Option<&SizedSlot>| end.is_some_and(|end| neighbours(recipient, end.0) > 0);
         let from_start = (!touches(range.first()), slots_to_fill(range.iter(), room));
         if (!touches(range.last()), slots_to_fill(range.iter().rev(), room)) <= from_start {
             range.reverse();
         }
     }
-    ranges.sort_by_cached_key(|range| (neighbours(taker, range[0].0) == 0, range.len()));
+    ranges.sort_by_cached_key(|range| (neighbours(recipient, range[0].0) == 0, range.len()));
     let mut taken = Vec::new();
     for range in ranges {
         let mut rest: &[SizedSlot] = range;
@@ -141,12 +142,13 @@ fn trim_empty(piece: &[SizedSlot], ends_range: bool) -> &[SizedSlot] {
 
 /// A slot that does not fit, but still makes the two nodes more equal: the smallest, and of these
 /// the one that splits the fewest ranges.
-fn improving_slot(giver: &Account, taker: &Account) -> Option<SizedSlot> {
-    let smallest = *giver.slots.values().filter(|size| **size > 0).min()?;
-    if smallest as f64 >= (giver.surplus() - taker.surplus()) * (1.0 - 1e-9) - 1e-6 {
+fn improving_slot(donor: &Account, recipient: &Account) -> Option<SizedSlot> {
+    let smallest = *donor.slots.values().filter(|size| **size > 0).min()?;
+    if smallest as f64 >= (donor.surplus() - recipient.surplus()) * (1.0 - 1e-9) - 1e-6 {
         return None;
     }
-    let slots = giver.slots.iter().filter(|(_, size)| **size == smallest).map(|(slot, _)| *slot);
-    let slot = slots.min_by_key(|slot| 2 + neighbours(giver, *slot) - neighbours(taker, *slot))?;
+    let slots = donor.slots.iter().filter(|(_, size)| **size == smallest).map(|(slot, _)| *slot);
+    let slot =
+        slots.min_by_key(|slot| 2 + neighbours(donor, *slot) - neighbours(recipient, *slot))?;
     Some((slot, smallest))
 }

@@ -198,17 +198,17 @@ fn drain(accounts: &mut [Account]) {
         account.has = 0.0;
     }
     leaving.sort_unstable();
-    let mut taker = None;
+    let mut recipient = None;
     for (slot, size) in leaving {
         let lacks = |index: &usize| accounts[*index].surplus() + size as f64 / 2.0 <= 0.0;
-        let index = taker.filter(lacks).unwrap_or_else(|| {
+        let index = recipient.filter(lacks).unwrap_or_else(|| {
             let stays = (0..accounts.len()).filter(|index| accounts[*index].weight > 0.0);
             let key = |index: &usize| accounts[*index].surplus();
             stays.min_by(|a, b| key(a).total_cmp(&key(b))).expect("a node has a weight")
         });
         accounts[index].has += size as f64;
         accounts[index].slots.insert(slot, size);
-        taker = Some(index);
+        recipient = Some(index);
     }
 }
 

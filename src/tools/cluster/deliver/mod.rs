@@ -13,7 +13,7 @@ use self::large::LargeKey;
 use self::router::{Checkpoint, Request, Router};
 use super::error::ToolError;
 use super::link::{Link, Login};
-use super::picture::Picture;
+use super::topology::Topology;
 use super::{REPLY_LIMIT, Session, show};
 use crate::base::error::with_causes;
 use crate::base::{KeyHasher, Millis, Rng, Slot};
@@ -108,11 +108,11 @@ impl KeyWriter {
     /// If some slots have no owner.
     pub(super) fn new(
         session: &Session,
-        picture: &Picture,
+        topology: &Topology,
         replace: bool,
     ) -> Result<KeyWriter, ToolError> {
         Ok(KeyWriter {
-            router: Router::new(&session.login, picture)?,
+            router: Router::new(&session.login, topology)?,
             login: session.login.clone(),
             batch: BTreeMap::new(),
             batch_bytes: 0,

@@ -11,9 +11,9 @@ use crate::resp::client::encode_command;
 use crate::tools::cluster::address::Address;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, Login};
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::wait::{Poll, wait_for};
-use crate::tools::cluster::{REPLY_LIMIT, ranges, survey};
+use crate::tools::cluster::{REPLY_LIMIT, discovery, ranges};
 
 /// How long requests are retried while none of them succeeds. A failover takes less.
 pub(in crate::tools::cluster) const STALL_LIMIT: Duration = Duration::from_secs(60);
@@ -93,7 +93,7 @@ pub(super) struct Router {
     owners: Vec<usize>,
     database: u32,
     /// The node that was last asked for the topology.
-    informant: usize,
+    topology_source: usize,
     /// Counts retries other than ASK. After one, a command may have run twice, or a failover may
     /// have lost an acknowledged write.
     pub disruptions: u64,
@@ -104,25 +104,25 @@ pub(super) struct Router {
 impl Router {
     /// # Errors
     /// If some slots have no owner.
-    pub(super) fn new(login: &Login, picture: &Picture) -> Result<Router, ToolError> {
-        let unassigned = Slot::all().collect::<SlotSet>().without(&assigned_slots(picture));
+    pub(super) fn new(login: &Login, topology: &Topology) -> Result<Router, ToolError> {
+        let unassigned = Slot::all().collect::<SlotSet>().without(&assigned_slots(topology));
         if !unassigned.is_empty() {
-            return Err(ToolError::Unsound(format!(
+            return Err(ToolError::Unhealthy(format!(
                 "slots {} have no owner; run `redpoll cluster fix` first",
                 ranges::show_short(&unassigned)
             )));
         }
         let mut router = Router {
             login: login.clone(),
-            addresses: picture.nodes.iter().map(|node| node.me.address.clone()).collect(),
+            addresses: topology.nodes.iter().map(|node| node.me.address.clone()).collect(),
             links: BTreeMap::new(),
             owners: vec![0; Slot::COUNT],
             database: 0,
-            informant: 0,
+            topology_source: 0,
             disruptions: 0,
             checkpoints: None,
         };
-        for member in picture.everybody() {
+        for member in topology.all_members() {
             router.assign(&member.slots, &member.address);
         }
         Ok(router)
@@ -294,8 +294,10 @@ impl Router {
 
     /// Adopts the view of another node each time. If that view is stale, redirects correct it.
     fn refresh_topology(&mut self) {
-        self.informant = (self.informant + 1) % self.addresses.len();
-        let Ok(view) = survey::ask_at(&self.addresses[self.informant], &self.login) else { return };
+        self.topology_source = (self.topology_source + 1) % self.addresses.len();
+        let Ok(view) = discovery::ask_at(&self.addresses[self.topology_source], &self.login) else {
+            return;
+        };
         for member in view.others.iter().chain([&view.me]) {
             self.assign(&member.slots, &member.address);
         }
@@ -317,9 +319,9 @@ impl Router {
 /// The slots that have an owner in the view of at least one node. Nodes are asked one after
 /// another, so a slot that is changing its owner may be missing from all claims of the nodes
 /// themselves.
-pub(in crate::tools::cluster) fn assigned_slots(picture: &Picture) -> SlotSet {
+pub(in crate::tools::cluster) fn assigned_slots(topology: &Topology) -> SlotSet {
     let mut bytes = [0; SlotSet::BYTES];
-    let members = picture.nodes.iter().flat_map(|node| node.others.iter().chain([&node.me]));
+    let members = topology.nodes.iter().flat_map(|node| node.others.iter().chain([&node.me]));
     for member in members.filter(|member| !member.slots.is_empty()) {
         bytes.iter_mut().zip(member.slots.as_bytes()).for_each(|(all, own)| *all |= own);
     }

@@ -10,16 +10,17 @@ use serde::Serialize;
 
 use self::plan::{Kind, Repair, Strays, plan};
 use super::address::Address;
+use super::discovery::settled;
 use super::error::ToolError;
 use super::failover::Mode;
 use super::link::{Link, Words, words};
 use super::member::Member;
 use super::mover::{MoveOptions, bring_home, carry_out};
 use super::operation::{Operation, RUN_AGAIN};
-use super::picture::{Picture, Silent};
-use super::survey::settled;
+use super::topology::{Silent, Topology};
 use super::{
-    Session, check, databases, failover, health, newcomer, promotion, ranges, reshard, show, survey,
+    Session, check, databases, discovery, failover, health, new_node, promotion, ranges, reshard,
+    show,
 };
 use crate::base::{NodeId, Slot, SlotSet};
 
@@ -52,11 +53,11 @@ struct Line {
 /// If a node refuses, or a problem remains that needs an operator.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let entry = session.entry(options.node.as_ref());
-    let mut picture = settled(&entry, &session.login, health::is_settled)?;
+    let mut topology = settled(&entry, &session.login, health::is_settled)?;
     // The primaries that are given up still count for the majority of an election.
-    let whole = picture.clone();
+    let whole = topology.clone();
     let (succeeded, mut lost) = match options.give_up_lost {
-        true => give_up(&mut picture)?,
+        true => give_up(&mut topology)?,
         false => (Vec::new(), 0),
     };
     let mut promotions = Vec::new();
@@ -66,17 +67,17 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let has_quorum = promotion::check_quorum(session, &whole, replica).is_ok();
         promotions.push(Promotion { primary, replica, has_copy, has_quorum });
     }
-    let repairs = plan(&picture, &strays(session, &picture)?);
-    let moves = reshard::begun(session, &picture)?;
-    let strangers = picture.strangers();
+    let repairs = plan(&topology, &strays(session, &topology)?);
+    let moves = reshard::unfinished_moves(session, &topology)?;
+    let unacquainted_pairs = topology.unacquainted_pairs();
     let mut lines: Vec<Line> = promotions.iter().map(Promotion::line).collect();
-    lines.extend(strangers.iter().map(|(node, other)| Line {
+    lines.extend(unacquainted_pairs.iter().map(|(node, other)| Line {
         node: node.address.to_string(),
         what: format!("is introduced to {}", other.address),
         slots: String::new(),
     }));
-    lines.extend(repairs.iter().map(|repair| line(&picture, repair)));
-    lines.extend(super::plan::lines(&picture, &moves).into_iter().map(|line| Line {
+    lines.extend(repairs.iter().map(|repair| line(&topology, repair)));
+    lines.extend(super::plan::lines(&topology, &moves).into_iter().map(|line| Line {
         node: line.addresses[0].clone(),
         what: format!("gives the rest to {}", line.addresses[1]),
         slots: line.slots,
@@ -93,19 +94,19 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         session.show.confirm(&question(lost, &promotions))?;
         Operation::run(session, RUN_AGAIN, |operation| {
             promotions.iter().try_for_each(|promotion| promotion.perform(operation, &whole))?;
-            for (node, other) in strangers {
-                newcomer::meet(&mut session.link(&node.address)?, other)?;
+            for (node, other) in unacquainted_pairs {
+                new_node::meet(&mut session.link(&node.address)?, other)?;
                 operation.record(format!("introduced {} to {}", node.address, other.address));
             }
             for repair in &repairs {
                 operation.check_interrupt("the next repair")?;
-                let Line { node, what, slots } = line(&picture, repair);
+                let Line { node, what, slots } = line(&topology, repair);
                 operation.record(format!("started: {node} {what} ({slots})"));
-                apply(session, &picture, repair, &options.moving)?;
+                apply(session, &topology, repair, &options.moving)?;
             }
             if !moves.is_empty() {
                 operation.record("resumed unfinished slot migrations".to_owned());
-                carry_out(session, &picture, &moves, &options.moving)?;
+                carry_out(session, &topology, &moves, &options.moving)?;
             }
             Ok(())
         })?;
@@ -129,19 +130,19 @@ fn question(lost_slots: usize, promotions: &[Promotion<'_>]) -> String {
 ///
 /// # Errors
 /// If a silent node still runs.
-fn give_up(picture: &mut Picture) -> Result<(Vec<Member>, usize), ToolError> {
-    let is_there = |silent: &&Silent| silent.refused || picture.is_reached(silent.seen.id);
-    if let Some(silent) = picture.silent.iter().find(is_there) {
+fn give_up(topology: &mut Topology) -> Result<(Vec<Member>, usize), ToolError> {
+    let is_there = |silent: &&Silent| silent.refused || topology.is_reached(silent.seen.id);
+    if let Some(silent) = topology.silent.iter().find(is_there) {
         let (address, why) = (silent.seen.name(), &silent.why);
         let what = format!("{address} is not lost, it runs or its peers reach it: {why}");
-        return Err(ToolError::Unsound(what));
+        return Err(ToolError::Unhealthy(what));
     }
-    let silent = std::mem::take(&mut picture.silent).into_iter();
+    let silent = std::mem::take(&mut topology.silent).into_iter();
     let (succeeded, lost): (Vec<Silent>, Vec<Silent>) = silent.partition(|silent| {
-        !silent.seen.slots.is_empty() && picture.replicas(silent.seen.id).next().is_some()
+        !silent.seen.slots.is_empty() && topology.replicas(silent.seen.id).next().is_some()
     });
-    picture.silent = succeeded;
-    let succeeded = picture.silent.iter().map(|silent| silent.seen.clone()).collect();
+    topology.silent = succeeded;
+    let succeeded = topology.silent.iter().map(|silent| silent.seen.clone()).collect();
     Ok((succeeded, lost.iter().map(|silent| silent.seen.slots.len()).sum()))
 }
 
@@ -155,9 +156,9 @@ struct Promotion<'a> {
 }
 
 impl Promotion<'_> {
-    fn perform(&self, operation: &Operation<'_>, picture: &Picture) -> Result<(), ToolError> {
+    fn perform(&self, operation: &Operation<'_>, topology: &Topology) -> Result<(), ToolError> {
         let address = &self.replica.address;
-        let mode = match (failover::check_majority(picture).is_ok(), self.has_quorum) {
+        let mode = match (failover::check_majority(topology).is_ok(), self.has_quorum) {
             (true, true) => Mode::Force,
             (true, false) => Mode::GiveUpData,
             (false, true) => Mode::Takeover,
@@ -167,7 +168,7 @@ impl Promotion<'_> {
                 Mode::Takeover
             }
         };
-        failover::promote(operation, picture, self.replica, self.primary, mode).map(drop)
+        failover::promote(operation, topology, self.replica, self.primary, mode).map(drop)
     }
 
     fn line(&self) -> Line {
@@ -191,16 +192,16 @@ fn finish(
     gave_up: bool,
     lines: &[Line],
 ) -> Result<(), ToolError> {
-    let picture = settled(entry, &session.login, health::is_settled)?;
+    let topology = settled(entry, &session.login, health::is_settled)?;
     // The nodes that were given up are expected to stay silent.
     let is_left = |one: &health::Finding| one.is_error && (!gave_up || one.blocks_moves);
-    let left = health::examine(&picture).into_iter().filter(is_left);
+    let left = health::examine(&topology).into_iter().filter(is_left);
     let left: Vec<String> = left.map(|one| format!("{}: {}", one.what, one.remedy)).collect();
     if !left.is_empty() {
         let done = if lines.is_empty() { "nothing was changed" } else { "the repairs were made" };
-        return Err(ToolError::Unsound(format!("{done}, and this is left: {}", left.join("; "))));
+        return Err(ToolError::Unhealthy(format!("{done}, and this is left: {}", left.join("; "))));
     }
-    let errors = check::diagnose(session, &picture).0.into_iter().filter(|one| one.is_error);
+    let errors = check::diagnose(session, &topology).0.into_iter().filter(|one| one.is_error);
     let warnings: Vec<_> = errors.map(|one| health::Finding { is_error: false, ..one }).collect();
     check::report(session, &warnings);
     session.show.say(show::good(match lines.is_empty() {
@@ -211,10 +212,10 @@ fn finish(
 }
 
 /// Keys that primaries have in slots which they do not own.
-fn strays(session: &Session, picture: &Picture) -> Result<Strays, ToolError> {
-    let owners = picture.owners();
+fn strays(session: &Session, topology: &Topology) -> Result<Strays, ToolError> {
+    let owners = topology.owners();
     let mut strays = Strays::new();
-    for primary in picture.primaries() {
+    for primary in topology.primaries() {
         let is_foreign = |slot: &Slot| owners[slot.index()] != Some(primary.id);
         let foreign: Vec<Slot> = Slot::all().filter(is_foreign).collect();
         let counts = databases::count_keys(&mut session.link(&primary.address)?, &foreign)?;
@@ -224,8 +225,8 @@ fn strays(session: &Session, picture: &Picture) -> Result<Strays, ToolError> {
     Ok(strays)
 }
 
-fn line(picture: &Picture, repair: &Repair) -> Line {
-    let name = |id: NodeId| picture.name(id);
+fn line(topology: &Topology, repair: &Repair) -> Line {
+    let name = |id: NodeId| topology.name(id);
     let what = match repair.kind {
         Kind::Claim => "takes slots that nobody owns".to_owned(),
         Kind::Yield(owner) => format!("gives up its older claim in favour of {}", name(owner)),
@@ -241,7 +242,7 @@ fn unlearned(link: &mut Link, owner: NodeId, slots: &SlotSet) -> Result<SlotSet,
     const LIMIT: Duration = Duration::from_secs(3);
     let until = Instant::now() + LIMIT;
     loop {
-        let seen = survey::ask(link)?;
+        let seen = discovery::ask(link)?;
         let theirs = seen.claims().remove(&owner).cloned().unwrap_or_else(SlotSet::empty);
         let left: SlotSet = slots.iter().filter(|slot| !theirs.contains(*slot)).collect();
         if left.is_empty() || Instant::now() > until {
@@ -253,11 +254,11 @@ fn unlearned(link: &mut Link, owner: NodeId, slots: &SlotSet) -> Result<SlotSet,
 
 fn apply(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     repair: &Repair,
     moving: &MoveOptions,
 ) -> Result<(), ToolError> {
-    let address = &picture.node(repair.node).expect("it has answered").me.address;
+    let address = &topology.node(repair.node).expect("it has answered").me.address;
     let mut link = session.link(address)?;
     let each = |line: &dyn Fn(Slot) -> String| -> Vec<Words> {
         repair.slots.iter().map(|slot| words(&line(slot))).collect()
@@ -265,7 +266,7 @@ fn apply(
     let commands = match repair.kind {
         Kind::Claim => {
             // The node may still list an owner for them, which ADDSLOTS would refuse.
-            let seen = survey::ask(&mut link)?;
+            let seen = discovery::ask(&mut link)?;
             let taken: SlotSet = seen.claims().into_values().flat_map(SlotSet::iter).collect();
             let taken = repair.slots.iter().filter(|slot| taken.contains(*slot)).collect();
             let together = |command: &str, slots: &SlotSet| {
@@ -284,12 +285,12 @@ fn apply(
         }
         Kind::Learn(owner) => {
             let unlearned = unlearned(&mut link, owner, &repair.slots)?;
-            let tell = |slot| words(&format!("CLUSTER SETSLOT {slot} NODE {owner}"));
-            unlearned.iter().map(tell).collect()
+            let set_owner = |slot| words(&format!("CLUSTER SETSLOT {slot} NODE {owner}"));
+            unlearned.iter().map(set_owner).collect()
         }
         Kind::Close => each(&|slot| format!("CLUSTER SETSLOT {slot} STABLE")),
         Kind::Bring(owner) => {
-            let owner = picture.node(owner).map(|node| &node.me);
+            let owner = topology.node(owner).map(|node| &node.me);
             let Some(owner) = owner else { return Ok(()) };
             return bring_home(session, address, owner, &repair.slots, moving);
         }

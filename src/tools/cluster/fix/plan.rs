@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::{NodeId, Slot, SlotSet};
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::topology::Topology;
 
 /// How many keys of slots that it does not own each primary has.
 pub(super) type Strays = BTreeMap<NodeId, BTreeMap<Slot, u64>>;
@@ -35,7 +35,7 @@ pub(super) enum Kind {
 }
 
 /// The repairs in order of execution. Migrations that can be resumed are not included.
-pub(super) fn plan(picture: &Picture, strays: &Strays) -> Vec<Repair> {
+pub(super) fn plan(topology: &Topology, strays: &Strays) -> Vec<Repair> {
     let mut repairs: Vec<Repair> = Vec::new();
     let mut add = |kind: Kind, node: NodeId, slot: Slot| match repairs
         .iter_mut()
@@ -44,10 +44,10 @@ pub(super) fn plan(picture: &Picture, strays: &Strays) -> Vec<Repair> {
         Some(repair) => repair.slots.insert(slot),
         None => repairs.push(Repair { kind, node, slots: SlotSet::from_iter([slot]) }),
     };
-    let mut owners = picture.owners();
-    give_away(picture, strays, &mut owners, &mut add);
-    let begun: SlotSet = picture.begun().iter().map(|one| one.slot).collect();
-    for node in picture.nodes.iter().filter(|node| node.me.is_primary()) {
+    let mut owners = topology.owners();
+    give_away(topology, strays, &mut owners, &mut add);
+    let unfinished: SlotSet = topology.unfinished_moves().iter().map(|one| one.slot).collect();
+    for node in topology.nodes.iter().filter(|node| node.me.is_primary()) {
         let id = node.me.id;
         let mut seen: Vec<Option<NodeId>> = vec![None; Slot::COUNT];
         for (owner, slots) in node.claims() {
@@ -61,11 +61,11 @@ pub(super) fn plan(picture: &Picture, strays: &Strays) -> Vec<Repair> {
                 add(Kind::Learn(owner), id, slot);
             }
         }
-        let stale = node.me.open.iter().filter(|open| !begun.contains(open.slot));
+        let stale = node.me.open.iter().filter(|open| !unfinished.contains(open.slot));
         stale.for_each(|open| add(Kind::Close, id, open.slot));
         for slot in strays.get(&id).into_iter().flat_map(BTreeMap::keys) {
             let owner = owners[slot.index()].filter(|owner| *owner != id);
-            if let Some(owner) = owner.filter(|_| !begun.contains(*slot)) {
+            if let Some(owner) = owner.filter(|_| !unfinished.contains(*slot)) {
                 add(Kind::Bring(owner), id, *slot);
             }
         }
@@ -77,15 +77,15 @@ pub(super) fn plan(picture: &Picture, strays: &Strays) -> Vec<Repair> {
 
 /// Assigns each ownerless slot to the node with most of its keys, else with the fewest slots.
 fn give_away(
-    picture: &Picture,
+    topology: &Topology,
     strays: &Strays,
     owners: &mut [Option<NodeId>],
     add: &mut impl FnMut(Kind, NodeId, Slot),
 ) {
     let mut counts: BTreeMap<NodeId, usize> =
-        picture.primaries().map(|primary| (primary.id, primary.slots.len())).collect();
+        topology.primaries().map(|primary| (primary.id, primary.slots.len())).collect();
     let mut latest = None;
-    for slot in picture.uncovered().iter() {
+    for slot in topology.uncovered().iter() {
         let keys =
             |id: &NodeId| strays.get(id).and_then(|own| own.get(&slot)).copied().unwrap_or(0);
         let most = counts.keys().copied().max_by_key(|id| (keys(id), std::cmp::Reverse(*id)));

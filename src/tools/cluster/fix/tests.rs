@@ -1,14 +1,14 @@
 use super::plan::{Kind, Strays, plan};
 use crate::base::{NodeId, Slot};
 use crate::tools::cluster::member;
-use crate::tools::cluster::picture::{Node, Picture};
+use crate::tools::cluster::topology::{Node, Topology};
 
 fn id(letter: char) -> NodeId {
     letter.to_string().repeat(40).parse().expect("an id")
 }
 
-/// A picture from lines of `id epoch slots`, the same for everybody.
-fn picture(lines: &[(char, u64, &str)]) -> Picture {
+/// A topology from lines of `id epoch slots`, the same on all nodes.
+fn topology(lines: &[(char, u64, &str)]) -> Topology {
     let view = |me: char| {
         let line = |(letter, epoch, slots): &(char, u64, &str)| {
             let flags = if *letter == me { "myself,master" } else { "master" };
@@ -23,11 +23,11 @@ fn picture(lines: &[(char, u64, &str)]) -> Picture {
         let (mine, others): (Vec<_>, _) = members.into_iter().partition(|one| one.is_myself);
         Node { me: mine[0].clone(), others }
     };
-    Picture { nodes: lines.iter().map(|(me, ..)| view(*me)).collect(), silent: Vec::new() }
+    Topology { nodes: lines.iter().map(|(me, ..)| view(*me)).collect(), silent: Vec::new() }
 }
 
-fn shown(picture: &Picture, strays: &Strays) -> Vec<(Kind, NodeId, String)> {
-    let repairs = plan(picture, strays).into_iter();
+fn shown(topology: &Topology, strays: &Strays) -> Vec<(Kind, NodeId, String)> {
+    let repairs = plan(topology, strays).into_iter();
     repairs.map(|repair| (repair.kind, repair.node, super::ranges::show(&repair.slots))).collect()
 }
 
@@ -37,13 +37,13 @@ fn stray(node: char, slot: u16, keys: u64) -> (NodeId, std::collections::BTreeMa
 
 #[test]
 fn a_sound_cluster_needs_nothing() {
-    let sound = picture(&[('a', 1, "0-8000"), ('b', 2, "8001-16383")]);
-    assert_eq!(shown(&sound, &Strays::new()), []);
+    let healthy = topology(&[('a', 1, "0-8000"), ('b', 2, "8001-16383")]);
+    assert_eq!(shown(&healthy, &Strays::new()), []);
 }
 
 #[test]
 fn slots_without_an_owner_go_to_their_keys() {
-    let holes = picture(&[('a', 1, "0-8000"), ('b', 2, "8003-16383")]);
+    let holes = topology(&[('a', 1, "0-8000"), ('b', 2, "8003-16383")]);
     let strays = Strays::from([stray('a', 8001, 3), stray('b', 8001, 9)]);
     // The slot without keys stays with its neighbour.
     let expected = [
@@ -56,7 +56,7 @@ fn slots_without_an_owner_go_to_their_keys() {
 
 #[test]
 fn of_two_owners_the_newer_counts_and_gets_all_keys() {
-    let both = picture(&[('a', 1, "0-8001"), ('b', 2, "8001-16383")]);
+    let both = topology(&[('a', 1, "0-8001"), ('b', 2, "8001-16383")]);
     let strays = Strays::from([stray('a', 8001, 5)]);
     let found = shown(&both, &strays);
     assert!(found.contains(&(Kind::Yield(id('b')), id('a'), "8001".to_owned())), "{found:?}");
@@ -67,8 +67,8 @@ fn of_two_owners_the_newer_counts_and_gets_all_keys() {
 fn marks_without_a_move_are_closed_and_moves_go_on() {
     let b = id('b');
     let open = format!("0-8000 [7->-{b}] [9000-<-{}]", id('c'));
-    let marks = picture(&[('a', 1, &open), ('b', 2, "8001-16383"), ('c', 3, "")]);
+    let marks = topology(&[('a', 1, &open), ('b', 2, "8001-16383"), ('c', 3, "")]);
     let strays = Strays::from([stray('b', 7, 5)]);
     assert_eq!(shown(&marks, &strays), [(Kind::Close, id('a'), "9000".to_owned())]);
-    assert_eq!(marks.begun().len(), 1);
+    assert_eq!(marks.unfinished_moves().len(), 1);
 }

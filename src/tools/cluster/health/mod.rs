@@ -11,8 +11,8 @@ mod topology;
 use serde::Serialize;
 
 use super::member::Member;
-use super::picture::Picture;
 use super::status::{Status, Statuses};
+use super::topology::Topology;
 
 /// A problem and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -55,17 +55,17 @@ impl Finding {
 }
 
 /// The problems that CLUSTER NODES shows, worst first. Only these can prevent slot moves.
-pub(super) fn examine(picture: &Picture) -> Vec<Finding> {
-    topology::examine(picture, &Statuses::new())
+pub(super) fn examine(topology: &Topology) -> Vec<Finding> {
+    topology::examine(topology, &Statuses::new())
 }
 
 /// All problems, errors first.
-pub(super) fn examine_all(picture: &Picture, statuses: &Statuses) -> Vec<Finding> {
-    let mut found = topology::examine(picture, statuses);
+pub(super) fn examine_all(topology: &Topology, statuses: &Statuses) -> Vec<Finding> {
+    let mut found = topology::examine(topology, statuses);
     let has_blocker = found.iter().any(|finding| finding.blocks_moves);
-    found.extend(replication::examine(picture, statuses, has_blocker));
+    found.extend(replication::examine(topology, statuses, has_blocker));
     let nodes =
-        picture.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
+        topology.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
     found.extend(drift::examine(&nodes.collect::<Vec<_>>()));
     found.sort_by_key(|finding| !finding.is_error);
     found
@@ -73,18 +73,18 @@ pub(super) fn examine_all(picture: &Picture, statuses: &Statuses) -> Vec<Finding
 
 /// Why the shard of a primary refuses writes, and the remedy.
 pub(super) fn write_obstacle(
-    picture: &Picture,
+    topology: &Topology,
     primary: &Member,
     status: &Status,
 ) -> Option<String> {
-    let finding = replication::examine_shard(picture, primary, status)?;
+    let finding = replication::examine_shard(topology, primary, status)?;
     finding.is_error.then(|| format!("{}: {}", finding.what, finding.remedy))
 }
 
 /// Whether no error is left that gossip could still resolve. It does not revive a silent node.
-pub(super) fn is_settled(picture: &Picture) -> bool {
-    let errors = examine(picture).into_iter().filter(|finding| finding.is_error);
-    errors.count() == picture.silent.len()
+pub(super) fn is_settled(topology: &Topology) -> bool {
+    let errors = examine(topology).into_iter().filter(|finding| finding.is_error);
+    errors.count() == topology.silent.len()
 }
 
 /// Joins names with commas, and abbreviates a long list.

@@ -3,26 +3,26 @@
 
 use super::{Finding, list};
 use crate::tools::cluster::member::Member;
-use crate::tools::cluster::picture::Picture;
 use crate::tools::cluster::status::{GRACE, Info, Status, Statuses};
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::{promotion, show};
 
 /// What the rules of this module look at.
 struct Cluster<'a> {
-    picture: &'a Picture,
+    topology: &'a Topology,
     statuses: &'a Statuses,
 }
 
 /// `is_down_explained`: another finding already says why nodes may see the cluster as down.
 pub(super) fn examine(
-    picture: &Picture,
+    topology: &Topology,
     statuses: &Statuses,
     is_down_explained: bool,
 ) -> Vec<Finding> {
-    let cluster = Cluster { picture, statuses };
+    let cluster = Cluster { topology, statuses };
     let (mut found, mut down) = (Vec::new(), Vec::new());
     let (mut without_info, mut without_migrations) = (Vec::new(), Vec::new());
-    for me in picture.nodes.iter().map(|node| &node.me) {
+    for me in topology.nodes.iter().map(|node| &node.me) {
         let Some(status) = statuses.get(&me.id) else { continue };
         without_migrations.extend(status.migrations.as_ref().err().map(|why| (me.name(), why)));
         found.extend(cluster.migrations(me, status));
@@ -54,9 +54,9 @@ pub(super) fn examine(
 }
 
 /// Whether the shard of a primary takes writes, and with which guarantee.
-pub(super) fn examine_shard(picture: &Picture, me: &Member, status: &Status) -> Option<Finding> {
+pub(super) fn examine_shard(topology: &Topology, me: &Member, status: &Status) -> Option<Finding> {
     match &status.info {
-        Ok(info) => Cluster { picture, statuses: &Statuses::new() }.shard(me, info, status),
+        Ok(info) => Cluster { topology, statuses: &Statuses::new() }.shard(me, info, status),
         Err(why) => {
             Some(Finding::error(format!("{} gives no INFO: {why}", me.address), "see its log"))
         }
@@ -72,16 +72,16 @@ impl Cluster<'_> {
     fn with_names(&self, text: &str) -> String {
         let replace =
             |text: String, node: &Member| text.replace(&node.id.to_string(), &node.name());
-        self.picture.everybody().fold(text.to_owned(), replace)
+        self.topology.all_members().fold(text.to_owned(), replace)
     }
 
     fn replica(&self, me: &Member, info: &Info, status: &Status) -> Option<Finding> {
         let name = &me.address;
-        let Some(primary) = me.primary.and_then(|id| self.picture.member(id)) else {
+        let Some(primary) = me.primary.and_then(|id| self.topology.member(id)) else {
             let what = format!("replica {name} has no primary in the cluster");
             return Some(Finding::error(what, "send it CLUSTER REPLICATE, or use `del-node`"));
         };
-        if promotion::has_foreign_data(self.picture, me, info) {
+        if promotion::has_foreign_data(self.topology, me, info) {
             let what = format!(
                 "replica {name} has synced with another node at the address of its primary, and \
                  has lost its copy ({} keys are left)",
@@ -98,7 +98,7 @@ impl Cluster<'_> {
                 .iter()
                 .any(|word| reason.contains(word));
             let remedy = match () {
-                () if self.picture.node(primary.id).is_none() => "see the error about its primary",
+                () if self.topology.node(primary.id).is_none() => "see the error about its primary",
                 () if info.is_loading() || info.number("master_sync_in_progress") == 1 => {
                     "wait until it has finished; it cannot replace its primary before"
                 }
@@ -135,7 +135,7 @@ impl Cluster<'_> {
                  to the most up-to-date node",
             ));
         }
-        if info.lacks_members(self.picture) {
+        if info.lacks_members(self.topology) {
             let members = self.with_names(info.text("shard_members"));
             return Some(Finding::error(
                 format!("{name} cannot take writes: too few of its members answer ({members})"),
@@ -180,7 +180,7 @@ impl Cluster<'_> {
         let mut found = Vec::new();
         for migration in status.migrations.iter().flatten() {
             let state = if migration.is_paused { "paused" } else { "running" };
-            let target = migration.target.map(|id| format!(" to {}", self.picture.name(id)));
+            let target = migration.target.map(|id| format!(" to {}", self.topology.name(id)));
             let (slots, target) = (&migration.slots, target.unwrap_or_default());
             let what = format!("a migration of slots {slots} from {name}{target} is {state}");
             found.push(Finding::warning(what, "`migrations` shows, resumes or cancels it"));

@@ -8,9 +8,9 @@ use crate::base::{Slot, SlotSet};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, Login};
 use crate::tools::cluster::member::Member;
-use crate::tools::cluster::picture::Picture;
 use crate::tools::cluster::status::Statuses;
-use crate::tools::cluster::{databases, ranges, survey};
+use crate::tools::cluster::topology::Topology;
+use crate::tools::cluster::{databases, discovery, ranges};
 
 /// After a migration, a node deletes the keys in the background. Two counts this far apart show it.
 const RECOUNT_DELAY: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const RECOUNT_DELAY: Duration = Duration::from_secs(1);
 /// Counts the stranded keys of each primary. The target of an atomic migration is skipped, because
 /// it has keys before it owns their slots.
 pub(in crate::tools::cluster) fn find(
-    picture: &Picture,
+    topology: &Topology,
     statuses: &Statuses,
     login: &Login,
 ) -> Vec<Finding> {
@@ -31,9 +31,9 @@ pub(in crate::tools::cluster) fn find(
                 info.keys() > 0 && !info.is_loading() && !has_tasks
             })
     };
-    let primaries: Vec<&Member> = picture.primaries().filter(is_idle).collect();
-    let results = survey::in_parallel(&primaries, |primary| {
-        stranded(primary, login).map_err(|error| survey::reason(&error))
+    let primaries: Vec<&Member> = topology.primaries().filter(is_idle).collect();
+    let results = discovery::in_parallel(&primaries, |primary| {
+        stranded(primary, login).map_err(|error| discovery::reason(&error))
     });
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for (primary, result) in primaries.iter().zip(&results) {
@@ -57,7 +57,7 @@ pub(in crate::tools::cluster) fn find(
 }
 
 fn stranded(primary: &Member, login: &Login) -> Result<BTreeMap<Slot, u64>, ToolError> {
-    let mut link = Link::open(&primary.address, login, survey::REPLY_TIMEOUT)?;
+    let mut link = Link::open(&primary.address, login, discovery::REPLY_TIMEOUT)?;
     let first = count(&mut link)?;
     if first.is_empty() {
         return Ok(first);
@@ -70,7 +70,7 @@ fn stranded(primary: &Member, login: &Login) -> Result<BTreeMap<Slot, u64>, Tool
 
 /// The keys in each slot that the node neither owns nor imports.
 fn count(link: &mut Link) -> Result<BTreeMap<Slot, u64>, ToolError> {
-    let me = survey::ask(link)?.me;
+    let me = discovery::ask(link)?.me;
     let open: SlotSet = me.open.iter().map(|open| open.slot).collect();
     let is_foreign =
         |slot: &Slot| me.is_primary() && !me.slots.contains(*slot) && !open.contains(*slot);

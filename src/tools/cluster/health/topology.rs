@@ -5,26 +5,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Finding, list};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::cluster::member::{Health, Mark, Member};
-use crate::tools::cluster::picture::Picture;
 use crate::tools::cluster::status::Statuses;
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::{promotion, ranges};
 
 /// `statuses` only refine the remedies, and may be empty.
-pub(super) fn examine(picture: &Picture, statuses: &Statuses) -> Vec<Finding> {
+pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> {
     let mut found = Vec::new();
-    uncovered(picture, &mut found);
-    silent(picture, statuses, &mut found);
-    several_owners(picture, &mut found);
-    open_slots(picture, &mut found);
-    disagreement(picture, &mut found);
-    bus_links(picture, &mut found);
-    handshakes(picture, &mut found);
-    redundancy(picture, &mut found);
+    uncovered(topology, &mut found);
+    silent(topology, statuses, &mut found);
+    several_owners(topology, &mut found);
+    open_slots(topology, &mut found);
+    disagreement(topology, &mut found);
+    bus_links(topology, &mut found);
+    handshakes(topology, &mut found);
+    redundancy(topology, &mut found);
     found
 }
 
-fn uncovered(picture: &Picture, found: &mut Vec<Finding>) {
-    let slots = picture.uncovered();
+fn uncovered(topology: &Topology, found: &mut Vec<Finding>) {
+    let slots = topology.uncovered();
     if !slots.is_empty() {
         let what = format!("nobody owns the slots {}", ranges::show_short(&slots));
         found.push(Finding::blocker(
@@ -34,8 +34,8 @@ fn uncovered(picture: &Picture, found: &mut Vec<Finding>) {
     }
 }
 
-fn silent(picture: &Picture, statuses: &Statuses, found: &mut Vec<Finding>) {
-    for silent in &picture.silent {
+fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
+    for silent in &topology.silent {
         let seen = &silent.seen;
         let owns = match seen.slots.len() {
             0 => String::new(),
@@ -43,10 +43,10 @@ fn silent(picture: &Picture, statuses: &Statuses, found: &mut Vec<Finding>) {
         };
         let info = |node: &Member| statuses.get(&node.id)?.info.clone().ok();
         let has_copy =
-            |node: &&Member| info(node).is_none_or(|it| promotion::has_copy(picture, node, &it));
-        let replica = picture.replicas(seen.id).find(has_copy);
-        let no_quorum = (picture.replicas(seen.id).filter(|_| !seen.slots.is_empty()))
-            .map(|replica| promotion::missing_quorum(picture, &info(replica)?, info))
+            |node: &&Member| info(node).is_none_or(|it| promotion::has_copy(topology, node, &it));
+        let replica = topology.replicas(seen.id).find(has_copy);
+        let no_quorum = (topology.replicas(seen.id).filter(|_| !seen.slots.is_empty()))
+            .map(|replica| promotion::missing_quorum(topology, &info(replica)?, info))
             .reduce(Option::and)
             .flatten();
         let remedy = match replica {
@@ -78,8 +78,8 @@ fn silent(picture: &Picture, statuses: &Statuses, found: &mut Vec<Finding>) {
     }
 }
 
-fn several_owners(picture: &Picture, found: &mut Vec<Finding>) {
-    let primaries: Vec<_> = picture.primaries().collect();
+fn several_owners(topology: &Topology, found: &mut Vec<Finding>) {
+    let primaries: Vec<_> = topology.primaries().collect();
     for (index, one) in primaries.iter().enumerate() {
         for other in &primaries[index + 1..] {
             let both: SlotSet =
@@ -96,24 +96,25 @@ fn several_owners(picture: &Picture, found: &mut Vec<Finding>) {
     }
 }
 
-fn open_slots(picture: &Picture, found: &mut Vec<Finding>) {
+fn open_slots(topology: &Topology, found: &mut Vec<Finding>) {
     let mut by_pair: BTreeMap<(NodeId, NodeId), SlotSet> = BTreeMap::new();
-    let begun = picture.begun();
-    for one in &begun {
+    let unfinished = topology.unfinished_moves();
+    for one in &unfinished {
         by_pair.entry((one.from, one.to)).or_default().insert(one.slot);
     }
     for ((from, to), slots) in by_pair {
-        let (from, to) = (picture.name(from), picture.name(to));
+        let (from, to) = (topology.name(from), topology.name(to));
         let what = format!("{} are on their way from {from} to {to}", ranges::show_short(&slots));
         found.push(Finding::error(
             format!("slots {what}"),
             "if no tool is moving them, `fix`, `reshard` or `rebalance` completes the migration",
         ));
     }
-    for me in picture.nodes.iter().map(|node| &node.me) {
-        let stale = me.open.iter().filter(|open| !begun.iter().any(|one| one.slot == open.slot));
+    for me in topology.nodes.iter().map(|node| &node.me) {
+        let stale =
+            me.open.iter().filter(|open| !unfinished.iter().any(|one| one.slot == open.slot));
         let (mut to, mut from) = (SlotSet::empty(), SlotSet::empty());
-        let arrived = picture.arrived(me);
+        let arrived = topology.arrived(me);
         if !arrived.is_empty() {
             let slots = ranges::show_short(&arrived);
             let what = format!("{} has moved slots still in migrating state: {slots}", me.address);
@@ -135,9 +136,9 @@ fn open_slots(picture: &Picture, found: &mut Vec<Finding>) {
     }
 }
 
-fn disagreement(picture: &Picture, found: &mut Vec<Finding>) {
-    let owners = picture.owners();
-    for node in &picture.nodes {
+fn disagreement(topology: &Topology, found: &mut Vec<Finding>) {
+    let owners = topology.owners();
+    for node in &topology.nodes {
         let mut seen = vec![None; owners.len()];
         for (id, slots) in node.claims() {
             slots.iter().for_each(|slot| seen[slot.index()] = Some(id));
@@ -156,9 +157,9 @@ fn disagreement(picture: &Picture, found: &mut Vec<Finding>) {
 }
 
 /// Nodes that answer, but that their peers do not know, do not reach, or flag as failing.
-fn bus_links(picture: &Picture, found: &mut Vec<Finding>) {
-    for me in picture.nodes.iter().map(|node| &node.me) {
-        let peers = picture.nodes.iter().filter(|peer| !peer.sees(me.id));
+fn bus_links(topology: &Topology, found: &mut Vec<Finding>) {
+    for me in topology.nodes.iter().map(|node| &node.me) {
+        let peers = topology.nodes.iter().filter(|peer| !peer.sees(me.id));
         let (linked, unlinked): (Vec<_>, Vec<_>) =
             peers.partition(|peer| peer.view_of(me.id).is_some_and(|seen| seen.connected));
         for (peers, state, remedy) in [
@@ -173,8 +174,8 @@ fn bus_links(picture: &Picture, found: &mut Vec<Finding>) {
     }
 }
 
-fn handshakes(picture: &Picture, found: &mut Vec<Finding>) {
-    let seen = picture.nodes.iter().flat_map(|node| &node.others);
+fn handshakes(topology: &Topology, found: &mut Vec<Finding>) {
+    let seen = topology.nodes.iter().flat_map(|node| &node.others);
     let pending = seen.filter(|seen| seen.health == Health::Handshake);
     let addresses: BTreeSet<_> = pending.map(|seen| &seen.address).collect();
     if !addresses.is_empty() {
@@ -183,16 +184,16 @@ fn handshakes(picture: &Picture, found: &mut Vec<Finding>) {
     }
 }
 
-fn redundancy(picture: &Picture, found: &mut Vec<Finding>) {
-    let has_replicas = picture.everybody().any(|member| !member.is_primary());
-    for me in picture.primaries().filter(|me| !me.slots.is_empty()) {
-        let replicas: Vec<_> = picture.replicas(me.id).collect();
+fn redundancy(topology: &Topology, found: &mut Vec<Finding>) {
+    let has_replicas = topology.all_members().any(|member| !member.is_primary());
+    for me in topology.primaries().filter(|me| !me.slots.is_empty()) {
+        let replicas: Vec<_> = topology.replicas(me.id).collect();
         if replicas.is_empty() && has_replicas {
             let what = format!("{} has no replica: its data has only one copy", me.address);
             found.push(Finding::warning(what, "`add-node --replica-of` adds one"));
         }
     }
-    let owners = picture.everybody().filter(|member| !member.slots.is_empty()).count();
+    let owners = topology.all_members().filter(|member| !member.slots.is_empty()).count();
     if has_replicas && owners < 3 {
         let what =
             format!("{owners} primaries with slots: a lost one has no majority to replace it");

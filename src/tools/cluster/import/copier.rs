@@ -1,11 +1,11 @@
-//! Copying keys: read both sides, let the ledger decide, and write with compare-and-set.
+//! Copying keys: read both sides, let the merge state decide, and write with compare-and-set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sha1::{Digest, Sha1};
 
 use super::endpoint::{Endpoint, Request, is_forbidden};
-use super::ledger::{Decision, Ledger, Origin};
+use super::merge_state::{Decision, MergeState, Origin};
 use super::topology::Primary;
 use super::values::{self, Reading};
 use crate::base::{KeyHasher, Rng};
@@ -63,11 +63,12 @@ pub(super) struct Copier<'a> {
     session: &'a Session,
     pub source: Endpoint,
     pub target: Endpoint,
-    pub ledger: Ledger,
+    pub merge_state: MergeState,
     limits: Limits,
     /// Read from the target for the first large value.
     command_limit: Option<usize>,
-    /// Whether a key that the ledger does not know is written without reading the target first.
+    /// Whether a key that the merge state does not know is written without reading the target
+    /// first.
     pub is_first_copy: bool,
     /// Whether every write is read back.
     pub is_verifying: bool,
@@ -78,9 +79,9 @@ pub(super) struct Copier<'a> {
     pub streams: BTreeSet<Vec<u8>>,
     /// Names of keys whose origin is [`Origin::Changed`] or [`Origin::Conflict`].
     kept: BTreeSet<Vec<u8>>,
-    /// Keys for which the ledger has decided on [`Decision::Rewrite`].
+    /// Keys for which the merge state has decided on [`Decision::Rewrite`].
     pub rewritten: Names,
-    /// Keys for which the ledger has decided on [`Decision::Coincide`].
+    /// Keys for which the merge state has decided on [`Decision::Coincide`].
     pub coinciding: Names,
     /// False once the target has refused EVAL; the comparison and the write are then two steps.
     pub has_scripts: bool,
@@ -89,7 +90,7 @@ pub(super) struct Copier<'a> {
     pub deleted: u64,
 }
 
-/// A write that the ledger has decided on.
+/// A write that the merge state has decided on.
 struct Write<'k> {
     key: &'k [u8],
     source: &'k Reading,
@@ -100,14 +101,14 @@ impl<'a> Copier<'a> {
     pub(super) fn new(
         session: &'a Session,
         (source, target): (Endpoint, Endpoint),
-        ledger: Ledger,
+        merge_state: MergeState,
         skips_unsupported: bool,
     ) -> Copier<'a> {
         Copier {
             session,
             source,
             target,
-            ledger,
+            merge_state,
             limits: Limits::new(KeyHasher::seeded(&mut Rng::from_entropy())),
             command_limit: None,
             is_first_copy: true,
@@ -127,7 +128,7 @@ impl<'a> Copier<'a> {
     /// The known names of keys of this origin.
     pub(super) fn kept(&self, origin: Origin) -> impl Iterator<Item = &[u8]> {
         let names = self.kept.iter().map(Vec::as_slice);
-        names.filter(move |key| self.ledger.origin(key) == Some(origin))
+        names.filter(move |key| self.merge_state.origin(key) == Some(origin))
     }
 
     /// Records the values that keys have in the target before the import writes to it.
@@ -138,7 +139,7 @@ impl<'a> Copier<'a> {
         for keys in values::batches(keys, &values::sizes(&mut self.target, keys)?) {
             for (key, value) in keys.iter().zip(values::read(&mut self.target, keys, &self.limits)?)
             {
-                self.ledger.adopt(key, value.fingerprint);
+                self.merge_state.adopt(key, value.fingerprint);
             }
         }
         Ok(())
@@ -150,7 +151,7 @@ impl<'a> Copier<'a> {
     /// If a node does not answer or refuses, or a value is not supported.
     pub(super) fn sync(&mut self, keys: &[Vec<u8>]) -> Result<(), ToolError> {
         let mut sizes = values::sizes(&mut self.source, keys)?;
-        if !self.is_first_copy || keys.iter().any(|key| self.ledger.knows(key)) {
+        if !self.is_first_copy || keys.iter().any(|key| self.merge_state.knows(key)) {
             let theirs = values::sizes(&mut self.target, keys)?;
             sizes.iter_mut().zip(theirs).for_each(|(size, theirs)| *size = theirs.max(*size));
         }
@@ -211,14 +212,14 @@ impl<'a> Copier<'a> {
         }
         for round in 0..MAX_ROUNDS {
             let keys: Vec<&[u8]> = open.iter().map(|(key, _)| *key).collect();
-            let is_new = self.is_first_copy && !keys.iter().any(|key| self.ledger.knows(key));
+            let is_new = self.is_first_copy && !keys.iter().any(|key| self.merge_state.knows(key));
             let targets = match is_new && round == 0 {
                 true => keys.iter().map(|_| Reading::absent()).collect(),
                 false => values::read(&mut self.target, &keys, &self.limits)?,
             };
             let (now, mut writes) = (unix_millis(), Vec::new());
             for ((key, source), target) in open.into_iter().zip(targets) {
-                match self.ledger.decide(key, &source.fingerprint, &target.fingerprint, now) {
+                match self.merge_state.decide(key, &source.fingerprint, &target.fingerprint, now) {
                     Decision::Write => writes.push(Write { key, source, target }),
                     Decision::Rewrite => {
                         self.rewritten.add(key);
@@ -228,7 +229,7 @@ impl<'a> Copier<'a> {
                         self.coinciding.add(key);
                         self.kept.remove(key);
                     }
-                    Decision::Keep(origin) => self.note_kept(key, origin),
+                    Decision::Keep(origin) => self.record_kept(key, origin),
                     Decision::Leave => drop(self.kept.remove(key)),
                 }
             }
@@ -242,7 +243,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Reserves half of the names for conflicts, which matter more.
-    fn note_kept(&mut self, key: &[u8], origin: Origin) {
+    fn record_kept(&mut self, key: &[u8], origin: Origin) {
         let limit = if origin == Origin::Conflict { MAX_NAMES } else { MAX_NAMES / 2 };
         if self.kept.len() < limit {
             self.kept.insert(key.to_vec());
@@ -277,7 +278,7 @@ impl<'a> Copier<'a> {
             }
         }
         for write in &done {
-            self.ledger.written(write.key);
+            self.merge_state.written(write.key);
         }
         let deleted = done.iter().chain(&special).filter(|it| it.source.fingerprint.is_absent());
         self.deleted += deleted.count() as u64;
@@ -335,9 +336,9 @@ impl<'a> Copier<'a> {
             primary.written_offset = Primary::UNKNOWN_OFFSET;
         }
         let entry = self.target.topology.primaries.first().map(|primary| &primary.address);
-        let picture = self.session.survey(entry)?;
+        let topology = self.session.fetch_topology(entry)?;
         for replaces in [false, true] {
-            let mut writer = KeyWriter::new(self.session, &picture, replaces)?;
+            let mut writer = KeyWriter::new(self.session, &topology, replaces)?;
             for write in writes.iter().filter(|it| it.target.fingerprint.is_absent() != replaces) {
                 let Reading { payload, fingerprint, .. } = write.source;
                 let payload = (!fingerprint.is_absent()).then(|| payload.to_vec());

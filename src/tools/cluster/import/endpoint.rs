@@ -224,7 +224,7 @@ impl Endpoint {
         }
         if info.is_replica() && info.text("master_link_status") != "up" {
             let what = format!("{address} is a replica, and the link to its primary is down");
-            return Err(ToolError::Unsound(what));
+            return Err(ToolError::Unhealthy(what));
         }
         self.entry = address.clone();
         Ok(Topology::standalone(address, info))
@@ -396,10 +396,11 @@ pub(super) fn is_forbidden(error: &ToolError) -> bool {
 /// Whether a failover, the end of a migration or a new connection may cure this error.
 pub(super) fn is_transient(error: &ToolError) -> bool {
     match error {
-        ToolError::Unsound(_) => true,
+        ToolError::Unhealthy(_) => true,
         ToolError::Refused { answer, .. } => {
-            error.may_pass() || ["BUSY ", "MOVED ", "ASK "].iter().any(|it| answer.starts_with(it))
+            error.is_transient()
+                || ["BUSY ", "MOVED ", "ASK "].iter().any(|it| answer.starts_with(it))
         }
-        _ => error.may_pass(),
+        _ => error.is_transient(),
     }
 }

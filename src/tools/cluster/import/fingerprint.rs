@@ -13,7 +13,7 @@ pub(super) struct Fingerprint {
     digest: u64,
     /// [`Millis::MAX`] if the key does not expire.
     expiry: Millis,
-    /// Boxed because few keys have any, and the ledger holds a fingerprint for every key.
+    /// Boxed because few keys have any, and the merge state holds a fingerprint for every key.
     fields: Option<Box<ExpiringFields>>,
 }
 

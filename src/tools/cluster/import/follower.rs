@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use super::copier::{Copier, Names, listed};
 use super::endpoint::{BATCH_KEYS, Endpoint, is_transient};
 use super::fence::Fence;
-use super::ledger::Origin;
 use super::libraries::LibraryCopier;
 use super::listener::Listener;
+use super::merge_state::Origin;
 use super::replica;
 use super::target::TargetHealth;
 use super::topology::Primary;
@@ -112,7 +112,7 @@ impl<'a> Follower<'a> {
 
     /// How often a key or library of the source was found to have been written to.
     pub(super) fn source_writes(&self) -> u64 {
-        self.copier.ledger.source_writes + self.libraries.source_writes
+        self.copier.merge_state.source_writes + self.libraries.source_writes
     }
 
     pub(super) fn compare_all_again(&mut self) {
@@ -161,7 +161,7 @@ impl<'a> Follower<'a> {
             let error = match checked.and_then(|()| step(self)) {
                 Err(error) if is_transient(&error) => error,
                 result => {
-                    self.note_writes();
+                    self.record_writes();
                     return result;
                 }
             };
@@ -182,7 +182,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn note_writes(&mut self) {
+    fn record_writes(&mut self) {
         if self.source_writes() != self.counted_writes {
             self.counted_writes = self.source_writes();
             self.last_write = Some(Instant::now());
@@ -215,8 +215,8 @@ impl<'a> Follower<'a> {
 
         let changes = self.copier.target.refresh()?;
         changes.moved.iter().for_each(|slot| self.stale.insert(slot));
-        let Copier { target, ledger, .. } = &mut self.copier;
-        if let Some(reason) = self.health.update(&changes, &target.topology, ledger) {
+        let Copier { target, merge_state, .. } = &mut self.copier;
+        if let Some(reason) = self.health.update(&changes, &target.topology, merge_state) {
             self.libraries.forget_target();
             self.lose_track(reason);
         }
@@ -234,11 +234,12 @@ impl<'a> Follower<'a> {
         let count = self.listeners.len();
         self.listeners.retain(|id, it| topology.primary(id).is_some() && !it.has_failed());
         let lacks_one = |it: &&Primary| !self.listeners.contains_key(&it.id);
-        let unheard: Vec<Primary> = topology.primaries.iter().filter(lacks_one).cloned().collect();
+        let without_listener: Vec<Primary> =
+            topology.primaries.iter().filter(lacks_one).cloned().collect();
         if self.listeners.len() < count {
             self.lose_track("a connection on which the source reports changes was lost");
         }
-        for Primary { id, address, .. } in unheard {
+        for Primary { id, address, .. } in without_listener {
             let login = &self.copier.source.connections.login;
             let listener = match self.feed {
                 Feed::None => return Ok(()),
@@ -280,7 +281,7 @@ impl<'a> Follower<'a> {
                     Side::Target => Vec::new(),
                 };
                 visit(self, page.keys)?;
-                foreign.iter().for_each(|key| self.note_if_misplaced(&primary, key));
+                foreign.iter().for_each(|key| self.record_if_misplaced(&primary, key));
                 cursor = page.next;
             }
         }
@@ -309,10 +310,10 @@ impl<'a> Follower<'a> {
     }
 
     /// Records a foreign key that the verification has not found through the owner of its slot.
-    fn note_if_misplaced(&mut self, node: &Primary, key: &[u8]) {
+    fn record_if_misplaced(&mut self, node: &Primary, key: &[u8]) {
         const COUNT: usize = 1000;
         let (copier, slot) = (&mut self.copier, Slot::of(key));
-        let is_found = copier.ledger.is_from_source(key) || copier.skipped.contains_key(key);
+        let is_found = copier.merge_state.is_from_source(key) || copier.skipped.contains_key(key);
         if !copier.is_verifying || is_found || self.misplaced.is_full() {
             return;
         }
@@ -329,10 +330,11 @@ impl<'a> Follower<'a> {
 
     /// Fails if keys differ, and the cause may be a loss in the target instead of an application.
     fn check_loss(&self) -> Result<(), ToolError> {
-        let loss = self.health.possible_loss.as_ref().filter(|_| self.copier.ledger.has_differed);
+        let loss =
+            self.health.possible_loss.as_ref().filter(|_| self.copier.merge_state.has_differed);
         let Some(loss) = loss else { return Ok(()) };
         let (copier, origins) = (&self.copier, [Origin::Conflict, Origin::Changed]);
-        match origins.iter().map(|it| copier.ledger.count(*it, unix_millis())).sum::<u64>() {
+        match origins.iter().map(|it| copier.merge_state.count(*it, unix_millis())).sum::<u64>() {
             0 => Ok(()),
             keys => Err(ToolError::Failed(format!(
                 "{keys} keys differ from the source and may have been lost, because {loss}: {}",
@@ -349,11 +351,11 @@ impl<'a> Follower<'a> {
     fn compare_stale(&mut self) -> Result<(), ToolError> {
         let slots = std::mem::take(&mut self.stale);
         let label = if self.copier.is_first_copy { "copying" } else { "comparing" };
-        self.copier.ledger.begin_scan();
+        self.copier.merge_state.begin_scan();
         for (side, label) in [(Side::Source, label), (Side::Target, "looking for deleted keys")] {
             self.scan(side, label, |this, mut keys| {
                 keys.retain(|key| {
-                    slots.contains(Slot::of(key)) && !this.copier.ledger.is_compared(key)
+                    slots.contains(Slot::of(key)) && !this.copier.merge_state.is_compared(key)
                 });
                 // SCAN may return a key twice.
                 keys.sort_unstable();
@@ -410,7 +412,7 @@ impl<'a> Follower<'a> {
             self.poll()?;
             self.retry(Self::check)?;
             if self.stale.is_empty() {
-                self.copier.ledger.target_repaired();
+                self.copier.merge_state.target_repaired();
                 return self.check_loss();
             }
         }

@@ -32,19 +32,19 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub(super) fn note<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
+    pub(super) fn mark_changed<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
         for key in keys {
             if self.all.is_none() && self.keys.insert(key.to_vec()) {
                 self.bytes += key.len() + NAME_OVERHEAD;
             }
             // A single name of any length is kept.
             if self.bytes > PENDING_BYTES && self.keys.len() > 1 {
-                self.note_all("keys change faster than they are copied");
+                self.mark_all_changed("keys change faster than they are copied");
             }
         }
     }
 
-    pub(super) fn note_all(&mut self, reason: &'static str) {
+    pub(super) fn mark_all_changed(&mut self, reason: &'static str) {
         *self = Pending { all: Some(reason), ..Pending::default() };
     }
 }
@@ -131,9 +131,9 @@ fn receive_invalidations(link: &mut Link, pending: &Mutex<Pending>) -> Result<()
     while let Value::Push(push) = link.read()? {
         match &push[..] {
             [kind, keys] if kind.text() == Some(b"invalidate") => match keys.items() {
-                Some(keys) => pending.lock().note(keys.iter().filter_map(Value::text)),
+                Some(keys) => pending.lock().mark_changed(keys.iter().filter_map(Value::text)),
                 // The message does not say which database.
-                None => pending.lock().note_all("a database of the source was flushed"),
+                None => pending.lock().mark_all_changed("a database of the source was flushed"),
             },
             _ => {}
         }
@@ -149,9 +149,9 @@ mod tests {
     fn names_beyond_the_limit_are_replaced_by_a_full_comparison() {
         let half = |byte| vec![byte; PENDING_BYTES / 2 - NAME_OVERHEAD];
         let mut pending = Pending::default();
-        pending.note([half(1), half(2), half(2)].iter().map(Vec::as_slice));
+        pending.mark_changed([half(1), half(2), half(2)].iter().map(Vec::as_slice));
         assert_eq!((pending.keys.len(), pending.all), (2, None));
-        pending.note([b"a".as_slice(), b"b"].into_iter());
+        pending.mark_changed([b"a".as_slice(), b"b"].into_iter());
         assert!(pending.keys.is_empty() && pending.all.is_some());
     }
 }

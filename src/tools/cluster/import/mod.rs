@@ -1,7 +1,7 @@
 //! `import`: copies the keys and functions of a server or cluster that is in use.
 //!
 //! The [`follower`] scans the source and receives the names of changed keys from [`listener`]s.
-//! The [`copier`] reads such keys on both sides, and the [`ledger`] decides which may be
+//! The [`copier`] reads such keys on both sides, and the [`merge_state`] decides which may be
 //! overwritten. [`finish`] verifies the result and, for a cut-over, [`fence`]s the source.
 
 mod copier;
@@ -10,9 +10,9 @@ mod fence;
 mod fingerprint;
 mod finish;
 mod follower;
-mod ledger;
 mod libraries;
 mod listener;
+mod merge_state;
 mod replica;
 mod report;
 mod snapshot;
@@ -26,7 +26,7 @@ use self::copier::Copier;
 use self::endpoint::{Endpoint, is_transient};
 use self::finish::Ending;
 use self::follower::{Feed, Follower, Side};
-use self::ledger::Ledger;
+use self::merge_state::MergeState;
 use super::Session;
 use super::address::{Address, Url};
 use super::error::ToolError;
@@ -91,8 +91,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
             target.keys()
         ))?;
     }
-    let ledger = Ledger::new(options.delete_extra);
-    let copier = Copier::new(session, (source, target), ledger, options.skip_unsupported);
+    let merge_state = MergeState::new(options.delete_extra);
+    let copier = Copier::new(session, (source, target), merge_state, options.skip_unsupported);
     let mut follower = Follower::new(session.show, copier);
     follower.wants_cut_over = options.cut_over;
     match import(&mut follower, options) {
@@ -103,9 +103,9 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
 
 fn open_target(session: &Session, options: &Options) -> Result<Endpoint, ToolError> {
     let entry = session.entry(options.node.as_ref());
-    if !session.survey(Some(&entry))?.uncovered().is_empty() {
+    if !session.fetch_topology(Some(&entry))?.uncovered().is_empty() {
         let what = "some slots have no owner: run `redpoll cluster fix` first".to_owned();
-        return Err(ToolError::Unsound(what));
+        return Err(ToolError::Unhealthy(what));
     }
     Endpoint::open(&entry, session.login.clone(), 0).and_then(|target| match target.keys() {
         keys @ 1.. if !options.replace => Err(ToolError::Usage(format!(

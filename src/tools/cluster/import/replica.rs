@@ -155,7 +155,7 @@ impl Replica {
             parsed.map_err(|_| self.stream.strange("PSYNC"))?;
             let is_done = self.batch.is_empty();
             if !is_done {
-                note(self.batch.request(self.parser.input(), 0), control, pending)?;
+                mark_changed(self.batch.request(self.parser.input(), 0), control, pending)?;
             }
             self.parser.consume(&mut self.batch);
             if is_done {
@@ -166,7 +166,7 @@ impl Replica {
 }
 
 /// Notes the keys of a command in any database: comparing a key that has not changed is harmless.
-fn note(
+fn mark_changed(
     request: RawRequest<'_>,
     control: &mut Link,
     pending: &Mutex<Pending>,
@@ -174,17 +174,21 @@ fn note(
     let found = Table::get().find_named_in(request);
     match found.filter(|command| command.spec.arity.accepts(request.len())) {
         Some(command) if WHOLE_DATABASE.contains(&command.spec.name) => {
-            pending.lock().note_all("a database of the source was flushed or swapped");
+            pending.lock().mark_all_changed("a database of the source was flushed or swapped");
         }
         Some(command) => {
-            pending.lock().note(keys::in_order(command, request).map(|index| request.arg(index)));
+            pending
+                .lock()
+                .mark_changed(keys::in_order(command, request).map(|index| request.arg(index)));
         }
         None => {
             let mut question = vec![b"COMMAND".as_slice(), b"GETKEYS"];
             question.extend((0..request.len()).map(|index| request.arg(index)));
             match control.call(&question)?.items() {
-                Some(keys) => pending.lock().note(keys.iter().filter_map(Value::text)),
-                None => pending.lock().note_all("the source ran a command that names no keys"),
+                Some(keys) => pending.lock().mark_changed(keys.iter().filter_map(Value::text)),
+                None => {
+                    pending.lock().mark_all_changed("the source ran a command that names no keys")
+                }
             }
         }
     }

@@ -9,7 +9,7 @@ use super::copier::{listed, quoted};
 use super::fence::{FINAL_PAUSE, Fence, Writes};
 use super::finish::Ending;
 use super::follower::Follower;
-use super::ledger::Origin;
+use super::merge_state::Origin;
 use crate::engine::unix_millis;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::show;
@@ -53,13 +53,13 @@ impl Imported {
         let skipped = copier.skipped.iter();
         Imported {
             keys: copier.target.keys(),
-            verified: copier.ledger.count(Origin::Copied, now),
+            verified: copier.merge_state.count(Origin::Copied, now),
             restless: ending.restless,
             libraries: follower.libraries.count(),
             sources: copier.source.topology.primaries.len(),
             deleted: copier.deleted,
-            changed_in_cluster: copier.ledger.count(Origin::Changed, now),
-            conflicts: copier.ledger.count(Origin::Conflict, now),
+            changed_in_cluster: copier.merge_state.count(Origin::Changed, now),
+            conflicts: copier.merge_state.count(Origin::Conflict, now),
             conflicting_keys: copier.kept(Origin::Conflict).map(show::json_bytes).collect(),
             conflicting_libraries: libraries.map(|name| show::json_bytes(name)).collect(),
             skipped: skipped
@@ -161,8 +161,8 @@ fn warnings(follower: &Follower<'_>, ending: &Ending) -> Vec<String> {
 pub(super) fn problem(follower: &Follower<'_>, expects_writers: bool) -> Option<String> {
     let copier = &follower.copier;
     // Counting takes long, and the source may be paused.
-    let count = |origin| match copier.ledger.has_differed {
-        true => copier.ledger.count(origin, unix_millis()),
+    let count = |origin| match copier.merge_state.has_differed {
+        true => copier.merge_state.count(origin, unix_millis()),
         false => 0,
     };
     if let conflicts @ 1.. = count(Origin::Conflict) {

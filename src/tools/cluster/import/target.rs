@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ledger::Ledger;
+use super::merge_state::MergeState;
 use super::topology::{Changes, Primary, Topology};
 
 /// The replication offsets of the target's primaries at one moment, by node ID.
@@ -26,9 +26,9 @@ impl Checkpoint {
 /// The import's knowledge of which of its writes the target may have lost.
 pub(super) struct TargetHealth {
     checkpoint: Checkpoint,
-    /// The nodes that have all writes that the ledger's journal no longer covers.
+    /// The nodes that have all writes that the merge state's journal no longer covers.
     up_to_date: BTreeSet<String>,
-    /// Set, with the reason, if the target may have lost keys that the ledger cannot identify.
+    /// Set, with the reason, if the target may have lost keys that the merge state cannot identify.
     pub possible_loss: Option<String>,
     /// Set when keys were evicted; a live import then looks for imported ones among them.
     pub has_evicted: bool,
@@ -45,7 +45,7 @@ impl TargetHealth {
         &mut self,
         changes: &Changes,
         now: &Topology,
-        ledger: &mut Ledger,
+        merge_state: &mut MergeState,
     ) -> Option<&'static str> {
         if changes.has_evicted {
             self.possible_loss = Some("the cluster has evicted keys (see maxmemory)".to_owned());
@@ -60,7 +60,7 @@ impl TargetHealth {
         let mut owners = now.primaries.iter().filter(|primary| !primary.slots.is_empty());
         if changes.may_lack_writes || !changes.restarted.is_empty() {
             let are_up_to_date = owners.all(|primary| self.up_to_date.contains(&primary.id));
-            if !ledger.target_failed_over() || !are_up_to_date {
+            if !merge_state.target_failed_over() || !are_up_to_date {
                 let reason = "a replica that was far behind has been promoted".to_owned();
                 self.possible_loss.get_or_insert(reason);
             }
@@ -75,7 +75,7 @@ impl TargetHealth {
             return Some("a primary of the cluster has changed");
         }
         if self.checkpoint.is_replicated(now) {
-            ledger.checkpoint();
+            merge_state.checkpoint();
             (self.checkpoint, self.up_to_date) = (Checkpoint::of(now), node_ids(now));
         }
         changes.has_flushed.then_some("the cluster was flushed")

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::{Slot, SlotSet};
 use crate::resp::Value;
 use crate::tools::cluster::address::Address;
+use crate::tools::cluster::discovery;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, words};
 use crate::tools::cluster::member::{Health, Member};
-use crate::tools::cluster::picture::Node;
-use crate::tools::cluster::survey;
+use crate::tools::cluster::topology::Node;
 
 /// The fields of a node's INFO.
 #[derive(Clone, Debug, Default)]
@@ -197,7 +197,7 @@ impl Topology {
         topology.primaries.sort_by(|one, other| one.id.cmp(&other.id));
         match assigned.iter().next() {
             Some(slot) => Err(failure.unwrap_or_else(|| {
-                ToolError::Unsound(format!("slot {slot} of the cluster of {entry} is not served"))
+                ToolError::Unhealthy(format!("slot {slot} of the cluster of {entry} is not served"))
             })),
             None => Ok(topology),
         }
@@ -264,6 +264,6 @@ impl NodeReading {
     /// # Errors
     /// If the node does not answer, or is in no cluster.
     pub(super) fn read(link: &mut Link) -> Result<NodeReading, ToolError> {
-        Ok(NodeReading { node: survey::ask(link)?, info: Info::read(link)? })
+        Ok(NodeReading { node: discovery::ask(link)?, info: Info::read(link)? })
     }
 }

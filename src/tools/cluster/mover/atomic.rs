@@ -11,9 +11,9 @@ use crate::tools::cluster::address::Address;
 use crate::tools::cluster::balance::{Move, Reason};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::{Link, Links, words};
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::wait::{Poll, wait_for};
-use crate::tools::cluster::{Session, ranges, show, survey};
+use crate::tools::cluster::{Session, discovery, ranges, show};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long after the end of a migration the target may take to report the slots as its own.
@@ -97,10 +97,10 @@ pub(super) fn is_supported(link: &mut Link) -> Result<bool, ToolError> {
 /// If a node does not answer.
 pub(in crate::tools::cluster) fn travelling(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
 ) -> Result<Vec<Move>, ToolError> {
     let mut moves = Vec::new();
-    for primary in picture.primaries().filter(|primary| !primary.slots.is_empty()) {
+    for primary in topology.primaries().filter(|primary| !primary.slots.is_empty()) {
         let jobs = match Job::list(&mut session.link(&primary.address)?) {
             // The node lacks the command.
             Err(ToolError::Refused { .. }) => continue,
@@ -202,7 +202,7 @@ fn running(links: &mut Links, at: &Address, slots: &[Slot]) -> Result<Option<Job
 }
 
 fn owns(links: &mut Links, at: &Address, id: NodeId, slots: &SlotSet) -> Result<bool, ToolError> {
-    let node = survey::ask(links.to(at)?)?;
+    let node = discovery::ask(links.to(at)?)?;
     Ok(node.me.id == id && slots.iter().all(|slot| node.me.slots.contains(slot)))
 }
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::base::{NodeId, Slot};
 use crate::tools::cluster::address::Address;
+use crate::tools::cluster::discovery;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::Links;
 use crate::tools::cluster::member::{Health, Member};
-use crate::tools::cluster::picture::{Node, Picture};
-use crate::tools::cluster::survey;
+use crate::tools::cluster::topology::{Node, Topology};
 
 /// One end of a move.
 #[derive(Clone, Debug)]
@@ -34,9 +34,9 @@ pub(super) struct Endpoints {
 pub(super) struct Replicas(BTreeMap<NodeId, Vec<NodeId>>);
 
 impl Replicas {
-    pub(super) fn of(picture: &Picture) -> Replicas {
+    pub(super) fn of(topology: &Topology) -> Replicas {
         let mut replicas: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
-        for member in picture.everybody() {
+        for member in topology.all_members() {
             if let Some(primary) = member.primary {
                 replicas.entry(primary).or_default().push(member.id);
             }
@@ -74,7 +74,7 @@ pub(super) fn find(
 ) -> Result<Endpoints, ToolError> {
     let mut failure = None;
     for address in known {
-        match links.to(address).and_then(survey::ask) {
+        match links.to(address).and_then(discovery::ask) {
             Ok(node) => return from_view(&node, replicas, to, slots),
             Err(error) => {
                 links.forget();

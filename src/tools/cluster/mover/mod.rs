@@ -30,7 +30,7 @@ use super::error::ToolError;
 use super::interrupt::Interrupt;
 use super::link::Links;
 use super::member::Member;
-use super::picture::Picture;
+use super::topology::Topology;
 use super::{Session, databases, ranges, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, SlotSet};
@@ -100,28 +100,28 @@ struct Work<'a> {
 /// The cause, with the slots that have moved or are unfinished. Every slot keeps an owner.
 pub(super) fn carry_out(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     moves: &[Move],
     options: &MoveOptions,
 ) -> Result<usize, ToolError> {
     let mut links = session.links();
-    steps::check_databases(&mut links, picture, moves)?;
-    steps::close_arrived(&mut links, picture)?;
+    steps::check_databases(&mut links, topology, moves)?;
+    steps::close_arrived(&mut links, topology)?;
     // Open slots come first, because a node with an open slot refuses atomic migrations.
     let phase = |wanted: Reason| {
         let is_wanted = |one: &&Move| one.reason.min(Reason::Asked) == wanted;
         let moves: Vec<Move> = moves.iter().filter(is_wanted).copied().collect();
-        steps::divide(&mut links, picture, &moves, options)
+        steps::divide(&mut links, topology, &moves, options)
     };
     let phases = [Reason::Begun, Reason::Travels, Reason::Asked].into_iter().map(phase);
     let phases: Vec<VecDeque<Step>> = phases.collect::<Result<_, _>>()?;
-    let evictions = Evictions::read(session, picture, moves);
+    let evictions = Evictions::read(session, topology, moves);
     let work = Work {
         session,
         options,
-        addresses: picture.nodes.iter().map(|node| node.me.address.clone()).collect(),
-        indexes: picture.nodes.iter().enumerate().map(|(at, node)| (node.me.id, at)).collect(),
-        replicas: Replicas::of(picture),
+        addresses: topology.nodes.iter().map(|node| node.me.address.clone()).collect(),
+        indexes: topology.nodes.iter().enumerate().map(|(at, node)| (node.me.id, at)).collect(),
+        replicas: Replicas::of(topology),
         steps: Mutex::default(),
         active: Mutex::default(),
         failure: Mutex::default(),
@@ -280,7 +280,7 @@ impl Work<'_> {
                 ToolError::Migration { why, .. } if !why.starts_with("Unable to connect")
             );
             restarts += usize::from(had_begun);
-            if !error.may_pass() || restarts > RESTARTS_MAX || self.interrupt.is_set() {
+            if !error.is_transient() || restarts > RESTARTS_MAX || self.interrupt.is_set() {
                 return Err(error);
             }
             if failing_since.is_none() || had_begun || progress.keys_done() > keys_before {

@@ -10,7 +10,7 @@ use crate::tools::cluster::address::Address;
 use crate::tools::cluster::balance::{Move, by_pair};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::member::Member;
-use crate::tools::cluster::picture::{Node, Picture};
+use crate::tools::cluster::topology::{Node, Topology};
 use crate::tools::cluster::wait::{Poll, wait_for};
 use crate::tools::cluster::{Session, ranges, show};
 
@@ -32,8 +32,8 @@ impl Outcome<'_> {
     /// If no node answers, or a primary keeps reporting an old owner.
     pub(super) fn verify(&self) -> Result<(), ToolError> {
         wait_for("all primaries to see the new owners of the slots", AGREEMENT_LIMIT, || {
-            let picture = self.survey()?;
-            let wanted = self.wanted(&picture);
+            let topology = self.fetch_topology()?;
+            let wanted = self.wanted(&topology);
             let unseen = |node: &Node| -> SlotSet {
                 let claims = node.claims();
                 let lacking = wanted.iter().map(|(to, slots)| match claims.get(to) {
@@ -42,7 +42,7 @@ impl Outcome<'_> {
                 });
                 lacking.flat_map(|slots| slots.iter().collect::<Vec<_>>()).collect()
             };
-            let primaries = picture.nodes.iter().filter(|node| node.me.is_primary());
+            let primaries = topology.nodes.iter().filter(|node| node.me.is_primary());
             let behind = primaries.map(|node| (&node.me.address, unseen(node)));
             let behind: Vec<_> = behind.filter(|(_, slots)| !slots.is_empty()).collect();
             Ok(behind.first().map_or(Poll::Done(()), |(node, slots)| Poll::Pending {
@@ -57,18 +57,18 @@ impl Outcome<'_> {
 
     /// What has moved, what is unfinished, and how to continue.
     pub(super) fn describe(&self) -> String {
-        let Ok(picture) = self.survey() else {
+        let Ok(topology) = self.fetch_topology() else {
             return "no node answers, so some slots may be partly moved; run `redpoll cluster \
                     check` when the nodes are back"
                 .to_owned();
         };
-        let owners = picture.owners();
+        let owners = topology.owners();
         let arrived = |(to, slots): &(NodeId, SlotSet)| {
             slots.iter().filter(|slot| owners[slot.index()] == Some(*to)).count()
         };
-        let moved: usize = self.wanted(&picture).iter().map(arrived).sum();
+        let moved: usize = self.wanted(&topology).iter().map(arrived).sum();
         let mut parts = vec![format!("{moved} of {} slots have moved", self.moves.len())];
-        let open = picture.primaries().flat_map(|primary| &primary.open);
+        let open = topology.primaries().flat_map(|primary| &primary.open);
         let open: SlotSet = open.map(|open| open.slot).collect();
         if !open.is_empty() {
             parts.push(format!(
@@ -76,12 +76,12 @@ impl Outcome<'_> {
                 ranges::show_short(&open)
             ));
         }
-        let running = travelling(self.session, &picture).unwrap_or_default();
+        let running = travelling(self.session, &topology).unwrap_or_default();
         let running: SlotSet = running.iter().map(|one| one.slot).collect();
         if !running.is_empty() {
             parts.push(still_running(&running));
         }
-        let silent = picture.silent.iter().filter(|silent| silent.seen.is_primary());
+        let silent = topology.silent.iter().filter(|silent| silent.seen.is_primary());
         parts.extend(silent.map(|silent| {
             format!("the state of {} is unknown: it does not answer", silent.seen.address)
         }));
@@ -92,16 +92,17 @@ impl Outcome<'_> {
     }
 
     /// The slots by the primary that should own them now: the target, or its promoted replica.
-    fn wanted(&self, picture: &Picture) -> Vec<(NodeId, SlotSet)> {
-        let all: Vec<&Member> = picture.everybody().collect();
+    fn wanted(&self, topology: &Topology) -> Vec<(NodeId, SlotSet)> {
+        let all: Vec<&Member> = topology.all_members().collect();
         let current = |to| self.replicas.primary(to, &all).map_or(to, |primary| primary.id);
         by_pair(self.moves).into_iter().map(|(_, to, slots)| (current(to), slots)).collect()
     }
 
-    fn survey(&self) -> Result<Picture, ToolError> {
-        let mut pictures = self.addresses.iter().map(|node| self.session.survey(Some(node)));
-        let picture = pictures.find_map(Result::ok);
-        picture.ok_or_else(|| ToolError::Failed("no node answers any more".to_owned()))
+    fn fetch_topology(&self) -> Result<Topology, ToolError> {
+        let mut topologies =
+            self.addresses.iter().map(|node| self.session.fetch_topology(Some(node)));
+        let topology = topologies.find_map(Result::ok);
+        topology.ok_or_else(|| ToolError::Failed("no node answers any more".to_owned()))
     }
 }
 
@@ -110,10 +111,10 @@ impl Outcome<'_> {
 pub(super) struct Evictions(BTreeMap<Address, u64>);
 
 impl Evictions {
-    pub(super) fn read(session: &Session, picture: &Picture, moves: &[Move]) -> Evictions {
+    pub(super) fn read(session: &Session, topology: &Topology, moves: &[Move]) -> Evictions {
         let targets: BTreeSet<NodeId> = moves.iter().map(|one| one.to).collect();
         let counter = |target: NodeId| {
-            let address = &picture.node(target)?.me.address;
+            let address = &topology.node(target)?.me.address;
             Some((address.clone(), evicted_keys(session, address)?))
         };
         Evictions(targets.into_iter().filter_map(counter).collect())

@@ -8,7 +8,7 @@ use crate::tools::cluster::balance::{Move, Reason, by_pair};
 use crate::tools::cluster::databases;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::link::Links;
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::topology::Topology;
 
 /// The most slots, and about the most keys, that a key-by-key step opens together. Clients are
 /// redirected with ASK while a slot is open.
@@ -53,7 +53,7 @@ impl Step {
 /// If a node does not answer, or lacks the protocol that the options demand.
 pub(super) fn divide(
     links: &mut Links,
-    picture: &Picture,
+    topology: &Topology,
     moves: &[Move],
     options: &MoveOptions,
 ) -> Result<VecDeque<Step>, ToolError> {
@@ -65,7 +65,7 @@ pub(super) fn divide(
     for (from, to, slots) in by_pair(moves) {
         let mut atomic = is_running || prefers_atomic;
         for id in [from, to] {
-            let Some(node) = picture.node(id).filter(|_| atomic && !is_running) else { continue };
+            let Some(node) = topology.node(id).filter(|_| atomic && !is_running) else { continue };
             atomic = match supports_atomic.get(&id) {
                 Some(known) => *known,
                 None => atomic::is_supported(links.to(&node.me.address)?)?,
@@ -77,7 +77,7 @@ pub(super) fn divide(
             }
         }
         let step = Step { from, to, slots: slots.iter().collect(), atomic, keys: 0 };
-        queues.push(match picture.node(from) {
+        queues.push(match topology.node(from) {
             _ if atomic => [step].into(),
             Some(node) => {
                 let counts = databases::count_keys(links.to(&node.me.address)?, &step.slots)?;
@@ -99,11 +99,11 @@ pub(super) fn divide(
 /// If a target lacks one, or a node does not answer.
 pub(super) fn check_databases(
     links: &mut Links,
-    picture: &Picture,
+    topology: &Topology,
     moves: &[Move],
 ) -> Result<(), ToolError> {
     for (from, to, slots) in by_pair(moves) {
-        let Some((from, to)) = picture.node(from).zip(picture.node(to)) else { continue };
+        let Some((from, to)) = topology.node(from).zip(topology.node(to)) else { continue };
         let (from, to) = (&from.me.address, &to.me.address);
         let slots: Vec<Slot> = slots.iter().collect();
         for database in databases::in_use(links.to(from)?)? {
@@ -127,9 +127,9 @@ pub(super) fn check_databases(
 ///
 /// # Errors
 /// If a node refuses or does not answer.
-pub(super) fn close_arrived(links: &mut Links, picture: &Picture) -> Result<(), ToolError> {
-    for source in picture.primaries() {
-        for slot in picture.arrived(source).iter() {
+pub(super) fn close_arrived(links: &mut Links, topology: &Topology) -> Result<(), ToolError> {
+    for source in topology.primaries() {
+        for slot in topology.arrived(source).iter() {
             links.to(&source.address)?.ask(&["CLUSTER", "SETSLOT", &slot.to_string(), "STABLE"])?;
         }
     }

@@ -4,8 +4,8 @@
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::member::Member;
 use crate::tools::cluster::operation::Operation;
-use crate::tools::cluster::picture::Picture;
 use crate::tools::cluster::status::Info;
+use crate::tools::cluster::topology::Topology;
 
 /// Waits until `obstacle` returns `None` for the INFO of `node`.
 fn wait_for_info(
@@ -62,7 +62,7 @@ pub(super) fn restart_notice(primary: &Member) -> String {
 /// `is_confirmed`: the user has already agreed to it.
 pub(super) fn restart_if_stuck(
     operation: &Operation<'_>,
-    picture: &Picture,
+    topology: &Topology,
     primary: &Member,
     is_confirmed: bool,
 ) -> Result<bool, ToolError> {
@@ -71,14 +71,14 @@ pub(super) fn restart_if_stuck(
     let is_leader = !info.is_replica()
         && info.text("shard_promise") != "waiting"
         && info.number("shard_whole") == 1
-        && picture.agrees();
+        && topology.agrees();
     let has_enough_replicas = info.number("connected_slaves") >= info.number("shard_acks_needed");
-    if !is_leader || !has_enough_replicas || !info.lacks_members(picture) {
+    if !is_leader || !has_enough_replicas || !info.lacks_members(topology) {
         return Ok(false);
     }
     if !is_confirmed {
         let notice = restart_notice(primary);
-        let declined = |_| ToolError::Unsound(format!("not confirmed: {notice}"));
+        let declined = |_| ToolError::Unhealthy(format!("not confirmed: {notice}"));
         operation.session.show.confirm(&format!("{notice} Continue?")).map_err(declined)?;
     }
     link.ask(&["CLUSTER", "FAILOVER", "GIVE-UP-DATA"])?;

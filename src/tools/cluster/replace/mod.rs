@@ -9,18 +9,18 @@ mod verify;
 
 use serde::Serialize;
 
-use self::plan::{Facts, Plan};
+use self::plan::{Plan, PlanInputs};
 use self::verify::Baseline;
 use super::address::Address;
 use super::error::ToolError;
 use super::failover::{self, Mode};
 use super::link::Link;
 use super::member::Member;
-use super::newcomer::{self, Copied, CopyOptions, Newcomer};
+use super::new_node::{self, Copied, CopyOptions, NewNode};
 use super::operation::{Operation, RUN_AGAIN};
-use super::picture::{Node, Picture};
 use super::status::{self, Info};
-use super::{Session, leave, show, survey, sync};
+use super::topology::{Node, Topology};
+use super::{Session, discovery, leave, show, sync};
 use crate::base::NodeId;
 use crate::resp::Value;
 
@@ -70,14 +70,14 @@ struct Replacement<'a> {
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let (address, rest) = options.nodes.split_last().expect("clap requires two");
     let address: Address = address.parse().map_err(ToolError::Usage)?;
-    let (picture, name) = fetch_topology(session, rest, &address)?;
-    let mut newcomer = Newcomer::open(session, &address, &picture)?;
-    let new = newcomer.node.me.clone();
-    let Some(old) = find_old(&picture, &name, &new)? else {
-        return confirm_done(session, &picture, &name, &new);
+    let (topology, name) = fetch_topology(session, rest, &address)?;
+    let mut new_node = NewNode::open(session, &address, &topology)?;
+    let new = new_node.node.me.clone();
+    let Some(old) = find_old(&topology, &name, &new)? else {
+        return confirm_done(session, &topology, &name, &new);
     };
-    let plan = plan::plan(&picture, old, &new, &gather(session, &picture, old, &new, options)?)?;
-    let others = picture.nodes.iter().map(|node| &node.me).filter(|me| me.id != new.id);
+    let plan = plan::plan(&topology, old, &new, &gather(session, &topology, old, &new, options)?)?;
+    let others = topology.nodes.iter().map(|node| &node.me).filter(|me| me.id != new.id);
     let nearest = others.min_by_key(|me| (me.id != old.id, me.is_replica)).unwrap_or(&new);
     let (primary, model) = match plan {
         Plan::Primary => (&new, nearest),
@@ -87,25 +87,25 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let before = Info::fetch(&model.address, &session.login).unwrap_or_default();
     // What a node has lost as a replica counts, also if that was before this run.
     let baseline =
-        if new.is_replica { Baseline::default() } else { Baseline::of(&newcomer.info()?) };
+        if new.is_replica { Baseline::default() } else { Baseline::of(&new_node.info()?) };
     let replacement = Replacement { old, new: &new, plan, primary, model, before, baseline };
-    replacement.check_replica_count(&picture, &mut newcomer)?;
-    replacement.check(session, &mut newcomer)?;
-    let will_restart = replacement.confirm(session, &picture)?;
-    let (copied, picture) = Operation::run(session, RUN_AGAIN, |operation| {
+    replacement.check_replica_count(&topology, &mut new_node)?;
+    replacement.check(session, &mut new_node)?;
+    let will_restart = replacement.confirm(session, &topology)?;
+    let (copied, topology) = Operation::run(session, RUN_AGAIN, |operation| {
         // A primary that has taken over has its shard's functions.
         let has_functions = plan != Plan::Primary || !new.slots.is_empty();
-        let mut copied = newcomer.copy_from(operation, model, has_functions, &options.copy)?;
+        let mut copied = new_node.copy_from(operation, model, has_functions, &options.copy)?;
         copied.compare(session, &Member { is_replica: has_functions, ..new.clone() }, model);
-        let picture = replacement.give_role(operation, &mut newcomer, &picture)?;
-        replacement.remove_old(operation, &picture, will_restart)?;
+        let topology = replacement.give_role(operation, &mut new_node, &topology)?;
+        replacement.remove_old(operation, &topology, will_restart)?;
         if plan != Plan::Primary || !new.slots.is_empty() {
             operation.advise(format!("repair that; {} has been replaced", old.name()));
-            verify::writable(operation, &picture, primary)?;
+            verify::writable(operation, &topology, primary)?;
         }
-        Ok((copied, picture))
+        Ok((copied, topology))
     })?;
-    session.show.say(leave::farewell(session, &picture, old));
+    session.show.say(leave::removal_message(session, &topology, old));
     let replica_of = (primary.id != new.id).then_some(primary);
     let role =
         replica_of.map_or("a primary".to_owned(), |it| format!("a replica of {}", it.name()));
@@ -125,56 +125,56 @@ fn fetch_topology(
     session: &Session,
     words: &[String],
     new: &Address,
-) -> Result<(Picture, String), ToolError> {
+) -> Result<(Topology, String), ToolError> {
     let name = words.last().cloned().unwrap_or_default();
-    let is_cluster = |picture: &Picture| picture.everybody().count() > 1;
-    let mut picture = match session.survey_for(words) {
-        Ok((picture, _)) if is_cluster(&picture) => picture,
-        first => match session.survey(Some(new)) {
-            Ok(picture) if is_cluster(&picture) => picture,
+    let is_cluster = |topology: &Topology| topology.all_members().count() > 1;
+    let mut topology = match session.topology_for(words) {
+        Ok((topology, _)) if is_cluster(&topology) => topology,
+        first => match session.fetch_topology(Some(new)) {
+            Ok(topology) if is_cluster(&topology) => topology,
             _ => first?.0,
         },
     };
     // A node that has just died, or a failover that has just happened, takes a moment to show.
-    let is_settled = |picture: &Picture| {
-        let mut owners = picture.silent.iter().filter(|silent| !silent.seen.slots.is_empty());
-        picture.agrees() && owners.all(|one| one.refused || !picture.is_reached(one.seen.id))
+    let is_settled = |topology: &Topology| {
+        let mut owners = topology.silent.iter().filter(|silent| !silent.seen.slots.is_empty());
+        topology.agrees() && owners.all(|one| one.refused || !topology.is_reached(one.seen.id))
     };
-    if !is_settled(&picture) {
-        picture = survey::settled(&picture.nodes[0].me.address, &session.login, is_settled)?;
+    if !is_settled(&topology) {
+        topology = discovery::settled(&topology.nodes[0].me.address, &session.login, is_settled)?;
     }
-    if let (Err(_), Ok(address)) = (picture.find(&name), name.parse::<Address>()) {
+    if let (Err(_), Ok(address)) = (topology.find(&name), name.parse::<Address>()) {
         let forgotten = ask(session, &address).filter(|old| {
-            let knows_cluster = old.others.iter().any(|other| picture.node(other.id).is_some());
-            knows_cluster && picture.member(old.me.id).is_none() && old.me.slots.is_empty()
+            let knows_cluster = old.others.iter().any(|other| topology.node(other.id).is_some());
+            knows_cluster && topology.member(old.me.id).is_none() && old.me.slots.is_empty()
         });
-        picture.nodes.extend(forgotten);
+        topology.nodes.extend(forgotten);
     }
-    Ok((picture, name))
+    Ok((topology, name))
 }
 
 /// The view of the node at `address`, if one answers there.
 fn ask(session: &Session, address: &Address) -> Option<Node> {
-    survey::ask(&mut Link::open(address, &session.login, survey::REPLY_TIMEOUT).ok()?).ok()
+    discovery::ask(&mut Link::open(address, &session.login, discovery::REPLY_TIMEOUT).ok()?).ok()
 }
 
 /// The old node; `None` if it has left and the new one is in the cluster. The new node may have the
 /// old one's address.
 fn find_old<'a>(
-    picture: &'a Picture,
+    topology: &'a Topology,
     name: &str,
     new: &Member,
 ) -> Result<Option<&'a Member>, ToolError> {
-    let mut others = picture.clone();
+    let mut others = topology.clone();
     others.nodes.retain(|node| node.me.id != new.id);
     others.silent.retain(|silent| silent.seen.id != new.id);
-    let is_ambiguous = others.everybody().any(|member| member.id.to_string().starts_with(name));
+    let is_ambiguous = others.all_members().any(|member| member.id.to_string().starts_with(name));
     match others.find(name) {
-        Ok(old) => Ok(picture.member(old.id)),
-        Err(_) if picture.find(name).is_ok_and(|found| found.id == new.id) => {
+        Ok(old) => Ok(topology.member(old.id)),
+        Err(_) if topology.find(name).is_ok_and(|found| found.id == new.id) => {
             Err(ToolError::Usage(format!("{name} is the new node; name the old one by its ID")))
         }
-        Err(_) if picture.node(new.id).is_some() && !is_ambiguous => Ok(None),
+        Err(_) if topology.node(new.id).is_some() && !is_ambiguous => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -182,19 +182,19 @@ fn find_old<'a>(
 /// Reports a replacement that an earlier run has completed.
 fn confirm_done(
     session: &Session,
-    picture: &Picture,
+    topology: &Topology,
     old: &str,
     new: &Member,
 ) -> Result<(), ToolError> {
     Operation::run(session, RUN_AGAIN, |operation| {
-        let Some(primary) = picture.primary_of(new.id) else { return Ok(()) };
+        let Some(primary) = topology.primary_of(new.id) else { return Ok(()) };
         if new.is_replica {
             sync::wait_for_sync(operation, new, primary)?;
         }
         if primary.slots.is_empty() {
             Ok(())
         } else {
-            verify::writable(operation, picture, primary)
+            verify::writable(operation, topology, primary)
         }
     })?;
     let text = format!("nothing to do: {} is in the cluster, and {old} is not", new.address);
@@ -211,22 +211,22 @@ fn confirm_done(
 /// Finds out what the topology does not say about a dead primary.
 fn gather<'a>(
     session: &Session,
-    picture: &'a Picture,
+    topology: &'a Topology,
     old: &Member,
     new: &Member,
     options: &Options,
-) -> Result<Facts<'a>, ToolError> {
-    let mut facts = Facts::default();
-    if old.is_replica || picture.node(old.id).is_some() {
-        return Ok(facts);
+) -> Result<PlanInputs<'a>, ToolError> {
+    let mut inputs = PlanInputs::default();
+    if old.is_replica || topology.node(old.id).is_some() {
+        return Ok(inputs);
     }
     if !old.slots.is_empty() {
-        facts.best_replica = failover::best_replica(session, picture, old).ok();
+        inputs.best_replica = failover::best_replica(session, topology, old).ok();
     } else if let Some(name) = &options.replica_of {
-        facts.successor = Some(picture.find(name)?);
+        inputs.successor = Some(topology.find(name)?);
     } else {
         let (mut shard, mut promoted) = (Vec::new(), Vec::new());
-        for primary in picture.primaries() {
+        for primary in topology.primaries() {
             let mut link = session.link(&primary.address)?;
             let shards = status::query(&mut link, "CLUSTER SHARDS");
             shard.extend(shards.iter().flat_map(|shards| shard_of(shards, old.id)));
@@ -234,9 +234,9 @@ fn gather<'a>(
                 promoted.push(primary.id);
             }
         }
-        facts.successor = plan::successor(picture, new, &shard, &promoted);
+        inputs.successor = plan::successor(topology, new, &shard, &promoted);
     }
-    Ok(facts)
+    Ok(inputs)
 }
 
 /// The nodes that a reply to CLUSTER SHARDS lists in the shard of `id`.
@@ -254,23 +254,23 @@ impl Replacement<'_> {
     fn give_role(
         &self,
         operation: &Operation<'_>,
-        newcomer: &mut Newcomer,
-        picture: &Picture,
-    ) -> Result<Picture, ToolError> {
+        new_node: &mut NewNode,
+        topology: &Topology,
+    ) -> Result<Topology, ToolError> {
         let (old, new, primary) = (self.old, self.new, self.primary);
-        let mut picture = picture.clone();
+        let mut topology = topology.clone();
         // Peers may have forgotten an old node without slots already, so it takes no part.
         let is_leaving = old.slots.is_empty();
-        let position = picture.nodes.iter().position(|node| is_leaving && node.me.id == old.id);
-        let leaving = position.map(|position| picture.nodes.remove(position));
+        let position = topology.nodes.iter().position(|node| is_leaving && node.me.id == old.id);
+        let leaving = position.map(|position| topology.nodes.remove(position));
         if let Plan::Promote(replica) = self.plan {
             // The old node may have come back while the user read the question.
             if old.has_address()
                 && ask(operation.session, &old.address).is_some_and(|it| it.me.id == old.id)
             {
-                return Err(ToolError::Unsound(format!("{} answers again", old.address)));
+                return Err(ToolError::Unhealthy(format!("{} answers again", old.address)));
             }
-            picture = failover::promote(operation, &picture, replica, old, Mode::Force)?;
+            topology = failover::promote(operation, &topology, replica, old, Mode::Force)?;
             // A Redis replica syncs with whatever node answers at its primary's address.
             let keys = Info::read(&mut operation.session.link(&replica.address)?)?.keys();
             if keys == 0 && self.before.persistent_keys() > 0 {
@@ -278,48 +278,49 @@ impl Replacement<'_> {
                 return Err(ToolError::Failed(what));
             }
         }
-        picture = newcomer.join(operation, &picture)?;
-        newcomer::wait_until_up(operation, new, self.model)?;
-        let is_promoted =
-            |picture: &Picture| picture.node(new.id).is_some_and(|node| !node.me.slots.is_empty());
+        topology = new_node.join(operation, &topology)?;
+        new_node::wait_until_up(operation, new, self.model)?;
+        let is_promoted = |topology: &Topology| {
+            topology.node(new.id).is_some_and(|node| !node.me.slots.is_empty())
+        };
         if self.plan == Plan::Failover && new.is_replica {
             // The failover of an interrupted run may still complete.
-            picture = survey::settled(&new.address, &operation.session.login, is_promoted)?;
+            topology = discovery::settled(&new.address, &operation.session.login, is_promoted)?;
         }
-        if self.plan == Plan::Failover && !is_promoted(&picture) {
-            picture = sync::attach(operation, &picture, new, old)?;
+        if self.plan == Plan::Failover && !is_promoted(&topology) {
+            topology = sync::attach(operation, &topology, new, old)?;
             verify::replica(operation, old, new, self.baseline)?;
             membership::wait_for_member(operation, old, new)?;
-            picture = failover::promote(operation, &picture, new, old, Mode::Coordinated)?;
+            topology = failover::promote(operation, &topology, new, old, Mode::Coordinated)?;
         } else if primary.id != new.id {
-            let current = picture.member(new.id).unwrap_or(new);
-            picture = sync::attach(operation, &picture, current, primary)?;
+            let current = topology.member(new.id).unwrap_or(new);
+            topology = sync::attach(operation, &topology, current, primary)?;
             verify::replica(operation, primary, new, self.baseline)?;
         }
         // After a failover the other replicas switch by themselves, but not always at once.
         let is_in_shard = |me: &&Member| {
             me.id != old.id && me.primary.is_some_and(|id| id == old.id || id == primary.id)
         };
-        let replicas = picture.nodes.iter().map(|node| &node.me).filter(is_in_shard);
+        let replicas = topology.nodes.iter().map(|node| &node.me).filter(is_in_shard);
         for replica in replicas.filter(|_| old.is_primary() || primary.id == new.id) {
             sync::replicate(operation, replica, primary)?;
             sync::wait_for_sync(operation, replica, primary)?;
         }
-        picture.silent.retain(|silent| silent.seen.id != old.id);
-        picture.nodes.extend(leaving);
-        Ok(picture)
+        topology.silent.retain(|silent| silent.seen.id != old.id);
+        topology.nodes.extend(leaving);
+        Ok(topology)
     }
 
     /// Removes the old node. It keeps its data until the shard no longer relies on it.
     fn remove_old(
         &self,
         operation: &Operation<'_>,
-        picture: &Picture,
+        topology: &Topology,
         may_restart: bool,
     ) -> Result<(), ToolError> {
         let (old, new, primary) = (self.old, self.new, self.primary);
         let mut is_restarted = false;
-        if picture.node(old.id).is_some() {
+        if topology.node(old.id).is_some() {
             membership::wait_for_member(operation, primary, new)?;
             if primary.id == new.id && (self.plan == Plan::Failover || old.is_replica) {
                 let counts_evictions =
@@ -328,14 +329,14 @@ impl Replacement<'_> {
                 verify::successor(operation, new, old, baseline)?;
             }
         } else if primary.id != new.id {
-            is_restarted = membership::restart_if_stuck(operation, picture, primary, may_restart)?;
+            is_restarted = membership::restart_if_stuck(operation, topology, primary, may_restart)?;
         }
-        leave::forget(operation, picture, old)?;
+        leave::forget(operation, topology, old)?;
         if is_restarted {
             membership::wait_for_guarantee(operation, primary, old)?;
         }
         membership::wait_for_member(operation, primary, new)?;
         membership::wait_for_removal(operation, primary, old)?;
-        leave::reset(operation, picture, old)
+        leave::reset(operation, topology, old)
     }
 }

@@ -4,12 +4,12 @@
 use crate::base::NodeId;
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::member::{Mark, Member};
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::{failover, join, leave, promotion};
 
 /// What the driver found out beyond the topology.
 #[derive(Default)]
-pub(super) struct Facts<'a> {
+pub(super) struct PlanInputs<'a> {
     /// For a dead owner of slots: its best replica, and whether that has a copy of its data.
     pub best_replica: Option<(&'a Member, bool)>,
     /// For a dead primary without slots: the primary that took them over, if one did.
@@ -32,30 +32,30 @@ pub(super) enum Plan<'a> {
 /// # Errors
 /// If the replacement could lose data, or the new node has another role in the cluster.
 pub(super) fn plan<'a>(
-    picture: &'a Picture,
+    topology: &'a Topology,
     old: &'a Member,
     new: &Member,
-    facts: &Facts<'a>,
+    inputs: &PlanInputs<'a>,
 ) -> Result<Plan<'a>, ToolError> {
-    check_quiet(picture, old)?;
+    check_quiet(topology, old)?;
     let follow = |primary: &'a Member| match primary.id == new.id {
         true => Ok(Plan::Primary),
-        false => join::check_primary(picture, primary).map(|()| Plan::Replica(primary)),
+        false => join::check_primary(topology, primary).map(|()| Plan::Replica(primary)),
     };
-    let is_alive = picture.node(old.id).is_some();
-    let plan = match facts.successor {
-        _ if old.is_replica => follow(primary_of(picture, old)?)?,
+    let is_alive = topology.node(old.id).is_some();
+    let plan = match inputs.successor {
+        _ if old.is_replica => follow(primary_of(topology, old)?)?,
         _ if !old.slots.is_empty() && is_alive => {
-            failover::check_majority(picture)?;
+            failover::check_majority(topology)?;
             Plan::Failover
         }
-        _ if !old.slots.is_empty() => Plan::Promote(heir(picture, old, facts)?),
+        _ if !old.slots.is_empty() => Plan::Promote(replica_to_promote(topology, old, inputs)?),
         Some(successor) => follow(successor)?,
         None => Plan::Primary,
     };
     let is_unused = new.is_primary() && new.slots.is_empty();
     let is_resumed = match plan {
-        Plan::Primary => old.primary == Some(new.id) || facts.successor.is_some(),
+        Plan::Primary => old.primary == Some(new.id) || inputs.successor.is_some(),
         Plan::Replica(primary) => new.primary == Some(primary.id),
         Plan::Failover | Plan::Promote(_) => new.primary == Some(old.id),
     };
@@ -74,15 +74,15 @@ pub(super) fn plan<'a>(
 }
 
 /// Refuses while the old node may still serve clients unseen, or slots migrate to or from it.
-fn check_quiet(picture: &Picture, old: &Member) -> Result<(), ToolError> {
-    leave::check_others(picture, old.id)?;
+fn check_quiet(topology: &Topology, old: &Member) -> Result<(), ToolError> {
+    leave::check_others(topology, old.id)?;
     let name = old.name();
-    if let Some(silent) = picture.silent(old.id) {
+    if let Some(silent) = topology.silent(old.id) {
         if silent.refused {
-            return Err(ToolError::Unsound(format!("{name} runs, but {}", silent.why)));
+            return Err(ToolError::Unhealthy(format!("{name} runs, but {}", silent.why)));
         }
-        if !old.slots.is_empty() && picture.is_reached(old.id) {
-            return Err(ToolError::Unsound(format!(
+        if !old.slots.is_empty() && topology.is_reached(old.id) {
+            return Err(ToolError::Unhealthy(format!(
                 "{name} does not answer ({}), but its peers do not flag it as failing, so it may \
                  still take writes: wait for cluster-node-timeout, or use `failover --force`",
                 silent.why
@@ -95,42 +95,46 @@ fn check_quiet(picture: &Picture, old: &Member) -> Result<(), ToolError> {
             [primary.id, other].contains(&old.id)
         })
     };
-    if picture.node(old.id).is_some() && picture.primaries().any(is_involved) {
+    if topology.node(old.id).is_some() && topology.primaries().any(is_involved) {
         let what = format!("slots are migrating to or from {name}: wait, or run `fix` first");
-        return Err(ToolError::Unsound(what));
+        return Err(ToolError::Unhealthy(what));
     }
     Ok(())
 }
 
-fn primary_of<'a>(picture: &'a Picture, replica: &Member) -> Result<&'a Member, ToolError> {
+fn primary_of<'a>(topology: &'a Topology, replica: &Member) -> Result<&'a Member, ToolError> {
     let name = replica.name();
     // The line about a dead replica still names the primary that it had before a failover.
-    match replica.primary.and_then(|id| picture.primary_of(id)) {
-        Some(primary) if picture.node(primary.id).is_some() => Ok(primary),
-        Some(primary) => Err(ToolError::Unsound(format!(
+    match replica.primary.and_then(|id| topology.primary_of(id)) {
+        Some(primary) if topology.node(primary.id).is_some() => Ok(primary),
+        Some(primary) => Err(ToolError::Unhealthy(format!(
             "the primary of {name}, {}, does not answer, so {name} may have the last copy of its \
              data: replace the primary first",
             primary.name()
         ))),
-        None => Err(ToolError::Unsound(format!(
+        None => Err(ToolError::Unhealthy(format!(
             "{name} has no primary in the cluster: use `del-node` and `add-node`"
         ))),
     }
 }
 
 /// The replica that can take over from a dead owner of slots.
-fn heir<'a>(picture: &Picture, old: &Member, facts: &Facts<'a>) -> Result<&'a Member, ToolError> {
+fn replica_to_promote<'a>(
+    topology: &Topology,
+    old: &Member,
+    inputs: &PlanInputs<'a>,
+) -> Result<&'a Member, ToolError> {
     let (name, count) = (old.name(), old.slots.len());
-    let problem = match facts.best_replica {
-        Some((replica, true)) => return failover::check_majority(picture).map(|()| replica),
-        Some((replica, false)) if promotion::is_address_reused(picture, old.id) => format!(
+    let problem = match inputs.best_replica {
+        Some((replica, true)) => return failover::check_majority(topology).map(|()| replica),
+        Some((replica, false)) if promotion::is_address_reused(topology, old.id) => format!(
             "its replica {} has no copy of its data (another node has taken its address)",
             replica.name()
         ),
         Some((replica, false)) => format!("its replica {} has not synced with it", replica.name()),
         None => "it has no replica that answers".to_owned(),
     };
-    Err(ToolError::Unsound(format!(
+    Err(ToolError::Unhealthy(format!(
         "{name} does not answer and {problem}, so the keys of its {count} slots would be lost: \
          start it, or accept the loss with `fix --give-up-lost`"
     )))
@@ -140,15 +144,15 @@ fn heir<'a>(picture: &Picture, old: &Member, facts: &Facts<'a>) -> Result<&'a Me
 /// the dead one. Redis 7.0 lists none, so the fallback is one of the `promoted` primaries: the new
 /// node or its primary, else the one with the fewest replicas.
 pub(super) fn successor<'a>(
-    picture: &'a Picture,
+    topology: &'a Topology,
     new: &Member,
     shard: &[NodeId],
     promoted: &[NodeId],
 ) -> Option<&'a Member> {
-    let owners = || picture.everybody().filter(|one| one.is_primary() && !one.slots.is_empty());
+    let owners = || topology.all_members().filter(|one| one.is_primary() && !one.slots.is_empty());
     let guess = owners().filter(|owner| promoted.contains(&owner.id)).min_by_key(|owner| {
         let is_resumed = owner.id == new.id || new.primary == Some(owner.id);
-        (!is_resumed, picture.replicas(owner.id).count())
+        (!is_resumed, topology.replicas(owner.id).count())
     });
     owners().find(|owner| shard.contains(&owner.id)).or(guess)
 }

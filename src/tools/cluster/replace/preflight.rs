@@ -3,29 +3,29 @@
 use super::plan::Plan;
 use super::{Replacement, membership};
 use crate::tools::cluster::error::ToolError;
-use crate::tools::cluster::newcomer::Newcomer;
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::new_node::NewNode;
 use crate::tools::cluster::status::Status;
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::{Session, failover, promotion, show};
 
 impl Replacement<'_> {
     /// Refuses a new primary whose settings require more replicas than it will have.
     pub(super) fn check_replica_count(
         &self,
-        picture: &Picture,
-        newcomer: &mut Newcomer,
+        topology: &Topology,
+        new_node: &mut NewNode,
     ) -> Result<(), ToolError> {
         let (old, new) = (self.old, self.new);
         if self.plan != Plan::Failover && (self.plan != Plan::Primary || new.slots.is_empty()) {
             return Ok(());
         }
-        let replicas = picture.replicas(old.id).chain(picture.replicas(new.id));
+        let replicas = topology.replicas(old.id).chain(topology.replicas(new.id));
         let left = replicas.filter(|replica| ![old.id, new.id].contains(&replica.id)).count();
         for name in ["min-replicas-to-ack", "min-replicas-to-write"] {
-            let needed = newcomer.setting(name).and_then(|text| text.parse().ok()).unwrap_or(0);
+            let needed = new_node.setting(name).and_then(|text| text.parse().ok()).unwrap_or(0);
             // A maximum lag of 0 turns min-replicas-to-write off.
             let is_off = name == "min-replicas-to-write"
-                && newcomer.setting("min-replicas-max-lag").as_deref() == Some("0");
+                && new_node.setting("min-replicas-max-lag").as_deref() == Some("0");
             if left < needed && !is_off {
                 return Err(ToolError::Failed(format!(
                     "{} has {name} {needed} and would have {left} replicas, so it would refuse all \
@@ -38,11 +38,7 @@ impl Replacement<'_> {
     }
 
     /// The checks that need more than the topology.
-    pub(super) fn check(
-        &self,
-        session: &Session,
-        newcomer: &mut Newcomer,
-    ) -> Result<(), ToolError> {
+    pub(super) fn check(&self, session: &Session, new_node: &mut NewNode) -> Result<(), ToolError> {
         const ACKS: &str = "min-replicas-to-ack";
         let (model, new) = (&self.model.address, &self.new.address);
         let status = Status::fetch(model, &session.login);
@@ -51,24 +47,24 @@ impl Replacement<'_> {
             if has_keys && self.model.id == self.old.id && self.old.is_primary() {
                 let what =
                     format!("{model} has keys but no slots: `fix` moves them to their owners");
-                return Err(ToolError::Unsound(what));
+                return Err(ToolError::Unhealthy(what));
             }
             return Ok(());
         }
-        newcomer.check_credentials(self.model)?;
+        new_node.check_credentials(self.model)?;
         let info = status.info.clone().unwrap_or_default();
         if self.plan != Plan::Promote(self.model) && info.text("shard_promise") == "waiting" {
             let lacks = info.text("shard_lacks");
             let what = format!("the shard of {model} waits for votes ({lacks}): see `check`");
-            return Err(ToolError::Unsound(what));
+            return Err(ToolError::Unhealthy(what));
         }
         let is_migrating = status.migrations.as_ref().is_ok_and(|running| !running.is_empty());
         if self.plan == Plan::Failover && is_migrating {
             let what = format!("slots are migrating from {model}: see `migrations`");
-            return Err(ToolError::Unsound(what));
+            return Err(ToolError::Unhealthy(what));
         }
         let is_off = |value: &str| matches!(value, "" | "0");
-        match (status.setting(ACKS), newcomer.setting(ACKS)) {
+        match (status.setting(ACKS), new_node.setting(ACKS)) {
             (Some(wanted), Some(own)) if !is_off(wanted) && is_off(&own) => {
                 Err(ToolError::Failed(format!(
                     "{model} has {ACKS} {wanted} and {new} does not, so the shard would lose its \
@@ -96,21 +92,25 @@ impl Replacement<'_> {
     }
 
     /// Asks the user. Returns whether the question included GIVE-UP-DATA.
-    pub(super) fn confirm(&self, session: &Session, picture: &Picture) -> Result<bool, ToolError> {
+    pub(super) fn confirm(
+        &self,
+        session: &Session,
+        topology: &Topology,
+    ) -> Result<bool, ToolError> {
         if let Plan::Promote(replica) = self.plan {
-            promotion::check_quorum(session, picture, replica)?;
+            promotion::check_quorum(session, topology, replica)?;
             let is_empty = self.before.keys() == 0;
-            let doubt = match is_empty && promotion::is_address_reused(picture, self.old.id) {
+            let warning = match is_empty && promotion::is_address_reused(topology, self.old.id) {
                 true => Some("has no keys: it may have synced with another node".to_owned()),
                 false => failover::staleness(session, replica, self.old, &self.before),
             };
-            if let Some(doubt) = doubt {
-                session.show.say(show::warning(&format!("{} {doubt}", replica.address)));
+            if let Some(warning) = warning {
+                session.show.say(show::warning(&format!("{} {warning}", replica.address)));
             }
         }
-        let will_restart = picture.node(self.old.id).is_none()
+        let will_restart = topology.node(self.old.id).is_none()
             && self.primary.id != self.new.id
-            && self.before.lacks_members(picture);
+            && self.before.lacks_members(topology);
         let question = match will_restart {
             true => format!("{} {}", membership::restart_notice(self.primary), self.question()),
             false => self.question(),

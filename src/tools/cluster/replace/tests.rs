@@ -1,7 +1,7 @@
-use super::plan::{Facts, Plan, plan, successor};
+use super::plan::{Plan, PlanInputs, plan, successor};
 use crate::base::NodeId;
 use crate::tools::cluster::member::{self, Member};
-use crate::tools::cluster::picture::{Node, Picture, Silent};
+use crate::tools::cluster::topology::{Node, Silent, Topology};
 
 fn id(letter: char) -> NodeId {
     letter.to_string().repeat(40).parse().expect("an ID")
@@ -21,26 +21,26 @@ fn node((letter, primary, slots): Line<'_>, is_dead: bool) -> Member {
 }
 
 /// These nodes, and two healthy primaries `e` and `f`.
-fn cluster(lines: &[Line<'_>], dead: &str) -> Picture {
+fn cluster(lines: &[Line<'_>], dead: &str) -> Topology {
     let lines = lines.iter().chain(&[('e', '-', "100"), ('f', '-', "200")]);
     let all: Vec<Member> = lines.map(|line| node(*line, dead.contains(line.0))).collect();
-    let mut picture = Picture::default();
+    let mut topology = Topology::default();
     for me in all.iter().cloned() {
         if dead.contains(&me.address.host) {
-            picture.silent.push(Silent { seen: me, why: "refused".to_owned(), refused: false });
+            topology.silent.push(Silent { seen: me, why: "refused".to_owned(), refused: false });
         } else {
             let others = all.iter().filter(|other| other.id != me.id).cloned().collect();
-            picture.nodes.push(Node { me, others });
+            topology.nodes.push(Node { me, others });
         }
     }
-    picture
+    topology
 }
 
 /// The plan for replacing `a` by `d`, or the refusal.
-fn outcome(picture: &Picture, facts: &Facts<'_>) -> String {
+fn outcome(topology: &Topology, inputs: &PlanInputs<'_>) -> String {
     let fresh = node(('d', '-', ""), false);
-    let new = picture.member(id('d')).unwrap_or(&fresh);
-    match plan(picture, picture.member(id('a')).expect("the old node"), new, facts) {
+    let new = topology.member(id('d')).unwrap_or(&fresh);
+    match plan(topology, topology.member(id('a')).expect("the old node"), new, inputs) {
         Ok(Plan::Replica(primary)) => format!("Replica {}", primary.address.host),
         Ok(Plan::Promote(replica)) => format!("Promote {}", replica.address.host),
         Ok(plan) => format!("{plan:?}"),
@@ -69,27 +69,28 @@ fn each_stage_of_a_replacement_resumes_and_unsafe_ones_are_refused() {
         (&[('a', '-', &migrating)], "", "migrating"),
     ];
     for (lines, dead, expected) in cases {
-        let found = outcome(&cluster(lines, dead), &Facts::default());
+        let found = outcome(&cluster(lines, dead), &PlanInputs::default());
         assert!(found.contains(expected), "{lines:?} without {dead:?}: {found}");
     }
 }
 
 #[test]
 fn a_dead_primary_is_succeeded_only_by_a_replica_with_a_copy() {
-    let mut picture = cluster(&[('a', '-', "1"), ('b', 'a', "")], "a");
+    let mut topology = cluster(&[('a', '-', "1"), ('b', 'a', "")], "a");
     let replica = node(('b', 'a', ""), false);
-    let facts = |has_copy| Facts { best_replica: Some((&replica, has_copy)), successor: None };
-    assert_eq!(outcome(&picture, &facts(true)), "Promote b");
-    assert!(outcome(&picture, &facts(false)).contains("has not synced"));
-    picture.nodes[0].others[0] = node(('a', '-', "1"), false);
-    assert!(outcome(&picture, &facts(true)).contains("may still take writes"));
+    let inputs =
+        |has_copy| PlanInputs { best_replica: Some((&replica, has_copy)), successor: None };
+    assert_eq!(outcome(&topology, &inputs(true)), "Promote b");
+    assert!(outcome(&topology, &inputs(false)).contains("has not synced"));
+    topology.nodes[0].others[0] = node(('a', '-', "1"), false);
+    assert!(outcome(&topology, &inputs(true)).contains("may still take writes"));
 }
 
 #[test]
 fn the_successor_is_taken_from_the_shard_or_else_from_the_promoted_primaries() {
-    let picture = cluster(&[('a', '-', ""), ('b', 'e', "")], "a");
+    let topology = cluster(&[('a', '-', ""), ('b', 'e', "")], "a");
     let find = |new, shard: &[NodeId], promoted: &[NodeId]| {
-        successor(&picture, &node(new, false), shard, promoted).map(|primary| primary.id)
+        successor(&topology, &node(new, false), shard, promoted).map(|primary| primary.id)
     };
     let (fresh, both) = (('d', '-', ""), [id('e'), id('f')]);
     assert_eq!(find(fresh, &[id('a'), id('e')], &both), Some(id('e')));

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::member::Member;
 use crate::tools::cluster::operation::Operation;
-use crate::tools::cluster::picture::Picture;
 use crate::tools::cluster::status::{Info, Status};
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::wait::Poll;
 use crate::tools::cluster::{health, show};
 
@@ -239,18 +239,18 @@ fn sample(
 /// If it still lacks them after a few seconds.
 pub(super) fn writable(
     operation: &Operation<'_>,
-    picture: &Picture,
+    topology: &Topology,
     primary: &Member,
 ) -> Result<(), ToolError> {
     let until = Instant::now() + SETTLE_TIME;
     operation.wait(&format!("{} to accept writes", primary.address), || {
         let status = Status::fetch(&primary.address, &operation.session.login);
-        let Some(reason) = health::write_obstacle(picture, primary, &status) else {
+        let Some(reason) = health::write_obstacle(topology, primary, &status) else {
             return Ok(Poll::Done(()));
         };
         match Instant::now() < until {
             true => Ok(Poll::Pending { progress: 0, reason }),
-            false => Err(ToolError::Unsound(reason)),
+            false => Err(ToolError::Unhealthy(reason)),
         }
     })
 }

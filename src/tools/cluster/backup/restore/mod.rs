@@ -65,8 +65,8 @@ pub(in crate::tools::cluster) fn run(
     let unchanged = |error: ToolError| error.after("nothing was restored");
     let backup = verify(Path::new(&path)).map_err(unchanged)?;
     check_database(options.database, &backup).map_err(unchanged)?;
-    let picture = session.survey(entry.as_ref())?;
-    let target = Target::observe(session, &picture).map_err(unchanged)?;
+    let topology = session.fetch_topology(entry.as_ref())?;
+    let target = Target::observe(session, &topology).map_err(unchanged)?;
     let mut restore = Restore::new(session, options, &backup, &target).map_err(unchanged)?;
     restore.write(target).map_err(|error| {
         let (keys, advice) = (restore.most_written(), continuation(options));
@@ -143,7 +143,7 @@ impl<'a> Restore<'a> {
                 database,
                 strays: strays.unwrap_or(!backup.strays.are_doubtful),
             },
-            writer: KeyWriter::new(session, &target.picture, options.replace)?,
+            writer: KeyWriter::new(session, &target.topology, options.replace)?,
             interrupt: Interrupt::install("the current batch of keys")?,
             done: Delivered::default(),
             rewritten: 0,
@@ -188,9 +188,9 @@ impl<'a> Restore<'a> {
             let has_libraries = self.load_libraries(&before)?;
             let counts = self.pass(Mode::Write(&unwritten, &mut journal))?;
             self.add_pass(pass == 0, counts);
-            let written = Target::observe(self.session, &before.picture)?;
+            let written = Target::observe(self.session, &before.topology)?;
             self.lagging_replicas = written.await_replicas(self.session);
-            let after = Target::observe(self.session, &written.picture)?;
+            let after = Target::observe(self.session, &written.topology)?;
             self.evicted += after.evicted_since(&before);
             self.has_info &= before.has_info() && after.has_info();
             if has_libraries && after.has_primaries_of(&before) {
@@ -250,7 +250,7 @@ impl<'a> Restore<'a> {
     /// Loads the function libraries on all primaries. Returns false if one was unavailable.
     fn load_libraries(&mut self, target: &Target) -> Result<bool, ToolError> {
         self.kept_libraries.clear();
-        for primary in target.picture.primaries().filter(|_| !self.backup.libraries.is_empty()) {
+        for primary in target.topology.primaries().filter(|_| !self.backup.libraries.is_empty()) {
             let loaded = self.session.link(&primary.address).and_then(|mut link| {
                 for (name, source) in &self.backup.libraries {
                     if !functions::load(&mut link, source, self.options.replace)? {
@@ -390,7 +390,7 @@ fn has_all_databases(
     target: &Target,
 ) -> Result<bool, ToolError> {
     let Some(highest @ 1..) = backup.databases.keys().max().copied() else { return Ok(false) };
-    for primary in target.picture.primaries() {
+    for primary in target.topology.primaries() {
         if !databases::exists(&mut session.link(&primary.address)?, u32::from(highest))? {
             return Ok(false);
         }

@@ -8,11 +8,11 @@ use crate::base::error::with_causes;
 use crate::base::{NodeId, SlotSet};
 use crate::tools::cluster::Session;
 use crate::tools::cluster::address::Address;
-use crate::tools::cluster::backup::{info_field, info_number, survey_again};
+use crate::tools::cluster::backup::{info_field, info_number, refetch_topology};
 use crate::tools::cluster::deliver::router::{STALL_LIMIT, is_temporary};
 use crate::tools::cluster::error::ToolError;
 use crate::tools::cluster::member::Health;
-use crate::tools::cluster::picture::Picture;
+use crate::tools::cluster::topology::Topology;
 use crate::tools::cluster::wait::{Poll, wait_for};
 
 /// A replica whose offset does not advance for so long is reported instead of awaited.
@@ -20,7 +20,7 @@ const REPLICA_STALL_LIMIT: Duration = Duration::from_secs(10);
 
 /// The primaries of the target cluster at one time.
 pub(super) struct Target {
-    pub picture: Picture,
+    pub topology: Topology,
     primaries: BTreeMap<NodeId, Primary>,
 }
 
@@ -35,15 +35,15 @@ struct Primary {
 }
 
 impl Target {
-    /// Observes the cluster of an earlier survey. Waits for a failover that is under way.
+    /// Observes the cluster of an earlier topology. Waits for a failover that is under way.
     ///
     /// # Errors
     /// If a primary with slots does not answer for a minute.
-    pub(super) fn observe(session: &Session, earlier: &Picture) -> Result<Target, ToolError> {
+    pub(super) fn observe(session: &Session, earlier: &Topology) -> Result<Target, ToolError> {
         wait_for("all primaries to answer", STALL_LIMIT, || {
             let reason = match Target::try_observe(session, earlier) {
                 Ok(target) => return Ok(Poll::Done(target)),
-                Err(ToolError::Unsound(reason)) => reason,
+                Err(ToolError::Unhealthy(reason)) => reason,
                 Err(error) if is_temporary(&error) => with_causes(&error),
                 Err(error) => return Err(error),
             };
@@ -51,28 +51,28 @@ impl Target {
         })
     }
 
-    fn try_observe(session: &Session, earlier: &Picture) -> Result<Target, ToolError> {
-        let picture = survey_again(session, earlier)?;
-        let owners = picture.owners();
-        if let Some(silent) = picture.silent.iter().find(|it| owners.contains(&Some(it.seen.id))) {
+    fn try_observe(session: &Session, earlier: &Topology) -> Result<Target, ToolError> {
+        let topology = refetch_topology(session, earlier)?;
+        let owners = topology.owners();
+        if let Some(silent) = topology.silent.iter().find(|it| owners.contains(&Some(it.seen.id))) {
             let reason = format!("{} does not answer: {}", silent.seen.address, silent.why);
-            let awaits_failover = !silent.refused && picture.replicas(silent.seen.id).count() > 0;
+            let awaits_failover = !silent.refused && topology.replicas(silent.seen.id).count() > 0;
             return Err(if awaits_failover {
-                ToolError::Unsound(reason)
+                ToolError::Unhealthy(reason)
             } else {
                 ToolError::Failed(reason)
             });
         }
         // A primary that is marked as failed acknowledges writes until it learns of its successor.
-        let mut views = picture.nodes.iter().flat_map(|node| &node.others);
+        let mut views = topology.nodes.iter().flat_map(|node| &node.others);
         if let Some(failed) = views.find(|seen| {
-            let is_replaceable = || picture.replicas(seen.id).count() > 0;
+            let is_replaceable = || topology.replicas(seen.id).count() > 0;
             seen.health == Health::Failed && owners.contains(&Some(seen.id)) && is_replaceable()
         }) {
-            return Err(ToolError::Unsound(format!("{} is marked as failed", failed.address)));
+            return Err(ToolError::Unhealthy(format!("{} is marked as failed", failed.address)));
         }
         let mut primaries = BTreeMap::new();
-        for member in picture.primaries() {
+        for member in topology.primaries() {
             let info = info(session, &member.address)?;
             let field = |name| info_field(&info, name).map(str::to_owned);
             let primary = Primary {
@@ -83,7 +83,7 @@ impl Target {
             };
             primaries.insert(member.id, primary);
         }
-        Ok(Target { picture, primaries })
+        Ok(Target { topology, primaries })
     }
 
     /// Whether no primary has been restarted, promoted or added since `earlier`.
@@ -100,16 +100,16 @@ impl Target {
 
     /// The slots of each shard that has any.
     pub(super) fn shards(&self) -> Vec<SlotSet> {
-        self.picture.primaries().map(|it| it.slots.clone()).filter(|it| !it.is_empty()).collect()
+        self.topology.primaries().map(|it| it.slots.clone()).filter(|it| !it.is_empty()).collect()
     }
 
     /// Whether keys may have moved to another shard since `earlier`.
     pub(super) fn has_moved_slots_since(&self, earlier: &Target) -> bool {
         let (shards, earlier_shards) = (self.shards(), earlier.shards());
         // A primary that has lost a slot and regained it has a new config epoch.
-        let has_new_epoch = self.picture.primaries().any(|now| {
+        let has_new_epoch = self.topology.primaries().any(|now| {
             earlier
-                .picture
+                .topology
                 .primaries()
                 .any(|it| it.id == now.id && it.config_epoch != now.config_epoch)
         });
@@ -117,15 +117,15 @@ impl Target {
             || shards.len() != earlier_shards.len()
             || shards.iter().any(|slots| !earlier_shards.contains(slots))
             || self
-                .picture
+                .topology
                 .primaries()
-                .chain(earlier.picture.primaries())
+                .chain(earlier.topology.primaries())
                 .any(|it| !it.open.is_empty())
     }
 
     /// The lineage of the primary that owns `slots`, unless it has restarted since `earlier`.
     pub(super) fn lineage(&self, slots: &SlotSet, earlier: &Target) -> Option<Lineage> {
-        let id = self.picture.primaries().find(|it| it.slots == *slots)?.id;
+        let id = self.topology.primaries().find(|it| it.slots == *slots)?.id;
         let Primary { incarnation, previous, .. } = self.primaries.get(&id)?;
         if earlier.primaries.get(&id).is_some_and(|it| it.incarnation[0] != incarnation[0]) {
             return None;
@@ -147,7 +147,7 @@ impl Target {
     /// do not get them.
     pub(super) fn await_replicas(&self, session: &Session) -> Vec<Address> {
         let mut lagging = Vec::new();
-        for replica in self.picture.everybody() {
+        for replica in self.topology.all_members() {
             let Some(primary) = replica.primary.and_then(|id| self.primaries.get(&id)) else {
                 continue;
             };
@@ -161,7 +161,7 @@ impl Target {
                 }
                 Ok(Poll::Pending { progress: offset ^ loaded, reason: String::new() })
             };
-            let answers = self.picture.node(replica.id).is_some();
+            let answers = self.topology.node(replica.id).is_some();
             if !answers || wait_for("a replica", REPLICA_STALL_LIMIT, poll).is_err() {
                 lagging.push(replica.address.clone());
             }

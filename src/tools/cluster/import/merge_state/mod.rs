@@ -1,8 +1,8 @@
-//! The ledger: a three-way merge between the source, the target, and the value last copied.
+//! The merge state: a three-way merge between the source, the target, and the value last copied.
 //!
 //! A key whose value in the target is not the one that the import left there was written by an
-//! application, and the import never touches it again. The ledger needs about 120 bytes per key,
-//! whatever the size of the key and its value, and 16 more per expiring hash field.
+//! application, and the import never touches it again. The merge state needs about 120 bytes per
+//! key, whatever the size of the key and its value, and 16 more per expiring hash field.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ pub(super) enum Decision {
 
 /// The import's knowledge of every key that it has copied.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct MergeState {
     entries: BTreeMap<KeyId, Entry>,
     /// Writes that were decided, and whose outcome is not known yet.
     attempts: BTreeMap<KeyId, Fingerprint>,
@@ -81,9 +81,9 @@ pub(super) struct Ledger {
     pub has_differed: bool,
 }
 
-impl Ledger {
-    pub(super) fn new(deletes_extra: bool) -> Ledger {
-        Ledger { deletes_extra, ..Ledger::default() }
+impl MergeState {
+    pub(super) fn new(deletes_extra: bool) -> MergeState {
+        MergeState { deletes_extra, ..MergeState::default() }
     }
 
     /// Records a key that the target has before the import writes anything.
@@ -151,7 +151,7 @@ impl Ledger {
         Decision::Keep(origin)
     }
 
-    /// Records that the target has accepted the write that [`Ledger::decide`] asked for.
+    /// Records that the target has accepted the write that [`MergeState::decide`] asked for.
     pub(super) fn written(&mut self, key: &[u8]) {
         let id = xxh3_128(key);
         if let Some(value) = self.attempts.remove(&id) {
@@ -201,7 +201,7 @@ impl Ledger {
         self.scan = self.scan.wrapping_add(1);
     }
 
-    /// Whether the key has been compared since [`Ledger::begin_scan`].
+    /// Whether the key has been compared since [`MergeState::begin_scan`].
     pub(super) fn is_compared(&self, key: &[u8]) -> bool {
         self.entries.get(&xxh3_128(key)).is_some_and(|entry| entry.scan == self.scan)
     }

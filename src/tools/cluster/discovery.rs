@@ -7,7 +7,7 @@ use super::address::Address;
 use super::error::ToolError;
 use super::link::{Link, Login};
 use super::member::{self, Health, Member};
-use super::picture::{Node, Picture, Silent};
+use super::topology::{Node, Silent, Topology};
 use crate::base::NodeId;
 use crate::base::error::with_causes;
 
@@ -27,32 +27,32 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// If the entry node does not answer. Other nodes that do not answer are listed as silent.
-pub(super) fn survey(entry: &Address, login: &Login) -> Result<Picture, ToolError> {
+pub(super) fn fetch_topology(entry: &Address, login: &Login) -> Result<Topology, ToolError> {
     let first = ask_at(entry, login)?;
-    let mut picture = Picture { nodes: vec![first], silent: Vec::new() };
+    let mut topology = Topology { nodes: vec![first], silent: Vec::new() };
     let mut tried: BTreeSet<(NodeId, Address)> = BTreeSet::new();
     loop {
         // Nodes can know a peer by different addresses, of which only one may be current.
         let mut untried =
-            unanswered(&picture.nodes, |seen| !tried.contains(&(seen.id, seen.address.clone())));
+            unanswered(&topology.nodes, |seen| !tried.contains(&(seen.id, seen.address.clone())));
         untried.retain(|seen| tried.insert((seen.id, seen.address.clone())));
         if untried.is_empty() {
             break;
         }
-        ask_all(&untried, login, &mut picture);
+        ask_all(&untried, login, &mut topology);
     }
-    if let Some(address) = announced_address(&picture.nodes, login) {
-        picture.nodes[0].me.address = address;
+    if let Some(address) = announced_address(&topology.nodes, login) {
+        topology.nodes[0].me.address = address;
     }
-    Ok(completed(picture))
+    Ok(completed(topology))
 }
 
 /// Queries the nodes that answered before again. Silent nodes cost no further timeout.
-pub(super) fn refresh(known: &Picture, login: &Login) -> Picture {
+pub(super) fn refresh(known: &Topology, login: &Login) -> Topology {
     let members: Vec<Member> = known.nodes.iter().map(|node| node.me.clone()).collect();
-    let mut picture = Picture { nodes: Vec::new(), silent: known.silent.clone() };
-    ask_all(&members, login, &mut picture);
-    completed(picture)
+    let mut topology = Topology { nodes: Vec::new(), silent: known.silent.clone() };
+    ask_all(&members, login, &mut topology);
+    completed(topology)
 }
 
 /// The most informative line about each node that `nodes` know and that is not among them.
@@ -72,14 +72,15 @@ fn unanswered(nodes: &[Node], filter: impl Fn(&Member) -> bool) -> Vec<Member> {
 }
 
 /// Sorts the nodes, and keeps one current entry for each silent node that is still known.
-fn completed(mut picture: Picture) -> Picture {
+fn completed(mut topology: Topology) -> Topology {
     let current = |seen: Member| {
-        let failure = picture.silent.iter().find(|silent| silent.seen.id == seen.id)?;
+        let failure = topology.silent.iter().find(|silent| silent.seen.id == seen.id)?;
         Some(Silent { seen, ..failure.clone() })
     };
-    picture.silent = unanswered(&picture.nodes, |_| true).into_iter().filter_map(current).collect();
-    picture.nodes.sort_by(|a, b| a.me.address.cmp(&b.me.address));
-    picture
+    topology.silent =
+        unanswered(&topology.nodes, |_| true).into_iter().filter_map(current).collect();
+    topology.nodes.sort_by(|a, b| a.me.address.cmp(&b.me.address));
+    topology
 }
 
 /// Maps `items` on several threads, so that nodes that time out do so at the same time.
@@ -94,13 +95,13 @@ pub(super) fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R 
     results
 }
 
-fn ask_all(members: &[Member], login: &Login, picture: &mut Picture) {
+fn ask_all(members: &[Member], login: &Login, topology: &mut Topology) {
     for (seen, answer) in members.iter().zip(in_parallel(members, |seen| ask_known(seen, login))) {
         match answer {
-            Ok(node) => picture.nodes.push(node),
+            Ok(node) => topology.nodes.push(node),
             Err(error) => {
                 let refused = matches!(error, ToolError::Refused { .. });
-                picture.silent.push(Silent { seen: seen.clone(), why: reason(&error), refused });
+                topology.silent.push(Silent { seen: seen.clone(), why: reason(&error), refused });
             }
         }
     }
@@ -174,14 +175,14 @@ pub(super) fn ask(link: &mut Link) -> Result<Node, ToolError> {
 pub(super) fn settled(
     entry: &Address,
     login: &Login,
-    holds: impl Fn(&Picture) -> bool,
-) -> Result<Picture, ToolError> {
+    holds: impl Fn(&Topology) -> bool,
+) -> Result<Topology, ToolError> {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let until = Instant::now() + TIMEOUT;
     loop {
-        let picture = survey(entry, login)?;
-        if holds(&picture) || Instant::now() > until {
-            return Ok(picture);
+        let topology = fetch_topology(entry, login)?;
+        if holds(&topology) || Instant::now() > until {
+            return Ok(topology);
         }
         std::thread::sleep(POLL_INTERVAL);
     }

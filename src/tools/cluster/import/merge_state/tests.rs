@@ -27,15 +27,15 @@ fn hash(fields: &[(&str, Option<u64>)]) -> Fingerprint {
     Fingerprint::of(&Loaded::Hash(hash), None)
 }
 
-/// A ledger after the import has copied these values of one key, one after the other.
-fn copied(values: &[Fingerprint]) -> Ledger {
-    let (mut ledger, mut target) = (Ledger::new(false), &ABSENT);
+/// A merge state after the import has copied these values of one key, one after the other.
+fn copied(values: &[Fingerprint]) -> MergeState {
+    let (mut merge_state, mut target) = (MergeState::new(false), &ABSENT);
     for value in values {
-        assert_eq!(ledger.decide(KEY, value, target, NOW), Write);
-        ledger.written(KEY);
+        assert_eq!(merge_state.decide(KEY, value, target, NOW), Write);
+        merge_state.written(KEY);
         target = value;
     }
-    ledger
+    merge_state
 }
 
 #[test]
@@ -78,24 +78,24 @@ fn expiry_is_not_a_write() {
 fn an_expiry_time_may_shift_by_the_slack_and_no_more() {
     for (shift, expected) in [(SLACK.0, Leave), (SLACK.0 + 1, Keep(Origin::Changed))] {
         let (source, target) = (expiring("a", 1_500_000), expiring("a", 1_500_000 + shift));
-        let mut ledger = copied(std::slice::from_ref(&source));
-        assert_eq!(ledger.decide(KEY, &source, &target, NOW), expected);
+        let mut merge_state = copied(std::slice::from_ref(&source));
+        assert_eq!(merge_state.decide(KEY, &source, &target, NOW), expected);
     }
 }
 
 #[test]
 fn a_key_that_an_application_created_and_deleted_stays_deleted() {
-    let mut ledger = Ledger::new(false);
-    assert_eq!(ledger.decide(KEY, &text("a"), &text("b"), NOW), Keep(Origin::Conflict));
-    assert_eq!(ledger.decide(KEY, &text("a"), &ABSENT, NOW), Keep(Origin::Conflict));
+    let mut merge_state = MergeState::new(false);
+    assert_eq!(merge_state.decide(KEY, &text("a"), &text("b"), NOW), Keep(Origin::Conflict));
+    assert_eq!(merge_state.decide(KEY, &text("a"), &ABSENT, NOW), Keep(Origin::Conflict));
 }
 
 #[test]
 fn a_write_without_a_reply_is_recognized_whether_or_not_it_was_applied() {
     for target in [text("a"), text("b")] {
-        let mut ledger = copied(&[text("a")]);
-        assert_eq!(ledger.decide(KEY, &text("b"), &text("a"), NOW), Write);
-        assert_eq!(ledger.decide(KEY, &text("c"), &target, NOW), Write);
+        let mut merge_state = copied(&[text("a")]);
+        assert_eq!(merge_state.decide(KEY, &text("b"), &text("a"), NOW), Write);
+        assert_eq!(merge_state.decide(KEY, &text("c"), &target, NOW), Write);
     }
 }
 
@@ -108,10 +108,10 @@ fn a_failover_explains_only_writes_that_replicas_had_not_confirmed() {
         (2, ABSENT, Keep(Origin::Changed)),
     ];
     for (checkpoints, target, expected) in cases {
-        let mut ledger = copied(&[text("a"), text("b")]);
-        (0..checkpoints).for_each(|_| ledger.checkpoint());
-        assert!(ledger.target_failed_over());
-        assert_eq!(ledger.decide(KEY, &text("b"), &target, NOW), expected);
+        let mut merge_state = copied(&[text("a"), text("b")]);
+        (0..checkpoints).for_each(|_| merge_state.checkpoint());
+        assert!(merge_state.target_failed_over());
+        assert_eq!(merge_state.decide(KEY, &text("b"), &target, NOW), expected);
     }
 }
 
@@ -120,8 +120,8 @@ fn an_existing_key_is_deleted_only_on_request_and_only_if_unchanged() {
     for (deletes, target, expected) in
         [(false, "old", Leave), (true, "old", Write), (true, "new", Leave)]
     {
-        let mut ledger = Ledger::new(deletes);
-        ledger.adopt(KEY, text("old"));
-        assert_eq!(ledger.decide(KEY, &ABSENT, &text(target), NOW), expected);
+        let mut merge_state = MergeState::new(deletes);
+        merge_state.adopt(KEY, text("old"));
+        assert_eq!(merge_state.decide(KEY, &ABSENT, &text(target), NOW), expected);
     }
 }

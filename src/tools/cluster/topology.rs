@@ -9,7 +9,7 @@ use crate::base::{NodeId, Slot, SlotSet};
 
 /// The replies of all nodes to CLUSTER NODES.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Picture {
+pub(super) struct Topology {
     /// The nodes that answered, sorted by address.
     pub nodes: Vec<Node>,
     /// The nodes that their peers know but that did not answer.
@@ -36,13 +36,13 @@ pub(super) struct Silent {
 
 /// A slot whose key-by-key migration has started and not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Begun {
+pub(super) struct UnfinishedMove {
     pub slot: Slot,
     pub from: NodeId,
     pub to: NodeId,
 }
 
-impl Picture {
+impl Topology {
     pub(super) fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.iter().find(|node| node.me.id == id)
     }
@@ -53,7 +53,7 @@ impl Picture {
     }
 
     /// Pairs of answering nodes of which the first does not know the second.
-    pub(super) fn strangers(&self) -> Vec<(&Member, &Member)> {
+    pub(super) fn unacquainted_pairs(&self) -> Vec<(&Member, &Member)> {
         let pairs = self.nodes.iter().flat_map(|node| {
             let is_unknown = |other: &&Node| {
                 node.me.id != other.me.id && !node.others.iter().any(|seen| seen.id == other.me.id)
@@ -75,12 +75,12 @@ impl Picture {
     }
 
     /// All nodes, including the silent ones.
-    pub(super) fn everybody(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn all_members(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().map(|node| &node.me).chain(self.silent.iter().map(|one| &one.seen))
     }
 
     pub(super) fn member(&self, id: NodeId) -> Option<&Member> {
-        self.everybody().find(|member| member.id == id)
+        self.all_members().find(|member| member.id == id)
     }
 
     pub(super) fn silent(&self, id: NodeId) -> Option<&Silent> {
@@ -95,7 +95,7 @@ impl Picture {
     pub(super) fn owners(&self) -> Vec<Option<NodeId>> {
         let mut owners: Vec<Option<(u64, NodeId)>> = vec![None; Slot::COUNT];
         // A primary that does not answer keeps its slots until another node takes them.
-        for member in self.everybody().filter(|member| member.is_primary()) {
+        for member in self.all_members().filter(|member| member.is_primary()) {
             for slot in member.slots.iter() {
                 let claim = Some((member.config_epoch, member.id));
                 owners[slot.index()] = owners[slot.index()].max(claim);
@@ -117,9 +117,9 @@ impl Picture {
     }
 
     /// The unfinished key-by-key migrations that can be resumed as they are.
-    pub(super) fn begun(&self) -> Vec<Begun> {
+    pub(super) fn unfinished_moves(&self) -> Vec<UnfinishedMove> {
         let owners = self.owners();
-        let mut begun: BTreeMap<Slot, Option<Begun>> = BTreeMap::new();
+        let mut unfinished: BTreeMap<Slot, Option<UnfinishedMove>> = BTreeMap::new();
         for me in self.primaries() {
             for open in &me.open {
                 let owner = owners[open.slot.index()];
@@ -129,15 +129,15 @@ impl Picture {
                     _ => None,
                 };
                 let one = one.filter(|(_, to)| self.primaries().any(|known| known.id == *to));
-                let one = one.map(|(from, to)| Begun { slot: open.slot, from, to });
+                let one = one.map(|(from, to)| UnfinishedMove { slot: open.slot, from, to });
                 // Marks that contradict each other are for `fix`.
-                let known = begun.entry(open.slot).or_insert(one);
+                let known = unfinished.entry(open.slot).or_insert(one);
                 if *known != one {
                     *known = None;
                 }
             }
         }
-        begun.into_values().flatten().collect()
+        unfinished.into_values().flatten().collect()
     }
 
     /// The slots that a node still marks as migrating, although their target already owns them.
@@ -160,16 +160,16 @@ impl Picture {
             Some(address) => member.address == *address,
             None => !text.is_empty() && member.id.to_string().starts_with(&text.to_lowercase()),
         };
-        let mut found: Vec<&Member> = self.everybody().filter(is_meant).collect();
+        let mut found: Vec<&Member> = self.all_members().filter(is_meant).collect();
         if let Some(address) = address.as_ref().filter(|_| found.is_empty()) {
             // Nodes know each other by IP address, but the user may have given a host name.
             let places = address.places();
-            found.extend(self.everybody().filter(|member| places.contains(&member.address)));
+            found.extend(self.all_members().filter(|member| places.contains(&member.address)));
         }
         match found.as_slice() {
             [one] => Ok(one),
             [] => {
-                let known: Vec<String> = self.everybody().map(Member::name).collect();
+                let known: Vec<String> = self.all_members().map(Member::name).collect();
                 let known = known.join(", ");
                 Err(ToolError::Usage(format!("the cluster has no node {text}; it has {known}")))
             }

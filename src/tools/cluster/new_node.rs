@@ -9,9 +9,9 @@ use super::health::{Finding, drift};
 use super::link::{Link, Login, words};
 use super::member::{Health, Member};
 use super::operation::Operation;
-use super::picture::{Node, Picture};
 use super::status::{self, Info, Status};
-use super::{REPLY_LIMIT, Session, check, show, survey, sync, users};
+use super::topology::{Node, Topology};
+use super::{REPLY_LIMIT, Session, check, discovery, show, sync, users};
 
 const DEFAULT_USER: &str = "default";
 
@@ -27,7 +27,7 @@ pub(super) struct CopyOptions {
 }
 
 /// A node that is about to join, or whose join was interrupted.
-pub(super) struct Newcomer {
+pub(super) struct NewNode {
     pub node: Node,
     link: Link,
     /// The user that `link` runs as.
@@ -47,7 +47,7 @@ pub(super) struct Copied {
     differences: Vec<Finding>,
 }
 
-impl Newcomer {
+impl NewNode {
     /// Connects, and checks that the node is empty and in no other cluster, or already in this one.
     ///
     /// # Errors
@@ -55,8 +55,8 @@ impl Newcomer {
     pub(super) fn open(
         session: &Session,
         address: &Address,
-        picture: &Picture,
-    ) -> Result<Newcomer, ToolError> {
+        topology: &Topology,
+    ) -> Result<NewNode, ToolError> {
         let (mut link, user) = match session.link_soon(address) {
             Ok(link) => (link, session.login.user.clone().unwrap_or(DEFAULT_USER.into())),
             // A new node may not have the cluster's users yet.
@@ -67,8 +67,8 @@ impl Newcomer {
             }
             Err(error) => return Err(error),
         };
-        let node = check_new(&mut link, picture)?;
-        Ok(Newcomer { node, link, user })
+        let node = check_new(&mut link, topology)?;
+        Ok(NewNode { node, link, user })
     }
 
     /// # Errors
@@ -209,7 +209,7 @@ impl Newcomer {
                 return Some(file);
             }
             Ok(None) => "it has neither an ACL file nor a configuration file".to_owned(),
-            Err(error) => survey::reason(&error),
+            Err(error) => discovery::reason(&error),
         };
         let text = format!("{address} will lose the copied users when it restarts: {why}");
         operation.session.show.say(show::warning(&text));
@@ -224,17 +224,17 @@ impl Newcomer {
     pub(super) fn join(
         &mut self,
         operation: &Operation<'_>,
-        picture: &Picture,
-    ) -> Result<Picture, ToolError> {
+        topology: &Topology,
+    ) -> Result<Topology, ToolError> {
         operation.check_interrupt("the join")?;
         let me = &self.node.me;
-        let mut all = picture.clone();
+        let mut all = topology.clone();
         all.nodes.retain(|node| node.me.id != me.id);
         all.silent.retain(|silent| silent.seen.id != me.id);
         let is_linked = |node: &&Node| node.sees(me.id) && self.node.sees(node.me.id);
-        let strangers: Vec<&Node> = all.nodes.iter().filter(|node| !is_linked(node)).collect();
+        let unlinked: Vec<&Node> = all.nodes.iter().filter(|node| !is_linked(node)).collect();
         // One MEET would be enough, but gossip is slower.
-        for (index, node) in strangers.iter().enumerate() {
+        for (index, node) in unlinked.iter().enumerate() {
             meet(&mut self.link, &node.me)?;
             if index == 0 {
                 operation.record(format!("introduced {} to the cluster", me.address));
@@ -242,9 +242,9 @@ impl Newcomer {
         }
         all.nodes.push(self.node.clone());
         let what = format!("all nodes to know {}", me.address);
-        operation.wait_for_views(&all, &what, |picture| {
-            let own = picture.node(me.id)?;
-            picture
+        operation.wait_for_views(&all, &what, |topology| {
+            let own = topology.node(me.id)?;
+            topology
                 .nodes
                 .iter()
                 .find_map(|node| missing_link(node, me).or_else(|| missing_link(own, &node.me)))
@@ -288,11 +288,11 @@ fn is_reply(error: &ToolError, prefix: &str) -> bool {
     matches!(error, ToolError::Refused { answer, .. } if answer.starts_with(prefix))
 }
 
-/// Checks that a node is empty and knows only nodes of `picture`, or is already part of it.
+/// Checks that a node is empty and knows only nodes of `topology`, or is already part of it.
 ///
 /// # Errors
 /// If it is not, or is not in cluster mode.
-pub(super) fn check_new(link: &mut Link, picture: &Picture) -> Result<Node, ToolError> {
+pub(super) fn check_new(link: &mut Link, topology: &Topology) -> Result<Node, ToolError> {
     let address = link.address.clone();
     let refuse = |problem: &str| Err(ToolError::Failed(format!("{address} {problem}")));
     let info = Info::read(link)?;
@@ -302,14 +302,14 @@ pub(super) fn check_new(link: &mut Link, picture: &Picture) -> Result<Node, Tool
     if info.is_loading() && !info.is_replica() {
         return refuse("is loading a dataset; a new node must be empty");
     }
-    let mut node = survey::ask(link)?;
-    if let Some(known) = picture.node(node.me.id) {
+    let mut node = discovery::ask(link)?;
+    if let Some(known) = topology.node(node.me.id) {
         node.me.address = known.me.address.clone();
         return Ok(node);
     }
     let is_foreign = |other: &Member| {
-        picture.member(other.id).is_none()
-            && (other.health != Health::Handshake || picture.nodes.is_empty())
+        topology.member(other.id).is_none()
+            && (other.health != Health::Handshake || topology.nodes.is_empty())
     };
     if node.others.iter().any(is_foreign) || !node.me.slots.is_empty() {
         return refuse(&format!("is part of a cluster already; {} takes it out", reset(&address)));
