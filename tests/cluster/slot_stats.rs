@@ -16,8 +16,8 @@ fn expect_ok(node: &TestServer, command: &str) {
 fn slot_metrics(node: &TestServer, slot: usize) -> BTreeMap<String, i64> {
     let reported = node.client().run(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}"));
     let [of_slot] = <[Value; 1]>::try_from(reported.items()).expect("one slot");
-    let figures = of_slot.items().remove(1).items();
-    figures.chunks(2).map(|pair| (pair[0].text(), pair[1].int())).collect()
+    let metrics = of_slot.items().remove(1).items();
+    metrics.chunks(2).map(|pair| (pair[0].text(), pair[1].int())).collect()
 }
 
 #[test]

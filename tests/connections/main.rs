@@ -143,8 +143,8 @@ fn idle_client_uses_little_memory_after_any_workload() {
     assert!(operator.call(&["SET", "key", &"x".repeat(1000)]).is_ok());
     let mut used = || {
         let info = operator.run("INFO memory").text();
-        let figure = info.lines().find_map(|line| line.strip_prefix("used_memory:"));
-        figure.expect("a figure").parse::<usize>().expect("a number")
+        let field = info.lines().find_map(|line| line.strip_prefix("used_memory:"));
+        field.expect("a figure").parse::<usize>().expect("a number")
     };
     let before = used();
     let mut clients = clients(&server, CLIENTS);

@@ -62,7 +62,7 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
     let view = cx.view.ok_or(CmdError::ClusterDisabled)?;
     let words = rest(args)?;
     let all = cx.db.all_slots(args.plan())?;
-    let figures = |slot| figures(cx.server, &all, slot);
+    let metrics = |slot| metrics(cx.server, &all, slot);
     let found: Vec<SlotMetrics> = match words.as_slice() {
         [kind, first, last] if kind.eq_ignore_ascii_case(b"slotsrange") => {
             let (first, last) = (slot(first)?, slot(last)?);
@@ -71,24 +71,24 @@ fn cluster_slot_stats(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply>
                     "ERR Start slot number {first} is greater than end slot number {last}"
                 )));
             }
-            slots(view).filter(|slot| (first..=last).contains(slot)).map(figures).collect()
+            slots(view).filter(|slot| (first..=last).contains(slot)).map(metrics).collect()
         }
         [kind, metric, options @ ..] if kind.eq_ignore_ascii_case(b"orderby") => {
             let order = Order::read(metric, options)?;
-            let mut found: Vec<SlotMetrics> = slots(view).map(figures).collect();
+            let mut found: Vec<SlotMetrics> = slots(view).map(metrics).collect();
             order.sort(&mut found);
             found
         }
         _ => return Err(too_many(args)),
     };
     cx.out.array(found.len());
-    for (slot, figures) in found {
+    for (slot, metrics) in found {
         cx.out.array(2);
         cx.out.int(i64::from(slot.number()));
         cx.out.map(METRICS.len());
-        for (name, figure) in METRICS.iter().zip(figures) {
+        for (name, value) in METRICS.iter().zip(metrics) {
             cx.out.bulk(name.as_bytes());
-            cx.out.int(i64::try_from(figure).unwrap_or(i64::MAX));
+            cx.out.int(i64::try_from(value).unwrap_or(i64::MAX));
         }
     }
     Ok(Reply::Written)
@@ -105,7 +105,7 @@ fn slots(view: &ClusterView) -> impl Iterator<Item = Slot> {
     Slot::all().filter(move |slot| view.owner(*slot) == Some(shard))
 }
 
-fn figures(server: &Server, all: &AllSlots<'_, '_>, slot: Slot) -> SlotMetrics {
+fn metrics(server: &Server, all: &AllSlots<'_, '_>, slot: Slot) -> SlotMetrics {
     let (keys, bytes) = all.slot_size(slot);
     let used = server.stats.slot(slot);
     (slot, [keys as u64, bytes, used.nanos / 1000, used.bytes_in, used.bytes_out])

@@ -6,7 +6,7 @@ use super::field::{Field, gauge};
 use super::reading::Reading;
 use crate::state::ClientFlags;
 
-pub(super) const FIGURES: &[Field] = &[
+pub(super) const FIELDS: &[Field] = &[
     gauge(
         "connected_clients",
         "Client connections, including the primary's but not those of replicas.",

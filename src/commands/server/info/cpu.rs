@@ -2,7 +2,7 @@
 
 use super::field::{Field, Value, always, gauge};
 
-pub(super) const FIGURES: &[Field] = &[
+pub(super) const FIELDS: &[Field] = &[
     gauge("used_cpu_sys", "System CPU seconds of the process.", |it| {
         Value::Seconds(it.server.memory.load().cpu_system_seconds)
     }),

@@ -7,7 +7,7 @@ use super::reading::Reading;
 use crate::config::kind::Choices;
 use crate::state::metrics::memory::Resources;
 
-pub(super) const FIGURES: &[Field] = &[
+pub(super) const FIELDS: &[Field] = &[
     bytes("used_memory", "Bytes allocated and in use.", |it| it.resources().allocated),
     bytes("used_memory_rss", "Resident set size of the process.", |it| it.resources().rss),
     bytes("used_memory_peak", "The peak of `used_memory`.", |it| it.memory().peak),

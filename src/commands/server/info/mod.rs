@@ -1,6 +1,6 @@
 //! INFO: server status and metrics, with Redis' section and field names.
 //!
-//! Each field is declared once, in its section's file (see [`figure`]). The reply, the fields that
+//! Each field is declared once, in its section's file (see [`field`]). The reply, the fields that
 //! CONFIG RESETSTAT resets, and `docs/info.md` are derived from these declarations.
 
 mod clients;
@@ -28,26 +28,26 @@ use crate::state::{Server, WorkerStats};
 struct Section {
     title: &'static str,
     by_default: bool,
-    figures: &'static [Field],
+    fields: &'static [Field],
 }
 
-const fn section(title: &'static str, figures: &'static [Field]) -> Section {
-    Section { title, by_default: true, figures }
+const fn section(title: &'static str, fields: &'static [Field]) -> Section {
+    Section { title, by_default: true, fields }
 }
 
-const fn on_request(title: &'static str, figures: &'static [Field]) -> Section {
-    Section { title, by_default: false, figures }
+const fn on_request(title: &'static str, fields: &'static [Field]) -> Section {
+    Section { title, by_default: false, fields }
 }
 
 /// In the order in which they are shown.
 const SECTIONS: &[Section] = &[
-    section("Server", server::FIGURES),
-    section("Clients", clients::FIGURES),
-    section("Memory", memory::FIGURES),
-    section("Persistence", persistence::FIGURES),
-    section("Stats", stats::FIGURES),
-    section("Replication", replication::FIGURES),
-    section("CPU", cpu::FIGURES),
+    section("Server", server::FIELDS),
+    section("Clients", clients::FIELDS),
+    section("Memory", memory::FIELDS),
+    section("Persistence", persistence::FIELDS),
+    section("Stats", stats::FIELDS),
+    section("Replication", replication::FIELDS),
+    section("CPU", cpu::FIELDS),
     section("Modules", &[]),
     on_request("Commandstats", groups::COMMANDS),
     section("Errorstats", groups::ERRORS),
@@ -97,7 +97,7 @@ pub fn sections(cx: &Ctx<'_>, words: &[&[u8]], titles: &[&str]) -> Vec<u8> {
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
         if wanted && titles.contains(&section.title) {
             lines.head(section.title);
-            section.figures.iter().for_each(|figure| figure.write(&mut lines, &reading));
+            section.fields.iter().for_each(|field| field.write(&mut lines, &reading));
         }
     }
     lines.as_bytes().to_vec()
@@ -118,14 +118,14 @@ fn choose(wanted: &mut [bool], word: &[u8]) {
 /// Implements CONFIG RESETSTAT. A counter that its worker is updating concurrently may miss the
 /// reset.
 pub(super) fn reset(server: &Server) {
-    SECTIONS.iter().flat_map(|section| section.figures).for_each(|figure| figure.clear(server));
+    SECTIONS.iter().flat_map(|section| section.fields).for_each(|field| field.clear(server));
     server.stats.reset_groups();
 }
 
 /// Resets one worker's counters.
 pub fn reset_worker(worker: &WorkerStats) {
-    for figure in SECTIONS.iter().flat_map(|section| section.figures) {
-        if let Source::Workers(place) = figure.source {
+    for field in SECTIONS.iter().flat_map(|section| section.fields) {
+        if let Source::Workers(place) = field.source {
             place(worker).reset();
         }
     }

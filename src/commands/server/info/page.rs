@@ -19,18 +19,18 @@ omitted when it does not apply, such as `master_host` on a primary.
 #[must_use]
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
-    for section in SECTIONS.iter().filter(|section| !section.figures.is_empty()) {
+    for section in SECTIONS.iter().filter(|section| !section.fields.is_empty()) {
         let asked = if section.by_default { "" } else { "\nNot part of plain `INFO`.\n" };
         page += &format!(
             "\n## {}\n{asked}\n| field | kind | meaning |\n|---|---|---|\n",
             section.title
         );
         let (described, fixed): (Vec<_>, Vec<_>) =
-            section.figures.iter().partition(|figure| !figure.help.is_empty());
-        for figure in described {
-            page += &format!("| `{}` | {} | {} |\n", figure.name, kind(figure), figure.help);
+            section.fields.iter().partition(|field| !field.help.is_empty());
+        for field in described {
+            page += &format!("| `{}` | {} | {} |\n", field.name, kind(field), field.help);
         }
-        let fixed: Vec<String> = fixed.iter().map(|figure| shown(figure)).collect();
+        let fixed: Vec<String> = fixed.iter().map(|field| shown(field)).collect();
         if !fixed.is_empty() {
             page +=
                 &format!("\nConstant, for tools that expect these fields: {}.\n", fixed.join(", "));
@@ -39,8 +39,8 @@ pub fn page() -> String {
     page
 }
 
-fn kind(figure: &Field) -> &'static str {
-    match figure.source {
+fn kind(field: &Field) -> &'static str {
+    match field.source {
         Source::Counter(_) | Source::Workers(_) | Source::Counted { .. } => "counter",
         Source::Gauge(_) => "gauge",
         Source::Bytes(_) => "gauge, and `_human`",
@@ -49,10 +49,10 @@ fn kind(figure: &Field) -> &'static str {
     }
 }
 
-fn shown(figure: &Field) -> String {
-    match figure.source {
-        Source::Always(value) => format!("`{}:{value}`", figure.name),
-        _ => panic!("{} has no description", figure.name),
+fn shown(field: &Field) -> String {
+    match field.source {
+        Source::Always(value) => format!("`{}:{value}`", field.name),
+        _ => panic!("{} has no description", field.name),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::state::persistence::Saves;
 use crate::state::persistence::aof::Phase;
 use crate::state::persistence::loading::Progress;
 
-pub(super) const FIGURES: &[Field] = &[
+pub(super) const FIELDS: &[Field] = &[
     gauge("loading", "1 while the dataset is loading and is not served.", |it| {
         (it.saving().loading.is_some() && !it.saving().is_async_load).into()
     }),

@@ -8,7 +8,7 @@ use crate::replication::sync::Replica;
 use crate::replication::{Phase, ReplicationIds};
 use crate::shard::Report;
 
-pub(super) const FIGURES: &[Field] = &[
+pub(super) const FIELDS: &[Field] = &[
     text("role", "`master` or `slave`.", |it| {
         if it.replication().upstream.is_none() { "master" } else { "slave" }.into()
     }),

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::field::{Field, always, gauge, text};
 use crate::config::kind::Choices;
 
-pub(super) const FIGURES: &[Field] = &[
+pub(super) const FIELDS: &[Field] = &[
     text("redis_version", "The Redis version that this server is compatible with.", |_| {
         crate::REDIS_VERSION.into()
     }),

@@ -2,7 +2,7 @@
 
 use super::field::{Field, Source, always, by_workers, counter, gauge};
 
-pub(super) const FIGURES: &[Field] = &[
+pub(super) const FIELDS: &[Field] = &[
     counter("total_connections_received", "Connections that clients have opened.", |it| {
         &it.stats.connections_received
     }),

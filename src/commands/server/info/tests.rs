@@ -14,7 +14,7 @@ fn reply(local: &mut Local) -> String {
 }
 
 /// The value of one INFO field.
-fn figure(reply: &str, name: &str) -> String {
+fn field(reply: &str, name: &str) -> String {
     let value = reply.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     value.unwrap_or_else(|| panic!("no {name}")).to_owned()
 }
@@ -74,8 +74,8 @@ const RESET_BY_REDIS: &[&str] = &[
 
 /// Increments every counter.
 fn raise(local: &mut Local) {
-    for figure in SECTIONS.iter().flat_map(|section| section.figures) {
-        match figure.source {
+    for field in SECTIONS.iter().flat_map(|section| section.fields) {
+        match field.source {
             Source::Counter(place) => place(&local.server).store(7, Ordering::Relaxed),
             Source::Workers(place) => place(local.server.stats.worker(1)).add(7),
             _ => {}
@@ -102,18 +102,18 @@ fn resetstat_resets_the_same_fields_as_redis() {
     let before = reply(&mut local);
     local.check("CONFIG RESETSTAT => +OK");
     let after = reply(&mut local);
-    let is_zero = |reply: &str, name| figure(reply, name).parse() == Ok(0.0);
+    let is_zero = |reply: &str, name| field(reply, name).parse() == Ok(0.0);
     for name in RESET_BY_REDIS {
         let is_fixed = SECTIONS
             .iter()
-            .flat_map(|section| section.figures)
-            .any(|figure| figure.name == *name && matches!(figure.source, Source::Always(_)));
+            .flat_map(|section| section.fields)
+            .any(|field| field.name == *name && matches!(field.source, Source::Always(_)));
         assert!(is_fixed || !is_zero(&before, name), "{name} was not raised");
         // The INFO call itself is counted.
         let is_asking = *name == "total_commands_processed";
-        assert!(is_zero(&after, name) || is_asking, "{name}:{}", figure(&after, name));
+        assert!(is_zero(&after, name) || is_asking, "{name}:{}", field(&after, name));
     }
-    assert_eq!(figure(&after, "total_commands_processed"), "1");
+    assert_eq!(field(&after, "total_commands_processed"), "1");
     assert_eq!(after.matches("cmdstat_").count(), 1, "{after}");
 }
 
