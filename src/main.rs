@@ -65,7 +65,7 @@ enum Command {
     },
     /// Write manual pages into a directory.
     Manual {
-        folder: std::path::PathBuf,
+        directory: std::path::PathBuf,
     },
 }
 
@@ -115,7 +115,7 @@ fn main() -> ExitCode {
         Command::Completions { shell } => {
             redpoll::tools::manual::completions(Arguments::command(), shell)
         }
-        Command::Manual { folder: directory } => {
+        Command::Manual { directory } => {
             redpoll::tools::manual::pages(Arguments::command(), &directory)
         }
     }

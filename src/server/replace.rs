@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn replacement_preserves_mode_and_symbolic_links() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (file, link) = (directory.path().join("real"), directory.path().join("link"));
         fs::write(&file, "old").expect("writable");
         symlink("real", &link).expect("a link");
@@ -173,6 +173,10 @@ mod tests {
         assert_eq!(mode(&file), 0o600, "a link to nothing is followed, too");
         symlink("loop", directory.path().join("loop")).expect("a link");
         replace(&directory.path().join("loop"), b"", New::Shared, false).expect_err("a loop");
-        assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), 3, "nothing is left");
+        assert_eq!(
+            fs::read_dir(directory.path()).expect("a directory").count(),
+            3,
+            "nothing is left"
+        );
     }
 }

@@ -184,7 +184,7 @@ fn tools() -> Option<PathBuf> {
     }
     // target/<profile>/deps/<test binary>
     let test = std::env::current_exe().expect("the path of this test");
-    let target = test.ancestors().nth(3).expect("cargo's folders");
+    let target = test.ancestors().nth(3).expect("cargo's directories");
     let named = std::env::var_os("REDPOLL_TEST_TOOLS").map(PathBuf::from);
     let tools = named.unwrap_or_else(|| target.join("test-tools"));
     let hint = "no client libraries: run scripts/test --setup, or set REDPOLL_CLIENTS=none";

@@ -68,7 +68,7 @@ fn node_can_announce_a_host_name() {
 fn node_keeps_running_while_nodes_conf_is_unwritable() {
     let mut node = TestServer::start(&CLUSTER);
     let volume = node.directory().join("volume");
-    fs::create_dir(&volume).expect("a folder");
+    fs::create_dir(&volume).expect("a directory");
     node.stop();
     node.set_directives(&[&CLUSTER[..], &["--cluster-config-file", "volume/nodes.conf"]].concat());
     node.restart();

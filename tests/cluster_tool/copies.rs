@@ -14,19 +14,19 @@ fn a_backup_is_restored_into_a_cluster_of_another_shape() {
     let mut worked: Vec<Application> =
         (0..50).map(|tag| Application::new(format!("t{tag}"), cluster.nodes[0].port())).collect();
     worked.iter_mut().for_each(Application::round);
-    let folder = tempfile::tempdir().expect("a folder");
-    let folder = folder.path().join("backup").to_string_lossy().into_owned();
-    let saved = done(&["backup", &cluster.addresses()[0], &folder]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path().join("backup").to_string_lossy().into_owned();
+    let saved = done(&["backup", &cluster.addresses()[0], &directory]);
     assert!(saved.contains("200 keys of 3 primaries"), "{saved}");
 
     let alone = TestCluster::unjoined(&[Redpoll]);
-    let nothing = run(&["backup", &alone.addresses()[0], &format!("{folder}-2")]);
+    let nothing = run(&["backup", &alone.addresses()[0], &format!("{directory}-2")]);
     assert_eq!(nothing.code, 3, "it has no slots: {}", nothing.err);
 
     let other = TestCluster::start(4);
     let node = other.addresses().remove(0);
-    done(&["restore", &node, &folder]);
-    let again = run(&["restore", &node, &folder]);
+    done(&["restore", &node, &directory]);
+    let again = run(&["restore", &node, &directory]);
     assert!(again.code == 1 && again.err.contains("200 keys were there"), "{}", again.err);
     for tag in 0..50 {
         let mut there = Application::new(format!("t{tag}"), other.nodes[0].port());

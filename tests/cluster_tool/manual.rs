@@ -9,8 +9,8 @@ fn redpoll(args: &[&str]) -> Output {
 
 #[test]
 fn a_shell_completes_commands_options_and_values() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("redpoll.bash");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("redpoll.bash");
     let written = redpoll(&["completions", "bash"]);
     assert!(written.status.success());
     fs::write(&path, written.stdout).expect("a file");
@@ -34,8 +34,8 @@ fn a_shell_completes_commands_options_and_values() {
 
 #[test]
 fn each_command_has_a_manual_page() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let pages = folder.path().join("man1");
+    let directory = tempfile::tempdir().expect("a directory");
+    let pages = directory.path().join("man1");
     assert!(redpoll(&["manual", &pages.to_string_lossy()]).status.success());
     let page = |name: &str| fs::read_to_string(pages.join(name)).expect(name);
     let cluster = page("redpoll-cluster.1");

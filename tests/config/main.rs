@@ -266,7 +266,7 @@ fn the_oracle_reads_rewritten_files() {
             // Most values are invalid for most settings.
             let _ = settings.set(&[(name.as_bytes(), value.as_bytes())], Caller::Local);
         }
-        fs::write(path, rewrite(b"", &settings, &[])).expect("a writable folder");
+        fs::write(path, rewrite(b"", &settings, &[])).expect("a writable directory");
         let (_, printed) = run_to_end("redis-server", &[path, LAST[0], LAST[1]]);
         assert!(printed.contains(">>> 'zz \"1\"'"), "{value}: {printed}");
     }

@@ -15,7 +15,7 @@ fn start_with(file: &Path, directives: &[&str]) -> TestServer {
 
 #[test]
 fn rewritten_config_is_reloaded_and_keeps_its_permissions() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("redis.conf");
     fs::write(&file, "\u{feff}# ours\r\nhz 20 # it's fast\r\n").expect("writable");
     fs::set_permissions(&file, Permissions::from_mode(0o640)).expect("ours");

@@ -44,7 +44,7 @@ impl Drop for Local<'_> {
 
 #[test]
 fn a_local_cluster_keeps_its_data_until_it_is_wiped() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("nodes");
     let local = Local { dir: &dir, port: two_ports() };
     let port = local.port.to_string();
@@ -71,7 +71,7 @@ fn a_local_cluster_keeps_its_data_until_it_is_wiped() {
 
 #[test]
 fn up_reports_a_port_in_use_and_starts_nothing() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let local = Local { dir: directory.path(), port: two_ports() };
     let taken = local.port + 1;
     let _other = TcpListener::bind(("127.0.0.1", taken)).expect("a free port");
@@ -83,10 +83,10 @@ fn up_reports_a_port_in_use_and_starts_nothing() {
 /// An unrelated process that now has the port must not be shut down.
 #[test]
 fn down_stops_only_the_nodes_that_up_started() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let stranger = support::TestServer::start(&[]);
     let of_node = directory.path().join(stranger.port().to_string());
-    std::fs::create_dir(&of_node).expect("a folder");
+    std::fs::create_dir(&of_node).expect("a directory");
     std::fs::write(of_node.join("pid"), stranger.pid().to_string()).expect("a file");
     let (ok, said) = Local { dir: directory.path(), port: stranger.port() }.run(&["down"]);
     assert!(ok && said.contains("nothing is running"), "{said}");
@@ -95,7 +95,7 @@ fn down_stops_only_the_nodes_that_up_started() {
 
 #[test]
 fn tool_does_not_panic_on_a_closed_stdout() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("dump.rdb");
     std::fs::write(&file, b"REDIS0011\xff\0\0\0\0\0\0\0\0").expect("a file");
     let mut tool = Command::new(REDPOLL);
@@ -108,7 +108,7 @@ fn tool_does_not_panic_on_a_closed_stdout() {
 
 #[test]
 fn sentinel_failover_survives_a_restart_of_the_local_deployment() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let first = loop {
         let first = free_port();
         if (1..6).all(|next| free_port() == first + next) {

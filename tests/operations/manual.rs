@@ -47,8 +47,8 @@ fn recipes(manual: &str) -> BTreeMap<&str, String> {
 
 /// Runs a recipe. On failure, the error holds its output.
 fn run(recipe: &str) -> Result<(), String> {
-    let directory = tempfile::tempdir().expect("a folder");
-    let ours = Path::new(env!("CARGO_BIN_EXE_redpoll")).parent().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
+    let ours = Path::new(env!("CARGO_BIN_EXE_redpoll")).parent().expect("a directory");
     let path = format!("{}:{}", ours.display(), env::var("PATH").unwrap_or_default());
     let mut shell = Command::new("timeout");
     shell.args(["300", "unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child"]);

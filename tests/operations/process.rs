@@ -35,7 +35,7 @@ fn notifications(socket: &UnixDatagram, address: &str) -> Vec<String> {
 
 #[test]
 fn systemd_is_notified_of_readiness_and_shutdown() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("notify");
     let named = UnixDatagram::bind(&path).expect("a socket");
     let name = format!("redpoll-test-{}", free_port());
@@ -55,7 +55,7 @@ fn renamed_log_file_is_reopened() {
     fs::rename(&log, &old).expect("it is there");
     let before = fs::read(&old).expect("it is there");
     // A relative log path must keep referring to the same file after an attempt to change `dir`.
-    let other = tempfile::tempdir().expect("a folder");
+    let other = tempfile::tempdir().expect("a directory");
     let set = format!("CONFIG SET dir {}", other.path().display());
     let protected = server.client().run(&set);
     assert!(protected.is_error_of("ERR"), "{protected}");
@@ -83,7 +83,7 @@ fn systemd_accepts_the_unit_files() {
     if !program_exists("systemd-analyze") {
         return;
     }
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     for unit in ["redpoll.service", "redpoll-sentinel.service"] {
         let text = fs::read_to_string(format!("{}/configs/{unit}", env!("CARGO_MANIFEST_DIR")));
         // The program has to be there.

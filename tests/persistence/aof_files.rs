@@ -96,7 +96,7 @@ fn aof_is_not_created_in_a_deleted_working_directory() {
     let mut client = server.client();
     assert!(client.run("DEBUG POPULATE 40 key 1000000").is_ok());
     let elsewhere = server.directory().join("elsewhere");
-    fs::create_dir(&elsewhere).expect("our own folder");
+    fs::create_dir(&elsewhere).expect("our own directory");
     let go_to = |client: &mut Client, path: &std::path::Path| {
         let path = path.to_str().expect("text");
         assert!(client.call(&["CONFIG", "SET", "dir", path]).is_ok());
@@ -108,7 +108,7 @@ fn aof_is_not_created_in_a_deleted_working_directory() {
     stalled.send(b"SYNC\r\n").expect("the server reads");
     eventually("the full sync starts", || server.log().contains("Starting BGSAVE for SYNC"));
     assert!(client.run("CONFIG SET appendonly yes").is_ok());
-    fs::remove_dir_all(&elsewhere).expect("our own folder");
+    fs::remove_dir_all(&elsewhere).expect("our own directory");
     drop(stalled);
     eventually("the failure is logged", || {
         server.log().contains("could not turn on the append-only file")

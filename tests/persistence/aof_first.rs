@@ -45,7 +45,7 @@ fn first_aof_is_created_from_the_snapshot() {
 #[test]
 fn empty_aof_overrides_the_snapshot_but_an_empty_directory_does_not() {
     let (mut server, before) = with_snapshot();
-    fs::create_dir(server.directory().join("appendonlydir")).expect("our own folder");
+    fs::create_dir(server.directory().join("appendonlydir")).expect("our own directory");
     server.restart();
     let mut client = server.client();
     assert_eq!(digest(&mut client), before);
@@ -96,7 +96,8 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
     fs::remove_file(incremental).expect("our own file");
     fs::remove_file(snapshot(&server)).expect("it is still there");
     fs::remove_file(&manifest).expect("our own file");
-    fs::write(temporary, "file appendonly.aof.1.base.rdb seq 1 type b\n").expect("our own folder");
+    fs::write(temporary, "file appendonly.aof.1.base.rdb seq 1 type b\n")
+        .expect("our own directory");
     server.restart();
     assert!(server.client().run("DBSIZE").int() > 10);
 }

@@ -190,7 +190,7 @@ struct SmallDisk(TempDir);
 impl SmallDisk {
     /// `None` where mounting is not allowed.
     fn mount() -> Option<SmallDisk> {
-        let directory = tempfile::tempdir().expect("a temporary folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().to_str().expect("a path");
         let (mounted, told) = run_to_end("mount", &["-t", "tmpfs", "-o", "size=2m", "tmpfs", path]);
         if !mounted {

@@ -19,10 +19,10 @@ fn start(kind: Kind, more: &[&str]) -> Option<TestServer> {
 
 fn copy(from: &Path, to: &Path) {
     if to.exists() {
-        fs::remove_dir_all(to).expect("a folder of ours");
+        fs::remove_dir_all(to).expect("a directory of ours");
     }
-    fs::create_dir(to).expect("a folder of ours");
-    for entry in fs::read_dir(from).expect("a folder") {
+    fs::create_dir(to).expect("a directory of ours");
+    for entry in fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("a file");
         fs::copy(entry.path(), to.join(entry.file_name())).expect("a copy");
     }
@@ -86,7 +86,7 @@ fn fail_a_rewrite(server: &TestServer) {
     let parts = files(server).len();
     let obstacle = server.directory().join("appendonlydir/temp-appendonly.aof.base");
     if server.kind() == Kind::Redpoll {
-        fs::create_dir(&obstacle).expect("a folder where the base is to be written");
+        fs::create_dir(&obstacle).expect("a directory where the base is to be written");
     } else {
         assert!(client.run("CONFIG SET rdb-key-save-delay 10000000").is_ok());
     }
@@ -108,7 +108,7 @@ fn fail_a_rewrite(server: &TestServer) {
             && info(&mut client, "aof_last_bgrewrite_status") == "err"
     });
     if server.kind() == Kind::Redpoll {
-        fs::remove_dir(&obstacle).expect("our folder");
+        fs::remove_dir(&obstacle).expect("our directory");
     }
 }
 
@@ -189,7 +189,7 @@ fn single_file_aof_of_older_redis_is_upgraded() {
     let directory = server.directory().join("appendonlydir");
     let only = files(&server).pop().expect("an incremental file");
     fs::rename(directory.join(only), server.directory().join("appendonly.aof")).expect("a file");
-    fs::remove_dir_all(&directory).expect("a folder of ours");
+    fs::remove_dir_all(&directory).expect("a directory of ours");
     server.restart();
     assert_eq!(digest(&mut server.client()), before);
     assert_eq!(files(&server), ["appendonly.aof", "appendonly.aof.1.incr.aof"]);

@@ -81,15 +81,15 @@ fn redis_loads_a_preallocated_aof_after_a_crash() {
     let Some(mut other) = start_oracle(&ALWAYS) else { return };
     other.stop();
     let directory = other.directory().join("appendonlydir");
-    fs::remove_dir_all(&directory).expect("a folder of ours");
-    fs::rename(server.directory().join("appendonlydir"), &directory).expect("a folder of ours");
+    fs::remove_dir_all(&directory).expect("a directory of ours");
+    fs::rename(server.directory().join("appendonlydir"), &directory).expect("a directory of ours");
     other.restart();
     assert_eq!(digest(&mut other.client()), before);
     // Redis appends after the preallocated space, and redpoll loads the result.
     add(&mut other.client());
     let before = digest(&mut other.client());
     other.kill();
-    fs::rename(&directory, server.directory().join("appendonlydir")).expect("a folder of ours");
+    fs::rename(&directory, server.directory().join("appendonlydir")).expect("a directory of ours");
     server.restart();
     assert_eq!(digest(&mut server.client()), before);
     add(&mut server.client());

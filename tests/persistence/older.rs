@@ -58,8 +58,8 @@ fn first_release_aof_is_loaded_and_continued() {
     let directives = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"];
     let mut server = start_with(&directives, |directory| {
         let to = directory.join("appendonlydir");
-        fs::create_dir(&to).expect("a folder");
-        for entry in fs::read_dir(recorded("appendonlydir")).expect("a recorded folder") {
+        fs::create_dir(&to).expect("a directory");
+        for entry in fs::read_dir(recorded("appendonlydir")).expect("a recorded directory") {
             let entry = entry.expect("a file");
             let mut content = fs::read(entry.path()).expect("a recorded file");
             if entry.path().extension().is_some_and(|extension| extension == "aof") {

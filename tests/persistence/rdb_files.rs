@@ -68,7 +68,7 @@ fn writes_are_refused_after_a_background_save_failed() {
     let mut client = server.client();
     client.run("SET a 1");
     // A file cannot replace a non-empty directory.
-    fs::create_dir_all(server.directory().join("taken/inside")).expect("a folder");
+    fs::create_dir_all(server.directory().join("taken/inside")).expect("a directory");
     client.run("BGSAVE");
     eventually("the save fails", || info(&mut client, "rdb_last_bgsave_status") == "err");
     let refusal = client.run("SET a 2").to_string();
@@ -81,7 +81,7 @@ fn writes_are_refused_after_a_background_save_failed() {
     assert!(client.run("SET a 2").is_ok());
     client.run("CONFIG SET stop-writes-on-bgsave-error yes");
     assert!(client.run("SET a 3").is_error_of("MISCONF"));
-    fs::remove_dir_all(server.directory().join("taken")).expect("a folder");
+    fs::remove_dir_all(server.directory().join("taken")).expect("a directory");
     client.run("BGSAVE");
     eventually("the save succeeds", || info(&mut client, "rdb_last_bgsave_status") == "ok");
     assert!(client.run("SET a 3").is_ok());
@@ -89,7 +89,7 @@ fn writes_are_refused_after_a_background_save_failed() {
 
 #[test]
 fn corrupt_snapshot_prevents_startup() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("dump.rdb");
     let good = b"REDIS0010\xfe\x00\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";
     for (bytes, reason) in [
@@ -170,9 +170,9 @@ fn files_are_written_where_dir_says() {
     for kind in [Kind::Redis, Kind::Redpoll] {
         let server = TestServer::start_kind(kind, &["--enable-protected-configs", "yes"]);
         let mut client = server.client();
-        let here = server.directory().canonicalize().expect("its folder");
+        let here = server.directory().canonicalize().expect("its directory");
         let there = here.join("there");
-        fs::create_dir(&there).expect("a folder of ours");
+        fs::create_dir(&there).expect("a directory of ours");
         let (here, there) = (here.to_str().expect("a path"), there.to_str().expect("a path"));
         let mut set = |dir: &str| client.call(&["CONFIG", "SET", "dir", dir]).text();
         let asked = || server.client().run("CONFIG GET dir").items()[1].text();

@@ -147,8 +147,8 @@ fn libraries_of_functions_are_loaded() {
         other.stop();
         if appendonly == "yes" {
             let (from, to) = (one.directory(), other.directory());
-            fs::remove_dir_all(to.join("appendonlydir")).expect("a folder");
-            fs::rename(from.join("appendonlydir"), to.join("appendonlydir")).expect("a folder");
+            fs::remove_dir_all(to.join("appendonlydir")).expect("a directory");
+            fs::rename(from.join("appendonlydir"), to.join("appendonlydir")).expect("a directory");
         } else {
             fs::copy(&file, other.directory().join("dump.rdb")).expect("a copy");
         }

@@ -48,7 +48,7 @@ fn failed_command_from_the_aof_is_counted() {
     let file = server.directory().join("appendonlydir/appendonly.aof.1.incr.aof");
     let mut content = std::fs::read(&file).expect("it was written");
     content.extend(b"*3\r\n$5\r\nLPUSH\r\n$3\r\nkey\r\n$1\r\nx\r\n");
-    std::fs::write(&file, content).expect("our own folder");
+    std::fs::write(&file, content).expect("our own directory");
     server.restart();
     eventually("the AOF is loaded", || info(&server, "loading") == "0");
     assert_eq!(number(&server, "unexpected_error_replies"), 1);
@@ -61,7 +61,7 @@ fn propagated_cluster_setslot_is_not_an_error() {
     server.stop();
     let file = server.directory().join("appendonlydir/appendonly.aof.1.incr.aof");
     let reported = b"*4\r\n$7\r\nCLUSTER\r\n$7\r\nSETSLOT\r\n$1\r\n5\r\n$6\r\nSTABLE\r\n";
-    std::fs::write(&file, reported).expect("our own folder");
+    std::fs::write(&file, reported).expect("our own directory");
     server.restart();
     eventually("the AOF is loaded", || info(&server, "loading") == "0");
     assert_eq!(number(&server, "unexpected_error_replies"), 0);
@@ -81,7 +81,7 @@ fn replica_that_cannot_save_exits_unless_disk_errors_are_ignored() {
         // A snapshot cannot replace a directory.
         let file = replica.directory().join("blocked");
         drop(std::fs::remove_file(&file));
-        std::fs::create_dir(&file).expect("our own folder");
+        std::fs::create_dir(&file).expect("our own directory");
         let set = replica.client().call(&["CONFIG", "SET", "save", "900 1"]);
         assert!(set.is_ok(), "{set}");
         replica.client().run("BGSAVE");

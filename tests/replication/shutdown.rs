@@ -113,7 +113,7 @@ fn shutdown_on_a_signal_obeys_the_settings() {
 fn failed_save_cancels_the_shutdown() {
     for kind in [Redis, Redpoll] {
         let mut server = start(kind, &["--dbfilename", "taken"]);
-        std::fs::create_dir_all(server.directory().join("taken/inside")).expect("a folder");
+        std::fs::create_dir_all(server.directory().join("taken/inside")).expect("a directory");
         server.client().run("SET k v");
         let refusal = server.client().run("SHUTDOWN SAVE");
         assert_eq!(refusal.text(), SHUTDOWN_FAILED, "{kind:?}");

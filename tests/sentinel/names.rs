@@ -15,7 +15,7 @@ fn a_primary_that_moves_is_found_by_its_name() {
         assert!(Command::new("mount").args(words).status().is_ok_and(|status| status.success()));
     };
     // A private `/etc/hosts`, visible only in this mount namespace.
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let hosts = directory.path().join("hosts");
     let name = |lines: &str| fs::write(&hosts, lines).expect("a file of its own");
     name("127.0.0.2 db-1\n127.0.0.4 db-2\n");

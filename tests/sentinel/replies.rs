@@ -141,7 +141,7 @@ fn sentinel_authenticates_and_runs_notification_scripts() {
 
 #[test]
 fn program_name_selects_sentinel_mode() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let [program, file] =
         ["redpoll-sentinel", "sentinel.conf"].map(|name| directory.path().join(name));
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_redpoll"), &program).expect("a link");

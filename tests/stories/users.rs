@@ -293,7 +293,7 @@ fn users_are_kept_in_a_file() {
     const BEFORE: &str = "\n  user b on nopass ~* +@all\r\nuser a on >p ~k*   +get (+set ~a)\n";
     const BAD: &str = "user q on\nuser q off\nuser r foo\nuser\nbogus\nuser s +nosuch ~a ~*\n\
         user t (+get\nuser u (foo)\n";
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let reported = |name: &str, start: &dyn Fn(&[&str]) -> Option<TestServer>| {
         let path = directory.path().join(name);
         let shown = path.display().to_string();

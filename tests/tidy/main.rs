@@ -40,7 +40,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("tools", 9),
 ];
 
-/// The folders that may read clocks, start threads and ask the system for randomness.
+/// The directories that may read clocks, start threads and ask the system for randomness.
 const SHELL: &[&str] = &["src/engine", "src/server", "src/tools", "src/main.rs"];
 
 /// Calls that make a run impossible to replay, and what to use instead.
@@ -112,7 +112,7 @@ const FILE_LINES_MAX: usize = 500;
 const FUNCTION_LINES_MAX: usize = 70;
 const COLUMNS_MAX: usize = 100;
 
-/// Whatever is new passes through these folders: they keep room for it.
+/// Whatever is new passes through these directories: they keep room for it.
 const CENTRAL: &[&str] = &["src/cluster", "src/engine", "src/server", "src/state"];
 const CENTRAL_FILE_LINES_MAX: usize = 400;
 const CENTRAL_FUNCTION_LINES_MAX: usize = 60;
@@ -358,7 +358,7 @@ fn files_under(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let Ok(entries) = fs::read_dir(directory) else { return found };
     for entry in entries {
-        let path = entry.expect("a readable folder").path();
+        let path = entry.expect("a readable directory").path();
         let skipped = path.file_name().is_some_and(|name| {
             matches!(name.to_str(), Some("target" | ".git" | "node_modules" | "__pycache__"))
         });

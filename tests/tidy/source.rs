@@ -25,7 +25,7 @@ impl Source {
         self.code_lines().filter(|(number, _)| !self.test_lines[number - 1])
     }
 
-    /// Is this file in one of these folders, or one of these files?
+    /// Is this file in one of these directories, or one of these files?
     pub fn is_under(&self, places: &[&str]) -> bool {
         places.iter().any(|place| self.path.starts_with(place))
     }

@@ -6,7 +6,7 @@ use super::super::file::load;
 
 #[test]
 fn files_are_read_with_what_they_include() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name).display().to_string();
     let write = |name: &str, text: &str| fs::write(path(name), text).expect("writable");
     let read = || {

@@ -12,7 +12,7 @@ fn generated_files_are_up_to_date() {
     for (name, printed) in files {
         let path = root.join(name);
         if env::var_os("REDPOLL_REGEN").is_some() {
-            fs::create_dir_all(path.parent().expect("a folder")).expect("a writable tree");
+            fs::create_dir_all(path.parent().expect("a directory")).expect("a writable tree");
             fs::write(&path, &printed).expect("a writable tree");
         }
         let in_tree = fs::read_to_string(&path).unwrap_or_default();

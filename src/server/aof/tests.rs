@@ -12,7 +12,7 @@ use crate::server::data_file::tests::disk;
 use crate::server::snapshot_iter::Urgency;
 use crate::state::persistence::aof::Phase;
 
-/// Settings with all files in `folder`, and without periodic fsyncs.
+/// Settings with all files in `directory`, and without periodic fsyncs.
 fn settings(directory: &Path) -> Settings {
     let path = |name: &str| directory.join(name).as_os_str().as_bytes().to_vec();
     Settings {
@@ -48,7 +48,7 @@ fn manifests(directory: &Path) -> Vec<Vec<String>> {
 
 #[test]
 fn a_manifest_names_files_that_are_on_the_disk() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     // Slow down the bases, so that writes happen while they are being written.
     let settings = Settings { rdb_key_save_delay: 50_000, ..settings(directory.path()) };
     let mut local = Local::with_settings(settings.clone());
@@ -81,7 +81,7 @@ fn a_manifest_names_files_that_are_on_the_disk() {
 
 #[test]
 fn a_first_base_is_on_the_disk_before_it_has_its_name() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut local = Local::with_settings(settings(directory.path()));
     local.check("SET k v => +OK");
     let server = &local.server;

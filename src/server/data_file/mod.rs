@@ -111,7 +111,7 @@ pub(super) fn place(from: &Path, to: &Path) -> io::Result<()> {
 fn sync_dir(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()?;
     #[cfg(test)]
-    tests::disk::folder_synced(directory);
+    tests::disk::directory_synced(directory);
     Ok(())
 }
 

@@ -9,7 +9,7 @@ const SOUND: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:100\r\n*1\r\n$5\r\nM
 /// Runs the tool on `files` in a temporary directory. Returns its output, whether it succeeded, and
 /// the files' contents afterwards.
 fn run_tool(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bool, Vec<Vec<u8>>) {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     for (name, bytes) in files {
         fs::write(directory.path().join(name), bytes).expect("a file");
     }

@@ -107,7 +107,7 @@ impl Loaders {
         });
         let server = &mut self.servers[at];
         server.kill();
-        for entry in fs::read_dir(server.directory()).expect("a folder of ours").flatten() {
+        for entry in fs::read_dir(server.directory()).expect("a directory of ours").flatten() {
             let path = entry.path();
             let gone = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
             gone.expect("a file of ours");
@@ -182,7 +182,7 @@ fn from_log(node: &Node, kind: Kind, loaders: &mut Loaders) {
 
 /// Whether the base of these append-only files was written with `aof-use-rdb-preamble no`.
 fn has_base_of_commands(directory: &Path) -> bool {
-    let names = fs::read_dir(directory).expect("a folder of ours").flatten();
+    let names = fs::read_dir(directory).expect("a directory of ours").flatten();
     names.map(|entry| entry.file_name()).any(|name| {
         let name = name.to_string_lossy();
         name.ends_with(".base.aof")
@@ -190,8 +190,8 @@ fn has_base_of_commands(directory: &Path) -> bool {
 }
 
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir(to).expect("a folder of ours");
-    for entry in fs::read_dir(from).expect("a folder").flatten() {
+    fs::create_dir(to).expect("a directory of ours");
+    for entry in fs::read_dir(from).expect("a directory").flatten() {
         fs::copy(entry.path(), to.join(entry.file_name())).expect("a copy");
     }
 }

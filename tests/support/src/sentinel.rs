@@ -31,7 +31,7 @@ impl TestSentinel {
     #[must_use]
     #[track_caller]
     pub fn start(kind: Kind, lines: &str) -> TestSentinel {
-        let directory = tempfile::tempdir().expect("a temporary folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let port = free_port();
         let dir = directory.path().display();
         let text = format!("port {port}\nbind 127.0.0.1\ndir {dir}\n{lines}\n");

@@ -162,7 +162,7 @@ impl TestServer {
             ip: Ipv4Addr::LOCALHOST,
             port: free_port(),
             directives: directives.iter().map(ToString::to_string).collect(),
-            directory: directory.expect("a temporary folder"),
+            directory: directory.expect("a temporary directory"),
             child: None,
         }
     }

@@ -49,7 +49,7 @@ pub(in crate::server) fn synced(file: &File) {
 }
 
 pub(in crate::server) fn placing(from: &Path, to: &Path) {
-    let directory = to.parent().expect("files are in folders");
+    let directory = to.parent().expect("files are in directories");
     let mut unsynced = Vec::new();
     for entry in fs::read_dir(directory).expect("it is there") {
         let entry = entry.expect("it can be read");
@@ -66,7 +66,7 @@ pub(in crate::server) fn placing(from: &Path, to: &Path) {
     STEPS.lock().push((directory.to_owned(), step));
 }
 
-pub(in crate::server) fn folder_synced(directory: &Path) {
+pub(in crate::server) fn directory_synced(directory: &Path) {
     STEPS.lock().push((directory.to_owned(), Step::DirSynced));
 }
 

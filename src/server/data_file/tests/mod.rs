@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn new_file_is_private_and_a_replacement_inherits_the_mode() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let (first, second) = (directory.path().join("first"), directory.path().join("second"));
     let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
     drop(create(&first, &second).expect("a file"));

@@ -44,7 +44,7 @@ const BY_KEY_SLOTS_MAX: usize = 64;
 pub(super) struct BackupOptions {
     /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a directory, which is
     /// created.
-    #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "FOLDER"])]
+    #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "DIRECTORY"])]
     words: Vec<String>,
 }
 

@@ -27,7 +27,7 @@ const PASSES_MAX: usize = 5;
 pub(in crate::tools::cluster) struct Options {
     /// Any node of the cluster as HOST:PORT, unless -h or -p name it; then a directory that
     /// `backup` or `redis-cli --cluster backup` made, or a snapshot of any server.
-    #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "FOLDER"])]
+    #[arg(required = true, num_args = 1..=2, value_names = ["NODE", "DIRECTORY"])]
     words: Vec<String>,
     /// Overwrite keys and function libraries that the cluster has already.
     #[arg(long)]
